@@ -35,7 +35,7 @@ SMALL_GROUP_COUNT = 100  # in larger groups, reading sends no hint: each reader 
 HERE = Path(__file__).parent
 log = logging.getLogger(__name__)
 BESIDE = HERE / "wukong-client.js"  # copy it here with this program and its page
-SCRIPT = BESIDE if BESIDE.exists() else HERE.parent / "wukong/api/console/demo/wukong-client.js"
+SCRIPT = BESIDE if BESIDE.exists() else HERE.parent / "sdk/js/wukong-client.js"
 LOGIN = """<!doctype html> <html lang="en"> <meta name="viewport" content="width=device-width"> <title>Chat</title>
 <link rel="icon" href="data:"> <style> * { color-scheme: light dark; font: 1em/2 system-ui } </style>
 <form method="post" action="login"><input name="uid" aria-label="Your name" placeholder="Your name" required>
