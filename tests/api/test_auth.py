@@ -19,7 +19,7 @@ from aiohttp import web
 from tests.api.accounts import BOSS, CLERK, ISSUER, KEY, logins, signed
 from tests.api.calls import Api
 from tests.api.fake_cluster import FakeAdmin
-from tests.compat.test_routes_and_keys import ROUTES
+from tests.compat.routes import ROUTES
 from tests.support.clock import FakeClock
 from wukong.api import auth
 from wukong.api.auth import (

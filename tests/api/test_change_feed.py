@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.api.calls import Api
-from tests.api.test_edits import CHAT, GROUP, edit, history, send
+from tests.api.edit_calls import CHAT, GROUP, edit, read_messages, send_text
 from wukong.api import change_feed
 from wukong.channel.commands import RaiseEpoch, TrimMessages
 from wukong.channel.ids import ChannelId
@@ -22,9 +22,9 @@ async def test_clients_that_follow_the_feed_end_with_what_the_history_shows(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(change_feed, "NUMBERS_PER_SCAN", 3)
-    messages = [await send(api) for _ in range(10)]
+    messages = [await send_text(api) for _ in range(10)]
     cursor, extra_version = (await updates(api))["next_update_cursor"], 0
-    shown = {found["message_idstr"]: found for found in await history(api)}
+    shown = {found["message_idstr"]: found for found in await read_messages(api)}
     extras: dict[str, dict[str, Any]] = {}
 
     async def read_page() -> bool:
@@ -51,18 +51,18 @@ async def test_clients_that_follow_the_feed_end_with_what_the_history_shows(
         elif draw < 0.5:
             await api.post("/message/erase", {"channel_id": "g", "channel_type": 2, "message_seq": at + 1})
         else:
-            version = int((await history(api))[at].get("version", 0))
+            version = int((await read_messages(api))[at].get("version", 0))
             await api.call("POST", "/message/update", edit(messages[at], f"text {step}", version))
     while await read_page():
         pass
-    assert list(shown.values()) == await history(api)
+    assert list(shown.values()) == await read_messages(api)
     assert {name: "revoke" in extra for name, extra in extras.items()} == {
         name: "revoke" in found for name, found in shown.items() if "version" in found
     }
 
 
 async def test_pages_end_while_users_go_on_editing(api: Api) -> None:
-    messages = [await send(api) for _ in range(4)]
+    messages = [await send_text(api) for _ in range(4)]
     page = await updates(api)
     for message in messages[:2]:
         await api.post("/message/update", edit(message))
@@ -78,14 +78,14 @@ async def test_pages_end_while_users_go_on_editing(api: Api) -> None:
 async def test_a_page_of_large_messages_stays_below_8_mib(api: Api) -> None:
     cursor = (await updates(api))["next_update_cursor"]
     for _ in range(6):
-        await api.post("/message/update", edit(await send(api), payload=b64encode(bytes(MIB - 1)).decode()))
+        await api.post("/message/update", edit(await send_text(api), payload=b64encode(bytes(MIB - 1)).decode()))
     page = await updates(api, cursor)
     assert page["more"] and 4 * MIB < len(str(page)) < 8 * MIB
 
 
 async def test_a_cursor_is_valid_for_one_reader_channel_and_epoch(api: Api) -> None:
     cursor = (await updates(api, where=CHAT))["next_update_cursor"]
-    await api.post("/message/update", edit(await send(api, CHAT)))
+    await api.post("/message/update", edit(await send_text(api, CHAT)))
     assert [found["channel_id"] for found in (await updates(api, cursor, CHAT))["updates"]] == ["b"]
     for fields in (GROUP, {"channel_id": "a", "login_uid": "b"}, {"update_cursor": cursor + "é"}, {"limit": 201}):
         answer = await api.call("POST", "/channel/messageupdates", {**CHAT, "update_cursor": cursor, **fields})
@@ -97,7 +97,7 @@ async def test_a_cursor_is_valid_for_one_reader_channel_and_epoch(api: Api) -> N
 
 async def test_messages_that_retention_deleted_leave_the_feed(api: Api) -> None:
     for _ in range(2):
-        await api.post("/message/update", edit(await send(api)))
+        await api.post("/message/update", edit(await send_text(api)))
     await api.stack.execute("g", TrimMessages(ChannelId(2, "g"), False, 1))
     assert [found["message_seq"] for found in (await updates(api, "0"))["updates"]] == ["2"]
 
@@ -109,7 +109,7 @@ async def test_messages_that_retention_deleted_leave_the_feed(api: Api) -> None:
 async def test_older_apps_get_an_edited_payload_only_if_it_is_a_json_object(
     api: Api, payload: bytes, content: Any
 ) -> None:
-    message = await send(api)
+    message = await send_text(api)
     await api.post("/message/update", edit(message, payload=b64encode(payload).decode()))
     [extra] = await api.post("/message/extra/sync", GROUP)
     assert extra.pop("content_edit", None) == content

@@ -3,14 +3,14 @@
 import pytest
 
 from tests.api.calls import Api
-from tests.api.test_edits import edit, send, text
+from tests.api.edit_calls import edit, send_text, text
 
 
 @pytest.mark.parametrize("limit", [1, 2, 5])
 async def test_the_pages_together_have_the_conversations_of_a_sync(api: Api, limit: int) -> None:
     for uid in "bcdefg":
         api.stack.clock.ms += 1_000
-        newest = await send(api, {"channel_id": uid, "channel_type": 1, "login_uid": "a"})
+        newest = await send_text(api, {"channel_id": uid, "channel_type": 1, "login_uid": "a"})
     await api.post("/message/send", {"channel_id": "a", "channel_type": 1, "payload": text("from the system")})
     await api.post("/conversations/delete", {"uid": "a", "channel_id": "c", "channel_type": 1})
     await api.post("/message/update", edit(newest))
@@ -35,7 +35,7 @@ async def test_a_conversation_that_gets_a_message_between_two_pages_is_listed_on
     while not page["done"]:
         for uid in "bcdef":
             api.stack.clock.ms += 1_000
-            await send(api, {"channel_id": uid, "channel_type": 1, "login_uid": "a"})
+            await send_text(api, {"channel_id": uid, "channel_type": 1, "login_uid": "a"})
         page = await api.post("/conversation/list", {"uid": "a", "limit": 2, "cursor": page["next_cursor"]})
         listed += [chat["channel_id"] for chat in page["conversations"]]
     assert (listed[:2], sorted(listed)) == (["f", "e"], list("bcdef"))

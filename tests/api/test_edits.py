@@ -1,13 +1,13 @@
 """Routes that edit and recall messages."""
 
 import asyncio
-import json
 from base64 import b64decode, b64encode
 from typing import Any
 
 import pytest
 
 from tests.api.calls import Api
+from tests.api.edit_calls import CHAT, GROUP, edit, outcome, read_messages, send_text, text
 from tests.support.stack import Stack
 from wukong.api.app_commands import AppCommands
 from wukong.api.edits import Edits, UpdateBody
@@ -17,48 +17,23 @@ from wukong.channel.state import Settings
 from wukong.errors import RequestRefused
 from wukong.limits import MIB
 
-GROUP = {"channel_id": "g", "channel_type": 2, "login_uid": "a"}
-CHAT = {"channel_id": "b", "channel_type": 1, "login_uid": "a"}
-
-
-def text(content: str) -> str:
-    return b64encode(json.dumps({"type": 1, "content": content}).encode()).decode()
-
-
-async def send(api: Api, where: dict[str, Any] = GROUP, **fields: Any) -> dict[str, Any]:
-    """Send a message as `a`. Returns the fields that name it in an edit or recall."""
-    sent = await api.post("/message/send", {**where, "from_uid": "a", "payload": text("first"), **fields})
-    return {**where, "message_id": sent["data"]["message_idstr"]}
-
-
-def edit(message: dict[str, Any], content: str = "second", version: int = 0, **fields: Any) -> dict[str, Any]:
-    expected = {"expected_version": str(version), "expected_content_epoch": "0"}
-    return {**message, **expected, "request_id": f"{version} {content}", "payload": text(content), **fields}
-
-
-async def history(api: Api, where: dict[str, Any] = GROUP) -> list[dict[str, Any]]:
-    return (await api.post("/channel/messagesync", {**where, "limit": 10}))["messages"]
-
-
-async def outcome(api: Api, path: str, body: dict[str, Any]) -> tuple[int, str | None]:
-    answer = await api.call("POST", path, body)
-    assert answer.body["status"] == answer.status and "x-wk-content-epoch" in answer.headers
-    return answer.status, answer.body.get("code")
-
 
 @pytest.mark.parametrize("where", [GROUP, CHAT])
 async def test_an_edit_changes_only_payload_and_version_in_every_read(api: Api, where: dict[str, Any]) -> None:
     await api.post("/channel", {**GROUP, "subscribers": ["a", "b"]})
-    message = await send(api, where, client_msg_no="n1")
-    [before], [chat] = await history(api, where), await api.post("/conversation/sync", {"uid": "b", "msg_count": 1})
+    message = await send_text(api, where, client_msg_no="n1")
+    [before], [chat] = (
+        await read_messages(api, where),
+        await api.post("/conversation/sync", {"uid": "b", "msg_count": 1}),
+    )
     api.stack.clock.ms += 5_000
     now_ms = api.stack.clock.ms
     answer = await api.post("/message/update", edit(message))
     changed = {"version": "1", "updated_at_ms": now_ms}
     assert answer == {"status": 200, "data": {"message_id": message["message_id"], "message_seq": "1", **changed}}
     after = before | changed | {"payload": text("second")}
-    assert await history(api, where) == (await api.post("/messages", {**where, "message_seqs": [1]}))["messages"]
-    assert await history(api, where) == [after]
+    assert await read_messages(api, where) == (await api.post("/messages", {**where, "message_seqs": [1]}))["messages"]
+    assert await read_messages(api, where) == [after]
     assert await api.post("/conversation/sync", {"uid": "b", "msg_count": 1}) == [chat | {"recents": [after]}]
 
 
@@ -88,44 +63,44 @@ async def test_an_edit_changes_only_payload_and_version_in_every_read(api: Api, 
 async def test_an_edit_is_checked_as_the_contract_says(
     api: Api, fields: dict[str, Any], status: int, code: str | None
 ) -> None:
-    assert await outcome(api, "/message/update", edit(await send(api)) | fields) == (status, code)
-    assert (await history(api))[0].get("version") == ("1" if status == 200 else None)
+    assert await outcome(api, "/message/update", edit(await send_text(api)) | fields) == (status, code)
+    assert (await read_messages(api))[0].get("version") == ("1" if status == 200 else None)
 
 
 async def test_a_repeated_edit_gets_its_first_answer_even_after_later_edits(api: Api) -> None:
-    message = await send(api)
+    message = await send_text(api)
     first = await api.post("/message/update", edit(message))
     api.stack.clock.ms += 1_000
     await api.post("/message/update", edit(message, "third", 1))
     assert await api.post("/message/update", edit(message)) == first
     for other in ({"payload": text("else")}, {"expected_version": "2"}):
         assert await outcome(api, "/message/update", edit(message) | other) == (409, "idempotency_conflict")
-    assert (await history(api))[0]["payload"] == text("third")
+    assert (await read_messages(api))[0]["payload"] == text("third")
 
 
 async def test_of_two_edits_of_one_version_exactly_one_is_stored(api: Api) -> None:
-    message = await send(api)
+    message = await send_text(api)
     outcomes = await asyncio.gather(*(outcome(api, "/message/update", edit(message, each)) for each in "xy"))
     assert sorted(outcomes) == [(200, None), (409, "version_conflict")]
-    assert (await history(api))[0]["payload"] == text("xy"[outcomes.index((200, None))])
+    assert (await read_messages(api))[0]["payload"] == text("xy"[outcomes.index((200, None))])
 
 
 async def test_an_edit_cannot_get_around_a_lower_payload_limit(api: Api) -> None:
     slots = api.stack.use_cases.slots
-    body = UpdateBody(**edit(await send(api)) | {"payload": bytes(101)})
+    body = UpdateBody(**edit(await send_text(api)) | {"payload": bytes(101)})
     with pytest.raises(RequestRefused, match="1 to 100 bytes, not 101"):
         await Edits(slots, AppCommands(slots, is_enabled=False), None, 100).update(body)
 
 
 async def test_a_recall_removes_the_content_and_keeps_who_recalled_it_and_when(api: Api) -> None:
-    message = await send(api, is_stream=1, client_msg_no="n1")
+    message = await send_text(api, is_stream=1, client_msg_no="n1")
     delta = {"event_id": "e", "event_type": "stream.snapshot", "payload": {"kind": "text", "text": "secret"}}
     await api.post("/message/event", {**GROUP, "client_msg_no": "n1", **delta})
     assert "secret" in str(await api.post("/message/eventsync", {**GROUP, "client_msg_no": "n1"}))
     first = await api.post("/message/revoke", message | {"login_uid": "moderator"})
     api.stack.clock.ms += 1_000
     assert await api.post("/message/revoke", message) == first
-    [found] = await history(api)
+    [found] = await read_messages(api)
     assert (b64decode(found["payload"]), found["client_msg_no"], found["version"]) == (b'{"type":0}', "n1", "1")
     assert found["updated_at_ms"] == first["data"]["updated_at_ms"]
     for place in (found, found["message_extra"]):
@@ -136,23 +111,23 @@ async def test_a_recall_removes_the_content_and_keeps_who_recalled_it_and_when(a
 
 
 async def test_erasing_a_user_also_removes_what_their_recalled_messages_kept(api: Api) -> None:
-    await api.post("/message/revoke", await send(api, client_msg_no="personal"))
+    await api.post("/message/revoke", await send_text(api, client_msg_no="personal"))
     await api.post("/erase", {"uid": "a"})
-    [found] = await history(api)
+    [found] = await read_messages(api)
     assert (found["client_msg_no"], found["revoke"], found["revoker"], found["version"]) == ("", 1, "a", "2")
 
 
 @pytest.mark.parametrize("path", ["/message/update", "/message/revoke"])
 async def test_a_message_that_is_sent_again_after_a_change_is_not_stored_twice(api: Api, path: str) -> None:
-    message = await send(api, client_msg_no="n1")
+    message = await send_text(api, client_msg_no="n1")
     await api.post(path, edit(message))
-    assert await send(api, client_msg_no="n1") == message
-    assert [found["version"] for found in await history(api)] == ["1"]
+    assert await send_text(api, client_msg_no="n1") == message
+    assert [found["version"] for found in await read_messages(api)] == ["1"]
 
 
 async def test_a_disbanded_group_allows_recalls_but_no_edits(api: Api) -> None:
     await api.post("/channel", GROUP)
-    message = await send(api)
+    message = await send_text(api)
     await api.post("/channel/delete", GROUP)
     assert await outcome(api, "/message/update", edit(message)) == (404, "message_not_found")
     assert await outcome(api, "/message/revoke", message) == (200, None)
@@ -160,11 +135,11 @@ async def test_a_disbanded_group_allows_recalls_but_no_edits(api: Api) -> None:
 
 async def test_before_format_5_changes_are_unavailable_and_cursor_0_then_begins_the_feed() -> None:
     async with Api(await Stack().start(Settings(format=4))) as api:
-        message, _ = await send(api), await send(api)
+        message, _ = await send_text(api), await send_text(api)
         for path in ("/message/update", "/message/revoke"):
             assert await outcome(api, path, edit(message)) == (503, "unavailable")
         await api.post("/message/erase", {"channel_id": "g", "channel_type": 2, "message_seq": 2})
-        assert not any("version" in found for found in await history(api))
+        assert not any("version" in found for found in await read_messages(api))
         for cursor in ("", "0", "of-another-server"):
             answer = await api.post("/channel/messageupdates", {**GROUP, "update_cursor": cursor})
             assert answer == {"updates": [], "next_update_cursor": "0", "more": False, "reset_required": cursor != "0"}
@@ -186,17 +161,17 @@ async def test_responses_with_messages_contain_the_content_epoch(api: Api) -> No
 
 
 async def test_messages_have_the_other_users_uid_as_channel_id_if_requested(api: Api) -> None:
-    await send(api, CHAT)
+    await send_text(api, CHAT)
     for uid, peer in (("a", "b"), ("b", "a")):
         reader = {"channel_id": peer, "channel_type": 1, "login_uid": uid, "uid": uid}
-        [message] = await history(api, reader)
+        [message] = await read_messages(api, reader)
         assert (await api.post("/messages", {**reader, "message_seqs": [1]}))["messages"] == [message]
         [chat] = await api.post("/conversation/sync", {"uid": uid, "login_uid": uid, "msg_count": 1})
         assert message["channel_id"] == chat["recents"][0]["channel_id"] == chat["channel_id"] == peer
 
 
 async def test_no_commands_are_sent_to_apps_by_default(api: Api) -> None:
-    message = await send(api)
+    message = await send_text(api)
     await api.post("/message/update", edit(message))
     await api.post("/message/revoke", message)
     assert [effect.is_cmd for effect in api.stack.effects if isinstance(effect, FanOut)] == [False]

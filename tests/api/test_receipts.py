@@ -7,7 +7,7 @@ from base64 import b64encode
 import pytest
 
 from tests.api.calls import Api
-from tests.api.test_edits import CHAT, GROUP, edit, history, outcome, send
+from tests.api.edit_calls import CHAT, GROUP, edit, outcome, read_messages, send_text
 from wukong.api import extras
 from wukong.channel.effects import ExtraChanged
 
@@ -36,7 +36,7 @@ async def test_readers_are_those_who_got_a_message_as_members_and_then_marked_it
     for _ in range(60):
         uid, step = rng.choice(USERS), rng.choice(["send"] * 4 + ["join", "join", "leave", "clear", "set", "delete"])
         if step == "send":
-            await send(api, from_uid=uid)
+            await send_text(api, from_uid=uid)
             senders.append(uid)
             for member in members:
                 unread[member].append(len(senders))
@@ -67,16 +67,16 @@ async def test_readers_are_those_who_got_a_message_as_members_and_then_marked_it
 
 
 async def test_in_a_chat_of_two_the_peer_has_read_or_not_and_clients_get_a_hint_on_request(api: Api) -> None:
-    message, reader = await send(api, CHAT), {"uid": "b", "channel_id": "a", "channel_type": 1}
+    message, reader = await send_text(api, CHAT), {"uid": "b", "channel_id": "a", "channel_type": 1}
 
     async def counts():
-        extra = (await history(api, CHAT | {"extras": 1}))[-1]["message_extra"]
+        extra = (await read_messages(api, CHAT | {"extras": 1}))[-1]["message_extra"]
         return extra["readed_count"], extra["unread_count"]
 
-    assert await counts() == (0, 1) and "message_extra" not in (await history(api, CHAT))[0]
+    assert await counts() == (0, 1) and "message_extra" not in (await read_messages(api, CHAT))[0]
     await api.post("/conversations/clearUnread", reader)
     assert await counts() == (1, 0) and (await api.post("/message/readers", message))["uids"] == ["b"]
-    await send(api, CHAT)
+    await send_text(api, CHAT)
     for _ in range(2):
         await api.post("/conversations/clearUnread", reader | {"notify": 1})
     hints = [(each.extra, each.message.message_seq) for each in api.stack.effects if isinstance(each, ExtraChanged)]
@@ -86,14 +86,14 @@ async def test_in_a_chat_of_two_the_peer_has_read_or_not_and_clients_get_a_hint_
 async def test_readers_come_in_pages_and_large_channels_get_no_counts(api: Api, monkeypatch) -> None:
     monkeypatch.setattr(extras, "_USERS_PER_READ", 2)
     await api.post("/channel", GROUP | {"subscribers": list("abcdefg")})
-    message = await send(api)
+    message = await send_text(api)
     for uid in "abdefg":
         await api.post("/conversations/clearUnread", GROUP | {"uid": uid})
     pages = [await api.post("/message/readers", message | {"limit": 2, "cursor": cursor}) for cursor in ("", "d", "f")]
     assert [tuple(page.values()) for page in pages] == [(["b", "d"], "d"), (["e", "f"], "f"), (["g"], "")]
-    assert (await history(api, GROUP | {"extras": 1}))[0]["message_extra"]["readed_count"] == 5
+    assert (await read_messages(api, GROUP | {"extras": 1}))[0]["message_extra"]["readed_count"] == 5
     monkeypatch.setattr(extras, "MAX_COUNTED_MEMBERS", 6)
-    assert "message_extra" not in (await history(api, GROUP | {"extras": 1}))[0]
+    assert "message_extra" not in (await read_messages(api, GROUP | {"extras": 1}))[0]
     assert await outcome(api, "/message/readers", GROUP) == (400, "invalid_request")
     for seq in (2, (1 << 64) - 1):
         assert await outcome(api, "/message/readers", GROUP | {"message_seq": seq}) == (404, "message_not_found")
@@ -116,7 +116,7 @@ async def test_readers_come_in_pages_and_large_channels_get_no_counts(api: Api, 
 async def test_a_sync_names_the_newest_message_that_mentions_the_user(api: Api, content, is_mention) -> None:
     await api.post("/channel", GROUP | {"subscribers": USERS})
     for each in ({"mention": {"uids": ["b"]}}, content, {"type": 1}):
-        await send(api, payload=payload(each))
+        await send_text(api, payload=payload(each))
     assert (await conversation(api))["mention_seq"] == (2 if is_mention else 1)
     assert "mention_seq" not in await conversation(api, "a")
 
@@ -124,23 +124,23 @@ async def test_a_sync_names_the_newest_message_that_mentions_the_user(api: Api, 
 async def test_mentions_follow_edits_and_recalls_and_end_with_a_deleted_conversation(api: Api) -> None:
     await api.post("/channel", GROUP | {"subscribers": ["a", "b"]})
     everybody = payload({"mention": {"all": 1}})
-    first, second = await send(api), await send(api, payload=everybody)
+    first, second = await send_text(api), await send_text(api, payload=everybody)
     await api.post("/channel/subscriber_add", GROUP | {"subscribers": ["c"]})
-    await send(api)
+    await send_text(api)
     assert (await conversation(api))["mention_seq"] == 2 and "mention_seq" not in await conversation(api, "c")
     await api.post("/message/revoke", second)
     assert "mention_seq" not in await conversation(api)
     await api.post("/message/update", edit(first, payload=everybody))
     assert (await conversation(api))["mention_seq"] == 1
     await api.post("/conversations/delete", GROUP | {"uid": "b"})
-    await send(api)
+    await send_text(api)
     assert "mention_seq" not in await conversation(api)
 
 
 @pytest.mark.parametrize("ending", ["clearUnread", "delete"])
 async def test_a_chat_marked_as_unread_is_in_every_sync_and_keeps_what_was_read(api: Api, ending) -> None:
     await api.post("/channel", GROUP | {"subscribers": USERS})
-    message, chat = await send(api), GROUP | {"uid": "b"}
+    message, chat = await send_text(api), GROUP | {"uid": "b"}
     await api.post("/conversations/clearUnread", chat)
     before = await conversation(api)
     await api.post("/conversations/markUnread", chat)
@@ -149,7 +149,7 @@ async def test_a_chat_marked_as_unread_is_in_every_sync_and_keeps_what_was_read(
     assert await conversation(api, last_msg_seqs="g:2:1") == before | {"marked_unread": 1, "recents": []}
     assert (await api.post("/message/readers", message))["uids"] == ["b"]
     await api.post(f"/conversations/{ending}", chat)
-    await send(api)
+    await send_text(api)
     assert "marked_unread" not in await conversation(api)
 
 
@@ -160,10 +160,10 @@ async def test_an_activated_conversation_is_first_in_the_list_until_another_gets
 
     await api.post("/channel", GROUP | {"subscribers": USERS})
     for step, name in (
-        (send(api), "g"),
-        (send(api, CHAT), "a"),
+        (send_text(api), "g"),
+        (send_text(api, CHAT), "a"),
         (api.post("/conversations/activate", GROUP | {"uid": "b"}), "g"),
-        (send(api, CHAT), "a"),
+        (send_text(api, CHAT), "a"),
     ):
         api.stack.clock.ms += 2_000 - api.stack.clock.ms % 1_000
         await step

@@ -13,8 +13,7 @@ import aiohttp
 import pytest
 
 from tests.scenarios.conftest import Clients, open_clients
-from tests.scenarios.room import Room, unread_seqs
-from tests.scenarios.test_s08_placement import lead, room_in_slot
+from tests.scenarios.room import Room, lead, room_in_slot, unread_seqs
 from tests.support.cluster import ClusterProcesses, NodeProcess, running_cluster
 from tests.support.http import NO_ANSWER, Api, ApiError, open_api
 from tests.support.wire import PERSON, SUCCESS, Client, Unanswered, fence, unique

@@ -8,7 +8,7 @@ import pytest
 
 from tests.fronts.conftest import SECRET, Environment, wait_until
 from tests.gateway.client import Client, Closed
-from tests.gateway.test_workers import make_view
+from tests.gateway.fakes import group_view
 from tests.support.proxy import PASS, STALL, Flow, Way
 from wukong.channel.ids import ChannelId
 from wukong.cluster.links.handshake import front_secret
@@ -44,8 +44,8 @@ async def test_clients_of_a_front_exchange_messages(env: Environment, secret: st
         ack = await client.packet()
         assert isinstance(ack, Sendack) and (ack.client_seq, ack.reason_code) == (7, 1)
     command = Place(ChannelId(2, "room"), 2)
-    node.gateway.deliver(make_view(1), numbers, None)
-    node.gateway.deliver(make_view(2, SYNC_ONCE), numbers, command)
+    node.gateway.deliver(group_view(1), numbers, None)
+    node.gateway.deliver(group_view(2, SYNC_ONCE), numbers, command)
     for client in clients:
         for seq in (1, 2):
             recv = await client.recv()
@@ -158,7 +158,7 @@ async def test_a_short_link_outage_is_harmless_and_a_long_one_disconnects_all_cl
         number = session_of(node.sessions, "alice")
         for flow in flows.values():
             flow.set(STALL, 0.0)
-        node.gateway.deliver(make_view(1), [number], None)
+        node.gateway.deliver(group_view(1), [number], None)
         alice.send_bytes(alice.message(1))
         await asyncio.sleep(1.0)
         assert not node.sessions.sends
@@ -167,14 +167,14 @@ async def test_a_short_link_outage_is_harmless_and_a_long_one_disconnects_all_cl
         assert {type(await alice.packet()) for _ in range(2)} == {Recv, Sendack}
         for flow in flows.values():
             flow.set(STALL, 0.0)
-        node.gateway.deliver(make_view(2), [number], None)
+        node.gateway.deliver(group_view(2), [number], None)
         await expect_disconnect(alice)
         await node.sessions.until(lambda: bool(node.sessions.logouts))
         for flow in flows.values():
             flow.set(PASS, 0.0)
         await front.serves()
         alice = await env.connect(front, "alice")
-        node.gateway.deliver(make_view(3), [session_of(node.sessions, "alice")], None)
+        node.gateway.deliver(group_view(3), [session_of(node.sessions, "alice")], None)
         assert (await alice.recv()).message_seq == 3, "older messages are fetched, not pushed"
         await front.stop()
 
@@ -238,7 +238,7 @@ async def test_the_slowest_front_is_disconnected_when_too_much_data_is_queued(
     await two.serves()
     alice, bob = await env.connect(one, "alice"), await env.connect(two, "bob")
     numbers = [session_of(node.sessions, uid) for uid in ("alice", "bob")]
-    view = make_view(1)
+    view = group_view(1)
     view.message.payload = bytes(MIB // 4)
     # In one event loop iteration, so that neither link can write.
     for _ in range(3):

@@ -104,3 +104,8 @@ class FakeSessions:
         relief, self.congestion_callbacks = self.congestion_callbacks, []
         for callback in relief:
             callback()
+
+
+def group_view(seq: int, flags: int = 0) -> RecvView:
+    shared = SharedRecv(message_id=5000 + seq, message_seq=seq, client_msg_no="n", timestamp=1, payload=b"to all")
+    return RecvView(shared, "bob", "room", 2, flags)

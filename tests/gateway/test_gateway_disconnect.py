@@ -7,9 +7,8 @@ from typing import Any
 import pytest
 
 from tests.gateway.client import Client, Closed
-from tests.gateway.conftest import Environment
+from tests.gateway.conftest import Environment, log_in, watch_writes
 from tests.gateway.fakes import make_view
-from tests.gateway.test_send_queue import log_in, watch_writes
 from wukong.gateway.tcp import TcpWriter
 from wukong.gateway.websocket import WebSocket
 

@@ -5,48 +5,14 @@ import logging
 
 import pytest
 
-from tests.gateway.client import Client, Closed
-from tests.gateway.conftest import Environment, MakeEnvironment
+from tests.gateway.client import Closed
+from tests.gateway.conftest import Environment, MakeEnvironment, log_in, watch_writes
 from tests.gateway.fakes import make_view
 from wukong.constants import RED_DOT
 from wukong.dispatch.login import KICKED
-from wukong.gateway.send_queue import SendQueue
 from wukong.protocol.codec import encode
 from wukong.protocol.event_frame import SharedEvent
 from wukong.protocol.packets import Connack, Connect, Disconnect, Event, Ping, Pong, Recv, Sendack
-
-
-def watch_writes(env: Environment, monkeypatch: pytest.MonkeyPatch) -> dict[int, list[int]]:
-    """Record the number of frames in each write, by session."""
-    writes: dict[int, list[int]] = {}
-    send, send_many = SendQueue.write_now, SendQueue._write_many
-    by_number = env.gateway.endpoints
-
-    def record(out: SendQueue, count: int) -> None:
-        for number, client in by_number.items():
-            if client.send_queue is out:
-                writes.setdefault(number, []).append(count)
-
-    def write_one(self: SendQueue, frame: bytes) -> None:
-        record(self, 1)
-        send(self, frame)
-
-    def write_many(self: SendQueue, frames: list[bytes]) -> None:
-        record(self, len(frames))
-        send_many(self, frames)
-
-    monkeypatch.setattr(SendQueue, "write_now", write_one)
-    monkeypatch.setattr(SendQueue, "_write_many", write_many)
-    return writes
-
-
-async def log_in(env: Environment, uid: str = "alice", *, version: int = 5) -> Client:
-    """Log in and wait until pushes have started. Sessions are numbered from 1."""
-    client = await env.logged_in(uid, version=version)
-    number = next(number for number, login in env.sessions.logins.items() if login.uid == uid)
-    env.gateway.deliver(make_view(0, b"first"), [number])
-    assert (await client.recv()).payload == b"first"
-    return client
 
 
 async def test_a_message_is_encrypted_for_every_receiver(env: Environment) -> None:

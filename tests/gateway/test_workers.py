@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from tests.gateway.client import Client, Closed, connect_packet
-from tests.gateway.fakes import FakeSessions
+from tests.gateway.fakes import FakeSessions, group_view
 from tests.support.certificates import write_certificate
 from tests.support.waiting import until
 from wukong import process
@@ -36,15 +36,9 @@ from wukong.gateway.workers.process import _LogPipe
 from wukong.limits import MIB
 from wukong.pipe import Pipe
 from wukong.protocol.packets import Disconnect, Recvack, Sendack
-from wukong.protocol.recv_frame import RecvView, SharedRecv
 
 COUNT = 2
 STRANGERS = 5
-
-
-def make_view(seq: int, flags: int = 0) -> RecvView:
-    shared = SharedRecv(message_id=5000 + seq, message_seq=seq, client_msg_no="n", timestamp=1, payload=b"to all")
-    return RecvView(shared, "bob", "room", 2, flags)
 
 
 class Environment:
@@ -131,9 +125,9 @@ async def test_clients_of_every_listener_exchange_messages(env: Environment, cou
     assert [(number, uid, packet.payload) for number, uid, packet in sessions.sends] == [
         (number, uid, b"hello") for number, uid in zip(numbers, ("tcp", "ws", "wss"), strict=True)
     ]
-    gateway.deliver(make_view(1), numbers, None)
+    gateway.deliver(group_view(1), numbers, None)
     command = Place(ChannelId(2, "room"), 2)
-    gateway.deliver(make_view(2, SYNC_ONCE), numbers, command)
+    gateway.deliver(group_view(2, SYNC_ONCE), numbers, command)
     written = asyncio.Event()
     gateway.call_when_written(written.set)
     for _, client in clients:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.protocol.test_connection import JSON_CONNECT, NOW_MS, SEALED, broken, logged_in_json
+from tests.protocol.cases import JSON_CONNECT, NOW_MS, SEALED, broken, logged_in_json
 from wukong.errors import FrameTooLarge
 from wukong.protocol.connection import (
     Connection,

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.raft.test_runtime import FAST, WITHIN_S, Fatal, Machine, build
+from tests.raft.runtime_environment import FAST, WITHIN_S, Fatal, Machine, build
 from tests.support.clock import SteadyClock
 from wukong.errors import Unavailable
 from wukong.raft.config import RaftConfig

@@ -1,60 +1,31 @@
 """`wukong backup` and `wukong restore` as processes, of one node and of three, into one and into three."""
 
 import asyncio
-import contextlib
 import json
 import random
 import signal
 import sys
-from collections.abc import AsyncIterator, Iterator
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.scenarios.backups import GROUPS, LIMIT_S, UIDS, Load, check_use, fill, started, until, wukong
 from tests.scenarios.conftest import open_clients
 from tests.support.cluster import ClusterProcesses, running_cluster
-from tests.support.forker import run_wukong
 from tests.support.http import Api, open_api, payload_of
 from tests.support.server import ROOT, ServerProcess
-from tests.support.traffic import ticks
-from tests.support.wire import GROUP, SUCCESS
 from wukong.limits import MIB
 from wukong.node.node import APPLIED_KEY
 from wukong.store.generations import Generations
 from wukong.store.overlay import prefix_end
 from wukong.store.rocks import RocksStore
 
-GROUPS = [f"group-{number}" for number in range(6)]
-UIDS = [f"user-{number}" for number in range(12)]
-LIMIT_S = 60
 FILTERS = (APPLIED_KEY, b"S", b"N", b"Z")
 """Rows that say which nodes there are, where the log stands, and that a backup was restored."""
 
 pytestmark = pytest.mark.timeout(180)
-
-
-async def wukong(*arguments: object, status: int = 0) -> Any:
-    """The JSON that a command prints."""
-    code, out, err = await asyncio.to_thread(run_wukong, *arguments, "--json")
-    assert code == status, (arguments, code, out[-2_000:], err[-2_000:])
-    return json.loads(out)
-
-
-@contextlib.contextmanager
-def started(*nodes: ServerProcess) -> Iterator[None]:
-    """Servers; they must end well and without complaints."""
-    try:
-        for node in nodes:
-            node.start()
-        yield
-        for node in nodes:
-            assert node.stop() == 0
-            assert node.complaints() == []
-    finally:
-        for node in nodes:
-            node.kill()
 
 
 def digests(data_dir: Path) -> list[str]:
@@ -75,23 +46,6 @@ def digests(data_dir: Path) -> list[str]:
         store.close()
 
 
-async def fill(api: Api, rng: random.Random, messages: int) -> None:
-    """Groups, lists and bans of persons, messages, read positions."""
-    for group in GROUPS:
-        await api.create(group, rng.sample(UIDS, 8))
-        await api.add(group, ["sender", rng.choice(UIDS)])
-        await api.remove(group, [rng.choice(UIDS)])
-    for uid in UIDS[:4]:
-        await api.change_list("blacklist_add", uid, rng.sample(UIDS, 3), kind=1)
-        await api.change_list("whitelist_add", uid, rng.sample(UIDS, 3), kind=1)
-    await api.create(UIDS[0], kind=1, send_ban=1)
-    for number in range(messages):
-        await api.send("sender", rng.choice(GROUPS), b"%d %s" % (number, rng.randbytes(rng.randrange(200))))
-    for uid in UIDS:
-        body = {"uid": uid, "channel_id": GROUPS[0], "channel_type": GROUP, "unread": 1}
-        await api.post("/conversations/setUnread", body)
-
-
 async def everything(api: Api) -> dict[str, Any]:
     """What a back end can ask for, whole."""
     return {
@@ -106,62 +60,6 @@ async def allowed(api: Api, uid: str) -> list[str]:
     """A person's allow list."""
     rows = await api.get("/channel/whitelist", channel_id=uid, channel_type=1)
     return sorted(each["uid"] for each in rows)
-
-
-class Load:
-    """Writes as long as the block lasts. acknowledged: (group, payload), in the order of the answers."""
-
-    def __init__(self, api: Api, rng: random.Random) -> None:
-        self._api, self._rng = api, rng
-        self.acknowledged: list[tuple[str, bytes]] = []
-        self.added: list[tuple[str, str]] = []
-        self._stop = asyncio.Event()
-
-    async def _send(self, sender: int) -> None:
-        async for number in ticks(self._stop, per_second=100, fast=100):
-            group, payload = self._rng.choice(GROUPS), b"load %d %d" % (sender, number)
-            await self._api.send("sender", group, payload)
-            self.acknowledged.append((group, payload))
-
-    async def _add(self) -> None:
-        async for number in ticks(self._stop, per_second=100, fast=100):
-            group, uid = self._rng.choice(GROUPS), f"late-{number}"
-            await self._api.add(group, [uid])
-            self.added.append((group, uid))
-            await self._api.change_list("blacklist_add", self._rng.choice(UIDS), [uid], kind=1)
-
-    @contextlib.asynccontextmanager
-    async def running(self) -> AsyncIterator[None]:
-        async with asyncio.TaskGroup() as tasks:
-            for sender in range(4):
-                tasks.create_task(self._send(sender))
-            tasks.create_task(self._add())
-            try:
-                yield
-            finally:
-                self._stop.set()
-
-
-async def until(count: int, of: list[Any]) -> None:
-    async with asyncio.timeout(LIMIT_S):
-        while len(of) < count:
-            await asyncio.sleep(0.01)
-
-
-async def check_use(api: Api, node: ServerProcess, group: str) -> None:
-    """A client logs in, is told of the next message, and sends one itself; numbers go on without a gap."""
-    before = await api.history("sender", group)
-    async with open_clients() as clients:
-        client = await clients.connect("sender", to=node)
-        reader = await clients.connect("reader", to=node)
-        await api.add(group, ["reader"])
-        ack = await client.send(group, b"after the restore", kind=GROUP)
-        assert ack.reason_code == SUCCESS
-        assert ack.message_seq == len(before) + 1
-        assert ack.message_id > max(each["message_id"] for each in before)
-        await reader.until_received(1, LIMIT_S)
-        assert [each.payload for each in reader.received] == [b"after the restore"]
-    assert [each["message_seq"] for each in await api.history("sender", group)] == [*range(1, len(before) + 2)]
 
 
 async def test_a_backup_under_load_has_all_that_was_acknowledged_before(tmp_path: Path) -> None:

@@ -1,73 +1,22 @@
 """The chat demo in a real browser against a real node: two users talk, a third is added, and the server restarts."""
 
 import asyncio
-import contextlib
 import json
 import re
-from collections.abc import AsyncIterator
 from pathlib import Path
 
 import aiohttp
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
-from playwright.async_api import Browser, Locator, expect
+from playwright.async_api import Browser, expect
 
-from tests.support.browser import DESKTOP, PHONE, Visit, visiting
+from tests.scenarios.demo_page import chat, line, running, say, window
+from tests.support.browser import AWAY, DESKTOP, PHONE, visiting
 from tests.support.http import Api
-from tests.support.server import ServerProcess, free_ports
 from wukong.client import AdminClient
 
 pytestmark = pytest.mark.timeout(120)
-
-# While the server is away, the browser says that it cannot be reached.
-AWAY = r"ERR_CONNECTION_REFUSED|WebSocket connection to|ERR_CONNECTION_RESET|ERR_EMPTY_RESPONSE|ERR_FAILED"
-
-
-class FixedPorts(ServerProcess):
-    """A restart on the ports of the last life: a page that is open has only these."""
-
-    def launch(self) -> None:
-        if not self.http_port:
-            self.http_port, self.tcp_port, self.ws_port = free_ports(3)
-        self.run_with(self.write_config())
-
-
-@contextlib.asynccontextmanager
-async def running(directory: Path, **wukong: object) -> AsyncIterator[tuple[ServerProcess, str]]:
-    port, manager = free_ports(2)
-    settings = {
-        "tokenAuthOn": True,
-        "demo": {"on": True, "addr": f"127.0.0.1:{port}"},
-        "manager": {"on": True, "addr": f"127.0.0.1:{manager}"},
-        # What other machines are told, and nothing listens there: the page on this machine does without it.
-        "external": {"ip": "127.0.0.2"},
-        "wukong": wukong,
-    }
-    server = FixedPorts(directory, settings)
-    try:
-        await asyncio.to_thread(server.start)
-        yield server, f"http://127.0.0.1:{port}/chatdemo/"
-    finally:
-        if server.is_running:
-            await asyncio.to_thread(server.stop)
-
-
-def window(visit: Visit, name: str) -> Locator:
-    return visit.page.get_by_role("region", name=name, exact=True)
-
-
-async def say(place: Locator, words: str) -> None:
-    await place.get_by_label("Message", exact=True).fill(words)
-    await place.get_by_label("Message", exact=True).press("Enter")
-
-
-def line(place: Locator, words: str) -> Locator:
-    return place.get_by_role("log").get_by_role("listitem").filter(has_text=words)
-
-
-def chat(place: Locator, name: str) -> Locator:
-    return place.get_by_role("navigation").get_by_role("button").filter(has_text=name)
 
 
 async def test_two_users_talk_a_third_is_added_and_nothing_is_missed_when_the_server_restarts(

@@ -9,14 +9,13 @@ import aiohttp
 import pytest
 from playwright.async_api import Browser, expect
 
-from tests.support.browser import DESKTOP, PHONE, Visit, visiting
+from tests.scenarios.console_page import READONLY, TOKEN, log_in, open_page, tab_to
+from tests.support.browser import DESKTOP, PHONE, visiting
 from tests.support.cluster import ClusterProcesses
 from tests.support.http import Api
 from tests.support.server import ServerProcess, free_ports
 from wukong.client import connect
 
-TOKEN = "an-operator-s-token"
-READONLY = "a-reader-s-token"
 SECRET = "sixteen-bytes-of-secret"
 PROXIED = "https://console.example.com/two/"
 """Where operators reach the console of node 2."""
@@ -68,18 +67,6 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     server.start()
     yield server
     server.kill()
-
-
-async def log_in(visit: Visit, url: str, token: str = TOKEN) -> None:
-    await visit.page.goto(url)
-    await visit.page.get_by_label("Manager token").fill(token)
-    await visit.page.get_by_role("button", name="Log in", exact=True).click()
-    await expect(visit.page.get_by_role("heading", level=1)).to_have_text("Overview")
-
-
-async def open_page(visit: Visit, name: str) -> None:
-    await visit.page.get_by_role("navigation").get_by_role("link", name=name, exact=True).click()
-    await expect(visit.page.get_by_role("heading", level=1)).to_have_text(name)
 
 
 async def test_an_operator_makes_a_channel_adds_a_member_and_sees_who_gets_its_messages(
@@ -398,15 +385,6 @@ async def test_the_keyboard_alone_is_enough_also_to_log_in_with_the_node_s_own_t
         await page.keyboard.press("Escape")
         await expect(page.get_by_role("dialog")).to_have_count(0)
         assert visit.complaints == []
-
-
-async def tab_to(visit: Visit, text: str) -> None:
-    """Press Tab until the focus is on what has this text."""
-    for _ in range(40):
-        await visit.page.keyboard.press("Tab")
-        if await visit.page.evaluate("document.activeElement.textContent.trim()") == text:
-            return
-    pytest.fail(f"the keyboard does not reach {text!r}")
 
 
 async def test_the_link_of_the_start_opens_the_console_once_and_leaves_no_code_in_the_address(

@@ -5,7 +5,7 @@ from collections.abc import Callable
 import aiohttp
 from playwright.async_api import Browser, expect
 
-from tests.scenarios.test_console import TOKEN, log_in, open_page
+from tests.scenarios.console_page import TOKEN, log_in, open_page
 from tests.support.browser import visiting
 from tests.support.http import Api
 from tests.support.server import ServerProcess, free_ports

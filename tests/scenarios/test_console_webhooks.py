@@ -11,7 +11,7 @@ import pytest
 from playwright.async_api import Browser, expect
 from typer.testing import CliRunner
 
-from tests.scenarios.test_console import READONLY, TOKEN, log_in, tab_to
+from tests.scenarios.console_page import READONLY, TOKEN, log_in, tab_to
 from tests.support.browser import DESKTOP, PHONE, visiting
 from tests.support.http import Api
 from tests.support.server import ServerProcess, changed, free_ports

@@ -7,21 +7,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.async_api import Browser, Locator, Route, expect
+from playwright.async_api import Browser, Route, expect
 
-from tests.scenarios import test_chat_demo as demo
-from tests.scenarios import test_web_chat as example
-from tests.scenarios.test_chat_demo import AWAY, chat, line, say, window
-from tests.support.browser import PHONE, visiting
+from tests.scenarios import demo_page as demo
+from tests.scenarios import web_chat_page as example
+from tests.scenarios.demo_page import button, chat, line, operator, say, window, write_to_lunch
+from tests.support.browser import AWAY, PHONE, visiting
 from tests.support.checker import Answered, Asked, checker
-from tests.support.server import ServerProcess
 from wukong.client import AdminClient, ChannelType, text_payload
 
 pytestmark = pytest.mark.timeout(180)
-
-
-def operator(server: ServerProcess) -> AdminClient:
-    return AdminClient(server.http_url, (server.data_dir / "operator.token").read_text())
 
 
 async def change(admin: AdminClient, uid: str, group: str, seq: int, words: str | None) -> None:
@@ -34,15 +29,6 @@ async def change(admin: AdminClient, uid: str, group: str, seq: int, words: str 
         body |= {"expected_version": message.get("version", "0"), "expected_content_epoch": "0", "request_id": words}
         body["payload"] = base64.b64encode(text_payload(words)).decode()
     await admin.call("POST", "/message/revoke" if words is None else "/message/update", body=body)
-
-
-async def write_to_lunch(admin: AdminClient, uid: str, *texts: str, group: str = "lunch") -> None:
-    for words in texts:
-        await admin.send_message(group, ChannelType.GROUP, text_payload(words), from_uid=uid)
-
-
-def button(place: Locator, name: str) -> Locator:
-    return place.get_by_role("button", name=name, exact=True)
 
 
 async def test_the_demo_shows_edits_and_recalls_everywhere_also_after_a_reconnect(

@@ -10,14 +10,14 @@ from urllib.request import urlopen
 
 import pytest
 
+from tests.scenarios.backups import started, wukong
 from tests.scenarios.conftest import Clients, open_clients
-from tests.scenarios.test_backup import started, wukong
-from tests.scenarios.test_pre_send_hooks import judge
-from tests.support.checker import checker
+from tests.scenarios.hints import data_of, switch_hints
+from tests.support.checker import checker, judge
 from tests.support.http import Api, ApiError, open_api, payload_of
 from tests.support.released import released_program
 from tests.support.server import ROOT, ServerProcess
-from tests.support.wire import GROUP, PERSON, Client, Kind, fence, unique
+from tests.support.wire import GROUP, PERSON, Kind, fence, unique
 from wukong.limits import MAX_PAYLOAD_BYTES
 from wukong.protocol.edit_hints import READY, UPDATED
 
@@ -34,18 +34,6 @@ async def edit(api: Api, message: dict[str, Any], payload: bytes, version: int =
     expected = {"expected_version": str(version), "expected_content_epoch": str(epoch)}
     body = {**message, **expected, "request_id": payload[:9].decode(), "payload": b64encode(payload).decode()}
     return await api.post("/message/update", body)
-
-
-def data_of(client: Client, event_type: str) -> list[Any]:
-    return [json.loads(event.data) for event in client.events if event.type == event_type]
-
-
-async def switch_hints(client: Client, *, enabled: bool = True) -> bool:
-    """Request hints, or end them. Returns whether the server sends any."""
-    known = len(data_of(client, READY))
-    client.send_event("message_updates.enable", json.dumps({"enabled": enabled}).encode())
-    await client.until(lambda: len(data_of(client, READY)) > known)
-    return data_of(client, READY)[-1]["enabled"]
 
 
 @pytest.mark.parametrize("kind", [GROUP, PERSON])

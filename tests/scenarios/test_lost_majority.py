@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.scenarios.test_backup import GROUPS, Load, check_use, fill, until, wukong
+from tests.scenarios.backups import GROUPS, Load, check_use, fill, until, wukong
 from tests.support.cluster import ClusterProcesses, NodeProcess, running_cluster
 from tests.support.http import open_api, payload_of
 from tests.support.server import changed

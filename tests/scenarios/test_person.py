@@ -7,7 +7,7 @@ import aiohttp
 import pytest
 from playwright.async_api import Browser, expect
 
-from tests.scenarios.test_console import log_in, open_page
+from tests.scenarios.console_page import log_in, open_page
 from tests.support.browser import visiting
 from tests.support.http import Api
 from tests.support.server import ServerProcess, free_ports

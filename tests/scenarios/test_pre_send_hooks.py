@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.scenarios.conftest import Clients, open_clients
-from tests.support.checker import Answered, Asked, Checker, checker, stored_instead
+from tests.support.checker import Answered, Asked, Checker, checker, judge, stored_instead
 from tests.support.http import open_api, payload_of
 from tests.support.server import ServerProcess, changed
 from tests.support.wire import PERSON, SUCCESS, Kind, Unanswered, unique
@@ -33,13 +33,6 @@ async def started(own_server: Servers, *entries: dict[str, Any], before: str = "
     server.before = before
     await asyncio.to_thread(server.start)
     return server
-
-
-async def judge(asked: Asked) -> Answered:
-    """Bad words are starred, and worse ones refused."""
-    if b"worse" in asked.payload:
-        return Answered({"reason": 13})
-    return stored_instead(asked.payload.replace(b"bad", b"***")) if b"bad" in asked.payload else Answered()
 
 
 @pytest.mark.parametrize("workers", [0, 1])

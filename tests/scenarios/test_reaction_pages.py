@@ -7,8 +7,7 @@ from typing import Any
 import pytest
 from playwright.async_api import Browser, expect
 
-from tests.scenarios.test_chat_demo import chat, line, running, say, window
-from tests.scenarios.test_editing_pages import button, operator, write_to_lunch
+from tests.scenarios.demo_page import button, chat, line, operator, running, say, window, write_to_lunch
 from tests.support.browser import PHONE, visiting
 from wukong.client import ChannelType
 

@@ -4,7 +4,7 @@ import asyncio
 from pathlib import Path
 
 from tests.scenarios.conftest import open_clients
-from tests.scenarios.test_edits import data_of, switch_hints
+from tests.scenarios.hints import data_of, switch_hints
 from tests.support.cluster import running_cluster
 from tests.support.http import open_api
 from tests.support.wire import GROUP, fence

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from tests.scenarios.backups import wukong
 from tests.scenarios.conftest import open_clients
-from tests.scenarios.test_backup import wukong
 from tests.support.cluster import running_cluster
 from tests.support.forker import run_wukong
 from tests.support.http import Api, open_api, payload_of

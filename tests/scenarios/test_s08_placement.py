@@ -7,30 +7,12 @@ import aiohttp
 import pytest
 
 from tests.scenarios.conftest import Clients
-from tests.scenarios.room import Room
+from tests.scenarios.room import Room, lead, room_in_slot
 from tests.support.cluster import ClusterProcesses
 from tests.support.http import Api, open_api
 from tests.support.wire import SUCCESS, Client, Kind, fence, unique
 
 LANES = 8
-
-
-def room_in_slot(cluster: ClusterProcesses, api: Api, slot: int) -> Room:
-    while cluster.slot((room := Room(api)).id) != slot:
-        pass
-    return room
-
-
-async def lead(cluster: ClusterProcesses, slot: int, node: int) -> None:
-    """Have a node lead a slot."""
-    # Asked again: a leader that cannot hand over in this moment does not remember it.
-    async with asyncio.timeout(30), open_api(cluster[1].http_url) as api:
-        while (await asyncio.to_thread(cluster.leaders, asked=node))[slot] != node:
-            await api.post("/cluster/transfer", {"slot": slot, "node": node})
-            for _ in range(20):
-                await asyncio.sleep(0.05)
-                if (await asyncio.to_thread(cluster.leaders, asked=node))[slot] == node:
-                    return
 
 
 @pytest.mark.parametrize("leader", [1, 2, 3])

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -12,54 +11,16 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from playwright.async_api import Browser, Locator, Page, Route, expect
 
-from tests.scenarios.test_chat_demo import AWAY, FixedPorts
-from tests.support.browser import PHONE, Visit, visiting
-from tests.support.server import ROOT, free_ports
+from tests.scenarios.web_chat_page import TOKEN, log_in, running, two
+from tests.support.browser import AWAY, Visit, visiting
 from wukong.client import AdminClient, ChannelType, text_payload
 
 pytestmark = pytest.mark.timeout(120)
-TOKEN = "a-back-end-s-token"
-
-
-@contextlib.asynccontextmanager
-async def running(directory: Path) -> AsyncIterator[tuple[FixedPorts, str]]:
-    """The server, and the page's address."""
-    server = FixedPorts(directory, {"tokenAuthOn": True, "managerToken": TOKEN, "external": {"ip": "127.0.0.1"}})
-    await asyncio.to_thread(server.start)
-    [port] = free_ports(1)
-    options = ["--api", server.http_url, "--token", TOKEN, "--port", str(port)]
-    program = await asyncio.create_subprocess_exec(
-        sys.executable, "-u", "examples/web_chat.py", *options, cwd=ROOT, stdout=asyncio.subprocess.PIPE
-    )
-    try:
-        assert program.stdout is not None
-        assert b"Running on" in await program.stdout.readline()
-        yield server, f"http://127.0.0.1:{port}/"
-    finally:
-        program.terminate()
-        await program.wait()
-        if server.is_running:
-            await asyncio.to_thread(server.stop)
-
-
-async def log_in(page: Page, url: str, name: str) -> None:
-    await page.goto(url)
-    await page.get_by_label("Your name").fill(name)
-    await page.keyboard.press("Enter")
-    await expect(page.get_by_role("status")).to_contain_text(f"{name} connected")
 
 
 async def say(page: Page, words: str) -> None:
     await page.get_by_label("Message", exact=True).fill(words)
     await page.keyboard.press("Enter")
-
-
-@contextlib.asynccontextmanager
-async def two(browser: Browser, url: str) -> AsyncIterator[tuple[Visit, Visit]]:
-    async with visiting(browser) as alice, visiting(browser, size=PHONE) as bob:
-        await log_in(alice.page, url, "alice")
-        await log_in(bob.page, url, "bob")
-        yield alice, bob
 
 
 async def test_two_people_talk_and_find_everything_again_in_a_second_tab_and_after_a_restart(

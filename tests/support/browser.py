@@ -127,3 +127,7 @@ async def visiting(
         yield Visit(await context.new_page(), forgiven)
     finally:
         await context.close()
+
+
+# While the server is away, the browser says that it cannot be reached.
+AWAY = r"ERR_CONNECTION_REFUSED|WebSocket connection to|ERR_CONNECTION_RESET|ERR_EMPTY_RESPONSE|ERR_FAILED"

@@ -86,3 +86,10 @@ async def checker() -> AsyncIterator[Checker]:
         yield made
     finally:
         await made.close()
+
+
+async def judge(asked: Asked) -> Answered:
+    """Bad words are starred, and worse ones refused."""
+    if b"worse" in asked.payload:
+        return Answered({"reason": 13})
+    return stored_instead(asked.payload.replace(b"bad", b"***")) if b"bad" in asked.payload else Answered()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.api.calls import Api
-from tests.search.test_indexer import World
+from tests.search.environment import World
 from wukong.api.v2_console.search_plugin import highlight
 from wukong.channel.commands import PutChannel
 from wukong.channel.ids import ChannelId

@@ -6,7 +6,7 @@ import re
 import subprocess
 import sys
 
-from tests.cli.chat.test_session import Script
+from tests.cli.chat.script import Script
 from tests.cli.conftest import RunWukong, json_output
 from tests.support.server import ROOT, ServerProcess
 from tests.support.wire import unique
