@@ -1,16 +1,18 @@
 // Renders the API's OpenAPI document, without requests to other servers. The details of a route are rendered when it is opened.
 // scripts/generate-api-docs embeds the document into the page; then requests cannot be tried out.
 const TOKEN = "wukong-token";
-const OLD = "not for new programs";
+const THEME = "wukong.theme";
+const DEFAULT_SERVER = "http://127.0.0.1:5001/";
 const byId = (id) => document.getElementById(id);
 const page = byId("page");
 const embedded = byId("document");
 let api;
+let groups = [];
 
 /** Create an element with properties and children. */
 function element(name, properties = {}, ...children) {
   const made = Object.assign(document.createElement(name), properties);
-  made.append(...children.filter((child) => child !== undefined));
+  made.append(...children.filter(Boolean));
   return made;
 }
 
@@ -38,109 +40,196 @@ const formatMarkdown = (text) => text.split("\n\n").map((part) => part.startsWit
   ? element("ul", {}, ...part.slice(2).split("\n- ").map((item) => element("li", {}, ...formatText(item))))
   : element("p", {}, ...formatText(part)));
 
+const badge = (text, tone = "") => element("span", { className: `badge ${tone}`, textContent: text });
+const heading = (text) => element("h3", { textContent: text });
+const codeBlock = (text) => element("pre", { textContent: text });
+
 function fields(schema, above = []) {
-  return objectSchemas(schema).filter((shape) => !above.includes(shape)).map((shape) => element("table", {}, ...Object.entries(shape.properties).map(([name, field]) => {
-    const inner = objectSchemas(field);
-    const needed = shape.required?.includes(name) ? "needed" : field.default !== undefined && field.default !== "" && typeof field.default !== "object" ? `else ${field.default}` : "";
-    const more = inner.length && above.length < 3 ? element("details", {}, element("summary", { textContent: "fields" }), ...fields(field, [...above, shape])) : undefined;
-    return element("tr", {}, element("td", {}, element("code", { textContent: name })), element("td", { textContent: [typeOf(field), needed].filter(Boolean).join(", ") }),
-      element("td", {}, ...formatText(field.description ?? ""), more));
+  return objectSchemas(schema).filter((shape) => !above.includes(shape)).map((shape) => element("dl", { className: "fields" }, ...Object.entries(shape.properties).map(([name, field]) => {
+    const isRequired = shape.required?.includes(name);
+    const hasDefault = !isRequired && field.default !== undefined && field.default !== "" && typeof field.default !== "object";
+    const inner = objectSchemas(field).length && above.length < 3 ? fields(field, [...above, shape]) : [];
+    return element("div", {},
+      element("dt", {}, element("code", { textContent: name }), element("small", {}, typeOf(field), hasDefault && `, default ${field.default}`, isRequired && element("b", { textContent: " required" }))),
+      element("dd", {}, ...formatText(field.description ?? "")),
+      inner.length > 0 && element("dd", { className: "inner" }, element("details", {}, element("summary", { textContent: `Fields of ${name}` }), ...inner)));
   })));
 }
 
-function tryOut(verb, path, route, body) {
-  const query = element("input", { value: path + (route.parameters ?? []).filter((each) => each.in === "query" && each.required).map((each, index) => `${index ? "&" : "?"}${each.name}=`).join(""), ariaLabel: "Address" });
-  const text = body && element("textarea", { rows: 5, spellcheck: false, ariaLabel: "Body", value: JSON.stringify(body.example ?? {}, null, 1) });
-  const answer = element("pre", { hidden: true });
-  answer.setAttribute("role", "status");
-  const form = element("form", {}, query, text, element("button", { textContent: "Send" }), answer);
+/** A route's path with the query of its example, and with its required fields. */
+function exampleAddress(path, route) {
+  const query = (route.parameters ?? []).filter((each) => each.in === "query" && (each.required || "example" in each));
+  return query.length ? `${path}?${new URLSearchParams(query.map((each) => [each.name, each.example ?? ""]))}` : path;
+}
+
+function curlCommand(verb, address, body) {
+  const url = `${embedded ? DEFAULT_SERVER : new URL(".", location)}${address.slice(1)}`;
+  const method = verb === "head" ? " -I" : verb === (body ? "post" : "get") ? "" : ` -X ${verb.toUpperCase()}`;
+  const data = body ? ` \\\n  -d '${JSON.stringify(body.example ?? {}).replaceAll("'", "'\\''")}'` : "";
+  return `curl${method} -H "token: $TOKEN" \\\n  '${url}'${data}`;
+}
+
+/** Indent a JSON text. Message ids are too long for JavaScript's numbers, so numbers keep their digits, or the text stays. */
+function indentJson(text) {
+  try {
+    return JSON.stringify(JSON.parse(text, (_, value, context) => (typeof value === "number" ? JSON.rawJSON(context.source) : value)), null, 2);
+  } catch {
+    return text;
+  }
+}
+
+function tryOut(verb, address, body) {
+  const query = element("input", { value: address, spellcheck: false, ariaLabel: "Address" });
+  const example = JSON.stringify(body?.example ?? {}, null, 2);
+  const text = body && element("textarea", { rows: Math.min(14, Math.max(3, example.split("\n").length)), spellcheck: false, ariaLabel: "Body", value: example });
+  const answer = element("div", { role: "status" });
+  const form = element("form", {}, query, text, element("button", { className: "primary", textContent: "Send" }), answer);
   form.addEventListener("submit", async (event) => {
     event.preventDefault();
-    answer.hidden = false;
-    answer.textContent = "…";
+    answer.replaceChildren("…");
     try {
       const response = await request(`.${query.value}`, { method: verb.toUpperCase(), body: text?.value });
-      const content = await response.text();
-      let shown = content;
-      try { shown = JSON.stringify(JSON.parse(content.replace(/([:[,]\s*)(\d{16,})/g, '$1"$2"')), null, 1); } catch { /* no JSON */ }
-      answer.textContent = `${response.status}\n${shown}`;
+      answer.replaceChildren(badge(`HTTP ${response.status}`, response.ok ? "good" : "bad"), codeBlock(indentJson(await response.text())));
     } catch (error) {
-      answer.textContent = error.message;
+      answer.replaceChildren(badge(error.message, "bad"));
     }
   });
-  return element("details", {}, element("summary", { textContent: "Try it here" }), form);
+  return form;
 }
 
-function routeDetails(verb, path, route, isWebhook) {
+function responseDetails([status, each]) {
+  const answer = resolveRef(each), content = Object.values(answer.content ?? {})[0];
+  const tone = status < 300 ? "good" : status < 400 ? "" : "warn";
+  return element("details", { className: "response", open: status === "200" }, element("summary", {}, badge(status, tone), ` ${answer.description ?? ""}`),
+    ...fields(content?.schema), content?.example && codeBlock(JSON.stringify(content.example, null, 2)));
+}
+
+/** The first sentence of a summary, without the remarks that only the details show. */
+const shortSummary = (route) => route.summary.replace(/ \(not in WuKongIM[^)]*\)|; for operators/g, "").split(/\. (?=[A-Z`])/)[0];
+
+function routeDetails(verb, path, route) {
   const body = route.requestBody?.content?.["application/json"];
-  const parts = [element("div", {}, ...formatMarkdown(route.description ?? ""))];
-  if (route.parameters?.length) parts.push(element("h3", { textContent: "Query" }), ...fields({ properties: Object.fromEntries(route.parameters.map((each) => [each.name, { ...resolveRef(each.schema), description: each.description }])), required: route.parameters.filter((each) => each.required).map((each) => each.name) }));
-  if (body) parts.push(element("h3", { textContent: "Body" }), ...fields(body.schema));
-  if (body?.example && !isWebhook) parts.push(element("pre", { textContent: `curl -H "token: $TOKEN" ${new URL(`.${path}`, location)} \\\n  -d '${JSON.stringify(body.example)}'` }));
-  for (const [status, each] of Object.entries(route.responses ?? {})) {
-    const answer = resolveRef(each), content = Object.values(answer.content ?? {})[0];
-    const inside = [...fields(content?.schema), content?.example && element("pre", { textContent: JSON.stringify(content.example, null, 1) })];
-    parts.push(element("details", { open: status === "200" }, element("summary", {}, element("b", { textContent: `${status} ` }), answer.description ?? ""), ...inside));
+  const text = [shortSummary(route) !== route.summary && `${route.summary}.`, route.description].filter(Boolean).flatMap(formatMarkdown);
+  const reference = element("div", {}, ...text);
+  if (route.responses[403]?.$ref) reference.append(element("p", {}, ...formatText("The header `token` must contain `managerToken` or the content of `operator.token`.")));
+  if (route.parameters?.length) {
+    const properties = Object.fromEntries(route.parameters.map((each) => [each.name, { ...resolveRef(each.schema), description: each.description }]));
+    reference.append(heading("Parameters"), ...fields({ properties, required: route.parameters.filter((each) => each.required).map((each) => each.name) }));
   }
-  if (!isWebhook && !embedded) parts.push(tryOut(verb, path, route, body));
-  return element("div", {}, ...parts);
+  if (body) reference.append(heading("Body"), ...(objectSchemas(body.schema).length ? fields(body.schema) : [element("p", { textContent: typeOf(body.schema) })]));
+  reference.append(heading("Responses"), ...Object.entries(route.responses).map(responseDetails));
+  const address = exampleAddress(path, route);
+  const example = element("div", {}, heading("Example"), codeBlock(verb === "event" ? JSON.stringify(body.example, null, 2) : curlCommand(verb, address, body)));
+  if (verb !== "event" && !embedded) example.append(heading("Try it here"), tryOut(verb, address, body));
+  return element("div", { className: "route-details" }, reference, example);
 }
 
-function section(name, text, routes, isWebhook = false) {
-  byId("toc").append(element("a", { href: `#${name}`, textContent: name }));
-  const made = element("section", {}, element("h2", { id: name, textContent: name }), element("p", { className: "muted", textContent: text }));
-  for (const [verb, path, route] of routes) {
-    const one = element("details", { id: isWebhook ? path : `${verb}${path}` }, element("summary", {}, element("span", { className: "verb", textContent: isWebhook ? "event" : verb.toUpperCase() }), element("code", { textContent: path }), ` ${route.summary ?? ""}`));
-    one.dataset.words = `${path} ${route.summary}`.toLowerCase();
-    one.addEventListener("toggle", () => {
-      if (one.open && one.children.length === 1) one.append(routeDetails(verb, path, route, isWebhook));
-      if (one.open) history.replaceState(null, "", `#${one.id}`);
-    });
-    made.append(one);
-  }
-  page.append(made);
+function routeRow([verb, path, route]) {
+  const row = element("details", { className: "route", id: verb === "event" ? path : `${verb}${path}` }, element("summary", {},
+    badge(verb.toUpperCase(), { get: "", head: "", event: "warn" }[verb] ?? "good"),
+    element("code", { className: "path", textContent: path }),
+    element("span", {}, ...formatText(shortSummary(route)))));
+  row.dataset.words = `${verb} ${path} ${route.summary} ${route.tags}`.toLowerCase();
+  row.addEventListener("toggle", () => {
+    if (row.open && row.children.length === 1) row.append(routeDetails(verb, path, route));
+    if (row.open) history.replaceState(null, "", `#${row.id}`);
+  });
+  return row;
 }
 
-const all = (paths) => Object.entries(paths).flatMap(([path, verbs]) => Object.entries(verbs).map(([verb, route]) => [verb, path, route]));
+/** The card of a group of routes, and its link in the navigation. */
+function routeGroup({ name, description }, routes) {
+  const id = name.toLowerCase().replace(/\W+/g, "-");
+  const header = element("header", {}, element("h2", { textContent: name }), element("p", { className: "muted" }, ...formatText(description)));
+  const card = element("section", { className: "card", id }, header, ...routes.filter(([, , route]) => route.tags[0] === name).map(routeRow));
+  return { card, link: element("a", { href: `#${id}`, textContent: name }) };
+}
 
 async function load() {
-  const answer = await request("docs/openapi.json");
-  if (answer.ok) return answer.json();
-  const why = answer.status === 401 ? "Enter the server's managerToken on the left." : `The server answers HTTP ${answer.status}.`;
-  page.replaceChildren(element("p", { role: "alert", textContent: why }));
+  let why;
+  try {
+    const answer = await request("docs/openapi.json");
+    if (answer.ok) return await answer.json();
+    why = answer.status === 401 ? "Enter the server's managerToken to see the routes." : `The server answers HTTP ${answer.status}.`;
+  } catch {
+    why = "The server does not answer.";
+  }
+  page.replaceChildren(element("p", { className: "notice warn", role: "alert", textContent: why }));
+  byId("toc").replaceChildren();
+  groups = [];
   byId("token").focus();
 }
 
 async function show() {
   api = embedded ? JSON.parse(embedded.textContent) : await load();
-  if (!api) return;
-  page.replaceChildren();
-  byId("toc").replaceChildren();
-  page.append(element("h1", { textContent: `${api.info.title} ${api.info.version}` }), element("details", {}, element("summary", { textContent: "General rules for all routes" }), ...formatMarkdown(api.info.description)));
-  const routes = all(api.paths);
-  for (const tag of api.tags) section(tag.name, tag.description, routes.filter(([, , route]) => route.tags?.[0] === tag.name && tag.name !== OLD));
-  section("webhooks", "Requests that the server sends to your back end", all(api.webhooks ?? {}), true);
-  const old = routes.filter(([, , route]) => route.tags?.[0] === OLD);
-  if (old.length) section(OLD, "Kept for programs written for WuKongIM", old);
   page.removeAttribute("aria-busy");
-  const wanted = document.getElementById(decodeURIComponent(location.hash.slice(1)));
-  if (wanted) {
-    wanted.open = true;
-    wanted.scrollIntoView();
-  }
+  if (!api) return;
+  const routes = [
+    ...Object.entries(api.webhooks).map(([name, { post }]) => ["event", name, post]),
+    ...Object.entries(api.paths).flatMap(([path, verbs]) => Object.entries(verbs).map(([verb, route]) => [verb, path, route])),
+  ];
+  groups = api.tags.map((tag) => routeGroup(tag, routes));
+  byId("toc").replaceChildren(...groups.map(({ link }) => link));
+  page.replaceChildren(
+    element("h1", {}, `${api.info.title} `, badge(api.info.version)),
+    element("details", { className: "card rules" }, element("summary", { textContent: "Rules for all routes: token, JSON, errors" }), ...formatMarkdown(api.info.description)),
+    element("p", { className: "notice", id: "no-match", hidden: true, textContent: "No route matches. Try a part of a path, or another word." }),
+    ...groups.map(({ card }) => card));
+  openLinked();
+  filterRoutes();
 }
 
-byId("find").addEventListener("input", ({ target }) => {
-  const words = target.value.toLowerCase().split(/\s+/);
-  for (const part of page.querySelectorAll("section")) {
-    const found = [...part.querySelectorAll(":scope > details")].filter((one) => !(one.hidden = !words.every((word) => one.dataset.words.includes(word))));
-    part.hidden = !found.length;
+/** Show the route or group that the address names. */
+function openLinked() {
+  const wanted = byId(decodeURIComponent(location.hash.slice(1)));
+  if (!wanted) return;
+  if (wanted.closest("[hidden]")) {
+    byId("find").value = "";
+    filterRoutes();
   }
+  wanted.open = true;
+  wanted.scrollIntoView();
+}
+
+function filterRoutes() {
+  if (!groups.length) return;
+  const words = byId("find").value.toLowerCase().split(/\s+/);
+  for (const { card, link } of groups) {
+    for (const row of card.querySelectorAll(".route")) row.hidden = !words.every((word) => row.dataset.words.includes(word));
+    card.hidden = link.hidden = !card.querySelector(".route:not([hidden])");
+  }
+  byId("no-match").hidden = groups.some(({ card }) => !card.hidden);
+  markCurrentGroup();
+}
+
+function markCurrentGroup() {
+  const current = groups.find(({ card }) => card.getBoundingClientRect().bottom > 80);
+  for (const { link } of groups) link.ariaCurrent = link === current?.link ? "true" : null;
+}
+
+/** chosen: "light" or "dark"; null for the system's theme. */
+function setTheme(chosen) {
+  const isDark = chosen ? chosen === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+  document.documentElement.style.colorScheme = chosen ?? "";
+  byId("theme").textContent = isDark ? "Light" : "Dark";
+}
+
+setTheme(sessionStorage.getItem(THEME));
+byId("theme").addEventListener("click", ({ target }) => {
+  sessionStorage.setItem(THEME, target.textContent.toLowerCase());
+  setTheme(sessionStorage.getItem(THEME));
+});
+addEventListener("hashchange", openLinked);
+addEventListener("scroll", markCurrentGroup, { passive: true });
+byId("find").addEventListener("input", () => {
+  scrollTo(0, 0);
+  filterRoutes();
 });
 byId("token").hidden = Boolean(embedded);
 byId("token").value = sessionStorage.getItem(TOKEN) ?? "";
 byId("token").addEventListener("change", ({ target }) => {
   sessionStorage.setItem(TOKEN, target.value.trim());
-  show();
+  // Rendering again would discard what the user has typed into a route's form.
+  if (!api) show();
 });
 show();
