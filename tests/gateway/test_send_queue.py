@@ -36,6 +36,17 @@ async def test_a_single_message_is_written_immediately(env: Environment, monkeyp
     assert (await client.recv()).message_seq == 1
 
 
+async def test_the_first_sendack_of_a_turn_is_written_immediately(
+    env: Environment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await log_in(env)
+    writes = watch_writes(env, monkeypatch)
+    for number in range(1, 11):
+        env.gateway.sendack(1, Sendack(0, number, number, number, 1))
+        assert writes == {1: [1] * number}
+        await asyncio.sleep(0)
+
+
 async def test_frames_queued_together_share_one_write(
     make_env: MakeEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -96,9 +96,17 @@ class LatencyProbes:
         """Record when a sampled message's sender got the answer, or with answered=False drop the probe after a failure.
 
         Its delivery may still be timed afterwards."""
+        self.discard(probe)
+        if answered:
+            self.record_answered(probe)
+
+    def record_answered(self, probe: LatencyProbe) -> None:
+        """Record the time at which a sampled message's sender got the answer."""
+        probe.answered_at = self.monotonic()
+        if probe.session:
+            self.send_s.observe(probe.answered_at - probe.received_at)
+
+    def discard(self, probe: LatencyProbe) -> None:
+        """Stop waiting for the fan-out of a sampled message, which may have been refused."""
         if self.open.get(probe.client_msg_no) is probe:
             del self.open[probe.client_msg_no]
-        if answered:
-            probe.answered_at = self.monotonic()
-            if probe.session:
-                self.send_s.observe(probe.answered_at - probe.received_at)

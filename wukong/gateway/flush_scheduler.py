@@ -88,6 +88,13 @@ class FlushScheduler:
             self._is_scheduled = True
             self._loop.call_soon(self._run)
 
+    def count_direct_write(self) -> None:
+        """Count a write that skips the queue. After the last one, the next iteration of the event loop allows more."""
+        self.direct_writes_left -= 1
+        if not self.direct_writes_left and not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.call_soon(self._run)
+
     def call_when_written(self, callback: Callable[[], None]) -> None:
         """Call back when all sessions that have frames to write now were flushed once."""
         # One queue after the other, because a session may move to a later one meanwhile.

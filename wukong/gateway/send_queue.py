@@ -109,7 +109,7 @@ class SendQueue:
         if self._can_flush and self._items is None:
             scheduler = self._context.flush_scheduler
             if scheduler.direct_writes_left > 0 and size_bytes <= LARGE_WRITE_BYTES:
-                scheduler.direct_writes_left -= 1
+                scheduler.count_direct_write()
                 frame = self._encode(push)
                 if frame is not None:
                     self.write_now(frame)
@@ -129,7 +129,7 @@ class SendQueue:
         A queued one is written with this iteration's other frames."""
         scheduler = self._context.flush_scheduler
         if self._items is None and scheduler.direct_writes_left > 0 and not self.is_paused:
-            scheduler.direct_writes_left -= 1
+            scheduler.count_direct_write()
             self.write_now(frame)
             return False
         if self._items is not None or not self._can_flush:
