@@ -95,9 +95,9 @@ async def traffic(server: ServerProcess, manager_port: int) -> Seen:
         await api.post("/channel", {"channel_id": "g", "channel_type": 2, "subscribers": uids})
         clients = [Client(uid, Kind.TCP, token=USER_TOKEN) for uid in uids]
         for client in clients:
-            await client.open("127.0.0.1", server.tcp_port, http)
+            await client.open("127.0.0.1", server.tcp_port)
         with pytest.raises(LoginRefused):
-            await Client("ann", Kind.TCP, token=WRONG_TOKEN).open("127.0.0.1", server.tcp_port, http)
+            await Client("ann", Kind.TCP, token=WRONG_TOKEN).open("127.0.0.1", server.tcp_port)
         ann, *others = clients
         await asyncio.gather(*(ann.send("g", PAYLOAD) for _ in range(SENDS)))
         assert (await ann.send("strangers", PAYLOAD)).reason_code != 1

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 import uvloop
 
-from tests.gateway.client import Client
 from tests.gateway.fakes import FakeSessions
+from tests.support.connection import Connection
 from tests.support.ports import free_port
 from wukong.clock import SystemClock
 from wukong.clock import cancel_and_wait as cancel_tasks
@@ -107,7 +107,7 @@ class Environment:
     def __init__(self) -> None:
         self.nodes: list[Node] = []
         self.fronts: list[RunningFront] = []
-        self.clients: list[Client] = []
+        self.clients: list[Connection] = []
 
     async def node(self, number: int, port: int = 0) -> Node:
         node = Node(number)
@@ -121,8 +121,8 @@ class Environment:
         await front.start()
         return front
 
-    async def connect(self, front: RunningFront, uid: str, kind: str = "tcp") -> Client:
-        client = await Client.open(kind, front.ports[kind])
+    async def connect(self, front: RunningFront, uid: str, kind: str = "tcp") -> Connection:
+        client = await Connection.open(kind, front.ports[kind])
         self.clients.append(client)
         assert (await client.login(uid)).reason_code == 1
         return client

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from tests.fronts.conftest import SECRET, Environment, wait_until
-from tests.gateway.client import Client, Closed
 from tests.gateway.fakes import group_view
+from tests.support.connection import Closed, Connection
 from tests.support.proxy import PASS, STALL, Flow, Way
 from wukong.channel.ids import ChannelId
 from wukong.cluster.links.handshake import front_secret
@@ -66,7 +66,7 @@ async def test_clients_of_a_front_exchange_messages(env: Environment, secret: st
     )
 
 
-async def expect_disconnect(*clients: Client) -> None:
+async def expect_disconnect(*clients: Connection) -> None:
     for client in clients:
         with pytest.raises(DISCONNECTED):
             while True:
@@ -102,7 +102,7 @@ async def test_a_front_reconnects_to_a_restarted_node_without_its_old_clients(en
     await node.stop()
     await expect_disconnect(alice)
     with pytest.raises(OSError):
-        await Client.open("tcp", front.ports["tcp"])
+        await Connection.open("tcp", front.ports["tcp"])
     assert "cannot be reached" in front.front.problem or "ended" in front.front.problem
     again = await env.node(1, node.port)
     await front.serves()

@@ -2,8 +2,8 @@
 
 import asyncio
 
-from tests.gateway.client import Client
 from tests.gateway.conftest import Environment, MakeEnvironment
+from tests.support.connection import Connection
 from wukong.protocol.packets import Sendack
 
 
@@ -141,7 +141,7 @@ async def test_a_closing_client_that_does_not_read_is_aborted_after_the_linger_t
 
 
 async def test_many_clients_that_time_out_together_are_all_closed(env: Environment) -> None:
-    clients: list[Client] = [await env.logged_in(f"u{index}") for index in range(50)]
+    clients: list[Connection] = [await env.logged_in(f"u{index}") for index in range(50)]
     env.clock.advance(1_000)
     for client in clients:
         await client.expect_close()

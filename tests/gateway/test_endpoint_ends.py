@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.gateway.client import Client
 from tests.gateway.conftest import Environment, MakeEnvironment
+from tests.support.connection import Connection
 from wukong.dispatch.login import (
     CLIENT_CLOSED,
     CONNECTION_LOST,
@@ -40,7 +40,7 @@ async def test_reasons_of_sessions_that_clients_end(env: Environment) -> None:
     ids=["idle", "protocol", "kicked", "replaced", "disconnected", "all disconnected"],
 )
 async def test_reasons_of_sessions_that_the_server_ends(
-    make_env: MakeEnvironment, end_session: Callable[[Environment, Client], object], reason: str
+    make_env: MakeEnvironment, end_session: Callable[[Environment, Connection], object], reason: str
 ) -> None:
     env = await make_env(idle_timeout_ms=60_000)
     client = await env.logged_in()

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from tests.gateway.client import websocket_frame as frame
+from tests.support.connection import websocket_frame as frame
 from wukong.gateway.frames import BINARY, TEXT, FrameReader, close_frame, frame_header, unmask
 from wukong.limits import MIB
 

@@ -5,8 +5,8 @@ import socket
 
 import pytest
 
-from tests.gateway.client import connect_packet
 from tests.gateway.conftest import Environment, MakeEnvironment
+from tests.support.connection import connect_packet
 from wukong.protocol.codec import encode
 from wukong.protocol.packets import Sendack
 

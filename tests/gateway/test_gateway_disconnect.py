@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from tests.gateway.client import Client, Closed
 from tests.gateway.conftest import Environment, log_in, watch_writes
 from tests.gateway.fakes import make_view
+from tests.support.connection import Closed, Connection
 from wukong.gateway.tcp import TcpWriter
 from wukong.gateway.websocket import WebSocket
 
 
-async def read_until_close(client: Client) -> list[bytes]:
+async def read_until_close(client: Connection) -> list[bytes]:
     """Return all messages up to the close."""
     got = []
     with suppress(Closed):

@@ -5,9 +5,9 @@ import logging
 
 import pytest
 
-from tests.gateway.client import Closed
 from tests.gateway.conftest import Environment, MakeEnvironment, log_in, watch_writes
 from tests.gateway.fakes import make_view
+from tests.support.connection import Closed
 from wukong.constants import RED_DOT
 from wukong.dispatch.login import KICKED
 from wukong.protocol.codec import encode
@@ -22,7 +22,7 @@ async def test_a_message_is_encrypted_for_every_receiver(env: Environment) -> No
         recv = await client.recv()
         assert recv.payload == b"to all"
         assert (recv.message_id, recv.message_seq, recv.from_uid, recv.flags) == (5001, 1, "bob", RED_DOT)
-        assert recv.setting == (0x82 if client.wire.version >= 5 else 0x80)
+        assert recv.setting == (0x82 if client.version >= 5 else 0x80)
     info = await env.session_info(5)
     assert info.out_messages == 2
     assert env.gateway.counters.out_messages == 10

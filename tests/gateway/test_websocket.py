@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.gateway.client import Client, Closed, upgrade_request, websocket_frame
 from tests.gateway.conftest import Environment
+from tests.support.connection import Closed, Connection, upgrade_request, websocket_frame
 from wukong.protocol.codec import encode
 from wukong.protocol.packets import Connect, Ping, Pong
 
@@ -44,7 +44,7 @@ async def test_the_upgrade_and_the_connect_may_arrive_together(env: Environment)
         env, upgrade_request() + websocket_frame(connect) + websocket_frame(b"\x70")[:3]
     )
     await reader.readuntil(b"\r\n\r\n")
-    client = Client("ws", reader, writer)
+    client = Connection("ws", reader, writer)
     env.clients.append(client)
     await client.packet()
 

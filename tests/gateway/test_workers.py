@@ -15,9 +15,9 @@ from typing import Any
 
 import pytest
 
-from tests.gateway.client import Client, Closed, connect_packet
 from tests.gateway.fakes import FakeSessions, group_view
 from tests.support.certificates import write_certificate
+from tests.support.connection import Closed, Connection, connect_packet
 from tests.support.waiting import until
 from wukong import process
 from wukong.channel.ids import ChannelId
@@ -55,7 +55,7 @@ class Environment:
         self.gateway = WorkerPool(config, clock=SystemClock(), deliveries=self.deliveries)
         self.sessions.gateway = self.gateway  # type: ignore[assignment]
         self.ports: dict[str, int] = {}
-        self.clients: list[Client] = []
+        self.clients: list[Connection] = []
 
     async def start(self) -> None:
         self.gateway.start(self.sessions)
@@ -70,14 +70,14 @@ class Environment:
     async def all_serve(self) -> None:
         await until(lambda: all(each is not None and each.is_serving for each in self.gateway._workers))
 
-    async def connect(self, uid: str, kind: str = "tcp") -> tuple[int, Client]:
+    async def connect(self, uid: str, kind: str = "tcp") -> tuple[int, Connection]:
         """Log in. Returns the session's number and the client."""
         tls = None
         if kind == "wss":
             tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             tls.check_hostname = False
             tls.verify_mode = ssl.CERT_NONE
-        client = await Client.open(kind, self.ports[kind], tls=tls)
+        client = await Connection.open(kind, self.ports[kind], tls=tls)
         self.clients.append(client)
         assert (await client.login(uid)).reason_code == 1
         return next(number for number, login in reversed(self.sessions.logins.items()) if login.uid == uid), client
@@ -237,7 +237,7 @@ async def test_an_in_process_worker_can_be_replaced(env: Environment) -> None:
 async def test_the_limit_on_unauthenticated_connections_covers_all_workers(env: Environment) -> None:
     gateway = env.gateway
     await env.connect("alice")
-    strangers = [await Client.open("tcp", env.ports["tcp"]) for _ in range(STRANGERS + 2)]
+    strangers = [await Connection.open("tcp", env.ports["tcp"]) for _ in range(STRANGERS + 2)]
     env.clients += strangers
     await until(lambda: gateway.connection_count == 1 + STRANGERS)
     assert gateway.counters.rejected == 2
@@ -247,7 +247,7 @@ async def test_a_worker_without_free_file_descriptors_keeps_its_clients(env: Env
     _, alice = await env.connect("alice")
     for index in range(COUNT):
         resource.prlimit(env.worker_of(index + 1), resource.RLIMIT_NOFILE, (24, 24))
-    env.clients += [await Client.open("tcp", env.ports["tcp"]) for _ in range(COUNT * 24)]
+    env.clients += [await Connection.open("tcp", env.ports["tcp"]) for _ in range(COUNT * 24)]
     await until(lambda: env.gateway.counters.rejected > COUNT)
     await alice.ping()
     assert env.gateway.workers_ended == 0
@@ -274,7 +274,7 @@ async def test_disconnect_all_covers_all_workers_and_pending_logins(env: Environ
 @with_and_without_processes
 async def test_the_core_controls_listeners_and_pending_logins(env: Environment) -> None:
     env.sessions.gate.clear()
-    client = await Client.open("tcp", env.ports["tcp"])
+    client = await Connection.open("tcp", env.ports["tcp"])
     env.clients.append(client)
     client.send_packet(connect_packet())
     await env.sessions.until(lambda: bool(env.sessions.logins))

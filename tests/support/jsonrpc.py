@@ -1,6 +1,5 @@
 """JSON-RPC as SDKs speak it: they read the names as they are written, and miss what is not there."""
 
-import json
 from base64 import b64decode, b64encode
 from typing import Any
 
@@ -11,7 +10,7 @@ LOGIN_ID = "login"
 _FLAGS = {"noPersist": NO_PERSIST, "redDot": RED_DOT, "syncOnce": SYNC_ONCE, "dup": DUP}
 
 
-def text_of(packet: Connect | Send | Recvack | Event) -> bytes:
+def message_of(packet: Connect | Send | Recvack | Event) -> dict[str, Any]:
     message: dict[str, Any]
     match packet:
         case Connect():
@@ -42,12 +41,11 @@ def text_of(packet: Connect | Send | Recvack | Event) -> bytes:
             message = {"method": "recvack", "params": params}
         case Event():
             message = {"method": "event", "params": {"type": packet.type, "data": packet.data.decode()}}
-    return json.dumps({"jsonrpc": "2.0", **message}).encode()
+    return {"jsonrpc": "2.0", **message}
 
 
-def packet_of(text: bytes) -> Connack | Sendack | Recv | Event | Disconnect:
+def packet_of(message: dict[str, Any]) -> Connack | Sendack | Recv | Event | Disconnect:
     """Raises ValueError for the refusal of anything but a login."""
-    message = json.loads(text)
     if message.get("id") == LOGIN_ID:
         if "error" in message:
             return Connack(message["error"]["code"])
@@ -56,7 +54,7 @@ def packet_of(text: bytes) -> Connack | Sendack | Recv | Event | Disconnect:
             login["reasonCode"], login["timeDiff"], node_id=login["nodeId"], server_version=login["serverVersion"]
         )
     if "error" in message:
-        raise ValueError(f"refused: {text.decode()}")
+        raise ValueError(f"refused: {message}")
     if "result" in message:
         sent = message["result"]
         seq, reason = sent["messageSeq"], sent["reasonCode"]

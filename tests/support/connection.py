@@ -1,23 +1,41 @@
-"""Test client with control over every byte: WKProto or JSON-RPC, over TCP or WebSocket."""
+"""The protocol client of the tests, with control over every byte: WKProto or JSON-RPC, over TCP or WebSocket.
+
+It raises AssertionError for data that no correct server sends. `wire.Client` reads from it in the background.
+"""
 
 import asyncio
 import base64
 import json
 import os
 import ssl
-from typing import Any, cast
+from collections import deque
+from typing import Any, Self, cast
 
 import pytest
 from msgspec.structs import replace
 
-from wukong.client.wire import ClientProtocol, Received, Unreadable, WireEvent
 from wukong.gateway.frames import unmask
-from wukong.protocol.codec import encode
-from wukong.protocol.crypto import ClientHandshake
+from wukong.protocol.codec import decode, encode
+from wukong.protocol.crypto import Cipher, ClientHandshake, recv_signed_text, send_signed_text
+from wukong.protocol.decoder import FrameDecoder
 from wukong.protocol.json_stream import JsonSplitter
-from wukong.protocol.packets import Connack, Connect, Packet, Ping, Pong, Recv, Send, Sendack
+from wukong.protocol.packets import (
+    Connack,
+    Connect,
+    Disconnect,
+    Event,
+    Packet,
+    PacketType,
+    Ping,
+    Pong,
+    Recv,
+    Send,
+    Sendack,
+)
 
 TIMEOUT_S = 60.0
+# One key pair serves all connections of a process, because the server's half is new for each.
+_HANDSHAKE = ClientHandshake()
 
 
 class Closed(Exception):
@@ -44,22 +62,26 @@ def websocket_frame(body: bytes, first: int = 0x82, *, masked: bool = True, mask
 
 
 def connect_packet(uid: str = "alice", token: str = "") -> Connect:
-    return Connect(5, uid, token, "d1", 0, 0, ClientHandshake().client_key)
+    return Connect(5, uid, token, "d1", 0, 0, _HANDSHAKE.client_key)
 
 
-class Client:
-    """Test client. kind: tcp, ws or wss. wire: the SDK's protocol state. pings: WebSocket PINGs received, which it does
-    not answer."""
+class Connection:
+    """A client's connection. kind: tcp, ws or wss. pings: the number of WebSocket PINGs received."""
 
     def __init__(self, kind: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.kind = kind
         self.reader = reader
         self.writer = writer
-        self.wire = ClientProtocol(handshake=None)
+        self.version = 5
         self.pings = 0
-        self._events: list[WireEvent] = []
+        self.answers_pings = False
+        self.timeout_s: float | None = TIMEOUT_S
+        self._is_encrypted = self._is_logged_in = False
+        self._cipher: Cipher | None = None
+        self._decoder = FrameDecoder()
+        self._packets: deque[Packet] = deque()
         self._texts = JsonSplitter(limit_bytes=1 << 20)
-        self._raw = b""
+        self._raw = bytearray()
 
     # Opening ---------------------------------------------------------------------------------------------------------
 
@@ -69,23 +91,28 @@ class Client:
         kind: str,
         port: int,
         *,
+        host: str = "127.0.0.1",
         before: bytes = b"",
         cut: int = 0,
         headers: str = "",
         tls: ssl.SSLContext | None = None,
-    ) -> "Client":
+    ) -> Self:
         """Connect. before: raw bytes to send first. cut: send this many of them in a packet of their own."""
-        reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
-        if cut:
-            writer.write(before[:cut])
-            await asyncio.sleep(0.02)
-        writer.write(before[cut:])
-        return await cls.upgraded(kind, reader, writer, headers)
+        reader, writer = await asyncio.open_connection(host, port, ssl=tls)
+        try:
+            if cut:
+                writer.write(before[:cut])
+                await asyncio.sleep(0.02)
+            writer.write(before[cut:])
+            return await cls.upgraded(kind, reader, writer, headers)
+        except BaseException:
+            writer.close()
+            raise
 
     @classmethod
     async def upgraded(
         cls, kind: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, headers: str = ""
-    ) -> "Client":
+    ) -> Self:
         """Create a client on an open connection, after the WebSocket handshake if needed."""
         client = cls(kind, reader, writer)
         if kind != "tcp":
@@ -98,9 +125,7 @@ class Client:
     async def login(
         self, uid: str = "alice", *, version: int = 5, device_id: str = "d1", token: str = "", device_flag: int = 0
     ) -> Connack:
-        self.wire = ClientProtocol(handshake=ClientHandshake(), version=version)
-        connect = self.wire.connect_frame(uid=uid, token=token, device_id=device_id, device_flag=device_flag, now_ms=0)
-        self.send_bytes(connect)
+        self.send_connect(Connect(version, uid, token, device_id, device_flag))
         connack = await self.packet()
         assert isinstance(connack, Connack), connack
         return connack
@@ -112,10 +137,23 @@ class Client:
         self.writer.write(data if self.kind == "tcp" else websocket_frame(data))
 
     def send_packet(self, packet: Packet) -> None:
-        self.send_bytes(encode(packet, self.wire.version))
+        self.send_bytes(encode(packet, self.version))
+
+    def send_connect(self, packet: Connect) -> None:
+        """Send a CONNECT with a client key. Payloads are encrypted after its CONNACK."""
+        self.version, self._is_encrypted = packet.version, True
+        self.send_packet(replace(packet, client_key=_HANDSHAKE.client_key))
+
+    def frame(self, packet: Packet) -> bytes:
+        """Encode a packet. A SEND is encrypted and signed first."""
+        if isinstance(send := packet, Send) and self._cipher is not None:
+            payload = self._cipher.encrypt(send.payload)
+            text = send_signed_text(send.client_seq, send.client_msg_no, send.channel_id, send.channel_type, payload)
+            packet = replace(send, payload=payload, msg_key=self._cipher.sign(text).decode())
+        return encode(packet, self.version)
 
     def message(self, client_seq: int, payload: bytes = b"hello", flags: int = 2) -> bytes:
-        return self.wire.send_frame(Send(flags, 0, client_seq, f"no-{client_seq}", "bob", 1, payload=payload))
+        return self.frame(Send(flags, 0, client_seq, f"no-{client_seq}", "bob", 1, payload=payload))
 
     def send_messages(self, count: int, payload: bytes = b"hello") -> None:
         """Send SENDs with client_seq 1 to `count` in one write."""
@@ -124,6 +162,10 @@ class Client:
     def send_json(self, value: dict[str, Any]) -> None:
         data = json.dumps(value).encode()
         self.writer.write(data if self.kind == "tcp" else websocket_frame(data, 0x81))
+
+    def send_close(self, code: int) -> None:
+        """Send a WebSocket's CLOSE."""
+        self.writer.write(websocket_frame(code.to_bytes(2, "big"), 0x88))
 
     def stop_reading(self) -> None:
         """Leave received data in the kernel."""
@@ -137,7 +179,8 @@ class Client:
     async def read(self) -> bytes:
         """Read available data from the socket. Raises Closed."""
         try:
-            data = await asyncio.wait_for(self.reader.read(1 << 20), TIMEOUT_S)
+            async with asyncio.timeout(self.timeout_s):
+                data = await self.reader.read(1 << 20)
         except ConnectionError:
             data = b""
         if not data:
@@ -156,25 +199,50 @@ class Client:
                     width = 2 if size == 126 else 8
                     size, at = int.from_bytes(raw[2 : 2 + width], "big"), 2 + width
                 if len(raw) >= at + size:
-                    self._raw = raw[at + size :]
-                    body = raw[at : at + size]
-                    if raw[0] == 0x88:
+                    first, body = raw[0], bytes(raw[at : at + size])
+                    del raw[: at + size]
+                    if first == 0x88:
                         raise Closed(int.from_bytes(body[:2], "big") if body else None)
-                    if raw[0] != 0x89:
-                        return raw[0], body
+                    if first != 0x89:
+                        return first, body
                     self.pings += 1
+                    if self.answers_pings and not self.writer.is_closing():
+                        self.writer.write(websocket_frame(body, 0x8A))
                     continue
             self._raw += await self.read()
 
+    async def packets(self) -> list[Packet]:
+        """Return the packets of the next read, RECVs decrypted. A WebSocket message must be one binary packet."""
+        first, data = await self.next_message()
+        self._decoder.receive_data(data)
+        packets = [
+            self._decode(each.frame_type, each.flags, each.body) for each in iter(self._decoder.next_frame, None)
+        ]
+        is_one_packet = (first, len(packets), self._decoder.buffered_bytes) == (0x82, 1, 0)
+        assert self.kind == "tcp" or is_one_packet, f"WebSocket frame {first:#x} with {len(packets)} packets"
+        return packets
+
+    def _decode(self, frame_type: int, flags: int, body: bytes) -> Packet:
+        # A flag of the CONNACK shows whether it has the fields of version 4.
+        is_short = frame_type == PacketType.CONNACK and not flags & 1
+        packet = decode(frame_type, flags, body, min(self.version, 3) if is_short else self.version)
+        assert isinstance(packet, Recv | Sendack | Connack | Disconnect | Event | Pong), f"unexpected {packet}"
+        if isinstance(packet, Connack):
+            assert not self._is_logged_in, "a second CONNACK"
+            if packet.reason_code == 1:
+                self._is_logged_in = True
+                self.version = min(self.version, 3 if packet.server_version is None else packet.server_version)
+                self._cipher = _HANDSHAKE.finish(packet.server_key, packet.salt) if self._is_encrypted else None
+        elif isinstance(packet, Recv) and (cipher := self._cipher):
+            key = cipher.sign(recv_signed_text(packet) + packet.payload)
+            assert key == packet.msg_key.encode(), f"wrong msg_key: {packet}"
+            packet = replace(packet, payload=cipher.decrypt(packet.payload))
+        return replace(packet, msg_key="") if isinstance(packet, Recv) else packet
+
     async def packet(self) -> Packet:
-        """Return the next packet, a RECV decrypted. Over WebSocket it must be alone in a binary message."""
-        while not self._events:
-            first, data = await self.next_message()
-            self._events += self.wire.receive_data(data)
-            assert not first or (first, len(self._events), self.wire._decoder.buffered_bytes) == (0x82, 1, 0)
-        event = self._events.pop(0)
-        assert not isinstance(event, Unreadable), event
-        return replace(event.packet, msg_key="", payload=event.payload) if isinstance(event, Received) else event
+        while not self._packets:
+            self._packets += await self.packets()
+        return self._packets.popleft()
 
     async def recv(self) -> Recv:
         packet = await self.packet()
@@ -192,11 +260,13 @@ class Client:
         assert await self.packet() == Pong()
 
     async def json(self) -> dict[str, Any]:
-        """Return the next JSON object. Over WebSocket it must be a text message."""
-        while (text := self._texts.next_text()) is None:
+        """Return the next JSON object. Over WebSocket it must be alone in a text message."""
+        if self.kind != "tcp":
             first, data = await self.next_message()
-            assert first in (0, 0x81), hex(first)
-            self._texts.receive_data(data)
+            assert first == 0x81, f"WebSocket frame {first:#x} instead of text"
+            return json.loads(data)
+        while (text := self._texts.next_text()) is None:
+            self._texts.receive_data(await self.read())
         return json.loads(text)
 
     async def expect_close(self, code: int | None = None) -> None:
@@ -221,7 +291,7 @@ class Client:
         except Closed as closed:
             code = closed.code
         if code is not None:
-            self.writer.write(websocket_frame(code.to_bytes(2, "big"), 0x88))
+            self.send_close(code)
             try:
                 while True:
                     await self.read()
