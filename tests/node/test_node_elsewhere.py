@@ -5,8 +5,9 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.node.shared_log import SharedLog
 from tests.support.clock import FakeClock
+from tests.support.memory_store import MemoryStore
+from tests.support.stack import InProcessLog, Stack
 from tests.support.waiting import run_pending
 from wukong.channel import copies
 from wukong.channel.commands import (
@@ -31,13 +32,30 @@ from wukong.store.overlay import prefix_end
 GROUP = ChannelId(2, "g")
 
 
+class Cluster(InProcessLog):
+    """Three nodes with one log. breaks: the reasons for which each node closed its clients."""
+
+    def __init__(self) -> None:
+        super().__init__(leader=1)
+        self.clock = FakeClock()
+        self.stacks: dict[int, Stack] = {}
+        self.breaks: dict[int, list[str]] = {}
+
+    def open(self, node_id: int, store: MemoryStore | None = None) -> Node:
+        breaks = self.breaks[node_id] = []
+        self.stacks[node_id] = Stack(
+            slot_count=2, store=store, clock=self.clock, node_id=node_id, log=self, on_sessions_invalid=breaks.append
+        )
+        return self.nodes[node_id]
+
+
 @pytest.fixture
-async def cluster() -> AsyncIterator[SharedLog]:
-    log = SharedLog(FakeClock())
-    log.elect(1)
-    await log.go_live()
-    yield log
-    log.close()
+async def cluster() -> AsyncIterator[Cluster]:
+    cluster = Cluster()
+    await asyncio.gather(*(cluster.open(node_id).go_live() for node_id in (1, 2, 3)))
+    yield cluster
+    for node in cluster.nodes.values():
+        node.close()
 
 
 def message(number: int) -> Append:
@@ -48,36 +66,36 @@ async def send(node: Node, number: int) -> Reply:
     return await asyncio.wait_for(node.execute(node.slot(GROUP.id), message(number)), 60)
 
 
-def payloads(log: SharedLog, node: int) -> list[bytes]:
-    return [effect.message.payload for effect in log.effects[node] if isinstance(effect, FanOut)]
+def payloads(cluster: Cluster, node: int) -> list[bytes]:
+    return [effect.message.payload for effect in cluster.stacks[node].effects_of(FanOut)]
 
 
-def install_snapshot(cluster: SharedLog, node_id: int, slot: int) -> None:
+def install_snapshot(cluster: Cluster, node_id: int, slot: int) -> None:
     """Give a node the rows of node 1 at its applied index, in a new generation."""
     source, node = cluster.nodes[1], cluster.nodes[node_id]
     old, new = source.generations.prefix(slot), node.generations.stage(slot)
-    rows = cluster.stores[1].scan(old, prefix_end(old))
-    cluster.stores[node_id].write({slot_prefix(slot, new) + key[len(old) :]: value for key, value in rows})
+    rows = cluster.stacks[1].store.scan(old, prefix_end(old))
+    cluster.stacks[node_id].store.write({slot_prefix(slot, new) + key[len(old) :]: value for key, value in rows})
     node.generations.activate(slot, new)
-    cluster._positions[node_id] = len(cluster.entries)
+    cluster.unapplied[node_id].clear()
     node.installed(slot, *source.applied()[slot])
 
 
-async def test_a_forwarded_command_is_applied_on_every_node(cluster: SharedLog) -> None:
+async def test_a_forwarded_command_is_applied_on_every_node(cluster: Cluster) -> None:
     reply = await send(cluster.nodes[2], 1)
     assert (reply.reason, reply.message_seq) == (1, 1)
     await run_pending()
     assert [payloads(cluster, node) for node in (1, 2, 3)] == [[b"1"]] * 3
 
 
-async def test_packs_of_several_nodes_share_an_entry(cluster: SharedLog) -> None:
+async def test_packs_of_several_nodes_share_an_entry(cluster: Cluster) -> None:
     before = len(cluster.entries)
     await asyncio.gather(*(send(cluster.nodes[node], node) for node in (1, 2, 3)))
     assert len(cluster.entries) - before < 3
     assert sorted(payloads(cluster, 1)) == [b"1", b"2", b"3"]
 
 
-async def test_commands_are_applied_once_and_in_order_across_leader_changes(cluster: SharedLog) -> None:
+async def test_commands_are_applied_once_and_in_order_across_leader_changes(cluster: Cluster) -> None:
     node, slot = cluster.nodes[2], cluster.nodes[2].slot(GROUP.id)
     replies: list[Reply | None] = []
     for number in range(200):
@@ -93,7 +111,7 @@ async def test_commands_are_applied_once_and_in_order_across_leader_changes(clus
         assert payloads(cluster, other) == [b"%d" % number for number in range(200)]
 
 
-async def test_commands_lost_on_a_broken_link_are_sent_again(cluster: SharedLog) -> None:
+async def test_commands_lost_on_a_broken_link_are_sent_again(cluster: Cluster) -> None:
     cluster.cut.add((2, 1))
     sending = asyncio.create_task(send(cluster.nodes[2], 1))
     await run_pending()
@@ -103,7 +121,7 @@ async def test_commands_lost_on_a_broken_link_are_sent_again(cluster: SharedLog)
     assert (await sending).message_seq == 1
 
 
-async def test_without_progress_the_stream_is_sent_again(cluster: SharedLog) -> None:
+async def test_without_progress_the_stream_is_sent_again(cluster: Cluster) -> None:
     cluster.cut.add((2, 1))
     sending = asyncio.create_task(send(cluster.nodes[2], 1))
     await run_pending()
@@ -112,7 +130,7 @@ async def test_without_progress_the_stream_is_sent_again(cluster: SharedLog) -> 
     assert payloads(cluster, 1) == [b"1"]
 
 
-async def test_commands_after_a_lost_pack_wait_for_it(cluster: SharedLog) -> None:
+async def test_commands_after_a_lost_pack_wait_for_it(cluster: Cluster) -> None:
     node, slot = cluster.nodes[2], cluster.nodes[2].slot(GROUP.id)
     replies: list[Reply | None] = []
     for number in range(3):
@@ -126,7 +144,7 @@ async def test_commands_after_a_lost_pack_wait_for_it(cluster: SharedLog) -> Non
     assert len(replies) == 3
 
 
-async def test_malformed_and_forged_packs_never_reach_the_log(cluster: SharedLog) -> None:
+async def test_malformed_and_forged_packs_never_reach_the_log(cluster: Cluster) -> None:
     leader = cluster.nodes[1]
     before = len(cluster.entries)
     forged = encode_pack(3, leader.incarnation, 1, 0, 0, [])
@@ -138,13 +156,13 @@ async def test_malformed_and_forged_packs_never_reach_the_log(cluster: SharedLog
     assert len(cluster.entries) == before
 
 
-async def test_a_follower_ignores_forwarded_packs(cluster: SharedLog) -> None:
+async def test_a_follower_ignores_forwarded_packs(cluster: Cluster) -> None:
     pack = encode_pack(2, 1, 1, 0, 0, [])
     cluster.nodes[3].receive_forward(0, 2, pack)
     assert cluster.nodes[3].collect() == []
 
 
-async def test_an_expired_node_disconnects_its_clients_and_rejoins(cluster: SharedLog) -> None:
+async def test_an_expired_node_disconnects_its_clients_and_rejoins(cluster: Cluster) -> None:
     node = cluster.nodes[2]
     slot = node.slot("u")
     await node.execute(slot, OpenSession("u", 7, 0, "d", b""))
@@ -154,7 +172,7 @@ async def test_an_expired_node_disconnects_its_clients_and_rejoins(cluster: Shar
     assert sessions_of(cluster.nodes[1].states[slot], "u") == []
     open_command = asyncio.create_task(node.execute(slot, OpenSession("u", 8, 0, "d", b"")))
     await run_pending()
-    cluster.resume(2)
+    cluster.release()
     with pytest.raises(Unavailable):
         await open_command
     assert cluster.breaks[2]
@@ -168,7 +186,7 @@ async def test_an_expired_node_disconnects_its_clients_and_rejoins(cluster: Shar
     assert not cluster.breaks[3]
 
 
-async def test_commands_of_an_ended_incarnation_are_ignored(cluster: SharedLog) -> None:
+async def test_commands_of_an_ended_incarnation_are_ignored(cluster: Cluster) -> None:
     node, slot = cluster.nodes[2], cluster.nodes[2].slot(GROUP.id)
     await send(node, 1)
     old, counter = node.incarnation, node._streams[slot].applied_count
@@ -183,7 +201,7 @@ async def test_commands_of_an_ended_incarnation_are_ignored(cluster: SharedLog) 
 
 
 async def test_the_leader_completes_copies_if_their_proposer_is_gone(
-    cluster: SharedLog, monkeypatch: pytest.MonkeyPatch
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("wukong.node.leader_tasks.SWEEP_S", 0.0)
     origin = cluster.nodes[2]
@@ -194,11 +212,11 @@ async def test_the_leader_completes_copies_if_their_proposer_is_gone(
     assert reply.version
     async with asyncio.timeout(60):
         while any(state.settings != wanted for state in cluster.nodes[3].states):
-            cluster.clock.ms += 1_000  # type: ignore[attr-defined]
+            cluster.clock.ms += 1_000
             await asyncio.sleep(0.05)
 
 
-async def test_a_snapshot_disconnects_clients_and_answers_commands_that_it_contains(cluster: SharedLog) -> None:
+async def test_a_snapshot_disconnects_clients_and_answers_commands_that_it_contains(cluster: Cluster) -> None:
     node = cluster.nodes[2]
     slot = node.slot(GROUP.id)
     await send(node, 1)
@@ -210,39 +228,39 @@ async def test_a_snapshot_disconnects_clients_and_answers_commands_that_it_conta
     install_snapshot(cluster, 2, slot)
     assert cluster.breaks[2]
     assert node.applied()[slot] == cluster.nodes[1].applied()[slot]
-    cluster.resume(2)
+    cluster.release()
     await run_pending()
     assert waiting.result().message_seq == 2, "sent again at once, not after a timeout"
     assert payloads(cluster, 1) == [b"1", b"2"]
-    assert cluster.stores[2].get(node.generations.prefix(slot) + APPLIED_KEY) is not None
+    assert cluster.stacks[2].store.get(node.generations.prefix(slot) + APPLIED_KEY) is not None
 
 
-async def test_a_node_rejoins_if_a_snapshot_says_that_it_has_expired(cluster: SharedLog) -> None:
+async def test_a_node_rejoins_if_a_snapshot_says_that_it_has_expired(cluster: Cluster) -> None:
     node, slot = cluster.nodes[2], cluster.nodes[2].slot(GROUP.id)
     old = node.incarnation
     cluster.paused.add(2)
     await cluster.nodes[1].execute(slot, EndIncarnation(2, old))
     install_snapshot(cluster, 2, slot)
     assert node.incarnation > old
-    cluster.resume(2)
+    cluster.release()
     await run_pending()
     assert (await send(node, 1)).message_seq == 1
 
 
-async def test_a_restarted_node_ends_its_earlier_sessions(cluster: SharedLog) -> None:
+async def test_a_restarted_node_ends_its_earlier_sessions(cluster: Cluster) -> None:
     node, slot = cluster.nodes[3], cluster.nodes[3].slot("u")
     await node.execute(slot, OpenSession("u", 7, 0, "d", b""))
     node.close()
-    again = cluster.open(3, cluster.stores[3])
+    again = cluster.open(3, cluster.stacks[3].store)
     cluster.wake()
     await again.go_live()
     await run_pending()
     for other in (1, 2, 3):
         assert sessions_of(cluster.nodes[other].states[slot], "u") == []
-    assert not any(isinstance(effect, SessionStarted) for effect in cluster.effects[3])
+    assert not cluster.stacks[3].effects_of(SessionStarted)
 
 
-async def test_members_added_on_one_node_get_messages_sent_on_another(cluster: SharedLog) -> None:
+async def test_members_added_on_one_node_get_messages_sent_on_another(cluster: Cluster) -> None:
     slot = cluster.nodes[1].slot(GROUP.id)
     for round_ in range(20):
         adder, sender = cluster.nodes[round_ % 3 + 1], cluster.nodes[(round_ + 1) % 3 + 1]
@@ -257,7 +275,7 @@ async def test_members_added_on_one_node_get_messages_sent_on_another(cluster: S
             assert row.intervals[0].from_seq < reply.message_seq
 
 
-async def test_a_clock_far_ahead_does_not_shift_the_time_of_the_log(cluster: SharedLog) -> None:
+async def test_a_clock_far_ahead_does_not_shift_the_time_of_the_log(cluster: Cluster) -> None:
     leader, node = cluster.nodes[1], cluster.nodes[2]
     slot = node.slot(GROUP.id)
     honest = cluster.clock.now_ms()
@@ -273,9 +291,7 @@ async def test_a_clock_far_ahead_does_not_shift_the_time_of_the_log(cluster: Sha
         assert cluster.nodes[other].states[slot].slot_row.time_ms <= honest + 1_000
 
 
-async def test_copies_propagated_by_another_node_are_awaited(
-    cluster: SharedLog, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_copies_propagated_by_another_node_are_awaited(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     origin = cluster.nodes[2]
     propagate = origin.copy_propagator.propagate
     monkeypatch.setattr(origin.copy_propagator, "propagate", lambda slot, effect: None)

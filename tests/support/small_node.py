@@ -1,12 +1,12 @@
-"""A small node for tests of whoever talks to one: the protocol's server half and an HTTP API, over real sockets on
-loopback.
+"""A server for tests of clients that fails on demand: the protocol's server half and an HTTP API, on loopback.
 
-It keeps members and messages in memory, pushes in order, answers repeated SENDs with the first result, and does on
-demand what servers do in bad moments. Its API says what the test has prepared. What it saw is in its lists.
+A `Stack` stores the messages, and answers repeated SENDs with the first result. The test decides who receives them and
+what the API answers. The server's lists record what it received.
 """
 
 import asyncio
 import contextlib
+import itertools
 import json
 import threading
 import time
@@ -17,6 +17,9 @@ from typing import Any, Self, TypeVar
 from aiohttp import WSMsgType, web
 
 from tests.support.ports import free_port
+from tests.support.stack import Stack
+from wukong.channel.commands import Append
+from wukong.channel.ids import ChannelId, person_id
 from wukong.client import ChannelHead, Message
 from wukong.constants import NO_PERSIST, RED_DOT, SYNC_ONCE
 from wukong.protocol.connection import (
@@ -236,14 +239,15 @@ class SmallNode:
         self.refuse_connections = False
         # Sessions of these users are not pushed to: what is stored has to be found by sync.
         self.silent_for: set[str] = set()
-        self._next_id = 1_000_000
+        self._stack = Stack(slot_count=1)
+        self._numbers = itertools.count(1)
         self._listener: asyncio.Server | None = None
 
     # -- state --
 
     def channel(self, channel_id: str, channel_type: int, uid: str = "") -> Channel:
         """uid: who names the channel; persons name the other one."""
-        stored_id = "@".join(sorted((uid, channel_id))) if channel_type == PERSON else channel_id
+        stored_id = person_id(uid, channel_id) if channel_type == PERSON else channel_id
         key = (stored_id, channel_type)
         if key not in self.channels:
             members = {uid, channel_id} if channel_type == PERSON else set()
@@ -266,15 +270,42 @@ class SmallNode:
     ) -> Stored:
         """Take a message and push it to everybody but the connection it came from."""
         channel = self.channel(channel_id, channel_type, from_uid)
-        rows = channel.commands if flags & SYNC_ONCE else channel.messages
-        for row in rows:
-            if client_msg_no and (row.from_uid, row.client_msg_no) == (from_uid, client_msg_no):
-                return row
-        self._next_id += 1
-        seq = 0 if flags & NO_PERSIST else (rows[-1].seq if rows else 0) + 1
-        no = client_msg_no or f"no-{self._next_id}"
-        stored = Stored(seq, self._next_id, from_uid, no, 1_700_000_000, payload, flags, setting, topic, expire)
-        if seq:
+        is_cmd, stored_id = bool(flags & SYNC_ONCE), ChannelId(channel_type, channel.channel_id)
+        number = client_msg_no or f"no-{next(self._numbers)}"
+        append = Append(
+            stored_id,
+            is_cmd,
+            from_uid,
+            payload,
+            number,
+            flags,
+            setting=setting,
+            topic=topic,
+            expire=expire,
+            trusted=True,
+        )
+        # Without a pause, so that a test can store messages before a client reconnects.
+        replies: list[Any] = []
+        self._stack.node.propose(0, append, replies.append)
+        self._stack.log.commit()
+        (reply,) = replies
+        assert reply.reason == 1, reply
+        stored = Stored(
+            reply.message_seq,
+            reply.message_id,
+            from_uid,
+            number,
+            reply.timestamp,
+            payload,
+            flags,
+            setting,
+            topic,
+            expire,
+        )
+        if reply.duplicate:
+            return stored
+        if stored.seq:
+            rows = channel.commands if is_cmd else channel.messages
             rows.append(stored)
         await self.fan_out(channel, stored, origin)
         return stored
@@ -317,6 +348,7 @@ class SmallNode:
         await self.stop()
 
     async def start(self) -> None:
+        await self._stack.start()
         self._listener = await asyncio.start_server(self._serve_tcp, "127.0.0.1", free_port())
         self.tcp = f"127.0.0.1:{self._listener.sockets[0].getsockname()[1]}"
         app = web.Application()
@@ -337,6 +369,7 @@ class SmallNode:
         self._listener.close()
         await self._listener.wait_closed()
         await self._runner.cleanup()
+        self._stack.node.close()
 
     async def _serve_tcp(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self.refuse_connections:

@@ -86,18 +86,43 @@ class FakeConnections:
 
 
 class InProcessLog:
-    """The log of a node that leads all slots. It commits proposals in the next iteration of the event loop."""
+    """The log of one or more nodes. It commits proposals in the next iteration of the event loop."""
 
-    def __init__(self, node: Node) -> None:
+    def __init__(self, leader: int | None = NODE_ID) -> None:
+        self.leader = leader
+        """The leader of all slots."""
         self.hold = False
         """While True, only `commit` commits entries."""
         self.entries: list[Committed] = []
-        self._node = node
+        self.nodes: dict[int, Node] = {}
+        self.unapplied: dict[int, list[Committed]] = {}
+        self.paused: set[int] = set()
+        """Nodes that apply nothing."""
+        self.cut: set[tuple[int, int]] = set()
+        """Pairs of origin and leader between which forwarded commands are lost."""
         self._is_scheduled = False
-        # Log indexes continue after those that a reused store has applied.
-        self._indexes = {slot: index for slot, (index, _) in node.applied().items()}
+        self._indexes: dict[int, int] = {}
+
+    def attach(self, node: Node) -> None:
+        """Add a node, new or restarted. It continues after the entries that its store has applied."""
+        applied = {slot: index for slot, (index, _) in node.applied().items()}
+        self._indexes = applied | self._indexes
+        self.nodes[node.node_id] = node
+        self.unapplied[node.node_id] = [each for each in self.entries if each.index > applied.get(each.group, 0)]
         for slot in range(node.slot_count):
-            node.leadership(slot, node.node_id, 1)
+            node.leadership(slot, self.leader, 1)
+        node.attach_log(self)
+
+    def elect(self, leader: int | None) -> None:
+        self.leader = leader
+        for node in self.nodes.values():
+            for slot in range(node.slot_count):
+                node.leadership(slot, leader, len(self.entries) + 1)
+
+    def forward(self, origin: int, leader: int, slot: int, pack: bytes) -> bool:
+        if (origin, leader) not in self.cut and leader in self.nodes:
+            self.nodes[leader].receive_forward(slot, origin, pack)
+        return True
 
     def accepts(self, group: int) -> bool:
         return True
@@ -115,17 +140,22 @@ class InProcessLog:
     def commit(self, slots: Container[int] | None = None) -> None:
         """Commit and apply the waiting proposals now. With `slots`, those of other slots are lost."""
         committed = []
-        for slot, data in self._node.collect():
+        for slot, data in self.nodes[self.leader].collect() if self.leader in self.nodes else ():
             if slots is None or slot in slots:
                 index = self._indexes[slot] = self._indexes.get(slot, 0) + 1
                 committed.append(Committed(slot, index, 1, data))
-        if committed:
-            self.entries += committed
-            self._node.apply(committed)
-            self.wake()
+        self.entries += committed
+        for node_id, node in self.nodes.items():
+            self.unapplied[node_id] += committed
+            if self.unapplied[node_id] and node_id not in self.paused:
+                entries, self.unapplied[node_id] = self.unapplied[node_id], []
+                node.apply(entries)
+                self.wake()
 
     def release(self) -> None:
+        """End `hold` and all pauses."""
         self.hold = False
+        self.paused.clear()
         self.wake()
 
     async def barrier(self, groups: Iterable[int], timeout_s: float) -> None:
@@ -143,26 +173,29 @@ class Stack:
         conversation_max_count: int = 1_000,
         store: MemoryStore | None = None,
         clock: Clock | None = None,
-        **limits: int,
+        node_id: int = NODE_ID,
+        log: InProcessLog | None = None,
+        **limits: Any,
     ) -> None:
-        """clock: a FakeClock by default. limits: further arguments of Node."""
+        """clock: a FakeClock by default. log: one that other nodes share. limits: further arguments of Node."""
         self.clock: Any = clock or FakeClock()
         self.store = store or MemoryStore()
         self.effects: list[Effect] = []
         """All effects that apply has returned, in order."""
+        self.log = log or InProcessLog(node_id)
         self.node = Node(
-            node_id=NODE_ID,
+            node_id=node_id,
             slot_count=slot_count,
             store=self.store,
             clock=self.clock,
             on_effects=self.run_effects,
+            **({"forward": partial(log.forward, node_id)} if log else {}),
             **limits,
         )
-        self.log = InProcessLog(self.node)
-        self.node.attach_log(self.log)
+        self.log.attach(self.node)
         self.registry = SessionRegistry()
         self.connections = FakeConnections()
-        overview = LocalConnections(node_id=NODE_ID, registry=self.registry, gateway=self.connections, clock=self.clock)
+        overview = LocalConnections(node_id=node_id, registry=self.registry, gateway=self.connections, clock=self.clock)
         self.use_cases = UseCases(
             self.node, overview, timeout_ms=timeout_ms, conversation_max_count=conversation_max_count
         )
