@@ -1,19 +1,18 @@
 """Test client for the HTTP API, and fakes for other nodes."""
 
 import asyncio
-import json
 import re
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
-from io import BytesIO
-from typing import Any, NamedTuple, Self
+from typing import Any, Self
 from unittest.mock import MagicMock
 from urllib.parse import urlencode
 
 import msgspec
-from aiohttp import web
+from aiohttp import ClientResponse, web
 from aiohttp.test_utils import TestClient, TestServer
 
+from tests.support.http import HttpClient
 from tests.support.stack import NODE_ID, Stack
 from wukong.api.auth import OperatorTokens
 from wukong.api.cluster import ClusterAdmin
@@ -76,25 +75,6 @@ async def listening_server(options: ApiOptions | None = None) -> AsyncIterator[i
         await server.stop()
 
 
-class ApiResponse(NamedTuple):
-    """A response of the API."""
-
-    status: int
-    body: Any
-    """Decoded JSON, or the text of another content type."""
-    content_type: str
-    headers: dict[str, str]
-
-    @property
-    def v2_body(self) -> Any:
-        """The body without fields that WuKongIM does not send."""
-        return {name: value for name, value in self.body.items() if name != "hint"}
-
-    @property
-    def allows_other_origins(self) -> bool:
-        return any(name.startswith("access-control-") for name in self.headers)
-
-
 def with_remote_address(address: str) -> Any:
     """Middleware that sets the remote address of requests."""
 
@@ -105,7 +85,7 @@ def with_remote_address(address: str) -> Any:
     return middleware
 
 
-class Api:
+class Api(HttpClient):
     """HTTP client with a server for its `async with` block. Subclasses serve the other ports of a node.
 
     Without a manager token it sends the local token, as the command line does on the server's machine, unless a request
@@ -147,38 +127,9 @@ class Api:
     def url(self, path: str) -> str:
         return str(self.client.make_url(path))
 
-    async def call(
-        self,
-        method: str,
-        path: str,
-        body: Any = None,
-        *,
-        raw: bytes | None = None,
-        headers: dict[str, str] | None = None,
-    ) -> ApiResponse:
-        data = raw if raw is not None else None if body is None else json.dumps(body).encode()
-        headers = {"token": self.own_token, **(headers or {})} if self.own_token else headers
-        # aiohttp's client warns about large bodies that are not files.
-        sent = BytesIO(data) if data is not None and len(data) > 1 << 20 else data
-        async with self.client.request(method, path, data=sent, headers=headers) as response:
-            content = await response.read()
-            content_type = response.headers.get("Content-Type", "")
-            is_json = method != "HEAD" and content_type.startswith("application/json")
-            shown: Any = json.loads(content) if is_json else content.decode()
-            found = {name.lower(): value for name, value in response.headers.items()}
-            return ApiResponse(response.status, shown, content_type, found)
-
-    async def post(self, path: str, body: Any = None, *, raw: bytes | None = None) -> Any:
-        """Send a POST and return the body of its 200 response."""
-        answer = await self.call("POST", path, body, raw=raw)
-        assert answer.status == 200, answer
-        return answer.body
-
-    async def get(self, path: str) -> Any:
-        """Send a GET and return the body of its 200 response."""
-        answer = await self.call("GET", path)
-        assert answer.status == 200, answer
-        return answer.body
+    async def request(self, method: str, path: str, data: Any, headers: dict[str, str]) -> ClientResponse:
+        token = {"token": self.own_token} if self.own_token else {}
+        return await self.client.request(method, path, data=data, headers=token | headers)
 
     async def with_stored_message(self, example: Any) -> Any:
         """A route's example body. If it names a message by its id as text, one is sent and takes that place."""

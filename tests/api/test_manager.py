@@ -7,8 +7,9 @@ from itertools import product
 import pytest
 
 from tests.api.accounts import TOKEN, ManagerApi, signed
-from tests.api.calls import FORBIDDEN, OK, OWN_TOKEN, Api, ApiResponse
+from tests.api.calls import FORBIDDEN, OK, OWN_TOKEN, Api
 from tests.api.fake_cluster import FakeAdmin
+from tests.support.http import ApiResponse
 from tests.support.stack import Stack
 from wukong.api.manager import FOREIGN_PAGE, OPERATORS_CHANGE_CLUSTER
 from wukong.api.metrics_history import SERIES, MetricsHistory, MetricsReading

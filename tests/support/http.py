@@ -1,15 +1,18 @@
-"""The HTTP API as a back end calls it: one method per call that scenarios need, answers checked.
+"""The HTTP client of the tests, and the calls of a back end to real servers.
 
-Every method raises ApiError for an answer that is no success, and aiohttp's errors when there is none (the outcome of
-a change is then unknown).
+Every method but `call` raises ApiError unless the response is a success, and aiohttp's errors if there is no response.
+The outcome of a change is then unknown.
 """
 
 import asyncio
 import base64
 import contextlib
 import itertools
+import json
 from collections.abc import AsyncIterator, Iterable, Sequence
-from typing import Any
+from io import BytesIO
+from typing import Any, NamedTuple
+from urllib.parse import urlencode
 
 import aiohttp
 
@@ -57,7 +60,69 @@ NO_ANSWER = (aiohttp.ClientError, TimeoutError, ConnectionError)
 """What a call raises whose outcome is unknown."""
 
 
-class Api:
+class ApiResponse(NamedTuple):
+    """A response of the API."""
+
+    status: int
+    body: Any
+    """Decoded JSON, or the text of another content type."""
+    content_type: str
+    headers: dict[str, str]
+    text: str
+
+    @property
+    def v2_body(self) -> Any:
+        """The body without fields that WuKongIM does not send."""
+        return {name: value for name, value in self.body.items() if name != "hint"}
+
+    @property
+    def allows_other_origins(self) -> bool:
+        return any(name.startswith("access-control-") for name in self.headers)
+
+
+class HttpClient:
+    """Sends JSON and decodes responses. A subclass chooses the server and the token."""
+
+    async def request(self, method: str, path: str, data: Any, headers: dict[str, str]) -> aiohttp.ClientResponse:
+        raise NotImplementedError
+
+    async def call(
+        self,
+        method: str,
+        path: str,
+        body: Any = None,
+        *,
+        raw: bytes | None = None,
+        headers: dict[str, str] | None = None,
+    ) -> ApiResponse:
+        data = raw if raw is not None else None if body is None else json.dumps(body).encode()
+        # aiohttp's client warns about large bodies that are not files.
+        sent = BytesIO(data) if data is not None and len(data) > 1 << 20 else data
+        async with await self.request(method, path, sent, headers or {}) as response:
+            text = (await response.read()).decode()
+        content_type = response.headers.get("Content-Type", "")
+        is_json = method != "HEAD" and content_type.startswith("application/json")
+        found = {name.lower(): value for name, value in response.headers.items()}
+        return ApiResponse(response.status, json.loads(text) if is_json else text, content_type, found, text)
+
+    async def post(self, path: str, body: Any = None, *, raw: bytes | None = None) -> Any:
+        """Send a POST and return the body of its successful response."""
+        return self._successful_body(path, await self.call("POST", path, body, raw=raw))
+
+    async def get(self, path: str, **query: str | int) -> Any:
+        """Send a GET and return the body of its successful response."""
+        return self._successful_body(path, await self.call("GET", f"{path}?{urlencode(query)}" if query else path))
+
+    def _successful_body(self, path: str, answer: ApiResponse) -> Any:
+        if not self._is_success(answer):
+            raise ApiError(path, answer.status, answer.text)
+        return answer.body
+
+    def _is_success(self, answer: ApiResponse) -> bool:
+        return answer.status == 200
+
+
+class Api(HttpClient):
     """fence_slots: how many slots have an order of their own, so that a fence has to go through each (wire.fence); on a
     single node all have one."""
 
@@ -70,25 +135,14 @@ class Api:
         """Whom the next call goes to."""
         return self.url
 
-    async def post(self, path: str, body: Any = None) -> Any:
+    async def request(self, method: str, path: str, data: Any, headers: dict[str, str]) -> aiohttp.ClientResponse:
         url = self.base_url()
-        async with self._session.post(url + path, json=body, headers=await own_proof(url, path)) as answer:
-            return await self._read(path, answer)
+        headers = {"Content-Type": "application/json"} | await own_proof(url, path) | headers
+        return await self._session.request(method, url + path, data=data, headers=headers)
 
-    async def get(self, path: str, **query: str | int) -> Any:
-        url = self.base_url()
-        async with self._session.get(url + path, params=query, headers=await own_proof(url, path)) as answer:
-            return await self._read(path, answer)
-
-    @staticmethod
-    async def _read(path: str, answer: aiohttp.ClientResponse) -> Any:
-        text = await answer.text()
-        if answer.status != 200:
-            raise ApiError(path, answer.status, text)
-        body = await answer.json(content_type=None)
-        if isinstance(body, dict) and body.get("status", 200) != 200:
-            raise ApiError(path, answer.status, text)
-        return body
+    def _is_success(self, answer: ApiResponse) -> bool:
+        is_refused = isinstance(answer.body, dict) and answer.body.get("status", 200) != 200
+        return answer.status == 200 and "json" in answer.content_type and not is_refused
 
     # -- channels
 
