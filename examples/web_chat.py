@@ -4,13 +4,12 @@
 
 Be alice at http://127.0.0.1:8080 and bob at http://localhost:8080. Whoever names themselves is let in: put your own
 login in the place of `log_in`. Browsers never reach the HTTP API, which would let them read every chat.
+It serves the calls of the JavaScript client below /chat, as `createHandler` of sdk/js does in a Node back end.
 """
 
 import argparse
-import base64
 import hashlib
 import hmac
-import json
 import logging
 import os
 import secrets
@@ -31,6 +30,7 @@ except ImportError:  # the client alone is installed
 # send is lost.
 KEY = os.environ.get("CHAT_KEY", "").encode() or secrets.token_bytes(32)
 DAY_S = 86_400
+PAGE_LIMIT_COUNT = 100
 SMALL_GROUP_COUNT = 100  # in larger groups, reading sends no hint: each reader would cause a request from every member
 HERE = Path(__file__).parent
 log = logging.getLogger(__name__)
@@ -50,7 +50,7 @@ def who_asks(request: web.Request) -> str:
     """The uid, by the cookie of `log_in`."""
     signature, _, name = request.cookies.get("chat", "").partition(".")
     if not hmac.compare_digest(signature.encode(), signed(name).encode()):
-        raise web.HTTPUnauthorized
+        raise web.HTTPUnauthorized(text="log in first")
     return unquote(name)
 
 
@@ -59,15 +59,19 @@ async def say_why(request: web.Request, handler: Handler) -> web.StreamResponse:
     """The page shows it, and tries again."""
     try:
         return await handler(request)
+    except web.HTTPClientError as fault:
+        status, text = fault.status, fault.text
     except ApiUnavailable as fault:
         log.warning("%s", fault)
-        return web.Response(status=503, text="the server does not answer now")
+        status, text = 503, "the server does not answer now"
     except ApiRefused as fault:
         if fault.http_status == 409 and fault.code != "limit_reached":
-            return web.Response(status=409, text="it was edited elsewhere in the meantime; save again to replace that")
-        return web.Response(status=400, text=fault.msg)  # as "the user is banned", whose fault.status is 19
+            status, text = 409, "it was edited elsewhere in the meantime; save again to replace that"
+        else:
+            status, text = 400, fault.msg  # as "the user is banned", whose fault.status is 19
     except (KeyError, TypeError, ValueError) as fault:
-        return web.Response(status=400, text=str(fault))
+        status, text = 400, str(fault)
+    return web.json_response({"msg": text}, status=status)
 
 
 def application(admin: AdminClient, ws: str) -> web.Application:
@@ -85,10 +89,16 @@ def application(admin: AdminClient, ws: str) -> web.Application:
             raise web.HTTPForbidden(text="you are not in this chat")
         return {"login_uid": uid, "channel_id": name, "channel_type": kind}, asked
 
-    async def own_place(request: web.Request) -> tuple[tuple[str, str, int], dict[str, Any]]:
-        """`own_chat`, with the chat as the first arguments of `AdminClient`'s methods."""
+    async def own_message(request: web.Request, *, as_author: bool = False) -> tuple[dict[str, Any], dict[str, Any]]:
+        """`own_chat` with a message of it. The server does not check who wrote a message."""
         chat, asked = await own_chat(request)
-        return (chat["login_uid"], chat["channel_id"], chat["channel_type"]), asked
+        number = int(asked["message_id"])
+        found = await admin.messages(*chat.values(), message_ids=[number])
+        if not found:
+            raise web.HTTPNotFound(text="there is no such message")
+        if as_author and found[0].from_uid != chat["login_uid"]:
+            raise web.HTTPForbidden(text="only its author may change a message")
+        return {**chat, "message_id": str(number)}, asked
 
     async def page(request: web.Request) -> web.StreamResponse:
         try:
@@ -114,77 +124,68 @@ def application(admin: AdminClient, ws: str) -> web.Application:
         address = await admin.route()  # GET /route
         return web.json_response({"uid": uid, "token": token, "url": ws or address.wss_addr or address.ws_addr})
 
-    async def chats(request: web.Request) -> web.Response:
-        """With unread counts and the newest 50 messages of each."""
-        return await pass_on("/conversation/sync", {"uid": who_asks(request), "msg_count": 50})
+    async def conversations(request: web.Request) -> web.Response:
+        """With unread counts and the newest message of each."""
+        uid, since_ns = who_asks(request), int((await request.json())["since"]) * 10**9
+        return await pass_on("/conversation/sync", {"uid": uid, "msg_count": 1, "begun_since": since_ns})
 
-    async def older(request: web.Request) -> web.Response:
-        """The 50 messages before the first one that the page has."""
+    async def history(request: web.Request) -> web.Response:
+        """Messages above or below a seq, or else the newest ones; with their reactions and read counts."""
         chat, asked = await own_chat(request)
-        start = max(int(asked["first"]) - 1, 1)  # 0 would be the newest ones
-        return await pass_on("/channel/messagesync", {**chat, "start_message_seq": start, "limit": 50})
+        start = int(asked["above"]) + 1 if "above" in asked else max(int(asked.get("below", 0)) - 1, 0)
+        limit = min(max(int(asked["limit"]), 1), PAGE_LIMIT_COUNT)
+        query = {"start_message_seq": start, "pull_mode": int("above" in asked), "limit": limit, "extras": 1}
+        found = await admin.ask(dict[str, Any], "POST", "/channel/messagesync", body={**chat, **query})
+        return web.json_response({**found, "epoch": str(admin.content_epoch or 0)})
 
     async def changes(request: web.Request) -> web.Response:
         """The messages that were edited, recalled or erased after the page's cursor."""
         chat, asked = await own_chat(request)
         return await pass_on("/channel/messageupdates", {**chat, "update_cursor": asked.get("cursor", "")})
 
-    async def change(request: web.Request) -> web.Response:
-        """Edits a message, or recalls it if there are no `words`. The server does not check who wrote it."""
-        chat, asked = await own_chat(request)
-        async with admin.open("POST", "/messages", body={**chat, "message_seqs": [int(asked["seq"])]}) as answer:
-            if not answer.ok:
-                raise web.HTTPServiceUnavailable(text="the message cannot be read now")
-            found, epoch = (await answer.json())["messages"], answer.headers.get("X-WK-Content-Epoch")
-        if not found or found[0]["from_uid"] != chat["login_uid"]:
-            raise web.HTTPForbidden(text="you have no such message")
-        message = {**chat, "message_id": found[0]["message_idstr"]}
-        if "words" not in asked:
-            return await pass_on("/message/revoke", message)
-        content = {"type": 1, "content": str(asked["words"])} | {key: asked[key] for key in asked.keys() & {"mention"}}
-        payload = base64.b64encode(json.dumps(content).encode()).decode()
-        edit = {"expected_version": asked["version"], "expected_content_epoch": epoch, "payload": payload}
-        return await pass_on("/message/update", {**message, **edit, "request_id": secrets.token_hex()})
+    async def pins(request: web.Request) -> web.Response:
+        chat, _ = await own_chat(request)
+        found = await admin.ask(list[dict[str, Any]], "POST", "/message/pinned", body=chat)
+        return web.json_response({"messages": [each["message"] for each in found]})
 
-    async def marks(request: web.Request) -> web.Response:
-        """The pins of a chat, and the reactions and read counts of its newest `count` messages, up to 1,000."""
-        place, asked = await own_place(request)
-        found = await admin.sync_messages(*place, limit=min(max(int(asked["count"]), 1), 1_000), extras=True)
-        by_seq = {
-            each.message_seq: {"reactions": [[one.uid, one.emoji] for one in each.reactions], "read": each.read_count}
-            for each in found.messages
-        }
-        pinned = [pin.message for pin in await admin.pins(*place)]  # POST /message/pinned
-        pins = [{"seq": each.message_seq, "from": each.from_uid, "words": each.text} for each in pinned]
-        return web.json_response({"marks": by_seq, "pins": pins})
+    async def edit(request: web.Request) -> web.Response:
+        message, asked = await own_message(request, as_author=True)
+        expected = {"expected_version": asked["version"], "expected_content_epoch": asked["epoch"]}
+        change = {"payload": asked["payload"], "request_id": asked["request_id"]}
+        return await pass_on("/message/update", {**message, **expected, **change})
 
-    async def mark(request: web.Request) -> web.Response:
-        """Sets the user's reaction to a message if there is an `emoji`, or else pins or unpins it. Every member may."""
-        place, asked = await own_place(request)
-        found = await admin.messages(*place, message_seqs=[int(asked["seq"])])
-        if not found:
-            raise web.HTTPNotFound(text="there is no such message")
-        if "emoji" in asked:
-            await admin.react(*place, found[0].message_id, str(asked["emoji"]))  # POST /message/react
-        else:
-            await (admin.pin_message if asked["pin"] else admin.unpin_message)(*place, found[0].message_id)
-        return web.json_response({})
+    async def recall(request: web.Request) -> web.Response:
+        message, _ = await own_message(request, as_author=True)
+        return await pass_on("/message/revoke", message)
+
+    async def react(request: web.Request) -> web.Response:
+        message, asked = await own_message(request)
+        return await pass_on("/message/react", {**message, "emoji": asked["emoji"]})
+
+    async def pin(request: web.Request) -> web.Response:
+        """Every member may pin and unpin."""
+        message, _ = await own_message(request)
+        return await pass_on("/message/pin", message)
+
+    async def unpin(request: web.Request) -> web.Response:
+        message, _ = await own_message(request)
+        return await pass_on("/message/unpin", message)
 
     async def read(request: web.Request) -> web.Response:
-        (uid, name, kind), _ = await own_place(request)
+        uid, name, kind = (await own_chat(request))[0].values()
         is_small = kind == ChannelType.PERSON or len(await admin.subscribers(name, kind)) <= SMALL_GROUP_COUNT
         await admin.clear_unread(uid, name, kind, notify=is_small)  # POST /conversations/clearUnread
         return web.json_response({})
 
     async def unread(request: web.Request) -> web.Response:
-        place, _ = await own_place(request)
-        await admin.mark_unread(*place)  # POST /conversations/markUnread
+        chat, _ = await own_chat(request)
+        await admin.mark_unread(*chat.values())  # POST /conversations/markUnread
         return web.json_response({})
 
     made = web.Application(middlewares=[say_why])
     made.add_routes([web.get("/", page), web.post("/login", log_in)])
-    handlers = (session, chats, older, changes, change, marks, mark, read, unread)
-    made.add_routes(web.post(f"/{each.__name__}", each) for each in handlers)
+    handlers = (session, conversations, history, changes, pins, edit, recall, react, pin, unpin, read, unread)
+    made.add_routes(web.post(f"/chat/{each.__name__}", each) for each in handlers)
     made.router.add_get("/wukong-client.js", client)
     return made
 

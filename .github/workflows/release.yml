@@ -1,15 +1,19 @@
 # A tag such as v0.3.0 gets the packages, the API's page and the image. The release stays a draft until somebody publishes it.
+# Publishing it sends the JavaScript package to npm, if the repository has the secret NPM_TOKEN.
 name: release
 
 on:
   push:
     tags: ["v*"]
+  release:
+    types: [published]
 
 permissions:
   contents: read
 
 jobs:
   packages:
+    if: github.event_name == 'push'
     strategy:
       matrix:
         os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest]
@@ -27,6 +31,7 @@ jobs:
         run: |
           python -m build --sdist --outdir dist
           python -m build --outdir dist sdk
+          npm pack --pack-destination dist ./sdk/js
           scripts/generate-api-docs dist/api.html
       - uses: actions/upload-artifact@v4
         with:
@@ -48,7 +53,30 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
 
+  npm:
+    if: github.event_name == 'release'
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    env:
+      TAG: ${{ github.event.release.tag_name }}
+    steps:
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+          registry-url: https://registry.npmjs.org
+      # The archive of the release itself. The step fails if its version is not the tag's.
+      - run: gh release download "$TAG" --repo "$GITHUB_REPOSITORY" --pattern "wukong-im-client-${TAG#v}.tgz"
+        env:
+          GH_TOKEN: ${{ github.token }}
+      - run: |
+          if [ -z "$NODE_AUTH_TOKEN" ]; then echo "::warning::not published to npm: the secret NPM_TOKEN is missing"; exit; fi
+          npm publish ./wukong-im-client-*.tgz --access public --tag "$CHANNEL"
+        env:
+          NODE_AUTH_TOKEN: ${{ secrets.NPM_TOKEN }}
+          CHANNEL: ${{ github.event.release.prerelease && 'next' || 'latest' }}
+
   image:
+    if: github.event_name == 'push'
     runs-on: ubuntu-latest
     timeout-minutes: 60
     permissions:

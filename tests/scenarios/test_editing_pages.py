@@ -173,9 +173,10 @@ async def test_in_the_example_only_the_author_edits_and_recalls_and_all_pages_fo
         for visit in (alice, bob):
             await visit.page.get_by_role("button", name="lunch").click()
         seen, editor = bob.page.get_by_role("log").locator("div"), alice.page.get_by_role("dialog")
-        for fields in ({}, {"words": "mine now", "version": "0"}):
-            body = {"channel_id": "lunch", "channel_type": 2, "seq": 2, **fields}
-            assert (await bob.page.request.post(f"{url}change", data=body)).status == 403
+        [message] = await admin.messages("bob", "lunch", ChannelType.GROUP, message_seqs=[2])
+        body = {"channel_id": "lunch", "channel_type": 2, "message_id": str(message.message_id)}
+        for route in ("edit", "recall"):
+            assert (await bob.page.request.post(f"{url}chat/{route}", data=body)).status == 403
 
         alice.forgive("409")
         await alice.page.get_by_role("button", name="noon?").press("Enter")

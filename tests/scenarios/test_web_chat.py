@@ -228,10 +228,9 @@ async def test_what_comes_while_the_page_reads_its_chats_anew_stays(tmp_path: Pa
         await shop_says(admin, "one")
         await log_in(alice.page, url, "alice")
         await alice.page.get_by_role("button", name="shop (1)").click()
-        # The page reads its chats after the login, and again once it gets hints.
-        await alice.page.wait_for_function("url => performance.getEntriesByName(url).length >= 2", arg=f"{url}chats")
-        await alice.page.route("**/chats", slowly, times=1)
-        async with alice.page.expect_response("**/chats"):
+        await expect(said).to_have_text(["shop: one"])
+        await alice.page.route("**/conversations", slowly, times=1)
+        async with alice.page.expect_response("**/conversations"):
             await admin.send_command_to(["alice"], text_payload("read again"))
         await shop_says(admin, "three")
         await expect(said).to_have_text(["shop: one", "shop: two", "shop: three"])
@@ -291,22 +290,24 @@ async def test_what_a_bot_writes_is_seen_word_by_word(tmp_path: Path, browser: B
 
 async def test_nobody_reads_the_chats_of_others(tmp_path: Path) -> None:
     jar = aiohttp.CookieJar(unsafe=True)  # also for an address without a name
+    of_chats = ("history", "changes", "pins", "read", "unread")
+    of_messages = ("edit", "recall", "react", "pin", "unpin")
     async with running(tmp_path) as (_, url), aiohttp.ClientSession(cookie_jar=jar) as session:
         for cookie in ("", "alice", ".alice", f"{'0' * 64}.alice"):
-            for route in ("session", "chats", "older", "changes", "change", "marks", "mark", "read", "unread"):
-                async with session.post(url + route, headers={"Cookie": f"chat={cookie}"}, data="{}") as answer:
+            for route in ("session", "conversations", *of_chats, *of_messages):
+                async with session.post(
+                    f"{url}chat/{route}", headers={"Cookie": f"chat={cookie}"}, data="{}"
+                ) as answer:
                     assert answer.status == 401
         async with session.post(url + "login", data={"uid": "mallory"}):
             pass
         for channel_id, channel_type, status in (("bob", 1, 200), ("alice@bob", 1, 403), ("lunch", 2, 403)):
-            chat = {"channel_id": channel_id, "channel_type": channel_type, "first": 9, "count": 9}
-            for route in ("older", "changes", "marks", "read", "unread"):
-                async with session.post(url + route, json=chat) as answer:
-                    assert answer.status == status
-            async with session.post(url + "mark", json={**chat, "seq": 1, "emoji": "x"}) as answer:
-                assert answer.status == (404 if status == 200 else 403)
+            chat = {"channel_id": channel_id, "channel_type": channel_type, "limit": 9, "message_id": "1"}
+            for route in (*of_chats, *of_messages):
+                async with session.post(f"{url}chat/{route}", json=chat) as answer:
+                    assert answer.status == (404 if status == 200 and route in of_messages else status)
         # A name that the server does not take: the reason is what the page shows.
         async with session.post(url + "login", data={"uid": "a@b"}) as answer:
             assert answer.status == 200
-        async with session.post(url + "session") as answer:
+        async with session.post(url + "chat/session") as answer:
             assert (answer.status, "uid" in await answer.text()) == (400, True)

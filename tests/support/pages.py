@@ -26,6 +26,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).parents[2]
 DEFAULT_BASE_PORT = 5000
+NPM_OFFLINE = {"npm_config_offline": "true", "npm_config_audit": "false", "npm_config_update_notifier": "false"}
 
 _PORT = re.compile(r"(127\.0\.0\.1:|\bport=|--port )(5[0-4]\d\d)\b")
 _RUN_TIMEOUT_S = 90.0
@@ -155,7 +156,8 @@ class Sandbox:
             prepared = re.sub(r"^source .*setup.*$", f"root={self.folder}", text, flags=re.MULTILINE)
             assert prepared != text
             self._script(self.folder / "scripts" / name, prepared)
-        (self.folder / "examples").symlink_to(ROOT / "examples")
+        for name in ("examples", "sdk"):
+            (self.folder / name).symlink_to(ROOT / name)
         # What `npm install wukongimjssdk` brings, and the WebSocket that Node has from version 22 on.
         packages = ROOT / "tests/compat/js/node_modules"
         (self.folder / "node_modules").mkdir()
@@ -185,6 +187,7 @@ class Sandbox:
             "PYTHONPATH": str(ROOT),
             "PYTHONUNBUFFERED": "1",
             "COLUMNS": "120",
+            **NPM_OFFLINE,
             "WUKONG_API": self.moved("http://127.0.0.1:5001"),
             "WUKONG_TCP": self.moved("127.0.0.1:5100"),
         }

@@ -1,0 +1,25 @@
+/** Builds one page of the README's examples, in which Alice uses React and Bob Vue, and serves it. */
+import { readFileSync, writeFileSync } from "node:fs";
+import { buildSync } from "esbuild";
+import { compileScript, parse } from "vue/compiler-sfc";
+import { createHandler } from "wukong-im-client/backend";
+import { api, listen } from "./setup.mjs";
+
+writeFileSync("VueChat.js", compileScript(parse(readFileSync("Chat.vue", "utf8")).descriptor, { id: "chat", inlineTemplate: true }).content);
+const contents = `
+  import { createRoot } from "react-dom/client";
+  import { createApp } from "vue";
+  import { Chat } from "./Chat.tsx";
+  import VueChat from "./VueChat.js";
+  if (document.cookie === "alice") createRoot(root).render(<Chat to="bob" />);
+  else createApp(VueChat, { to: "alice" }).mount(root);`;
+const define = { __VUE_OPTIONS_API__: "false", __VUE_PROD_DEVTOOLS__: "false", __VUE_PROD_HYDRATION_MISMATCH_DETAILS__: "false" };
+const [bundle] = buildSync({ stdin: { contents, loader: "jsx", resolveDir: "." }, bundle: true, write: false, jsx: "automatic", define }).outputFiles;
+const chat = createHandler(api, { authenticate: request => request.headers.cookie });
+console.log(await listen((request, response) => {
+  if (request.url.startsWith("/chat/")) return chat(request, response);
+  if (request.url === "/page.js") return response.end(bundle.text);
+  response.setHeader("Set-Cookie", request.url.slice(1));
+  response.end('<!doctype html><meta charset="utf-8"><link rel="icon" href="data:"><div id="root"></div><script src="/page.js"></script>');
+}));
+process.stdin.resume();

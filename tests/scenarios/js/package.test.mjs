@@ -1,0 +1,154 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { GROUP, PERSON, WukongClient } from "wukong-im-client";
+import { WukongApi, createBackend, createHandler } from "wukong-im-client/backend";
+import { api, connect, listen, serve, until } from "./setup.mjs";
+
+const backend = await serve();
+const texts = messages => messages.map(each => each.text);
+const numbers = (first, last) => Array.from({ length: last - first + 1 }, (_, at) => `${first + at}`);
+const group = id => ({ channel_id: id, channel_type: GROUP });
+const post = async (place, from_uid, payload, more) => (await api.messageSend({ ...place, from_uid, payload, ...more })).data;
+
+async function logIn(t, uid, options) {
+  const client = await connect(backend, uid, options);
+  t.after(() => client.stop());
+  return client;
+}
+
+async function whileOffline(client, action) {
+  client.isOffline = true;
+  client.reconnect();
+  await action();
+  client.isOffline = false;
+}
+
+test("lost, repeated and missed messages are delivered once and in order", async t => {
+  await api.channel({ ...group("order"), subscribers: ["ann", "ben"] });
+  await post(group("order"), "ann", "old");
+  const ben = await logIn(t, "ben");
+  ben.drop = ({ method, params }) => method === "recv" && params.messageSeq === 2;
+  for (const text of numbers(1, 2)) await post(group("order"), "ann", text);
+  await until(() => ben.received.length === 2);
+  await whileOffline(ben, async () => {
+    await Promise.all(numbers(1, 120).map(text => post(group("order"), "ann", text)));
+    // A chat that begins now is delivered from its beginning, even if another device has read it.
+    for (const text of ["a", "b"]) await post({ channel_id: "ben", channel_type: PERSON }, "cat", text);
+    await api.conversationsClearUnread({ uid: "ben", channel_id: "cat", channel_type: PERSON });
+    await post({ channel_id: "ben", channel_type: PERSON }, undefined, "from the system");
+  });
+  await until(() => ben.received.length === 125);
+  const from = (client, id) => client.received.filter(each => each.channelId === id);
+  assert.deepEqual(from(ben, "order").map(each => `${each.messageSeq}`), numbers(2, 123));
+  assert.deepEqual(texts([...from(ben, "cat"), ...from(ben, "")]), ["a", "b", "from the system"]);
+  assert.deepEqual([ben.chat("order", GROUP).unread, ben.chat("cat").unread], [123, 0]);
+
+  ben.stop();
+  await post(group("order"), "ann", "later");
+  assert.deepEqual(texts((await logIn(t, "ben", { positions: ben.positions })).received), ["later"]);
+});
+
+test("a message whose acknowledgement is lost is stored and shown once", async t => {
+  const dan = await logIn(t, "dan"), chat = dan.chat("eve");
+  dan.drop = ({ id }) => id?.startsWith("send");
+  const sent = chat.send("hello");
+  await until(async () => await dan.refresh() && chat.lastMessage.messageSeq);
+  dan.drop = () => false;
+  dan.reconnect();
+  assert.equal((await sent).messageSeq, 1);
+  assert.deepEqual([texts(chat.messages), dan.received], [["hello"], []]);
+  await assert.rejects(dan.chat("order", GROUP).send("no member"), { code: 3, message: "not a member of this group" });
+  assert.deepEqual(dan.chat("order", GROUP).messages, []);
+});
+
+test("both users see typing, edits, recalls, reactions, pins, read marks and streams, also after a reconnect", async t => {
+  const [fay, gus] = await Promise.all([logIn(t, "fay"), logIn(t, "gus")]), [hers, his] = [fay.chat("gus"), gus.chat("fay")];
+  hers.subscribe(() => {});
+  hers.sendTyping();
+  await until(() => his.typing[0] === "fay");
+  await Promise.all(["one", "two"].map(text => hers.send(text)));
+  await until(() => his.unread === 2 && hers.messages[1].messageSeq);
+  assert.deepEqual(his.typing, []);
+  const [one, two] = hers.messages;
+  await hers.edit(one, "first");
+  await assert.rejects(hers.edit(one, "stale"), { status: 409, code: "version_conflict" });
+  await until(() => gus.updates.length);
+  await whileOffline(gus, () => hers.recall(two));
+  await until(() => gus.updates.length === 2);
+  assert.deepEqual(gus.updates.map(each => [each.text, each.version, each.revoker]), [["first", 1, ""], ["", 1, "fay"]]);
+
+  await Promise.all([his.react(one, "👍"), his.pin(one), his.markRead()]);
+  await until(() => hers.pins.length && hers.messages[0].readCount && hers.messages[0].reactions.length);
+  assert.deepEqual(hers.messages[0].reactions, [{ uid: "gus", emoji: "👍" }]);
+
+  const stream = { channel_id: "gus", channel_type: PERSON, from_uid: "fay", client_msg_no: "stream" };
+  const write = (event_type, delta) => api.messageEvent({ ...stream, event_type, event_id: event_type + delta, payload: { kind: "text", delta } });
+  const { message_id: id } = await post(stream, "fay", "", { is_stream: 1 }), event = new Promise(resolve => gus.on("stream", resolve));
+  await write("stream.delta", "a");
+  await until(() => his.lastMessage.text === "a" && his.lastMessage.isStreaming);
+  assert.equal((await event).message_id, id);
+  await whileOffline(gus, () => write("stream.delta", "b"));
+  await until(() => his.lastMessage.text === "ab");
+  gus.drop = ({ params }) => params?.type === "stream.delta";
+  await write("stream.delta", "c");
+  await write("stream.finish", "");
+  await until(() => !his.lastMessage.isStreaming);
+  assert.deepEqual([texts(gus.received), texts(gus.updates.slice(2))], [["one", "two", ""], ["abc"]]);
+});
+
+test("the handler serves a user only their own chats and messages", async () => {
+  const members = ["hal", "hal0", "hak\u{10FFFF}x", "名"];
+  await api.channel({ ...group("private"), subscribers: members });
+  const { message_id } = await post(group("private"), "hal", "secret");
+  const { message_id: between } = await post({ channel_id: "hal0", channel_type: PERSON }, "hal", "secret");
+  const fields = { message_id, payload: "e30=", version: "0", epoch: "0", request_id: "1", emoji: "x", login_uid: "hal", uid: "hal" };
+  const call = (uid, name, body, options) => createBackend(api, uid, options)(name, { ...fields, ...body });
+  const places = [group("private"), { channel_id: "hal@hal0", channel_type: PERSON }, { channel_id: "hal@hal0", channel_type: 11 }];
+  for (const name of ["history", "changes", "pins", "read", "unread", "edit", "recall", "react", "pin", "unpin"]) {
+    for (const place of places) await assert.rejects(call("ha", name, place), { status: 403, code: "channel_not_accessible" });
+  }
+  for (const uid of members) assert.equal((await call(uid, "history", group("private"))).messages.length, 1);
+  await assert.rejects(call("ha", "react", { channel_id: "hal0", channel_type: PERSON, message_id: between }), { status: 404 });
+  for (const name of ["edit", "recall"]) await assert.rejects(call("hal0", name, group("private")), { code: "not_author" });
+  await assert.rejects(call("hal", "edit", group("private"), { allow: ({ message }) => message.payload.content !== "secret" }), { code: "not_allowed" });
+  assert.equal((await call("ha", "history", group("private"), { isMember: () => true })).messages.length, 1);
+  assert.deepEqual(await call("ha", "conversations"), []);
+
+  const handler = createHandler(api, { authenticate: request => request.headers.get("user") }), json = { "Content-Type": "application/json" };
+  for (const [name, headers, body, status] of [
+    ["session", { ...json, user: "hal" }, "{}", 200], ["session", json, "{}", 401], ["session", { user: "hal" }, "{}", 415],
+    ["constructor", { ...json, user: "hal" }, "{}", 404], ["history", { ...json, user: "hal" }, "{", 400],
+    ["history", { ...json, user: "hal" }, " ".repeat(2 << 20), 413],
+  ]) {
+    const request = { method: "POST", headers, body };
+    assert.equal((await handler(new Request(`${backend}/${name}`, request))).status, status);
+    assert.equal((await fetch(`${backend}/${name}`, request)).status, status);
+  }
+});
+
+test("the API has exact ids, decoded payloads, and errors that say what to do", async () => {
+  const content = { type: 9, message_id: 5, note: '"message_id":12345678901234567890' };
+  const { message_id, message_idstr } = await post(group("ids"), "ida", content);
+  const { messages: [found] } = await api.messages({ ...group("ids"), message_ids: [message_id] });
+  assert.deepEqual([message_id, found.message_id, found.payload], [message_idstr, message_idstr, content]);
+  await assert.rejects(api.messages({ ...group("ids"), message_ids: [Number(message_id)] }), /string of digits/);
+  await assert.rejects(api.message({ ...group("ids"), message_id: "1" }), { status: 404 });
+  await api.channel({ ...group("ids"), disband: 1 });
+  await assert.rejects(post(group("ids"), "ida", "late"), { reason: 24 });
+  await assert.rejects(new WukongApi({ url: process.env.WUKONG_API }).getBot(), { status: 401, message: /managerToken/ });
+  delete globalThis.WebSocket;
+  assert.throws(() => new WukongClient({ backend }).start(), /pass the option \{ WebSocket \}/);
+});
+
+test("the API repeats a request with a lost answer only if that is safe", async () => {
+  const [node] = process.env.WUKONG_API.split(",");
+  const losesAnswers = await listen(async (request, response) => {
+    await (await fetch(node + request.url, { method: "POST", headers: { token: request.headers.token }, body: Buffer.concat(await request.toArray()) })).text();
+    response.destroy();
+  });
+  const through = first => new WukongApi({ url: [first, node], token: process.env.WUKONG_TOKEN });
+  assert.equal((await through(losesAnswers).messageSend({ ...group("once"), payload: "once" })).data.message_seq, 1);
+  await assert.rejects(through(losesAnswers).channel(group("once")), { isOutcomeUnknown: true });
+  await through(process.env.UNUSED_ADDRESS).channel(group("once"));
+  await assert.rejects(new WukongApi({ url: await listen(() => {}), timeoutMs: 20 }).channel(group("once")), /timeout after 20 ms/);
+});
