@@ -72,7 +72,7 @@ class FlushScheduler:
         """Number of sessions with frames to write."""
         return len(self._answers) + len(self._ready) + len(self._large)
 
-    def schedule(self, queue: Flushable, *, is_large: bool = False) -> None:
+    def schedule(self, queue: Flushable, is_large: bool = False) -> None:
         """Have a client's send queue flushed in a coming event loop iteration. Call it once per flush.
 
         is_large: flushing it takes milliseconds."""

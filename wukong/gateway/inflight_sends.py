@@ -26,17 +26,14 @@ class InflightSends:
     held: deque[SendReceived] | None = None
     """SENDs waiting for capacity or for the end of congestion, in order."""
     in_flight: int = 0
+    has_capacity: bool = True
+    """Whether the SENDs in flight are below the client's limits."""
     messages: int = 0
     message_bytes: int = 0
     _in_flight_bytes: int = 0
     # JSON-RPC only: request id by the client_seq that the gateway assigned.
     _requests: dict[int, str] | None = None
     _last_request: int = 0
-
-    @property
-    def has_capacity(self) -> bool:
-        options = self._options
-        return self.in_flight < options.sends_in_flight_limit and self._in_flight_bytes < options.sends_in_flight_bytes
 
     @property
     def is_half_empty(self) -> bool:
@@ -64,7 +61,7 @@ class InflightSends:
             self.held = deque()
         self.held.append(event)
 
-    def add(self, event: SendReceived, *, is_json: bool) -> Send:
+    def add(self, event: SendReceived, is_json: bool) -> Send:
         """Count an already decrypted SEND as in flight when it is forwarded, and return the packet for the core.
 
         A JSON-RPC request gets a client_seq here, and a client_msg_no if it has none."""
@@ -81,6 +78,9 @@ class InflightSends:
         self._in_flight_bytes += size_bytes
         self.messages += 1
         self.message_bytes += size_bytes
+        options = self._options
+        if self.in_flight >= options.sends_in_flight_limit or self._in_flight_bytes >= options.sends_in_flight_bytes:
+            self.has_capacity = False
         return send
 
     def complete(self, packet: Sendack, connection: Connection) -> bytes:
@@ -89,11 +89,12 @@ class InflightSends:
             # Individual sizes are not stored: each answer subtracts the average.
             self._in_flight_bytes -= self._in_flight_bytes // self.in_flight
             self.in_flight -= 1
-        numbers = packet.message_id, packet.message_seq, packet.reason_code
+            if not self.has_capacity:
+                self.has_capacity = self._in_flight_bytes < self._options.sends_in_flight_bytes
+        message_id, message_seq, reason = packet.message_id, packet.message_seq, packet.reason_code
         if connection.is_json:
             request_id = self._requests.pop(packet.client_seq, "") if self._requests is not None else ""
-            return jsonrpc.encode_sendack(packet.flags, *numbers, request_id)
-        message_id, message_seq, reason = numbers
+            return jsonrpc.encode_sendack(packet.flags, message_id, message_seq, reason, request_id)
         return encode_sendack(packet.flags, message_id, packet.client_seq, message_seq, reason, connection.version)
 
     def clear(self) -> None:

@@ -34,7 +34,7 @@ class RetryPolicy(NamedTuple):
     window_limit: int = DEFAULT_RECVACK_WINDOW_PER_SESSION
 
 
-class PendingRecvack(NamedTuple):
+class PendingRecvack(msgspec.Struct, frozen=True, gc=False):
     """A pushed message without a RECVACK. due_ms: monotonic time of the next retransmission.
 
     attempts: retransmissions so far. place: for command messages, whose RECVACK moves the user's position."""
@@ -45,7 +45,7 @@ class PendingRecvack(NamedTuple):
     place: Place | None
 
 
-class Totals(msgspec.Struct):
+class Totals(msgspec.Struct, gc=False):
     """Counters of pushed messages, RECVACKs and retransmissions."""
 
     tracked: int = 0  # first pushes of messages that need a RECVACK
@@ -83,9 +83,10 @@ class Retransmission:
         is_large = len(view.message.payload) > LARGE_PAYLOAD_BYTES
         waiting = PendingRecvack(now_ms + policy.interval_ms, 0, view, place)
         for session in sessions:
-            window = by_session.get(session)
-            if window is None:
-                window = by_session[session] = {}
+            if session not in by_session:
+                by_session[session] = {message_id: waiting}
+                continue
+            window = by_session[session]
             oldest = next(iter(window)) if len(window) >= policy.window_limit else None
             if is_large:
                 # Large payloads have a lower limit.
@@ -128,7 +129,7 @@ class Retransmission:
             del window[message_id]
             if waiting.attempts < self._policy.max_count:
                 due_ms = now_ms + self._policy.interval_ms
-                window[message_id] = waiting._replace(due_ms=due_ms, attempts=waiting.attempts + 1)
+                window[message_id] = PendingRecvack(due_ms, waiting.attempts + 1, waiting.view, waiting.place)
                 due_views.append(waiting.view)
         if not window:
             del self.windows[session]

@@ -119,7 +119,7 @@ class SendQueue:
                 self._queued_bytes = size_bytes
                 if not self._is_scheduled:
                     self._is_scheduled = True
-                    scheduler.schedule(self, is_large=size_bytes > LARGE_WRITE_BYTES)
+                    scheduler.schedule(self, size_bytes > LARGE_WRITE_BYTES)
             return False
         return self._enqueue(push, size_bytes)
 
@@ -193,7 +193,7 @@ class SendQueue:
     def _schedule(self) -> None:
         if self._can_flush and self._items is not None and not self._is_scheduled:
             self._is_scheduled = True
-            self._context.flush_scheduler.schedule(self, is_large=self._queued_bytes > LARGE_WRITE_BYTES)
+            self._context.flush_scheduler.schedule(self, self._queued_bytes > LARGE_WRITE_BYTES)
 
     def flush(self, max_frames: int) -> bool:
         """Write up to max_frames queued frames in one write. Returns whether more can follow at once."""
@@ -201,14 +201,14 @@ class SendQueue:
         items = self._items
         if items is None or not self._can_flush or self._epoch != self._context.epoch:
             return False
-        if isinstance(items, list):
-            self._flush_batch(items, max_frames)
-        else:
+        if not isinstance(items, list):
             self._items = None
             self._queued_bytes = 0
             frame = items if isinstance(items, bytes) else self._encode(items)
             if frame is not None:
                 self.write_now(frame)
+            return False
+        self._flush_batch(items, max_frames)
         # The write may have filled the socket's buffer.
         self._is_scheduled = self._can_flush and self._items is not None
         return self._is_scheduled
