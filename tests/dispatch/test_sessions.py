@@ -109,3 +109,11 @@ async def test_a_measured_message_is_timed_until_its_last_push(channel_id: str, 
     await run_pending()
     probes = stack.dispatcher.probes
     assert (sum(probes.send_s.counts), len(stack.gateway.waiting), probes.open) == (1, pushes, {})
+
+
+async def test_each_send_goes_to_the_channel_that_it_names() -> None:
+    stack = await SessionStack().start()
+    await stack.execute("room", PutChannel(ROOM, None, ["alice"]))
+    number = await stack.log_in("alice")
+    targets = [("room", 2), ("room", 2), ("room", 1), ("bob", 1), ("room", 1), ("room", 2)]
+    assert [(await stack.send(number, *target)).message_seq for target in targets] == [1, 2, 1, 1, 2, 3]

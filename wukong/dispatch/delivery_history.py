@@ -112,10 +112,12 @@ class Page:
     def pushes_of(self, message_id: int) -> list[Push]:
         """Find this page's deliveries of one message, by a linear search."""
         pushes = self.pushes
+        found = [
+            pushes[at : at + _PUSH_FIELDS] for at in range(0, len(pushes), _PUSH_FIELDS) if pushes[at] == message_id
+        ]
         return [
-            Push(*pushes[at : at + _PUSH_FIELDS])
-            for at in range(0, len(pushes), _PUSH_FIELDS)
-            if pushes[at] == message_id
+            Push(message_id, channel, at_ms, [sessions] if isinstance(sessions, int) else sessions)
+            for _, channel, at_ms, sessions in found
         ]
 
 
@@ -157,17 +159,17 @@ class AckBuffer:
 
     def add_ack(self, message_id: int, session: int, now_ms: int) -> None:
         """Buffer a client's RECVACK for the core's delivery history."""
-        self._add(self._acknowledged, message_id, session, now_ms)
-
-    def add_repeat(self, message_id: int, session: int, now_ms: int) -> None:
-        """Buffer a retransmission after a missing RECVACK for the core's delivery history."""
-        self._add(self._repeated, message_id, session, now_ms)
-
-    def _add(self, marks: "array[int]", message_id: int, session: int, now_ms: int) -> None:
-        if not self._acknowledged and not self._repeated:
+        marks = self._acknowledged
+        if not marks and not self._repeated:
             self._on_first()
         marks.append(message_id)
         marks.append((session & _NUMBER_MASK) << _TIME_BITS | now_ms)
+
+    def add_repeat(self, message_id: int, session: int, now_ms: int) -> None:
+        """Buffer a retransmission after a missing RECVACK for the core's delivery history."""
+        if not self._acknowledged and not self._repeated:
+            self._on_first()
+        self._repeated.extend((message_id, (session & _NUMBER_MASK) << _TIME_BITS | now_ms))
 
     def drain(self) -> tuple[bytes, bytes]:
         """Remove and return all entries, encoded for `DeliveryHistory.record_acks`."""
@@ -197,11 +199,8 @@ class DeliveryHistory:
         """Record for `wukong explain` that a message was handed to the gateway for these sessions.
 
         Do not change the list of sessions afterwards: it is stored itself."""
-        append = self._append
-        append(message_id)
-        append(channel)
-        append(now_ms)
-        append(sessions)
+        # Most pushes are for one session, and a list for each would keep the garbage collector busy.
+        self._pushes += message_id, channel, now_ms, sessions[0] if len(sessions) == 1 else sessions
         # The id counts, because it may have 32 KB.
         self._free_bytes -= PUSH_BYTES + SESSION_BYTES * len(sessions) + len(channel.id)
         if self._free_bytes < 0:
@@ -228,7 +227,7 @@ class DeliveryHistory:
         page = Page()
         self._pages.append(page)
         self._free_bytes = self._page_bytes
-        self._append = page.pushes.append
+        self._pushes = page.pushes
 
     # -- sessions --
 

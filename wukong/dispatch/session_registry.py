@@ -7,6 +7,8 @@ from dataclasses import KW_ONLY, dataclass
 from itertools import chain
 from typing import Final
 
+from wukong.channel.ids import ChannelId
+
 # States of a session.
 LOGIN_PENDING: Final = 0  # the log decides about the login
 JOINING: Final = 1  # the session counts and gets messages, and joins the audiences of the user's channels
@@ -33,6 +35,9 @@ class LocalSession:
     """Of the node when it proposed the login; 0 if the log has no such session."""
     wants_hints: bool = False
     """The client has asked for an EVENT when a message is edited or recalled."""
+    last_channel_name: str = ""
+    last_channel: ChannelId | None = None
+    """The channel of the last SEND, as the client named it and as it is stored. Most SENDs repeat it."""
 
     @property
     def is_online(self) -> bool:

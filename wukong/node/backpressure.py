@@ -22,14 +22,17 @@ class Backpressure:
         self.count = 0
         """Commands in flight."""
         self._size_bytes = 0
-
-    @property
-    def congested(self) -> bool:
+        self.congested = False
         """Whether new messages must wait to be proposed: too many commands are in flight, or disks are full."""
-        return bool(self._refusal_reason) or self.count >= self._limit_count or self._size_bytes >= self._limit_bytes
+
+    def _update(self) -> None:
+        is_over_limit = self.count >= self._limit_count or self._size_bytes >= self._limit_bytes
+        self.congested = is_over_limit or bool(self._refusal_reason)
 
     def raise_if_refused(self, command: Command) -> None:
-        """Check a command before it is proposed: raise NotProposed if disks are full or far too many are in flight."""
+        """Check a command before it is proposed: raise NotProposed if disks are full or far too many are in flight.
+
+        Nothing is refused without congestion."""
         if self._refusal_reason and command.present_disk_use() >= self._refused_disk_use:
             raise NotProposed(self._refusal_reason)
         if self.count >= 2 * self._limit_count or self._size_bytes >= 2 * self._limit_bytes:
@@ -39,17 +42,22 @@ class Backpressure:
         """Count a command of size_bytes as in flight, when it is proposed."""
         self.count += 1
         self._size_bytes += size_bytes
+        if self.count >= self._limit_count or self._size_bytes >= self._limit_bytes:
+            self.congested = True
 
     def remove(self, count: int, size_bytes: int) -> None:
         """Stop counting commands as in flight, when they have been applied."""
         self.count -= count
         self._size_bytes -= size_bytes
+        if self.congested:
+            self._update()
 
     def reset(self) -> None:
         """Forget all commands in flight, at shutdown or after the cluster has declared this node dead.
 
         Their outcome is unknown."""
         self.count = self._size_bytes = 0
+        self._update()
 
     def refuse_growth(self, reason: str, *, only_deletions: bool = False) -> None:
         """Refuse commands that make the data grow while disks are full, or with an empty reason accept them again.
@@ -58,6 +66,7 @@ class Backpressure:
         """
         self._refusal_reason = reason
         self._refused_disk_use = DiskUse.ROW if only_deletions else DiskUse.GROWTH
+        self._update()
         self.notify_relieved()
 
     def lower_limit(self, size_bytes: int) -> None:
@@ -65,6 +74,7 @@ class Backpressure:
 
         The limit may rise again, but never above its default."""
         self._limit_bytes = min(self._default_limit_bytes, size_bytes)
+        self._update()
 
     def call_when_uncongested(self, callback: Callable[[], None]) -> None:
         """Call a function once when the congestion ends, so that a paused sender can propose messages again."""

@@ -45,8 +45,6 @@ class SlotStream:
 
         A pack has at most PACK_COMMANDS commands and limit_bytes, unless a single command is larger, because it is
         applied in one iteration of the event loop."""
-        if not self.has_unsent:
-            return None
         commands: list[bytes] = []
         size = 0
         for encoded, _ in islice(self.in_flight, self.sent_count, self.sent_count + PACK_COMMANDS):
@@ -54,6 +52,8 @@ class SlotStream:
             if commands and size > limit_bytes:
                 break
             commands.append(encoded)
+        if not commands:
+            return None
         first = self.applied_count + self.sent_count + 1
         self.sent_count += len(commands)
         return encode_pack(node, incarnation, first, self.applied_count, now_ms, commands)
@@ -65,19 +65,20 @@ class SlotStream:
 
         first: number of the command of the first reply. The caller runs the callbacks when the whole step is visible.
         Returns the number and bytes of completed commands. Repeated replies are ignored."""
-        count = size_bytes = 0
-        for offset, reply in enumerate(replies):
-            if first + offset != self.applied_count + 1:
-                continue
+        repeated_count = self.applied_count + 1 - first
+        if repeated_count:
+            replies = replies[repeated_count:] if repeated_count > 0 else []
+        size_bytes = 0
+        for reply in replies:
             encoded, done = self.in_flight.popleft()
-            self.applied_count += 1
-            # A gap may have put the command back although it was on its way.
-            self.sent_count = max(0, self.sent_count - 1)
-            count += 1
             size_bytes += len(encoded)
             if done is not None:
                 # Reason 0: applied long ago, and the reply is no longer stored.
                 into.append((done, reply if reply.reason else None))
+        count = len(replies)
+        self.applied_count += count
+        # A gap may have put commands back although they were on their way.
+        self.sent_count = max(0, self.sent_count - count)
         return count, size_bytes
 
     def is_stuck(self, elapsed_s: float) -> bool:
