@@ -1,42 +1,35 @@
 // The page of support.py: for customers at /, and for agents at /agent.
-import { REASONS, WukongClient, decode } from "./wukong-client.js";
+import { BackendError, REASONS, WukongClient } from "./wukong-client.js";
 
 const VISITORS = 10;
 Object.assign(REASONS, { 100: "this is not your chat", 101: "write a text of up to 2,000 characters", 102: "we are too busy; try again later" });
 const isAgent = location.pathname.endsWith("/agent");
 const ui = Object.fromEntries([...document.querySelectorAll("[id]")].map(node => [node.id, node]));
-const newChat = customer => ({ customer, messages: {}, pending: new Set() }); // messages: by seq, so in order and each once
-const unread = new Set(); // customers
-let me, state, chat, turn = Promise.resolve();
+let me, state, chat, unsubscribe, turn = Promise.resolve();
 
 const showProblem = error => ui.problem.textContent = error.message;
-const inTurn = task => turn = turn.catch(() => {}).then(task); // so that a slow response never replaces a newer one
 const onClick = task => event => { event.preventDefault(); ui.problem.textContent = ""; task().catch(showProblem); };
 
 async function call(route, body = {}) {
   const response = await fetch(`${isAgent ? "agent" : "customer"}/${route}`,
     { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body), signal: AbortSignal.timeout(30_000) });
-  if (response.status === 401 && isAgent) { client.stop(); me = state = chat = undefined; draw(); ui.login.hidden = false; }
-  if (!response.ok) throw new Error(await response.text());
+  if (response.status === 401 && isAgent) { client.stop(); state = undefined; open(); ui.login.hidden = false; }
+  if (!response.ok) throw new BackendError(await response.text(), response.status);
   return response.json();
 }
-const loadState = () => inTurn(async () => {
+// One request after the other, so that a slow response never replaces a newer one.
+const loadState = () => turn = turn.catch(() => {}).then(async () => {
   state = await call("state");
-  if (isAgent && !state.mine.some(each => each.customer === chat?.customer)) chat = undefined;
+  if (isAgent && !state.mine.some(each => each.customer === chat?.id)) open();
   draw();
 });
-const loadHistory = (last = 0) => inTurn(async () => {
-  const shown = chat;
-  if (!shown) return;
-  const { messages, more } = await call("history", { customer: shown.customer, last });
-  const first = messages[0]?.message_seq ?? 0;
-  if (!last && !shown.messages[first - 1]) // the page has missed more than it got: show no gap
-    for (const seq in shown.messages) if (seq < first) delete shown.messages[seq];
-  for (const each of messages) shown.messages[each.message_seq] = { from: each.from_uid, number: each.client_msg_no,
-    text: each.stream_data && !each.end ? `${decode(each.stream_data)}` : decode(each.payload).content ?? "(deleted)" };
-  if (!shown.messages[first - 1]) shown.hasOlder = more;
+/** Shows a customer's chat, or none. The client loads its history and keeps it up to date. */
+function open(customer) {
+  unsubscribe?.(); ui.send.reset();
+  chat = customer && client.chat(customer, VISITORS);
+  unsubscribe = chat?.subscribe(draw);
   draw();
-});
+}
 
 // -- drawing: all text goes through textContent, so it never becomes HTML
 
@@ -62,10 +55,9 @@ function draw() {
   ui.chat.hidden = !state; ui.desk.hidden = !state || !isAgent;
   if (!state) return;
   document.body.classList.toggle("open", !!chat);
-  const bubble = (key, { from, text }, more = "") =>
-    ({ key, texts: [nameOf(from), text], className: (from === me.uid ? "mine" : from ? "" : "note") + more });
-  fill(ui.log, ["div", "small", "p"], [...Object.entries(chat?.messages ?? {}).map(([seq, each]) => bubble(seq, each)),
-    ...[...chat?.pending ?? []].map(each => bubble(each, each, " pending"))]);
+  fill(ui.log, ["div", "small", "p"], (chat?.messages ?? []).map(({ messageSeq, clientMsgNo, fromUid, text, isRemoved, isSending }) => ({
+    key: messageSeq || clientMsgNo, texts: [nameOf(fromUid), isRemoved ? "(deleted)" : text],
+    className: isSending ? "mine pending" : fromUid === me.uid ? "mine" : fromUid ? "" : "note" })));
   ui.hint.hidden = ui.log.children.length > 0; ui.older.hidden = !chat?.hasOlder; ui.send.hidden = !chat;
   const status = isAgent ? drawDesk() : drawCustomer();
   ui.status.textContent = client.state === "connected" ? status : client.state === "stopped" ? "Disconnected. Reload the page." : "Connecting…";
@@ -81,69 +73,49 @@ function drawCustomer() {
     ?? (me.hasModel ? "An AI assistant answers first" : "A FAQ bot answers first (no AI model is set)");
 }
 function drawDesk() {
+  if (chat?.unread) chat.markRead().catch(() => {}); // the next message marks it again
   ui.hint.textContent = chat ? "" : "Take a customer from the queue, or choose one of your chats.";
-  ui.title.textContent = chat ? nameOf(chat.customer) : "No chat is open"; ui.close.hidden = ui.back.hidden = !chat;
+  ui.title.textContent = chat ? nameOf(chat.id) : "No chat is open"; ui.close.hidden = ui.back.hidden = !chat;
   ui.who.textContent = client.state === "connected" ? nameOf(me.uid) : "Connecting…";
   document.title = `${state.queue.length ? `(${state.queue.length}) ` : ""}Support desk`;
   const time = seconds => new Date(seconds * 1000).toLocaleTimeString([], { timeStyle: "short" });
   const row = ({ customer, topic, since }) => ({ key: customer, texts: [topic, `${nameOf(customer)} · ${time(since)}`] });
-  fill(ui.mine, ["button", "span", "small"], state.mine.map(each => ({ ...row(each), onclick: onClick(() => open(each.customer)),
-    className: unread.has(each.customer) ? "unread" : "", ariaCurrent: each.customer === chat?.customer ? "true" : null })));
+  fill(ui.mine, ["button", "span", "small"], state.mine.map(each => ({ ...row(each), onclick: () => open(each.customer),
+    className: client.chat(each.customer, VISITORS).unread ? "unread" : "", ariaCurrent: each.customer === chat?.id ? "true" : null })));
   fill(ui.queue, ["button", "span", "small"], state.queue.map(each => ({ ...row(each),
-    onclick: onClick(async () => { await call("take", { customer: each.customer }); await loadState(); await open(each.customer); }) })));
+    onclick: onClick(async () => { await call("take", { channel_id: each.customer }); await loadState(); open(each.customer); }) })));
   fill(ui.ratings, ["div", "span", "small"], state.ratings.map(({ agent, stars, count }) =>
     ({ key: agent, texts: [agent || "Without an agent", `★ ${stars.toFixed(1)} (${count})`] })));
   return `${state.queue.length} in the queue`;
 }
-function open(customer) {
-  chat = newChat(customer); unread.delete(customer); ui.send.reset(); draw();
-  return loadHistory();
-}
 
 // -- events
 
-const client = new WukongClient({ login: async () => me = await call("session") });
-client.addEventListener("state", ({ detail }) => {
-  draw();
-  if (detail.state === "waiting" && !state) showProblem(new Error(`Connecting… (${detail.reason})`));
-  if (detail.state !== "connected") return;
+const client = new WukongClient({ backend: call, login: async () => me = await call("session") });
+client.subscribe(draw);
+client.on("state", ({ state: connection, reason }) => {
+  if (connection === "waiting" && !state) showProblem(new Error(`Connecting… (${reason})`));
+  if (connection !== "connected") return;
   ui.problem.textContent = "";
-  if (!isAgent && chat?.customer !== me.uid) chat = newChat(me.uid);
-  loadState().then(() => loadHistory()).catch(() => client.reconnect());
+  if (!isAgent && !chat) open(me.uid);
+  loadState().catch(() => client.reconnect());
 });
-client.addEventListener("command", () => loadState().catch(() => client.reconnect()));
-client.addEventListener("message", ({ detail: { channelId, channelType, messageSeq, clientMsgNo, fromUid, content } }) => {
-  if (channelType !== VISITORS) return;
-  if (channelId === chat?.customer) chat.messages[messageSeq] ??= { from: fromUid, number: clientMsgNo, text: content.content ?? "" };
-  else if (fromUid === channelId) unread.add(channelId);
-  draw();
-});
-client.addEventListener("stream", ({ detail }) => {
-  const message = Object.values(chat?.messages ?? {}).find(each => each.number === detail.client_msg_no);
-  if (message) message.text += detail.payload?.delta ?? "";
-  draw();
-  if (detail.type === "stream.finish") loadHistory().catch(showProblem); // a page that came late has missed words
-});
+client.on("command", () => loadState().catch(() => client.reconnect()));
 ui.send.onsubmit = onClick(async () => {
-  const to = chat, message = { from: me.uid, text: ui.send.words.value };
-  to.pending.add(message); ui.send.reset(); draw(); ui.scroller.scrollTop = 0;
-  try {
-    const { messageSeq } = await client.send(to.customer, VISITORS, { type: 1, content: message.text });
-    to.messages[messageSeq] ??= message;
-  } catch (error) {
-    if (to === chat) ui.send.words.value ||= message.text;
+  const to = chat, text = ui.send.words.value;
+  ui.send.reset(); ui.scroller.scrollTop = 0;
+  await to.send(text).catch(error => {
+    if (to === chat) ui.send.words.value ||= text;
     throw new Error(`Not sent: ${error.message}`);
-  } finally {
-    to.pending.delete(message); draw();
-  }
+  });
 });
-ui.older.onclick = onClick(() => loadHistory(Object.keys(chat.messages)[0] - 1));
+ui.older.onclick = onClick(() => chat.loadOlder());
 ui.enqueue.onclick = onClick(() => call("enqueue"));
-ui.close.onclick = onClick(() => call("close", { customer: chat.customer }));
-ui.back.onclick = () => { chat = undefined; draw(); };
+ui.close.onclick = onClick(() => call("close", { channel_id: chat.id }));
+ui.back.onclick = () => open();
 ui.logout.onclick = onClick(async () => { await call("logout"); location.reload(); });
 ui.login.onsubmit = onClick(async () => {
   await call("login", { name: ui.login.agent.value, password: ui.login.password.value });
-  ui.login.reset(); ui.login.hidden = true; client.start();
+  location.reload();
 });
 client.start();

@@ -115,6 +115,9 @@ class Desk:
     def queue(self) -> list[Json]:
         return self.select("SELECT * FROM chats WHERE state = 'waiting' ORDER BY since")
 
+    def chats_with(self, agent: str) -> list[Json]:
+        return self.select("SELECT * FROM chats WHERE state = 'agent' AND agent = ? ORDER BY since", agent)
+
     def is_serving(self, agent: str, customer: str) -> bool:
         chat = self.chat_of(customer)
         return (chat["state"], chat["agent"]) == ("agent", agent)
@@ -284,7 +287,7 @@ def page_routes(desk: Desk, keys: Json, ws: str, has_model: bool) -> list[web.Ro
     async def own_chat(request: web.Request) -> str:
         """Return the customer whose chat the caller may use. The HTTP API would answer for any chat."""
         if request.path.startswith("/agent/"):
-            agent, customer = agent_of(request), str((await request.json())["customer"])
+            agent, customer = agent_of(request), str((await request.json())["channel_id"])
             if not desk.is_serving(agent, customer):
                 raise web.HTTPForbidden(text="This is not your chat.")
             return customer
@@ -329,21 +332,49 @@ def page_routes(desk: Desk, keys: Json, ws: str, has_model: bool) -> list[web.Ro
         )
 
     async def agent_state(request: web.Request) -> web.Response:
-        agent = agent_of(request)
-        mine = desk.select("SELECT * FROM chats WHERE state = 'agent' AND agent = ? ORDER BY since", agent)
+        mine = desk.chats_with(agent_of(request))
         ratings = desk.select(
             "SELECT agent, avg(stars) stars, count(*) count FROM chats WHERE stars > 0 GROUP BY agent"
         )
         return web.json_response({"queue": desk.queue(), "mine": mine, "ratings": ratings})
 
+    async def pass_on(path: str, body: Json) -> web.Response:
+        return web.Response(body=await desk.admin.call("POST", path, body=body), content_type="application/json")
+
+    async def own_channel(request: web.Request) -> Json:
+        customer = await own_chat(request)
+        return {"login_uid": customer, "channel_id": customer, "channel_type": ChannelType.VISITORS}
+
+    # wukong-client.js calls the next five routes to keep a chat complete and in order.
+
+    async def conversations(request: web.Request) -> web.Response:
+        if request.path.startswith("/agent/"):
+            agent = agent_of(request)
+            uid, customers = AGENT + agent, [each["customer"] for each in desk.chats_with(agent)]
+        else:
+            customers = [uid := await own_chat(request)]
+        if not customers:
+            return web.json_response([])
+        channels = [{"channel_id": each, "channel_type": ChannelType.VISITORS} for each in customers]
+        return await pass_on("/conversation/syncByChannels", {"uid": uid, "channels": channels, "msg_count": 1})
+
     async def history(request: web.Request) -> web.Response:
-        """Return the 50 messages up to the seq `last`, or the newest ones."""
-        customer, last = await own_chat(request), int((await request.json()).get("last", 0))
-        channel = {"login_uid": customer, "channel_id": customer, "channel_type": ChannelType.VISITORS}
-        found = await desk.admin.call(
-            "POST", "/channel/messagesync", body={**channel, "start_message_seq": last, "limit": 50}
-        )
-        return web.Response(body=found, content_type="application/json")
+        """Return the messages above or below a seq, or else the newest ones."""
+        channel, asked = await own_channel(request), await request.json()
+        start = int(asked["above"]) + 1 if "above" in asked else max(int(asked.get("below", 0)) - 1, 0)
+        page = {"start_message_seq": start, "pull_mode": int("above" in asked), "limit": 50}
+        return await pass_on("/channel/messagesync", channel | page)
+
+    async def changes(request: web.Request) -> web.Response:
+        channel, asked = await own_channel(request), await request.json()
+        return await pass_on("/channel/messageupdates", channel | {"update_cursor": asked["cursor"]})
+
+    async def pins(request: web.Request) -> web.Response:
+        return web.json_response({"messages": []})
+
+    async def read(request: web.Request) -> web.Response:
+        await desk.admin.clear_unread(AGENT + agent_of(request), await own_chat(request), ChannelType.VISITORS)
+        return web.json_response({})
 
     async def enqueue(request: web.Request) -> web.Response:
         customer = await own_chat(request)
@@ -353,7 +384,7 @@ def page_routes(desk: Desk, keys: Json, ws: str, has_model: bool) -> list[web.Ro
         return web.json_response({})
 
     async def take(request: web.Request) -> web.Response:
-        agent, customer = agent_of(request), str((await request.json())["customer"])
+        agent, customer = agent_of(request), str((await request.json())["channel_id"])
         if not await desk.move(customer, ("waiting",), "agent", agent, note=f"{agent} joined the chat."):
             raise web.HTTPConflict(text="This customer is no longer waiting.")
         return web.json_response({})
@@ -377,9 +408,10 @@ def page_routes(desk: Desk, keys: Json, ws: str, has_model: bool) -> list[web.Ro
         )
         return web.FileResponse(path, headers={"Content-Security-Policy": "script-src 'self'; frame-ancestors 'self'"})
 
-    both = {"history": history, "close": close}
+    both = {each.__name__: each for each in (conversations, history, changes, pins, close)}
     customers = both | {"session": customer_session, "state": customer_state, "enqueue": enqueue, "rate": rate}
-    agents = both | {"session": agent_session, "state": agent_state, "take": take, "login": log_in, "logout": log_out}
+    agents = both | {"session": agent_session, "state": agent_state, "take": take, "read": read}
+    agents |= {"login": log_in, "logout": log_out}
     return [
         *(web.get(path, file) for path in ("/", "/agent", "/support.js", "/wukong-client.js")),
         *(web.post(f"/customer/{name}", handler) for name, handler in customers.items()),

@@ -24,6 +24,7 @@ from wukong.client import AdminClient, ChannelType, Client, SendRefused, connect
 
 pytestmark = pytest.mark.timeout(120)
 VISITORS = ChannelType.VISITORS
+AGENT_ROUTES = ("session", "state", "conversations", "history", "changes", "read", "take", "close")
 QUEUED = "You are in the queue now, and a person will read this chat."
 
 
@@ -118,6 +119,7 @@ async def test_a_customer_asks_the_bot_waits_talks_to_an_agent_and_rates_the_cha
         await expect(eve.page.get_by_role("log").locator("p")).to_have_text(said)
         assert await eve.faults_of_accessibility() == []
 
+        eve.forgive("403")  # a read that the end of the chat overtakes
         await eve.page.get_by_role("button", name="End chat").click()
         await customer.page.get_by_role("button", name="4 of 5 stars").click()
         await expect(eve.page.locator("#ratings")).to_have_text("eve★ 4.0 (1)")
@@ -175,9 +177,9 @@ async def test_chats_are_private_one_agent_gets_a_customer_and_limits_hold(desk:
         assert await ann.send(ann.uid, b'{"type": 1, "content": "hello \\ud83d, when do you ship?"}') == 1
         assert await bob.send(ann.uid, hello) == await eve.send(ann.uid, hello) == 100
         assert await bob.send(bob.uid, hello, ChannelType.CUSTOMER_SERVICE) == 100
-        assert (await bob.post("history", customer=ann.uid))["messages"] == []
-        for route in ("/check", "/answer", "/agent/session", "/agent/state", "/agent/history", "/agent/take"):
-            assert await bob.post(route, customer=ann.uid) == 401
+        assert (await bob.post("history", channel_id=ann.uid))["messages"] == []
+        for route in ("/check", "/answer", *(f"/agent/{each}" for each in AGENT_ROUTES)):
+            assert await bob.post(route, channel_id=ann.uid) == 401
         assert await bob.post("/agent/login", name="eve", password="") == 403
         forged = {"X-Wukong-Timestamp": str(int(time.time())), "X-Wukong-Signature": "v1=00"}
         for route, headers in (("/check", forged), ("/agent/state", {"Cookie": "agent=00.9999999999.eve"})):
@@ -188,14 +190,16 @@ async def test_chats_are_private_one_agent_gets_a_customer_and_limits_hold(desk:
         assert await ann.post("enqueue") == 409
         desk.execute("DELETE FROM chats WHERE state = 'waiting'")
         assert await ann.post("enqueue") == {}
-        taken = await asyncio.gather(eve.post("take", customer=ann.uid), frank.post("take", customer=ann.uid))
+        taken = await asyncio.gather(eve.post("take", channel_id=ann.uid), frank.post("take", channel_id=ann.uid))
         assert taken in ([{}, 409], [409, {}])
         winner, loser = (eve, frank) if taken[0] == {} else (frank, eve)
-        assert await loser.post("history", customer=ann.uid) == await loser.post("close", customer=ann.uid) == 403
+        for route in ("history", "changes", "read", "close"):
+            assert await loser.post(route, channel_id=ann.uid) == 403
+        assert await loser.post("conversations") == []
         async with AdminClient(desk.server.http_url, desk.secrets["managerToken"]) as admin:
             assert set(await admin.subscribers(ann.uid, VISITORS)) - {ann.uid} == {"support-bot", winner.uid}
             assert await ann.post("rate", stars=5) == 400
-            assert await winner.post("close", customer=ann.uid) == {}
+            assert await winner.post("close", channel_id=ann.uid) == {}
             assert winner.uid not in await admin.subscribers(ann.uid, VISITORS)
         assert [await ann.post("rate", stars=stars) for stars in (6, "5", 5, 1)] == [400, 400, {}, 400]
 
