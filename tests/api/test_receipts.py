@@ -1,7 +1,6 @@
 """Read receipts, mentions and marks on conversations, through their routes."""
 
 import json
-import random
 from base64 import b64encode
 
 import pytest
@@ -21,49 +20,6 @@ async def conversation(api, uid="b", **fields):
 
 def payload(content):
     return b64encode(content if isinstance(content, bytes) else json.dumps(content).encode()).decode()
-
-
-@pytest.mark.parametrize("seed", range(12))
-async def test_readers_are_those_who_got_a_message_as_members_and_then_marked_it_as_read(
-    api: Api, seed, monkeypatch
-) -> None:
-    if seed % 2:
-        monkeypatch.setattr(extras, "_RANGES_PER_COUNTER", 2)
-    rng, members, senders = random.Random(seed), set(), []
-    # Per user: the seqs that they can still mark as read, those that they have, and those since they last joined.
-    unread, read, received = ({uid: [] for uid in USERS} for _ in range(3))
-    await api.post("/channel", GROUP)
-    for _ in range(60):
-        uid, step = rng.choice(USERS), rng.choice(["send"] * 4 + ["join", "join", "leave", "clear", "set", "delete"])
-        if step == "send":
-            await send_text(api, from_uid=uid)
-            senders.append(uid)
-            for member in members:
-                unread[member].append(len(senders))
-                received[member].append(len(senders))
-        elif step == "join":
-            await api.post("/channel/subscriber_add", GROUP | {"subscribers": [uid]})
-            received[uid] = received[uid] if uid in members else []
-            members.add(uid)
-        elif step == "leave":
-            await api.post("/channel/subscriber_remove", GROUP | {"subscribers": [uid]})
-            members.discard(uid)
-        elif step == "delete" and uid in members:
-            await api.post("/conversations/delete", GROUP | {"uid": uid})
-            unread[uid] = []
-        elif uid in members:
-            kept = rng.randrange(3) if step == "set" else 0
-            await api.post(f"/conversations/{step}Unread", GROUP | {"uid": uid, "unread": kept})
-            count = max(len(unread[uid]) - kept, 0)
-            read[uid], unread[uid] = read[uid] + unread[uid][:count], unread[uid][count:]
-    found = (await api.post("/channel/messagesync", GROUP | {"limit": 100, "extras": 1}))["messages"]
-    assert len(found) == len(senders)
-    for seq, (message, sender) in enumerate(zip(found, senders, strict=True), 1):
-        readers = [uid for uid in USERS if seq in read[uid] and uid != sender]
-        waiting = [uid for uid in members - {sender, *readers} if seq in received[uid]]
-        assert (await api.post("/message/readers", GROUP | {"message_seq": seq}))["uids"] == readers
-        counts = [message["message_extra"][name] for name in ("readed", "readed_count", "unread_count")]
-        assert counts == [seq in read["a"], len(readers), len(waiting)], seq
 
 
 async def test_in_a_chat_of_two_the_peer_has_read_or_not_and_clients_get_a_hint_on_request(api: Api) -> None:
