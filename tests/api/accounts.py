@@ -9,6 +9,7 @@ from prometheus_client import CollectorRegistry
 
 from tests.api.calls import OWN_TOKEN, Api
 from tests.support.stack import NODE_ID
+from wukong.api.audit_log import AuditLog
 from wukong.api.auth import AccountLogins, OperatorTokens
 from wukong.api.manager import build_manager_app
 from wukong.api.node_rpc import NodeRpc
@@ -21,6 +22,7 @@ TOKEN = "s3cret"
 KEY = b"a key that is long enough for every algorithm that a test may try"
 BOSS = Account("boss", "b-password", (("*", "rw"),))
 CLERK = Account("clerk", "c-password", (("slotElection", "w"), ("*", "r")))
+MODERATOR = Account("mia", "m-password", (), is_moderator=True)
 ISSUER = "wukongim"
 
 
@@ -28,7 +30,7 @@ def logins(
     *accounts: Account, key: bytes = KEY, clock: SystemClock | None = None, expire_ms: int = 60_000
 ) -> AccountLogins:
     return AccountLogins(
-        accounts or (GUEST_ACCOUNT, BOSS, CLERK),
+        accounts or (GUEST_ACCOUNT, BOSS, CLERK, MODERATOR),
         key=key,
         issuer=ISSUER,
         expire_ms=expire_ms,
@@ -49,7 +51,8 @@ class ManagerApi(Api):
     ) -> web.Application:
         self.operators, self.logins, self.nodes = OperatorTokens(token, OWN_TOKEN, readonly), logins(), NodeRpc(NODE_ID)
         parts = {"cluster": None, "nodes": self.nodes, "logins": self.logins, "registry": CollectorRegistry(), **parts}
-        options = ApiOptions(operators=self.operators)
+        self.audit_log = AuditLog(NODE_ID, None, self.stack.clock)
+        options = ApiOptions(operators=self.operators, audit_log=self.audit_log)
         return build_manager_app(self.stack.use_cases, options, **parts, **self.more_parts())
 
     def more_parts(self) -> dict[str, Any]:

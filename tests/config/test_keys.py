@@ -35,12 +35,14 @@ def test_masked_settings_have_no_secrets_and_are_json() -> None:
         WK_JWT_SECRET="hunter2-jwt",
         WK_CLUSTER_SECRET="hunter2-cluster-secret",
         WK_AUTH_USERS="boss:hunter2:*",
+        WK_AUTH_MODERATORS="mia:hunter2",
         WK_WEBHOOK_HTTPADDR="http://u:hunter2@127.0.0.1:1/x?k=hunter2",
     )
     shown = masked_settings(config)
     assert "hunter2" not in json.dumps(shown)
     assert shown["managerToken"] == shown["jwt.secret"] == shown["cluster.secret"] == "***"
     assert shown["auth.users"] == ["boss:***:[*:rw]"]
+    assert shown["auth.moderators"] == ["mia:***"]
     assert masked_settings(without_file())["managerToken"] == ""
 
 

@@ -135,7 +135,7 @@ async def test_charts_show_all_nodes_a_single_value_as_a_dot_and_what_is_under_t
             points = figure.filter(has_text="SEND to SENDACK").locator(".point")
             await expect(points).to_have_count(2)
             # At the left edge is the oldest value, of before she came.
-            await figure.first.get_by_role("img").hover(position={"x": 46, "y": 50})
+            await figure.get_by_role("img").first.hover(position={"x": 46, "y": 50})
             await expect(times).to_have_count(12)
             await expect(sessions).to_have_text(re.compile("0$"))
             await page.mouse.move(0, 0)
@@ -143,6 +143,7 @@ async def test_charts_show_all_nodes_a_single_value_as_a_dot_and_what_is_under_t
             await expect(sessions).to_have_text(re.compile("1$"))
             # They are on two other nodes than the console.
             async with connect(f"127.0.0.1:{nodes.cluster[3].tcp_port}", "ida"):
+                await expect(page.locator(".headline .value").first).to_have_text("2")
                 await open_page(visit, "Connections")
                 connected = page.get_by_role("region", name="Sessions").get_by_role("link")
                 await expect(connected).to_have_text(["ida", "gina"])

@@ -1,4 +1,4 @@
-"""Moderation in a real browser: a complaint comes in, the message goes, and its sender is banned for a day."""
+"""Moderation in a real browser: a complaint comes in, the message goes, and its sender is banned and muted."""
 
 from collections.abc import Callable
 
@@ -11,11 +11,13 @@ from tests.support.http import Api
 from tests.support.server import ServerProcess, free_ports
 
 
-async def test_a_complaint_leads_to_a_deleted_message_and_a_ban_that_can_be_lifted(
+async def test_a_moderator_deletes_a_reported_message_and_restricts_its_sender_under_their_own_name(
     own_server: Callable[..., ServerProcess], browser: Browser
 ) -> None:
     (port,) = free_ports(1)
-    server = own_server(managerToken=TOKEN, manager={"on": True, "addr": f"127.0.0.1:{port}"})
+    server = own_server(
+        managerToken=TOKEN, manager={"on": True, "addr": f"127.0.0.1:{port}"}, auth={"moderators": ["mia:pw"]}
+    )
     server.start()
     lunch = {"channel_id": "lunch", "channel_type": 2}
     async with aiohttp.ClientSession(headers={"token": TOKEN}) as session:
@@ -26,8 +28,12 @@ async def test_a_complaint_leads_to_a_deleted_message_and_a_ban_that_can_be_lift
         async with visiting(browser) as visit:
             page = visit.page
             dialog = page.get_by_role("dialog")
-            await log_in(visit, f"http://127.0.0.1:{port}/web/")
-            await open_page(visit, "Moderation")
+            url = f"http://127.0.0.1:{port}/web/"
+            await page.goto(f"{url}#/users?uid=alice")
+            await page.get_by_role("button", name="Log in with an account").click()
+            await page.get_by_label("Name").fill("mia")
+            await page.get_by_label("Password").fill("pw")
+            await page.keyboard.press("Enter")
             complaint = page.get_by_role("region", name="Reported messages").get_by_role("row").nth(1)
             await expect(complaint).to_contain_text("rude <b>words</b>")
             await expect(complaint).to_contain_text("alice: rude")
@@ -40,10 +46,25 @@ async def test_a_complaint_leads_to_a_deleted_message_and_a_ban_that_can_be_lift
             await expect(banned).to_contain_text("spam")
             (ban,) = await api.get("/user/restricted")
             assert (ban["uid"], ban["kind"], ban["until"] - ban["since"]) == ("troll", "ban", 86_400)
+            await complaint.get_by_role("button", name="Mute sender").click()
+            await dialog.get_by_role("button", name="Mute", exact=True).click()
+            muted = page.get_by_role("row").filter(has=page.get_by_role("cell", name="muted"))
+            await expect(muted).to_contain_text("lunch")
+            await expect(page.get_by_role("link")).to_have_text(["To the content", "Moderation"])
+            await muted.get_by_role("button", name="Lift").click()
+            await dialog.get_by_role("button", name="Lift").click()
+            await expect(muted).to_have_count(0)
             await complaint.get_by_role("button", name="Delete").click()
             await dialog.get_by_role("button", name="Delete").click()
             await expect(page.get_by_text("No reports.")).to_be_visible()
 
+            await page.get_by_role("button", name="Log out").click()
+            await expect(page.get_by_label("Manager token")).to_be_visible()
+            await log_in(visit, url)
+            await open_page(visit, "Changes")
+            own = page.get_by_role("row").filter(has=page.get_by_text("mia", exact=True))
+            await expect(own).to_contain_text(["Message deleted", "Mute lifted", "User muted", "User banned"])
+            await open_page(visit, "Moderation")
             await banned.get_by_role("link", name="troll").click()
             await page.get_by_role("button", name="Lift it for troll").click()
             await dialog.get_by_role("button", name="Lift").click()

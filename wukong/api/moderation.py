@@ -227,6 +227,12 @@ class Moderation:
             in_channel >= MAX_OPEN_COMPLAINTS_PER_CHANNEL, f"{in_channel} reports in this channel wait for an operator"
         )
 
+    async def is_reported(self, body: MessageBody) -> bool:
+        """Whether a message has an open report."""
+        channel = parse_operator_channel(body.channel_id, body.channel_type)
+        reports, _ = complaints(await self._slots.read(channel.id), limit=MAX_OPEN_COMPLAINTS)
+        return any((each.channel, each.seq) == (channel, body.message_seq) for each in reports)
+
     @get("/message/reports", for_operators=True)
     async def list_reports(self) -> AsyncIterator[ComplaintShape]:
         """Open reports of messages."""

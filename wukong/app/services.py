@@ -186,7 +186,7 @@ class Services:
         own_token = await asyncio.to_thread(load_or_create_secret, config.data_dir / OPERATOR_TOKEN_FILE)
         keys = await asyncio.to_thread(signing_keys, config.jwt, config.cluster.secrets, config.data_dir)
         self._operators.set_tokens(config.manager_tokens, own_token, config.manager.readonly_tokens)
-        self._logins.set_accounts(config.auth.users, keys)
+        self._logins.set_accounts([*config.auth.users, *config.auth.moderators], keys)
         self._webhooks.set_secret(config.wukong.webhook_secret)
         self._configured_hooks.apply_config(config)
         self._backend_checks.config = config

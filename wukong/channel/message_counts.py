@@ -9,6 +9,8 @@ import msgspec
 from wukong.channel.state import State, encode, prefix_end
 from wukong.limits import DAY_MS
 
+COUNTS_FORMAT = 3
+"""The first log format in which messages are counted."""
 KEPT_DAYS = 800
 HOURS = 24
 HOUR_MS = DAY_MS // HOURS
@@ -21,7 +23,7 @@ _decode_hours = msgspec.msgpack.Decoder(list[int]).decode
 
 def count_message(state: State) -> None:
     """Add one stored message to the hourly statistics. Not for command messages and imported ones."""
-    if state.settings.format < 3:
+    if state.settings.format < COUNTS_FORMAT:
         return
     row, hour = state.slot_row, state.now_ms // HOUR_MS
     if row.hour != hour:

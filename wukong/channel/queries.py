@@ -20,7 +20,7 @@ from wukong.channel.permissions import (
     decode_restriction,
     decode_user_restrictions,
 )
-from wukong.channel.presence import TokenRow
+from wukong.channel.presence import TokenRow, _split_ended
 from wukong.channel.state import (
     Head,
     Rows,
@@ -197,6 +197,12 @@ def session_uids(state: State, *, start: bytes = b"", limit: int) -> tuple[list[
     """Page of users with session rows. Some sessions may have ended. limit: rows read."""
     rows, next_start = scan_page(state, b"s", start, limit)
     return list(dict.fromkeys(_uid(key) for key, _ in rows)), next_start
+
+
+def online_uids(state: State, *, start: bytes = b"", limit: int) -> tuple[list[str], bytes]:
+    """Page of users with active sessions. limit: rows read."""
+    rows, next_start = scan_page(state, b"s", start, limit)
+    return list(dict.fromkeys(_uid(key) for key, _ in _split_ended(state, rows)[0])), next_start
 
 
 def uids_with_prefix(state: State, text: str, limit: int) -> list[str]:

@@ -425,6 +425,23 @@ async def test_buttons_of_a_long_report_are_reachable_on_a_phone(api: Api, page:
     assert box is not None and box["x"] + box["width"] < 375, box
 
 
+async def test_healthy_slots_are_collapsed_on_a_phone(page: Page) -> None:
+    await page.set_viewport_size({"width": 390, "height": 844})
+    await open_page(page, "cluster")
+    slots = page.get_by_role("region", name="Slots").locator("tbody tr")
+    await expect(page.get_by_text("16 of 16 are healthy")).to_be_visible()
+    await expect(slots).to_have_count(0)
+    await page.get_by_role("button", name="Show them").click()
+    await expect(slots).to_have_count(16)
+
+
+async def test_messages_today_are_unknown_while_older_nodes_prevent_counting(page: Page) -> None:
+    activity = {"users_online": 1234, "counts_messages": False}
+    await page.route("**/web/activity", lambda route: route.fulfill(json=activity))
+    await open_page(page, "overview?again")
+    await expect(page.locator(".headline .value")).to_have_text(["1,234", "–"])
+
+
 async def test_time_formatters_are_created_once(api: Api, page: Page) -> None:
     """Creating Intl objects takes longer than the rest of rendering."""
     await api.send("nina", "otto", b"hello", kind=1)

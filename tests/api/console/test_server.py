@@ -87,13 +87,14 @@ async def visit() -> AsyncIterator[ConsoleVisit]:
 # -- login --
 
 
-async def test_tokens_and_accounts_log_in_admins_or_readers() -> None:
+async def test_tokens_and_accounts_log_in_with_their_roles() -> None:
     for login, role in (
         ({"token": TOKEN}, "admin"),
         ({"token": OWN_TOKEN}, "admin"),
         ({"username": "boss", "password": "b-password"}, "admin"),
         ({"token": READONLY}, "reader"),
         ({"username": "clerk", "password": "c-password"}, "reader"),
+        ({"username": "mia", "password": "m-password"}, "moderator"),
     ):
         async with ConsoleVisit(remote_address="192.0.2.9") as visit:
             assert await visit.role() is None
@@ -202,6 +203,7 @@ async def test_without_a_login_only_the_login_route_is_available(visit: ConsoleV
         "/cluster/status",
         "/web/events",
         "/web/history",
+        "/web/activity",
         "/web/members?channel_id=a&channel_type=2",
     ):
         assert await visit.status("GET", path) == 401

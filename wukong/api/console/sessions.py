@@ -16,7 +16,7 @@ ID_BYTES = 32
 
 
 class LoginBody(msgspec.Struct, frozen=True):
-    """Credentials: a token, an account of auth.users, or the code of a login link."""
+    """Credentials: a token, an account of auth.users or auth.moderators, or the code of a login link."""
 
     token: str = ""
     code: str = ""
@@ -29,11 +29,17 @@ class ConsoleUser(NamedTuple):
 
     name: str
     may_write: bool
-    """An admin; other users can only read."""
+    """An admin; other users can only read, or moderate."""
     may_change_cluster: bool
     """May also change nodes, leaders and cluster settings."""
     credentials: LoginBody | None = None
     """Checked again at each request, since the configuration may revoke them; None for a login by link."""
+    is_moderator: bool = False
+    """May call the routes of moderators.py, including their changes, and no others."""
+
+    @property
+    def role(self) -> str:
+        return "moderator" if self.is_moderator else "admin" if self.may_write else "reader"
 
 
 class Sessions:

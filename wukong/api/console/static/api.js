@@ -8,6 +8,9 @@ export class ApiError extends Error {
   }
 }
 
+/** Who is logged in. A moderator can open no page but Moderation, so pages show them no links and no details. */
+export const viewer = { isModerator: false };
+
 let onLoggedOut = () => {};
 
 export function setLogoutHandler(callback) {

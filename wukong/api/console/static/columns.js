@@ -1,24 +1,38 @@
 // Links, form fields and table columns that several pages share.
 import { html, useMemo } from "./view.js";
-import { pageUrl } from "./api.js";
+import { pageUrl, viewer } from "./api.js";
 import { Summary } from "./extras.js";
 import { clock, NOTHING, payload, TYPES, typeName } from "./format.js";
 import { locale, t } from "./i18n.js";
-import { Badge, Card, Field } from "./ui.js";
+import { Badge, Card, Field, openDialog } from "./ui.js";
 
-export const ChannelLink = ({ id, type }) => html`<a class="id" title=${id} href=${pageUrl("channels", { id, type })}>${id}</a>`;
-export const UserLink = ({ uid }) => (uid ? html`<a class="id" title=${uid} href=${pageUrl("users", { uid })}>${uid}</a>` : NOTHING);
+const IdLink = ({ id, href }) => (viewer.isModerator ? html`<span class="id" title=${id}>${id}</span>` : html`<a class="id" title=${id} href=${href}>${id}</a>`);
+export const ChannelLink = ({ id, type }) => html`<${IdLink} id=${id} href=${pageUrl("channels", { id, type })} />`;
+export const UserLink = ({ uid }) => (uid ? html`<${IdLink} id=${uid} href=${pageUrl("users", { uid })} />` : NOTHING);
 
 export const TypeField = ({ any, types = TYPES, value = any ? "" : 2 }) => html`
   <${Field} label=${t("Type")} name="type" value=${value} options=${[...(any ? [["", t("Any")]] : []), ...types.map(([type, name]) => [type, t(name)])]} />`;
 
 const CONTENT_CHARS = 1000;
+const UNCLIPPED_CHARS = 300;
+const DIALOG_CHARS = 100_000;
 
-/** A message's content, last change, pin and reactions. Only the beginning of the payload: megabytes would block the browser. */
-function Content({ row }) {
+const showText = (row) => openDialog({
+  title: t("Message {n} in {id}", { n: row.message_seq, id: row.channel_id }),
+  fields: html`<p class="whole" tabindex="0">${payload(row.payload).slice(0, DIALOG_CHARS)}</p>`,
+});
+
+/** A message's content, last change, pin and reactions. Only the beginning of the payload: megabytes would block the browser.
+ * isWhole: the reader has to judge the text, so it is not clipped, and a long one opens in a dialog. */
+function Content({ row, isWhole }) {
   const text = useMemo(() => payload(row.payload).slice(0, CONTENT_CHARS), [row.payload, locale()]);
   const shown = row.revoker ? t("(recalled)") : text;
-  return html`<span class="clip" title=${shown}>${shown}</span>${row.version && html`<${LastChange} row=${row} />`}<${Summary} row=${row} />`;
+  const isLong = isWhole && shown.length > UNCLIPPED_CHARS;
+  return html`
+    <span class=${isWhole && !isLong ? "clip whole" : "clip"} title=${shown}>${shown}</span>
+    ${isLong && html`<button class="small" onClick=${() => showText(row)}>${t("Read all")}</button>`}
+    ${row.version && html`<${LastChange} row=${row} />`}
+    ${!viewer.isModerator && html`<${Summary} row=${row} />`}`;
 }
 
 function LastChange({ row: { version, updated_at_ms, revoke, revoker, changed_after_report } }) {
@@ -39,7 +53,7 @@ export const columns = {
   uid: () => ({ label: "uid", cell: (row) => html`<${UserLink} uid=${row.uid} />` }),
   from: () => ({ label: t("From"), cell: (row) => html`<${UserLink} uid=${row.from_uid} />` }),
   time: () => ({ label: t("Time"), cell: (row) => clock(row.timestamp * 1000) }),
-  content: () => ({ label: t("Content"), kind: "wide", cell: (row) => html`<${Content} row=${row} />` }),
+  content: (isWhole) => ({ label: t("Content"), kind: "wide", cell: (row) => html`<${Content} row=${row} isWhole=${isWhole} />` }),
   explain: (uid) => actions((row) => html`<a class="button small" href=${pageUrl("explain", { id: row.channel_id, type: row.channel_type, seq: row.message_seq, uid })}>${t("Explain")}</a>`),
 };
 

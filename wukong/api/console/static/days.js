@@ -15,13 +15,17 @@ const WIDEST_PX = 40;
 const date = (day, more) => formatDate(new Date(`${day}T12:00`), more);
 const LONG = { weekday: "short", day: "numeric", month: "short", year: "numeric" };
 
-export function Days() {
+/** The number of messages on each of the last days, in the browser's time zone. */
+export const fetchDays = (count) => get("/message/days", { count, utc_offset_minutes: -new Date().getTimezoneOffset() });
+
+/** today: the number of today's messages. The chart is loaded again when it changes. isCounted: false in old log formats. */
+export function Days({ today, isCounted }) {
   const [span, setSpan] = useState(SPANS[0]);
-  const data = useData(() => get("/message/days", { count: span, utc_offset_minutes: -new Date().getTimezoneOffset() }), [span]);
+  const data = useData(() => fetchDays(span), [span, today]);
   const options = SPANS.map((count) => [count, t("{n} days", { n: count })]);
   return html`<${Card} title=${t("Messages per day")} extra=${html`<${Choice} label=${t("How long")} options=${options} value=${span} onChoose=${setSpan} />`}>
     <${Loaded} data=${data}>
-      ${(days) => (days.length ? html`<${Bars} days=${days} />` : html`<${Empty}>${t("No data yet. Counting begins when this version is in permanent use on all nodes.")}<//>`)}
+      ${(days) => (days.length ? html`<${Bars} days=${days} />` : html`<${Empty}>${isCounted ? t("No messages in these days.") : t("No data yet. Counting begins when this version is in permanent use on all nodes.")}<//>`)}
     <//>
   <//>`;
 }

@@ -61,9 +61,10 @@ const changeName = (path) => t(CHANGE_NAMES[path] ?? CHANGE_NAMES[/^\/(import|pl
 export const operatorName = (name) => t({ link: "by a link", "operator.token": "command on the node's machine" }[name] ?? name);
 
 /** Format the recorded fields of a request. Ids are shown without their field's name. */
-const describeFields = (of) => Object.entries(of).filter(([name, value]) => value !== "" && !(name === "seconds" && !value) && (name !== "device_flag" || value >= 0)).map(([name, value]) => {
+const describeFields = ({ of, who }) => Object.entries(of).filter(([name, value]) => value !== "" && !(name === "by" && value === who) && !(name === "seconds" && !value) && (name !== "device_flag" || value >= 0)).map(([name, value]) => {
   const text = (Array.isArray(value) ? value : [value]).map(isolateDirection).join(", ");
   if (name === "seconds") return age(value);
+  if (name === "message_seq") return `seq ${value}`;
   return name === "channel_type" ? typeName(value) : /^(channel_id|uid|uids|subscribers)$/.test(name) ? text : `${name} ${text}`;
 }).join(" · ");
 
@@ -84,7 +85,7 @@ export function Changes() {
             { label: t("Time"), cell: (row) => clock(row.until_ms) },
             { label: t("Who"), cell: (row) => html`<b>${operatorName(row.who)}</b><div class="muted">${row.address}</div>` },
             { label: t("What"), kind: "wide", cell: (row) => html`${changeName(row.what)}${row.count > 1 ? ` × ${number(row.count)}` : ""}
-              <div class="muted">${describeFields(row.of)}</div>` },
+              <div class="muted">${describeFields(row)}</div>` },
             { label: t("Node"), kind: "num", cell: (row) => row.node },
             { label: t("Outcome"), cell: (row) => html`<${Badge} tone=${OUTCOME[row.outcome]}>${t(row.outcome)}<//>` },
           ]}

@@ -1,4 +1,4 @@
-import { html } from "../view.js";
+import { html, useState } from "../view.js";
 import { post } from "../api.js";
 import { actions } from "../columns.js";
 import { bytes, clock, NOTHING, number } from "../format.js";
@@ -8,6 +8,18 @@ import { openDialog, Badge, Card, Field, Loading, Notice, Table } from "../ui.js
 import { formatLag, nodeState } from "./overview.js";
 
 const ALL_SLOTS = -1;
+const BEHIND_ENTRIES = 1000;
+// The width at which style.css changes to the layout for phones.
+const phone = matchMedia("(max-width: 800px)");
+
+/** lack: committed entries that a slot's member does not have; null if unknown. */
+function memberState(slot, member, unreachable) {
+  const isUnreachable = member.node in unreachable;
+  const lack = isUnreachable || member.match === null ? null : Math.max(0, slot.commit - member.match);
+  return { lack, tone: isUnreachable ? "bad" : lack === null ? "plain" : lack > BEHIND_ENTRIES ? "warn" : "good" };
+}
+
+const isHealthy = (slot, unreachable) => slot.leader && !slot.members.some((member) => ["bad", "warn"].includes(memberState(slot, member, unreachable).tone));
 
 function askTransfer(slot, nodes) {
   openDialog({
@@ -54,10 +66,14 @@ function askUpgrade() {
 
 export function Cluster({ isAdmin }) {
   const { unreachable, overview } = useLive();
+  const [isExpanded, setExpanded] = useState(false);
   if (!overview) return html`<${Loading} />`;
   const { status, figures } = overview;
   if (!status) return html`<${Notice} tone="bad">${overview.error || t("The cluster's status is not available")}<//>`;
   const candidates = status.nodes.filter((node) => node.state === "voter" && !(node.id in unreachable)).map((node) => node.id);
+  const unhealthy = status.slots.filter((slot) => !isHealthy(slot, unreachable));
+  const canCollapse = phone.matches && unhealthy.length < status.slots.length;
+  const slots = canCollapse && !isExpanded ? unhealthy : status.slots;
   return html`
     ${status.job && html`<${Notice} tone="warn">${t("In progress: {text}", { text: status.job })}<//>`}
     ${status.next_format > 0 && html`<${Notice}>${t("All nodes have the new version, and can go back until {time}.", { time: clock(status.next_format_at_ms) })} ${isAdmin && html`<button class="small" onClick=${askUpgrade}>${t("Use it permanently")}</button>`}<//>`}
@@ -92,9 +108,13 @@ export function Cluster({ isAdmin }) {
       />
     <//>`}
     <${Card} title=${t("Slots")} flush>
-      <${Table}
+      ${canCollapse && html`<div class="collapsed">
+        <${Badge} tone="good">${t("{n} of {all} are healthy", { n: status.slots.length - unhealthy.length, all: status.slots.length })}<//>
+        <button aria-expanded=${isExpanded} onClick=${() => setExpanded(!isExpanded)}>${isExpanded ? t("Hide them") : t("Show them")}</button>
+      </div>`}
+      ${slots.length > 0 && html`<${Table}
         label=${t("Slots")}
-        rows=${status.slots}
+        rows=${slots}
         columns=${[
           { label: t("Slot"), kind: "num", cell: (slot) => slot.id },
           { label: t("Leader"), cell: (slot) => (slot.leader ? t("Node {n}", { n: slot.leader }) : html`<${Badge} tone="bad">${t("none")}<//>`) },
@@ -105,14 +125,12 @@ export function Cluster({ isAdmin }) {
             label: t("Members and missing entries"),
             kind: "wide",
             cell: (slot) => html`<span class="members">${slot.members.map((member) => {
-              const isUnreachable = member.node in unreachable;
-              const lack = isUnreachable || member.match === null ? null : Math.max(0, slot.commit - member.match);
-              const tone = isUnreachable ? "bad" : lack === null ? "plain" : lack > 1000 ? "warn" : "good";
+              const { lack, tone } = memberState(slot, member, unreachable);
               return html`<${Badge} tone=${member.node === slot.leader && tone !== "bad" ? "lead" : tone}>${member.node}${member.voter ? "" : ` ${t("learner")}`}${lack ? ` −${number(lack)}` : ""}<//>`;
             })}</span>`,
           },
           isAdmin && candidates.length > 1 && actions((slot) => html`<button class="small" aria-label=${t("Transfer slot {n}", { n: slot.id })} onClick=${() => askTransfer(slot.id, candidates.filter((node) => node !== slot.leader))}>${t("Transfer")}</button>`),
         ]}
-      />
+      />`}
     <//>`;
 }

@@ -1,5 +1,5 @@
 import { html } from "../view.js";
-import { get, post } from "../api.js";
+import { get, post, viewer } from "../api.js";
 import { actions, ChannelLink, columns, TypeField, UserLink } from "../columns.js";
 import { DetailsButton, messageKey } from "../extras.js";
 import { clock, NOTHING, TYPES, typeName } from "../format.js";
@@ -7,32 +7,35 @@ import { t } from "../i18n.js";
 import { operatorName } from "./changes.js";
 import { openDialog, Card, Field, Loaded, Table, useData } from "../ui.js";
 
+const PERSON = 1;
 const HOUR = 3600;
 /** Rows that are shown: more would block the browser. */
 const SHOWN = 200;
 const TIMES = [["0", "Until it is lifted"], ["1", "1 hour"], ["24", "1 day"], ["168", "7 days"], ["720", "30 days"]];
 
-/** Ask for the details of a ban or a mute. A mute may be limited to one channel. */
-export const askRestrict = (kind, uid, changed) =>
+/** Ask for the details of a ban or a mute, and for the uid if it is empty. A mute may be limited to one channel: `channel` is
+ * the suggestion. */
+export const askRestrict = (kind, uid, changed, channel = {}) =>
   openDialog({
-    title: t(kind === "ban" ? "Ban {uid}?" : "Mute {uid}?", { uid }),
+    title: uid ? t(kind === "ban" ? "Ban {uid}?" : "Mute {uid}?", { uid }) : t(kind === "ban" ? "Ban a user" : "Mute a user"),
     text: t(kind === "ban" ? "Their connections are closed, and they can neither log in nor send." : "They can read, but not send. Without a channel, this applies to all channels."),
     fields: html`
+      ${!uid && html`<${Field} label="uid" name="typed" required />`}
       <${Field} label=${t("How long")} name="hours" value="0" options=${TIMES.map(([hours, name]) => [hours, t(name)])} />
-      ${kind === "mute" && html`<${Field} label=${t("Channel id")} name="channel_id" /><${TypeField} types=${TYPES.slice(1)} />`}
+      ${kind === "mute" && html`<${Field} label=${t("Channel id")} name="channel_id" value=${channel.channel_id} /><${TypeField} types=${TYPES.slice(1)} value=${channel.channel_type} />`}
       <${Field} label=${t("Why")} name="why" maxlength="500" hint=${t("Visible to operators only.")} />`,
     confirm: t(kind === "ban" ? "Ban" : "Mute"),
     danger: true,
-    action: async ({ hours, why, channel_id, type }) => {
+    action: async ({ typed, hours, why, channel_id, type }) => {
       const { user } = await get("/web/session");
-      await post(`/user/${kind}`, { uid, seconds: hours * HOUR, why, by: user, ...(channel_id && { channel_id, channel_type: Number(type) }) });
+      await post(`/user/${kind}`, { uid: uid || typed, seconds: hours * HOUR, why, by: user, ...(channel_id && { channel_id, channel_type: Number(type) }) });
     },
     changed,
   });
 
 const askLift = ({ uid, kind, channel_id, channel_type }, changed) =>
   openDialog({
-    title: t("Allow {uid} to log in and send again?", { uid }),
+    title: t(kind === "ban" ? "Allow {uid} to log in and send again?" : "Allow {uid} to send again?", { uid }),
     text: "",
     confirm: t("Lift"),
     action: () => post(kind === "ban" ? "/user/unban" : "/user/unmute", { uid, ...(channel_id && { channel_id, channel_type }) }),
@@ -99,8 +102,10 @@ export function Moderation({ isAdmin }) {
       action: () => post("/message/report/close", messageKey(row)),
       changed: complaints.reload,
     });
+  const restrict = (kind, uid, channel) => () => askRestrict(kind, uid, restricted.reload, channel);
+  const refresh = () => [complaints, restricted].forEach((data) => data.reload());
   return html`
-    <${Card} title=${t("Reported messages")} flush>
+    <${Card} title=${t("Reported messages")} flush extra=${html`<button onClick=${refresh}>${t("Refresh")}</button>`}>
       <${Loaded} data=${complaints}>
         ${(rows) => html`<${Table}
           label=${t("Reported messages")}
@@ -108,19 +113,21 @@ export function Moderation({ isAdmin }) {
           empty=${t("No reports.")}
           columns=${[
             { label: t("Channel"), cell: (row) => html`<${ChannelLink} id=${row.channel_id} type=${row.channel_type} /><div class="muted">${typeName(row.channel_type)} · ${row.message_seq}</div>` },
-            columns.from(), columns.content(),
+            columns.from(), columns.content(true),
             { label: t("Reports"), kind: "wide", cell: ({ said }) => said.map(({ uid, why }) => html`<div><${UserLink} uid=${uid} />${why && `: ${why}`}</div>`) },
-            actions((row) => html`<div class="buttons">
-              <${DetailsButton} row=${row} isAdmin=${isAdmin} />
-              ${isAdmin && html`<button class="small danger" onClick=${() => askDelete(row, complaints.reload)}>${t("Delete")}</button>
-                <button class="small" onClick=${() => askDismiss(row)}>${t("Keep it")}</button>`}
-              ${isAdmin && row.from_uid && html`<button class="small danger" onClick=${() => askRestrict("ban", row.from_uid, restricted.reload)}>${t("Ban sender")}</button>`}
+            actions((row) => html`<div class="buttons pairs">
+              ${isAdmin && html`<button class="small" onClick=${() => askDismiss(row)}>${t("Keep it")}</button>
+                <button class="small danger" onClick=${() => askDelete(row, complaints.reload)}>${t("Delete")}</button>`}
+              ${isAdmin && row.from_uid && html`
+                <button class="small danger" onClick=${restrict("mute", row.from_uid, row.channel_type === PERSON ? {} : row)}>${t("Mute sender")}</button>
+                <button class="small danger" onClick=${restrict("ban", row.from_uid)}>${t("Ban sender")}</button>`}
+              ${!viewer.isModerator && html`<${DetailsButton} row=${row} isAdmin=${isAdmin} />`}
             </div>`),
           ]}
         /><${More} rows=${rows} />`}
       <//>
     <//>
-    <${Card} title=${t("Banned and muted users")} flush>
-      <${Restricted} data=${restricted} isAdmin=${isAdmin} empty=${t("None. You can ban or mute a user on their page.")} />
+    <${Card} title=${t("Banned and muted users")} flush extra=${isAdmin && html`<button onClick=${restrict("mute", "")}>${t("Mute a user")}</button><button onClick=${restrict("ban", "")}>${t("Ban a user")}</button>`}>
+      <${Restricted} data=${restricted} isAdmin=${isAdmin} empty=${t("No user is banned or muted.")} />
     <//>`;
 }

@@ -1,7 +1,7 @@
 import { html, useEffect, useRef, useState } from "../view.js";
 import { get } from "../api.js";
 import { Chart } from "../chart.js";
-import { Days } from "../days.js";
+import { Days, fetchDays } from "../days.js";
 import { age, brief, bytes, NOTHING, number, fillTemplate } from "../format.js";
 import { t } from "../i18n.js";
 import { sum, useLive } from "../live.js";
@@ -125,6 +125,34 @@ function diskFree(usage) {
   return html`<a href="#/retention" title=${t("How long it lasts")}>${usage.disk ? html`<${Badge} tone=${usage.disk === "full" ? "bad" : "warn"}>${text}<//>` : text}</a>`;
 }
 
+/** What users do: people online and messages, updated every few seconds. A failed request keeps the last number. */
+function Activity() {
+  const [activity, setActivity] = useState(null);
+  const [days, setDays] = useState(null);
+  useEffect(() => {
+    let isCancelled = false;
+    let timer = 0;
+    const load = async () => {
+      await Promise.allSettled([get("/web/activity").then(setActivity), fetchDays(2).then(setDays)]);
+      if (!isCancelled) timer = setTimeout(load, HISTORY_MS);
+    };
+    load();
+    return () => {
+      isCancelled = true;
+      clearTimeout(timer);
+    };
+  }, []);
+  const isCounted = activity?.counts_messages !== false;
+  const [today, yesterday] = [-1, -2].map((at) => (days && isCounted ? (days.at(at)?.messages ?? 0) : null));
+  return html`<div class="activity">
+    <dl class="headline">
+      <${Stat} label=${t("People online")} value=${number(activity?.users_online)} note=${t("now, on any device")} />
+      <${Stat} label=${t("Messages today")} value=${number(today)} note=${t("yesterday: {n}", { n: number(yesterday) })} />
+    </dl>
+    <${Days} today=${today} isCounted=${isCounted} />
+  </div>`;
+}
+
 const ids = (nodes, own) => (nodes.length ? nodes.map((node) => node.id) : [own]);
 
 export function Overview() {
@@ -145,7 +173,11 @@ export function Overview() {
       ${overview.error && html`<div class="notice bad">${overview.error}</div>`}
       ${found.map((problem) => html`<${ProblemNotice} problem=${problem} />`)}
       ${status?.job && html`<div class="notice warn">${t("In progress: {text}", { text: status.job })}</div>`}
-      ${!overview.error && !found.length && !status?.job && connected && html`<div class="notice good">${t("All is well: every node serves, every slot has a leader")}</div>`}
+    </div>
+    <${Activity} />
+    <div class="section">
+      <h2>${t("Server")}</h2>
+      ${!overview.error && !found.length && !status?.job && connected && html`<div class="notice good" role="status">${t("All is well: every node serves, every slot has a leader")}</div>`}
     </div>
     <dl class="stats">
       <${Stat} label=${t("Nodes")} value=${`${up.length}/${nodes.length}`} tone=${up.length < nodes.length ? "bad" : ""} note=${t("reachable")} />
@@ -157,7 +189,6 @@ export function Overview() {
       <${Stat} label=${t("Webhook backlog")} value=${number(backlog)} note=${t("events")} />
     </dl>
     <${Charts} nodes=${ids(nodes, overview.node)} reached=${ids(up, overview.node)} />
-    <${Days} />
     <${Card} title=${t("Nodes")} flush>
       <${Table}
         label=${t("Nodes")}
