@@ -385,8 +385,7 @@ class Inbox extends EventTarget {
       this.#isBehind = false;
       try {
         const listed = await this.list();
-        // Live channels, for example, have no conversation.
-        for (const chat of this.#chats.values()) if (!listed.has(chat) && chat._position !== null) chat._reread(chat._position + 1);
+        for (const chat of this.#chats.values()) if (!listed.has(chat)) chat._onUnlisted();
       } catch (error) {
         this.#isBehind = true;
         this.onError(error);
@@ -596,6 +595,11 @@ class Chat {
     if (this.#target > this._position) this.#inbox.syncLater(GAP_MS);
   }
 
+  /** Live channels have no conversation, nor have chats that a restored backup lacks. */
+  _onUnlisted() {
+    if (this._position !== null) this.#needs.newest = true;
+  }
+
   /** Only a chat with subscribers follows reactions, pins and read counts. */
   _onHint(type, seq) {
     if (type === "message_updated") {
@@ -731,7 +735,7 @@ class Chat {
     this.#needs = {};
     try {
       if (this._position === null && this.#held.size) await this.#findPosition(Infinity);
-      if (needs.changes) await this.#readChanges(needs);
+      if (needs.changes) await this.#readChanges(needs).catch(error => isRefusal(error) || Promise.reject(error));
       if (needs.newest) await this.#readNewest(needs);
       if (this._position !== null && (needs.from < Infinity || this.#target > this._position)) await this.#readFrom(needs.from);
       if (needs.older && this.hasOlder) await this.#readOlder();
@@ -791,7 +795,7 @@ class Chat {
     // The page is read first: if the chat has no conversation after that, all its messages are old.
     if (this._position === null) await this.#findPosition(last);
     if (first <= needs.from) needs.from = Infinity;
-    if (last && last < before) {
+    if (last < before) {
       this.#stored = [];
       this.#held.clear();
       this._position = this.#target = last;

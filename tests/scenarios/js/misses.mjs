@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { GROUP, WukongClient } from "wukong-im-client";
 import { api, connect, serve, until } from "./setup.mjs";
 
-const PAUSE_MS = Number(process.env.PAUSE_MS ?? 200);
+const PAUSE_MS = 200;
 const nodes = process.env.WUKONG_WS.split(",");
 // Clients begin on different nodes.
 const backends = await Promise.all(nodes.map((_, at) => serve({ wsUrl: [...nodes.slice(at), ...nodes.slice(0, at)], onError() {} })));

@@ -46,6 +46,12 @@ test("lost, repeated and missed messages are delivered once and in order", async
   ben.stop();
   await post(group("order"), "ann", "later");
   assert.deepEqual(texts((await logIn(t, "ben", { positions: ben.positions })).received), ["later"]);
+
+  // After a backup was restored, positions are ahead of the server.
+  const restored = await logIn(t, "ben", { positions: { "2:order": 500, "1:new": 7 } });
+  await post(group("order"), "ann", "again");
+  await post({ channel_id: "ben", channel_type: PERSON }, "new", "anew");
+  await until(() => restored.received.length === 2);
 });
 
 test("a message whose acknowledgement is lost is stored and shown once", async t => {
