@@ -95,6 +95,8 @@ class ChatSession:
 
     async def _show_messages(self, client: Client) -> None:
         async for message in client:
+            if message.sync_once and b'"cmd":"typing"' in message.payload:
+                continue  # pages send one every few seconds
             if message.version:
                 self._show_change(message)
             elif (text := self._streams.complete_text(message)) is not None:

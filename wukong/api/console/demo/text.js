@@ -42,7 +42,7 @@ const ZH = {
   message_not_found: "未修改：这条消息已不存在。", message_not_updatable: "未修改：这条消息已撤回或不能编辑。",
   message_refused: "未修改：服务器不允许这段内容。", channel_not_accessible: "未修改：你不是该群成员。",
   reason3: "不是该群成员", reason4: "在黑名单中", reason11: "不允许发送", reason13: "不在白名单中", reason15: "服务器出错，请重试", reason19: "已被封禁",
-  reason24: "群已解散", reason25: "禁止发言",
+  reason24: "群已解散", reason25: "禁止发言", reason90: "慢速模式：请稍后再发",
 };
 
 let table = navigator.language.startsWith("zh") ? ZH : EN;
