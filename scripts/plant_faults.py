@@ -2,16 +2,17 @@
 
 The tests are collected once, in a copy of the checkout. A first run without faults records which tests reach each
 fault. Then a forked process per fault replaces the code of the module's functions and runs only those tests, the
-fastest first. Servers that a test starts as processes of their own run without the fault.
+fastest first. Servers and commands that a test starts load the same code from the module's bytecode file.
 """
 
 import argparse
 import ast
-import builtins
 import contextlib
 import gc
 import hashlib
-import importlib
+import importlib.util
+import marshal
+import mmap
 import os
 import resource
 import shutil
@@ -30,11 +31,19 @@ from pathlib import Path
 from types import CodeType, FunctionType
 from typing import NamedTuple
 
+import psutil
 import pytest
 
 ROOT = Path(__file__).resolve().parents[1]
 MEMORY_LIMIT_BYTES = 4 << 30
-PROBE = "__reach_fault__"
+REACHED = "__reached_faults__"
+"""A global of each module in the run without faults: a byte per fault, in a file that all processes map."""
+MAP_REACHED = f"""
+with open({{path!r}}, "r+b") as __reached_file__:
+    {REACHED} = __import__("mmap").mmap(__reached_file__.fileno(), 0)
+"""
+UNCHECKED_BYTECODE = importlib.util.MAGIC_NUMBER + (1).to_bytes(4, "little") + bytes(8)
+"""The header of a bytecode file that Python loads without comparing it with the source (PEP 552)."""
 OPPOSITES: dict[type[ast.AST], type[ast.AST]] = {
     one: other
     for pair in [
@@ -74,6 +83,8 @@ class Result(NamedTuple):
     failure: str
     """Empty if the test passed."""
     duration_s: float
+    longest_setup_s: float
+    """Of this test and the earlier ones."""
     reached: set[int]
     """Indexes of the faults whose statement the test ran."""
 
@@ -138,12 +149,14 @@ def draw_faults(module: str, tree: ast.Module, count: int, seed: str) -> list[Fa
 
 
 class Target:
-    """An imported module whose functions can be replaced in a forked process."""
+    """An imported module whose code can be replaced in a forked process, and in the programs that this one starts."""
 
     def __init__(self, path: str) -> None:
         self.tree = ast.parse(Path(path).read_text())
         name = path.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
-        self.file = importlib.import_module(name).__file__ or path
+        self.module = importlib.import_module(name)
+        self.file = self.module.__file__ or path
+        self.bytecode = Path(importlib.util.cache_from_source(self.file))
         gc.unfreeze()
         self.functions = [
             each for each in gc.get_objects() if type(each) is FunctionType and each.__code__.co_filename == self.file
@@ -151,7 +164,7 @@ class Target:
         gc.freeze()
 
     def replace(self, rewrite: Callable[[ast.AST], ast.AST | list[ast.AST]]) -> None:
-        """Rewrite each node of the tree, and give the new code to the functions that already exist."""
+        """Rewrite each node of the tree, and give the new code to the existing functions and the bytecode file."""
 
         class Rewriter(ast.NodeTransformer):
             def visit(self, node: ast.AST) -> ast.AST | list[ast.AST]:
@@ -165,6 +178,8 @@ class Target:
 
         Rewriter().visit(self.tree)
         compiled = compile(ast.fix_missing_locations(self.tree), self.file, "exec")
+        self.bytecode.parent.mkdir(exist_ok=True)
+        self.bytecode.write_bytes(UNCHECKED_BYTECODE + marshal.dumps(compiled))
         codes = {(code.co_qualname, code.co_firstlineno): code for code in walk(compiled)}
         for function in self.functions:
             old = function.__code__
@@ -175,18 +190,25 @@ class Target:
 class Runner:
     """A pytest plugin that replaces the loop over the tests."""
 
-    def __init__(self, options: argparse.Namespace) -> None:
+    def __init__(self, options: argparse.Namespace, reached_path: Path) -> None:
         self.options = options
+        self.reached_path = reached_path
+        reached_path.write_bytes(bytes(1 + options.count * len(options.modules)))
+        with reached_path.open("r+b") as file:
+            self.reached = mmap.mmap(file.fileno(), 0)
         self.faults: list[Fault] = []
         self.targets: dict[str, Target] = {}
         self.items: list[pytest.Item] = []
         self.durations_s: dict[int, float] = {}
         """Of the tests that pass without faults."""
-        self.reached: set[int] = set()
+        self.longest_setup_s = 0.0
+        """Any test may have to wait that long if it is the first to use a shared server."""
         self.has_failed = False
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self.has_failed |= report.failed
+        if report.when == "setup":
+            self.longest_setup_s = max(self.longest_setup_s, report.duration)
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         if session.testsfailed or not session.items:
@@ -210,14 +232,14 @@ class Runner:
 
         def add_probes(node: ast.AST) -> ast.AST | list[ast.AST]:
             numbers = [number for number, fault in enumerate(self.faults) if fault.statement is node]
-            if not numbers:
-                return node
-            call = ast.Call(ast.Name(PROBE, ast.Load()), [ast.List([*map(ast.Constant, numbers)], ast.Load())], [])
-            return [ast.Expr(call), node]
+            if isinstance(node, ast.Module):
+                start = int(ast.get_docstring(node) is not None)
+                node.body[start:start] = ast.parse(MAP_REACHED.format(path=str(self.reached_path))).body
+            return [*(ast.parse(f"{REACHED}[{number}] = 1").body[0] for number in numbers), node] if numbers else node
 
         def prepare() -> None:
-            setattr(builtins, PROBE, self.reached.update)
             for target in self.targets.values():
+                setattr(target.module, REACHED, self.reached)
                 target.replace(add_probes)
 
         for result in self.run_tests(range(len(self.items)), prepare):
@@ -227,6 +249,7 @@ class Runner:
                 print(f"left out, {result.failure} without a fault: {self.items[result.test].nodeid}")
                 continue
             self.durations_s[result.test] = result.duration_s
+            self.longest_setup_s = max(self.longest_setup_s, result.longest_setup_s)
             for number in result.reached:
                 self.faults[number].reached_by.append(result.test)
 
@@ -257,10 +280,10 @@ class Runner:
                     test, tests = tests[0], tests[1:]
                     try:
                         # The limit is generous, because a busy machine must not look like a hang.
-                        is_ready = results.poll(10 + 5 * self.durations_s.get(test, 30))
-                        result = results.recv() if is_ready else Result(test, "hangs", 0, set())
+                        is_ready = results.poll(10 + 5 * (self.durations_s.get(test, 30) + self.longest_setup_s))
+                        result = results.recv() if is_ready else Result(test, "hangs", 0, 0, set())
                     except EOFError:
-                        result = Result(test, "crashes", 0, set())
+                        result = Result(test, "crashes", 0, 0, set())
                     yield result
                     if result.failure in {"hangs", "crashes"}:
                         break
@@ -287,19 +310,28 @@ class Runner:
             receiver.recv()
             yield receiver
         finally:
+            # Some tests start programs in process groups of their own.
+            children = psutil.Process(pid).children(recursive=True)
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(pid, signal.SIGKILL)
+            for child in children:
+                with contextlib.suppress(psutil.NoSuchProcess):
+                    child.kill()
             os.waitpid(pid, 0)
             receiver.close()
+            for target in self.targets.values():
+                target.bytecode.unlink(missing_ok=True)
 
     def send_results(self, tests: Sequence[int], sender: Connection) -> None:
         items = [self.items[test] for test in tests]
         items[0].config.pluginmanager.unregister(name="terminalreporter")
         for test, item, next_item in zip(tests, items, [*items[1:], None], strict=True):
             self.has_failed, started = False, time.monotonic()
-            self.reached.clear()
+            self.reached[:] = bytes(len(self.reached))
             item.ihook.pytest_runtest_protocol(item=item, nextitem=next_item)
-            sender.send(Result(test, "fails" if self.has_failed else "", time.monotonic() - started, set(self.reached)))
+            failure, duration_s = "fails" if self.has_failed else "", time.monotonic() - started
+            reached = {number for number, flag in enumerate(self.reached[:]) if flag}
+            sender.send(Result(test, failure, duration_s, self.longest_setup_s, reached))
 
 
 def show_progress(text: str) -> None:
@@ -348,9 +380,11 @@ def main() -> int:
         copy = Path(directory, "checkout")
         copy_checkout(copy, options.tests_from)
         os.chdir(copy)
+        # Otherwise programs that start in another directory would import the installed checkout.
+        os.environ["PYTHONPATH"] = str(copy)
         # Formatting a traceback takes longer than most tests, and -qq omits pytest's own count of tests.
         fixed = ["-qq", "--tb=no", "-p", "no:cacheprovider", f"--basetemp={directory}/tmp"]
-        return pytest.main([*fixed, *test_arguments], plugins=[Runner(options)])
+        return pytest.main([*fixed, *test_arguments], plugins=[Runner(options, Path(directory, "reached"))])
 
 
 if __name__ == "__main__":
