@@ -1,6 +1,6 @@
 """What do clients notice while a node takes over everything that a cluster holds?
 
-    python -m benchmarks.catching_up [--messages 1000000] [--down-s 600] [--rate 500] [--pairs 50]
+    python -m benchmarks.catching_up [--messages 1000000] [--down-s 600] [--rate 500] [--pairs 50] [--window-s 8]
 
 join   three nodes hold so many messages and go on under load (--pairs people send --rate messages a second in all,
        stored and encrypted); a fourth one starts with an empty disk. Until it votes in every slot.
@@ -32,7 +32,6 @@ from tests.support.wire import Client, Kind, Unanswered, unique  # noqa: E402
 
 PING_EVERY_S = 0.2
 PING_TIMEOUT_S = 10.0
-WINDOW_S = 8.0
 POLL_S = 0.5
 PING, PONG = 7, 8
 
@@ -131,10 +130,10 @@ async def bench(nodes: list[NodeProcess], *arguments: str) -> dict[str, float]:
     return found
 
 
-async def preload(nodes: list[NodeProcess], count: int) -> int:
+async def preload(nodes: list[NodeProcess], count: int, round_s: float) -> int:
     stored = 0
     while stored < count:
-        figures = await bench(nodes, "--pairs", "100", "--window", "10", "--seconds", "20")
+        figures = await bench(nodes, "--pairs", "100", "--window", "10", "--seconds", str(round_s))
         stored += int(figures["sent"])
         print(f"{stored:,} of {count:,} messages", file=sys.stderr, flush=True)
     return stored
@@ -148,7 +147,7 @@ async def load_until(
     windows: list[dict[str, float]] = []
     took: float | None = None
     while took is None or time.monotonic() - began < least_s:
-        running = asyncio.create_task(bench(nodes, *load, "--seconds", str(WINDOW_S)))
+        running = asyncio.create_task(bench(nodes, *load))
         while not running.done():
             if took is None and (done is None or await asyncio.to_thread(done)):
                 took = time.monotonic() - began
@@ -205,14 +204,14 @@ async def measure(directory: Path, options: argparse.Namespace) -> None:
     newcomer = cluster[4]
     newcomer.settings = merged(newcomer.settings, {"cluster": {"seed": addresses[0]}})
     del newcomer.settings["cluster"]["initNodes"]
-    load = ("--pairs", str(options.pairs), "--window", "1", "--rate", str(options.rate))
+    load = ("--pairs", str(options.pairs), "--window", "1", "--rate", str(options.rate), "--seconds", str(options.window_s))
     try:
         for node in first:
             node.launch()
         for node in first:
             await asyncio.to_thread(node.wait_ready)
-        stored = await preload(first, options.messages)
-        before, _ = await load_until(first, load, None, 3 * WINDOW_S)
+        stored = await preload(first, options.messages, 2.5 * options.window_s)
+        before, _ = await load_until(first, load, None, 3 * options.window_s)
         print(json.dumps({"case": "before", "messages": stored, **shown(before)}), flush=True)
 
         newcomer.launch()
@@ -245,6 +244,7 @@ def main() -> None:
     parser.add_argument("--down-s", type=float, default=600.0, help="0: not this case")
     parser.add_argument("--rate", type=float, default=500.0)
     parser.add_argument("--pairs", type=int, default=50)
+    parser.add_argument("--window-s", type=float, default=8.0, help="duration of one measurement of latency")
     options = parser.parse_args()
     directory = Path(tempfile.mkdtemp(prefix="wukong-catching-up-"))
     try:

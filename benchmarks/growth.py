@@ -97,7 +97,7 @@ async def measure(path: Path, messages: int, members: int, repeat: int) -> None:
         for first in range(0, size, 1_000):
             uids = [f"u{n}" for n in range(first, min(size, first + 1_000))]
             await replica.node.execute(replica.node.slot(group.id), PutChannel(group, None, uids))
-    sample = 20_000
+    sample = min(20_000, messages)
 
     async def median(to: Callable[[int], tuple[ChannelId, str]]) -> float:
         return statistics.median([await replica.write(sample, to) for _ in range(repeat)])

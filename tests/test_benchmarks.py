@@ -9,7 +9,7 @@ import pytest
 from tests.support.server import ROOT
 
 SHORT_OPTIONS = {
-    "catching_up": "--messages 2000 --down-s 0 --rate 50 --pairs 2",
+    "catching_up": "--messages 100 --down-s 0 --rate 50 --pairs 2 --window-s 0.4",
     "edits": "--edits 200 --repeat 1",
     "failover": "--kills 1 --freezes 0 --stops 0 --flaps 0 --slots 2",
     "fullbench": "--rounds 1 --messages 4000 --pairs 10",
