@@ -29,6 +29,12 @@ PHONE = (390, 844)
 TIMEOUT_S = 60.0
 expect.set_options(timeout=TIMEOUT_S * 1000)
 _GRAVE = ("serious", "critical")
+_OPTIONS = [
+    # Root has no sandbox, and /dev/shm is small in containers.
+    *("--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"),
+    # These save CPU time: fewer processes, and no optimizing compilers for pages that live for seconds.
+    *("--in-process-gpu", "--enable-features=NetworkServiceInProcess2", "--js-flags=--no-turbofan --no-maglev"),
+]
 
 
 def chromium_path() -> str:
@@ -49,11 +55,7 @@ async def browsing() -> AsyncIterator[Browser]:
     """A browser process. Tests share one, the fixture `browser`."""
     path = chromium_path()
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(
-            executable_path=path,
-            # Root has no sandbox, and /dev/shm is small in containers.
-            args=["--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"],
-        )
+        browser = await playwright.chromium.launch(executable_path=path, args=_OPTIONS)
         try:
             yield browser
         finally:
