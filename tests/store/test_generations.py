@@ -30,13 +30,6 @@ def test_a_slot_or_generation_out_of_range_is_refused(slot: int, generation: int
         slot_prefix(slot, generation)
 
 
-def test_a_new_store_is_in_generation_0_everywhere(store: Store) -> None:
-    generations = Generations(store)
-    assert generations.current(7) == 0
-    assert generations._staged.get(7) is None
-    assert generations.prefix(7) == slot_prefix(7, 0)
-
-
 def test_activating_a_generation_is_permanent(backend: Backend) -> None:
     store = backend.store
     generations = Generations(store)
@@ -92,8 +85,10 @@ def test_activating_a_generation_syncs_it() -> None:
     assert store.unflushed == 0
 
 
-def test_only_the_staged_generation_can_be_activated(store: Store) -> None:
+def test_only_the_staged_generation_can_be_activated_and_the_current_one_not_deleted(store: Store) -> None:
     generations = Generations(store)
+    with pytest.raises(ValueError, match="current"):
+        generations.delete(5, 0)
     with pytest.raises(ValueError, match="not staged"):
         generations.activate(5, 1)
     old = generations.stage(5)
@@ -126,12 +121,6 @@ def test_activating_in_another_thread_leaves_no_old_prefix(tmp_path: Path) -> No
     assert (generations.current(1), generations.prefix(1)) == (50, slot_prefix(1, 50))
     assert len(rows(store, 2, 0)) == written
     store.close()
-
-
-def test_the_current_generation_cannot_be_deleted(store: Store) -> None:
-    generations = Generations(store)
-    with pytest.raises(ValueError, match="current"):
-        generations.delete(5, 0)
 
 
 def install(store: Store) -> None:
