@@ -204,7 +204,8 @@ async def measure(directory: Path, options: argparse.Namespace) -> None:
     newcomer = cluster[4]
     newcomer.settings = merged(newcomer.settings, {"cluster": {"seed": addresses[0]}})
     del newcomer.settings["cluster"]["initNodes"]
-    load = ("--pairs", str(options.pairs), "--window", "1", "--rate", str(options.rate), "--seconds", str(options.window_s))
+    load: tuple[str, ...] = ("--pairs", str(options.pairs), "--window", "1", "--rate", str(options.rate))
+    load += ("--seconds", str(options.window_s))
     try:
         for node in first:
             node.launch()
