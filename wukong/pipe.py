@@ -1,4 +1,4 @@
-"""Ordered, batched msgpack stream between a node's main process and a gateway worker or the search process."""
+"""Ordered, batched msgpack stream between a node's main process and one of its child processes."""
 
 import asyncio
 import logging

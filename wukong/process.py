@@ -82,7 +82,7 @@ def end_only_with_parent() -> None:
 
 
 def start_module(name: str, pipes: Iterable[socket.socket], *arguments: str) -> subprocess.Popen[bytes]:
-    """Start a gateway worker or the search process: run a module in a child process that inherits the pipes.
+    """Start a gateway worker, the search or the webhook process: run a module in a child that inherits the pipes.
 
     Its arguments are the file descriptors of the pipes, then `arguments`. The pipes are closed in this process."""
     # The child must import the same modules, and none from the working directory.

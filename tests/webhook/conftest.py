@@ -4,7 +4,7 @@ from typing import Any
 import pytest
 
 from tests.webhook.backend import WebhookEnvironment
-from wukong.webhook import backlog_limit, dispatcher, sender
+from wukong.webhook import backlog_limit, cursors, dispatcher, sender
 
 
 @pytest.fixture
@@ -15,6 +15,7 @@ def short_times(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dispatcher, "LATE_S", 0.1)
     monkeypatch.setattr(backlog_limit, "CHECK_INTERVAL_S", 0.005)
     monkeypatch.setattr(sender, "_RETRY_S", 0.002)
+    monkeypatch.setattr(cursors, "INTERVAL_S", 0.002)
 
 
 Make = Callable[..., WebhookEnvironment]

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.channel.slot import Slot
+from tests.support.waiting import until
 from wukong.channel.commands import AdvanceWebhooks, Append, PutChannel, Reply
 from wukong.channel.ids import ChannelId
 from wukong.channel.webhooks import NOTIFY, ROWS_PER_COMMAND, cursor
@@ -39,7 +40,7 @@ def upto(replica: Replica) -> list[int]:
     return [command.upto for command, _ in replica.proposed]
 
 
-async def test_one_position_is_proposed_at_a_time_and_then_the_newest() -> None:
+async def test_one_position_is_proposed_at_once_and_the_newest_after_the_interval(idle_time: None) -> None:
     replica = Replica(10)
     moved = Cursors(replica, lambda kind: 0)  # type: ignore[arg-type]
     for position in (2, 3, 5, 4):
@@ -47,7 +48,9 @@ async def test_one_position_is_proposed_at_a_time_and_then_the_newest() -> None:
     assert replica.proposed[0][0] == AdvanceWebhooks(NOTIFY, 2)
     assert len(replica.proposed) == 1
     replica.settle()
-    assert upto(replica) == [5]
+    assert upto(replica) == []
+    assert moved.has_pending(0)
+    await until(lambda: upto(replica) == [5])
     replica.settle()
     assert upto(replica) == []
     assert cursor(replica.states[0], NOTIFY) == 5

@@ -5,7 +5,7 @@ import ssl
 import threading
 from base64 import b64decode
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -249,6 +249,96 @@ async def test_an_endless_response_is_not_read_completely() -> None:
         await sent.close()
         await gone.wait()
     server.close()
+
+
+OK = b"HTTP/1.1 200 OK\r\n"
+CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
+
+
+@pytest.mark.parametrize(
+    ("response", "is_kept", "body"),
+    [
+        (CHUNKED + b"1\r\n{\r\n1;x=y\r\n}\r\n0\r\nTrailer: z\r\n\r\n", True, b"{}"),
+        (b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Hints\r\n\r\n" + OK + b"Content-Length: 2\r\n\r\n{}", True, b"{}"),
+        (b"HTTP/1.0 200 OK\n\n{}", False, b"{}"),
+        (OK + b"Content-Length: 9\r\n\r\n{}", False, None),
+        (CHUNKED + b"2\r\n{}\r\nno size\r\n", False, None),
+    ],
+)
+async def test_a_response_may_have_any_framing_and_arrive_in_pieces(
+    response: bytes, is_kept: bool, body: bytes | None
+) -> None:
+    """For an event the status is enough, while a pre-send hook needs the whole body."""
+    connections: list[asyncio.Task[Any] | None] = []
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        connections.append(asyncio.current_task())
+        with closing(writer), suppress(asyncio.IncompleteReadError, OSError):
+            while await reader.readuntil(b"[]"):
+                for at in range(0, len(response), 7):
+                    writer.write(response[at : at + 7])
+                    await asyncio.sleep(0.001)
+                if not is_kept:
+                    return
+
+    async with transport_to(answer) as (sent, _):
+        await sent.post("msg.notify", b"[]", {})
+        if body is None:
+            with pytest.raises(DeliveryFailed, match="no whole answer"):
+                await sent.request(b"[]", {}, follow_redirects=False)
+        else:
+            assert await sent.request(b"[]", {}, follow_redirects=False) == body
+    assert len(connections) == (1 if is_kept else 2)
+    await asyncio.gather(*filter(None, connections))
+
+
+@pytest.mark.parametrize(
+    ("response", "text"),
+    [
+        (b"HTTP/1.1 413 Large\r\nContent-Length: 0\r\n\r\n", "HTTP 413"),
+        (b"+PONG\r\n", "not valid HTTP"),
+        (b"", "in time"),
+    ],
+)
+async def test_a_large_request_fails_by_an_early_response_or_without_one(
+    monkeypatch: pytest.MonkeyPatch, response: bytes, text: str
+) -> None:
+    monkeypatch.setattr(transport, "HEADERS_TIMEOUT_S", 60.0 if response else 0.1)
+    monkeypatch.setattr(transport, "TOTAL_TIMEOUT_S", 3_600.0)
+    may_read, is_closed = asyncio.Event(), asyncio.Event()
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            if response:
+                writer.write(response)
+                await may_read.wait()
+            await reader.read()
+        is_closed.set()
+
+    async with transport_to(answer) as (sent, _):
+        await failure_of(sent, text, body=bytes(16 << 20))
+        may_read.set()
+        await is_closed.wait()
+
+
+async def test_a_request_to_an_ipv6_address_without_a_path_is_valid() -> None:
+    head: asyncio.Future[bytes] = asyncio.Future()
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer):
+            head.set_result(await reader.readuntil(b"[]"))
+            writer.write(OK + b"\r\n")
+
+    try:
+        server = await asyncio.start_server(answer, "::1", 0)
+        host = f"[::1]:{server.sockets[0].getsockname()[1]}"
+    except (OSError, IndexError):
+        pytest.skip("this machine has no IPv6")
+    sent = HttpTransport(f"http://u:p@{host}", connections=1)
+    await sent.post("msg.notify", b"[]", {})
+    await sent.close()
+    server.close()
+    assert head.result().startswith(f"POST /?event=msg.notify HTTP/1.1\r\nHost: {host}\r\n".encode())
 
 
 async def test_credentials_in_the_url_may_have_any_characters(receiver: WebhookReceiver) -> None:

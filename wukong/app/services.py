@@ -188,6 +188,7 @@ class Services:
         self._operators.set_tokens(config.manager_tokens, own_token, config.manager.readonly_tokens)
         self._logins.set_accounts([*config.auth.users, *config.auth.moderators], keys)
         self._webhooks.set_secret(config.wukong.webhook_secret)
+        self._back_ends.http_process.reload_certificates()
         self._configured_hooks.apply_config(config)
         self._backend_checks.config = config
         self._bots.secret = config.wukong.webhook_secret
@@ -312,6 +313,7 @@ class Services:
             log.error("webhooks are enabled in the cluster's settings, but this node has no webhook address")
         self._parts.push_async_callback(self._webhooks.stop)
         node.webhooks = self._webhooks
+        self._back_ends.http_process.start()
         self._webhooks.start()
         self._parts.push_async_callback(self._bots.stop)
         node.bots = self._bots

@@ -9,10 +9,9 @@ each refusal. Queues with more credit go first, so that working chats never wait
 """
 
 import asyncio
-import contextlib
 import logging
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -53,6 +52,8 @@ WAITING_PER_REQUEST = 2
 HEAD_START_S = 0.01
 _READ_RECORDS = 100
 _RETRY_S = 0.5
+# Failures that say nothing about the events of a request.
+_BLAMELESS = (Outcome.UNREACHABLE, Outcome.INTERRUPTED)
 
 
 class Event(NamedTuple):
@@ -61,6 +62,16 @@ class Event(NamedTuple):
     queue: EventQueue
     id: int
     items: list[bytes]
+    record: WebhookRecord | None
+    """None if it is delivered or dropped."""
+
+
+class Body(NamedTuple):
+    """The body of a request."""
+
+    data: bytes
+    release: Callable[[], None] | None = None
+    """Called when the request has ended, if memory was reserved for the body."""
 
 
 # Copies an event (slot, kind, id) to the dead letters in the log. Returns whether that succeeded.
@@ -76,7 +87,7 @@ class EventDispatcher:
     client: DeliveryClient
     encode_items: Callable[[State, WebhookRecord], list[bytes]]
     """Encodes a record for a request; no items if it is not for this back end, or its message is gone."""
-    build_body: Callable[[list[Event]], contextlib.AbstractAsyncContextManager[bytes | None]]
+    build_body: Callable[[list[Event]], Awaitable[Body | None]]
     """Builds the body of a request; None if there is nothing to send."""
     store_dead_letter: StoreDeadLetter
     on_progress: Callable[[int, int], None]
@@ -151,8 +162,11 @@ class EventDispatcher:
     def on_event_added(self, slot: int) -> None:
         """Wake the dispatcher to read a slot's events: after one was added, when the slot starts, or as a retry."""
         if slot in self._slots:
+            # While slots are unread, `run` is about to read them or waits for the end of a request.
+            if not self._unread_slots:
+                # One iteration later, so that the acknowledgement of the message is written first.
+                asyncio.get_running_loop().call_soon(self._wake.set)
             self._unread_slots[slot] = None
-            self._wake.set()
 
     def done_upto(self, slot: int) -> int:
         """The id up to which the slot's events are done; 0 for a slot that this node does not lead."""
@@ -167,9 +181,12 @@ class EventDispatcher:
         try:
             while True:
                 is_waiting = self._trusted and self._has_capacity(loop.time())
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout_at(self._due_at if is_waiting else None):
-                        await self._wake.wait()
+                timer = loop.call_at(self._due_at, self._wake.set) if is_waiting else None
+                try:
+                    await self._wake.wait()
+                finally:
+                    if timer is not None:
+                        timer.cancel()
                 self._wake.clear()
                 pace = TimeSlice()
                 while self._has_capacity(now := loop.time()):
@@ -202,9 +219,13 @@ class EventDispatcher:
     def _ready_queues(self, queue: EventQueue) -> dict[EventQueue, None]:
         if queue.connection_losses:
             return self._crashing
-        return {TRUSTED: self._trusted, ISOLATED: self._refused}.get(queue.credit, self._unproven)
+        if queue.credit == TRUSTED:
+            return self._trusted
+        return self._refused if queue.credit == ISOLATED else self._unproven
 
     def _has_full_request(self) -> bool:
+        if len(self._trusted) >= self.count_limit:
+            return True
         count = 0
         for queue in self._trusted:
             count += queue.waiting_count + len(queue.in_flight)
@@ -245,14 +266,16 @@ class EventDispatcher:
         self._unproven_requests += is_unproven
         self._crashing_requests += is_crashing
 
-        def release() -> None:
+        def release(_: object = None) -> None:
             self._requests -= 1
             self._unproven_requests -= is_unproven
             self._crashing_requests -= is_crashing
             self._wake.set()
 
-        pause_s = UNPROVEN_PAUSE_S if is_unproven else 0
-        task.add_done_callback(lambda _: asyncio.get_running_loop().call_later(pause_s, release))
+        if is_unproven:
+            task.add_done_callback(lambda _: asyncio.get_running_loop().call_later(UNPROVEN_PAUSE_S, release))
+        else:
+            task.add_done_callback(release)
 
     def _read(self) -> bool:
         """Read the next event ids of one slot from the log into the queues. Returns whether there may be more.
@@ -331,16 +354,17 @@ class EventDispatcher:
 
     async def _deliver(self, chosen: list[tuple[EventQueue, int]]) -> None:
         """Post a batch of webhook events in one request, then update and reschedule their queues by the outcome."""
-        queues = dict.fromkeys(queue for queue, _ in chosen)
+        queues = {queue: None for queue, _ in chosen}
         try:
             events = await self._encode_events(chosen)
-            sent = dict.fromkeys(event.queue for event in events)
-            self._release([queue for queue in queues if queue not in sent])
-            queues = sent
+            if len(events) < len(chosen):
+                sent = {event.queue: None for event in events}
+                self._release([queue for queue in queues if queue not in sent])
+                queues = sent
             outcome = await self._post(events)
             for event in events:
                 self._end_head_start(event)
-                if await self._is_done(event, outcome, is_alone=len(events) == 1):
+                if outcome is Outcome.DELIVERED or await self._is_done(event, outcome, is_alone=len(events) == 1):
                     del event.queue.in_flight[event.id]
             self._update_credit(list(queues), outcome, events)
         except Exception:
@@ -372,7 +396,7 @@ class EventDispatcher:
                     del queue.in_flight[event_id]
                     queue.has_delivered |= outcome is Outcome.DELIVERED
                     at = 0
-                elif outcome is Outcome.UNREACHABLE or self.client.blocks_queue(queue.in_flight[event_id]):
+                elif outcome in _BLAMELESS or self.client.blocks_queue(queue.in_flight[event_id]):
                     break
                 else:
                     at += 1
@@ -389,7 +413,7 @@ class EventDispatcher:
             queue.slot_queues.requests -= 1
             queue.slot_queues.update_first(queue)
             self._schedule(queue)
-        for slot_queues in dict.fromkeys(queue.slot_queues for queue in queues):
+        for slot_queues in {queue.slot_queues: None for queue in queues}:
             if self._slots.get(slot_queues.slot) is slot_queues:
                 self.on_progress(slot_queues.slot, slot_queues.done_upto)
 
@@ -410,34 +434,41 @@ class EventDispatcher:
                 failed.add(queue)
             if queue not in failed:
                 count += len(items)
-                size += sum(len(item) + 1 for item in items)
+                size += sum(map(len, items)) + len(items)
                 if events and (count > self.count_limit or size > REQUEST_BYTES):
                     break
-                events.append(Event(queue, event_id, items))
+                events.append(Event(queue, event_id, items, record))
             await pace.yield_if_expired()
         return events
 
     async def _post(self, events: list[Event]) -> Outcome:
         """Build the body for a batch of events and post it to the back end. Events without items count as delivered."""
-        if not any(event.items for event in events):
-            return Outcome.DELIVERED
+        count = sum([len(event.items) for event in events])
         try:
-            async with self.build_body(events) as body:
-                if body is None:
-                    return Outcome.DELIVERED
-                if self.requests_per_queue > 1:
-                    asyncio.get_running_loop().call_later(HEAD_START_S, self._end_head_start, events[0])
-                outcome = await self.client.post(
-                    [(event.queue.slot_queues.slot, event.id) for event in events],
-                    body,
-                    count=sum(len(event.items) for event in events),
-                    attempts=[event.queue.in_flight[event.id] for event in events],
-                )
+            body = await self.build_body(events) if count else None
         except WukongError:
             # The slot has no leader at the moment.
             await asyncio.sleep(_RETRY_S)
             return Outcome.UNREACHABLE
-        self._record_reachability(outcome)
+        if body is None:
+            return Outcome.DELIVERED
+        head_start: asyncio.TimerHandle | None = None
+        try:
+            if self.requests_per_queue > 1:
+                head_start = asyncio.get_running_loop().call_later(HEAD_START_S, self._end_head_start, events[0])
+            outcome = await self.client.post(
+                [(event.queue.slot_queues.slot, event.id) for event in events],
+                body.data,
+                count=count,
+                attempts=[event.queue.in_flight[event.id] for event in events],
+            )
+        finally:
+            if head_start is not None:
+                head_start.cancel()
+            if body.release is not None:
+                body.release()
+        if outcome is not Outcome.INTERRUPTED:
+            self._record_reachability(outcome)
         return outcome
 
     def _end_head_start(self, event: Event) -> None:
@@ -471,8 +502,8 @@ class EventDispatcher:
         """After a request, dead-letter or drop an event that has failed too often; return whether it needs no retry.
 
         A delivered event needs none either."""
-        if outcome is Outcome.DELIVERED:
-            return True
+        if outcome is Outcome.DELIVERED or outcome is Outcome.INTERRUPTED:
+            return outcome is Outcome.DELIVERED
         attempts, slot = event.queue.in_flight[event.id], event.queue.slot_queues.slot
         is_refused = is_alone and outcome is not Outcome.UNREACHABLE and is_at_fault(attempts)
         if is_refused and await self.store_dead_letter(slot, self.kind, event.id, attempts):
@@ -483,7 +514,7 @@ class EventDispatcher:
 
     def _update_credit(self, queues: list[EventQueue], outcome: Outcome, events: list[Event]) -> None:
         """Raise the allowed batch size (credit) of a request's queues after a delivery, or lower it after a failure."""
-        if outcome is Outcome.UNREACHABLE:
+        if outcome in _BLAMELESS:
             return
         new = [queue for queue in queues if not queue.has_delivered]
         if outcome is Outcome.DELIVERED:
@@ -510,7 +541,6 @@ class EventDispatcher:
         queue.credit, queue.connection_losses = credit, connection_losses
 
 
-@contextlib.asynccontextmanager
-async def array_body(events: list[Event]) -> AsyncIterator[bytes]:
+async def array_body(events: list[Event]) -> Body:
     """Build the body of a request of any kind but msg.offline: a JSON array of the events' items."""
-    yield join_array(item for event in events for item in event.items)
+    return Body(join_array([item for event in events for item in event.items]))

@@ -5,8 +5,7 @@ recipients, also from another node.
 """
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import Iterator
 from functools import partial
 from itertools import islice
 
@@ -22,7 +21,7 @@ from wukong.errors import RequestRefused
 from wukong.limits import MIB
 from wukong.node.node import Node
 from wukong.webhook.delivery import MemoryBudget
-from wukong.webhook.dispatcher import Event
+from wukong.webhook.dispatcher import Body, Event
 from wukong.webhook.payloads import encode_offline_message
 
 # Members that are read in one step of the event loop.
@@ -57,26 +56,19 @@ class OfflineEncoder:
         # Online recipients by slot and event, where they are too many for an entry of the log.
         self._local_online: dict[tuple[int, int], list[str]] = {}
 
-    @asynccontextmanager
-    async def encode(self, events: list[Event]) -> AsyncIterator[bytes | None]:
-        """Context manager for one msg.offline body, whose memory stays reserved during the request.
-
-        Yields None without offline recipients."""
+    async def encode(self, events: list[Event]) -> Body | None:
+        """Build one msg.offline body, or None without offline recipients. Reserves memory for that of a large channel."""
         (event,) = events
         slot = event.queue.slot_queues.slot
-        record = self._find(slot, event.id)
-        if not self._is_large(slot, record):
-            yield await self._build(slot, event, record)
-            return
+        if not self._is_large(slot, event.record):
+            data = await self._build(slot, event, event.record)
+            return None if data is None else Body(data)
         async with self._large_bodies:
             # The event may be done meanwhile.
-            body = await self._build(slot, event, self._find(slot, event.id))
-            size_bytes = len(body or b"")
-            await self._bodies.acquire(size_bytes)
-        try:
-            yield body
-        finally:
-            self._bodies.release(size_bytes)
+            if (data := await self._build(slot, event, self._find(slot, event.id))) is None:
+                return None
+            await self._bodies.acquire(len(data))
+        return Body(data, partial(self._bodies.release, len(data)))
 
     def _is_large(self, slot: int, record: WebhookRecord | None) -> bool:
         if record is None or record.channel is None or record.message is None:
@@ -102,12 +94,13 @@ class OfflineEncoder:
             return None
         online = set(self._local_online.get((slot, record.id), ()) if record.online is None else record.online)
         state = self._node.states[slot]
-        to_uids = [
-            uid
-            async for page in self._recipients(slot, record)
-            for uid in page
-            if uid not in online and not (uid in state.bots and self._is_http_bot(state, uid))
-        ]
+        to_uids: list[str] = []
+        pace = TimeSlice()
+        for page in self._recipients(slot, record):
+            to_uids += [
+                uid for uid in page if uid not in online and not (uid in state.bots and self._is_http_bot(state, uid))
+            ]
+            await pace.yield_if_expired()
         if not to_uids:
             return None
         encode = partial(
@@ -127,14 +120,13 @@ class OfflineEncoder:
         bot = find_bot(state, uid)
         return bot is not None and bool(bot.url) and not has_token(self._node.state_of(uid), uid)
 
-    async def _recipients(self, slot: int, record: WebhookRecord) -> AsyncIterator[list[str]]:
-        pace, start = TimeSlice(), ""
+    def _recipients(self, slot: int, record: WebhookRecord) -> Iterator[list[str]]:
+        start = ""
         while True:
             page, start = webhooks.recipients(self._node.states[slot], record, start=start, limit=PAGE_UIDS)
             yield page
             if not start:
                 return
-            await pace.yield_if_expired()
 
     async def _record_online(self, slot: int, event_ids: list[int]) -> None:
         """Before msg.offline is first sent, store in the log which recipients are online, so that retries agree.
@@ -144,11 +136,12 @@ class OfflineEncoder:
         is_online: dict[str, bool] = {}
         for event_id in event_ids:
             if (record := self._find(slot, event_id)) is not None:
-                async for page in self._recipients(slot, record):
+                for page in self._recipients(slot, record):
                     for uid in [uid for uid in page if uid not in is_online]:
                         sessions = sessions_of(self._node.state_of(uid), uid)
                         is_online[uid] = any(session.level in ONLINE_LEVELS for session in sessions)
                         await pace.yield_if_expired()
+                    await pace.yield_if_expired()
         online = [uid for uid, value in is_online.items() if value]
         try:
             await self._node.execute(slot, RecordOnlineRecipients(event_ids, online))

@@ -62,7 +62,9 @@ class EventQueue:
     @property
     def first_id(self) -> int:
         """The oldest event that is not done; 0 for none."""
-        return next(iter(self.in_flight), 0) or (self.unsent_ids[self.next_index] if self.waiting_count else 0)
+        for event_id in self.in_flight:
+            return event_id
+        return self.unsent_ids[self.next_index] if self.next_index < len(self.unsent_ids) else 0
 
     @property
     def last_attempts(self) -> Attempts:

@@ -1,0 +1,90 @@
+"""The webhook process, when it dies, freezes or cannot be started."""
+
+import asyncio
+import errno
+import signal
+import socket
+import subprocess
+import threading
+from collections.abc import Iterable
+
+import pytest
+
+from tests.support.waiting import until
+from tests.support.webhooks import Request, webhook_receiver
+from tests.webhook.backend import OFFLINE_EVENT, WebhookEnvironment
+from wukong.process import start_module
+from wukong.webhook import process_client
+from wukong.webhook.process_client import WebhookProcess
+
+
+@pytest.fixture
+def started(monkeypatch: pytest.MonkeyPatch) -> list[subprocess.Popen[bytes] | None]:
+    """The processes that were started. The first start fails."""
+    processes: list[subprocess.Popen[bytes] | None] = []
+
+    def start(name: str, pipes: Iterable[socket.socket]) -> subprocess.Popen[bytes]:
+        if not processes:
+            processes.append(None)
+            next(iter(pipes)).close()
+            raise OSError(errno.ENOMEM, "no memory")
+        processes.append(process := start_module(name, pipes))
+        return process
+
+    monkeypatch.setattr(process_client, "start_module", start)
+    monkeypatch.setattr(process_client, "RESTART_FIRST_S", 0.01)
+    monkeypatch.setattr(process_client, "READY_TIMEOUT_S", 0.02)
+    monkeypatch.setattr(process_client, "PING_INTERVAL_S", 0.01)
+    monkeypatch.setattr(process_client, "PINGS_LIMIT_COUNT", 10_000)
+    monkeypatch.setattr(process_client, "START_PINGS_LIMIT_COUNT", 10_000)
+    return processes
+
+
+@pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
+async def test_a_failed_process_is_replaced_and_its_requests_are_repeated_without_using_up_attempts(
+    short_times: None,
+    started: list[subprocess.Popen[bytes] | None],
+    number: signal.Signals,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    arrived: list[Request] = []
+    may_answer = threading.Event()
+
+    def answer(request: Request) -> int:
+        arrived.append(request)
+        return 200 if may_answer.wait(60) else 500
+
+    with webhook_receiver() as receiver:
+        receiver.answer = answer
+        process = WebhookProcess()
+        env = WebhookEnvironment(process.add_back_end(receiver.address, connections=4), retry_limit=1)
+        process.start()
+        try:
+            await env.start(webhook_events=[OFFLINE_EVENT])
+            await env.send()
+            await until(lambda: arrived)
+            assert started[1] is not None
+            started[1].send_signal(number)
+            while number is signal.SIGSTOP and started[1].returncode is None:
+                process._pings_left = min(process._pings_left, 2)  # a short limit for this process only
+                await asyncio.sleep(0.001)
+            await env.send()
+            may_answer.set()
+            await env.until_delivered()
+        finally:
+            may_answer.set()
+            await env.stop()
+    assert [request.items[0]["message_seq"] for request in arrived] == [1, 1, 2]
+    assert arrived[0].headers["x-wukong-id"] == arrived[1].headers["x-wukong-id"]
+    assert (env.sender.totals.delivered, env.sender.totals.dropped) == ({OFFLINE_EVENT: 2}, {})
+    assert [each.returncode is not None for each in started if each] == [True, True]
+    assert [record.getMessage().partition(";")[0] for record in caplog.records] == [
+        "the webhook process cannot be started (no memory)",
+        f"the webhook process {'does not answer' if number is signal.SIGSTOP else 'has ended with status -9'}",
+    ]
+
+
+async def test_there_is_no_process_without_a_back_end() -> None:
+    tasks = asyncio.all_tasks()
+    WebhookProcess().start()
+    assert asyncio.all_tasks() == tasks
