@@ -8,11 +8,16 @@ Figures of two hours differ by more than half on one machine, so only the ratios
 each round has a fresh server (or a cluster of three, with --nodes 3) on an empty folder, first one, then the other, and
 `wukong bench` of this checkout as the generator, which shares the machine. Messages are encrypted, stored and synced. A
 row shows the medians of the rounds, their ratio, and the lowest and highest ratio of a round.
+
+In the cases with a webhook, each message causes a `msg.offline` request, because without `tokenAuthOn` no user counts
+as online. Their CPU per message is that of all processes of the server, until the back end has got the last request.
 """
 
 import argparse
+import asyncio
 import json
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -20,19 +25,25 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
+import uvloop
+
 from tests.support.server import free_ports
+from wukong.cli.bench.metrics import ServerProcesses
 from wukong.protocol import native
 
 ROOT = Path(__file__).parents[1]
 START_S, STOP_S = 60.0, 30.0
+# A server that sends no webhook request for this long has lost the remaining ones.
+SILENCE_S = 30.0
 SETTLE_S = {1: 2.0, 3: 20.0}  # WuKongIM's cluster needs that long until it takes messages
 # Both servers read this file.
 CONFIG = """\
@@ -57,6 +68,7 @@ class Case(NamedTuple):
     name: str
     arguments: str
     figures: tuple[str, ...]
+    has_webhook: bool = False
 
 
 CASES = (
@@ -64,6 +76,10 @@ CASES = (
     Case(
         "100 pairs, 10 in flight", "closed --pairs 100 --window 10", ("acked_per_s", "ack_p50_ms", "server_us_per_msg")
     ),
+    Case(
+        "webhook, 100 pairs", "closed --pairs 100 --window 1", ("acked_per_s", "ack_p50_ms", "server_us_per_msg"), True
+    ),
+    Case("webhook, 100 messages/s", "closed --pairs 10 --rate 100", ("ack_p50_ms", "server_us_per_msg"), True),
     Case("20 messages/s", "latency --rate 20", ("ack_p50_ms", "recv_p50_ms", "recv_p99_ms")),
     Case("2000 logins", "storm --connections 2000 --concurrency 50", ("logins_per_s", "server_us_per_login")),
     Case("group of 1000", "fanout --members 1000 --rate 10", ("ack_p50_ms", "recv_p50_ms", "server_us_per_recv")),
@@ -108,7 +124,7 @@ def compile_codec(tree: Path) -> None:
 
 
 @contextmanager
-def serving(server: Server, count: int) -> Iterator[list[str]]:
+def serving(server: Server, count: int, more_config: str = "") -> Iterator[list[str]]:
     """Fresh nodes. The options that tell the generator where they are."""
     with tempfile.TemporaryDirectory(prefix="wukong-bench-") as base, ExitStack() as stack:
         numbers = free_ports(len(PORTS) * count)
@@ -119,7 +135,8 @@ def serving(server: Server, count: int) -> Iterator[list[str]]:
             home = Path(base, str(node["id"]))
             home.mkdir()
             config = home / "wk.yaml"
-            config.write_text(CONFIG.format(**node, home=home, others=f", initNodes: [{members}]" if count > 1 else ""))
+            others = f", initNodes: [{members}]" if count > 1 else ""
+            config.write_text(CONFIG.format(**node, home=home, others=others) + more_config)
             log = stack.enter_context((home / "out.log").open("wb"))
             process = subprocess.Popen(
                 [*server.command, f"--config={config}"], cwd=server.cwd or home, stdout=log, stderr=subprocess.STDOUT
@@ -155,14 +172,74 @@ def stop(process: subprocess.Popen[bytes]) -> None:
         process.wait()
 
 
+class BackEnd(threading.Thread):
+    """Accepts all webhook requests, and counts those of msg.offline."""
+
+    def __init__(self) -> None:
+        super().__init__(daemon=True)
+        self.count = 0
+        self.last_at = 0.0
+        self._loop = uvloop.new_event_loop()
+        self._listener = self._loop.run_until_complete(asyncio.start_server(self._serve, "127.0.0.1", 0, backlog=1024))
+        self.config = f'webhook: {{httpAddr: "http://127.0.0.1:{self._listener.sockets[0].getsockname()[1]}/"}}\n'
+
+    def run(self) -> None:
+        self._loop.run_forever()
+
+    def close(self) -> None:
+        self._loop.call_soon_threadsafe(self._listener.close)
+        self._loop.call_soon_threadsafe(self._loop.stop)
+        self.join()
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError, asyncio.IncompleteReadError):
+            while True:
+                head = await reader.readuntil(b"\r\n\r\n")
+                length = re.search(rb"(?i)content-length: *(\d+)", head)
+                await reader.readexactly(int(length[1]) if length else 0)
+                writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+                if b"event=msg.offline" in head:
+                    self.count += 1
+                    self.last_at = time.monotonic()
+
+    def wait_for(self, count: int) -> None:
+        started = time.monotonic()
+        while self.count < count:
+            if time.monotonic() > max(started, self.last_at) + SILENCE_S:
+                raise SystemExit(f"the back end has got {self.count} of {count} msg.offline requests")
+            time.sleep(0.02)
+
+
+def generate_load(case: Case, target: list[str]) -> dict[str, float]:
+    command = [sys.executable, "-m", "wukong", "bench", *shlex.split(case.arguments), "--json", *target]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise SystemExit(f"{shlex.join(command)}\n{done.stderr}")
+    return json.loads(done.stdout)["median"]
+
+
+def measure_with_webhook(case: Case, server: Server, nodes: int) -> dict[str, float]:
+    """The generator's figures, with the CPU time until the back end has got all messages."""
+    back_end = BackEnd()
+    back_end.start()
+    with closing(back_end), serving(server, nodes, back_end.config) as target:
+        processes = ServerProcesses([int(pid) for pid in target[-1].split(",")])
+        before_s = processes.cpu_s()
+        found = generate_load(case, target)
+        # Before it measures, the generator sends one message for each pair.
+        arguments = shlex.split(case.arguments)
+        count = int(found["acked"]) + int(arguments[arguments.index("--pairs") + 1])
+        back_end.wait_for(count)
+        return found | {"server_us_per_msg": 1e6 * (processes.cpu_s() - before_s) / count}
+
+
 def measure(case: Case, server: Server, nodes: int) -> dict[str, float]:
-    with serving(server, nodes) as target:
-        command = [sys.executable, "-m", "wukong", "bench", *shlex.split(case.arguments), "--json", *target]
-        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-        if done.returncode:
-            raise SystemExit(f"{shlex.join(command)}\n{done.stderr}")
-        found = json.loads(done.stdout)["median"]
-        return {figure: found[figure] for figure in case.figures if found.get(figure) is not None}
+    if case.has_webhook:
+        found = measure_with_webhook(case, server, nodes)
+    else:
+        with serving(server, nodes) as target:
+            found = generate_load(case, target)
+    return {figure: found[figure] for figure in case.figures if found.get(figure) is not None}
 
 
 def show(case: Case, runs: list[list[dict[str, float]]]) -> None:
