@@ -13,6 +13,7 @@ import pytest
 from tests.support.waiting import until
 from tests.support.webhooks import Request, webhook_receiver
 from tests.webhook.backend import OFFLINE_EVENT, WebhookEnvironment
+from wukong.clock import cancel_and_wait
 from wukong.process import start_module
 from wukong.webhook import process_client
 from wukong.webhook.process_client import WebhookProcess
@@ -82,6 +83,18 @@ async def test_a_failed_process_is_replaced_and_its_requests_are_repeated_withou
         "the webhook process cannot be started (no memory)",
         f"the webhook process {'does not answer' if number is signal.SIGSTOP else 'has ended with status -9'}",
     ]
+
+
+async def test_bodies_for_which_the_process_has_no_room_do_not_wait_for_it() -> None:
+    with webhook_receiver() as receiver:
+        process = WebhookProcess()
+        transport = process.add_back_end(receiver.address, connections=4)
+        waiting = asyncio.create_task(transport.post("msg.notify", bytes(process_client.BODIES_LIMIT_BYTES), {}))
+        await until(lambda: process.bodies_bytes)
+        await transport.post("msg.notify", b"[]", {})
+        await cancel_and_wait([waiting])
+        await transport.close()
+    assert ([request.body for request in receiver.requests], process.bodies_bytes) == ([b"[]"], 0)
 
 
 async def test_there_is_no_process_without_a_back_end() -> None:

@@ -57,7 +57,7 @@ class OfflineEncoder:
         self._local_online: dict[tuple[int, int], list[str]] = {}
 
     async def encode(self, events: list[Event]) -> Body | None:
-        """Build one msg.offline body, or None without offline recipients. Reserves memory for that of a large channel."""
+        """Build one msg.offline body, or None without offline recipients. Reserves memory for large channels."""
         (event,) = events
         slot = event.queue.slot_queues.slot
         if not self._is_large(slot, event.record):

@@ -6,7 +6,6 @@ import logging
 import socket
 import subprocess
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from wukong.clock import cancel_and_wait, wait_for_event
@@ -14,10 +13,12 @@ from wukong.limits import MIB
 from wukong.pipe import Pipe
 from wukong.process import start_module
 from wukong.webhook.messages import AddBackEnd, Ping, Pong, Post, ReloadCertificates, Result, ToNode
-from wukong.webhook.transport import DeliveryFailed, Outcome, name_for_logs
+from wukong.webhook.transport import DeliveryFailed, HttpTransport, Outcome
 
 log = logging.getLogger(__name__)
 
+# Of the requests in progress in the process, which needs up to four times as much memory for them.
+BODIES_LIMIT_BYTES: Final = 2 * MIB
 PING_INTERVAL_S: Final = 1.0
 # A process that leaves this many pings in a row unanswered is frozen. Pings are counted instead of seconds, so that a
 # pause of the whole machine is no reason to replace it.
@@ -31,12 +32,12 @@ READY_TIMEOUT_S: Final = 10.0
 
 
 class WebhookProcess:
-    """The node's handle on its webhook process. Create it on the running loop.
-
-    It has no queue of its own: the dispatchers limit the number and the size of the requests in progress."""
+    """The node's handle on its webhook process. Create it on the running loop."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
+        self.bodies_bytes = 0
+        """Size of the bodies that `post` is sending."""
         self._back_ends: list[AddBackEnd] = []
         self._numbers = itertools.count(1)
         self._results: dict[int, asyncio.Future[Result]] = {}
@@ -49,7 +50,7 @@ class WebhookProcess:
     def add_back_end(self, address: str, *, connections: int) -> "ProcessTransport":
         """Return the transport for a back end's URL. Call it before `start`."""
         self._back_ends.append(AddBackEnd(address, connections))
-        return ProcessTransport(name_for_logs(address), self, len(self._back_ends) - 1)
+        return ProcessTransport(self, len(self._back_ends) - 1, HttpTransport(address, connections=connections))
 
     def start(self) -> None:
         """Start the process, unless there is no back end, and keep one running until `stop`."""
@@ -65,14 +66,18 @@ class WebhookProcess:
 
     async def post(self, back_end: int, event: str, body: bytes, headers: Mapping[str, str]) -> None:
         """Have the process send a request once. Raises DeliveryFailed."""
-        if not self._ready.is_set():
-            await wait_for_event(self._ready, READY_TIMEOUT_S)
-        if self._pipe is None or not self._ready.is_set():
-            raise DeliveryFailed("the webhook process is not running", Outcome.INTERRUPTED)
-        number = next(self._numbers)
-        answer = self._results[number] = self._loop.create_future()
-        self._pipe.send(Post(number, back_end, event, body, dict(headers)))
-        result = await answer
+        self.bodies_bytes += len(body)
+        try:
+            if not self._ready.is_set():
+                await wait_for_event(self._ready, READY_TIMEOUT_S)
+            if self._pipe is None or not self._ready.is_set():
+                raise DeliveryFailed("the webhook process is not running", Outcome.INTERRUPTED)
+            number = next(self._numbers)
+            answer = self._results[number] = self._loop.create_future()
+            self._pipe.send(Post(number, back_end, event, body, dict(headers)))
+            result = await answer
+        finally:
+            self.bodies_bytes -= len(body)
         if result.outcome is not Outcome.DELIVERED:
             raise DeliveryFailed(result.error, result.outcome)
 
@@ -137,16 +142,24 @@ async def _kill(starting: asyncio.Future[subprocess.Popen[bytes]]) -> int:
     return await asyncio.to_thread(process.wait)
 
 
-@dataclass
 class ProcessTransport:
-    """Sends webhook requests to one HTTP back end through the webhook process."""
+    """Sends webhook requests to one HTTP back end through the webhook process.
 
-    name: str
-    process: WebhookProcess
-    back_end: int
+    The node sends a body itself if the process has no room for it. Waiting for room would let a few large requests
+    without a response delay all others, and writing a large body to the pipe takes as long as sending it."""
+
+    def __init__(self, process: WebhookProcess, back_end: int, direct: HttpTransport) -> None:
+        self.name = direct.name
+        self._process = process
+        self._back_end = back_end
+        self._direct = direct
 
     async def post(self, event: str, body: bytes, headers: Mapping[str, str]) -> None:
-        await self.process.post(self.back_end, event, body, headers)
+        if self._process.bodies_bytes + len(body) > BODIES_LIMIT_BYTES:
+            await self._direct.post(event, body, headers)
+        else:
+            await self._process.post(self._back_end, event, body, headers)
 
     async def close(self) -> None:
-        await self.process.stop()
+        await self._direct.close()
+        await self._process.stop()
