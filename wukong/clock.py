@@ -52,6 +52,34 @@ class Throttle:
         return True
 
 
+class Uptime:
+    """Measures for how long a service has been up without a break, from samples taken several times a second.
+
+    A pause between samples is a break, because the process was frozen. So is a jump of the wall clock, after which
+    earlier times cannot be compared with it."""
+
+    _MAX_STEP_MS = 5_000
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._since_ms: int | None = None
+        self._sampled_ms = 0
+
+    def sample(self, *, is_up: bool) -> None:
+        now_ms = self._clock.now_ms()
+        if not is_up:
+            self._since_ms = None
+        elif self._since_ms is None or abs(now_ms - self._sampled_ms) > self._MAX_STEP_MS:
+            self._since_ms = now_ms
+        self._sampled_ms = now_ms
+
+    def duration_ms(self) -> int:
+        """The time since the last break; 0 while the service is down or the last sample is outdated."""
+        if self._since_ms is None or abs(self._clock.now_ms() - self._sampled_ms) > self._MAX_STEP_MS:
+            return 0
+        return self._sampled_ms - self._since_ms
+
+
 def backoff_s(attempt: int, first_s: float, max_s: float, rng: random.Random) -> float:
     """Seconds to wait before the next retry: doubles with each attempt, up to max_s.
 

@@ -42,12 +42,18 @@ export interface Routes {
   channelMessagesyncbatch(body: HistoryBatchBody, options?: CallOptions): Promise<HistoryBatchShape>;
   /** `POST /channel/messageupdates`: Messages of a channel that were edited, recalled or erased after a cursor. Get the first cursor before you read the history. Your back end must check whether the user may read the channel */
   channelMessageupdates(body: UpdatesBody, options?: CallOptions): Promise<UpdatesShape>;
+  /** `GET /channel/online`: Count a channel's members, and those who are online (not in WuKongIM). Reads all members */
+  getChannelOnline(parameters?: { channel_id?: string; channel_type?: number }, options?: CallOptions): Promise<OnlineCountShape>;
   /** `GET /channel/search`: Find channels by the prefix of their id, most recently active first (not in WuKongIM); for operators */
   getChannelSearch(parameters?: { begins?: string; channel_type?: number; limit?: number }, options?: CallOptions): Promise<ChannelShape[]>;
   /** `GET /channel/send_ban`: Whether a channel has a send ban. A chat of two is named by both uids: alice@bob */
   getChannelSendBan(parameters: { channel_id: string; channel_type: number }, options?: CallOptions): Promise<ChannelSendBanShape>;
   /** `POST /channel/send_ban`: Let only system accounts and the API send to a channel, or everybody again. Its other flags stay */
   channelSendBan(body: ChannelSendBanBody, options?: CallOptions): Promise<ChannelSendBanShape>;
+  /** `GET /channel/slow_mode`: The interval of a channel's slow mode (not in WuKongIM) */
+  getChannelSlowMode(parameters?: { channel_id?: string; channel_type?: number }, options?: CallOptions): Promise<SlowModeShape>;
+  /** `POST /channel/slow_mode`: Limit how often each user can send to a channel (not in WuKongIM). Messages sent too soon get reason 90 */
+  channelSlowMode(body: SlowModeBody, options?: CallOptions): Promise<Ok>;
   /** `POST /channel/subscriber_add`: Add members, who receive every message sent after this call returns */
   channelSubscriberAdd(body: NewSubscribersBody, options?: CallOptions): Promise<Ok>;
   /** `POST /channel/subscriber_remove`: Remove members, who receive no message sent after this call returns */
@@ -314,12 +320,14 @@ export interface Routes {
   userBan(body: BanBody, options?: CallOptions): Promise<Ok>;
   /** `POST /user/device_quit`: Log a user's device out and delete its token */
   userDeviceQuit(body: QuitBody, options?: CallOptions): Promise<Ok>;
+  /** `POST /user/forget`: Delete a user's sessions, tokens, memberships, conversations, lists and logins. Messages stay */
+  userForget(body: ForgetBody, options?: CallOptions): Promise<ForgottenShape>;
   /** `GET /user/logins`: Logins of a user, including refused ones (not in WuKongIM); for operators. Kept for wukong.loginRetention */
   getUserLogins(parameters?: { uid?: string; since?: number; until?: number; accepted?: number }, options?: CallOptions): Promise<LoginsShape>;
   /** `POST /user/mute`: Mute a user in one channel or in all: they can read but not send */
   userMute(body: MuteBody, options?: CallOptions): Promise<Ok>;
-  /** `POST /user/onlinestatus`: Online status of users: one entry per session, on any node */
-  userOnlinestatus(body: string[], options?: CallOptions): Promise<OnlineShape[] | Ok>;
+  /** `POST /user/onlinestatus`: Online status of users: one entry per session, on any node. On request, when they were last online */
+  userOnlinestatus(body: string[], options?: CallOptions & { last_seen?: number }): Promise<OnlineShape[] | Ok>;
   /** `GET /user/restricted`: Banned and muted users, with reason and end */
   getUserRestricted(parameters?: { channel_id?: string; channel_type?: number; uid?: string }, options?: CallOptions): Promise<RestrictionShape[]>;
   /** `GET /user/search`: Find users by a part of their uid (not in WuKongIM); for operators */
@@ -1294,6 +1302,24 @@ export interface FlagsBody {
   allow_stranger?: boolean;
 }
 
+export interface ForgetBody {
+  /** uid of the user to forget */
+  uid: string;
+  /** `cursor` of the previous response; empty at first */
+  cursor?: string;
+}
+
+export interface ForgottenShape {
+  /** Repeats the HTTP status */
+  status: number;
+  /** Send it to continue; empty when all is done */
+  cursor: string;
+  /** What the server still has of the user */
+  kept: string[];
+  /** Nodes that did not confirm that the user's logins are deleted. They catch up by themselves */
+  pending_nodes: number[];
+}
+
 export interface FoundShape {
   /** The stored id of the channel: the group's id, or uid@uid for a chat of two */
   channel_id: string;
@@ -1958,7 +1984,7 @@ export interface NewSubscribersBody {
   channel_type?: number;
   /** When adding, 1: `subscribers` replaces the present members */
   reset?: number;
-  /** 1 is refused: use /tmpchannel/subscriber_set for temporary members */
+  /** When adding to a live channel (type 9), 1: the members leave by themselves after a minute offline */
   temp_subscriber?: number;
   /** uids of the members to add or remove */
   subscribers: string[];
@@ -2056,13 +2082,22 @@ export interface Ok {
   status: 200;
 }
 
+export interface OnlineCountShape {
+  /** Number of members, temporary ones included */
+  members: number;
+  /** Members with at least one session, on any node */
+  online: number;
+}
+
 export interface OnlineShape {
-  /** uid of an online user; offline users are left out */
+  /** uid of an online user; offline users are left out unless `last_seen` is requested */
   uid: string;
   /** The kind of device: 0 app, 1 web, 2 PC */
   device_flag: number;
-  /** Always 1 */
+  /** 1; 0 for an offline user */
   online?: number;
+  /** If requested: when the user was last online, in unix seconds; 0: not known */
+  last_seen?: number;
 }
 
 export interface PeopleShape {
@@ -2737,6 +2772,20 @@ export interface SlotStatus {
   applied: number;
 }
 
+export interface SlowModeBody {
+  /** Id of the live room or group */
+  channel_id: string;
+  /** 9 (live) if absent; 2 for a group. Not for chats of two */
+  channel_type?: number;
+  /** Minimum time between two messages of a user, at most 86400; 0: no slow mode */
+  seconds: number;
+}
+
+export interface SlowModeShape {
+  /** Minimum time between two messages of a user; 0: no slow mode */
+  seconds: number;
+}
+
 /** HTTP 200 with another status in the body, on which back ends rely. */
 export interface SoftStatus {
   /** 404 not found, 19 banned, 24 disbanded */
@@ -2791,7 +2840,7 @@ export interface SubscribersBody {
   channel_type: number;
   /** When adding, 1: `subscribers` replaces the present members */
   reset?: number;
-  /** 1 is refused: use /tmpchannel/subscriber_set for temporary members */
+  /** When adding to a live channel (type 9), 1: the members leave by themselves after a minute offline */
   temp_subscriber?: number;
   /** uids of the members to add or remove */
   subscribers: string[];

@@ -135,7 +135,7 @@ async def test_lists_and_receipts_match_the_model(seed: int, monkeypatch: pytest
             # Lists with many groups are slow to read.
             stack, model = await Stack(slot_count=1, timeout_ms=60_000).start(), Model(0)
             model.settings = stack.node.states[0].settings
-            model.take_incarnation(NODE_ID, stack.node.incarnation)
+            model.take_incarnation(NODE_ID, stack.node.incarnation, 0)
         group, reply = ChannelId(2, f"g{step // STEPS_PER_GROUP}"), Reply()
         stack.clock.ms += random.choice((0, 5, 3_000))
         if random.random() < 0.35:

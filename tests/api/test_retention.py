@@ -11,7 +11,7 @@ from tests.api.retention_calls import OTHER, G, keep, keep_type, run, write
 from tests.support.clock import START_MS
 from tests.support.waiting import until
 from wukong.api import retention
-from wukong.api.retention import RunPosition, _parse_cursor
+from wukong.api.retention import RunPosition, parse_cursor
 from wukong.api.v2_console.full_scan import MessageQuery
 from wukong.channel.commands import EraseMessages, ImportMessages, TrimMessages
 from wukong.channel.effects import Message
@@ -227,7 +227,7 @@ async def test_a_run_without_time_still_makes_progress(api: Api, monkeypatch: py
 
 def test_a_run_position_survives_its_cursor() -> None:
     for place in (RunPosition(), RunPosition(3, b"\x02\x00\x01g", True, 77)):
-        assert _parse_cursor(str(place)) == place
+        assert parse_cursor(str(place)) == place
 
 
 async def test_only_the_leader_of_a_slot_applies_policies(api: Api) -> None:

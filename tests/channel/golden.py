@@ -11,40 +11,32 @@ from typing import Any
 
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import (
-    CONVERSATION_OP_CLEAR,
-    CONVERSATION_OP_SET_UNREAD,
-    MARK_ACTIVE,
-    MARK_UNREAD,
-    AddDeadLetter,
-    AdvanceWebhooks,
+    AddTemporaryMembers,
     Append,
+    CloseSession,
     Command,
-    EditMessage,
-    EraseMessages,
-    MarkConversation,
+    ConfirmForgetting,
+    EndIncarnation,
+    ExpireMembers,
+    ForgetInChannel,
+    ForgetLogins,
+    ForgetUser,
+    OpenSession,
     Pack,
-    PinMessage,
     PutChannel,
     PutCopy,
-    React,
-    RecallMessage,
-    RemoveMembers,
-    RestoreMessages,
-    SetSendBan,
-    TrimMessages,
-    UpdateConversation,
+    SetSlowMode,
+    SetToken,
+    UpdateList,
     decode_entry,
     encode_command,
     encode_entry,
     encode_pack,
 )
 from wukong.channel.copies import COPY_SETTINGS
-from wukong.channel.effects import Change, Message
 from wukong.channel.ids import ChannelId
 from wukong.channel.machine import apply_pack
-from wukong.channel.messages import SNOWFLAKE_EPOCH_MS
 from wukong.channel.state import Settings, State, encode
-from wukong.channel.webhooks import CHANGE
 from wukong.store.overlay import Overlay
 
 SLOT = 3
@@ -74,48 +66,37 @@ CHAPTERS = (
     "golden_v4_conversations.json",
     "golden_v5_changes.json",
     "golden_v6_extras.json",
+    "golden_v7_rooms.json",
 )
-_CLUB = ChannelId(2, "club")
-# The id of the chapter's first message. Those of the next ones follow.
-_ID = (NOW_MS + 1_000 * 80 - SNOWFLAKE_EPOCH_MS) << 22 | SLOT << 12
-_EVENT_ID = 37
-_MENTION = rb'{"mention": {"uids": ["bob", "\u00e9"], "all": 1}}'
-_SAY = Append(_CLUB, False, "alice", _MENTION)
-_JOIN = PutChannel(_CLUB, None, ["alice", "bob", "carol"])
-_SETTINGS = Settings(format=6, webhook_on=True, webhook_events=["msg.change"])
+_ROOM, _PAIR = ChannelId(9, "show"), ChannelId(1, "guest@host")
+_SAY = Append(_ROOM, False, "guest", b"hi")
 _FIRST = [
-    React(_CLUB, 1, _ID, "bob", "👍"),
-    PinMessage(_CLUB, 1, _ID, "bob", True),
-    MarkConversation(_CLUB, "carol", MARK_UNREAD),
-    SetSendBan(_CLUB, True),
-    UpdateConversation(_CLUB, "bob", CONVERSATION_OP_SET_UNREAD, 3, True),
+    AddTemporaryMembers(_ROOM, ["host", "guest", "fan"]),
+    SetSlowMode(_ROOM, 2),
+    ForgetUser("nobody"),
+    ForgetInChannel(_ROOM, "nobody"),
+    ForgetLogins("guest"),
+    ConfirmForgetting(1),
+    ExpireMembers(_ROOM, [("fan", 1)]),
 ]
-_BACKUP = [Message(_ID + seq - 1, seq, 0, 0, "alice", "", NOW_MS // 1_000, _MENTION) for seq in (1, 4)]
+# The log's time in the chapter's second entry.
+_ADDED_MS = NOW_MS + 1_000 * 89
+
+
+def _login(uid: str, session: int) -> OpenSession:
+    return OpenSession(uid, session, 1, "web", b"", True)
+
+
 NEW: list[list[Command]] = [
-    [_JOIN, *[_SAY] * 5, *_FIRST],
-    [PutCopy(COPY_SETTINGS, 1 << 53, [], encode(_SETTINGS)), *_FIRST, *_FIRST],
-    [SetSendBan(_CLUB, False, 0), SetSendBan(_CLUB, False, 1), SetSendBan(ChannelId(1, "dave"), True, 0)],
-    [
-        *(PinMessage(_CLUB, seq, _ID + seq - 1, "alice", True) for seq in (5, 2, 3, 4)),
-        PinMessage(_CLUB, 5, _ID + 4, "bob", False),
-        *(React(_CLUB, 2, _ID + 1, uid, emoji) for uid, emoji in (("bob", "a"), ("carol", "b"), ("bob", ""))),
-        React(_CLUB, 2, _ID, "bob", "a"),
-    ],
-    [
-        UpdateConversation(_CLUB, "bob", CONVERSATION_OP_SET_UNREAD, 1, True),
-        *(RemoveMembers(_CLUB, ["bob"]), _SAY, _JOIN, _SAY),
-        UpdateConversation(_CLUB, "bob", CONVERSATION_OP_CLEAR),
-        MarkConversation(_CLUB, "bob", MARK_ACTIVE),
-    ],
-    [
-        EditMessage(_CLUB, 2, _ID + 1, 0, "r1", b"digest-1", b'{"mention":{"uids":["carol"]}}'),
-        RecallMessage(_CLUB, 3, _ID + 2, "bob"),
-        EraseMessages(_CLUB, False, "alice", [4, 6]),
-        React(_CLUB, 3, _ID + 2, "bob", "a"),
-        TrimMessages(_CLUB, False, 1),
-    ],
-    [RestoreMessages(_CLUB, _BACKUP, [Change(1, 0, 0, "", True), None])],
-    [AddDeadLetter(CHANGE, _EVENT_ID, 5, "HTTP 400", 1 << 30), AdvanceWebhooks(CHANGE, _EVENT_ID)],
+    [PutChannel(_ROOM, None, ["host"]), _login("fan", 1), CloseSession("fan", 1), *_FIRST],
+    [PutCopy(COPY_SETTINGS, 1 << 54, [], encode(Settings(format=7))), *_FIRST, AddTemporaryMembers(_ROOM, ["guest"])],
+    [_SAY, _SAY, Append(_ROOM, False, "guest", b"like", flags=1), _login("guest", 2), _login("guest", 3)],
+    [_SAY, ExpireMembers(_ROOM, [("guest", _ADDED_MS), ("fan", _ADDED_MS), ("host", _ADDED_MS)])],
+    [_SAY, Append(_PAIR, False, "guest", b"hello"), Append(_PAIR, True, "host", b"do", recipients=["guest"])],
+    [SetToken("guest", 1, b"token", 0), ForgetUser("guest"), ForgetLogins("guest")],
+    [UpdateList(_ROOM, 0, 0, ["fan"]), UpdateList(_ROOM, 1, 0, ["fan"]), ForgetInChannel(_ROOM, "fan")],
+    [Append(_PAIR, False, "host", b"gone?"), _login("fan", 4), _login("host", 5), CloseSession("host", 5)],
+    [ConfirmForgetting(9), SetSlowMode(_ROOM, 0), EndIncarnation(1, 1_700_000_000_021)],
 ]
 
 

@@ -12,7 +12,7 @@ from itertools import zip_longest
 import msgspec
 
 from tests.channel.model_changes import Changes
-from tests.channel.model_members import Members
+from tests.channel.model_rooms import Rooms
 from tests.channel.model_state import (
     AGENT,
     BAN,
@@ -38,7 +38,6 @@ from tests.channel.model_state import (
     _size,
     digest_of,
 )
-from tests.channel.model_users import Users
 from wukong import limits
 from wukong.channel import bot_answers, bot_queue, commands, retention
 from wukong.channel.commands import Reply
@@ -51,18 +50,18 @@ def _is_erased(message: Message) -> bool:
     return bool(message.flags & ERASED) and not message.revoker
 
 
-class Model(Members, Users, Changes):
+class Model(Rooms, Changes):
     """Model of one slot."""
 
     # -- the log --
 
-    def take_incarnation(self, node: int, incarnation: int) -> None:
+    def take_incarnation(self, node: int, incarnation: int, now_ms: int) -> None:
         """Start a new incarnation of a node, which ends the older ones."""
         before = self.incarnations.get(node)
         if before != incarnation:
             self.incarnations[node] = incarnation
             if before is not None and (node, before) not in self.ended_incarnations:
-                self._node_ended(node)
+                self._node_ended(node, before, now_ms)
 
     def apply(
         self,
@@ -163,6 +162,8 @@ class Model(Members, Users, Changes):
         )
         if reason != OK:
             return Reply(reason, message_id)
+        if self.is_too_early(channel, command):
+            return Reply(90, message_id)
         stored = not command.flags & NO_PERSIST
         log = channel.log(command.is_cmd)
         seq = len(log) + 1 if stored else 0
@@ -181,6 +182,7 @@ class Model(Members, Users, Changes):
         )
         recipients = self._recipients(channel, command)
         if stored:
+            self.relist_forgotten(channel)
             members = frozenset(channel.members() | set(channel.implicit()))
             log.append(Stored(message, recipients, members, can_mention=self.settings.format >= 6))
             if not command.is_cmd:

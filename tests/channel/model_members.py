@@ -92,6 +92,7 @@ class Members(ModelState):
             self._leave(channel, uid)
         added = [uid for uid in listed if uid not in channel.members()]
         for uid in listed:
+            channel.temporary.pop(uid, None)
             if uid in added:
                 self._join(channel, uid, create_conversations=create_conversations)
             elif create_conversations and self.settings.format >= 4:
@@ -210,6 +211,7 @@ class Members(ModelState):
 
     def _leave(self, channel: Channel, uid: str) -> None:
         channel.history.append((self.position, uid, False))
+        channel.temporary.pop(uid, None)
         if self.settings.format >= 3 and uid not in channel.implicit():
             self._leave_conversation(channel, uid)
             return
@@ -266,6 +268,7 @@ class Members(ModelState):
             else:
                 self._join(channel, uid, create_conversations=False)
         self._record_change(b"m", command.channel, command.uids, True)
+        channel.temporary = {uid: at_ms for uid, at_ms in channel.temporary.items() if uid not in command.uids}
         if added:
             self._effects.append(("members", command.channel, frozenset(added), frozenset()))
         return Reply()
@@ -548,5 +551,5 @@ class Members(ModelState):
                 self.pairs[pair, owner] = (version, bool(value[0] & 1), bool(value[0] & 2))
             if new_conversation_uid:
                 conversations = self.channel(ChannelId(PERSON, pair)).conversations
-                conversations.setdefault(new_conversation_uid, ConversationState(updated_ms=self.now_ms))
+                conversations.setdefault(new_conversation_uid, ConversationState(updated_ms=self.now_ms)).exists = True
         return Reply()

@@ -125,6 +125,13 @@ class Channel:
     missing: set[int] = field(default_factory=set)
     # Messages not found by their client_msg_no, because a newer one of the same sender had it and was erased.
     unfindable: set[tuple[bool, int]] = field(default_factory=set)
+    # Temporary members, and when they were added.
+    temporary: dict[str, int] = field(default_factory=dict)
+    slow_mode_s: int = 0
+    # (uid, not stored) -> time and interval of their last message in slow mode.
+    last_sent: dict[tuple[str, int], tuple[int, int]] = field(default_factory=dict)
+    # Implicit members who were forgotten since the last message.
+    forgotten: set[str] = field(default_factory=set)
 
     def members(self) -> set[str]:
         present: set[str] = set()
@@ -326,6 +333,13 @@ class ModelState:
         # is due.
         self.ended_sessions: list[Device] = []
         self.sweep: tuple[object, ...] | None = None
+        # When sessions were last seen and ended: by uid, and by (node, incarnation) for those that ended with a node.
+        self.session_ends: dict[str, list[tuple[int, int]]] = {}
+        self.node_ends: dict[tuple[int, int], tuple[int, int]] = {}
+        # Users whose logins are to be deleted by their numbers, and the last number that each node has confirmed.
+        self.forgotten: dict[int, str] = {}
+        self.confirmations: dict[int, int] = {}
+        self.forgotten_count = self.dropped_forgotten = 0
         self._effects: list[EffectTuple] = []
         self._machine_reply = Reply()
         self._replacement: Replacement | None = None

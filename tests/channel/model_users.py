@@ -235,6 +235,7 @@ class Users(ModelState):
             if (device.node, device.session) == (self.node, command.session):
                 entries = self._report_ended_sessions(command.uid) if self.wants(ONLINE) else []
                 self.devices.remove(device)
+                self._record_end(device.uid, (self.now_ms, self.now_ms))
                 self._add_status_event([*entries, self._status(device, 0)])
                 self._effects.append(
                     ("ended", command.uid, self.node, self.incarnation, command.session, False, 0, "", 0)
@@ -243,8 +244,21 @@ class Users(ModelState):
 
     def _end(self, device: Device, kicked: bool, text: str, close_ms: int, entries: list[str]) -> None:
         self.devices.remove(device)
+        self._record_end(device.uid, (self.now_ms, self.now_ms))
         entries.append(self._status(device, 0))
         self._add_ended_effect(device, kicked, text, close_ms)
+
+    def _record_end(self, uid: str, end: tuple[int, int]) -> None:
+        if self.settings.format >= 7:
+            self.session_ends.setdefault(uid, []).append(end)
+
+    def _end_with_node(self, device: Device) -> tuple[int, int]:
+        return self.node_ends.get((device.node, device.incarnation), (device.since_ms, device.since_ms))
+
+    def last_session_end(self, uid: str) -> tuple[int, int] | None:
+        unreported = [self._end_with_node(device) for device in self.ended_sessions if device.uid == uid]
+        seen, ended = zip((0, 0), *self.session_ends.get(uid, ()), *unreported, strict=True)
+        return None if self.sessions_of(uid) else (max(seen), max(ended))
 
     def _add_ended_effect(self, device: Device, kicked: bool, text: str, close_ms: int) -> None:
         reason = KICK if kicked else 0
@@ -257,7 +271,7 @@ class Users(ModelState):
         life = command.node, command.incarnation
         if self.incarnations.get(command.node) == command.incarnation and life not in self.ended_incarnations:
             self.ended_incarnations.add(life)
-            self._node_ended(command.node)
+            self._node_ended(*life, self.now_ms)
             self._effects.append(("gone", *life))
         return Reply()
 
@@ -300,10 +314,13 @@ class Users(ModelState):
         entries = []
         for device in sorted((d for d in self.ended_sessions if d.uid == uid), key=_place):
             self.ended_sessions.remove(device)
+            self._record_end(uid, self._end_with_node(device))
             entries.append(self._status(device, 0))
         return entries
 
-    def _node_ended(self, node: int) -> None:
+    def _node_ended(self, node: int, incarnation: int, now_ms: int) -> None:
+        if self.settings.format >= 7:
+            self.node_ends[node, incarnation] = self.now_ms, max(self.now_ms, now_ms)
         self.ended_sessions += [device for device in self.devices if device.node == node]
         self.devices = [device for device in self.devices if device.node != node]
         if self.wants(ONLINE):

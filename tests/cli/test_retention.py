@@ -1,8 +1,12 @@
+from unittest.mock import AsyncMock
 from uuid import uuid4
 
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
+from tests.support.small_node import SmallNode, in_thread
+from wukong.cli import retention
+from wukong.client import ApiUnavailable
 
 NO_LOSS = {"deletes": {"messages": 0, "channels": 0}}
 
@@ -79,6 +83,51 @@ def test_erase_needs_confirmation(on_node: RunWukong, name: str) -> None:
     assert result.exit_code == 2
     assert "Confirm with --yes" in result.stderr
     assert "3 messages" in on_node("erase", "ann", "--channel", name, "--yes").stdout
+
+
+def test_forget_erases_the_messages_and_then_the_memberships(on_node: RunWukong, name: str) -> None:
+    uid = f"guest-{name}"
+    on_node("channel", "add", name, uid)
+    on_node("send", name, "hello", "--uid", uid)
+    assert on_node("erase", uid, "--forget", "--channel", name, "--yes").exit_code == 2
+    result = on_node("erase", uid, "--forget", "--yes")
+    assert result.exit_code == 0
+    assert result.stdout.startswith(f"1 message of {uid} erased in all channels\ndeleted: sessions, ")
+    assert f"{uid}: (erased)" in on_node("history", name).stdout
+    assert on_node("channel", "members", name).stdout.split() == ["ann", "ben"]
+
+
+def test_the_check_before_forgetting_deletes_nothing(
+    on_node: RunWukong, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(retention, "_request_all", AsyncMock(side_effect=ApiUnavailable("", "/erase", "no answer")))
+    assert "the user is not forgotten" in on_node("erase", "ann", "--forget", "--yes").stderr
+    assert on_node("channel", "members", name).stdout.split() == ["ann", "ben"]
+    assert "nothing was changed" in on_node("erase", "____system", "--forget", "--yes").stderr
+
+
+FORGOTTEN = (200, {"cursor": "", "kept": [], "pending_nodes": [3]})
+TOO_OLD = (503, {"status": 503, "msg": "run `wukong cluster upgrade`"})
+
+
+@pytest.mark.parametrize(
+    ("answers", "status", "said"),
+    [
+        ([(404, "404 page not found")], 1, "nothing was changed"),
+        ([TOO_OLD], 3, "nothing was changed"),
+        ([FORGOTTEN, TOO_OLD], 3, "2 messages of ann erased in all channels, but the user is not completely forgotten"),
+        ([FORGOTTEN, FORGOTTEN], 0, "pending: node 3 did not answer"),
+    ],
+)
+def test_forget_says_how_far_it_got(
+    wukong: RunWukong, answers: list[tuple[int, object]], status: int, said: str
+) -> None:
+    remaining = iter(answers)
+    routes = {"/user/forget": lambda request: next(remaining)}
+    with in_thread(SmallNode({**routes, "/erase": (200, {"erased": 2, "cursor": ""})})) as api:
+        result = wukong("erase", "ann", "--forget", "--yes", "--api", api.url)
+    assert (result.exit_code, said in result.output) == (status, True)
+    assert any(request.path == "/erase" for request in api.requests) == (len(answers) > 1)
 
 
 def test_refusal_has_the_servers_message(on_node: RunWukong) -> None:

@@ -15,6 +15,7 @@ from wukong.client import (
     ApiUnavailable,
     BatchResult,
     Conversation,
+    Forgotten,
     Message,
     Online,
     Page,
@@ -205,6 +206,15 @@ async def test_subscribers_fetches_all_pages() -> None:
     async with SmallNode(answers) as api, AdminClient(api.url) as admin:
         assert await admin.subscribers("g") == ["a", "b", "c"]
     assert [request.query["cursor"] for request in api.requests] == ["", "b"]
+
+
+async def test_forget_user_follows_the_cursor_and_keeps_the_pending_nodes_of_the_first_response() -> None:
+    pages = iter([{"cursor": "3", "pending_nodes": [2]}, {"cursor": "9"}, {"cursor": ""}])
+    answers = {"/user/forget": lambda request: (200, {"kept": ["bans"], "pending_nodes": [], **next(pages)})}
+    async with SmallNode(answers) as api, AdminClient(api.url) as admin:
+        assert await admin.forget_user("u") == Forgotten(["bans"], [2])
+    bodies = [request.body for request in api.requests]
+    assert bodies == [{"uid": "u"}, {"uid": "u", "cursor": "3"}, {"uid": "u", "cursor": "9"}]
 
 
 async def test_subscribers_of_a_wukongim_server() -> None:

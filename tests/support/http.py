@@ -31,6 +31,8 @@ FOR_OPERATORS = (
     "/cluster/",
     "/retention",
     "/erase",
+    "/user/forget",
+    "/channel/slow_mode",
     "/message/explain",
     "/message/search",
 )

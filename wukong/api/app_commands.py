@@ -1,14 +1,17 @@
-"""Command messages that tell apps made for TangSengDaoDao about changed messages (`wukong.appCommands`)."""
+"""Command messages that tell apps made for TangSengDaoDao about changes and read chats (`wukong.appCommands`)."""
 
 import logging
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 
 from wukong.api.slots import Slots
 from wukong.channel.commands import Append
+from wukong.channel.conversations import read_conversation
 from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
+from wukong.channel.ids import ChannelId, shown_id, stored_channel
+from wukong.channel.presence import is_online
 from wukong.constants import NO_PERSIST, PERSON, SYNC_ONCE
 from wukong.errors import Unavailable
 
@@ -18,7 +21,7 @@ _COMMAND_PAYLOAD_TYPE = 99
 
 
 class AppCommands:
-    """Sends command messages that tell older apps of edits, recalls, erasures, reactions and pins, if enabled."""
+    """Sends commands that tell older apps of edits, recalls, erasures, reactions, pins and reads, if enabled."""
 
     def __init__(self, slots: Slots, *, is_enabled: bool) -> None:
         self._slots = slots
@@ -35,6 +38,21 @@ class AppCommands:
         is_outsider = channel.type == PERSON and revoker not in channel.id.split("@")
         sender = message.from_uid if is_outsider else revoker
         await self._send(channel, sender, 0, f"revoke-{message.message_id}", content)
+
+    async def announce_read(self, channel: ChannelId, uid: str) -> None:
+        """After a user has read a chat, send its unread count to their connected devices. The others get it by sync."""
+        if not self._is_enabled:
+            return
+        # The read is stored already, and a sync tells the devices as well.
+        with suppress(Unavailable):
+            if not is_online(await self._slots.read(uid), uid):
+                return
+            state, system_uid = self._slots.local_state(channel.id), self._slots.settings.system_uid
+            chat = read_conversation(state, channel, uid, after_seq=0, unread_only=False, count=1)
+            unread = 0 if chat is None else chat.unread
+            param = {"channel_id": shown_id(channel, uid), "channel_type": channel.type, "unread": unread}
+            own_chat = stored_channel(uid, PERSON, system_uid)
+            await self._send(own_chat, system_uid, NO_PERSIST, "", {"cmd": "unreadClear", "param": param})
 
     async def _send(self, channel: ChannelId, sender: str, flags: int, number: str, content: dict[str, Any]) -> None:
         if not self._is_enabled:

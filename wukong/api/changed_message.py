@@ -14,9 +14,9 @@ from wukong.channel.commands import Reply
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
 from wukong.channel.messages import message_by_id
-from wukong.channel.state import State, channel_part
+from wukong.channel.state import channel_part
 from wukong.constants import PERSON
-from wukong.errors import NotProposed, RequestRefused
+from wukong.errors import RequestRefused
 from wukong.limits import MAX_PINS_PER_CHANNEL, MAX_REACTIONS_PER_MESSAGE
 
 EXAMPLE_MESSAGE: Final = {**EXAMPLE_GROUP, "login_uid": "alice", "message_id": "2003124412340256768"}
@@ -53,7 +53,7 @@ async def find_message(
     channel, is_cmd = log_for_user(body.channel_id, channel_type, body.login_uid, slots.settings)
     if is_cmd:
         raise refusal(changes.NOT_UPDATABLE)
-    state = await read_in_format(slots, channel, log_format)
+    state = await slots.read_in_format(channel.id, log_format)
     if epoch not in (None, changes.content_epoch(slots.local_slot_state(0))):
         text = "a backup was restored since the message was read; read it again"
         raise RequestRefused(text, status=409, error_code="content_epoch_conflict")
@@ -61,17 +61,6 @@ async def find_message(
     if message is None:
         raise refusal(changes.NOT_FOUND)
     return channel, message
-
-
-async def read_in_format(slots: Slots, channel: ChannelId, log_format: int) -> State:
-    """Read the up-to-date state of a channel's slot for a feature that needs `log_format`; else raise Unavailable."""
-    state = await slots.read(channel.id)
-    if state.settings.format < log_format:
-        raise NotProposed(
-            "this is not possible while the cluster can still be downgraded: run `wukong cluster upgrade` once every "
-            "node has the new version"
-        )
-    return state
 
 
 def read_decimal(text: str, name: str) -> int:

@@ -29,6 +29,10 @@ _PATHS_WITH_MESSAGES: Final = _V3_PATHS | {
     "/messages",
 }
 _SEND_BAN_PATHS: Final = frozenset(("/channel/send_ban", "/user/send_ban"))
+# Further routes that answer 503 until a log format is in force.
+_PATHS_OF_LIVE_ROOMS: Final = frozenset(
+    ("/channel/slow_mode", "/channel/subscriber_add", "/user/forget", "/user/onlinestatus")
+)
 
 
 async def add_epoch_header(slots: Slots, request: web.Request, response: web.StreamResponse) -> None:
@@ -43,6 +47,6 @@ async def add_epoch_header(slots: Slots, request: web.Request, response: web.Str
 
 def default_error_code(path: str, http_status: int) -> str:
     """The field `code` of an error response that has no more specific one; "" for routes that have no such field."""
-    if http_status == 503 and (path in _PATHS_WITH_MESSAGES or path in _SEND_BAN_PATHS):
+    if http_status == 503 and path in _PATHS_WITH_MESSAGES | _SEND_BAN_PATHS | _PATHS_OF_LIVE_ROOMS:
         return "unavailable"
     return "invalid_request" if http_status == 400 and (path in _V3_PATHS or path in _SEND_BAN_PATHS) else ""

@@ -78,7 +78,7 @@ class DeliveryFacts:
         hook_records: Collection[HookRecord] = (),
     ) -> None:
         self.node_id = node_id
-        self._deliveries = deliveries
+        self.deliveries = deliveries
         self._registry = registry
         self._clock = clock
         self._since_ms = clock.now_ms()
@@ -92,7 +92,7 @@ class DeliveryFacts:
         self, channel: ChannelId, message_id: int, uids: Iterable[str], client_msg_no: str = ""
     ) -> NodeFacts:
         """Collect a message's receivers on this node, and its delivery to each session of the users in `uids`."""
-        deliveries = self._deliveries
+        deliveries = self.deliveries
         hook_requests = hook_requests_of(self._hook_records, self.node_id, channel, message_id, client_msg_no)
         if deliveries is None:
             return NodeFacts(node=self.node_id, recording=False, since_ms=self._since_ms, questions=hook_requests)

@@ -6,7 +6,7 @@ from typing import Annotated, Final
 import msgspec
 
 from wukong.api.body import Int, Uint64
-from wukong.api.changed_message import EXAMPLE_MESSAGE, read_decimal, read_in_format, refusal
+from wukong.api.changed_message import EXAMPLE_MESSAGE, read_decimal, refusal
 from wukong.api.channel_names import check_channel_type, log_for_user
 from wukong.api.extras import user_pages
 from wukong.api.fields import Required
@@ -51,7 +51,7 @@ class Receipts:
         message_id = read_decimal(body.message_id or "0", "message_id")
         channel_type = check_channel_type(body.channel_type)
         channel, is_cmd = log_for_user(body.channel_id, channel_type, body.login_uid, self._slots.settings)
-        state, part = await read_in_format(self._slots, channel, EXTRAS_FORMAT), channel_part(channel)
+        state, part = await self._slots.read_in_format(channel.id, EXTRAS_FORMAT), channel_part(channel)
         message = (
             message_by_id(state, part, message_id)
             if message_id

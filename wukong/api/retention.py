@@ -304,7 +304,7 @@ class Retention:
 
         Returns the number of messages and the cursor for the rest.
         """
-        channel, position, budget = _requested_channel(body), _parse_cursor(body.cursor), TimeBudget(RUN_LIMIT_S)
+        channel, position, budget = _requested_channel(body), parse_cursor(body.cursor), TimeBudget(RUN_LIMIT_S)
         await self._slots.catch_up_slot(0)
         if channel is not None:
             await self._slots.catch_up([channel.id])
@@ -505,7 +505,7 @@ def check_policy(policy: RetentionPolicy) -> RetentionPolicy:
     return policy
 
 
-def _parse_cursor(cursor: str) -> RunPosition:
+def parse_cursor(cursor: str) -> RunPosition:
     """Parse the `cursor` with which a request continues a retention run or an erasure. Raises RequestRefused."""
     if not cursor:
         return RunPosition()

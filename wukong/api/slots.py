@@ -17,9 +17,11 @@ from wukong.channel.commands import (
     OP_CLEAR,
     OP_REMOVE,
     OP_SET,
+    AddTemporaryMembers,
     ChannelInfo,
     Command,
     Disband,
+    ForgetUser,
     MuteInChannel,
     PutChannel,
     RemoveAllMembers,
@@ -33,11 +35,11 @@ from wukong.channel.commands import (
 from wukong.channel.copies import pending_copies
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
-from wukong.channel.list_replacement import ALLOWED, DENIED, MEMBERS, replaced_list_key
+from wukong.channel.list_replacement import ALLOWED, DENIED, LIST_BUSY, MEMBERS, replaced_list_key
 from wukong.channel.messages import messages_up_to_size, stored_message
 from wukong.channel.permissions import SYSTEM_ERROR
 from wukong.channel.queries import list_page, member_page
-from wukong.channel.state import Head, Settings, State, channel_part
+from wukong.channel.state import LIVE_ROOMS_FORMAT, Head, Settings, State, channel_part
 from wukong.clock import TaskThrottle, TimeSlice
 from wukong.constants import PERSON
 from wukong.errors import NotProposed, RequestRefused, Unavailable
@@ -192,6 +194,8 @@ class Slots:
             raise Unavailable(
                 "the list was replaced by another request at the same time; nothing was changed, try again"
             )
+        if reply.reason == LIST_BUSY:
+            raise Unavailable("another request is replacing a long list of the channel; try again")
         if reply.reason == SYSTEM_ERROR:
             raise RequestRefused("a value is out of range; nothing was changed")
         if (key := replaced_list_key(command)) is not None:
@@ -199,6 +203,11 @@ class Slots:
             if key[1] == PERSON:
                 await self._await_copies(slot)
         return reply
+
+    async def await_replacements(self, slot: int) -> None:
+        """Wait until the replacements of long lists that are in progress in a slot are complete."""
+        for key in list(self._node.states[slot].replacements):
+            await self._await_replacement(slot, key)
 
     async def _await_replacement(self, slot: int, key: bytes) -> None:
         """Wait until the replacement of a long list is complete."""
@@ -241,6 +250,15 @@ class Slots:
         """The up-to-date state of a key's slot, valid until the next await. Raises Unavailable."""
         await self.catch_up([routing_key])
         return self._node.state_of(routing_key)
+
+    async def read_in_format(self, routing_key: str, log_format: int) -> State:
+        """The up-to-date state of a key's slot, for a feature that needs `log_format`; else raises Unavailable."""
+        return _check_format(await self.read(routing_key), log_format)
+
+    async def read_all_in_format(self, log_format: int) -> None:
+        """Bring all slots up to date, for a feature that needs `log_format` in each; else raises Unavailable."""
+        for state in await self.read_all():
+            _check_format(state, log_format)
 
     async def catch_up(self, routing_keys: list[str]) -> None:
         """Wait until this node has applied all confirmed changes in the slots of these keys."""
@@ -352,6 +370,14 @@ class Slots:
             await self.execute_until_done(channel.id, PutChannel(channel, info, batch, False, 0, create_conversations))
             info = None
 
+    async def add_temporary_members(self, channel: ChannelId, uids: list[str]) -> None:
+        """Add members to a live channel who leave by themselves when they are offline. Creates a missing channel."""
+        uids = await distinct_uids(uids, check_new_id)
+        await self.read_in_format(check_new_id(channel.id), LIVE_ROOMS_FORMAT)
+        async for batch in self.batches(uids):
+            await self._await_replacement(self._node.slot(channel.id), MEMBERS + channel_part(channel))
+            await self.execute(channel.id, AddTemporaryMembers(channel, batch))
+
     async def batches(
         self, uids: list[str], limit: int = LIST_SLICE_ROWS, *, yield_empty: bool = False
     ) -> AsyncGenerator[list[str], None]:
@@ -452,7 +478,7 @@ def revokes_access(command: Command) -> bool:
             return op != OP_CLEAR and (list_kind != LIST_DENY or op != OP_REMOVE)
         case RestrictUser(on=on) | MuteInChannel(on=on) | SetSendBan(on=on):
             return on
-    return isinstance(command, RemoveMembers | RemoveAllMembers | Disband)
+    return isinstance(command, RemoveMembers | RemoveAllMembers | Disband | ForgetUser)
 
 
 def check_id(text: str) -> str:
@@ -470,6 +496,15 @@ def check_new_id(text: str) -> str:
     if has_control_characters(text):
         raise RequestRefused(f"the id {printable(text[:100])} contains a control character or U+FFFD; remove it")
     return check_id(text)
+
+
+def _check_format(state: State, log_format: int) -> State:
+    if state.settings.format < log_format:
+        raise NotProposed(
+            "this is not possible while the cluster can still be downgraded: run `wukong cluster upgrade` once every "
+            "node has the new version"
+        )
+    return state
 
 
 def require_format(settings: Settings, log_format: int) -> None:

@@ -13,6 +13,7 @@ from wukong.api.delivery_facts import DeliveryFacts
 from wukong.api.edits import Edits
 from wukong.api.events import Events
 from wukong.api.explain import MessageExplainer
+from wukong.api.forgetting import LoginEraser
 from wukong.api.history import History
 from wukong.api.imports import Imports
 from wukong.api.message_counts import DailyMessageCounts
@@ -75,7 +76,7 @@ class UseCases:
         self.change_feed = ChangeFeed(self.slots)
         self.history = History(self.slots)
         self.events = Events(self.slots)
-        self.conversations = Conversations(self.slots, user_max_count=conversation_max_count)
+        self.conversations = Conversations(self.slots, app_commands, user_max_count=conversation_max_count)
         self.conversation_list = ConversationList(self.slots)
         self.users = Users(self.slots)
         self.moderation = Moderation(self.slots, app_commands)
@@ -92,4 +93,6 @@ class UseCases:
         self.retention_preview = RetentionPreview(self.slots, self.full_scan, self.retention)
         self.local_connections = local_connections
         self.login_history = login_history
-        self.explainer = MessageExplainer(self.slots, pushes or DeliveryFacts.disabled(local_connections.node_id))
+        pushes = pushes or DeliveryFacts.disabled(local_connections.node_id)
+        self.login_eraser = LoginEraser(self.slots, local_connections.node_id, login_history, pushes.deliveries)
+        self.explainer = MessageExplainer(self.slots, pushes)

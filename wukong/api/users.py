@@ -14,9 +14,10 @@ from wukong.channel.commands import OP_ADD, OP_REMOVE, OP_SET, QuitDevices, SetT
 from wukong.channel.copies import datasource_uids, system_uids
 from wukong.channel.ids import has_reserved_characters
 from wukong.channel.permissions import SUCCESS
-from wukong.channel.presence import hash_token, sessions_of
+from wukong.channel.presence import hash_token, last_session_end, sessions_of
+from wukong.channel.state import LIVE_ROOMS_FORMAT
 from wukong.clock import TimeSlice
-from wukong.limits import KIB, MIB
+from wukong.limits import KIB, MIB, SECOND_MS
 
 ALL_DEVICES = -1
 MAX_DEVICE_FLAG = 255
@@ -51,9 +52,16 @@ class UidsBody(msgspec.Struct):
 
 
 class OnlineShape(msgspec.Struct, frozen=True, gc=False):
-    uid: Annotated[str, "uid of an online user; offline users are left out"]
+    uid: Annotated[str, "uid of an online user; offline users are left out unless `last_seen` is requested"]
     device_flag: Annotated[int, DEVICE_FLAG]
-    online: Annotated[int, "Always 1"] = 1
+    online: Annotated[int, "1; 0 for an offline user"] = 1
+    last_seen: Annotated[
+        int | msgspec.UnsetType, "If requested: when the user was last online, in unix seconds; 0: not known"
+    ] = msgspec.UNSET
+
+
+class OnlineQuery(msgspec.Struct):
+    last_seen: Annotated[Int, "1: also return an entry for each offline user, and `last_seen` in all entries"] = 0
 
 
 class Users:
@@ -83,22 +91,29 @@ class Users:
         return OK
 
     @post("/user/onlinestatus", example=["alice", "bob"])
-    async def list_online(self, body: list[str]) -> Iterator[OnlineShape] | Ok:
-        """Online status of users: one entry per session, on any node."""
+    async def list_online(self, body: list[str], query: OnlineQuery) -> Iterator[OnlineShape] | Ok:
+        """Online status of users: one entry per session, on any node. On request, when they were last online."""
         if not body:
             return OK  # as WuKongIM answers
         refuse_if(len(body) > ONLINE_LIMIT_COUNT, f"more than {ONLINE_LIMIT_COUNT} uids")
+        if query.last_seen == 1:
+            await self._slots.read_in_format(body[0], LIVE_ROOMS_FORMAT)
         entries: list[OnlineShape] = []
         pace = TimeSlice()
         for start in range(0, len(body), _SLICE):
             batch = [check_id(uid) for uid in body[start : start + _SLICE]]
             await self._slots.catch_up(batch)
             for uid in batch:
-                entries += [
-                    OnlineShape(uid, session.device_flag) for session in sessions_of(self._slots.local_state(uid), uid)
-                ]
+                entries += self._online_status(uid, with_last_seen=query.last_seen == 1)
                 await pace.yield_if_expired()
         return iter(entries)
+
+    def _online_status(self, uid: str, *, with_last_seen: bool) -> list[OnlineShape]:
+        state = self._slots.local_state(uid)
+        if with_last_seen and (end := last_session_end(state, uid)) is not None:
+            return [OnlineShape(uid, 0, 0, end.seen_ms // SECOND_MS)]
+        now_s = self._slots.now_ms // SECOND_MS if with_last_seen else msgspec.UNSET
+        return [OnlineShape(uid, session.device_flag, 1, now_s) for session in sessions_of(state, uid)]
 
     # -- system accounts --
 

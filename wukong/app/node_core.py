@@ -11,7 +11,7 @@ from wukong import process
 from wukong.channel import changes, nodes
 from wukong.channel.commands import RaiseEpoch
 from wukong.channel.effects import Effect, MessagesRemoved
-from wukong.clock import Clock, cancel_and_wait
+from wukong.clock import Clock, Uptime, cancel_and_wait
 from wukong.cluster.cluster_clock import compare_with_log
 from wukong.cluster.controller import Controller, ControllerOptions
 from wukong.cluster.membership import OwnRow
@@ -84,6 +84,8 @@ class NodeCore:
         self._balancer_seen_at = -math.inf
         self.disk_hangs = False
         self.loop_lag_ms = self._worst_lag_ms = 0.0
+        self.uptime = Uptime(network.cluster_clock)
+        """For how long the node has served clients without a break."""
         self._parts = parts
         self._directory = directory
         peer_directory = network.peer_directory
@@ -380,6 +382,7 @@ class NodeCore:
             self._worst_lag_ms = max(self._worst_lag_ms, self.loop_lag_ms)
             if not self.is_stopping:
                 self._update_listeners()
+            self.uptime.sample(is_up=not self.health_problem())
 
     def pop_worst_lag_ms(self) -> float:
         """Return the largest event loop lag since the last call and reset it, for each metrics history sample."""

@@ -31,6 +31,7 @@ from wukong.api.fronts import FrontTable
 from wukong.api.health_rules import check_node
 from wukong.api.http_connections import HttpConnections
 from wukong.api.manager import build_manager_app
+from wukong.api.member_expiry import MemberExpiry
 from wukong.api.metrics_history import MetricsHistory, MetricsReading
 from wukong.api.node_rpc import ClusterRpc
 from wukong.api.options import Addresses, ApiOptions
@@ -334,6 +335,8 @@ class Services:
             self._audit_log.run(),
             self._audience_audit.run(),
             self._front_table.run(),
+            self._use_cases.login_eraser.run(),
+            MemberExpiry(self._use_cases.slots, limits.temp_subscriber_timeout_ms, core.uptime.duration_ms).run(),
             self._use_cases.retention.run_periodically(
                 limits.retention_interval_ms / 1000, clock_jump_ms=core.clock_jump_ms
             ),

@@ -133,7 +133,7 @@ def _create_conversation(
 
     A user who is not a member sees no later messages. Channel types without conversations get none."""
     channel, is_new = command.channel, row is None
-    row = row or UserRow(created_ms=state.now_ms)
+    row = row or state.new_user_row(channel, part, command.uid)
     is_participant = row.is_member or command.uid in implicit_members(channel)
     read = last - count if is_participant else last
     if count < 0 or read <= 0 or (not is_participant and channel.type in read_positions.TYPES_WITHOUT_CONVERSATIONS):

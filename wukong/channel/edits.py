@@ -21,7 +21,8 @@ from wukong.channel.changes import (
 from wukong.channel.commands import DIGEST_BYTES, EditMessage, RecallMessage, Reply
 from wukong.channel.effects import Message, MessageChanged
 from wukong.channel.events import delete_message_stream, has_message_stream
-from wukong.channel.messages import ERASED, keep_first_digest, put_expiring, seqs_by_client_number, stored_message
+from wukong.channel.expiring_rows import put_expiring
+from wukong.channel.messages import ERASED, keep_first_digest, seqs_by_client_number, stored_message
 from wukong.channel.permissions import SUCCESS, SYSTEM_ERROR
 from wukong.channel.state import State, channel_part
 from wukong.channel.webhooks import add_change_event

@@ -13,6 +13,7 @@ from wukong.channel.commands import ImportConversations, ImportMembers, ImportMe
 from wukong.channel.effects import MembersChanged, Message, MessagesImported
 from wukong.channel.ids import implicit_members
 from wukong.channel.list_replacement import MEMBERS, normalize_uids, record_change
+from wukong.channel.members import delete_temporary_rows
 from wukong.channel.messages import (
     ERASED,
     idempotency_key,
@@ -131,6 +132,7 @@ def import_members(state: State, command: ImportMembers) -> Reply:
         state.put_user(part, uid, row, is_new=is_new)
         added.append(uid)
     state.invalidate_bot_members(part)
+    delete_temporary_rows(state, part, uids)
     head.members += len(added)
     state.put_head(part, head)
     record_change(state, MEMBERS + part, uids, listed=True)

@@ -13,6 +13,9 @@ from wukong.limits import HOUR_MS, LIST_SLICE_ROWS
 
 MEMBERS, DENIED, ALLOWED = b"m", b"d", b"a"
 
+LIST_BUSY = 280
+"""Reason with which commands of format 7 are refused while the list that they would change is being replaced."""
+
 # Obsolete rows deleted at once.
 _DELETED_PER_COMMAND = 2 * LIST_SLICE_ROWS
 # Staged parts older than this were abandoned.
@@ -85,6 +88,12 @@ def start_replacement(
                 old.append(used)
     state.put_replacement(key, Replacement(new_prefix, number, create_conversations, old))
     return None
+
+
+def is_being_replaced(state: State, key: bytes) -> bool:
+    """Whether the list with this key prefix has slices that a replacement has yet to process."""
+    row = state.replacements.get(key)
+    return row is not None and bool(row.new_prefix)
 
 
 def record_change(state: State, key: bytes, uids: Iterable[str], *, listed: bool) -> None:

@@ -21,7 +21,7 @@ from wukong.channel.plugins import MAX_PLUGINS, ON_EACH_NODE
 from wukong.channel.retention import MESSAGES_PER_COMMAND
 from wukong.channel.state import Settings
 from wukong.channel.webhooks import EVENT_NAMES, ROWS_PER_COMMAND
-from wukong.constants import NO_PERSIST
+from wukong.constants import LIVE, NO_PERSIST
 from wukong.limits import MAX_BOT_PLUGINS, MAX_EVENT_LANE_BYTES, MAX_EVENT_LANES, MAX_PAYLOAD_BYTES, MAX_STRING_BYTES
 
 _MAX_NODE = 0xFFFF
@@ -129,6 +129,7 @@ _EXTRA_RULES: dict[type, Validator] = {
     commands.PutPlugin: lambda c: 0 <= c.delivery <= ON_EACH_NODE,
     commands.SetFollowers: lambda c: len(c.names) <= MAX_PLUGINS,
     commands.EraseMessages: lambda c: len(c.seqs) <= MESSAGES_PER_COMMAND,
+    commands.AddTemporaryMembers: lambda c: c.channel.type == LIVE,
 }
 
 

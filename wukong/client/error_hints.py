@@ -10,7 +10,7 @@ _MESSAGES: Final = {
     "个人频道不支持添加订阅者": "a chat of two takes no members",
     "不支持个人频道添加订阅者": "a chat of two takes no members",
     "个人频道不支持此操作": "this cannot be done with a chat of two",
-    "新版本临时订阅者已不支持": "temporary subscribers are not supported any more",
+    "新版本临时订阅者已不支持": "only live channels (type 9) have temporary members, and not with reset",
     "系统账号不允许更新token": "the system account has no token",
     "没有权限": "this account may not do that",
     "节点不存在": "there is no such node",

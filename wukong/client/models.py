@@ -23,6 +23,37 @@ class Online(msgspec.Struct, frozen=True):
     uid: str
     device_flag: int
     online: int = 1
+    """0 in the entry of an offline user, which is returned only with `last_seen=True`."""
+    last_seen: int | None = None
+    """If requested: when the user was last online, as unix time in seconds; 0 if that is not known."""
+
+
+class OnlineCount(msgspec.Struct, frozen=True):
+    """Number of a channel's members, and of those who have at least one session."""
+
+    members: int
+    online: int
+
+
+class Forgotten(msgspec.Struct, frozen=True):
+    """Result of `AdminClient.forget_user`."""
+
+    kept: list[str]
+    """What the server still has of the user, in words."""
+    pending_nodes: list[int]
+    """Nodes that have not yet deleted the user's logins. They catch up by themselves."""
+
+
+class ForgetResponse(Forgotten, frozen=True):
+    """One response of /user/forget."""
+
+    cursor: str
+
+
+class SlowMode(msgspec.Struct, frozen=True):
+    """Response of GET /channel/slow_mode."""
+
+    seconds: int
 
 
 class Conversation(msgspec.Struct, frozen=True, kw_only=True):

@@ -255,6 +255,12 @@ class DeliveryHistory:
         for session in deque(sessions, self._ended_limit_count):
             self.record_session_end(session, now_ms, why)
 
+    def forget_sessions(self, uids: set[str] | None) -> None:
+        """Delete the ended sessions of users who are forgotten, or with None those of all users."""
+        if uids is None or any(ended.uid in uids for ended in self._ended):
+            self._ended = deque(ended for ended in self._ended if uids is not None and ended.uid not in uids)
+            self._ended_texts = sum(map(_extra_bytes, self._ended)) if self._ended_texts else 0
+
     # -- read on request --
 
     def pages(self) -> list[Page]:

@@ -7,7 +7,8 @@ starts, and a complete one when it ends. The oldest file is deleted when the fil
 import asyncio
 import logging
 import os
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -34,6 +35,9 @@ NODE_ENDED: Final = "node_ended"
 
 _CHUNK_BYTES = MIB // 4
 _REFUSED = b'"refused":true}'
+_ANY_PREFIX = re.compile(rb'\{"uid":"[^"\\\n]*(?:\\.[^"\\\n]*)*",')
+# With more uids than this, one pass with the regular expression is faster than a search for each.
+_SEARCHED_PREFIXES = 16
 # A record may be this much older than its file, because logins and writes take time.
 _MAX_DELAY_MS = 10 * 60 * SECOND_MS
 
@@ -134,6 +138,28 @@ class LoginHistory:
         with os.fdopen(handle, "ab") as file:
             file.write(b"\n".join([*lines, b""]))
 
+    async def erase(self, uids: set[str] | None) -> None:
+        """Delete the records of users who are forgotten, or with None those of all users. Raises OSError."""
+        await self.flush()
+        async with self._write_lock:
+            await asyncio.to_thread(self._erase, uids)
+
+    def _erase(self, uids: set[str] | None) -> None:
+        """Overwrite the users' lines with spaces, which needs no free disk space and keeps all other lines in place."""
+        prefixes = {b'{"uid":'} if uids is None else {_line_prefix(uid) for uid in uids}
+        for path in self._files():
+            with suppress(FileNotFoundError), path.open("r+b") as file:
+                at, is_changed = path.stat().st_size, False
+                for chunk in _read_backwards(file):
+                    at -= len(chunk)
+                    is_few = len(prefixes) <= _SEARCHED_PREFIXES
+                    wanted = prefixes if is_few else prefixes.intersection(_ANY_PREFIX.findall(chunk))
+                    for start, end in _find_spans(chunk, wanted):
+                        os.pwrite(file.fileno(), b" " * (end - start), at + start)
+                        is_changed = True
+                if is_changed:
+                    os.fdatasync(file.fileno())
+
     def _files(self) -> list[Path]:
         """List the files from the oldest to the newest. Each is named by the time of its creation."""
         return sorted(each for each in self._directory.glob("*.jsonl") if each.stem.isdecimal())
@@ -184,7 +210,8 @@ class LoginHistory:
             # The file may be deleted meanwhile.
             with suppress(FileNotFoundError), path.open("rb") as file:
                 for chunk in _read_backwards(file):
-                    for line in reversed(_find_lines(chunk, prefixes)):
+                    for start, end in reversed(_find_spans(chunk, prefixes)):
+                        line = chunk[start:end]
                         if not include_refused and line.endswith(_REFUSED):
                             continue
                         try:
@@ -227,8 +254,8 @@ def _read_backwards(file: BinaryIO) -> Iterator[bytes]:
         yield chunk[first_end:]
 
 
-def _find_lines(chunk: bytes, prefixes: list[bytes]) -> list[bytes]:
-    """Find the lines of a chunk that begin with one of the prefixes, using bytes.find.
+def _find_spans(chunk: bytes, prefixes: Iterable[bytes]) -> list[tuple[int, int]]:
+    """Find the start and end of a chunk's lines that begin with one of the prefixes, using bytes.find.
 
     A loop over all lines would hold the GIL for too long."""
     positions = []
@@ -237,4 +264,5 @@ def _find_lines(chunk: bytes, prefixes: list[bytes]) -> list[bytes]:
         while at >= 0:
             positions.append(at)
             at = chunk.find(prefix, at + 1)
-    return [chunk[at : chunk.find(b"\n", at)] for at in sorted(positions)]
+    # The last line of a file has no end if the disk was full.
+    return [(at, chunk.find(b"\n", at) % (len(chunk) + 1)) for at in sorted(positions)]

@@ -38,6 +38,8 @@ class ReasonCode(IntEnum):
     PROTOCOL_UPGRADE_REQUIRED = 27
     IDEMPOTENCY_CONFLICT = 28
     MESSAGE_SEQ_EXHAUSTED = 29
+    SLOW_MODE = 90
+    """Not in WuKongIM, whose codes may grow from 30 on. Those from 100 on belong to back ends."""
 
 
 def reason_text(code: int) -> str:
@@ -57,6 +59,7 @@ _REFUSALS: dict[int, str] = {
     ReasonCode.BAN: "the channel is banned",
     ReasonCode.DISBAND: "the channel was disbanded",
     ReasonCode.SEND_BAN: "the channel is muted (its send_ban is set), or else the sender is (theirs is)",
+    ReasonCode.SLOW_MODE: "the channel is in slow mode: wait before you send again",
 }
 _REFUSALS_OF_PERSONS: dict[int, str] = {
     ReasonCode.SUBSCRIBER_NOT_EXIST: "the sender is not one of the two users of this chat",

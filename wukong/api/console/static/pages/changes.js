@@ -39,6 +39,8 @@ const CHANGE_NAMES = {
   "/retention/default/clear": "Retention limits removed",
   "/retention/run": "Old messages deleted",
   "/erase": "A user's messages erased",
+  "/user/forget": "User forgotten",
+  "/channel/slow_mode": "Slow mode changed",
   "/webhook/refused/repeat": "Webhook events sent again",
   "/webhook/refused/drop": "Webhook events dropped",
   "/cluster/member/add": "Node added",

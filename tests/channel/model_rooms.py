@@ -1,0 +1,123 @@
+"""Model: temporary members, slow mode and forgotten users."""
+
+from tests.channel.model_members import Members
+from tests.channel.model_state import (
+    LIVE,
+    NO_PERSIST,
+    PERSON,
+    REFUSED,
+    Channel,
+    ConversationState,
+    normalize_uids,
+)
+from tests.channel.model_users import Users
+from wukong.channel import commands, forgetting, presence
+from wukong.channel.commands import Reply
+from wukong.channel.ids import ChannelId
+from wukong.channel.list_replacement import LIST_BUSY
+from wukong.channel.state import channel_part
+
+
+class Rooms(Members, Users):
+    """The commands of format 7."""
+
+    def _refusal(self, channel: ChannelId, kind: bytes = b"m") -> int:
+        work = self.replacements.get(kind + channel_part(channel))
+        return REFUSED if self.settings.format < 7 else LIST_BUSY if work and work.new_uids is not None else 0
+
+    def _on_AddTemporaryMembers(self, command: commands.AddTemporaryMembers) -> Reply:
+        if reason := self._refusal(command.channel) if command.channel.type == LIVE else REFUSED:
+            return Reply(reason)
+        channel = self.channel(command.channel)
+        before, permanent = dict(channel.temporary), channel.members() - set(channel.temporary)
+        uids = [uid for uid in normalize_uids(command.uids) if uid not in permanent]
+        self._on_PutChannel(commands.PutChannel(channel.id, None, uids))
+        channel.temporary |= {uid: max(self.now_ms, before.get(uid, 0) + 1) for uid in uids}
+        return Reply()
+
+    def _on_ExpireMembers(self, command: commands.ExpireMembers) -> Reply:
+        if reason := self._refusal(command.channel):
+            return Reply(reason)
+        due = dict(self.channel(command.channel).temporary.items() & set(command.members))
+        self._on_RemoveMembers(commands.RemoveMembers(command.channel, list(due)))
+        return Reply(message_seq=len(due))
+
+    def _on_SetSlowMode(self, command: commands.SetSlowMode) -> Reply:
+        if self.settings.format < 7:
+            return Reply(REFUSED)
+        self.channel(command.channel).slow_mode_s = command.seconds
+        return Reply()
+
+    def is_too_early(self, channel: Channel, command: commands.Append) -> bool:
+        """A sender waits for the shorter of two intervals: the present one, and that of their last message."""
+        uid = command.from_uid
+        if not channel.slow_mode_s or command.trusted or self.is_system(uid) or self.is_bot(uid):
+            return False
+        sent_ms, interval_s = channel.last_sent.get((uid, command.flags & NO_PERSIST), (0, 0))
+        if self.now_ms < sent_ms + 1_000 * min(interval_s, channel.slow_mode_s):
+            return True
+        channel.last_sent[uid, command.flags & NO_PERSIST] = self.now_ms, channel.slow_mode_s
+        return False
+
+    def _on_ForgetUser(self, command: commands.ForgetUser) -> Reply:
+        """Forget the user in all channels at once. The machine also needs ForgetInChannel for that."""
+        if self.settings.format < 7:
+            return Reply(REFUSED)
+        uid = command.uid
+        self.tokens = {key: token for key, token in self.tokens.items() if key[0] != uid}
+        entries, sessions = self._report_ended_sessions(uid), self.sessions_of(uid)
+        for device in sessions[: presence.QUIT_SESSIONS]:
+            self._end(device, True, "", 2_000, entries)
+        self._add_status_event(entries)
+        self.session_ends.pop(uid, None)
+        self.sync_positions.pop(uid, None)
+        for channel in sorted(self.channels.values(), key=lambda each: channel_part(each.id)):
+            self._on_RemoveMembers(commands.RemoveMembers(channel.id, [uid]))
+            channel.conversations.pop(uid, None)
+            channel.confirmed[uid] = len(channel.commands)
+            if uid in channel.implicit() and (channel.chat or channel.commands):
+                channel.forgotten.add(uid)
+        for event in self.events:
+            if event.message and event.message.recipients is None and uid not in self.channel(event.channel).implicit():
+                event.recipients -= {uid}
+        record = self.channel(ChannelId(PERSON, uid))
+        if not (record.deny or record.allow or record.ever_send_banned or (record.info and record.info.disband)):
+            record.info = None
+        return Reply(message_seq=len(sessions[presence.QUIT_SESSIONS :]))
+
+    def _on_ForgetInChannel(self, command: commands.ForgetInChannel) -> Reply:
+        if reason := self._refusal(command.channel, b"d") or self._refusal(command.channel, b"a"):
+            return Reply(reason)
+        channel, reply = self.channel(command.channel), Reply()
+        if channel.allow == {command.uid} and channel.id.type != PERSON:
+            channel.allow.add(self.settings.system_uid)
+        for which, listed in enumerate((channel.deny, channel.allow)):
+            if command.uid in listed:
+                reply = self._on_UpdateList(commands.UpdateList(channel.id, which, commands.OP_REMOVE, [command.uid]))
+        return reply
+
+    def relist_forgotten(self, channel: Channel) -> None:
+        """For an implicit member who was forgotten, the chat begins with the next message."""
+        last = len(channel.chat)
+        while channel.forgotten:
+            channel.conversations[channel.forgotten.pop()] = ConversationState(last, last, exists=False)
+
+    def _on_ForgetLogins(self, command: commands.ForgetLogins) -> Reply:
+        if self.settings.format < 7:
+            return Reply(REFUSED)
+        self.forgotten_count += 1
+        self.forgotten[self.forgotten_count] = command.uid
+        if len(self.forgotten) > forgetting.MAX_FORGOTTEN_USERS:
+            self.dropped_forgotten = min(self.forgotten)
+            del self.forgotten[self.dropped_forgotten]
+        return Reply()
+
+    def _on_ConfirmForgetting(self, command: commands.ConfirmForgetting) -> Reply:
+        if self.settings.format < 7:
+            return Reply(REFUSED)
+        done = self.confirmations = {node: self.confirmations.get(node, 0) for node in (self.node, *self.nodes)}
+        done[self.node] = max(done[self.node], min(command.upto, self.forgotten_count))
+        for number in list(self.forgotten)[: forgetting.LIST_SLICE_ROWS]:
+            if number <= min(done.values()):
+                del self.forgotten[number]
+        return Reply()

@@ -1,0 +1,42 @@
+"""Slow mode: each user may send one message to a channel per interval, by the log's time (docs/live.md). Format 7.
+
+Messages that are not stored have an interval of their own. So "is typing" does not delay the message that follows, and
+the flag is no way around the limit.
+"""
+
+from wukong.channel.commands import DONE, Append, Reply, SetSlowMode
+from wukong.channel.expiring_rows import EXPIRING_BYTES, put_expiring
+from wukong.channel.permissions import SYSTEM_ERROR, is_system
+from wukong.channel.state import LIVE_ROOMS_FORMAT, Head, State, channel_part, seq_part
+from wukong.constants import NO_PERSIST
+from wukong.limits import SECOND_MS
+
+
+def set_slow_mode(state: State, command: SetSlowMode) -> Reply:
+    """Apply the command SetSlowMode: set a channel's interval, or switch slow mode off with 0."""
+    if state.settings.format < LIVE_ROOMS_FORMAT:
+        return Reply(SYSTEM_ERROR)
+    part = channel_part(command.channel)
+    head = state.head(part) or Head(created_ms=state.now_ms)
+    if head.slow_mode_s != command.seconds:
+        head.slow_mode_s, head.updated_ms = command.seconds, state.now_ms
+        state.put_head(part, head)
+    return DONE
+
+
+def admit_message(state: State, command: Append, part: bytes, interval_s: int) -> bool:
+    """Whether slow mode accepts a message that has passed all other checks. If so, its sender's interval begins.
+
+    Back ends, system accounts and bots are exempt."""
+    uid = command.from_uid
+    if command.trusted or is_system(state, uid) or uid in state.bots:
+        return True
+    key = b"Cs" + part + bytes((command.flags & NO_PERSIST,)) + uid.encode()
+    interval_ms = interval_s * SECOND_MS
+    if (row := state.get(key)) is not None:
+        until_ms, sent_ms = int.from_bytes(row[:8], "big"), int.from_bytes(row[8:], "big")
+        # A shorter interval applies at once. A message from the future came with a wrong clock.
+        if sent_ms <= state.now_ms < min(until_ms, sent_ms + interval_ms):
+            return False
+    put_expiring(state, key, seq_part(state.now_ms + interval_ms) + state.now_ms.to_bytes(EXPIRING_BYTES - 8, "big"))
+    return True
