@@ -12,6 +12,7 @@ from tests.api.accounts import KEY, MODERATOR, TOKEN, logins, signed
 from tests.api.calls import Api
 from tests.api.console.test_server import OURS, ConsoleVisit
 from tests.api.fake_cluster import FakeAdmin
+from wukong.api import audit_log
 from wukong.api.auth import OperatorTokens
 from wukong.api.console import server as server_module
 from wukong.api.console.moderators import MODERATION_ONLY
@@ -96,3 +97,16 @@ async def test_an_account_that_becomes_a_moderator_loses_its_live_data(
         assert stream.status == 200
         visit.logins.set_accounts([MODERATOR], [KEY])
         await stream.content.read()  # comes to its end
+
+
+async def test_the_limits_hold_for_a_request_whose_body_arrives_after_the_account_was_removed(
+    visit: ConsoleVisit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def remove_account_and_read(request: web.Request) -> bytes:
+        visit.logins.set_accounts([], [KEY])
+        return await request.read()
+
+    await visit.stack.use_cases.messages.send(channel_id="b", channel_type=1, from_uid="a", payload=b"hello", flags=0)
+    monkeypatch.setattr(audit_log, "read_raw_body", remove_account_and_read)
+    assert await visit.status("POST", "/message/erase", {**MESSAGE, "message_seq": 1}, **OURS) == 403
+    assert await visit.status("GET", "/message/reports") == 401
