@@ -10,10 +10,11 @@ def test_environment_secrets() -> None:
             "WK_CLUSTER_SECRET": "b2",
             "WK_DATASOURCE_ADDR": "http://u:c3@h/",
             "WK_AUTH_USERS": "ann:d4:*",
+            "WK_AUTH_MODERATORS": "mia:e5",
             "HOME": "/h",
         }
     )
-    assert {"a1", "b2", "c3", "d4"} <= found
+    assert {"a1", "b2", "c3", "d4", "e5"} <= found
     assert "/h" not in found
 
 

@@ -46,7 +46,7 @@ def environment_secrets(environ: Mapping[str, str]) -> set[str]:
     for name, value in environ.items():
         if name.startswith("WK_") and "://" in value:
             secrets |= _secrets_in(value)
-        elif name == "WK_AUTH_USERS":
+        elif name in ("WK_AUTH_USERS", "WK_AUTH_MODERATORS"):
             secrets |= {part.split(":")[1] for part in value.split() if ":" in part}
     return secrets
 
