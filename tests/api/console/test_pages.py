@@ -442,6 +442,30 @@ async def test_messages_today_are_unknown_while_older_nodes_prevent_counting(pag
     await expect(page.locator(".headline .value")).to_have_text(["1,234", "–"])
 
 
+async def test_the_chart_takes_todays_count_from_the_headline_instead_of_loading_all_days(page: Page) -> None:
+    await page.route("**/days?count=30&*", lambda route: route.fulfill(json=[{"day": "2026-03-31", "messages": 5}]))
+    await page.route("**/days?count=2&*", lambda route: route.fulfill(json=[{"day": "2026-03-31", "messages": 7}]))
+    await page.reload()
+    await expect(page.get_by_text("7 in all")).to_be_visible()
+
+
+async def test_the_overview_requests_nothing_while_its_tab_is_hidden(page: Page) -> None:
+    hide = """hidden => {
+        Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
+        document.dispatchEvent(new Event("visibilitychange"));
+    }"""
+    await open_page(page, "changes")
+    await expect(page.get_by_role("heading", level=1)).to_have_text("Changes")
+    await page.evaluate(hide, True)
+    requested: list[str] = []
+    page.on("request", lambda request: requested.append(request.url))
+    await open_page(page, "overview")
+    await expect(page.locator(".headline .value")).to_have_text(["–", "–"])
+    assert not [url for url in requested if re.search("/activity|/history|count=2", url)]
+    await page.evaluate(hide, False)
+    await expect(page.locator(".headline .value").first).to_have_text(re.compile(r"\d"))
+
+
 async def test_time_formatters_are_created_once(api: Api, page: Page) -> None:
     """Creating Intl objects takes longer than the rest of rendering."""
     await api.send("nina", "otto", b"hello", kind=1)

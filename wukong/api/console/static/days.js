@@ -18,14 +18,14 @@ const LONG = { weekday: "short", day: "numeric", month: "short", year: "numeric"
 /** The number of messages on each of the last days, in the browser's time zone. */
 export const fetchDays = (count) => get("/message/days", { count, utc_offset_minutes: -new Date().getTimezoneOffset() });
 
-/** today: the number of today's messages. The chart is loaded again when it changes. isCounted: false in old log formats. */
+/** today: the newest count of the last day; the other days are loaded once a day. isCounted: false in old log formats. */
 export function Days({ today, isCounted }) {
   const [span, setSpan] = useState(SPANS[0]);
-  const data = useData(() => fetchDays(span), [span, today]);
+  const data = useData(() => fetchDays(span), [span, today?.day]);
   const options = SPANS.map((count) => [count, t("{n} days", { n: count })]);
   return html`<${Card} title=${t("Messages per day")} extra=${html`<${Choice} label=${t("How long")} options=${options} value=${span} onChoose=${setSpan} />`}>
     <${Loaded} data=${data}>
-      ${(days) => (days.length ? html`<${Bars} days=${days} />` : html`<${Empty}>${isCounted ? t("No messages in these days.") : t("No data yet. Counting begins when this version is in permanent use on all nodes.")}<//>`)}
+      ${(days) => (days.length ? html`<${Bars} days=${days.map((each) => (each.day === today?.day ? today : each))} />` : html`<${Empty}>${isCounted ? t("No messages in these days.") : t("No data yet. Counting begins when this version is in permanent use on all nodes.")}<//>`)}
     <//>
   <//>`;
 }

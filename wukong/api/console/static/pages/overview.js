@@ -40,6 +40,9 @@ function padToNow({ history, at_ms }) {
   return { ...history, now_ms: history.now_ms + old_ms, series: Object.fromEntries(series) };
 }
 
+/** Resolves at once, or when a hidden tab is shown again. */
+const whenVisible = () => document.hidden && new Promise((resolve) => document.addEventListener("visibilitychange", resolve, { once: true }));
+
 /** The merged metrics history of these nodes, updated every few seconds; null while none is reachable. */
 function useHistory(nodes, reached) {
   const [history, setHistory] = useState(undefined);
@@ -52,6 +55,7 @@ function useHistory(nodes, reached) {
       setHistory(found.length ? mergeHistories(found.map(padToNow)) : otherwise);
     };
     const load = async () => {
+      await whenVisible();
       const askedNodes = nodes.filter((node) => reached.includes(node));
       const answers = await Promise.allSettled(askedNodes.map((node) => get("/web/history", { node_id: node })));
       if (isCancelled) return;
@@ -133,6 +137,7 @@ function Activity() {
     let isCancelled = false;
     let timer = 0;
     const load = async () => {
+      await whenVisible();
       await Promise.allSettled([get("/web/activity").then(setActivity), fetchDays(2).then(setDays)]);
       if (!isCancelled) timer = setTimeout(load, HISTORY_MS);
     };
@@ -149,7 +154,7 @@ function Activity() {
       <${Stat} label=${t("People online")} value=${number(activity?.users_online)} note=${t("now, on any device")} />
       <${Stat} label=${t("Messages today")} value=${number(today)} note=${t("yesterday: {n}", { n: number(yesterday) })} />
     </dl>
-    <${Days} today=${today} isCounted=${isCounted} />
+    <${Days} today=${days?.at(-1)} isCounted=${isCounted} />
   </div>`;
 }
 
