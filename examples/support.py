@@ -53,6 +53,8 @@ BOT, CUSTOMER, AGENT = "support-bot", "customer-", "agent-"  # the bot's uid, an
 HERE = Path(__file__).parent
 BESIDE = HERE / "wukong-client.js"  # copy it here with this program, its page and ai_bot.py
 SCRIPT = BESIDE if BESIDE.exists() else HERE.parent / "sdk/js/wukong-client.js"
+PAGE = HERE / "support.html"
+FILES = {"/": PAGE, "/agent": PAGE, "/support.js": HERE / "support.js", "/wukong-client.js": SCRIPT}
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS chats (  -- a customer who writes after the end of a chat gets a new row
     id INTEGER PRIMARY KEY, customer TEXT, topic TEXT, opened REAL,
@@ -103,6 +105,11 @@ class Desk:
         self.db = sqlite3.connect(database, isolation_level=None)
         self.db.row_factory = sqlite3.Row
         self.db.executescript(SCHEMA)
+        self.db.execute(  # the customers of a removed agent return to the queue
+            "UPDATE chats SET state = 'waiting', agent = '' "
+            "WHERE state = 'agent' AND agent NOT IN (SELECT value FROM json_each(?))",
+            [json.dumps(agents)],
+        )
         self.lock = asyncio.Lock()  # held from the check of a chat's state until its change
 
     def select(self, query: str, *values: object) -> list[Json]:
@@ -122,20 +129,19 @@ class Desk:
         chat = self.chat_of(customer)
         return (chat["state"], chat["agent"]) == ("agent", agent)
 
+    def is_with_bot(self, customer: str) -> bool:
+        return bool(self.chat_of(customer)["state"] == "bot")
+
     async def open(self, customer: str, topic: str) -> bool:
         """Open a chat with the bot, unless the customer has an open chat. Returns False if the desk is too busy."""
         async with self.lock:
             if self.chat_of(customer)["state"] not in ("new", "closed"):
                 return True
-            if (
-                len(self.select("SELECT id FROM chats WHERE opened > ?", time.time() - HOUR_S))
-                >= NEW_CHATS_LIMIT_PER_HOUR
-            ):
+            now = time.time()
+            if len(self.select("SELECT id FROM chats WHERE opened > ?", now - HOUR_S)) >= NEW_CHATS_LIMIT_PER_HOUR:
                 return False
             await self.admin.add_subscribers(customer, ChannelType.VISITORS, [BOT], reset=True)
-            self.db.execute(
-                "INSERT INTO chats (customer, topic, opened) VALUES (?, ?, ?)", (customer, topic, time.time())
-            )
+            self.db.execute("INSERT INTO chats (customer, topic, opened) VALUES (?, ?, ?)", (customer, topic, now))
         await self.notify(customer)
         return True
 
@@ -170,7 +176,7 @@ class Bot:
 
     async def answer(self, question: Json) -> AsyncIterator[str]:
         """Yield the answer piece by piece. If there is none, put the customer into the queue."""
-        text = read_text(question["payload"])
+        customer, text = question["channel_id"], read_text(question["payload"])
         known = [answer for pattern, answer in FAQ.items() if re.search(pattern, text, re.IGNORECASE)]
         if WANTS_PERSON.search(text):
             yield "Of course. "
@@ -178,12 +184,16 @@ class Bot:
             has_begun = False
             try:
                 async for piece in self.ask_model(question):
+                    if not self.desk.is_with_bot(customer):  # the customer has asked for a person, or ended the chat
+                        return
                     has_begun = True
                     yield piece
                 if has_begun:
                     return
             except (ClientError, TimeoutError, ValueError, LookupError, TypeError) as fault:
                 log.warning("the model failed: %s %s", type(fault).__name__, fault)
+            if not self.desk.is_with_bot(customer):
+                return
             yield ("\n\n" if has_begun else "") + "Sorry, I cannot answer right now. "
         elif known:
             for word in re.findall(r"\S+\s*", " ".join(known)):
@@ -192,9 +202,10 @@ class Bot:
             return
         else:
             yield "My FAQ has no answer to that. "
-        customer = question["channel_id"]
-        await self.desk.move(customer, ("bot",), "waiting")
-        yield QUEUE_FULL if self.desk.chat_of(customer)["state"] == "bot" else QUEUED
+        if await self.desk.move(customer, ("bot",), "waiting"):
+            yield QUEUED
+        elif self.desk.is_with_bot(customer):
+            yield QUEUE_FULL
 
     async def ask_model(self, question: Json) -> AsyncIterator[str]:
         _, *said = await talk(self.desk.admin, question)
@@ -254,7 +265,7 @@ def server_routes(desk: Desk, bot: Bot, secret: str, own_url: str) -> list[web.R
         """The bot's program. The bot stays in the channel, and is silent once the customer waits for an agent."""
         question = await read_signed(request)
         customer = question["channel_id"]
-        if question["from_uid"] != customer or desk.chat_of(customer)["state"] != "bot":
+        if question["from_uid"] != customer or not desk.is_with_bot(customer):
             return web.json_response({})
         response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await response.prepare(request)
@@ -379,7 +390,7 @@ def page_routes(desk: Desk, keys: Json, ws: str, has_model: bool) -> list[web.Ro
     async def enqueue(request: web.Request) -> web.Response:
         customer = await own_chat(request)
         await desk.move(customer, ("bot",), "waiting", note=QUEUED)
-        if desk.chat_of(customer)["state"] == "bot":
+        if desk.is_with_bot(customer):
             raise web.HTTPConflict(text=QUEUE_FULL)
         return web.json_response({})
 
@@ -403,17 +414,15 @@ def page_routes(desk: Desk, keys: Json, ws: str, has_model: bool) -> list[web.Ro
         return web.json_response({})
 
     async def file(request: web.Request) -> web.StreamResponse:
-        path = {"/support.js": HERE / "support.js", "/wukong-client.js": SCRIPT}.get(
-            request.path, HERE / "support.html"
-        )
-        return web.FileResponse(path, headers={"Content-Security-Policy": "script-src 'self'; frame-ancestors 'self'"})
+        policy = {"Content-Security-Policy": "script-src 'self'; frame-ancestors 'self'"}
+        return web.FileResponse(FILES[request.path], headers=policy)
 
     both = {each.__name__: each for each in (conversations, history, changes, pins, close)}
     customers = both | {"session": customer_session, "state": customer_state, "enqueue": enqueue, "rate": rate}
     agents = both | {"session": agent_session, "state": agent_state, "take": take, "read": read}
     agents |= {"login": log_in, "logout": log_out}
     return [
-        *(web.get(path, file) for path in ("/", "/agent", "/support.js", "/wukong-client.js")),
+        *(web.get(path, file) for path in FILES),
         *(web.post(f"/customer/{name}", handler) for name, handler in customers.items()),
         *(web.post(f"/agent/{name}", handler) for name, handler in agents.items()),
     ]
@@ -436,9 +445,11 @@ def prepare(directory: Path, own_url: str) -> Json:
     """Return the secrets, which the first start generates, and write a matching configuration for a local server."""
     os.umask(0o077)
     directory.mkdir(parents=True, exist_ok=True)
-    (directory / ".gitignore").write_text("*\n")
     path = directory / "secrets.json"
     if not path.exists():
+        if any(directory.iterdir()):
+            raise SystemExit(f"{directory} is not empty, and the desk would overwrite files. Choose another --data.")
+        (directory / ".gitignore").write_text("*\n")
         made = {name: secrets.token_hex(32) for name in ("managerToken", "tokenSecret", "webhookSecret", "cookieKey")}
         agents = {name: secrets.token_hex(10) for name in ("eve", "frank")}
         path.write_text(json.dumps({"agents": agents, **made}, indent=2))
@@ -469,18 +480,15 @@ def application(options: argparse.Namespace) -> web.Application:
     made = web.Application(middlewares=[guard])
     made.add_routes(server_routes(desk, bot, keys["webhookSecret"], own_url))
     made.add_routes(page_routes(desk, keys, options.ws, bool(options.model)))
-    print(
-        f"The bot answers {f'with {options.model}' if options.model else 'from its FAQ, because --model is not set'}."
-    )
+    source = f"with {options.model}" if options.model else "from its FAQ, because --model is not set"
+    print(f"The bot answers {source}.")
     print(f"Agents log in at {own_url}/agent with the passwords in {options.data / 'secrets.json'}.", flush=True)
     return made
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
-    parser.add_argument(
-        "--data", type=Path, default="support-desk", help="a directory of its own, for secrets and data"
-    )
+    parser.add_argument("--data", type=Path, default="support-desk", help="a new directory for secrets and data")
     parser.add_argument("--host", default="127.0.0.1", help="where to listen; the server calls this address too")
     parser.add_argument("--port", type=int, default=8080)
     parser.add_argument("--api", default=os.environ.get("WUKONG_API", "http://127.0.0.1:5001"))

@@ -77,6 +77,15 @@ def desk(running_desk: Desk) -> Desk:
     return running_desk
 
 
+def test_the_desk_overwrites_no_file_in_a_directory_that_is_not_its_own(tmp_path: Path) -> None:
+    (tmp_path / "wk.yaml").write_text("mine")
+    ended = subprocess.run(
+        [sys.executable, "examples/support.py", "--data", str(tmp_path)], cwd=ROOT, capture_output=True, check=False
+    )
+    assert b"is not empty" in ended.stderr
+    assert [each.read_text() for each in tmp_path.iterdir()] == ["mine"]
+
+
 async def say(page: Page, words: str) -> None:
     await page.get_by_label("Message", exact=True).fill(words)
     await page.keyboard.press("Enter")
@@ -206,6 +215,10 @@ async def test_chats_are_private_one_agent_gets_a_customer_and_limits_hold(desk:
         desk.execute("INSERT INTO chats (opened) VALUES (?)", *[(time.time(),)] * 1_000)
         assert await bob.send(bob.uid, hello) == 102
 
+        desk.execute("INSERT INTO chats (customer, state, agent) VALUES (?, 'agent', 'removed')", (bob.uid,))
+        await asyncio.to_thread(desk.restart)
+        assert await eve.post("take", channel_id=bob.uid) == {}
+
 
 async def test_a_model_answers_word_by_word_and_its_failures_lead_to_the_queue(desk: Desk, browser: Browser) -> None:
     first_word_is_shown = asyncio.Event()
@@ -235,6 +248,19 @@ async def test_a_model_answers_word_by_word_and_its_failures_lead_to_the_queue(d
             await say(page, failure)
             await expect(answer).to_have_text(f"{begun}Sorry, I cannot answer right now. {QUEUED}")
             await expect(page.get_by_role("status")).to_have_text("You are number 1 in the queue")
+            await page.get_by_role("button", name="End chat").click()
+            await expect(answer).to_have_text("The chat has ended.")
+
+        for question in ("fine", "cut"):  # the bot stops when the chat ends in the middle of its answer
+            first_word_is_shown.clear()
+            await say(page, question)
+            await expect(answer).to_have_text("Good")
+            await page.get_by_role("button", name="End chat").click()
+            await expect(answer).to_have_text("The chat has ended.")
+            first_word_is_shown.set()
+            await say(page, "agent")  # the bot answers the questions of a chat in order
+            await expect(answer).to_have_text(f"Of course. {QUEUED}")
+            await expect(page.get_by_role("log").locator("p").nth(-4)).to_have_text("Good")
             await page.get_by_role("button", name="End chat").click()
             await expect(answer).to_have_text("The chat has ended.")
     await asyncio.to_thread(desk.restart)
