@@ -36,12 +36,21 @@ async def transport_to(
     handler: Callable[..., Any], connections: int = 4, tls: ssl.SSLContext | None = None
 ) -> AsyncIterator[tuple[HttpTransport, asyncio.Server]]:
     """Start a server with this connection handler, and a transport that posts to it."""
-    backend = await asyncio.start_server(handler, "127.0.0.1", 0, ssl=tls)
+    writers: list[asyncio.StreamWriter] = []
+
+    def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> Any:
+        writers.append(writer)
+        return handler(reader, writer)
+
+    backend = await asyncio.start_server(handle, "127.0.0.1", 0, ssl=tls)
     origin = "https://localhost" if tls else "http://127.0.0.1"
     sent = HttpTransport(f"{origin}:{backend.sockets[0].getsockname()[1]}", connections=connections)
     yield sent, backend
     await sent.close()
     backend.close()
+    # Early releases of Python 3.11 leave the connection of a failed handler open.
+    for writer in writers:
+        writer.close()
 
 
 async def failure_of(sent: HttpTransport, text: str | None = None, body: bytes = b"[]") -> Outcome:
