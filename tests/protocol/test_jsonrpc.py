@@ -241,10 +241,10 @@ def test_a_refused_login_is_an_error_object_with_the_reason() -> None:
 
 def test_numbers_are_encoded_up_to_their_limits() -> None:
     recv = msgspec.structs.replace(PLAIN_RECV, message_id=-5, message_seq=2**64 - 1)
-    assert sdk.packet_of(encode_recv(recv, "eA==")) == recv
-    assert sdk.packet_of(encode_sendack(15, -5, 2**64 - 1, 1, "7")) == Sendack(15, -5, 7, 2**64 - 1, 1)
+    assert sdk.packet_of(json.loads(encode_recv(recv, "eA=="))) == recv
+    assert sdk.packet_of(json.loads(encode_sendack(15, -5, 2**64 - 1, 1, "7"))) == Sendack(15, -5, 7, 2**64 - 1, 1)
     connack = Connack(1, -57, node_id=2**63, server_version=5)
-    assert sdk.packet_of(encode_connack(connack, sdk.LOGIN_ID)) == connack
+    assert sdk.packet_of(json.loads(encode_connack(connack, sdk.LOGIN_ID))) == connack
 
 
 def test_event_data_that_is_not_text_still_gives_valid_json() -> None:
