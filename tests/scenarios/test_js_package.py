@@ -104,7 +104,7 @@ def test_the_clients_and_the_handler_work_in_node(project: Path, nodes: ClusterP
     run(project, "node", "package.test.mjs", **addresses(nodes), UNUSED_ADDRESS=f"127.0.0.1:{free_port()}")
 
 
-async def talk(alice: Page, bob: Page, lines: str) -> None:
+async def talk(alice: Page, bob: Page, lines: str, name: str = "alice") -> None:
     """Both write; both pages show it, also after a reload. lines: the selector of what shows the messages."""
     for page, words in ((alice, "noon?"), (bob, "<b>yes</b>")):
         await page.get_by_role("textbox").fill(words)
@@ -113,7 +113,7 @@ async def talk(alice: Page, bob: Page, lines: str) -> None:
             await expect(each.locator(lines)).to_contain_text(words)
     await bob.reload()
     for each in (alice, bob):
-        await expect(each.locator(lines)).to_have_text("alice: noon? bob: <b>yes</b>", use_inner_text=True)
+        await expect(each.locator(lines)).to_have_text(f"{name}: noon? bob: <b>yes</b>", use_inner_text=True)
 
 
 async def test_the_examples_for_react_and_vue_chat_with_each_other(
@@ -149,7 +149,7 @@ async def test_the_quick_start_lets_two_people_chat_with_15_lines(tmp_path: Path
         for block in blocks:
             await asyncio.to_thread(place.do, block)
         async with visiting(browser) as alice, visiting(browser) as bob:
-            await alice.page.goto(place.moved("http://127.0.0.1:5480/?me=alice&to=bob"))
-            await bob.page.goto(place.moved("http://127.0.0.1:5480/?me=bob&to=alice"))
-            await talk(alice.page, bob.page, "pre")
+            await alice.page.goto(place.moved("http://127.0.0.1:5480/?me=小明&to=bob"))
+            await bob.page.goto(place.moved("http://127.0.0.1:5480/?me=bob&to=小明"))
+            await talk(alice.page, bob.page, "pre", "小明")
             assert alice.complaints == bob.complaints == []
