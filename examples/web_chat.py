@@ -85,7 +85,7 @@ def application(admin: AdminClient, ws: str) -> web.Application:
         name, kind = str(asked["channel_id"]), int(asked["channel_type"])
         # `alice@bob` names the chat of these two, whoever asks.
         may_read = "@" not in name if kind == ChannelType.PERSON else uid in await admin.subscribers(name, kind)
-        if not may_read:
+        if not may_read or name.endswith("____cmd"):  # the suffix names the commands of another channel
             raise web.HTTPForbidden(text="you are not in this chat")
         return {"login_uid": uid, "channel_id": name, "channel_type": kind}, asked
 

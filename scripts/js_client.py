@@ -20,7 +20,7 @@ REPEATABLE_POSTS = {
 """Reads, and changes that the server applies only once. A repetition of others could undo a later change."""
 UNREPEATED_GETS = {"/health", "/healthz", "/readyz", "/plugins/{plugin}/{path}"}
 
-_ID_NAME = re.compile(r"(\w+_)?message_ids?|conn_id|begun_since")
+_ID_NAME = re.compile(r"(\w+_)?message_ids?|conn_id|begun_since|completed_coverage|tombstones_retained_since")
 _ID_FIELDS = {"AllowedShape.id", "ConnectionShape.id", "ConversationShape.version", "ConversationSyncBody.version"}
 _BYTES_KINDS = {"payload": "payload", "stream_data": "text"}
 _KIND_TYPES = {"id": "string", "payload": "Payload", "text": "string"}

@@ -31,8 +31,10 @@ export declare class ApiError extends Error {
 
 export interface Access {
   uid: string;
-  call: "session" | "conversations" | "history" | "changes" | "pins" | "read" | "unread" | "edit" | "recall" | "react" | "pin" | "unpin";
-  /** Absent for session and conversations. */
+  call:
+    | "session" | "conversations" | "commands" | "history" | "changes" | "pins" | "read" | "unread"
+    | "edit" | "recall" | "react" | "pin" | "unpin";
+  /** Absent for session, conversations and commands. */
   channelId?: string;
   channelType?: number;
   /** For edit, recall, react, pin and unpin. */

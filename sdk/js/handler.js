@@ -2,6 +2,7 @@
 import { ApiError } from "./api.js";
 
 const PERSON = 1;
+const CUSTOMER_SERVICE = 3;
 const VISITORS = 10;
 const AGENT = 11;
 const WEB = 1;
@@ -47,7 +48,19 @@ const USER_CALLS = {
       // The list leaves out the chat with the system account.
       api.conversationSyncByChannels({ uid, channels: [{ channel_id: SYSTEM_UID, channel_type: PERSON }], msg_count: 1 }, RAW),
     ]);
-    return system.recents.length ? [...listed, system] : listed;
+    // All chats in which the user is the agent have the user's own uid as their id, so a client cannot follow them.
+    const chats = listed.filter(each => each.channel_type !== AGENT || each.channel_id !== uid);
+    return system.recents.length ? [...chats, system] : chats;
+  },
+
+  async commands({ api, uid }, body) {
+    // Any seq acknowledges the whole last answer.
+    if (body.acknowledge === true) await api.messageSyncack({ uid, last_message_seq: 1 });
+    return (await api.messageSync({ uid, limit: PAGE_LIMIT_COUNT }, RAW)).map(row => {
+      const id = row.channel_id.endsWith(COMMAND_SUFFIX) ? row.channel_id.slice(0, -COMMAND_SUFFIX.length) : row.channel_id;
+      // In a chat of two, the row names either user.
+      return { ...row, channel_id: row.channel_type === PERSON && [uid, SYSTEM_UID].includes(id) ? row.from_uid : id };
+    });
   },
 };
 
@@ -121,7 +134,9 @@ async function mayRead(api, { uid, channelId, channelType }, isMember) {
   if (!channelId || channelId.includes("@") || channelId.endsWith(COMMAND_SUFFIX) || channelType < 1 || channelType > 255) return false;
   if (channelType === PERSON || channelType === AGENT) return true; // the server adds the uid to these ids
   if (isMember) return isMember({ uid, channelId, channelType });
+  // These ids name a member who is not in the list of subscribers.
   if (channelType === VISITORS && channelId === uid) return true;
+  if (channelType === CUSTOMER_SERVICE && channelId.includes("|") && channelId.split("|")[0] === uid) return true;
   // Members are sorted, so a page that begins just before the uid has it, however large the group is.
   const characters = [...uid], last = characters.pop().codePointAt(0);
   const cursor = characters.join("") + (last ? `${String.fromCodePoint(last === 0xE000 ? 0xD7FF : last - 1)}\u{10FFFF}` : "");
@@ -156,7 +171,7 @@ export function createHandler(api, { authenticate, onError = console.error, ...o
       return [200, await readFile(new URL("./wukong-client.js", import.meta.url), "utf8"), "text/javascript"];
     }
     // Forms of other sites cannot send this type, and their scripts need permission by CORS.
-    const type = request.headers instanceof Headers ? request.headers.get("Content-Type") : request.headers["content-type"];
+    const type = isFetchRequest(request) ? request.headers.get("Content-Type") : request.headers["content-type"];
     if (request.method !== "POST" || !/^application\/json\s*(;|$)/i.test(type ?? "")) {
       throw new CallRefused(415, "invalid_request", "send a POST with Content-Type: application/json");
     }
@@ -183,8 +198,11 @@ export function createHandler(api, { authenticate, onError = console.error, ...o
   };
 }
 
+// Some frameworks have their own class for headers.
+const isFetchRequest = request => typeof request.headers.get === "function";
+
 async function readBody(request) {
-  const isFetch = request.headers instanceof Headers;
+  const isFetch = isFetchRequest(request);
   // A middleware such as express.json() has read it already.
   if (!isFetch && request.readableEnded) return request.body;
   const chunks = [];

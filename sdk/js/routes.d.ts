@@ -937,7 +937,7 @@ export interface ConversationListBody {
   /** Conversations on a page, up to 200; if absent, 50 */
   limit?: number;
   /** `coverage` of the last page of the client's previous pass */
-  completed_coverage?: number;
+  completed_coverage?: string;
 }
 
 export interface ConversationPageShape {
@@ -952,7 +952,7 @@ export interface ConversationPageShape {
   /** Time of this page, in unix nanoseconds */
   coverage: string;
   /** Equal to `coverage`, because the server keeps no list of deletions */
-  tombstones_retained_since: number;
+  tombstones_retained_since: string;
   /** true with `completed_coverage`: replace the client's list by this pass */
   reset_required: boolean;
 }

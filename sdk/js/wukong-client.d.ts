@@ -99,7 +99,7 @@ export interface Events {
   message: Message;
   /** A message of a chat's `messages` was edited, recalled or erased, or its stream has ended. */
   update: Message;
-  /** A command message. Only those that are sent while the client is connected arrive. */
+  /** A command message. Those that were sent while the client was offline need the option `commands`. */
   command: Message;
   /** A read in the background has failed. The client repeats it, unless the back end has refused it with 400 or 403. */
   error: Error;
@@ -134,6 +134,8 @@ export interface ClientOptions {
   positions?: Readonly<Record<string, number>>;
   /** Where the event "message" begins in chats without a position. Default: "now" */
   start?: "now" | "unread";
+  /** Also deliver the stored commands that the user has missed, and acknowledge them. Set it for only one client of a user. */
+  commands?: boolean;
   /** Messages in a page of the history, up to 100. Default: 50 */
   pageCount?: number;
   /** Without a back end: receive the events "hints" and "change". */
@@ -159,12 +161,12 @@ export declare class WukongClient extends EventTarget {
   start(): void;
   /** Disconnects. Messages that wait are rejected. */
   stop(reason?: string): void;
-  /** Closes the connection and connects again. Does nothing while the state is "stopped". */
+  /** Closes the connection and connects again. Does nothing while the state is "stopped", or two devices could log each other out forever. */
   reconnect(): void;
   /** Catches up as after a login, for example on what the user has read in another tab. Resolves to false if a read has failed. */
   refresh(): Promise<boolean>;
   /**
-   * Sends any JSON value as it is. Resolves when the message is stored, and rejects with Refused. While the client reconnects,
+   * Sends any JSON value of up to 640 KiB as it is. Resolves when the message is stored, and rejects with Refused. While the client reconnects,
    * messages wait and keep their order, and the server stores each only once.
    */
   send(channelId: string, channelType: number, content: unknown, options?: SendOptions): Promise<Sent>;

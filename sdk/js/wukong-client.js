@@ -1,23 +1,13 @@
-/**
- * Chat client of Wukong for browsers and Node: JSON-RPC over WebSocket. One file without dependencies, so you can also copy it.
- * README.md and wukong-client.d.ts of the package wukong-im-client describe the API.
- *
- *   const client = new WukongClient({ backend: "/chat" });
- *   const chat = client.chat("bob", PERSON);
- *   chat.subscribe(messages => ...);
- *   client.start();
- *   await chat.send("hello");
- *
- * With `login: async () => ({ url, uid, token })` instead of `backend`, the client is only the connection: it reconnects and
- * resends, but "message" may skip or repeat messages, and there are no chats.
- */
+/** Chat client of Wukong for browsers and Node. The README and the types of the package wukong-im-client describe the API. */
 
 export const PERSON = 1;
 export const GROUP = 2;
+const AGENT = 11;
 const SYSTEM_UID = "____system";
 const WEB = 1;
 const OPEN = 1;
 const SUCCESS = 1;
+const TOO_LARGE = 9;
 const KICKED = 12;
 const BANNED = "banned";
 const CHANGE_HINTS = ["message_updated", "message_reacted", "message_pinned", "message_read"];
@@ -27,6 +17,7 @@ const ANSWER_MS = 10_000;
 const RETRY_MIN_MS = 300;
 const RETRY_MAX_MS = 10_000;
 const PENDING_LIMIT_COUNT = 1_000;
+const PAYLOAD_LIMIT_BYTES = 640 * 1024;
 const PROBE_MS = 3_000;
 const BACKEND_MS = 30_000;
 const GAP_MS = 300; // the acknowledgement of an own message may still fill a gap
@@ -35,23 +26,19 @@ const READS_LIMIT_COUNT = 4;
 const PULL_COUNT = 100;
 const KEPT_COUNT = 1_000;
 
-/** Reason codes with which the server refuses a message. Add those of your own back end:
- *  REASONS[100] = "please stay polite". */
 export const REASONS = {
-  2: "the login was refused", 3: "not a member of this group", 4: "on the deny list", 11: "not allowed",
+  2: "the login was refused", 3: "not a member of this group", 4: "on the deny list", 9: "the message is too large", 11: "not allowed",
   13: "not on the allow list", 15: "the server failed; try again", 19: BANNED, 24: "the group was disbanded", 25: "you are muted",
   90: "slow mode: wait before you send again",
 };
 
 export class Refused extends Error {
-  /** code: a reason code; 0 for a message that was never sent. */
   constructor(code, text) {
     super(text || REASONS[code] || `reason ${code}`);
     this.code = code;
   }
 }
 
-/** A failed request to the back end. Without a status or with 5xx, a change may still have been made. */
 export class BackendError extends Error {
   constructor(text, status, code) {
     super(text);
@@ -113,18 +100,17 @@ export class WukongClient extends EventTarget {
     this.#setState("stopped", reason);
   }
 
-  /** Closes the connection and connects again. Does nothing after "stopped", where only `start` connects again: two devices that
-   *  reconnect by themselves would log each other out forever. */
   reconnect() {
     if (this.#isStarted) this.#onConnectionLost("asked for");
   }
 
-  send(channelId, channelType, content, { clientMsgNo = WukongClient.newNumber(), noPersist = false, syncOnce = false } = {}) {
-    if (!this.#isStarted) return Promise.reject(new Refused(0, "stopped"));
-    if (this.#pending.size >= PENDING_LIMIT_COUNT) return Promise.reject(new Refused(0, "too many messages wait"));
-    const params = {
-      header: { redDot: !noPersist && !syncOnce, noPersist, syncOnce }, channelId, channelType, clientMsgNo, payload: encode(content),
-    };
+  async send(channelId, channelType, content, { clientMsgNo = WukongClient.newNumber(), noPersist = false, syncOnce = false } = {}) {
+    if (!this.#isStarted) throw new Refused(0, "stopped");
+    if (this.#pending.size >= PENDING_LIMIT_COUNT) throw new Refused(0, "too many messages wait");
+    const chat = this.#inbox?.chat(channelId, channelType), payload = encode(content), redDot = !noPersist && !syncOnce;
+    // The server would close the connection, again after each login.
+    if (atob(payload).length > PAYLOAD_LIMIT_BYTES) throw new Refused(TOO_LARGE);
+    const params = { header: { redDot, noPersist, syncOnce }, channelId, channelType, clientMsgNo, payload };
     const sent = new Promise((resolve, reject) => {
       const id = `send-${++this.#next}`;
       this.#pending.set(id, { method: "send", params, resolve, reject });
@@ -136,8 +122,9 @@ export class WukongClient extends EventTarget {
         if (this.#pending.size) this.#ping();
       }, PROBE_MS);
     });
-    if (!noPersist && !syncOnce) this.#inbox?.chat(channelId, channelType)._onSend(clientMsgNo, decode(params.payload), sent);
-    return sent.finally(); // a promise of its own, so that a refusal that the caller ignores is reported
+    if (redDot) chat?._onSend(clientMsgNo, decode(payload), sent);
+    if (syncOnce) this.#inbox?.rememberCommand(await sent);
+    return sent;
   }
 
   static newNumber() {
@@ -281,7 +268,8 @@ export class WukongClient extends EventTarget {
     const { messageId, messageSeq, clientMsgNo, channelId, channelType, fromUid, timestamp, header, setting } = params;
     const fields = { messageId, messageSeq, clientMsgNo, channelId, channelType, fromUid, timestamp, content: decode(params.payload) };
     const message = createMessage({ ...fields, isStreaming: Boolean(setting?.stream) });
-    if (!this.#inbox) emit(this, header?.syncOnce ? "command" : "message", message);
+    // An agent gets the messages of all its chats under its own uid, so their seqs collide.
+    if (!this.#inbox || (channelType === AGENT && channelId === this.#uid)) emit(this, header?.syncOnce ? "command" : "message", message);
     else if (header?.syncOnce) this.#inbox.onCommand(message);
     else this.#inbox.chat(channelId, channelType)._onMessage(message);
     // The server repeats unacknowledged messages a few times.
@@ -294,21 +282,24 @@ class Inbox extends EventTarget {
   isRunning = false;
   clock = 0; // orders local events
   liveStreams = new Set(); // ids of streamed messages whose parts all come over this connection, so that none is fetched too
-  #call; #chats = new Map(); #sorted = null; #commands = new Set(); #startsUnread; #isBehind = false; #isRendering = false;
+  #call; #chats = new Map(); #sorted = null; #commands = new Set(); #startsUnread; #wantsCommands;
+  #isBehind = false; #isRendering = false;
   #timer = 0; #retryMs = RETRY_MIN_MS; #readsCount = 0; #waitingReads = [];
   #since = 0; // conversations that began after this unix second are delivered from their beginning; 0 before the first list
 
-  constructor(client, call, { positions = {}, start = "now", pageCount = 50 }) {
+  constructor(client, call, { positions = {}, start = "now", commands = false, pageCount = 50 }) {
     super();
     Object.assign(this, { client, pageCount });
     this.#call = call;
     this.#startsUnread = start === "unread";
+    this.#wantsCommands = commands;
     for (const [key, seq] of Object.entries(positions)) this.chat(key.slice(key.indexOf(":") + 1), parseInt(key))._position = seq;
   }
 
   find(id, type) { return this.#chats.get(`${type}:${id}`); }
 
   chat(id, type) {
+    if (typeof id !== "string" || typeof type !== "number") throw new TypeError("a channel's id is a string, and its type a number");
     if (type === PERSON && id === SYSTEM_UID) id = "";
     if (!this.find(id, type)) this.#chats.set(`${type}:${id}`, new Chat(this, id, type));
     return this.find(id, type);
@@ -358,12 +349,45 @@ class Inbox extends EventTarget {
     return this.#sync();
   }
 
-  onCommand(command) {
-    if (this.#commands.has(command.messageId)) return;
-    if (this.#commands.add(command.messageId).size > KEPT_COUNT) this.#commands.delete(this.#commands.values().next().value);
-    if (command.content?.cmd === "typing") this.chat(command.channelId, command.channelType)._setTyping(command.fromUid, true);
-    else emit(this.client, "command", command);
+  /** Returns whether the command is new. */
+  rememberCommand({ messageId, messageSeq }) {
+    if (this.#commands.has(messageId)) return false;
+    if (messageSeq && this.#commands.add(messageId).size > KEPT_COUNT) this.#commands.delete(this.#commands.values().next().value);
+    return true;
   }
+
+  async onCommand(command) {
+    if (this.#wantsCommands && command.messageSeq) await this.#readCommands(); // missed commands come first
+    this.#deliverCommand(command);
+  }
+
+  #deliverCommand(command) {
+    if (!this.rememberCommand(command)) return;
+    const { cmd, param } = command.content ?? {};
+    if (cmd === "typing") {
+      this.chat(command.channelId, command.channelType)._setTyping(command.fromUid, true);
+    } else if (cmd === "unreadClear" && !command.fromUid) {
+      // The command has no seq, so only the list knows which messages are still unread.
+      const chat = this.find(param?.channel_id === SYSTEM_UID ? "" : param?.channel_id, param?.channel_type);
+      if (chat && (chat.unread > param.unread || chat.isMarkedUnread)) this.updateBadges();
+    } else {
+      emit(this.client, "command", command);
+    }
+  }
+
+  /** Each request acknowledges the answer before it. */
+  #readCommands = coalesce(async () => {
+    for (let rows = []; (rows = await this.read("commands", { acknowledge: rows.length > 0 }).catch(this.#retryLater))?.length;) {
+      for (const row of rows) this.#deliverCommand(createMessage(parseRow(row, { id: row.channel_id, type: row.channel_type })));
+    }
+  });
+
+  updateBadges() { this.list().catch(this.#retryLater); }
+
+  #retryLater = error => {
+    this.#isBehind = true;
+    this.onError(error);
+  };
 
   syncLater(waitMs) {
     if (this.isRunning) this.#timer ||= setTimeout(this.#sync, waitMs);
@@ -383,13 +407,9 @@ class Inbox extends EventTarget {
     this.#timer = 0;
     if (this.#isBehind) {
       this.#isBehind = false;
-      try {
-        const listed = await this.list();
-        for (const chat of this.#chats.values()) if (!listed.has(chat)) chat._onUnlisted();
-      } catch (error) {
-        this.#isBehind = true;
-        this.onError(error);
-      }
+      const listed = await this.list().catch(this.#retryLater);
+      for (const chat of this.#chats.values()) if (listed && !listed.has(chat)) chat._onUnlisted();
+      if (this.#wantsCommands) await this.#readCommands();
     }
     const results = await Promise.all([...this.#chats.values()].map(chat => chat._sync()));
     const isSynced = !this.#isBehind && results.every(Boolean);
@@ -506,6 +526,7 @@ class Chat {
 
   markRead() {
     this.unread = 0;
+    this.#countedSeq = this.#target; // the server also marks those that wait behind a gap
     this.#render();
     return this.#mark("read", { isMentioned: false, isMarkedUnread: false });
   }
@@ -582,8 +603,8 @@ class Chat {
   _onConversation(head, askedAt, positionBefore) {
     const last = head.last_msg_seq;
     this.#target = Math.max(this.#target, last);
-    this.#countedSeq = last;
     if (askedAt > this.#markedAt) {
+      this.#countedSeq = last;
       this.unread = head.unread;
       for (const message of this.#stored) this.#count(message);
       Object.assign(this, { isMentioned: head.mention_seq > head.readed_to_msg_seq, isMarkedUnread: head.marked_unread === 1 });
@@ -605,7 +626,7 @@ class Chat {
     if (type === "message_updated") {
       if (this._position !== null || this.#held.size) this.#needs.changes = true;
       if (this.#subscribersCount && this.pins.length) this.#needs.pins = true;
-      if (this.unread) this.#readMentions();
+      if (this.unread) this.#inbox.updateBadges();
     } else if (this.#subscribersCount && type === "message_read") {
       const unread = this.#stored.find(each => each.fromUid === this.#inbox.client.uid && each.unreadCount !== 0);
       this._reread(Math.min(unread?.messageSeq ?? seq, seq));
@@ -668,16 +689,13 @@ class Chat {
     this._setTyping(message.fromUid, false);
     this.#render();
     if (message.fromUid === client.uid && this.#own.delete(message.clientMsgNo)) return;
-    if (message.content?.mention && seq > this.#countedSeq) this.#readMentions();
+    if (message.content?.mention && seq > this.#countedSeq) this.#inbox.updateBadges(); // the server decides whom it mentions
     emit(client, "message", message);
   }
 
   #count({ messageSeq, fromUid }) {
     if (messageSeq > this.#countedSeq) this.unread = fromUid === this.#inbox.client.uid ? 0 : this.unread + 1;
   }
-
-  /** The server decides whom a message mentions. */
-  #readMentions() { this.#inbox.list().catch(error => this.#inbox.onError(error)); }
 
   /** Takes rows of the HTTP API in ascending order. onlyKnown: skip those before the first stored message, which would leave a gap. */
   #add(rows, { epoch, onlyKnown } = {}) {
@@ -896,12 +914,10 @@ const toContent = content => typeof content === "string" ? { type: 1, content } 
 const withJitter = waitMs => waitMs * (0.5 + Math.random() / 2);
 const decodeText = payload => new TextDecoder().decode(Uint8Array.from(atob(payload), character => character.charCodeAt(0)));
 
-/** Encode a JSON value as base64, the format of payloads in JSON-RPC and in the HTTP API. */
 export function encode(content) {
   return btoa(Array.from(new TextEncoder().encode(JSON.stringify(content)), byte => String.fromCharCode(byte)).join(""));
 }
 
-/** Decode a payload; one that is not JSON becomes a string. */
 export function decode(payload) {
   const text = decodeText(payload);
   try {

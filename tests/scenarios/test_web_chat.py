@@ -301,7 +301,8 @@ async def test_nobody_reads_the_chats_of_others(tmp_path: Path) -> None:
                     assert answer.status == 401
         async with session.post(url + "login", data={"uid": "mallory"}):
             pass
-        for channel_id, channel_type, status in (("bob", 1, 200), ("alice@bob", 1, 403), ("lunch", 2, 403)):
+        refused = (("alice@bob", 1, 403), ("lunch", 2, 403), ("bob____cmd", 1, 403))
+        for channel_id, channel_type, status in (("bob", 1, 200), *refused):
             chat = {"channel_id": channel_id, "channel_type": channel_type, "limit": 9, "message_id": "1"}
             for route in (*of_chats, *of_messages):
                 async with session.post(f"{url}chat/{route}", json=chat) as answer:

@@ -67,6 +67,78 @@ test("a message whose acknowledgement is lost is stored and shown once", async t
   assert.deepEqual(dan.chat("order", GROUP).messages, []);
 });
 
+test("a message that cannot be sent is refused, and does not hold up the next", async t => {
+  const jon = await logIn(t, "jon"), text = size => "x".repeat(size - 2);
+  await assert.rejects(jon.send("7", PERSON, text(2 << 20)), { code: 9 });
+  await assert.rejects(jon.send(7, PERSON, "a number as id"), TypeError);
+  assert.equal((await jon.send("7", PERSON, text(640 << 10))).messageSeq, 1);
+});
+
+test("stored commands are delivered once and in order, also those that were missed, but not to their sender", async t => {
+  const [kim, lee] = await Promise.all([logIn(t, "kim", { commands: true }), logIn(t, "lee")]);
+  const command = (from, text) => post({ channel_id: "kim", channel_type: PERSON }, from, text, { header: { sync_once: 1 } });
+  await whileOffline(kim, async () => {
+    await Promise.all(numbers(1, 101).map(() => command("max", "missed")));
+    await command(undefined, "system");
+    kim.drop = ({ params }) => params?.type === "message_updates.ready"; // delays the catch-up
+  });
+  await until(() => kim.state === "connected");
+  await command("max", "live");
+  await until(async () => kim.commands.length === 103 && !(await api.messageSync({ uid: "kim" })).length);
+  const from = id => texts(kim.commands.filter(each => each.channelId === id));
+  assert.deepEqual([from("max"), from("")], [[...Array(101).fill("missed"), "live"], ["system"]]);
+
+  // The command of a client has a seq of the chat, so both clients find it in the history too.
+  await lee.chat("kim").send("by a client", { syncOnce: true });
+  await lee.chat("kim").send("next");
+  await until(() => kim.received.length && lee.positions["1:kim"] === 2);
+  await kim.refresh();
+  assert.deepEqual([texts(kim.commands.slice(103)), lee.commands], [["by a client"], []]);
+});
+
+test("unreadClear of the system account lowers the count, and keeps a message that came after the read", async t => {
+  const nia = await logIn(t, "nia"), chat = nia.chat("oli"), place = { channel_id: "nia", channel_type: PERSON };
+  const param = { channel_id: "oli", channel_type: PERSON, unread: 0 };
+  const announce = from => post(place, from, { type: 99, cmd: "unreadClear", param }, { header: { sync_once: 1, no_persist: 1 } });
+  for (const text of numbers(1, 2)) await post(place, "oli", text);
+  await until(async () => await nia.refresh() && chat.unread === 2);
+  await api.conversationsClearUnread({ ...param, uid: "nia" });
+  await post(place, "oli", "after the read");
+  await announce("oli");
+  await until(() => nia.commands.length && chat.unread === 3);
+
+  nia.isOffline = true; // the first request for the list fails
+  const failed = new Promise(resolve => nia.on("error", resolve));
+  await announce(undefined);
+  await failed;
+  nia.isOffline = false;
+  await until(() => chat.unread === 1);
+  assert.equal(nia.commands.length, 1);
+});
+
+test("messages that wait behind a gap are not counted after the chat was marked as read", async t => {
+  const rex = await logIn(t, "rex"), chat = rex.chat("sam"), place = { channel_id: "rex", channel_type: PERSON };
+  await post(place, "sam", "1");
+  await until(() => chat.unread === 1);
+  let marked;
+  rex.drop = ({ method, params }) => {
+    if (method === "recv" && params.messageSeq === 3) queueMicrotask(() => marked = chat.markRead());
+    return method === "recv" && params.messageSeq === 2;
+  };
+  for (const text of numbers(2, 3)) await post(place, "sam", text);
+  await until(() => rex.received.length === 3);
+  await marked;
+  assert.equal(chat.unread, 0);
+});
+
+test("an agent gets the messages of all its chats, although their seqs are the same", async t => {
+  const agent = await logIn(t, "agent");
+  for (const uid of ["pam", "quin"]) await post({ channel_id: "agent", channel_type: 11 }, uid, uid);
+  await until(() => agent.received.length === 2);
+  await agent.refresh();
+  assert.deepEqual([texts(agent.received).sort(), agent.chats], [["pam", "quin"], []]);
+});
+
 test("both users see typing, edits, recalls, reactions, pins, read marks and streams, also after a reconnect", async t => {
   const [fay, gus] = await Promise.all([logIn(t, "fay"), logIn(t, "gus")]), [hers, his] = [fay.chat("gus"), gus.chat("fay")];
   hers.subscribe(() => {});
@@ -109,7 +181,11 @@ test("the handler serves a user only their own chats and messages", async () => 
   const { message_id: between } = await post({ channel_id: "hal0", channel_type: PERSON }, "hal", "secret");
   const fields = { message_id, payload: "e30=", version: "0", epoch: "0", request_id: "1", emoji: "x", login_uid: "hal", uid: "hal" };
   const call = (uid, name, body, options) => createBackend(api, uid, options)(name, { ...fields, ...body });
-  const places = [group("private"), { channel_id: "hal@hal0", channel_type: PERSON }, { channel_id: "hal@hal0", channel_type: 11 }];
+  await api.channel({ ...group("private____cmd"), subscribers: ["ha"] });
+  const owned = [["hal|ha", 3], ["hal", 10]].map(([channel_id, channel_type]) => ({ channel_id, channel_type }));
+  const pairs = [PERSON, 11].map(channel_type => ({ channel_id: "hal@hal0", channel_type }));
+  const places = [group("private"), group("private____cmd"), ...owned, ...pairs];
+  for (const place of owned) await call("hal", "history", place);
   for (const name of ["history", "changes", "pins", "read", "unread", "edit", "recall", "react", "pin", "unpin"]) {
     for (const place of places) await assert.rejects(call("ha", name, place), { status: 403, code: "channel_not_accessible" });
   }
@@ -139,6 +215,8 @@ test("the API has exact ids, decoded payloads, and errors that say what to do", 
   assert.deepEqual([message_id, found.message_id, found.payload], [message_idstr, message_idstr, content]);
   await assert.rejects(api.messages({ ...group("ids"), message_ids: [Number(message_id)] }), /string of digits/);
   await assert.rejects(api.message({ ...group("ids"), message_id: "1" }), { status: 404 });
+  const { coverage } = await api.conversationList({ uid: "ida" });
+  await api.conversationList({ uid: "ida", completed_coverage: coverage });
   await api.channel({ ...group("ids"), disband: 1 });
   await assert.rejects(post(group("ids"), "ida", "late"), { reason: 24 });
   await assert.rejects(new WukongApi({ url: process.env.WUKONG_API }).getBot(), { status: 401, message: /managerToken/ });

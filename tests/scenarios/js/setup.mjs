@@ -22,16 +22,17 @@ export async function until(condition) {
   }
 }
 
-/** A connected client. received, updates: its events. isOffline: it cannot log in. drop: decides which frames it never gets. */
+/** A connected client. received, updates, commands: its events. isOffline: it cannot log in. drop: decides which frames it never gets. */
 export async function connect(backend, uid, options) {
   class LossySocket extends WebSocket {
     emit(name, data, ...rest) { return (name === "message" && client.drop(JSON.parse(data))) || super.emit(name, data, ...rest); }
   }
   const headers = () => client.isOffline ? Promise.reject(new Error("offline")) : { user: uid };
   const client = new WukongClient({ backend, headers, WebSocket: LossySocket, ...options });
-  Object.assign(client, { received: [], updates: [], drop: () => false });
+  Object.assign(client, { received: [], updates: [], commands: [], drop: () => false });
   client.on("message", message => client.received.push(message));
   client.on("update", message => client.updates.push(message));
+  client.on("command", command => client.commands.push(command));
   client.start();
   await new Promise(resolve => client.on("hints", resolve));
   await client.refresh();
