@@ -44,6 +44,13 @@ class Required(str):
         made.alternative = alternative
         return made
 
+    # Early releases of Python 3.11 cache `Annotated` by equality, and would confuse this text with the same plain one.
+    def __eq__(self, other: object) -> bool:
+        return self is other
+
+    def __hash__(self) -> int:
+        return id(self)
+
 
 def without_description(hint: Any) -> Any:
     """Return a field's Annotated type without its description text, for comparing or decoding by type."""
