@@ -301,6 +301,27 @@ async def test_a_response_may_have_any_framing_and_arrive_in_pieces(
     await asyncio.gather(*filter(None, connections))
 
 
+@pytest.mark.parametrize("stray", [OK + b"Content-Length: 0\r\n\r\n", b"HT"])
+async def test_what_arrives_on_an_idle_connection_is_no_response_to_the_next_request(stray: bytes) -> None:
+    writers: list[asyncio.StreamWriter] = []
+    connections: list[asyncio.Task[Any] | None] = []
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writers.append(writer)
+        connections.append(asyncio.current_task())
+        with closing(writer), suppress(asyncio.IncompleteReadError, OSError):
+            while request := await reader.readuntil(b"]"):
+                writer.write(OK + b"Content-Length: 3\r\n\r\n" + request[-3:])
+
+    async with transport_to(answer) as (sent, _):
+        assert await sent.request(b"[1]", {}, follow_redirects=False) == b"[1]"
+        writers[0].write(stray)
+        for _turn in range(3):  # the client reads it
+            await asyncio.sleep(0.001)
+        assert await sent.request(b"[2]", {}, follow_redirects=False) == b"[2]"
+    await asyncio.gather(*filter(None, connections))
+
+
 @pytest.mark.parametrize(
     ("response", "text"),
     [
