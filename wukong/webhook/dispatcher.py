@@ -141,6 +141,7 @@ class EventDispatcher:
             self._queues_count -= len(slot_queues.queues)
             self._unschedule(slot_queues)
             slot_queues.queues.clear()
+            self._wake.set()  # other slots may wait for room among the queues
 
     def pause_slot(self, slot: int) -> None:
         """Start no more requests for a slot that moves to another leader."""
