@@ -15,6 +15,7 @@ import sys
 import time
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -167,6 +168,14 @@ def _read_words(file: Path) -> list[str]:
         return file.read_text().split()
     except OSError:
         return []
+
+
+@dataclass
+class ChildUsage:
+    """What a child process last reported of its resources. The CPU time includes the processes that it replaced."""
+
+    cpu_s: float = 0.0
+    memory_bytes: int = 0
 
 
 def resident_bytes() -> int:

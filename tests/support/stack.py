@@ -19,6 +19,7 @@ from wukong.clock import Clock
 from wukong.dispatch.session_registry import LocalSession, SessionRegistry
 from wukong.gateway.statistics import ConnectionInfo, Counters
 from wukong.node.node import Node
+from wukong.process import ChildUsage
 from wukong.raft.statemachine import Committed
 
 NODE_ID = 1001
@@ -61,6 +62,7 @@ class FakeConnections:
     """A gateway without sockets: records its calls in `calls`."""
 
     worker_cpu_s = 0.0
+    webhook_usage = ChildUsage()
     worker_memory_bytes = unacknowledged_count = 0
 
     def __init__(self) -> None:

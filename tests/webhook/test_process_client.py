@@ -7,6 +7,7 @@ import socket
 import subprocess
 import threading
 from collections.abc import Iterable
+from unittest.mock import Mock
 
 import pytest
 
@@ -34,7 +35,6 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[subprocess.Popen[bytes] | N
 
     monkeypatch.setattr(process_client, "start_module", start)
     monkeypatch.setattr(process_client, "RESTART_FIRST_S", 0.01)
-    monkeypatch.setattr(process_client, "READY_TIMEOUT_S", 0.02)
     monkeypatch.setattr(process_client, "PING_INTERVAL_S", 0.01)
     monkeypatch.setattr(process_client, "PINGS_LIMIT_COUNT", 10_000)
     monkeypatch.setattr(process_client, "START_PINGS_LIMIT_COUNT", 10_000)
@@ -62,6 +62,7 @@ async def test_a_failed_process_is_replaced_and_its_requests_are_repeated_withou
         process.start()
         try:
             await env.start(webhook_events=[OFFLINE_EVENT])
+            await until(lambda: process.is_ready)
             await env.send()
             await until(lambda: arrived)
             assert started[1] is not None
@@ -72,6 +73,9 @@ async def test_a_failed_process_is_replaced_and_its_requests_are_repeated_withou
             await env.send()
             may_answer.set()
             await env.until_delivered()
+            cpu_s = process.usage.cpu_s
+            await until(lambda: started[2:] and process.is_ready)
+            assert process.usage.cpu_s > cpu_s > 0
         finally:
             may_answer.set()
             await env.stop()
@@ -85,16 +89,18 @@ async def test_a_failed_process_is_replaced_and_its_requests_are_repeated_withou
     ]
 
 
-async def test_bodies_for_which_the_process_has_no_room_do_not_wait_for_it() -> None:
+async def test_the_node_sends_a_body_itself_without_a_process_or_without_room_in_it() -> None:
     with webhook_receiver() as receiver:
         process = WebhookProcess()
         transport = process.add_back_end(receiver.address, connections=4)
+        await transport.post("msg.notify", b"[0]", {})
+        process.is_ready, process._pipe = True, Mock()  # a process that never answers
         waiting = asyncio.create_task(transport.post("msg.notify", bytes(process_client.BODIES_LIMIT_BYTES), {}))
         await until(lambda: process.bodies_bytes)
         await transport.post("msg.notify", b"[]", {})
         await cancel_and_wait([waiting])
         await transport.close()
-    assert ([request.body for request in receiver.requests], process.bodies_bytes) == ([b"[]"], 0)
+    assert ([request.body for request in receiver.requests], process.bodies_bytes) == ([b"[0]", b"[]"], 0)
 
 
 async def test_there_is_no_process_without_a_back_end() -> None:

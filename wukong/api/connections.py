@@ -200,7 +200,9 @@ class LocalConnections:
             "user_handler_conn_count": len(sessions),
             "uptime": format_age(int((now - self._started) * 1000)),
             "goroutine": len(asyncio.all_tasks()),
-            "mem": process.resident_bytes() + self._gateway.worker_memory_bytes,
+            "mem": process.resident_bytes()
+            + self._gateway.worker_memory_bytes
+            + self._gateway.webhook_usage.memory_bytes,
             "cpu": self._cpu_percent(now),
             "in_msgs": counters.in_messages,
             "out_msgs": counters.out_messages,
@@ -211,7 +213,7 @@ class LocalConnections:
         }
 
     def _cpu_percent(self, now: float) -> float:
-        used = time.process_time() + self._gateway.worker_cpu_s
+        used = time.process_time() + self._gateway.worker_cpu_s + self._gateway.webhook_usage.cpu_s
         last_time, last_used = self._last_cpu
         self._last_cpu = now, used
         return round(100 * (used - last_used) / (now - last_time), 1) if now > last_time else 0.0

@@ -101,6 +101,7 @@ class Services:
             unread_bytes=config.wukong.http_unread_bytes,
         )
         self._back_ends = BackEnds.of(config)
+        core.gateway.webhook_usage = self._back_ends.http_process.usage
         self._webhooks = WebhookSender(
             node=node,
             main=self._back_ends.main,

@@ -35,7 +35,8 @@ class Ping(_Message):
 
 
 class Pong(_Message):
-    pass
+    cpu_s: float
+    memory_bytes: int
 
 
 class Result(_Message):

@@ -8,6 +8,7 @@ import asyncio
 import os
 import socket
 import sys
+import time
 from functools import partial
 
 import uvloop
@@ -46,7 +47,7 @@ async def _serve(pipe_number: int) -> None:
             case ReloadCertificates():
                 tls.reload_certificates()
             case Ping():
-                pipe.send(Pong())
+                pipe.send(Pong(time.process_time(), process.resident_bytes()))
 
     # There is one small result for each request, and the node limits the requests.
     pipe: Pipe[ToProcess] = Pipe(

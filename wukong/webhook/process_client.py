@@ -11,7 +11,7 @@ from typing import Final
 from wukong.clock import cancel_and_wait, wait_for_event
 from wukong.limits import MIB
 from wukong.pipe import Pipe
-from wukong.process import start_module
+from wukong.process import ChildUsage, start_module
 from wukong.webhook.messages import AddBackEnd, Ping, Pong, Post, ReloadCertificates, Result, ToNode
 from wukong.webhook.transport import DeliveryFailed, HttpTransport, Outcome
 
@@ -27,8 +27,6 @@ START_PINGS_LIMIT_COUNT: Final = 60
 # Before the next process is started. It doubles while processes end before their first answer.
 RESTART_FIRST_S: Final = 0.5
 RESTART_LIMIT_S: Final = 30.0
-# How long a request waits for a process. It must not wait until its signature is too old.
-READY_TIMEOUT_S: Final = 10.0
 
 
 class WebhookProcess:
@@ -38,12 +36,15 @@ class WebhookProcess:
         self._loop = asyncio.get_running_loop()
         self.bodies_bytes = 0
         """Size of the bodies that `post` is sending."""
+        self.is_ready = False
+        """True from the first answer of a process until it fails."""
+        self.usage = ChildUsage()
+        # What the present process has reported last.
+        self._reported_cpu_s = 0.0
         self._back_ends: list[AddBackEnd] = []
         self._numbers = itertools.count(1)
         self._results: dict[int, asyncio.Future[Result]] = {}
         self._pipe: Pipe[ToNode] | None = None
-        # Set from the first answer of a process until it fails.
-        self._ready = asyncio.Event()
         self._pings_left = 0
         self._supervisor: asyncio.Task[None] | None = None
 
@@ -65,13 +66,10 @@ class WebhookProcess:
             self._pipe.send(ReloadCertificates())
 
     async def post(self, back_end: int, event: str, body: bytes, headers: Mapping[str, str]) -> None:
-        """Have the process send a request once. Raises DeliveryFailed."""
+        """Have the process send a request once. Call it only while `is_ready`. Raises DeliveryFailed."""
+        assert self._pipe is not None
         self.bodies_bytes += len(body)
         try:
-            if not self._ready.is_set():
-                await wait_for_event(self._ready, READY_TIMEOUT_S)
-            if self._pipe is None or not self._ready.is_set():
-                raise DeliveryFailed("the webhook process is not running", Outcome.INTERRUPTED)
             number = next(self._numbers)
             answer = self._results[number] = self._loop.create_future()
             self._pipe.send(Post(number, back_end, event, body, dict(headers)))
@@ -85,7 +83,9 @@ class WebhookProcess:
         if isinstance(message, Pong):
             if self._pipe is not None:
                 self._pings_left = PINGS_LIMIT_COUNT
-                self._ready.set()
+                self.is_ready = True
+                self.usage.cpu_s += message.cpu_s - self._reported_cpu_s
+                self._reported_cpu_s, self.usage.memory_bytes = message.cpu_s, message.memory_bytes
         elif (answer := self._results.pop(message.number, None)) is not None and not answer.done():
             answer.set_result(message)
 
@@ -97,8 +97,9 @@ class WebhookProcess:
             except OSError as error:
                 why = f"cannot be started ({error.strerror})"
             finally:
-                delay_s = RESTART_FIRST_S if self._ready.is_set() else min(2 * delay_s, RESTART_LIMIT_S)
-                self._ready.clear()
+                delay_s = RESTART_FIRST_S if self.is_ready else min(2 * delay_s, RESTART_LIMIT_S)
+                self.is_ready = False
+                self._reported_cpu_s = self.usage.memory_bytes = 0
                 self._pipe = None
                 for number in list(self._results):
                     self._handle_message(Result(number, Outcome.INTERRUPTED, "the webhook process has failed"))
@@ -145,8 +146,9 @@ async def _kill(starting: asyncio.Future[subprocess.Popen[bytes]]) -> int:
 class ProcessTransport:
     """Sends webhook requests to one HTTP back end through the webhook process.
 
-    The node sends a body itself if the process has no room for it. Waiting for room would let a few large requests
-    without a response delay all others, and writing a large body to the pipe takes as long as sending it."""
+    The node sends a body itself while no process is ready, so that webhooks also work where none can be started. It
+    does the same if the process has no room for the body. Waiting for room would let a few large requests without a
+    response delay all others, and writing a large body to the pipe takes as long as sending it."""
 
     def __init__(self, process: WebhookProcess, back_end: int, direct: HttpTransport) -> None:
         self.name = direct.name
@@ -155,7 +157,7 @@ class ProcessTransport:
         self._direct = direct
 
     async def post(self, event: str, body: bytes, headers: Mapping[str, str]) -> None:
-        if self._process.bodies_bytes + len(body) > BODIES_LIMIT_BYTES:
+        if not self._process.is_ready or self._process.bodies_bytes + len(body) > BODIES_LIMIT_BYTES:
             await self._direct.post(event, body, headers)
         else:
             await self._process.post(self._back_end, event, body, headers)

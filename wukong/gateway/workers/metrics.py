@@ -77,13 +77,13 @@ def gateway_metrics(pool: "WorkerPool") -> list[MetricSpec]:
         gauge("wukong_sessions_to_write", "Sessions with frames to write.", lambda: pool.pending_writer_count),
         counter(
             "process_cpu_seconds",
-            "CPU time of the server and its gateway workers.",
-            lambda: time.process_time() + pool.worker_cpu_s,
+            "CPU time of the server, its gateway workers and its webhook process.",
+            lambda: time.process_time() + pool.worker_cpu_s + pool.webhook_usage.cpu_s,
         ),
         gauge(
             "process_resident_memory_bytes",
-            "Memory of the server and its gateway workers.",
-            lambda: process.resident_bytes() + pool.worker_memory_bytes,
+            "Memory of the server, its gateway workers and its webhook process.",
+            lambda: process.resident_bytes() + pool.worker_memory_bytes + pool.webhook_usage.memory_bytes,
         ),
         gauge(
             "process_open_fds",

@@ -86,6 +86,8 @@ class WorkerPool:
         self._totals = Totals()
         self.workers_ended = 0
         self.worker_cpu_s = 0.0
+        # Of the webhook process, for the figures of the whole server.
+        self.webhook_usage = process.ChildUsage()
         self._config = config
         self._count = config.wukong.workers or 1
         self._sessions: Sessions
