@@ -22,8 +22,8 @@ from wukong.store.generations import Generations
 from wukong.store.overlay import prefix_end
 from wukong.store.rocks import RocksStore
 
-FILTERS = (APPLIED_KEY, b"S", b"N", b"Z")
-"""Rows that say which nodes there are, where the log stands, and that a backup was restored."""
+FILTERS = (APPLIED_KEY, b"S", b"N", b"Cn", b"Z")
+"""Rows that say which nodes there are or were, where the log stands, and that a backup was restored."""
 
 pytestmark = pytest.mark.timeout(180)
 
