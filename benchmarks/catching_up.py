@@ -33,24 +33,15 @@ from tests.support.wire import Client, Kind, Unanswered, unique  # noqa: E402
 PING_EVERY_S = 0.2
 PING_TIMEOUT_S = 10.0
 POLL_S = 0.5
-PING, PONG = 7, 8
 
 
 class Pinger(Client):
     """A client that times its PINGs."""
 
-    pongs = 0
-
-    def _frame_in(self, frame_type: int, flags: int, body: bytes) -> None:
-        if frame_type == PONG:
-            self.pongs += 1
-        else:
-            super()._frame_in(frame_type, flags, body)
-
-    async def ping(self) -> float:
+    async def time_ping(self) -> float:
         """Seconds until its PONG. Raises ConnectionError, TimeoutError."""
         began, wanted = time.monotonic(), self.pongs + 1
-        self._write(bytes((PING << 4,)))
+        self.ping()
         await self.until(lambda: self.pongs >= wanted, PING_TIMEOUT_S)
         return time.monotonic() - began
 
@@ -77,7 +68,7 @@ class Watch:
                 if client is None:
                     client = Pinger(unique("pinger"), Kind.TCP)
                     await asyncio.wait_for(client.open("127.0.0.1", node.tcp_port), PING_TIMEOUT_S)
-                self.pongs.setdefault(node.node_id, []).append(await client.ping())
+                self.pongs.setdefault(node.node_id, []).append(await client.time_ping())
             except (OSError, Unanswered, TimeoutError):
                 # Dead, or it sheds its clients while it is behind: what it says of its health is not judged here.
                 if client is not None:

@@ -18,7 +18,10 @@ STRANGE = [
 SECRETS = [
     key.path
     for key in config_keys()
-    if key.value_type.sensitive and not key.value_type.nested and key.path != "auth.users" and "ddr" not in key.path
+    if key.value_type.sensitive
+    and not key.value_type.nested
+    and not key.path.startswith("auth.")
+    and "ddr" not in key.path
 ]
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.api.calls import GROUP, Api, FakeNodes, create_group, history, send, seqs
 from tests.support.stack import NODE_ID, Stack, make_session
+from tests.support.waiting import until
 from wukong.api import forgetting
 from wukong.api.forgetting import LoginEraser
 from wukong.channel import forgetting as queue
@@ -109,6 +110,7 @@ async def test_a_cursor_spares_a_new_account_and_a_running_replacement_does_not_
     listed = [*map(str, range(3_000)), UID]
     await api.stack.execute("g", UpdateList(ChannelId(2, "g"), LIST_DENY, OP_SET, listed))
     await forget(api)
+    await until(lambda: not api.stack.node.state_of("g").replacements)
     assert kinds_of_rows(api.stack) == set()
     await create_group(api, UID)
     await api.post("/user/token", {"uid": UID, "token": "t"})
