@@ -13,7 +13,8 @@ from wukong.cli.bench.metrics import Metrics
 @pytest.fixture(autouse=True)
 def small_scale(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cases, "SETTLE_S", 0.05)
-    small = machine.Scale(seconds=0.3, pairs=3, messages=400, logins=20, group=10, members=2_000, idle=50)
+    # Linux counts CPU time in ticks of 10 ms, and each case must take several.
+    small = machine.Scale(seconds=0.3, pairs=3, messages=400, logins=300, group=10, members=2_000, idle=50)
     monkeypatch.setattr(machine, "Scale", lambda seconds: small)
     # Its own choice could be a port that another test has reserved.
     monkeypatch.setattr(machine, "_PORTS", [free_base_port(1)])

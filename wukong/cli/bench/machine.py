@@ -93,9 +93,9 @@ class MachineBenchmark:
     async def measure(self) -> Metrics:
         """Run all benchmarks and return their metrics, named as in DESCRIPTIONS."""
         scale = self._scale
-        async with self._server() as bench:
-            pipelined = await bench.measure_person_messages(scale.pairs, 10, 0, scale.seconds)
-            sequential = await bench.measure_person_messages(scale.pairs, 1, 0, scale.seconds)
+        # Sizes come first: a compaction of the rows of other cases would be subtracted from them.
+        async with self._server():
+            pass
         empty_bytes = self._stored_bytes()
         async with self._server() as bench:
             await self._store_messages(bench.admin)
@@ -107,6 +107,8 @@ class MachineBenchmark:
                 await bench.admin.create_channel(f"group-{number}", ChannelType.GROUP, subscribers=uids)
         members_bytes = self._stored_bytes()
         async with self._server() as bench:
+            pipelined = await bench.measure_person_messages(scale.pairs, 10, 0, scale.seconds)
+            sequential = await bench.measure_person_messages(scale.pairs, 1, 0, scale.seconds)
             storm = await bench.measure_logins(scale.logins, 50)
             group = await bench.measure_fanout(scale.group, 0, scale.seconds)
             paced = await bench.measure_person_messages(1, 1_000_000, 20, scale.seconds)
