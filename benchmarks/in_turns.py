@@ -210,11 +210,11 @@ class BackEnd(threading.Thread):
             time.sleep(0.02)
 
 
-def generate_load(case: Case, target: list[str]) -> dict[str, float]:
+def generate_load(case: Case, server: Server, target: list[str]) -> dict[str, float]:
     command = [sys.executable, "-m", "wukong", "bench", *shlex.split(case.arguments), "--json", *target]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise SystemExit(f"{shlex.join(command)}\n{done.stderr}")
+        raise SystemExit(f"the load on {server.name} failed: {shlex.join(command)}\n{done.stderr}")
     return json.loads(done.stdout)["median"]
 
 
@@ -225,7 +225,7 @@ def measure_with_webhook(case: Case, server: Server, nodes: int) -> dict[str, fl
     with closing(back_end), serving(server, nodes, back_end.config) as target:
         processes = ServerProcesses([int(pid) for pid in target[-1].split(",")])
         before_s = processes.cpu_s()
-        found = generate_load(case, target)
+        found = generate_load(case, server, target)
         # Before it measures, the generator sends one message for each pair.
         arguments = shlex.split(case.arguments)
         count = int(found["acked"]) + int(arguments[arguments.index("--pairs") + 1])
@@ -238,7 +238,7 @@ def measure(case: Case, server: Server, nodes: int) -> dict[str, float]:
         found = measure_with_webhook(case, server, nodes)
     else:
         with serving(server, nodes) as target:
-            found = generate_load(case, target)
+            found = generate_load(case, server, target)
     return {figure: found[figure] for figure in case.figures if found.get(figure) is not None}
 
 
