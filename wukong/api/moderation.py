@@ -21,7 +21,7 @@ from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId, has_reserved_characters, person_id
 from wukong.channel.moderation import RESTRICTIONS_FORMAT
 from wukong.channel.permissions import Restriction, restrictions_of
-from wukong.channel.queries import complaints, muted_page, muted_users, next_uid, restricted_users
+from wukong.channel.queries import complaints, has_complaint, muted_page, muted_users, next_uid, restricted_users
 from wukong.channel.state import channel_part
 from wukong.clock import TimeSlice
 from wukong.constants import GROUP, PERSON
@@ -230,8 +230,7 @@ class Moderation:
     async def is_reported(self, body: MessageBody) -> bool:
         """Whether a message has an open report."""
         channel = parse_operator_channel(body.channel_id, body.channel_type)
-        reports, _ = complaints(await self._slots.read(channel.id), limit=MAX_OPEN_COMPLAINTS)
-        return any((each.channel, each.seq) == (channel, body.message_seq) for each in reports)
+        return has_complaint(await self._slots.read(channel.id), channel_part(channel), body.message_seq)
 
     @get("/message/reports", for_operators=True)
     async def list_reports(self) -> AsyncIterator[ComplaintShape]:

@@ -148,6 +148,11 @@ def complaints(state: State, *, start: bytes = b"", limit: int) -> tuple[list[Co
     return found, next_start
 
 
+def has_complaint(state: State, part: bytes, seq: int) -> bool:
+    """Whether a message has an open complaint."""
+    return seq > 0 and bool(scan_page(state, b"A" + part + seq_part(seq), b"", 1)[0])
+
+
 def restricted_users(
     state: State, *, start: bytes = b"", limit: int
 ) -> tuple[list[tuple[str, UserRestrictions]], bytes]:

@@ -1,4 +1,4 @@
-"""What the server lets a moderator do."""
+"""Access rules for moderators: their routes, their name on bans and mutes, and the messages that they may erase."""
 
 import json
 import re
@@ -77,7 +77,7 @@ async def test_a_moderator_acts_under_their_own_name_and_erases_only_reported_me
     for seq in (1, 2):
         await use_cases.moderation.report(ReportBody(channel_id="a@b", channel_type=1, message_seq=seq, uid="b"))
     assert await change("/message/report/close", **MESSAGE, message_seq=2) == 200
-    assert [await change("/message/erase", **MESSAGE, message_seq=seq) for seq in (1, 2, 3)] == [200, 403, 403]
+    assert [await change("/message/erase", **MESSAGE, message_seq=seq) for seq in (1, 2, 3, -1)] == [200, 403, 403, 403]
     for path in ("/user/ban", "/user/mute"):
         assert [await change(path, uid="a", by=by) for by in ("boss", "", "mia")] == [403, 403, 200]
     assert await visit.status("GET", "/user/restricted") == 200
