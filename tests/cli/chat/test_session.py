@@ -50,6 +50,7 @@ async def test_messages_are_shown_with_sender_and_channel(terminal: Script) -> N
         await server.store("tea", GROUP, "eve\x1b[2J", b"\x1b[1mbold")
         await terminal.until_shown("eve\\x1b[2J #tea: \\x1b[1mbold")
         await server.store("tea", GROUP, "ben", b'{"type":99,"cmd":"typing"}', flags=4)
+        await server.store("tea", GROUP, "ben", b'{"type": 99, "cmd": "typing"}', flags=4)
         await server.store("tea", GROUP, "", b"news", flags=4)
         await terminal.until_shown("system #tea: [command] news")
         assert not any("typing" in line for line, _ in terminal.shown)

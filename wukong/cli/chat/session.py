@@ -1,9 +1,11 @@
 """A chat session of one user: sends typed lines, runs /commands and shows received messages."""
 
 import asyncio
+import json
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 from wukong.cli.chat.edits import change_message
@@ -95,7 +97,7 @@ class ChatSession:
 
     async def _show_messages(self, client: Client) -> None:
         async for message in client:
-            if message.sync_once and b'"cmd":"typing"' in message.payload:
+            if message.sync_once and _is_typing(message.payload):
                 continue  # pages send one every few seconds
             if message.version:
                 self._show_change(message)
@@ -242,6 +244,15 @@ class ChatSession:
     async def _add(self, admin: AdminClient, uids: Sequence[str]) -> None:
         await admin.add_subscribers(self._channel_id, self._channel_type, uids)
         self._terminal.show(f"added: {', '.join(map(single_line, uids))}", "note")
+
+
+def _is_typing(payload: bytes) -> bool:
+    """Whether a payload is the command `typing`."""
+    with suppress(ValueError, RecursionError):
+        match json.loads(payload):
+            case {"cmd": "typing"}:
+                return True
+    return False
 
 
 def _format_time(timestamp: float) -> str:
