@@ -20,7 +20,7 @@ SECRETS = [
     for key in config_keys()
     if key.value_type.sensitive
     and not key.value_type.nested
-    and not key.path.startswith("auth.")
+    and key.path not in ("auth.users", "auth.moderators")
     and "ddr" not in key.path
 ]
 

@@ -20,8 +20,7 @@ DISK_BYTES = 60 * MIB
 SETTINGS = {"wukong": {"walSegmentBytes": "4MiB", "logTrimBytes": "8MiB"}}
 GROUPS = 4
 CALLERS = 12
-# A node suspends its log with 3 MiB of this disk left, which must hold several rounds of all callers three times over.
-PAYLOAD_BYTES = 25 * KIB
+PAYLOAD_BYTES = 100 * KIB
 WITHIN_S = 90.0
 
 

@@ -132,4 +132,4 @@ async def visiting(
 
 
 # While the server is away, the browser says that it cannot be reached.
-AWAY = r"WebSocket connection to|ERR_CONNECTION_\w+|ERR_EMPTY_RESPONSE|ERR_FAILED|ERR_SOCKET_NOT_CONNECTED"
+AWAY = r"WebSocket connection to|ERR_(CONNECTION_REFUSED|CONNECTION_RESET|EMPTY_RESPONSE|FAILED|SOCKET_NOT_CONNECTED)"
