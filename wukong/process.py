@@ -172,7 +172,7 @@ def _read_words(file: Path) -> list[str]:
 
 @dataclass
 class ChildUsage:
-    """What a child process last reported of its resources. The CPU time includes the processes that it replaced."""
+    """CPU time and memory of a child process, as last reported. The CPU time includes the processes it replaced."""
 
     cpu_s: float = 0.0
     memory_bytes: int = 0

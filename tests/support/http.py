@@ -9,6 +9,7 @@ import base64
 import contextlib
 import itertools
 import json
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Iterable, Sequence
 from io import BytesIO
 from typing import Any, NamedTuple
@@ -82,11 +83,11 @@ class ApiResponse(NamedTuple):
         return any(name.startswith("access-control-") for name in self.headers)
 
 
-class HttpClient:
+class HttpClient(ABC):
     """Sends JSON and decodes responses. A subclass chooses the server and the token."""
 
-    async def request(self, method: str, path: str, data: Any, headers: dict[str, str]) -> aiohttp.ClientResponse:
-        raise NotImplementedError
+    @abstractmethod
+    async def request(self, method: str, path: str, data: Any, headers: dict[str, str]) -> aiohttp.ClientResponse: ...
 
     async def call(
         self,

@@ -39,7 +39,7 @@ class Forgotten(msgspec.Struct, frozen=True):
     """Result of `AdminClient.forget_user`."""
 
     kept: list[str]
-    """What the server still has of the user, in words."""
+    """Descriptions of the kinds of user data that the server does not delete."""
     pending_nodes: list[int]
     """Nodes that have not yet deleted the user's logins. They catch up by themselves."""
 

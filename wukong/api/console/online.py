@@ -16,6 +16,8 @@ REUSE_FACTOR: Final = 20
 
 
 class OnlineCounter:
+    """Counts the users with a session in all slots, and caches the result for the console's pages."""
+
     def __init__(self, slots: Slots, clock: Clock) -> None:
         self._slots = slots
         self._clock = clock
