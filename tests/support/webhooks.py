@@ -104,7 +104,8 @@ class WebhookReceiver:
         found: list[Any] = []
         known: set[str] = set()
         for items in requests:
-            texts = [json.dumps(item) for item in items]
+            # A new leader puts its own id into msg.offline.
+            texts = [json.dumps(item | {"source_id": 0} if isinstance(item, dict) else item) for item in items]
             found += [item for item, text in zip(items, texts, strict=True) if text not in known]
             known.update(texts)
         return found

@@ -128,6 +128,14 @@ def test_a_request_id_depends_on_the_records_and_the_body() -> None:
     assert name not in others and len(set(others)) == 3
 
 
+def test_a_msg_offline_that_another_node_repeats_has_the_same_request_id() -> None:
+    def name(uid: str, node: int) -> str:
+        body = encode_offline_message(GROUP, message(), SETTINGS, [uid], is_cmd=False, source_id=node, compress_above=0)
+        return request_id("msg.offline", [(1, 5)], body)
+
+    assert name("b", 1) == name("b", 1002) != name("c", 1)
+
+
 @pytest.mark.parametrize(
     ("channel", "uid", "shown"),
     [
