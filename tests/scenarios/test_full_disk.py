@@ -16,7 +16,7 @@ from tests.support.cluster import ClusterProcesses, NodeProcess
 from tests.support.http import GROUP, Api, ApiError, open_api
 from wukong.limits import KIB, MIB
 
-DISK_BYTES = 60 * MIB
+DISK_BYTES = 80 * MIB
 SETTINGS = {"wukong": {"walSegmentBytes": "4MiB", "logTrimBytes": "8MiB"}}
 GROUPS = 4
 CALLERS = 12

@@ -12,17 +12,18 @@ from wukong.store.disk_usage import DiskLevel, DiskUsage, disk_level, reserve_by
         (1000 * GIB, None, GIB),
         (10 * GIB, None, GIB // 2),
         (10 * GIB, 3 * GIB, 3 * GIB),
-        (60 * MIB, None, 6 * MIB),
-        (60 * MIB, MIB, 6 * MIB),
+        (GIB, MIB, 48 * MIB),
+        (200 * MIB, None, 20 * MIB),
+        (60 * MIB, MIB, 15 * MIB),
     ],
 )
-def test_the_reserve_is_the_configured_one_but_enough_for_the_store(
+def test_the_reserve_is_the_configured_one_but_enough_for_the_store_and_the_log(
     total: int, wanted: int | None, reserve: int
 ) -> None:
     assert reserve_bytes_for(total, wanted) == reserve
 
 
-@pytest.mark.parametrize("total", [256 * MIB, GIB, 15 * GIB, 100 * GIB])
+@pytest.mark.parametrize("total", [512 * MIB, GIB, 15 * GIB, 100 * GIB])
 def test_the_default_reserve_is_enough_for_the_store(total: int) -> None:
     assert reserve_bytes_for(total, None) == min(GIB, total // 20)
     assert write_buffer_bytes_for(total) <= 32 * MIB

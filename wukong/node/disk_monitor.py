@@ -1,8 +1,8 @@
 """Monitors free space on the data disk, so that the node can refuse new data before the disk is full.
 
 Every node stores all data, so each log entry also takes space on this disk. The disk is measured at regular intervals,
-and at once when the log may have used half of the space that was free. So the disk cannot fill up between two
-measurements.
+and at once when the log may have used half of the space that was free. The reserve holds the entries that are
+still in flight then.
 """
 
 import asyncio

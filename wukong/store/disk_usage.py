@@ -16,6 +16,10 @@ _MIN_WRITE_BUFFER_BYTES = 256 * KIB
 _BUFFERS_PER_DISK = 512
 _BUFFERS_PER_RESERVE = 24
 """Space for one compaction and the data that waits to be written, see rocks.py."""
+_MIN_RESERVE_BYTES = 20 * MIB
+"""Proposals that are in flight when the disk becomes full still arrive. They take several MiB on a disk of any size."""
+_MIN_RESERVE_SHARE = 0.25
+"""A disk that is too small for that keeps this share of its size, so that it can count as free again."""
 
 
 class DiskUsage(NamedTuple):
@@ -53,9 +57,10 @@ def write_buffer_bytes_for(total_bytes: int) -> int:
 def reserve_bytes_for(total_bytes: int, configured_bytes: int | None) -> int:
     """Free space to keep in reserve on a disk of total_bytes; below it, a node refuses new data.
 
-    The store always needs some, even if configured_bytes is less."""
+    The store and the proposals in flight always need some, even if configured_bytes is less."""
     configured_bytes = configured_bytes or min(DISK_RESERVE_BYTES, int(DISK_RESERVE_SHARE * total_bytes))
-    return max(configured_bytes, _BUFFERS_PER_RESERVE * write_buffer_bytes_for(total_bytes))
+    in_flight_bytes = min(_MIN_RESERVE_BYTES, int(_MIN_RESERVE_SHARE * total_bytes))
+    return max(configured_bytes, _BUFFERS_PER_RESERVE * write_buffer_bytes_for(total_bytes), in_flight_bytes)
 
 
 class DiskLevel(IntEnum):

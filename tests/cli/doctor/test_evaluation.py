@@ -62,7 +62,7 @@ CASES: list[tuple[CheckResult | list[CheckResult], str, str]] = [
     (room(1000 * GIB, 99 * GIB), WARNING, "90 % full"),
     (room(100 * GIB, GIB - 1), ERROR, "99 % full"),
     (room(100 * GIB, 10 * GIB, 9 * GIB), WARNING, "below 9.7 GB (wukong.diskReserveBytes)"),
-    (room(60 * MIB, 8 * MIB), WARNING, "8.4 MB of 62.9 MB are free; below 6.3 MB"),
+    (room(60 * MIB, 20 * MIB), WARNING, "21.0 MB of 62.9 MB are free; below 15.7 MB"),
     (room(60 * MIB, 4 * MIB), ERROR, "messages are refused"),
     (room(0, 0), NOTE, "not checked"),
     (disk.evaluate_inodes(HOME, 1_000, 10), ERROR, "10 of 1,000 inodes"),
