@@ -114,16 +114,17 @@ async def measure(folder: Path, messages: int, repeat: int) -> None:
     bench = Bench(folder)
     await bench.start()
     without, with_search, beside = [], [], []
+    sample = min(SAMPLE, messages)
     life = asyncio.ensure_future(bench.feed.run())
     await bench.until_complete()
     for _ in range(repeat):
         bench.searching(False)
-        without.append(await bench.write(SAMPLE))
+        without.append(await bench.write(sample))
         bench.searching(True)
         before = cpu_s(bench.search_pid)
-        with_search.append(await bench.write(SAMPLE))
+        with_search.append(await bench.write(sample))
         await bench.until_complete()
-        beside.append((cpu_s(bench.search_pid) - before) / SAMPLE * 1e6)
+        beside.append((cpu_s(bench.search_pid) - before) / sample * 1e6)
     node = statistics.median(with_search) - statistics.median(without)
     print(f"CPU per message: {node:.0f} µs in the node, {statistics.median(beside):.0f} µs beside it", flush=True)
     while (left := messages - bench.replica.sent) > 0:

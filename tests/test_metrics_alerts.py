@@ -46,7 +46,7 @@ def firing(series: Series, *, minute: int, expected: Iterable[str], labels: str 
 
 def check(folder: Path, *cases: dict[str, Any]) -> None:
     path = folder / "cases.yml"
-    path.write_text(yaml.safe_dump({"rule_files": [str(RULES)], "evaluation_interval": "15s", "tests": list(cases)}))
+    path.write_text(yaml.safe_dump({"rule_files": [str(RULES)], "evaluation_interval": "1m", "tests": list(cases)}))
     promtool("test", "rules", path)
 
 

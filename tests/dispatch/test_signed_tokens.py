@@ -151,7 +151,7 @@ def test_other_tokens_do_not_look_signed() -> None:
 async def test_a_session_ends_when_its_token_expires() -> None:
     stack = await SessionStack(clock=(clock := FakeClock())).start(Settings(token_auth_on=True))
     stack.sessions.token_keys = keys_of(SECRET)
-    clock.ms = ENDS_S * 1000 - 50
+    clock.ms = (ENDS_S + CLOCK_SKEW_S) * 1000 - 50
     await stack.log_in("alice", signed())
     await stack.log_in("bob", signed(sub="bob", exp=ENDS_S + 3_600))
     await until(lambda: not stack.registry.is_online("alice"))

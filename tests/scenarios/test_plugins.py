@@ -2,7 +2,6 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
@@ -12,6 +11,7 @@ from tests.plugins.fake_plugin import install_fake_plugin, recorded_lines
 from tests.scenarios.conftest import open_clients
 from tests.support.cluster import ClusterProcesses
 from tests.support.http import ApiError, open_api
+from tests.support.waiting import until
 from tests.support.wire import PERSON, SUCCESS
 
 INDEX = "index"
@@ -29,12 +29,6 @@ def heard_of(cluster: ClusterProcesses, no: str, *nodes: int) -> set[str]:
     """Channels from which the plugin was told of a message, on any of these nodes."""
     lines = [line for node in nodes for line in recorded_lines(cluster[node].directory / "plugins", no)]
     return {line.split()[1] for line in lines if line.startswith("stored")}
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(90):
-        while not condition():
-            await asyncio.sleep(0.1)
 
 
 @pytest.mark.timeout(300)

@@ -4,7 +4,7 @@ import asyncio
 import json
 import os
 from base64 import b64decode, b64encode
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +13,7 @@ import pytest
 from tests.support.cluster import running_cluster
 from tests.support.http import Api, ApiError, open_api
 from tests.support.server import ServerProcess
+from tests.support.waiting import until
 
 GROUP = {"channel_id": "diary", "channel_type": 2}
 PAYLOAD_BYTES = 4_000
@@ -59,12 +60,6 @@ def store_bytes(server: ServerProcess) -> int:
 async def is_missing(answer: Awaitable[Any]) -> None:
     with pytest.raises(ApiError, match=r'HTTP 200 \{"status":404\}'):
         await answer
-
-
-async def until(holds: Callable[[], bool]) -> None:
-    async with asyncio.timeout(DEADLINE_S):
-        while not holds():
-            await asyncio.sleep(0.1)
 
 
 @pytest.mark.timeout(180)

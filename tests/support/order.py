@@ -26,7 +26,7 @@ _SHARED_SERVERS = {"deployment", "server", "cluster"}
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    # The shared servers of the scenarios use CPU time until the run ends, so their files start late.
+    # The shared servers of the scenarios use CPU time until the run ends, so their files start last.
     late_files = {
         item.path
         for item in items
@@ -35,7 +35,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
     def rank(item: pytest.Item) -> int:
         if item.path in late_files:
-            return len(SLOW_PATHS)
-        return next((at for at, path in enumerate(SLOW_PATHS) if item.nodeid.startswith(path)), len(SLOW_PATHS) + 1)
+            return len(SLOW_PATHS) + 1
+        return next((at for at, path in enumerate(SLOW_PATHS) if item.nodeid.startswith(path)), len(SLOW_PATHS))
 
     items.sort(key=rank)
