@@ -3,15 +3,16 @@
 import pytest
 
 SLOW_PATHS = (
-    "tests/simulation/",
+    # Files that mostly wait run beside those that only compute.
+    "tests/plugins/",
     "tests/test_",
     "tests/compat/",
     "tests/api/console/",
     "tests/cluster/test_",
+    "tests/simulation/",
     "tests/scenarios/",
     "tests/cli/",
     "tests/released/",
-    "tests/plugins/",
     "tests/webhook/",
     "tests/client/",
     "tests/gateway/",
