@@ -20,7 +20,7 @@ LIMIT_S = 60
 
 
 async def wukong(*arguments: object, status: int = 0) -> Any:
-    """The JSON that a command prints."""
+    """Run a command and return its JSON output."""
     code, out, err = await asyncio.to_thread(run_wukong, *arguments, "--json")
     assert code == status, (arguments, code, out[-2_000:], err[-2_000:])
     return json.loads(out)
@@ -28,7 +28,7 @@ async def wukong(*arguments: object, status: int = 0) -> Any:
 
 @contextlib.contextmanager
 def started(*nodes: ServerProcess) -> Iterator[None]:
-    """Servers; they must end well and without complaints."""
+    """Run the servers. Each must exit with status 0 and log no problems."""
     try:
         for node in nodes:
             node.start()
@@ -42,7 +42,7 @@ def started(*nodes: ServerProcess) -> Iterator[None]:
 
 
 async def fill(api: Api, rng: random.Random, messages: int) -> None:
-    """Groups, lists and bans of persons, messages, read positions."""
+    """Create groups, allow and deny lists, a ban, messages and read positions."""
     for group in GROUPS:
         await api.create(group, rng.sample(UIDS, 8))
         await api.add(group, ["sender", rng.choice(UIDS)])
@@ -59,7 +59,7 @@ async def fill(api: Api, rng: random.Random, messages: int) -> None:
 
 
 class Load:
-    """Writes as long as the block lasts. acknowledged: (group, payload), in the order of the answers."""
+    """Background writes. acknowledged: (group, payload), in the order of the responses."""
 
     def __init__(self, api: Api, rng: random.Random) -> None:
         self._api, self._rng = api, rng
@@ -99,7 +99,7 @@ async def until(count: int, of: list[Any]) -> None:
 
 
 async def check_use(api: Api, node: ServerProcess, group: str) -> None:
-    """A client logs in, is told of the next message, and sends one itself; numbers go on without a gap."""
+    """Check that clients can log in, send and receive, and that seqs continue without a gap."""
     before = await api.history("sender", group)
     async with open_clients() as clients:
         client = await clients.connect("sender", to=node)

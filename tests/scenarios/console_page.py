@@ -22,7 +22,7 @@ async def open_page(visit: Visit, name: str) -> None:
 
 
 async def tab_to(visit: Visit, text: str) -> None:
-    """Press Tab until the focus is on what has this text."""
+    """Press Tab until the element with this text has the focus."""
     for _ in range(40):
         await visit.page.keyboard.press("Tab")
         if await visit.page.evaluate("document.activeElement.textContent.trim()") == text:

@@ -19,7 +19,7 @@ async def running(directory: Path, **wukong: object) -> AsyncIterator[tuple[Serv
         "tokenAuthOn": True,
         "demo": {"on": True, "addr": f"127.0.0.1:{port}"},
         "manager": {"on": True, "addr": f"127.0.0.1:{manager}"},
-        # What other machines are told, and nothing listens there: the page on this machine does without it.
+        # The address advertised to other machines. Nothing listens there, and a local page must not need it.
         "external": {"ip": "127.0.0.2"},
         "wukong": wukong,
     }

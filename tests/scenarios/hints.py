@@ -12,7 +12,7 @@ def data_of(client: Client, event_type: str) -> list[Any]:
 
 
 async def switch_hints(client: Client, *, enabled: bool = True) -> bool:
-    """Request hints, or end them. Returns whether the server sends any."""
+    """Subscribe to hints or unsubscribe. Return whether the server sends any."""
     known = len(data_of(client, READY))
     client.send_event("message_updates.enable", json.dumps({"enabled": enabled}).encode())
     await client.until(lambda: len(data_of(client, READY)) > known)

@@ -1,9 +1,9 @@
-"""Who must get a message and who must not, told from times alone; and whether they did.
+"""Delivery checker: derives the required recipients of each message from timestamps, and compares deliveries.
 
-A back end sees a change as an interval from the call to the Ok, a sender sees a message as an interval from the SEND to
-its SENDACK. The server puts each at one point inside its interval; what ended before another began lies before it.
-From that follows for every message and user: must get it, must not get it, or, where intervals overlap, either. And
-once they got one, they get all later ones until a removal that can lie between them; the same the other way round.
+A membership change lasts from the request to its response, and a message from the SEND to its SENDACK. The server
+applies each at one point inside its interval, so intervals that do not overlap are ordered. Each user therefore must
+get a message, must not get it, or, where intervals overlap, may get it. A user who got one message must get all later
+ones until a removal can lie between them, and the reverse holds for a user who did not get it.
 """
 
 import math
@@ -24,7 +24,7 @@ class Verdict(Enum):
 
 
 Joins = Callable[[str], bool | None]
-"""Whether a uid is a member after a change, None when it is left alone."""
+"""Whether a uid is a member after a change. None if the change does not affect the uid."""
 
 
 def added(uids: Iterable[str]) -> Joins:
@@ -39,7 +39,7 @@ def removed(uids: Iterable[str]) -> Joins:
 
 @dataclass
 class Change:
-    """A change of the members. ok: when success was answered; never, when the outcome is unknown (inf)."""
+    """A membership change. ok: the time of the successful response, or inf if the outcome is unknown."""
 
     joins: Joins
     began: float
@@ -59,16 +59,16 @@ class Sent:
 
 @dataclass
 class History:
-    """What happened to one channel, or to its command twin, which has the same changes and its own messages."""
+    """The changes and messages of a channel. Its command channel shares the changes and has its own messages."""
 
     changes: list[Change] = field(default_factory=list)
     messages: list[Sent] = field(default_factory=list)
 
-    # -- writing it down
+    # -- recording
 
     @contextmanager
     def _change(self, joins: Joins) -> Iterator[None]:
-        """Around the call. When it raises, the outcome counts as unknown."""
+        """Record the interval of a request. If the request raises, the outcome is unknown."""
         change = Change(joins, now())
         self.changes.append(change)
         yield
@@ -86,10 +86,10 @@ class History:
     def sent(self, seq: int, payload: bytes, sender: str, sent: float, acked: float) -> None:
         self.messages.append(Sent(seq, payload, sender, sent, acked))
 
-    # -- reading it
+    # -- checking
 
     def changes_of(self, uid: str) -> list[tuple[bool, Change]]:
-        """What concerns the user: (member afterwards, change)."""
+        """Return the changes that affect the user, as (is a member afterwards, change)."""
         return [(joins, change) for change in self.changes if (joins := change.joins(uid)) is not None]
 
     def members(self) -> Callable[[str], bool | None]:
@@ -105,8 +105,8 @@ class History:
         return _verdict(self.changes_of(uid), message)
 
     def judge(self, uid: str, got: Mapping[int, bytes] | Iterable[int], *, skip: Iterable[int] = ()) -> list[str]:
-        """Faults of what a user got, by seq and perhaps payload, who could get everything all the time. skip: seqs
-        that do not count for them, like those that their own connection sent."""
+        """Return the delivery faults of a user who was always reachable. got: seqs, optionally with payloads. skip:
+        seqs to ignore, such as those that the user's own connection sent."""
         payloads = got if isinstance(got, Mapping) else {}
         got, skip = set(got), set(skip)
         concerning = self.changes_of(uid)
@@ -121,9 +121,9 @@ class History:
             delivered = message.seq in got
             verdict = verdict_on(message)
             if verdict is Verdict.MUST and not delivered:
-                faults.append(f"{uid} MISSED seq {message.seq}: {_told(concerning, message)}")
+                faults.append(f"{uid} MISSED seq {message.seq}: {_describe_timing(concerning, message)}")
             if verdict is Verdict.MUST_NOT and delivered:
-                faults.append(f"{uid} got seq {message.seq} as a stranger: {_told(concerning, message)}")
+                faults.append(f"{uid} got seq {message.seq} as a stranger: {_describe_timing(concerning, message)}")
             if delivered and payloads and payloads[message.seq] != message.payload:
                 faults.append(f"{uid} got another payload under seq {message.seq}")
             if (
@@ -145,7 +145,7 @@ def _verdict(concerning: list[tuple[bool, Change]], message: Sent) -> Verdict:
 
 
 def _verdicts(concerning: list[tuple[bool, Change]]) -> Callable[[Sent], Verdict]:
-    """All messages between two ends or beginnings of changes have one verdict, which is worked out once."""
+    """Cache verdicts: all messages between the same starts and ends of changes share one."""
     oks = sorted(change.ok for _, change in concerning)
     begins = sorted(change.began for _, change in concerning)
     known: dict[tuple[int, int], Verdict] = {}
@@ -160,9 +160,9 @@ def _verdicts(concerning: list[tuple[bool, Change]]) -> Callable[[Sent], Verdict
 
 
 def _possible(concerning: list[tuple[bool, Change]], began: float, ended: float) -> set[bool]:
-    """Whether the user may have been a member at a point between began and ended."""
+    """Return the membership states that the user may have had between `began` and `ended`."""
     before = [(joins, change) for joins, change in concerning if change.ok < began]
-    # The point at which the last of them must have begun: what ended before that is history.
+    # A change that ended before the latest one began is superseded.
     last = max((change.began for _, change in before), default=-math.inf)
     possible = {joins for joins, change in before if change.ok >= last}
     possible |= {joins for joins, change in concerning if change.ok >= began and change.began < ended}
@@ -178,7 +178,7 @@ def _may_turn(concerning: list[tuple[bool, Change]], earlier: Sent, later: Sent,
     )
 
 
-def _told(concerning: list[tuple[bool, Change]], message: Sent) -> str:
+def _describe_timing(concerning: list[tuple[bool, Change]], message: Sent) -> str:
     times = ", ".join(
         f"{'joins' if joins else 'leaves'} {(change.began - message.sent) * 1000:+.1f}"
         f"..{(change.ok - message.sent) * 1000:+.1f} ms"

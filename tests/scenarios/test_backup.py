@@ -1,4 +1,4 @@
-"""`wukong backup` and `wukong restore` as processes, of one node and of three, into one and into three."""
+"""`wukong backup` and `wukong restore` as processes, from and to one node and three nodes."""
 
 import asyncio
 import json
@@ -23,13 +23,13 @@ from wukong.store.overlay import prefix_end
 from wukong.store.rocks import RocksStore
 
 FILTERS = (APPLIED_KEY, b"S", b"N", b"Cn", b"Z")
-"""Rows that say which nodes there are or were, where the log stands, and that a backup was restored."""
+"""Rows that record current and former nodes, the log position, and restores."""
 
 pytestmark = pytest.mark.timeout(180)
 
 
 def digests(data_dir: Path) -> list[str]:
-    """Of every slot's rows in a directory that no process has open, but for those that FILTERS name."""
+    """Return a digest of each slot's rows, except those in FILTERS. The directory must not be in use."""
     store = RocksStore(str(data_dir / "store"), block_cache_bytes=MIB)
     try:
         generations = Generations(store)
@@ -46,8 +46,8 @@ def digests(data_dir: Path) -> list[str]:
         store.close()
 
 
-async def everything(api: Api) -> dict[str, Any]:
-    """What a back end can ask for, whole."""
+async def read_state(api: Api) -> dict[str, Any]:
+    """Return the state that a back end can read through the API."""
     return {
         "members": {group: sorted(await api.members(group)) for group in GROUPS},
         "messages": {group: await api.history("sender", group) for group in GROUPS},
@@ -62,7 +62,7 @@ async def allowed(api: Api, uid: str) -> list[str]:
     return sorted(each["uid"] for each in rows)
 
 
-async def test_a_backup_under_load_has_all_that_was_acknowledged_before(tmp_path: Path) -> None:
+async def test_a_backup_under_load_contains_all_writes_acknowledged_before_it(tmp_path: Path) -> None:
     rng = random.Random(random.random())
     backups = tmp_path / "backups"
     with running_cluster(tmp_path / "old", proxied=False) as old:
@@ -84,7 +84,7 @@ async def test_a_backup_under_load_has_all_that_was_acknowledged_before(tmp_path
         async with open_api(alone.http_url) as api:
             found = {group: await api.history("sender", group) for group in GROUPS}
             for group, messages in found.items():
-                assert messages == histories[group][: len(messages)], "a beginning of what there was"
+                assert messages == histories[group][: len(messages)], "a prefix of the original history"
             here = {(group, payload_of(each)) for group, messages in found.items() for each in messages}
             assert set(before) <= here
             assert sum(map(len, found.values())) < sum(map(len, histories.values())), "it was taken under load"
@@ -100,16 +100,16 @@ async def test_three_nodes_are_restored_to_one_and_to_three_others(tmp_path: Pat
         async with open_api(*(node.http_url for node in old), fence_slots=16) as api:
             await fill(api, rng, 100)
             async with open_clients(*old) as clients:
-                # Whoever is logged in when it is taken is not when it is restored.
+                # Sessions that exist during the backup are not restored.
                 await clients.connect_all(UIDS[:6])
                 await wukong("backup", backups, "--api", old[2].http_url)
             await fill(api, rng, 50)
-            # The log goes on where it was after a restart.
+            # After a restart the log continues at the same position.
             assert await asyncio.to_thread(old[3].stop) == 0
             await asyncio.to_thread(old[3].start)
             increment = await wukong("backup", backups, "--api", old[3].http_url, "--incremental")
             assert increment["slots_in_full"] == 0
-            whole = await everything(api)
+            whole = await read_state(api)
         assert await asyncio.to_thread(old.stop) == [0, 0, 0]
         assert old.complaints() == []
     listed = await wukong("backup", "list", backups)
@@ -123,7 +123,7 @@ async def test_three_nodes_are_restored_to_one_and_to_three_others(tmp_path: Pat
     assert digests(alone.data_dir) == digests(old[1].data_dir)
     with started(alone):
         async with open_api(alone.http_url) as api:
-            assert await everything(api) == whole
+            assert await read_state(api) == whole
             assert await api.online(UIDS) == []
             await check_use(api, alone, GROUPS[0])
             status = await api.get("/cluster/status")
@@ -137,7 +137,7 @@ async def test_three_nodes_are_restored_to_one_and_to_three_others(tmp_path: Pat
     try:
         await asyncio.to_thread(cluster.start)
         async with open_api(*(node.http_url for node in cluster), fence_slots=16) as api:
-            assert await everything(api) == whole
+            assert await read_state(api) == whole
             assert await api.online(UIDS) == []
             assert (await api.get("/cluster/status"))["cluster"] == "5eed"
             await check_use(api, cluster[1], GROUPS[0])
@@ -154,8 +154,8 @@ def has_three_slots(backups: Path) -> bool:
     return bool(list(backups.glob("*.unfinished/slot-003.rows")))
 
 
-async def half_a_backup(backups: Path, server: ServerProcess, *, how: int) -> int:
-    """Begin one and send the tool a signal when it has three slots. Returns its exit status."""
+async def interrupt_backup(backups: Path, server: ServerProcess, *, how: int) -> int:
+    """Start a backup and signal the process once it has three slots. Return its exit status."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "wukong", "backup", str(backups), "--api", server.http_url),
         cwd=ROOT,
@@ -169,18 +169,18 @@ async def half_a_backup(backups: Path, server: ServerProcess, *, how: int) -> in
     return await process.wait()
 
 
-async def test_a_backup_that_is_interrupted_or_killed_leaves_nothing_that_is_taken_for_one(tmp_path: Path) -> None:
+async def test_an_interrupted_or_killed_backup_leaves_nothing_that_looks_like_a_complete_one(tmp_path: Path) -> None:
     server, backups = ServerProcess(tmp_path / "old", SLOWLY), tmp_path / "backups"
     with started(server):
         async with open_api(server.http_url) as api:
             await fill(api, random.Random(2), 50)
-        assert await half_a_backup(backups, server, how=signal.SIGINT) == 130
+        assert await interrupt_backup(backups, server, how=signal.SIGINT) == 130
         assert await wukong("backup", "list", backups) == []
-        # The next begins at once.
-        assert await half_a_backup(backups, server, how=signal.SIGKILL) == -signal.SIGKILL
+        # The next backup can start at once.
+        assert await interrupt_backup(backups, server, how=signal.SIGKILL) == -signal.SIGKILL
         listed = await wukong("backup", "list", backups)
         assert ["not finished" in each["fault"] for each in listed] == [True]
         await wukong("restore", backups, "--data-dir", tmp_path / "none", status=1)
         assert not (tmp_path / "none").exists()
-        # The server has not given the killed one up yet; it does so by itself.
+        # The server still holds the killed backup, and abandons it automatically.
         assert "another backup" in (await wukong("backup", backups, "--api", server.http_url, status=1))["error"]

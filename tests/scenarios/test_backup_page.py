@@ -1,4 +1,4 @@
-"""Everything that docs/backup.md shows is run as typed. Only its absolute paths lead into the test's directory."""
+"""The commands of docs/backup.md, run as written. Only absolute paths are redirected to the test's directory."""
 
 import asyncio
 import os
@@ -28,7 +28,7 @@ async def erase(api: Api) -> None:
         await api.post("/erase", {"uid": "alice", "channel_id": channel_id, "channel_type": kind})
 
 
-def test_what_the_page_shows_works_in_its_order(tmp_path: Path) -> None:
+def test_the_documented_commands_work_in_order(tmp_path: Path) -> None:
     node = ServerProcess(tmp_path / "node")
     (tmp_path / "bin").mkdir()
     program = tmp_path / "bin" / "wukong"

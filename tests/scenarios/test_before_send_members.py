@@ -1,5 +1,4 @@
-"""The promise to members holds as well while a back end is asked before messages are stored: the scenarios of joining
-and leaving once more."""
+"""The scenarios of joining and leaving, repeated with a pre-send hook."""
 
 import subprocess
 import sys
@@ -10,12 +9,12 @@ import pytest
 from tests.scenarios.conftest import Deployment, check_audit
 from tests.scenarios.test_s01_adding import (  # noqa: F401 -- these are the tests
     test_s1_a_member_added_just_before_the_message_gets_it,
-    test_s2_members_added_one_by_one_get_all_that_follows,
-    test_s3_s4_s7_parallel_adds_to_a_channel_that_never_rests_lose_nobody_and_count_everybody_once,
+    test_s2_members_added_one_by_one_get_all_later_messages,
+    test_s3_s4_s7_parallel_adds_to_a_busy_channel_store_every_member_exactly_once,
 )
 from tests.scenarios.test_s16_leaving import (  # noqa: F401
     test_s16_a_reset_while_messages_flow_never_empties_the_channel,
-    test_s18_removed_and_added_again_a_member_gets_what_follows,
+    test_s18_a_member_who_is_removed_and_added_again_gets_later_messages,
 )
 from tests.support.server import ROOT, ServerProcess, free_ports
 

@@ -1,4 +1,4 @@
-"""Programs that answer for users, on three nodes: whatever is killed, every question is answered once and in order."""
+"""Bots on three nodes: each question is answered once and in order, whichever process is killed."""
 
 import asyncio
 from pathlib import Path
@@ -17,7 +17,7 @@ TOKEN = "a-back-end-s-token"
 
 
 async def answer(request: web.Request) -> web.StreamResponse:
-    """For `helper` word by word, for `parrot` at once."""
+    """Stream the answer of `helper` word by word, and send that of `parrot` at once."""
     question = await request.json()
     words = f"answer to {question['client_msg_no']}"
     if question["to_uid"] == "parrot":
@@ -32,7 +32,7 @@ async def answer(request: web.Request) -> web.StreamResponse:
 
 class Program(TestServer):
     async def _make_runner(self, **options: Any) -> web.BaseRunner:
-        # Whoever is in the middle of an answer ends with it.
+        # Answers in progress end with the program.
         return await super()._make_runner(shutdown_timeout=0.1, **options)
 
 
@@ -43,7 +43,7 @@ def program(port: int) -> Program:
 
 
 async def ask(admin: AdminClient, uid: str, bot: str) -> None:
-    """One question after the other, without waiting for answers; the same one again while its outcome is not known."""
+    """Send questions in order without waiting for answers. Retry a request while its outcome is unknown."""
     for number in range(QUESTIONS):
         while True:
             try:
@@ -60,7 +60,7 @@ async def answers(admin: AdminClient, uid: str, bot: str) -> list[str]:
     return [message.text.strip() for message in page.messages if message.from_uid == bot]
 
 
-async def test_every_question_is_answered_once_whatever_is_killed(tmp_path: Path) -> None:
+async def test_every_question_is_answered_once_whichever_process_is_killed(tmp_path: Path) -> None:
     people = [(f"user{number}", ("helper", "parrot")[number % 2]) for number in range(CHATS)]
     (port,) = free_ports(1)
     with running_cluster(tmp_path, settings={"managerToken": TOKEN}, proxied=False) as cluster:
@@ -87,6 +87,6 @@ async def test_every_question_is_answered_once_whatever_is_killed(tmp_path: Path
                             found = {uid: await answers(admin, uid, bot) for uid, bot in people}
                 except TimeoutError:
                     raise AssertionError(f"not every question is answered once: {found}") from None
-                # What was said when the program ended stays as it is.
+                # An answer that was interrupted keeps its partial text.
                 pairs = [pair for uid, _ in people for pair in zip(found[uid], expected[uid], strict=True)]
                 assert [pair for pair in pairs if not pair[1].startswith(pair[0])] == []

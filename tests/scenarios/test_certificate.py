@@ -1,4 +1,4 @@
-"""The certificate for clients is renewed while they talk: certbot and Kubernetes exchange what a link leads to."""
+"""Certificate renewal under traffic. Like certbot and Kubernetes, the test changes the target of a symlink."""
 
 import asyncio
 import ssl
@@ -30,7 +30,7 @@ def point(link: Path, to: Path) -> None:
 
 
 async def served(port: int) -> bytes:
-    """What a client is shown that connects now."""
+    """Return the certificate that a new connection receives."""
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
@@ -39,7 +39,7 @@ async def served(port: int) -> bytes:
     return bytes(shown)
 
 
-async def is_served(port: int, folder: Path) -> None:
+async def until_served(port: int, folder: Path) -> None:
     wanted = ssl.PEM_cert_to_DER_cert((folder / "cert.pem").read_text())
     async with asyncio.timeout(30):
         while await served(port) != wanted:
@@ -47,7 +47,7 @@ async def is_served(port: int, folder: Path) -> None:
 
 
 @pytest.mark.parametrize("workers", [0, 2])
-async def test_a_renewed_certificate_is_served_at_once_and_nobody_is_logged_out(
+async def test_a_renewed_certificate_is_served_at_once_and_no_client_is_disconnected(
     tmp_path: Path, workers: int, own_server: Callable[..., ServerProcess]
 ) -> None:
     (port,) = free_ports(1)
@@ -81,7 +81,7 @@ async def test_a_renewed_certificate_is_served_at_once_and_nobody_is_logged_out(
         talking = asyncio.create_task(talk())
         for number in range(1, 4):
             folder = renew(tmp_path, number)
-            # Only the certificate is new: the old pair stays until its key has come.
+            # Only the certificate is new, so the server keeps the old pair until the key is replaced too.
             key = (folder / "key.pem").read_bytes()
             (folder / "key.pem").write_bytes((first / "key.pem").read_bytes())
             shown = await served(port)
@@ -89,12 +89,12 @@ async def test_a_renewed_certificate_is_served_at_once_and_nobody_is_logged_out(
             await asyncio.sleep(0.08)
             assert await served(port) == shown
             (folder / "key.pem").write_bytes(key)
-            await is_served(port, folder)
+            await until_served(port, folder)
             while sent < 4 * number and not talking.done():
                 await asyncio.sleep(0.02)
         over.set()
         assert await talking > 10
-        assert states == before, "the connection stands"
+        assert states == before, "the connection stays open"
     with server.open("/metrics", 5) as answer:
         lines = answer.read().decode().splitlines()
     ends_s = next(float(line.split()[-1]) for line in lines if line.startswith("wukong_certificate_expiry_timestamp_"))

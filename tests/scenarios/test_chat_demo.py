@@ -19,7 +19,7 @@ from wukong.client import AdminClient
 pytestmark = pytest.mark.timeout(120)
 
 
-async def test_two_users_talk_a_third_is_added_and_nothing_is_missed_when_the_server_restarts(
+async def test_two_users_chat_a_third_is_added_and_no_message_is_lost_when_the_server_restarts(
     tmp_path: Path, browser: Browser
 ) -> None:
     async with (
@@ -30,7 +30,7 @@ async def test_two_users_talk_a_third_is_added_and_nothing_is_missed_when_the_se
         await visit.page.goto(url)
         alice, bob = window(visit, "alice"), window(visit, "bob")
 
-        # Two persons are in a conversation, and one need only write.
+        # A direct chat starts with its first message.
         await expect(alice.get_by_role("heading", name="bob")).to_be_visible()
         await expect(alice.get_by_label("Message", exact=True)).to_be_focused()
         await visit.page.keyboard.type("noon?")
@@ -40,7 +40,7 @@ async def test_two_users_talk_a_third_is_added_and_nothing_is_missed_when_the_se
         await say(bob, "at the usual place")
         await expect(line(alice, "at the usual place")).to_be_visible()
 
-        # A group; who is added while pages are open gets the next message.
+        # A user who is added to a group while the page is open gets the next message.
         await other.page.goto(f"{url}?users=carol")
         carol = window(other, "carol")
         await expect(carol.get_by_role("status")).to_have_text("connected")
@@ -61,14 +61,14 @@ async def test_two_users_talk_a_third_is_added_and_nothing_is_missed_when_the_se
         await chat(carol, "lunch").click()
         await expect(line(carol, "welcome carol")).to_be_visible()
 
-        # The server goes away. What is written meanwhile is sent when it is back, once; and the others see it.
+        # Messages written while the server is down are sent once after the restart, and the others see them.
         visit.forgive(AWAY)
         other.forgive(AWAY)
         await asyncio.to_thread(server.kill)
         await expect(alice.get_by_role("status")).to_contain_text("reconnecting")
         await say(alice, "written without a server")
         await expect(line(alice, "written without a server")).to_contain_text("sending")
-        # Carol comes back later than what is written to her.
+        # Carol reconnects after the message to her was sent.
         await other.page.route("**/session", lambda route: route.abort())
         await asyncio.to_thread(server.start)
         for each in (alice, bob):
@@ -84,7 +84,7 @@ async def test_two_users_talk_a_third_is_added_and_nothing_is_missed_when_the_se
         assert other.complaints == []
 
 
-async def test_a_refused_message_says_why_and_everybody_can_use_the_page_on_every_screen(
+async def test_a_refused_message_shows_the_reason_and_the_page_is_accessible_on_every_screen(
     tmp_path: Path, browser: Browser
 ) -> None:
     async with running(tmp_path) as (server, url):
@@ -117,7 +117,7 @@ async def test_a_refused_message_says_why_and_everybody_can_use_the_page_on_ever
                 assert visit.complaints == []
 
 
-async def test_why_beside_a_message_leads_to_its_explanation_in_the_console(tmp_path: Path, browser: Browser) -> None:
+async def test_the_why_link_of_a_message_opens_its_explanation_in_the_console(tmp_path: Path, browser: Browser) -> None:
     async with running(tmp_path) as (server, url), visiting(browser, size=PHONE) as visit:
         await visit.page.goto(url)
         alice = window(visit, "alice")
@@ -132,7 +132,7 @@ async def test_why_beside_a_message_leads_to_its_explanation_in_the_console(tmp_
         assert visit.complaints == []
 
 
-async def test_whatever_a_message_holds_is_shown_as_it_is_written(tmp_path: Path, browser: Browser) -> None:
+async def test_any_message_content_is_shown_literally(tmp_path: Path, browser: Browser) -> None:
     contents = [{"type": "b", "props": {}, "children": ["bold"]}, {"lng": 1}, ["a", "b"], True, None]
     async with running(tmp_path) as (server, url), visiting(browser) as visit:
         await visit.page.goto(url)
@@ -165,9 +165,7 @@ async def test_a_name_stays_in_its_field_until_the_login_succeeds_and_after_a_lo
             await visit.page.get_by_role("button", name="Log out").click()
 
 
-async def test_a_message_is_found_by_its_words_in_whatever_chat_and_leads_there(
-    tmp_path: Path, browser: Browser
-) -> None:
+async def test_search_finds_a_message_in_any_chat_and_opens_it(tmp_path: Path, browser: Browser) -> None:
     async with running(tmp_path) as (_, url), visiting(browser) as visit:
         await visit.page.goto(f"{url}?users=alice,bob")
         alice = window(visit, "alice")
@@ -187,14 +185,14 @@ async def test_a_message_is_found_by_its_words_in_whatever_chat_and_leads_there(
         await expect(line(alice, "usual place")).to_be_visible()
 
 
-async def test_without_an_index_there_is_no_field_to_find_with(tmp_path: Path, browser: Browser) -> None:
+async def test_the_search_field_is_hidden_without_an_index(tmp_path: Path, browser: Browser) -> None:
     async with running(tmp_path, searchOn=False) as (_, url), visiting(browser) as visit:
         await visit.page.goto(f"{url}?users=alice,bob")
         await expect(window(visit, "alice").get_by_role("heading", name="bob")).to_be_visible()
         await expect(visit.page.get_by_label("Find in messages")).to_have_count(0)
 
 
-async def test_an_answer_of_a_bot_is_seen_word_by_word(tmp_path: Path, browser: Browser) -> None:
+async def test_the_answer_of_a_bot_appears_word_by_word(tmp_path: Path, browser: Browser) -> None:
     go_on = asyncio.Event()
 
     async def answer(request: web.Request) -> web.StreamResponse:

@@ -18,7 +18,7 @@ from wukong.client import connect
 
 SECRET = "sixteen-bytes-of-secret"
 PROXIED = "https://console.example.com/two/"
-"""Where operators reach the console of node 2."""
+"""The address at which operators reach the console of node 2."""
 PAGES = (
     *("overview", "cluster", "channels", "users", "messages", "moderation", "explain", "webhooks", "connections"),
     *("retention", "changes", "configuration"),
@@ -69,7 +69,7 @@ def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     server.kill()
 
 
-async def test_an_operator_makes_a_channel_adds_a_member_and_sees_who_gets_its_messages(
+async def test_an_operator_creates_a_channel_adds_a_member_and_sees_the_recipients_of_its_messages(
     nodes: Nodes, browser: Browser
 ) -> None:
     async with visiting(browser) as visit:
@@ -91,7 +91,7 @@ async def test_an_operator_makes_a_channel_adds_a_member_and_sees_who_gets_its_m
             await dialog.get_by_label("Uids").fill("carol")
             await dialog.get_by_role("button", name="Add").click()
             added = members.get_by_role("row").filter(has_text="carol")
-            # The promise, seen: what was received before is not for her, all that follows is.
+            # The new member is a recipient of all later messages and of no earlier one.
             await expect(added.get_by_role("cell").nth(2)).to_have_text("2")
             assert sorted(await api.members("lunch")) == ["alice", "bob", "carol"]
             await page.get_by_role("button", name="Send a notice").click()
@@ -117,7 +117,7 @@ async def test_an_operator_makes_a_channel_adds_a_member_and_sees_who_gets_its_m
         assert await visit.faults_of_accessibility() == []
 
 
-async def test_charts_show_all_nodes_a_single_value_as_a_dot_and_what_is_under_the_pointer(
+async def test_charts_show_all_nodes_a_single_value_as_a_dot_and_the_value_under_the_pointer(
     nodes: Nodes, browser: Browser
 ) -> None:
     node = nodes.cluster[2]
@@ -134,14 +134,14 @@ async def test_charts_show_all_nodes_a_single_value_as_a_dot_and_what_is_under_t
             await expect(sessions).to_have_text(re.compile("1$"))
             points = figure.filter(has_text="SEND to SENDACK").locator(".point")
             await expect(points).to_have_count(2)
-            # At the left edge is the oldest value, of before she came.
+            # The left edge shows the oldest value, from before she connected.
             await figure.get_by_role("img").first.hover(position={"x": 46, "y": 50})
             await expect(times).to_have_count(12)
             await expect(sessions).to_have_text(re.compile("0$"))
             await page.mouse.move(0, 0)
             await expect(times).to_have_count(0)
             await expect(sessions).to_have_text(re.compile("1$"))
-            # They are on two other nodes than the console.
+            # Neither user is connected to the console's node.
             async with connect(f"127.0.0.1:{nodes.cluster[3].tcp_port}", "ida"):
                 await expect(page.locator(".headline .value").first).to_have_text("2")
                 await open_page(visit, "Connections")
@@ -150,7 +150,7 @@ async def test_charts_show_all_nodes_a_single_value_as_a_dot_and_what_is_under_t
         assert visit.complaints == []
 
 
-async def test_explain_says_first_what_became_of_the_message_and_folds_sessions_of_other_times(
+async def test_explain_shows_the_outcome_first_and_collapses_sessions_of_other_times(
     nodes: Nodes, browser: Browser
 ) -> None:
     node = nodes.cluster[1]
@@ -186,9 +186,7 @@ async def test_explain_says_first_what_became_of_the_message_and_folds_sessions_
         assert visit.complaints == []
 
 
-async def test_messages_are_found_by_who_wrote_them_and_a_person_and_a_time_tell_what_became_of_each(
-    nodes: Nodes, browser: Browser
-) -> None:
+async def test_messages_are_found_by_sender_and_their_outcomes_by_user_and_time(nodes: Nodes, browser: Browser) -> None:
     async with aiohttp.ClientSession(headers={"token": TOKEN}) as session:
         api = Api(nodes.cluster[1].http_url, session)
         await api.create("午餐", ["irma", "jack"])
@@ -216,7 +214,7 @@ async def test_messages_are_found_by_who_wrote_them_and_a_person_and_a_time_tell
         assert visit.complaints == []
 
 
-async def test_before_messages_are_deleted_an_operator_sees_how_many_and_is_named_afterwards(
+async def test_deleting_messages_shows_their_count_first_and_records_the_operator(
     nodes: Nodes, browser: Browser
 ) -> None:
     async with aiohttp.ClientSession(headers={"token": TOKEN}) as session:
@@ -252,11 +250,11 @@ async def test_before_messages_are_deleted_an_operator_sees_how_many_and_is_name
         assert visit.complaints == []
 
 
-async def test_a_node_that_died_is_told_on_the_others_consoles_and_its_own_turns_grey_and_leads_to_them(
+async def test_other_consoles_report_a_dead_node_and_its_own_turns_grey_and_links_to_them(
     nodes: Nodes, browser: Browser
 ) -> None:
     async with (
-        # It is asked for its figures until its death is noticed.
+        # Its metrics are requested until the failure is detected.
         visiting(browser, forgiven=[r"history\?node_id=3"]) as visit,
         visiting(browser, forgiven=["Failed to load resource"]) as left,
     ):
@@ -277,10 +275,10 @@ async def test_a_node_that_died_is_told_on_the_others_consoles_and_its_own_turns
         gone = re.compile(r"missing peer: node 3 \(.*\) does not answer.*start it, or replace it")
         await expect(page.get_by_text(gone)).to_be_visible()
         await expect(page.get_by_text("2/3")).to_be_visible()
-        # The other two go on: every slot gets a leader again.
+        # The other two nodes continue, and every slot gets a leader again.
         await expect(page.get_by_text("16/16")).to_be_visible()
         await expect(page.get_by_text("losing one more node would stop")).to_be_visible()
-        # What it told before it died stays in the charts; what it lacks now nobody knows.
+        # The charts keep the dead node's earlier metrics. Its current lag is unknown.
         await page.get_by_role("button", name="Node 3").click()
         await expect(page.get_by_role("figure")).to_have_count(13)
         await expect(row.first.get_by_role("cell").nth(3)).to_have_text("–")
@@ -294,13 +292,13 @@ async def test_a_node_that_died_is_told_on_the_others_consoles_and_its_own_turns
         assert visit.complaints == []
 
 
-async def test_a_link_names_the_console_as_operators_reach_it(nodes: Nodes) -> None:
+async def test_a_link_uses_the_public_address_of_the_console(nodes: Nodes) -> None:
     url = f"{nodes.cluster[2].http_url}/manager/link"
     async with aiohttp.ClientSession(headers={"token": TOKEN}) as session, session.post(url) as answer:
         assert (await answer.json())["url"].startswith(f"{PROXIED}web/#login=")
 
 
-async def test_every_page_can_be_used_by_everybody_on_every_screen(nodes: Nodes, browser: Browser) -> None:
+async def test_every_page_is_accessible_on_every_screen(nodes: Nodes, browser: Browser) -> None:
     """axe-core finds nothing serious; nothing is wider than the screen; in both themes and languages."""
     async with aiohttp.ClientSession(headers={"token": TOKEN}) as session:
         api = Api(nodes.cluster[1].http_url, session)
@@ -319,7 +317,7 @@ async def test_every_page_can_be_used_by_everybody_on_every_screen(nodes: Nodes,
             for number, page in enumerate((*PAGES, *filled)):
                 await visit.page.evaluate("place => { location.hash = '#/' + place }", page)
                 await expect(visit.page.locator("[aria-busy]")).to_have_count(0)
-                # Slow, so each page is looked through in one of the two.
+                # The scan is slow, so each page is scanned in only one of the two.
                 if number % 2 == (theme == "dark"):
                     assert await visit.faults_of_accessibility() == [], (page, size, theme)
                 assert not await visit.is_wider_than_the_screen(), (page, size, theme)
@@ -352,7 +350,7 @@ async def test_long_ids_push_no_column_out_of_sight_on_any_screen(nodes: Nodes, 
         assert await page.get_by_role("link", name=uid).first.get_attribute("title") == uid
 
 
-async def test_a_reader_sees_no_way_to_change_anything(nodes: Nodes, browser: Browser) -> None:
+async def test_a_read_only_operator_sees_no_controls_that_change_anything(nodes: Nodes, browser: Browser) -> None:
     async with aiohttp.ClientSession(headers={"token": TOKEN}) as session:
         await Api(nodes.cluster[1].http_url, session).create("dinner", ["alice"])
     async with visiting(browser) as visit:
@@ -388,7 +386,7 @@ async def test_the_keyboard_alone_is_enough_also_to_log_in_with_the_node_s_own_t
         assert visit.complaints == []
 
 
-async def test_the_link_of_the_start_opens_the_console_once_and_leaves_no_code_in_the_address(
+async def test_the_startup_link_opens_the_console_once_and_leaves_no_code_in_the_address(
     alone: ServerProcess, browser: Browser
 ) -> None:
     url = f"http://{alone.settings['manager']['addr']}/web/"

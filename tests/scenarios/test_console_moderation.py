@@ -1,4 +1,4 @@
-"""Moderation in a real browser: a complaint comes in, the message goes, and its sender is banned and muted."""
+"""Moderation in a real browser: a message is reported and deleted, and its sender is banned and muted."""
 
 from collections.abc import Callable
 

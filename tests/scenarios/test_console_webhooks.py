@@ -1,4 +1,4 @@
-"""Refused webhook events: an operator sees them, has them sent again, drops them; in the console and by command."""
+"""Refused webhook events: an operator lists, resends and drops them, in the console and on the command line."""
 
 import asyncio
 import json
@@ -19,19 +19,19 @@ from tests.support.webhooks import Request, webhook_receiver
 from wukong.cli.main import app
 
 pytestmark = pytest.mark.timeout(240)
-# Where pictures of the page go, for people.
+# The directory for screenshots of the page.
 PICTURES = os.environ.get("WUKONG_TEST_PICTURES")
 
 
 async def wukong(server: ServerProcess, *arguments: str) -> Any:
-    """The JSON of the command line."""
+    """Run a command and return its JSON output."""
     command = ("webhook", *arguments, "--json", "--api", server.http_url, "--token", TOKEN)
     done = await asyncio.to_thread(CliRunner().invoke, app, command)
     assert done.exit_code == 0, done.output
     return json.loads(done.stdout)
 
 
-async def test_refused_events_are_seen_sent_again_and_dropped_by_keyboard_on_every_screen(
+async def test_refused_events_are_listed_resent_and_dropped_by_keyboard_on_every_screen(
     tmp_path: Path, browser: Browser
 ) -> None:
     with webhook_receiver() as receiver:
@@ -105,9 +105,9 @@ async def test_refused_events_are_seen_sent_again_and_dropped_by_keyboard_on_eve
                 await expect(page.get_by_text("None. Events")).to_have_count(1)
                 assert visit.complaints == []
 
-            def told() -> set[str]:
+            def delivered_channels() -> set[str]:
                 return {item["channel_id"] for item in receiver.items("msg.offline")}
 
-            assert await asyncio.to_thread(receiver.wait, lambda: told() == {"odd1", "odd2", "lunch"})
+            assert await asyncio.to_thread(receiver.wait, lambda: delivered_channels() == {"odd1", "odd2", "lunch"})
         finally:
             await asyncio.to_thread(server.kill)

@@ -1,4 +1,4 @@
-"""`wukong doctor` on real nodes: what only they show; single facts are judged in tests/cli/doctor."""
+"""`wukong doctor` on real nodes. tests/cli/doctor tests the individual checks."""
 
 import json
 import shutil
@@ -21,7 +21,7 @@ from tests.support.server import ServerProcess, free_ports
 SECRET = "one-secret-for-all-nodes"
 
 
-class Told(NamedTuple):
+class Report(NamedTuple):
     exit_code: int
     findings: list[dict[str, str]]
     output: str
@@ -29,16 +29,16 @@ class Told(NamedTuple):
     def at(self, level: str, check: str = "") -> list[str]:
         return [each["text"] for each in self.findings if each["level"] == level and check in ("", each["check"])]
 
-    def says(self, level: str, check: str, words: str) -> bool:
+    def has_finding(self, level: str, check: str, words: str) -> bool:
         return any(words in text for text in self.at(level, check))
 
 
-def doctor(config: Path, *arguments: str) -> Told:
+def doctor(config: Path, *arguments: str) -> Report:
     code, out, errors = run_wukong("doctor", "--config", config, "--json", *arguments)
     assert out, errors
     findings = json.loads(out)["findings"]
     assert all(each["advice"] for each in findings if each["level"] == "error"), findings
-    return Told(code, findings, out + errors)
+    return Report(code, findings, out + errors)
 
 
 def config_of(node: ServerProcess) -> Path:
@@ -48,49 +48,49 @@ def config_of(node: ServerProcess) -> Path:
 # -- one machine
 
 
-def test_a_node_is_found_healthy_running_and_stopped_and_a_damaged_log_is_named_and_left_as_it_was(
+def test_a_running_or_stopped_node_is_healthy_and_a_damaged_log_is_reported_and_left_unchanged(
     own_server: Callable[..., ServerProcess],
 ) -> None:
     server = own_server()
     server.start()
     running = doctor(config_of(server))
     assert [each for each in running.findings if each["level"] == "error" and each["check"] != "disk"] == []
-    assert running.says("ok", "api", "is healthy")
-    assert running.says("ok", "ports", "listens on all its ports")
-    assert running.says("ok", "clock", "agrees with")
-    assert running.says("note", "data", f"process {server.pid} runs")
+    assert running.has_finding("ok", "api", "is healthy")
+    assert running.has_finding("ok", "ports", "listens on all its ports")
+    assert running.has_finding("ok", "clock", "agrees with")
+    assert running.has_finding("note", "data", f"process {server.pid} runs")
     assert server.stop() == 0
-    at_rest = doctor(config_of(server))
-    assert at_rest.says("ok", "log", "the log is whole")
-    assert at_rest.says("ok", "ports", f"{server.http_port}")
-    assert at_rest.says("note", "api", "no server runs")
-    assert [each for each in at_rest.findings if each["level"] == "error" and each["check"] != "disk"] == []
+    stopped = doctor(config_of(server))
+    assert stopped.has_finding("ok", "log", "the log is whole")
+    assert stopped.has_finding("ok", "ports", f"{server.http_port}")
+    assert stopped.has_finding("note", "api", "no server runs")
+    assert [each for each in stopped.findings if each["level"] == "error" and each["check"] != "disk"] == []
     segment = max(server.data_dir.glob("wal/*.wal"))
     content = segment.read_bytes()
     middle = len(content) // 2
     damaged = content[:middle] + bytes([content[middle] ^ 0xFF]) + content[middle + 1 :]
     for log, level, words in ((content[:-3], "warning", "torn log"), (damaged, "error", "damaged")):
         segment.write_bytes(log)
-        assert doctor(config_of(server)).says(level, "log", words)
+        assert doctor(config_of(server)).has_finding(level, "log", words)
         assert segment.read_bytes() == log
 
 
-def test_a_dead_webhook_is_told_in_the_same_words_by_the_api_the_status_top_and_the_doctor(
+def test_the_api_status_top_and_doctor_report_a_dead_webhook_with_the_same_text(
     own_server: Callable[..., ServerProcess],
 ) -> None:
     server = own_server(webhook={"httpAddr": f"http://127.0.0.1:{free_ports(1)[0]}/hook"})
     server.start()
     address = ("--api", server.http_url)
     found: list[dict[str, str]] = []
-    while not found:  # until it has looked
+    while not found:  # until the health check has run
         with server.open("/cluster/status", 10) as answer:
             found = json.load(answer)["troubles"]
-    (trouble,) = found
-    assert (trouble["level"], trouble["of"], "nothing listens there" in trouble["text"]) == ("error", "webhook", True)
-    assert trouble["text"] in run_wukong("cluster", "status", *address)[1].replace("\n", "")
+    (problem,) = found
+    assert (problem["level"], problem["of"], "nothing listens there" in problem["text"]) == ("error", "webhook", True)
+    assert problem["text"] in run_wukong("cluster", "status", *address)[1].replace("\n", "")
     assert run_wukong("cluster", "status", "--check", *address)[0] == 1
     assert json.loads(run_wukong("top", "--once", "--json", *address)[1])["troubles"] == found
-    assert trouble["text"] in doctor(config_of(server)).at("error", "cluster")
+    assert problem["text"] in doctor(config_of(server)).at("error", "cluster")
 
 
 # -- a cluster
@@ -105,18 +105,18 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses
 
 def test_a_healthy_cluster_is_found_healthy(nodes: ClusterProcesses) -> None:
     nodes.wait_healthy()
-    told = doctor(config_of(nodes[1]))
-    assert [each for each in told.findings if each["level"] == "error" and each["check"] != "disk"] == []
-    assert len(told.at("ok", "peers")) == 3
-    assert told.says("ok", "cluster", "3 nodes")
-    assert len(told.at("ok", "api")) == 3, "the other nodes' APIs are asked too"
+    report = doctor(config_of(nodes[1]))
+    assert [each for each in report.findings if each["level"] == "error" and each["check"] != "disk"] == []
+    assert len(report.at("ok", "peers")) == 3
+    assert report.has_finding("ok", "cluster", "3 nodes")
+    assert len(report.at("ok", "api")) == 3, "the other nodes' APIs are checked too"
 
 
-def test_a_missing_peer_is_named_by_a_node_and_from_outside(nodes: ClusterProcesses, tmp_path: Path) -> None:
+def test_a_missing_peer_is_reported_by_a_node_and_from_outside(nodes: ClusterProcesses, tmp_path: Path) -> None:
     nodes[3].kill()
-    told = doctor(config_of(nodes[1]))
-    assert told.exit_code == 1
-    assert told.says("error", "peers", "missing peer: node 3")
+    report = doctor(config_of(nodes[1]))
+    assert report.exit_code == 1
+    assert report.has_finding("error", "peers", "missing peer: node 3")
     command = [sys.executable, "-m", "wukong", "doctor", "--json", "--api", nodes[1].http_url]
     outside = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=90, check=False)
     nodes[3].start()
@@ -124,7 +124,7 @@ def test_a_missing_peer_is_named_by_a_node_and_from_outside(nodes: ClusterProces
     assert "missing peer: node 3" in outside.stdout
 
 
-def test_tokens_that_are_turned_on_in_a_file_are_told_to_be_off_until_the_cluster_adopts_them(
+def test_tokens_enabled_in_a_file_are_reported_as_off_until_the_cluster_adopts_them(
     nodes: ClusterProcesses,
 ) -> None:
     node, address = nodes[2], ("--api", nodes[2].http_url)
@@ -134,13 +134,13 @@ def test_tokens_that_are_turned_on_in_a_file_are_told_to_be_off_until_the_cluste
     nodes.wait_healthy()
     words = "clients can log in as any user"
     assert words in run_wukong("cluster", "status", *address)[1]
-    assert doctor(config_of(node)).says("warning", "cluster", words)
+    assert doctor(config_of(node)).has_finding("warning", "cluster", words)
     assert "tokenAuthOn: OFF in the cluster's settings" in node.log_path.read_text()
     assert run_wukong("cluster", "settings", "adopt", "--yes", *address)[0] == 0
     assert words not in run_wukong("cluster", "status", *address)[1]
 
 
-def test_a_node_of_another_version_whose_clock_is_ten_minutes_off_is_named(nodes: ClusterProcesses) -> None:
+def test_a_node_of_another_version_whose_clock_is_ten_minutes_off_is_reported(nodes: ClusterProcesses) -> None:
     odd = nodes[3]
     odd.kill()
     odd.before = """
@@ -153,15 +153,15 @@ time.time_ns = lambda: _time_ns() + 600 * 10**9
 """
     odd.start()
     nodes.wait_healthy()
-    told = doctor(config_of(nodes[1]))
-    assert told.exit_code == 1
-    assert any("mixed versions" in text and "9.8.7" in text for text in told.at("warning", "versions"))
-    (off,) = [text for text in told.at("error", "clock") if "clock off" in text]
+    report = doctor(config_of(nodes[1]))
+    assert report.exit_code == 1
+    assert any("mixed versions" in text and "9.8.7" in text for text in report.at("warning", "versions"))
+    (off,) = [text for text in report.at("error", "clock") if "clock off" in text]
     assert odd.http_url in off
     assert "10 min" in off or "9 min 59 s" in off
 
 
-def test_a_node_that_was_removed_while_it_was_away_hears_of_it_and_says_nothing_else(nodes: ClusterProcesses) -> None:
+def test_a_node_that_was_removed_while_it_was_down_reports_only_its_removal(nodes: ClusterProcesses) -> None:
     gone, words = nodes[3], "node 3 was removed from the cluster on 20"
     gone.kill()
     gone.before = ""
@@ -178,7 +178,9 @@ def test_a_node_that_was_removed_while_it_was_away_hears_of_it_and_says_nothing_
 # -- the archive
 
 
-def test_the_bundle_tells_everything_but_the_secrets(own_server: Callable[..., ServerProcess], tmp_path: Path) -> None:
+def test_the_bundle_contains_everything_but_the_secrets(
+    own_server: Callable[..., ServerProcess], tmp_path: Path
+) -> None:
     secrets = {
         "manager": "mgr-token-5f3a",
         "readonly": "look-only-77ab",
@@ -214,7 +216,7 @@ def test_the_bundle_tells_everything_but_the_secrets(own_server: Callable[..., S
         file.write(f'DEBUG body {{"uid":"u1","token":"{secrets["logged_user_token"]}"}}\n')
         file.write("a harmless last line\n")
     archive = tmp_path / "support.tar.gz"
-    told = doctor(config_of(server), "--bundle", str(archive), "--log", str(log))
+    report = doctor(config_of(server), "--bundle", str(archive), "--log", str(log))
     assert stat.S_IMODE(archive.stat().st_mode) == 0o600
     with tarfile.open(archive) as opened:
         content = {
@@ -225,7 +227,7 @@ def test_the_bundle_tells_everything_but_the_secrets(own_server: Callable[..., S
     leaks = [
         (name, where)
         for name, value in secrets.items()
-        for where, text in {**content, "stdout": told.output.encode()}.items()
+        for where, text in {**content, "stdout": report.output.encode()}.items()
         if value.encode() in text
     ]
     assert leaks == []

@@ -150,7 +150,7 @@ async def test_an_edit_of_an_old_message_leaves_no_gap_in_the_demo_and_a_reset_r
         await button(alice, "Older messages").click()
         await expect(shown).to_have_text(texts)
 
-        # The server answers an empty cursor like one from before a restore.
+        # The server treats an empty cursor like one from before a restore.
         async def forget_cursor(route: Route) -> None:
             await route.continue_(post_data={**(route.request.post_data_json or {}), "cursor": ""})
 

@@ -37,27 +37,25 @@ async def edit(api: Api, message: dict[str, Any], payload: bytes, version: int =
 
 
 @pytest.mark.parametrize("kind", [GROUP, PERSON])
-async def test_hints_reach_exactly_the_members_sessions_that_asked_for_them(
-    api: Api, clients: Clients, kind: int
-) -> None:
+async def test_hints_reach_exactly_the_subscribed_sessions_of_members(api: Api, clients: Clients, kind: int) -> None:
     alice, bob, carol, group = map(unique, ("alice", "bob", "carol", "g"))
     await api.create(group, [alice, bob])
-    asking = [await clients.connect(uid, each, device_id=str(each)) for uid in (alice, bob) for each in Kind]
-    older, tired = [await clients.connect(bob, device_id=name) for name in ("older", "tired")]
+    subscribed = [await clients.connect(uid, each, device_id=str(each)) for uid in (alice, bob) for each in Kind]
+    older, unsubscribed = [await clients.connect(bob, device_id=name) for name in ("older", "tired")]
     stranger = await clients.connect(carol)
-    assert all([await switch_hints(client) for client in (*asking, tired, stranger)])
-    assert not await switch_hints(tired, enabled=False)
+    assert all([await switch_hints(client) for client in (*subscribed, unsubscribed, stranger)])
+    assert not await switch_hints(unsubscribed, enabled=False)
     message = await sent(api, alice, group if kind == GROUP else bob, kind)
     await edit(api, message, b"second")
     await api.post("/message/revoke", message)
     stored_id = group if kind == GROUP else f"{alice}@{bob}"
     await api.post("/message/erase", {"channel_id": stored_id, "channel_type": kind, "message_seq": 1})
-    await fence(api, [*asking, older, tired, stranger])
-    for client in asking:
+    await fence(api, [*subscribed, older, unsubscribed, stranger])
+    for client in subscribed:
         name = group if kind == GROUP else bob if client.uid == alice else alice
         hint = {"channel_id": name, "channel_type": kind, "message_id": message["message_id"], "message_seq": "1"}
         assert data_of(client, UPDATED) == [hint | {"version": version} for version in "123"]
-    assert [data_of(client, UPDATED) for client in (older, tired, stranger)] == [[], [], []]
+    assert [data_of(client, UPDATED) for client in (older, unsubscribed, stranger)] == [[], [], []]
 
 
 async def test_hooks_check_edits_and_older_apps_get_their_commands(own_server: Servers) -> None:
@@ -87,7 +85,7 @@ async def test_hooks_check_edits_and_older_apps_get_their_commands(own_server: S
             assert [json.loads(each.payload) for each in bob.of("alice", commands=True)] == [sync, sync, revoke, sync]
 
 
-async def test_clients_learn_when_an_upgrade_allows_edits(own_server: Servers) -> None:
+async def test_clients_are_notified_when_an_upgrade_allows_edits(own_server: Servers) -> None:
     server = own_server()
     server.program = released_program("0.3")
     await asyncio.to_thread(server.start)

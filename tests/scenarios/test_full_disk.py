@@ -1,6 +1,6 @@
-"""Disks that fill up under load: every node lives and answers, deletion makes room, and everything goes on by itself.
+"""Disks that fill up under load: every node keeps responding, deletion frees space, and writes resume automatically.
 
-On small file systems in memory, which only root may mount.
+The tests use small in-memory file systems, which only root may mount.
 """
 
 import asyncio
@@ -26,19 +26,19 @@ WITHIN_S = 90.0
 
 @pytest.fixture(params=[1, 3])
 def nodes(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[list[NodeProcess]]:
-    """Each with its data on a small disk of its own."""
+    """Nodes that each have their data on a separate small disk."""
     cluster = ClusterProcesses(tmp_path, request.param, SETTINGS, proxied=False)
     mounted = []
     try:
         for node in cluster:
             node.data_dir.mkdir(parents=True)
-            told = subprocess.run(
+            mount = subprocess.run(
                 ["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES}", "tmpfs", str(node.data_dir)],
                 check=False,
                 capture_output=True,
             )
-            if told.returncode:
-                pytest.skip(f"no file system can be mounted here: {told.stderr.decode().strip()}")
+            if mount.returncode:
+                pytest.skip(f"no file system can be mounted here: {mount.stderr.decode().strip()}")
             mounted.append(node.data_dir)
         cluster.start()
         yield list(cluster)
@@ -53,7 +53,7 @@ def refuses(node: NodeProcess) -> bool:
 
 
 async def fill(api: Api, sent: dict[str, set[str]]) -> None:
-    """Until every caller has been refused for a while. sent: gets what was acknowledged, by group."""
+    """Send until every caller has been refused for a while. sent: collects the acknowledged messages by group."""
 
     async def call(caller: int) -> None:
         refused = 0
@@ -72,7 +72,9 @@ async def fill(api: Api, sent: dict[str, set[str]]) -> None:
     await asyncio.gather(*(call(caller) for caller in range(CALLERS)))
 
 
-async def test_a_full_disk_is_no_outage_and_ends_by_itself_when_old_messages_go(nodes: list[NodeProcess]) -> None:
+async def test_a_full_disk_causes_no_outage_and_writes_resume_when_old_messages_are_deleted(
+    nodes: list[NodeProcess],
+) -> None:
     async with open_api(*(node.http_url for node in nodes)) as api, open_clients(*nodes) as clients:
         for number in range(GROUPS):
             await api.create(f"g{number}", ["alice", "bob", "carol"])
@@ -83,13 +85,14 @@ async def test_a_full_disk_is_no_outage_and_ends_by_itself_when_old_messages_go(
         with pytest.raises(ApiError, match="Delete old messages"):
             await api.add("g0", ["dave"])
 
-        # What a start writes anew finds room too. It may also make some; where one node alone has none, its clients go.
+        # A restart has space for the files it rewrites and may free some. If only one node is full, its clients are
+        # disconnected.
         await asyncio.to_thread(nodes[-1].kill)
         await asyncio.to_thread(nodes[-1].start)
         await fill(api, sent)
         assert all([await asyncio.to_thread(refuses, node) for node in nodes])
 
-        # People read, come and go; what they write waits.
+        # Users can read, connect and disconnect. Their messages wait.
         for group, names in sent.items():
             assert names <= {message["client_msg_no"] for message in await api.history("alice", group)}
         await api.remove("g0", ["carol"])

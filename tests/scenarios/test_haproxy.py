@@ -1,4 +1,4 @@
-"""deploy/haproxy.cfg in front of three nodes: back ends do not notice when these are restarted one after the other."""
+"""deploy/haproxy.cfg in front of three nodes: back ends do not notice a rolling restart."""
 
 import asyncio
 import contextlib
@@ -23,7 +23,7 @@ PORTS = {"5100": "tcp_port", "5200": "ws_port", "5001": "http_port"}
 
 
 def start_haproxy(file: Path) -> subprocess.Popen[bytes]:
-    """Skips the test where it cannot be had."""
+    """Start HAProxy, or skip the test if it is not available."""
     path = program("haproxy", "haproxy")
     environment = dict(os.environ)
     if Path(path).is_relative_to(FOLDER):
@@ -40,7 +40,7 @@ def is_open(port: int) -> bool:
 def balanced(
     directory: Path, cluster: ClusterProcesses, health_ports: dict[int, int], more: str = ""
 ) -> Iterator[dict[str, int]]:
-    """Gives the ports of HAProxy, by those of the sample. more: for each server."""
+    """Yield HAProxy's ports, keyed by the ports in the sample file. more: options for each server."""
     fronts = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
     text = (ROOT / "deploy/haproxy.cfg").read_text()
     text = re.sub(r"bind \S*:(\d+)", lambda found: f"bind 127.0.0.1:{fronts[found[1]]}", text)
@@ -51,7 +51,7 @@ def balanced(
             f"server node{found[1]} 127.0.0.1:{getattr(node, PORTS[found[2]])} port {health_ports[node.node_id]} {more}"
         )
 
-    # An answer may take longer than the pause between checks.
+    # A response may take longer than the interval between checks.
     text = text.replace("timeout server", "timeout check 10s\n    timeout server")
     text, count = re.subn(r"server node(\d) \S+:(\d+)", server, text)
     assert count == 9
@@ -69,8 +69,8 @@ def balanced(
         process.wait()
 
 
-async def call_all_the_time(url: str, over: asyncio.Event, per_second: int = 50) -> list[str]:
-    """Returns what failed, and how many did not."""
+async def call_continuously(url: str, over: asyncio.Event, per_second: int = 50) -> list[str]:
+    """Send requests until `over` is set, and return the failures."""
     outcomes: list[str] = []
 
     async def call(session: aiohttp.ClientSession, number: int) -> None:
@@ -105,11 +105,11 @@ async def test_no_request_fails_while_each_node_is_restarted(tmp_path: Path, mon
     own = {number: {"manager": {"on": True, "addr": f"127.0.0.1:{port}"}} for number, port in health_ports.items()}
     with (
         running_cluster(tmp_path, own_settings=own, proxied=False) as cluster,
-        # Its own 2 s would make this a long test.
+        # The configured 2 s would make this test slow.
         balanced(tmp_path, cluster, health_ports, "inter 200") as ports,
     ):
         over = asyncio.Event()
-        calling = asyncio.create_task(call_all_the_time(f"http://127.0.0.1:{ports['5001']}", over))
+        calling = asyncio.create_task(call_continuously(f"http://127.0.0.1:{ports['5001']}", over))
         async with (
             connect(f"127.0.0.1:{ports['5100']}", "bob") as bob,
             connect(f"ws://127.0.0.1:{ports['5200']}", "carol") as carol,

@@ -33,7 +33,7 @@ pytestmark = pytest.mark.timeout(LIMIT_S + 60)
 
 
 class Import:
-    """Calls of the command line with one state directory."""
+    """Runs of the command that share one state directory."""
 
     def __init__(self, directory: Path, old: OldServer, server: ServerProcess) -> None:
         (directory / "users.txt").write_text("\n".join(old.data.talks))
@@ -61,7 +61,7 @@ class Import:
 
 
 async def interrupted(importing: Import, old: OldServer, calls: int, number: signal.Signals) -> None:
-    """Start it, and send it the signal when the old server was called so often."""
+    """Start the import, and signal it after the given number of requests to the old server."""
     until = sum(old.calls.values()) + calls
     process = await importing.start()
     while process.returncode is None and sum(old.calls.values()) < until:
@@ -74,7 +74,7 @@ async def interrupted(importing: Import, old: OldServer, calls: int, number: sig
 
 
 async def compare_logs(data: OldData, api: Api) -> int:
-    """Every message field by field, as a back end reads it; and how many."""
+    """Compare the messages field by field as a back end reads them. Return their number."""
     count = 0
     for (kind, channel_id), log in data.log.items():
         if kind == AGENT:
@@ -89,7 +89,7 @@ async def compare_logs(data: OldData, api: Api) -> int:
         for here, there in zip(found, log, strict=True):
             original = msgspec.to_builtins(there)
             if there.message_seq == 1:
-                # No page ever tells it.
+                # No page of the old server contains this flag.
                 original["header"]["red_dot"] = 0
             assert here == original
             count += 1
@@ -101,20 +101,20 @@ async def compare_unread(data: OldData, old: OldServer, api: Api) -> None:
     async with open_api(old.url) as there:
         for uid, talks in data.talks.items():
             for talk in talks.values():
-                # Ours does not count as unread what a deleted conversation no longer shows.
+                # This server does not count the hidden messages of a deleted conversation as unread.
                 talk.read = max(talk.read, talk.deleted)
             body = {"uid": uid, "msg_count": 1}
             rows = [
                 sorted([each[field] for field in fields] for each in await side.post("/conversation/sync", body))
                 for side in (there, api)
             ]
-            # Ours hides a conversation while its channel denies the user.
+            # This server hides a conversation while its channel denies the user.
             shown = [row for row in rows[0] if row[1] == PERSON or uid not in data.denied.get((row[1], row[0]), ())]
             assert shown == rows[1], uid
 
 
 def a_live_group(data: OldData) -> Key:
-    """A group in which anybody may write, with members and a history."""
+    """A group with members and a history, in which any user may send."""
     return next(
         key
         for key, members in data.members.items()
@@ -132,15 +132,17 @@ def cluster(tmp_path: Path) -> Iterator[ClusterProcesses]:
         yield running
 
 
-async def test_a_killed_import_goes_on_and_both_sides_are_equal(tmp_path: Path, cluster: ClusterProcesses) -> None:
+async def test_a_killed_import_resumes_and_both_servers_end_with_equal_data(
+    tmp_path: Path, cluster: ClusterProcesses
+) -> None:
     data, some = make(SIZE, random.randrange(1 << 30)), random.Random(random.random())
     kind, channel_id = key = a_live_group(data)
     member, sender = data.members[key][:2]
     fails = 0 if IS_LARGE else 67
     async with OldServer(data, fail_every=fails, slow_every=211) as old:
-        told: list[object] = []
+        pushed: list[object] = []
         client = await RawConnection.open(
-            "127.0.0.1", cluster[1].tcp_port, member, on_recv=lambda *recv: told.append(recv)
+            "127.0.0.1", cluster[1].tcp_port, member, on_recv=lambda *recv: pushed.append(recv)
         )
         importing = Import(tmp_path, old, cluster[2])
         started = time.monotonic()
@@ -154,13 +156,13 @@ async def test_a_killed_import_goes_on_and_both_sides_are_equal(tmp_path: Path, 
         async with open_api(cluster[3].http_url) as api:
             assert await compare_logs(data, api) > 0.9 * SIZE.messages
             await compare_unread(data, old, api)
-            assert not told, "an import tells nobody"
-            # And now it goes on here.
+            assert not pushed, "an import pushes no messages"
+            # The imported data is usable on the new server.
             answer = await api.send(sender, channel_id, b"here", kind=kind)
             newest = max(each.message_id for each in data.log[key])
             assert answer["message_id"] > newest
             async with asyncio.timeout(60):
-                while not told:
+                while not pushed:
                     await asyncio.sleep(0.01)
             body = {"login_uid": "x", "channel_id": channel_id, "channel_type": kind, "limit": 1}
             page = await api.post("/channel/messagesync", body)
@@ -168,7 +170,7 @@ async def test_a_killed_import_goes_on_and_both_sides_are_equal(tmp_path: Path, 
         client.close()
 
 
-def test_the_set_holds_what_is_hard() -> None:
+def test_the_data_set_contains_the_hard_cases() -> None:
     data = make(SMALL, 1)
     ids = [[each.message_id for each in log] for log in data.log.values()]
     assert any(each != sorted(each) for each in ids), "ids that do not rise"

@@ -105,7 +105,7 @@ def test_the_clients_and_the_handler_work_in_node(project: Path, nodes: ClusterP
 
 
 async def talk(alice: Page, bob: Page, lines: str, name: str = "alice") -> None:
-    """Both write; both pages show it, also after a reload. lines: the selector of what shows the messages."""
+    """Send from both pages and check that both show the messages, also after a reload. lines: their selector."""
     for page, words in ((alice, "noon?"), (bob, "<b>yes</b>")):
         await page.get_by_role("textbox").fill(words)
         await page.keyboard.press("Enter")

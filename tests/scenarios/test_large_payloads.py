@@ -1,4 +1,4 @@
-"""Forwarded chats: payloads as large as they may be, by every way in and out. Scenario S35."""
+"""Forwarded chats: payloads of the maximum size on every path into and out of the server. Scenario S35."""
 
 import asyncio
 import json
@@ -36,7 +36,7 @@ async def test_a_forwarded_chat_reaches_every_kind_of_client_and_every_list(
     await api.send_each(sender.uid, [client.uid for client in others], FORWARDED, no_persist=False)
     await fence(api, others)
     for client in others:
-        # To the group: by a client, over HTTP, not stored, a command. To the person: one.
+        # The group gets a client's message, an HTTP message, an unstored one and a command. The user gets one message.
         assert [each.payload for each in client.received] == [FORWARDED] * 5, client.kind
     assert [payload_of(each) for each in await api.history(offline, room.id)] == [FORWARDED] * 2
     recents = (await api.conversations(offline, msg_count=20))[room.id]["recents"]
@@ -57,7 +57,7 @@ async def test_a_client_that_reads_slowly_gets_two_large_messages_and_small_ones
     assert [each.payload for each in slow.received] == [FORWARDED, b"small", FORWARDED, b"small"]
 
 
-async def test_a_back_end_is_told_of_a_forwarded_chat(own_server: Callable[..., ServerProcess]) -> None:
+async def test_the_webhook_delivers_a_forwarded_chat(own_server: Callable[..., ServerProcess]) -> None:
     with webhook_receiver() as back_end:
         server = own_server(webhook={"httpAddr": back_end.address})
         server.start()
@@ -69,7 +69,7 @@ async def test_a_back_end_is_told_of_a_forwarded_chat(own_server: Callable[..., 
             assert [payload_of(item) for item in back_end.items(event)] == [FORWARDED]
 
 
-async def test_a_bot_finds_a_history_of_forwarded_chats_that_is_larger_than_an_answer(
+async def test_a_bot_reads_a_history_of_forwarded_chats_that_is_larger_than_one_response(
     own_server: Callable[..., ServerProcess],
 ) -> None:
     server = own_server()
@@ -86,7 +86,7 @@ async def test_a_bot_finds_a_history_of_forwarded_chats_that_is_larger_than_an_a
             assert (await bot.send("alice", PERSON, FORWARDED)).message_seq == 1
 
 
-async def test_an_operator_may_set_a_lower_limit_and_whoever_is_over_it_reads_its_name(
+async def test_an_operator_can_lower_the_limit_and_the_error_names_the_setting(
     own_server: Callable[..., ServerProcess],
 ) -> None:
     server = own_server(wukong={"payloadBytes": "32KiB"})

@@ -1,4 +1,4 @@
-"""Starting and stopping a node: quickly, in order, and with words for the operator when it cannot be."""
+"""Startup and shutdown of a node: fast, orderly, and with a clear error message on failure."""
 
 import asyncio
 import contextlib
@@ -58,7 +58,7 @@ async def test_a_signal_stops_a_busy_node_within_five_seconds(
     assert code == 0, running.log_tail()
     for client in clients:
         await asyncio.wait_for(client.closed.wait(), 30)
-        # A DISCONNECT would be final for clients: they would not come back.
+        # Clients treat a DISCONNECT as final and would not reconnect.
         assert client.kicked is None
         assert client.kind is Kind.TCP or client.close_code in RECONNECT_CODES
     acked = [each for each in outcomes if not isinstance(each, BaseException)]
@@ -70,7 +70,7 @@ async def test_a_signal_stops_a_busy_node_within_five_seconds(
 
 
 async def end(server: ServerProcess) -> float:
-    """SIGTERM, once. Returns the seconds until the process was gone; its exit code is 0."""
+    """Send one SIGTERM and check for exit status 0. Return the seconds until the process exited."""
     started = time.monotonic()
     server.signal(signal.SIGTERM)
     code = await asyncio.to_thread(server.wait, STOP_LIMIT_S)
@@ -79,8 +79,8 @@ async def end(server: ServerProcess) -> float:
     return took_s
 
 
-async def a_dead_websocket(server: ServerProcess) -> asyncio.StreamWriter:
-    """Upgraded, and never heard of again: it does not answer a CLOSE."""
+async def open_dead_websocket(server: ServerProcess) -> asyncio.StreamWriter:
+    """Open a WebSocket that sends nothing after the upgrade and does not reply to a CLOSE."""
     reader, writer = await asyncio.open_connection("127.0.0.1", server.ws_port)
     writer.write(
         b"GET / HTTP/1.1\r\nHost: x\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"
@@ -90,7 +90,7 @@ async def a_dead_websocket(server: ServerProcess) -> asyncio.StreamWriter:
     return writer
 
 
-async def test_a_stop_hands_leaderships_over_first_and_waits_neither_for_slow_requests_nor_for_clients_that_are_gone(
+async def test_a_stop_transfers_leadership_first_and_waits_for_neither_slow_requests_nor_dead_clients(
     tmp_path: Path,
 ) -> None:
     with running_cluster(tmp_path, settings={"wukong": {"slotCount": 6}}, proxied=False) as cluster:
@@ -104,7 +104,7 @@ async def test_a_stop_hands_leaderships_over_first_and_waits_neither_for_slow_re
                     await asyncio.sleep(0.05)
             _, slow = await asyncio.open_connection("127.0.0.1", one.http_port)
             slow.write(b"POST /channel HTTP/1.1\r\nHost: x\r\nContent-Length: 1000\r\n\r\n{")
-            deaf = await a_dead_websocket(one)
+            dead = await open_dead_websocket(one)
             took_s: list[float] = []
 
             async def write() -> None:
@@ -129,11 +129,11 @@ async def test_a_stop_hands_leaderships_over_first_and_waits_neither_for_slow_re
         print(f"node 1 led {led}; the longest of {len(took_s)} writes took {max(took_s):.2f} s")
         assert [each for each in outcomes if not isinstance(each, asyncio.CancelledError)] == []
         slow.close()
-        deaf.close()
+        dead.close()
 
 
-# While a file exists a call does not return, as on a disk or a network volume that is gone: a write to the log; a
-# change that is applied, which holds the loop; the last flush of the store.
+# While a marker file exists, one call blocks as on a lost disk or network volume: a write to the log, applying a
+# change (which blocks the event loop), or the final flush of the store.
 HANGS = {
     "log": "from wukong.raft.wal import Wal as owner; name = 'write'",
     "loop": "from wukong.node.node import Node as owner; name = 'apply'",
@@ -157,7 +157,7 @@ async def test_a_signal_ends_a_node_whose_disk_hangs_within_five_seconds(own_ser
         await asyncio.to_thread(server.start)
         file.touch()
         if hang != "store":
-            with pytest.raises((TimeoutError, urllib.error.URLError)):  # a change that is not answered
+            with pytest.raises((TimeoutError, urllib.error.URLError)):  # a change that gets no response
                 request = f"{server.http_url}/channel", b'{"channel_id":"g","channel_type":2}'
                 await asyncio.to_thread(urllib.request.urlopen, *request, 0.5)
         took_s = await end(server)
@@ -187,21 +187,21 @@ async def test_one_signal_ends_a_node_that_waits_for_others(own_server: Servers)
     await end(server)
 
 
-async def test_a_second_node_on_the_same_data_is_refused_and_the_first_goes_on(
+async def test_a_second_node_on_the_same_data_is_refused_and_the_first_keeps_running(
     running: ServerProcess, own_clients: Clients, tmp_path: Path
 ) -> None:
     other = ServerProcess(tmp_path / "other", {"dataDir": str(running.data_dir)})
     other.launch()
     assert await asyncio.to_thread(other.wait) not in (0, None)
-    told = other.log_tail()
-    assert "in use by another wukong process" in told
-    assert f"pid {running.pid}" in told
-    assert str(running.data_dir) in told
-    assert "Traceback" not in told
-    await speak(running, own_clients)
+    log = other.log_tail()
+    assert "in use by another wukong process" in log
+    assert f"pid {running.pid}" in log
+    assert str(running.data_dir) in log
+    assert "Traceback" not in log
+    await check_delivery(running, own_clients)
 
 
-async def speak(server: ServerProcess, clients: Clients) -> None:
+async def check_delivery(server: ServerProcess, clients: Clients) -> None:
     sender, receiver = await clients.connect_all([unique("a"), unique("b")], to=server)
     async with open_api(server.http_url) as api:
         room = Room(api)
@@ -210,7 +210,7 @@ async def speak(server: ServerProcess, clients: Clients) -> None:
         await room.check([sender, receiver])
 
 
-async def test_a_port_that_is_taken_is_named_and_nothing_is_left_behind(own_server: Servers) -> None:
+async def test_a_port_in_use_is_reported_and_nothing_is_left_behind(own_server: Servers) -> None:
     server = own_server()
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -220,10 +220,10 @@ async def test_a_port_that_is_taken_is_named_and_nothing_is_left_behind(own_serv
             server.settings = {key: scheme + address}
             server.launch()
             assert await asyncio.to_thread(server.wait) not in (0, None)
-            told = server.log_tail()
-            assert f"cannot listen on {address} (key {key})" in told
-            assert "another process" in told
-            assert "Traceback" not in told
-    # The data directory is free again and good.
+            log = server.log_tail()
+            assert f"cannot listen on {address} (key {key})" in log
+            assert "another process" in log
+            assert "Traceback" not in log
+    # The data directory is unlocked and intact.
     server.settings = {}
     await asyncio.to_thread(server.start)

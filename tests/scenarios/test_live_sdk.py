@@ -14,7 +14,7 @@ LIVE = ChannelType.LIVE
 TOKEN = "t" * 32
 
 
-async def test_a_viewer_is_counted_slowed_told_of_reads_last_seen_and_forgotten(
+async def test_a_viewer_is_counted_rate_limited_notified_of_reads_last_seen_and_forgotten(
     own_server: Callable[..., ServerProcess], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("LC_ALL", "C")
@@ -32,7 +32,7 @@ async def test_a_viewer_is_counted_slowed_told_of_reads_last_seen_and_forgotten(
         with pytest.raises(SendRefused, match=r"\(90\): the channel is in slow mode"):
             await ann.send("show", LIVE, "second")
 
-        # Equal commands are not taken for repeats of one message.
+        # Identical commands are not mistaken for retries of one message.
         await admin.send_message("ann", ChannelType.PERSON, "hello", from_uid="ben")
         assert (await anext(ann)).text == "hello"
         for _ in range(2):

@@ -1,4 +1,4 @@
-"""Two of three disks are gone: what the third one holds becomes a new cluster."""
+"""Recovery after two of three disks are lost: the data of the third becomes a new cluster."""
 
 import asyncio
 import random
@@ -15,11 +15,11 @@ from tests.support.http import open_api, payload_of
 from tests.support.server import changed
 
 pytestmark = pytest.mark.timeout(180)
-# Who comes back with an empty disk is let in sooner than in earnest.
+# A node that returns with an empty disk is admitted sooner than in production.
 SOON = changed("wukong.cluster.peer_directory.DUPLICATE_ID_SILENCE_S", 2.0)
 
 
-async def test_everything_that_the_last_disk_holds_is_in_a_new_cluster_of_three(tmp_path: Path) -> None:
+async def test_a_new_cluster_of_three_has_all_data_of_the_last_disk(tmp_path: Path) -> None:
     rng = random.Random(random.random())
     with running_cluster(tmp_path / "old", proxied=False, before=SOON) as old:
         async with open_api(old[1].http_url, old[2].http_url, fence_slots=16) as api:
@@ -29,17 +29,17 @@ async def test_everything_that_the_last_disk_holds_is_in_a_new_cluster_of_three(
             await until(100, load.acknowledged)
             await asyncio.to_thread(old[3].kill)
             shutil.rmtree(old[3].data_dir)
-            # From here on whatever is acknowledged is on both disks that are left.
+            # From here on, every acknowledged write is on both remaining disks.
             await until(len(load.acknowledged) + 300, load.acknowledged)
             old[2].kill()
             acknowledged, added = list(load.acknowledged), list(load.added)
             running.cancel()
             await asyncio.gather(running, return_exceptions=True)
         shutil.rmtree(old[2].data_dir)
-        # They come back empty, and no vote of theirs counts: the survivor says so, and what to do.
+        # The nodes return empty and their votes do not count. The survivor reports this and the remedy.
         old[2].launch()
         old[3].launch()
-        await until_told(old[1], "a majority has lost its data: nodes 2, 3 restarted without it")
+        await until_reported(old[1], "a majority has lost its data: nodes 2, 3 restarted without it")
         old.kill()
     began = time.monotonic()
     backups = tmp_path / "backups"
@@ -64,7 +64,7 @@ async def test_everything_that_the_last_disk_holds_is_in_a_new_cluster_of_three(
         new.close()
 
 
-async def until_told(node: NodeProcess, text: str) -> None:
+async def until_reported(node: NodeProcess, text: str) -> None:
     async with asyncio.timeout(90):
         while True:
             status = await asyncio.to_thread(node.ask, "/cluster/status")

@@ -25,7 +25,7 @@ async def outcome(client: Client, room: str) -> int:
 
 
 @pytest.mark.parametrize("deployment", [THREE], indirect=True)
-async def test_what_is_sent_after_the_answer_to_a_ban_is_refused_on_every_node(api: Api, clients: Clients) -> None:
+async def test_every_node_refuses_messages_sent_after_a_ban_is_confirmed(api: Api, clients: Clients) -> None:
     troll, room = unique("troll"), unique("room")
     sessions = [await clients.connect(troll, Kind.TCP, device_flag=flag) for flag in range(3)]
     for session in sessions:
@@ -34,7 +34,7 @@ async def test_what_is_sent_after_the_answer_to_a_ban_is_refused_on_every_node(a
     assert [await outcome(each, room) for each in sessions] == [SUCCESS] * 3
     await api.post("/user/ban", {"uid": troll, "seconds": 2, "why": "spam", "by": "carol"})
     banned_at = time.monotonic()
-    # Sockets stay open for a moment, so that clients read why.
+    # Sockets stay open for a moment, so that clients can read the reason.
     assert SUCCESS not in await asyncio.gather(*(outcome(each, room) for each in sessions))
     await asyncio.gather(*(each.closed.wait() for each in sessions))
     assert [each.kicked.reason for each in sessions if each.kicked] == ["banned"] * 3
@@ -48,7 +48,7 @@ async def test_what_is_sent_after_the_answer_to_a_ban_is_refused_on_every_node(a
     assert await outcome(again, room) in (SUCCESS, SEND_BAN), "another slot may take some ms longer"
 
 
-async def test_a_signed_token_logs_in_and_its_end_ends_the_session(
+async def test_a_signed_token_logs_in_and_its_expiry_ends_the_session(
     own_server: Callable[..., ServerProcess], own_clients: Clients
 ) -> None:
     server = own_server(tokenAuthOn=True, wukong={"tokenSecret": SECRET})
@@ -67,15 +67,15 @@ async def test_a_signed_token_logs_in_and_its_end_ends_the_session(
         short = await own_clients.connect("alice", Kind.WS, to=server, token=token(5))
         short.leaving = True
         await asyncio.wait_for(short.closed.wait(), 60)
-        assert short.kicked is None and short.close_code == 1013, "its SDK comes again"
+        assert short.kicked is None and short.close_code == 1013, "an SDK reconnects after this code"
         assert not lasting.closed.is_set()
-        # Those of /user/token go on beside them.
+        # Tokens from /user/token still work.
         await api.post("/user/token", {"uid": "bob", "token": "of bob"})
         await own_clients.connect("bob", Kind.TCP, to=server, token="of bob")
     assert "login of alice from 127.0.0.1 refused: " in server.log_path.read_text()
 
 
-async def test_a_flood_is_slowed_and_others_are_not(
+async def test_a_flooding_user_is_rate_limited_and_others_are_not(
     own_server: Callable[..., ServerProcess], own_clients: Clients
 ) -> None:
     server = own_server(wukong={"sendsPerSecond": 20})

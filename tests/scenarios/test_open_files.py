@@ -1,4 +1,4 @@
-"""More connections than the process may open files: who is in goes on, the others are refused and counted."""
+"""The open file limit: existing connections keep working, and new ones are refused and counted."""
 
 import asyncio
 import os
@@ -37,8 +37,8 @@ def refused(server: ServerProcess, name: str) -> float:
     return float(found[1])
 
 
-async def comes_in(server: ServerProcess, uid: str) -> Client:
-    """Tries again, as clients do: the server may have more ends of connections to hear of."""
+async def connect_with_retries(server: ServerProcess, uid: str) -> Client:
+    """Retry as clients do, because the server may not have handled all closed connections yet."""
     async with asyncio.timeout(60):
         while True:
             late = Client(uid, Kind.TCP)
@@ -74,11 +74,11 @@ def listening(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Server
 
 
 @pytest.mark.parametrize("where", COUNTED)
-async def test_more_connections_than_files_are_refused_and_those_who_are_in_go_on(
+async def test_connections_over_the_file_limit_are_refused_and_existing_ones_keep_working(
     listening: tuple[ServerProcess, dict[str, int]], where: str
 ) -> None:
     server, ports = listening
-    ann, bob = await comes_in(server, "ann"), await comes_in(server, "bob")
+    ann, bob = await connect_with_retries(server, "ann"), await connect_with_retries(server, "bob")
     before = await asyncio.to_thread(refused, server, COUNTED[where])
     with ExitStack() as held:
         address = "127.0.0.1", ports[where]
@@ -90,11 +90,11 @@ async def test_more_connections_than_files_are_refused_and_those_who_are_in_go_o
             await bob.until_received(sent + 1)
         assert await asyncio.to_thread(refused, server, COUNTED[where]) - before > CONNECTIONS - FILES
         assert len(os.listdir(f"/proc/{server.pid}/fd")) < FILES
-    for each in (ann, bob, await comes_in(server, "late")):
+    for each in (ann, bob, await connect_with_retries(server, "late")):
         await each.close()
 
 
-async def test_a_server_that_can_open_no_file_for_its_log_ends_with_the_reason_and_has_lost_nothing(
+async def test_a_server_that_cannot_open_a_log_file_exits_with_the_reason_and_loses_nothing(
     tmp_path: Path,
 ) -> None:
     server = ServerProcess(tmp_path, {"wukong": {"walSegmentBytes": "1MiB"}})

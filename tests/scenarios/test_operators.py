@@ -1,4 +1,4 @@
-"""What operators see and do at one node concerns all: connections are shown, kicked and removed wherever they are."""
+"""Operator routes cover the whole cluster: any node shows, kicks and removes the connections of any other."""
 
 import asyncio
 import time
@@ -28,13 +28,13 @@ async def test_a_connection_is_shown_kicked_and_removed_by_any_node(
             rows.append(row)
             assert (row["uid"], row["node_id"], row["ip"], row["device"]) == (client.uid, home, "127.0.0.1", "Web(从)")
             assert (await api.get("/connz", node_id=home % 3 + 1, uid=client.uid))["connections"] == []
-        figures = await api.get("/varz", node_id=home, show="conn", conn_limit=1000)
-        assert (figures["server_id"], figures["tcp_addr"]) == (str(home), f"127.0.0.1:{cluster[home].tcp_port}")
-        assert kicked.uid in {row["uid"] for row in figures["conns"]}
+        varz = await api.get("/varz", node_id=home, show="conn", conn_limit=1000)
+        assert (varz["server_id"], varz["tcp_addr"]) == (str(home), f"127.0.0.1:{cluster[home].tcp_port}")
+        assert kicked.uid in {row["uid"] for row in varz["conns"]}
         with pytest.raises(ApiError, match="节点不存在"):
             await api.get("/connz", node_id=9)
 
-        # Somebody else's connection under that number stays.
+        # Another user's connection with that id stays open.
         body = {"uid": kicked.uid, "conn_id": rows[0]["id"], "node_id": home}
         assert await api.post("/conn/kick", {**body, "uid": removed.uid}) == GOOD
         began = time.monotonic()
@@ -48,7 +48,7 @@ async def test_a_connection_is_shown_kicked_and_removed_by_any_node(
         assert await api.post("/conn/remove", body) == GOOD
         await asyncio.wait_for(removed.closed.wait(), 60)
         assert removed.kicked is None
-        # Both are gone, as soon as the log has heard of it; that is no fault, but a node that is not there is.
+        # Both connections are gone once the log records it. A missing connection is no error, but an unknown node is.
         async with asyncio.timeout(60):
             while await api.online([kicked.uid, removed.uid]):
                 await asyncio.sleep(0.02)
@@ -61,7 +61,7 @@ async def test_every_node_shows_the_same_nodes_and_leaders(cluster: ClusterProce
     for asked in cluster:
         async with open_api(asked.http_url) as api:
             leaders: dict[int, int] = {}
-            while leaders != (led := await asyncio.to_thread(cluster.wait_leaders)):  # one may move meanwhile
+            while leaders != (led := await asyncio.to_thread(cluster.wait_leaders)):  # a leader may move meanwhile
                 leaders = led
                 nodes = (await api.get("/cluster/nodes"))["data"]
                 slots = (await api.get("/cluster/allslot"))["data"]

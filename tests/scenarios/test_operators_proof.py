@@ -1,5 +1,7 @@
-"""Who is an operator: whoever has a secret, and nobody for where they stand. A real server without managerToken, behind
-what people put in front of one."""
+"""Operator authentication: only a secret grants access, never the caller's address.
+
+The tests run a real server without managerToken behind the usual kinds of proxy.
+"""
 
 import asyncio
 import re
@@ -41,12 +43,14 @@ FOR_OPERATORS = [
     ("POST", "/manager/link", {}),
     ("GET", "/message/explain?channel_id=lunch&message_seq=1", None),
 ]
-"""Every route that changes, copies or shows more than a back end of WuKongIM is used to."""
+"""Every route that changes, copies or shows more than the back end API of WuKongIM does."""
 
 
 class Relay:
-    """Passes bytes on as HAProxy in TCP mode, kubectl port-forward and ssh -L do. seen: what callers sent. host:
-    written in place of the callers' Host, as nginx does it with a plain proxy_pass."""
+    """A TCP relay, like HAProxy in TCP mode, kubectl port-forward or ssh -L.
+
+    seen: the bytes that callers sent. host: replaces their Host header, as nginx does with a plain proxy_pass.
+    """
 
     def __init__(self, port: int, host: str = "") -> None:
         self.seen = bytearray()
@@ -60,7 +64,7 @@ class Relay:
         return f"http://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
 
     async def stop(self) -> None:
-        """When callers have gone."""
+        """Stop once all callers have disconnected."""
         self._server.close()
         await self._server.wait_closed()
         for writer in self._writers:
@@ -109,21 +113,21 @@ async def behind(port: int, proxy: str) -> AsyncIterator[tuple[Relay, str, aioht
 
 
 async def wukong(*arguments: str) -> tuple[int, str]:
-    """Exit status and all it says."""
+    """Run a command and return its exit status and all output."""
     done = await asyncio.to_thread(CliRunner().invoke, app, arguments)
     return done.exit_code, done.output
 
 
 async def status_of(request) -> int:
-    """Closes the response: one whose body is still on its way would fail a later test when it is collected."""
+    """Return the status and close the response. An open one would fail a later test when it is garbage collected."""
     async with request as answer:
         return answer.status
 
 
 @pytest.mark.parametrize("proxy", ["tcp", "nginx", "upstream"])
-async def test_behind_a_proxy_nobody_is_an_operator(ports: Ports, proxy: str) -> None:
+async def test_a_caller_behind_a_proxy_is_not_an_operator(ports: Ports, proxy: str) -> None:
     async with behind(ports.api, proxy) as (_, url, http):
-        # A back end goes on as it is used to.
+        # The routes for back ends still work.
         body = {**GROUP, "subscribers": ["alice", "bob"]}
         assert await status_of(http.post(f"{url}/channel", json=body)) == 200
         for method, path, wanted in FOR_OPERATORS:
@@ -145,7 +149,7 @@ async def test_behind_a_proxy_nobody_is_an_operator(ports: Ports, proxy: str) ->
             assert await status_of(http.post(url + path, json=body, headers=headers)) == 401, path
 
 
-async def test_the_command_line_proves_itself_on_the_machine_and_tells_its_secret_to_nobody_else(
+async def test_the_local_command_line_authenticates_and_never_sends_its_secret_elsewhere(
     ports: Ports, tmp_path: Path
 ) -> None:
     secret = (ports.server.data_dir / "operator.token").read_text()
@@ -157,22 +161,22 @@ async def test_the_command_line_proves_itself_on_the_machine_and_tells_its_secre
         ("console",),
     ]
     for command in commands:
-        status, said = await wukong(*command, "--api", ports.server.http_url)
-        assert status == 0, said
-        assert secret not in said
+        status, printed = await wukong(*command, "--api", ports.server.http_url)
+        assert status == 0, printed
+        assert secret not in printed
     async with behind(ports.api, "tcp") as (relay, url, _):
         for command in commands:
-            status, said = await wukong(*command, "--api", url)
-            assert status == 1, said
-            assert "call this where the server itself runs" in said and "--token" in said
+            status, printed = await wukong(*command, "--api", url)
+            assert status == 1, printed
+            assert "call this where the server itself runs" in printed and "--token" in printed
         assert b"POST /cluster/transfer" in relay.seen
         assert secret.encode() not in relay.seen
-        # Whoever has it may say it.
-        status, said = await wukong("retention", "run", "--api", url, "--token", secret)
-        assert status == 0, said
+        # A caller that has the secret may send it directly.
+        status, printed = await wukong("retention", "run", "--api", url, "--token", secret)
+        assert status == 0, printed
 
 
-async def test_the_secret_of_the_machine_does_beside_a_manager_token_and_after_a_restart(
+async def test_the_local_secret_works_beside_a_manager_token_and_after_a_restart(
     own_server: Callable[..., ServerProcess],
 ) -> None:
     server = own_server(managerToken="a-manager-s-token")
@@ -180,8 +184,8 @@ async def test_the_secret_of_the_machine_does_beside_a_manager_token_and_after_a
     secret = (server.data_dir / "operator.token").read_text()
     for _ in range(2):
         for command in (("cluster", "status"), ("channel", "create", "tea", "alice"), ("top", "--once")):
-            status, said = await wukong(*command, "--api", server.http_url)
-            assert status == 0, said
+            status, printed = await wukong(*command, "--api", server.http_url)
+            assert status == 0, printed
         assert (server.data_dir / "operator.token").read_text() == secret
         assert await asyncio.to_thread(server.stop) == 0
         await asyncio.to_thread(server.start)

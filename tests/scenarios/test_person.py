@@ -1,5 +1,4 @@
-"""What operators are told of one person, by the API and at the console: logins, also before a crash, refused ones
-with the reason, and what did not arrive."""
+"""The report on one user in the API and the console: logins, refused logins with reasons, and undelivered messages."""
 
 from collections.abc import Callable
 
@@ -16,7 +15,7 @@ from wukong.client import LoginRefused, connect
 TOKEN = "an-operator-s-token"
 
 
-async def test_logins_are_remembered_through_a_crash_and_refused_ones_with_the_reason(
+async def test_logins_survive_a_crash_and_refused_ones_are_recorded_with_the_reason(
     own_server: Callable[..., ServerProcess],
 ) -> None:
     server = own_server(managerToken=TOKEN, tokenAuthOn=True)
@@ -31,26 +30,26 @@ async def test_logins_are_remembered_through_a_crash_and_refused_ones_with_the_r
         async with connect(address, "alice", token="right", device_id="first"):
             pass
         async with connect(address, "alice", token="right", device_id="second"):
-            # What was asked for is on disk.
+            # Records that were queried are on disk.
             assert len((await api.get("/user/logins?uid=alice"))["logins"]) == 3
             server.kill()
         server.start()
         address = f"127.0.0.1:{server.tcp_port}"
         async with connect(address, "alice", token="right", device_id="third"):
             api = Api(server.http_url, session)
-            told = await api.get("/user/logins?uid=alice")
-    assert told["silent"] == []
-    found = [(each["device_id"], each["refused"], each["why"], each["ended_ms"] > 0) for each in told["logins"]]
+            report = await api.get("/user/logins?uid=alice")
+    assert report["silent"] == []
+    found = [(each["device_id"], each["refused"], each["why"], each["ended_ms"] > 0) for each in report["logins"]]
     assert found[:3] == [
         ("third", False, "", False),
         ("second", False, "node_ended", True),
         ("first", False, "client_closed", True),
     ]
     assert found[3][1:] == (True, "not the token that was set last for device_flag 0", False)
-    assert {each["address"] for each in told["logins"]} == {"127.0.0.1"}
+    assert {each["address"] for each in report["logins"]} == {"127.0.0.1"}
 
 
-async def test_somebody_who_looks_after_users_finds_a_person_and_what_did_not_arrive(
+async def test_a_support_operator_finds_a_user_and_their_undelivered_messages(
     own_server: Callable[..., ServerProcess], browser: Browser
 ) -> None:
     (port,) = free_ports(1)

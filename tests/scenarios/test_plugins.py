@@ -25,14 +25,14 @@ def stored(cluster: ClusterProcesses, node: int, no: str) -> list[str]:
     return [line.split()[-1] for line in lines if line.startswith("stored")]
 
 
-def heard_of(cluster: ClusterProcesses, no: str, *nodes: int) -> set[str]:
-    """Channels from which the plugin was told of a message, on any of these nodes."""
+def notified_channels(cluster: ClusterProcesses, no: str, *nodes: int) -> set[str]:
+    """Return the channels of the messages that the plugin received on any of these nodes."""
     lines = [line for node in nodes for line in recorded_lines(cluster[node].directory / "plugins", no)]
     return {line.split()[1] for line in lines if line.startswith("stored")}
 
 
 @pytest.mark.timeout(300)
-async def test_plugins_of_a_cluster_are_told_of_every_message_though_a_node_is_killed(tmp_path: Path) -> None:
+async def test_plugins_of_a_cluster_receive_every_message_although_a_node_is_killed(tmp_path: Path) -> None:
     for node in (1, 2, 3):
         folder = tmp_path / f"node-{node}" / "plugins"
         install_fake_plugin(folder, "once")
@@ -45,10 +45,12 @@ async def test_plugins_of_a_cluster_are_told_of_every_message_though_a_node_is_k
             for room in rooms:
                 await api.create(room, ["alice"])
 
-            # Each of them has to be known to every slot, and the rooms lie in several; then nothing is missed.
+            # The rooms lie in several slots, and no message is missed only once every slot has registered each plugin.
             for node in (1, 2, 3):
                 probing = 0
-                while not {*rooms} <= heard_of(cluster, INDEX, node) & heard_of(cluster, "once", 1, 2, 3):
+                while not {*rooms} <= notified_channels(cluster, INDEX, node) & notified_channels(
+                    cluster, "once", 1, 2, 3
+                ):
                     for room in rooms:
                         await api.send("alice", room, f"probe-{probing}".encode())
                     probing += 1

@@ -1,4 +1,4 @@
-"""A back end that is asked before messages are stored: it changes and refuses them, fails, hangs, and is killed."""
+"""Pre-send hooks with a back end that changes and refuses messages, fails, hangs, and is killed."""
 
 import asyncio
 import os
@@ -18,7 +18,7 @@ from wukong.pre_send_hooks.hook import FAILURES_LIMIT_COUNT
 
 Servers = Callable[..., ServerProcess]
 CHECKED_MESSAGES = int(os.environ.get("CHECKED_MESSAGES", "1000"))
-# A back end that failed is asked again sooner than in earnest.
+# A failed hook is retried sooner than in production.
 SOON = changed("wukong.pre_send_hooks.hook.PAUSE_S", 0.2)
 
 
@@ -55,10 +55,10 @@ async def test_messages_of_every_kind_of_client_are_checked(
         assert [message.payload for message in reader.of(room)] == [b"good", b"***"] * len(members)
         assert {asked.body["channel_id"] for asked in back_end.asked} == {room, "reader"}, "as the sender wrote it"
         await api.send("u0", room, b"worse")
-        assert len(back_end.asked) == 4 * len(members), "the API's own messages are not asked about"
+        assert len(back_end.asked) == 4 * len(members), "messages of the API skip the hook"
 
 
-async def test_messages_of_the_api_are_checked_where_that_is_wanted(own_server: Servers, back_end: Checker) -> None:
+async def test_messages_of_the_api_are_checked_if_configured(own_server: Servers, back_end: Checker) -> None:
     back_end.answer = judge
     server = await started(own_server, {"url": back_end.url, "from": "all"})
     async with open_api(server.http_url) as api:
@@ -80,7 +80,7 @@ async def test_messages_of_the_api_are_checked_where_that_is_wanted(own_server: 
         assert (await api.post("/message/send", command))["data"]["reason"] == 13
 
 
-async def test_a_back_end_that_sends_messages_itself_is_not_asked_about_them(
+async def test_the_hook_is_not_called_for_messages_that_its_back_end_sends(
     own_server: Servers, back_end: Checker
 ) -> None:
     server = await started(own_server, {"url": back_end.url, "from": "all", "timeout": "20s"})
@@ -101,7 +101,9 @@ async def test_a_back_end_that_sends_messages_itself_is_not_asked_about_them(
         assert len(back_end.asked) == 1
 
 
-async def test_a_back_end_that_hangs_costs_its_limit_and_then_nothing(own_server: Servers, back_end: Checker) -> None:
+async def test_a_hanging_hook_delays_messages_by_its_timeout_and_is_then_skipped(
+    own_server: Servers, back_end: Checker
+) -> None:
     back_end.answer = back_end.hang
     server = await started(own_server, {"url": back_end.url, "timeout": "300ms"})
     async with open_api(server.http_url) as api, open_clients(server) as clients:
@@ -109,13 +111,15 @@ async def test_a_back_end_that_hangs_costs_its_limit_and_then_nothing(own_server
         alice = await clients.connect("alice")
         first = await asyncio.gather(*(alice.send("room", b"%d" % n) for n in range(20)))
         asked = len(back_end.asked)
-        assert asked > FAILURES_LIMIT_COUNT, "they are asked about at once"
+        assert asked > FAILURES_LIMIT_COUNT, "the hook requests are concurrent"
         then = [await alice.send("room", b"%d" % n) for n in range(20)]
         assert {ack.reason_code for ack in (*first, *then)} == {SUCCESS}
         assert len(back_end.asked) == asked
 
 
-async def test_what_must_be_checked_comes_again_until_it_is(own_server: Servers, back_end: Checker) -> None:
+async def test_a_message_that_requires_a_check_is_retried_until_it_is_checked(
+    own_server: Servers, back_end: Checker
+) -> None:
     server = await started(own_server, {"url": back_end.url, "timeout": "5s", "onFailure": "refuse"})
     async with open_api(server.http_url) as api, open_clients(server) as clients:
         await api.create("room", ["alice"])
@@ -129,7 +133,7 @@ async def test_what_must_be_checked_comes_again_until_it_is(own_server: Servers,
         assert (await again.send("room", b"1", client_msg_no="n1")).message_seq == 1
 
 
-async def test_a_running_server_takes_another_back_end_over(own_server: Servers, back_end: Checker) -> None:
+async def test_a_running_server_switches_to_another_hook(own_server: Servers, back_end: Checker) -> None:
     server = await started(own_server)
     async with open_api(server.http_url) as api, open_clients(server) as clients:
         await api.create("room", ["alice"])
@@ -147,9 +151,9 @@ async def test_a_running_server_takes_another_back_end_over(own_server: Servers,
 PEOPLE = 100
 
 
-class Talker:
-    """Somebody who sends texts in order and repeats some SENDs at random; on a new connection everything that has no
-    answer comes again, in order, as SDKs do it."""
+class Sender:
+    """A client that sends texts in order and repeats random SENDs. Like an SDK, it resends all unacknowledged messages
+    in order after a reconnect."""
 
     def __init__(self, uid: str, room: str, clients: Clients, chance: random.Random) -> None:
         self.uid = uid
@@ -157,7 +161,7 @@ class Talker:
         self._clients = clients
         self._chance = chance
 
-    async def say(self, count: int) -> None:
+    async def send_texts(self, count: int) -> None:
         waiting = list(range(count))
         while waiting:
             client = await self._clients.connect(self.uid)
@@ -182,7 +186,7 @@ class Talker:
 
 
 @pytest.mark.timeout(900)
-async def test_all_messages_come_in_order_and_none_twice_whatever_becomes_of_the_back_end(
+async def test_all_messages_arrive_once_and_in_order_however_the_hook_fails(
     own_server: Servers, back_end: Checker
 ) -> None:
     count = CHECKED_MESSAGES
@@ -193,11 +197,11 @@ async def test_all_messages_come_in_order_and_none_twice_whatever_becomes_of_the
 
     async def change_half(asked: Asked) -> Answered:
         await asyncio.sleep(chance.uniform(0.005, 0.05))
-        # Each time another one, like a date.
+        # The result differs on each call, as a timestamp would.
         return stored_instead(asked.payload + b" %d" % next(numbers)) if chance.random() < 0.5 else Answered()
 
-    async def trouble() -> None:
-        """After every tenth part of the questions."""
+    async def inject_faults() -> None:
+        """Disturb the back end after each tenth of the hook requests."""
         for n in range(1, 10):
             while len(back_end.asked) < n * count // 10:
                 await asyncio.sleep(0.01)
@@ -215,11 +219,11 @@ async def test_all_messages_come_in_order_and_none_twice_whatever_becomes_of_the
     async with open_api(server.http_url) as api, open_clients(server, kinds=[*Kind]) as clients:
         people = [f"u{n}" for n in range(PEOPLE)]
         await api.create("room", people)
-        troubling = asyncio.ensure_future(trouble())
-        await asyncio.gather(*(Talker(uid, "room", clients, chance).say(count // PEOPLE) for uid in people))
-        await troubling
-        said: dict[str, list[int]] = {uid: [] for uid in people}
+        injecting = asyncio.ensure_future(inject_faults())
+        await asyncio.gather(*(Sender(uid, "room", clients, chance).send_texts(count // PEOPLE) for uid in people))
+        await injecting
+        stored: dict[str, list[int]] = {uid: [] for uid in people}
         for message in await api.history("u0", "room"):
             uid, n, *_ = payload_of(message).decode().split()
-            said[uid].append(int(n))
-        assert said == {uid: list(range(count // PEOPLE)) for uid in people}
+            stored[uid].append(int(n))
+        assert stored == {uid: list(range(count // PEOPLE)) for uid in people}

@@ -1,4 +1,4 @@
-"""Problems caused in a running cluster: its nodes name each in their status, in the same words."""
+"""Problems caused in a running cluster: its nodes report each in their status, with the same text."""
 
 import asyncio
 import contextlib
@@ -77,7 +77,7 @@ async def until(is_true: Callable[[], bool]) -> None:
             await asyncio.sleep(0.1)
 
 
-async def test_a_node_that_others_cannot_connect_to_is_told_from_one_that_is_down(
+async def test_a_node_that_others_cannot_connect_to_is_distinguished_from_one_that_is_down(
     faulty: Faulty, clients: Clients
 ) -> None:
     nodes = faulty.nodes
@@ -123,7 +123,7 @@ async def test_leaders_leave_a_node_whose_disk_is_slow(faulty: Faulty) -> None:
         writing.cancel()
 
 
-async def test_clients_that_are_refused_for_want_of_files_are_reported(faulty: Faulty, clients: Clients) -> None:
+async def test_clients_that_are_refused_at_the_file_limit_are_reported(faulty: Faulty, clients: Clients) -> None:
     node = faulty.nodes[2]
     limits = resource.prlimit(node.pid, resource.RLIMIT_NOFILE)
     assert "files" not in problems(node)

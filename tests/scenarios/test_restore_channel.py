@@ -27,13 +27,13 @@ async def chats(api: Api) -> list[dict[str, Any]]:
     return [await api.conversations(uid) for uid in MEMBERS]
 
 
-def told_since(back_end: WebhookReceiver, count: int) -> list[bytes]:
-    """Messages that the back end was told of behind so many requests."""
+def notified_since(back_end: WebhookReceiver, count: int) -> list[bytes]:
+    """Return the messages in the webhook requests after the given number of requests."""
     later = [request for request in back_end.requests[count:] if request.event == "msg.notify"]
     return [payload_of(item) for request in later for item in request.items]
 
 
-async def test_what_was_deleted_is_back_and_nobody_is_told_again(tmp_path: Path) -> None:
+async def test_deleted_messages_are_restored_without_new_notifications(tmp_path: Path) -> None:
     back_end = WebhookReceiver()
     settings = {"webhook": {"httpAddr": back_end.address}}
     with running_cluster(tmp_path / "cluster", settings=settings, proxied=False) as cluster:
@@ -58,8 +58,8 @@ async def test_what_was_deleted_is_back_and_nobody_is_told_again(tmp_path: Path)
             assert await history(api) == before[-1:]
             async with open_clients(*cluster) as clients:
                 bob = await clients.connect("bob", to=cluster[1])
-                assert back_end.wait(lambda: b"after the backup" in told_since(back_end, 0))
-                told = len(back_end.requests)
+                assert back_end.wait(lambda: b"after the backup" in notified_since(back_end, 0))
+                request_count = len(back_end.requests)
                 made = await wukong(
                     "restore", tmp_path / "backups", "--channel", "lunch", "--type", "group", "--api", url
                 )
@@ -80,9 +80,9 @@ async def test_what_was_deleted_is_back_and_nobody_is_told_again(tmp_path: Path)
                 assert (await history(api))[-1][0] == 103
                 await bob.until_received(1, 30)
                 assert [each.payload for each in bob.received] == [b"the next one"]
-            assert back_end.wait(lambda: told_since(back_end, told) == [b"the next one"])
-        code, _, said = await asyncio.to_thread(
+            assert back_end.wait(lambda: notified_since(back_end, request_count) == [b"the next one"])
+        code, _, errors = await asyncio.to_thread(
             run_wukong, "restore", tmp_path / "backups", "--channel", "lunch", "--type", "topic", "--api", url
         )
-        assert (code, "never had a message" in said) == (1, True)
+        assert (code, "never had a message" in errors) == (1, True)
     back_end.close()

@@ -1,4 +1,4 @@
-"""Messages that are kept for a while only, on real servers: what goes, what stays, and that the disk comes back."""
+"""Message retention on real servers: which messages are deleted, which stay, and that disk space is freed."""
 
 import asyncio
 import json
@@ -22,7 +22,7 @@ DEADLINE_S = 60.0
 
 
 async def write(api: Api, first: int, last: int, *, uid: str = "alice") -> None:
-    """Messages that do not compress, so that the disk tells how many there are."""
+    """Send incompressible messages, so that disk usage reflects their number."""
 
     async def one(seq: int) -> None:
         payload = b64encode(os.urandom(PAYLOAD_BYTES)).decode()
@@ -53,17 +53,17 @@ async def chat_of(api: Api, uid: str) -> dict[str, Any]:
 
 
 def store_bytes(server: ServerProcess) -> int:
-    """What the store takes on the disk, its own log included. The replicated log has a bound of its own."""
+    """Return the disk usage of the store, including its own log. The replicated log has a separate limit."""
     return sum(path.stat().st_size for path in (server.data_dir / "store").rglob("*") if path.is_file())
 
 
-async def is_missing(answer: Awaitable[Any]) -> None:
+async def check_missing(answer: Awaitable[Any]) -> None:
     with pytest.raises(ApiError, match=r'HTTP 200 \{"status":404\}'):
         await answer
 
 
 @pytest.mark.timeout(180)
-async def test_old_messages_go_with_their_disk_and_everything_else_stays_right(tmp_path: Path) -> None:
+async def test_deleting_old_messages_frees_disk_space_and_leaves_other_state_correct(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path / "node")
     await asyncio.to_thread(server.start)
     try:
@@ -78,7 +78,7 @@ async def test_old_messages_go_with_their_disk_and_everything_else_stays_right(t
             first = COUNT - 99
             await check(api, first, number)
             await until(lambda: store_bytes(server) < COUNT * PAYLOAD_BYTES // 10)
-        # After a restart all is as it was.
+        # A restart changes nothing.
         assert await asyncio.to_thread(server.stop) == 0
         server.settings = {"wukong": {"retentionInterval": "1s"}}
         await asyncio.to_thread(server.start)
@@ -86,7 +86,7 @@ async def test_old_messages_go_with_their_disk_and_everything_else_stays_right(t
             await check(api, first, number)
             await write(api, COUNT + 1, COUNT + 1)
             assert (await chat_of(api, "bob"))["unread"] == 51
-            # Now it is carried out without being asked.
+            # Now retention runs without a request.
             async with asyncio.timeout(DEADLINE_S):
                 while (await api.get("/retention", **GROUP))["first_seq"] != first + 1:
                     await asyncio.sleep(0.1)
@@ -98,11 +98,11 @@ async def test_old_messages_go_with_their_disk_and_everything_else_stays_right(t
 
 async def check(api: Api, first: int, retired: dict[str, Any]) -> None:
     assert (await page(api, 0, 0, limit=10, newer=False)) == (list(range(COUNT - 9, COUNT + 1)), 1)
-    # Towards older it ends where the channel begins, without an empty page that says more.
+    # Paging backwards ends at the channel's first message, without an empty page that indicates more.
     assert (await page(api, first + 3, 0, limit=10, newer=False)) == (list(range(first, first + 4)), 0)
     assert (await page(api, first - 1, 0, limit=10, newer=False)) == ([], 0)
     assert (await page(api, 20, 5, limit=10, newer=False)) == ([], 0)
-    # Towards newer a start before that begins there.
+    # Paging forwards from an earlier seq starts at that message.
     assert (await page(api, 1, 0, limit=10, newer=True)) == (list(range(first, first + 10)), 1)
     assert (await page(api, 1, 50, limit=10, newer=True)) == ([], 0)
     assert (await api.get("/channel/max_message_seq", **GROUP))["message_seq"] == COUNT
@@ -110,13 +110,13 @@ async def check(api: Api, first: int, retired: dict[str, Any]) -> None:
         "message_seq"
     ] == first
     for key in ("message_id", "client_msg_no"):
-        await is_missing(api.post("/message", {**GROUP, "login_uid": "bob", key: retired[key]}))
+        await check_missing(api.post("/message", {**GROUP, "login_uid": "bob", key: retired[key]}))
     chat = await chat_of(api, "bob")
     assert (chat["unread"], chat["last_msg_seq"], chat["readed_to_msg_seq"]) == (50, COUNT, COUNT - 50)
 
 
 @pytest.mark.timeout(180)
-async def test_every_node_lets_go_and_what_a_user_wrote_is_unreadable_on_each(tmp_path: Path) -> None:
+async def test_every_node_deletes_and_the_messages_of_a_user_are_unreadable_on_each(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", 3) as cluster:
         async with open_api(cluster[1].http_url) as api:
             await api.post("/channel", {**GROUP, "subscribers": ["alice", "bob"]})
@@ -127,7 +127,7 @@ async def test_every_node_lets_go_and_what_a_user_wrote_is_unreadable_on_each(tm
             assert await api.post("/erase", {"uid": "alice"}) == {"erased": 6, "cursor": ""}
             assert await api.post("/erase", {"uid": "alice"}) == {"erased": 0, "cursor": ""}
         for node in cluster:
-            # Also where nobody asked, and the slot is not led.
+            # This includes nodes that got no request and do not lead the slot.
             await until(lambda node=node: store_bytes(node) < 200 * PAYLOAD_BYTES)  # type: ignore[misc]
             async with open_api(node.http_url) as api:
                 body = {**GROUP, "login_uid": "bob", "limit": 100}
@@ -139,6 +139,6 @@ async def test_every_node_lets_go_and_what_a_user_wrote_is_unreadable_on_each(tm
                         assert (json.loads(payload), message["client_msg_no"]) == ({"type": 0}, "")
                     else:
                         assert len(payload) == PAYLOAD_BYTES
-                standing = await api.get("/retention", **GROUP)
-                assert (standing["first_seq"], standing["policy"]["count"]) == (595, 8)
+                retention = await api.get("/retention", **GROUP)
+                assert (retention["first_seq"], retention["policy"]["count"]) == (595, 8)
         assert cluster.complaints() == []

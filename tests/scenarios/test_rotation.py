@@ -1,5 +1,7 @@
-"""Secrets, tokens and addresses of a cluster are changed as docs/security.md and docs/cluster.md say, while a back end
-sends 50 messages a second and people listen: no call fails, and nobody is logged out but by the restart of their node.
+"""Rotation of a cluster's secrets, tokens and addresses, following docs/security.md and docs/cluster.md.
+
+Meanwhile a back end sends 50 messages a second to connected clients. No request fails, and a client is disconnected
+only when its node restarts.
 """
 
 import asyncio
@@ -24,7 +26,7 @@ RELOADED = "configuration reloaded: "
 
 
 class BackEnd:
-    """Sends through these nodes in turns, with this token. taken_s: how long each call took."""
+    """A back end that sends through the nodes in turn. taken_s: the duration of each request."""
 
     def __init__(self, nodes: Iterable[NodeProcess], token: str) -> None:
         self.nodes = list(nodes)
@@ -78,7 +80,7 @@ async def reload(cluster: ClusterProcesses, changes: dict[str, Any]) -> None:
 
 
 async def move(node: NodeProcess) -> None:
-    """To another port, which only its own file names."""
+    """Move a node to another port, changing only its own configuration file."""
     assert await asyncio.to_thread(node.stop) == 0
     (node.cluster_port,) = free_ports(1)
     address = f"127.0.0.1:{node.cluster_port}"
@@ -87,7 +89,7 @@ async def move(node: NodeProcess) -> None:
 
 
 @pytest.mark.timeout(300)
-async def test_secrets_tokens_and_addresses_change_while_everybody_goes_on(tmp_path: Path) -> None:
+async def test_secrets_tokens_and_addresses_change_without_interrupting_traffic(tmp_path: Path) -> None:
     settings = {"managerToken": OLD, "wukong": {"slotCount": 4}}
     with running_cluster(tmp_path, settings=settings, secret=OLD, proxied=False) as cluster:
         await asyncio.to_thread(cluster.wait_leaders, balanced=True)
@@ -102,7 +104,7 @@ async def test_secrets_tokens_and_addresses_change_while_everybody_goes_on(tmp_p
             await reload(cluster, {"oldManagerToken": "", "cluster": {"oldSecret": ""}})
             assert not any(person.closed.is_set() for person in people)
             back_end.nodes.remove(cluster[3])
-            await asyncio.sleep(0.2)  # what it was asked last
+            await asyncio.sleep(0.2)  # let its last requests finish
             await move(cluster[3])
             await asyncio.to_thread(cluster.wait_healthy)
         calls = len(back_end.taken_s)
@@ -112,7 +114,7 @@ async def test_secrets_tokens_and_addresses_change_while_everybody_goes_on(tmp_p
         for person in people[:2]:
             await person.until_received(calls)
             assert len({message.message_seq for message in person.received}) == len(person.received) == calls
-        # Nobody else's file has been changed, and each still names the old address.
+        # The files of the other nodes are unchanged and still contain the old address.
         await asyncio.to_thread(cluster[1].stop)
         await asyncio.to_thread(cluster[1].start)
         await asyncio.to_thread(cluster.wait_healthy)

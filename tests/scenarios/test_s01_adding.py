@@ -1,6 +1,6 @@
 """Members added while a channel is in use. Scenarios S1 to S5, S7, S25 and S40.
 
-The promise: success of the add before the SEND means that the added one gets the message; and nobody else suffers.
+The guarantee: if an add succeeds before a SEND, the new member gets the message. Other members are not affected.
 """
 
 import asyncio
@@ -43,7 +43,7 @@ async def test_s1_a_member_added_just_before_the_message_gets_it(
         await room.audit([sender, added], members=[sender.uid, added.uid])
 
 
-async def test_s2_members_added_one_by_one_get_all_that_follows(
+async def test_s2_members_added_one_by_one_get_all_later_messages(
     api: Api, clients: Clients, room: Room, deployment: Deployment
 ) -> None:
     uids = [unique("u") for _ in range(deployment.scaled(120))]
@@ -61,13 +61,13 @@ async def test_s2_members_added_one_by_one_get_all_that_follows(
 
 
 async def check_unread(api: Api, room: Room, uids: list[str]) -> None:
-    """Whoever was not connected finds as unread exactly what they would have got."""
+    """Check that offline members have exactly those messages unread that they would have received."""
     unread = await asyncio.gather(*(unread_seqs(api, uid, room.id) for uid in uids))
     faults = [fault for uid, seqs in zip(uids, unread, strict=True) for fault in room.chat.judge(uid, seqs)]
     assert not faults, f"{len(faults)} faults: {faults[:5]}"
 
 
-async def test_s3_s4_s7_parallel_adds_to_a_channel_that_never_rests_lose_nobody_and_count_everybody_once(
+async def test_s3_s4_s7_parallel_adds_to_a_busy_channel_store_every_member_exactly_once(
     api: Api, clients: Clients, deployment: Deployment
 ) -> None:
     rng = random.Random(random.random())
@@ -87,7 +87,7 @@ async def test_s3_s4_s7_parallel_adds_to_a_channel_that_never_rests_lose_nobody_
         await check_unread(api, room, uids[1::2])
 
 
-async def test_s5_adding_all_members_again_disturbs_nobody(api: Api, clients: Clients, room: Room) -> None:
+async def test_s5_adding_all_members_again_does_not_affect_delivery(api: Api, clients: Clients, room: Room) -> None:
     uids = [unique("u") for _ in range(1_000)]
     sender = await clients.connect(unique("a"))
     watching = await clients.connect_all(uids[:30])
@@ -117,7 +117,7 @@ async def test_s40_creating_adding_and_the_first_message_at_once_make_one_channe
         await asyncio.gather(*(begin(room) for room in rooms[start : start + 10]))
     await fence(api, [sender, added])
     for room in rooms:
-        # The first message came before its sender was a member, or not: then it is refused with 3.
+        # The first message is refused with reason 3 if it arrived before its sender was a member.
         assert {ack.reason_code for ack in room.refused} <= {3}
         assert room.faults_of(added) == []
         assert sorted(await api.members(room.id)) == sorted([sender.uid, added.uid])
@@ -125,7 +125,7 @@ async def test_s40_creating_adding_and_the_first_message_at_once_make_one_channe
         await room.audit([sender, added], members=[sender.uid, added.uid])
 
 
-async def test_s25_a_new_member_may_speak_at_once(clients: Clients, api: Api) -> None:
+async def test_s25_a_new_member_can_send_at_once(clients: Clients, api: Api) -> None:
     speaker, listener = await clients.connect_all([unique("u"), unique("a")])
 
     async def join(room: Room) -> None:

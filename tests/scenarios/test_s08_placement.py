@@ -1,4 +1,4 @@
-"""Who does what where: adder, sender, receiver and the channel's leader on any node. Scenarios S8, S9 and S10."""
+"""Placement of the add request, sender, receiver and channel leader on any node. Scenarios S8, S9 and S10."""
 
 import asyncio
 from itertools import product
@@ -16,7 +16,7 @@ LANES = 8
 
 
 @pytest.mark.parametrize("leader", [1, 2, 3])
-async def test_s8_wherever_adder_sender_and_receiver_are_the_receiver_gets_it(
+async def test_s8_the_receiver_gets_the_message_for_every_placement_of_adder_sender_and_receiver(
     cluster: ClusterProcesses, own_clients: Clients, leader: int
 ) -> None:
     slot = leader - 1
@@ -39,7 +39,7 @@ async def test_s8_wherever_adder_sender_and_receiver_are_the_receiver_gets_it(
                 assert (await room.send(senders[sender])).reason_code == SUCCESS
                 rooms.append((room, receivers[receiver]))
 
-        # Every placement several times: what a race decides is decided anew.
+        # Each placement runs several times, because races can end differently.
         placements = [*product(cluster.nodes, repeat=3)] * 2
         await asyncio.gather(*(play(*placement) for placement in placements))
         await fence(apis[1], receivers.values())
@@ -49,7 +49,7 @@ async def test_s8_wherever_adder_sender_and_receiver_are_the_receiver_gets_it(
         assert sum(len(receiver.received) for receiver in receivers.values()) == len(rooms)
 
 
-async def test_s9_s10_a_leader_that_moves_while_messages_flow_and_members_are_added_takes_nothing_from_anybody(
+async def test_s9_s10_a_leader_transfer_during_sends_and_adds_loses_no_message(
     cluster: ClusterProcesses, own_clients: Clients
 ) -> None:
     uids = [unique("u") for _ in range(36)]

@@ -29,7 +29,7 @@ async def test_s16_a_reset_while_messages_flow_never_empties_the_channel(
     await room.check([sender, *both, *old, *new], members=lists[0])
 
 
-async def test_s18_removed_and_added_again_a_member_gets_what_follows(api: Api, clients: Clients) -> None:
+async def test_s18_a_member_who_is_removed_and_added_again_gets_later_messages(api: Api, clients: Clients) -> None:
     sender, member = await clients.connect_all([unique("a"), unique("u")])
     offline = unique("offline")
 
@@ -48,27 +48,28 @@ async def test_s18_removed_and_added_again_a_member_gets_what_follows(api: Api, 
     for room in rooms:
         assert [each.message_seq for each in member.of(room.id)] == [1, 3]
         conversation = (await api.conversations(offline))[room.id]
-        # The first and the third; the second was not for them.
+        # The user was a member for the first and third message only.
         assert (conversation["unread"], conversation["readed_to_msg_seq"]) == (2, 0)
     await rooms[-1].check([sender, member], members=[sender.uid, member.uid, offline])
 
 
-async def test_s19_told_of_their_removal_and_removed_through_another_node_they_have_been_told(
+async def test_s19_a_removal_notice_arrives_although_the_removal_follows_through_another_node(
     deployment: Deployment, api: Api, clients: Clients
 ) -> None:
-    """The back end asks for both a millisecond apart, and waits for no answer.
+    """The back end sends both requests a millisecond apart, without waiting for a response.
 
     A node that gets no CPU for that millisecond finds both requests at once, and can't know their order. So each pair
-    of nodes gets a few attempts; tests/api/test_slots.py checks the order itself."""
+    of nodes gets a few attempts; tests/api/test_slots.py checks the order itself.
+    """
     staff, member = unique("staff"), await clients.connect(unique("u"))
 
-    async def is_told(first: Api, second: Api) -> bool:
+    async def is_notified(first: Api, second: Api) -> bool:
         await first.create(group := unique("group"), [staff, member.uid])
         await second.members(group)
-        telling = asyncio.create_task(first.send(staff, group, b"you were removed"))
+        notifying = asyncio.create_task(first.send(staff, group, b"you were removed"))
         await asyncio.sleep(0.001)
         await second.remove(group, [member.uid])
-        await telling
+        await notifying
         await fence(api, [member])
         return bool(member.of(group))
 
@@ -76,10 +77,10 @@ async def test_s19_told_of_their_removal_and_removed_through_another_node_they_h
         apis = [await stack.enter_async_context(open_api(node.http_url)) for node in deployment.nodes]
         ways = itertools.cycle([*itertools.permutations(apis, 2)] or [(apis[0], apis[0])])
         for way in itertools.islice(ways, 12):
-            assert await is_told(*way) or await is_told(*way) or await is_told(*way)
+            assert await is_notified(*way) or await is_notified(*way) or await is_notified(*way)
 
 
-async def test_s18_adds_and_removes_in_quick_succession_and_in_parallel_end_as_the_last_ok_says(
+async def test_s18_after_rapid_and_parallel_adds_and_removes_the_last_confirmed_change_wins(
     api: Api, clients: Clients, room: Room
 ) -> None:
     rng = random.Random(random.random())
@@ -88,14 +89,14 @@ async def test_s18_adds_and_removes_in_quick_succession_and_in_parallel_end_as_t
     uids = [client.uid for client in watching]
     await room.create([sender.uid])
 
-    async def quarrel(worker: int) -> None:
+    async def change_members(worker: int) -> None:
         for _ in range(15):
-            # The first six uids are fought over by all workers, each other one belongs to a single worker.
+            # All workers change the first six uids. Each other uid belongs to a single worker.
             some = [*rng.sample(uids[:6], 2), uids[6 + worker]]
             await (room.add(*some) if rng.random() < 0.5 else room.remove(*some))
 
     async with room.busy(sender, per_second=300):
-        await asyncio.gather(*(quarrel(worker) for worker in range(6)))
+        await asyncio.gather(*(change_members(worker) for worker in range(6)))
         last_in = set(rng.sample(uids, 6))
         await room.add(*last_in)
         await room.remove(*(uid for uid in uids if uid not in last_in))
@@ -103,7 +104,7 @@ async def test_s18_adds_and_removes_in_quick_succession_and_in_parallel_end_as_t
     await room.check([sender, *watching], members=[sender.uid, *last_in])
 
 
-async def test_s18_everybody_removed_and_some_added_again(clients: Clients, room: Room) -> None:
+async def test_s18_all_members_are_removed_and_some_are_added_again(clients: Clients, room: Room) -> None:
     sender, back, gone = await clients.connect_all([unique("a"), unique("back"), unique("gone")])
     await room.create([sender.uid, back.uid, gone.uid])
     await room.send(sender)
@@ -114,9 +115,7 @@ async def test_s18_everybody_removed_and_some_added_again(clients: Clients, room
     await room.check([sender, back, gone], members=[sender.uid, back.uid])
 
 
-async def test_s19_who_was_removed_gets_neither_message_nor_command_nor_a_conversation(
-    api: Api, clients: Clients
-) -> None:
+async def test_s19_a_removed_member_gets_no_message_command_or_conversation(api: Api, clients: Clients) -> None:
     sender, removed = await clients.connect_all([unique("a"), unique("u")])
     offline = unique("offline")
 

@@ -1,4 +1,4 @@
-"""Deny and allow lists take effect with their Ok. Scenarios S23 and S24."""
+"""Deny and allow lists take effect by the time of the response. Scenarios S23 and S24."""
 
 import asyncio
 from itertools import product
@@ -12,7 +12,7 @@ DENIED = 4
 NOT_ALLOWED = 13
 
 
-async def test_s23_a_denied_member_may_not_send_goes_on_receiving_and_comes_back(
+async def test_s23_a_denied_member_still_receives_but_cannot_send_until_allowed_again(
     api: Api, clients: Clients, room: Room
 ) -> None:
     sender, denied = await clients.connect_all([unique("a"), unique("u")])
@@ -30,14 +30,14 @@ async def test_s23_a_denied_member_may_not_send_goes_on_receiving_and_comes_back
     await room.check([sender, denied], members=[sender.uid, denied.uid])
 
 
-async def test_s24_an_allowlist_that_fills_and_empties_counts_from_its_ok_on(
+async def test_s24_filling_or_emptying_an_allowlist_takes_effect_with_the_response(
     api: Api, clients: Clients, room: Room
 ) -> None:
     allowed, outside, listener = await clients.connect_all([unique("in"), unique("out"), unique("u")])
     await room.create([allowed.uid, outside.uid, listener.uid])
 
     async def reason() -> int:
-        """Why the one outside is refused; the allowed one never is."""
+        """Return the reason code for the user who is not on the list. The allowed user is never refused."""
         always, tried = await asyncio.gather(room.send(allowed), room.send(outside))
         assert always.reason_code == SUCCESS
         return tried.reason_code
@@ -46,7 +46,7 @@ async def test_s24_an_allowlist_that_fills_and_empties_counts_from_its_ok_on(
     empty = [("whitelist_remove", [allowed.uid]), ("whitelist_set", []), ("whitelist_remove_all", [])]
     for change, undo in [*product(fill, empty)]:
         assert [await reason(), await reason()] == [SUCCESS, SUCCESS]
-        # One SEND is under way when the list changes: it is answered either way.
+        # A SEND that is in flight when the list changes may get either result.
         _, open_reason = await asyncio.gather(api.change_list(change[0], room.id, change[1]), reason())
         assert [await reason(), await reason()] == [NOT_ALLOWED, NOT_ALLOWED]
         _, other_reason = await asyncio.gather(api.change_list(undo[0], room.id, undo[1]), reason())

@@ -1,4 +1,4 @@
-"""Many members: the same rules on both sides of every size. Scenarios S27 and S28."""
+"""Large channels: the same rules apply below and above every size threshold. Scenarios S27 and S28."""
 
 import asyncio
 
@@ -10,13 +10,13 @@ from tests.scenarios.room import Room, unread_seqs
 from tests.support.http import Api
 from tests.support.wire import SUCCESS, unique
 
-# What a member of a large channel may wait for a message, on a machine that does other things as well.
+# The delivery time allowed in a large channel, on a machine with other load.
 DELIVERY_LIMIT_S = 10.0
 CONNECTED = 20
 
 
 @pytest.mark.parametrize("size", [1_000, 10_000])
-async def test_s27_one_added_to_many_gets_the_next_message_and_nobody_misses_it(
+async def test_s27_a_member_added_to_a_large_channel_and_all_others_get_the_next_message(
     api: Api, clients: Clients, room: Room, deployment: Deployment, size: int
 ) -> None:
     size = deployment.scaled(size)
@@ -35,7 +35,9 @@ async def test_s27_one_added_to_many_gets_the_next_message_and_nobody_misses_it(
     await room.check([sender, added, *watching], members=[sender.uid, added.uid, *uids])
 
 
-async def test_s28_thousands_in_one_request_and_in_pages(api: Api, clients: Clients, deployment: Deployment) -> None:
+async def test_s28_thousands_of_members_are_added_in_one_request_or_in_batches(
+    api: Api, clients: Clients, deployment: Deployment
+) -> None:
     uids = [unique("u") for _ in range(deployment.scaled(10_000))]
     sender = await clients.connect(unique("a"))
     watching = await clients.connect_all(uids[:: len(uids) // CONNECTED])
@@ -53,7 +55,7 @@ async def test_s28_thousands_in_one_request_and_in_pages(api: Api, clients: Clie
         await room.check([sender, *watching], members=[sender.uid, *uids])
         for uid in uids[3::500]:
             assert room.chat.judge(uid, await unread_seqs(api, uid, room.id)) == []
-    # Half of them go, in one call that is larger than one command.
+    # Remove half of the members in one request that is larger than one command.
     stay = uids[: len(uids) // 2]
     await at_once.remove(*uids[len(stay) :])
     await in_pages.reset(sender.uid, *stay)
@@ -62,12 +64,12 @@ async def test_s28_thousands_in_one_request_and_in_pages(api: Api, clients: Clie
         await room.check([sender, *watching], members=[sender.uid, *stay])
 
 
-async def test_s28_of_large_resets_at_once_one_wins_as_a_whole(api: Api, clients: Clients) -> None:
+async def test_s28_one_of_several_concurrent_large_resets_wins_as_a_whole(api: Api, clients: Clients) -> None:
     sender = await clients.connect(unique("a"))
     room = Room(api)
     await room.create([sender.uid])
     lists = [[sender.uid, *(unique(f"list{number}") for number in range(2_500))] for _ in range(6)]
-    # Longer than one command, so each comes in parts; one short list and single members between them.
+    # Each long list takes several commands. One short list and single members are sent concurrently.
     lists.append([sender.uid, *(unique("short") for _ in range(10))])
     singles = [unique("single") for _ in range(5)]
     await asyncio.gather(*(room.reset(*uids) for uids in lists), *(room.add(uid) for uid in singles))
@@ -99,9 +101,7 @@ async def test_s28_five_hundred_members_are_no_threshold_and_large_is_only_a_fla
     await room.check([sender, *watching], members=[sender.uid, *uids[:480], uids[-1]])
 
 
-async def test_s28_who_stays_in_a_long_replacement_misses_nothing_while_messages_flow(
-    clients: Clients, room: Room
-) -> None:
+async def test_s28_a_member_who_stays_through_a_long_reset_misses_no_message(clients: Clients, room: Room) -> None:
     old, new = [unique("old") for _ in range(1_500)], [unique("new") for _ in range(1_500)]
     stay = old[::2]
     sender = await clients.connect(unique("a"))
@@ -109,7 +109,7 @@ async def test_s28_who_stays_in_a_long_replacement_misses_nothing_while_messages
     await room.create([sender.uid, *old])
     async with room.busy(sender, per_second=200):
         replacing = asyncio.create_task(room.reset(sender.uid, *stay, *new))
-        # Whatever is changed meanwhile stays so, or the replacement is the later of the two.
+        # A concurrent change persists unless the reset is ordered after it.
         while not replacing.done():
             await room.add(watching[-1].uid)
             await room.remove(watching[0].uid)

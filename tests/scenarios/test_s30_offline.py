@@ -1,4 +1,4 @@
-"""Whoever is not connected finds everything when they come; who comes meanwhile too. Scenarios S30 and S31."""
+"""Offline members, and members who connect during traffic, can fetch every message. Scenarios S30 and S31."""
 
 import asyncio
 from collections.abc import Callable
@@ -13,7 +13,9 @@ from tests.support.server import ServerProcess
 from tests.support.wire import PERSON, fence, unique
 
 
-async def test_s30_who_was_added_offline_and_connects_later_finds_the_message_once(api: Api, clients: Clients) -> None:
+async def test_s30_a_member_added_while_offline_finds_the_message_once_after_connecting(
+    api: Api, clients: Clients
+) -> None:
     sender = await clients.connect(unique("a"))
 
     async def play(room: Room) -> None:
@@ -32,7 +34,7 @@ async def test_s30_who_was_added_offline_and_connects_later_finds_the_message_on
         await asyncio.gather(*(play(Room(api)) for _ in range(10)))
 
 
-async def test_s30_who_connects_while_messages_flow_has_them_all_by_push_or_pull(
+async def test_s30_a_member_who_connects_while_messages_flow_gets_all_by_push_or_pull(
     api: Api, clients: Clients, room: Room
 ) -> None:
     sender = await clients.connect(unique("a"))
@@ -40,11 +42,11 @@ async def test_s30_who_connects_while_messages_flow_has_them_all_by_push_or_pull
     await room.send(sender)
     came: list[tuple[str, float, set[int]]] = []
 
-    async def come() -> None:
+    async def join_and_pull() -> None:
         uid = unique("u")
         await room.add(uid)
         client = await clients.connect(uid)
-        # First connected, then pulled: nothing can fall between, and what comes both ways has one seq.
+        # Connecting before pulling leaves no gap, and a message that arrives both ways has the same seq.
         pulled = await unread_seqs(api, uid, room.id)
         until = now()
         await fence(api, [client])
@@ -53,7 +55,7 @@ async def test_s30_who_connects_while_messages_flow_has_them_all_by_push_or_pull
 
     async with room.busy(sender, per_second=300):
         for _ in range(6):
-            await asyncio.gather(*(come() for _ in range(5)))
+            await asyncio.gather(*(join_and_pull() for _ in range(5)))
     for uid, until, seqs in came:
         meanwhile = History(room.chat.changes, [each for each in room.chat.messages if each.acked < until])
         assert meanwhile.messages
@@ -88,7 +90,7 @@ async def test_s31_in_a_channel_without_messages_the_first_ones_are_unread(
     assert await unread_seqs(api, uid, room.id) == [1, 2, 3]
 
 
-async def test_s26_what_users_have_read_and_confirmed_outlives_a_kill(
+async def test_s26_read_positions_and_confirmations_survive_a_kill(
     own_server: Callable[..., ServerProcess], own_clients: Clients
 ) -> None:
     server = own_server()
@@ -109,7 +111,7 @@ async def test_s26_what_users_have_read_and_confirmed_outlives_a_kill(
         await api.change_list("blacklist_add", room.id, [denied])
         await room.remove(gone)
         before = await positions(api, users)
-        # Handed out before the kill, confirmed after it.
+        # The commands are fetched before the kill and confirmed after it.
         assert len(await api.commands(reader)) == 3
     sender.leaving = True
     await asyncio.to_thread(server.kill)
@@ -127,7 +129,7 @@ async def positions(api: Api, uids: list[str]) -> list[dict[str, Any]]:
     return [await api.conversations(uid) for uid in uids]
 
 
-async def test_commands_that_one_node_handed_out_any_other_confirms(deployment: Deployment) -> None:
+async def test_commands_fetched_from_one_node_can_be_confirmed_on_any_other(deployment: Deployment) -> None:
     group = unique("group")
     urls = [node.http_url for node in deployment.nodes]
     uids = {pair: unique("u") for pair in product(urls, repeat=2)}
@@ -142,7 +144,7 @@ async def test_commands_that_one_node_handed_out_any_other_confirms(deployment: 
             assert [payload_of(each) for each in await here.commands(uid, limit=2)] == [b"0", b"1"]
             await there.acknowledge_commands(uid, 1)
             assert [payload_of(each) for each in await there.commands(uid)] == [b"2"]
-            # A newer fetch, and be it empty, is what the next confirmation is about.
+            # A confirmation applies to the latest fetch, even if that was empty.
             await here.acknowledge_commands(uid, 1)
         for url in urls:
             async with open_api(url) as api:

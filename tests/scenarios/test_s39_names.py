@@ -1,4 +1,4 @@
-"""Names that are hard to keep apart. Scenario S39."""
+"""Ids that are easily confused or have colliding hashes. Scenario S39."""
 
 from zlib import crc32
 
@@ -10,7 +10,7 @@ from tests.support.http import Api
 from tests.support.wire import PERSON, SUCCESS, unique
 
 EQUAL_CRC32 = ("u2c98d205c6db", "u57808413f291")
-# FNV-1a with 64 bits is what WuKongIM keys its rows by.
+# WuKongIM keys its rows by 64-bit FNV-1a.
 EQUAL_FNV1A_64 = (
     ("8yn0iYCKYHlIj4-BwPqk", "GReLUrM4wMqfg9yzV3KQ"),
     ("gMPflVXtwGDXbIhP73TX", "LtHf1prlU1bCeYZEdqWf"),
@@ -44,7 +44,7 @@ def test_s39_the_names_are_as_hard_as_they_claim() -> None:
 
 
 @pytest.mark.parametrize("pair", PAIRS, ids=lambda pair: ascii(pair[0])[1:25])
-async def test_s39_two_names_that_are_hard_to_tell_apart_are_two_members(
+async def test_s39_two_easily_confused_uids_are_two_members(
     api: Api, clients: Clients, room: Room, pair: tuple[str, str]
 ) -> None:
     sender = await clients.connect(unique("a"))
@@ -62,7 +62,7 @@ async def test_s39_two_names_that_are_hard_to_tell_apart_are_two_members(
     assert (await room.send(other)).reason_code == SUCCESS
     assert set(await commands_of(api, one.uid, room.id)) == {1, 2}
     assert set(await commands_of(api, other.uid, room.id)) == {2, 3}
-    # The two write to each other in one channel of theirs.
+    # The two users share one direct channel.
     ping = await one.send(other.uid, b"ping", kind=PERSON)
     pong = await other.send(one.uid, b"pong", kind=PERSON)
     assert pong.message_seq == ping.message_seq + 1
@@ -72,7 +72,7 @@ async def test_s39_two_names_that_are_hard_to_tell_apart_are_two_members(
 
 
 @pytest.mark.parametrize("name", ["g____cmd-", "群组", "g" * 500, "g.with/slash|bar space", "0"], ids=ascii)
-async def test_s39_channels_with_hard_names_are_apart(api: Api, clients: Clients, name: str) -> None:
+async def test_s39_channels_with_easily_confused_ids_are_separate(api: Api, clients: Clients, name: str) -> None:
     sender, member = await clients.connect_all([unique("a"), unique("u")])
     one = Room(api, name + unique(""))
     other = Room(api, one.id + "____cmd-too")

@@ -1,4 +1,4 @@
-"""Messages are found by their words, by who may read them."""
+"""Full-text search, limited to the messages that a user may read."""
 
 import asyncio
 import base64
@@ -12,14 +12,14 @@ from tests.support.http import ApiError, open_api
 from tests.support.server import ServerProcess
 
 
-async def say(api: Any, sender: str, group: str, text: str) -> None:
+async def send_text(api: Any, sender: str, group: str, text: str) -> None:
     payload = base64.b64encode(json.dumps({"type": 1, "content": text}).encode()).decode()
     body = {"from_uid": sender, "channel_id": group, "channel_type": 2, "payload": payload}
     assert (await api.post("/message/send", body))["status"] == 200
 
 
 async def texts(api: Any, text: str, **more: Any) -> list[str]:
-    """Newest first, of all pages."""
+    """Return the texts of all result pages, newest first."""
     found, cursor = [], ""
     while True:
         options = "&".join(f"{name}={value}" for name, value in {"text": text, "cursor": cursor, **more}.items())
@@ -30,16 +30,16 @@ async def texts(api: Any, text: str, **more: Any) -> list[str]:
 
 
 @pytest.mark.timeout(120)
-async def test_people_find_what_they_may_read_also_after_a_restart(tmp_path: Path) -> None:
+async def test_users_find_the_messages_they_may_read_also_after_a_restart(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path)
     await asyncio.to_thread(server.start)
     async with open_api(server.http_url) as api:
         for group, members in (("lunch", ["alice", "bob"]), ("work", ["alice"])):
             await api.post("/channel", {"channel_id": group, "channel_type": 2, "subscribers": members})
-        await say(api, "alice", "lunch", "今天中午吃饭吗")
-        await say(api, "bob", "lunch", "Noon is fine")
-        await say(api, "alice", "work", "吃饭以后开会")
-        # Nobody has asked before: the index is made now, and has what was there already.
+        await send_text(api, "alice", "lunch", "今天中午吃饭吗")
+        await send_text(api, "bob", "lunch", "Noon is fine")
+        await send_text(api, "alice", "work", "吃饭以后开会")
+        # The first search builds the index, which includes the existing messages.
         assert not (server.data_dir / "search").exists()
         assert await texts(api, "吃饭", uid="alice", limit=1) == ["吃饭以后开会", "今天中午吃饭吗"]
         assert await texts(api, "吃饭", uid="bob") == ["今天中午吃饭吗"]
@@ -56,7 +56,7 @@ async def test_people_find_what_they_may_read_also_after_a_restart(tmp_path: Pat
     assert server.complaints() == []
 
 
-async def test_what_is_off_keeps_nothing_that_it_had_written(tmp_path: Path) -> None:
+async def test_a_disabled_feature_deletes_the_data_it_had_written(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path, {"wukong": {"searchOn": False, "loginRetention": "off"}})
     folders = [server.data_dir / "search", server.data_dir / "logins"]
     for folder in folders:

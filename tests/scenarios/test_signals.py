@@ -1,4 +1,4 @@
-"""What a running server does when it is told to read its configuration again, and how it takes its leave."""
+"""Signal handling of a running server: configuration reload and shutdown."""
 
 import asyncio
 import os
@@ -38,22 +38,22 @@ def status(server: ServerProcess, path: str) -> tuple[int, str]:
 
 @pytest.fixture
 def faulty(tmp_path: Path) -> Iterator[ServerProcess]:
-    """Its log may have complaints."""
+    """A server whose log may contain problems."""
     server = ServerProcess(tmp_path, {"managerToken": OLD})
     server.start()
     yield server
     server.kill()
 
 
-def test_a_hangup_makes_a_server_read_its_file_again_and_a_fault_in_it_changes_nothing(faulty: ServerProcess) -> None:
+def test_sighup_reloads_the_configuration_and_an_invalid_file_changes_nothing(faulty: ServerProcess) -> None:
     server = faulty
     path = server.directory / "wk.yaml"
     config = yaml.safe_load(path.read_text())
 
-    def reload(text: str, says: str) -> None:
+    def reload(text: str, log_text: str) -> None:
         path.write_text(text)
         server.signal(signal.SIGHUP)
-        until(lambda: says in server.log_path.read_text())
+        until(lambda: log_text in server.log_path.read_text())
 
     reload("managerToken: [", "invalid configuration, keeping the previous one")
     assert status(server, "/cluster/status")[0] == 200
@@ -66,23 +66,23 @@ def test_a_hangup_makes_a_server_read_its_file_again_and_a_fault_in_it_changes_n
 
 
 @pytest.fixture
-def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+def long_stop_delay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DEFAULT_WK_WUKONG_STOPDELAY", "60s")
 
 
-@pytest.mark.usefixtures("patient")
-def test_a_stopping_server_serves_on_while_balancers_hear_of_it(own_server: Servers) -> None:
+@pytest.mark.usefixtures("long_stop_delay")
+def test_a_stopping_server_keeps_serving_until_load_balancers_notice(own_server: Servers) -> None:
     server = own_server()
     server.start()
     server.signal(signal.SIGTERM)
     until(lambda: status(server, "/health") == (500, '{"message":"the node is stopping","status":"error"}'))
     assert status(server, "/route")[0] == 200
-    # Who asks again does not want to wait.
+    # A second signal ends the wait.
     server.signal(signal.SIGTERM)
     assert server.wait() == 0
 
 
-@pytest.mark.usefixtures("patient")
+@pytest.mark.usefixtures("long_stop_delay")
 def test_ctrl_c_does_not_wait_for_balancers(own_server: Servers) -> None:
     server = own_server()
     server.start()
@@ -95,7 +95,7 @@ def children(pid: int) -> list[int]:
     return [int(each) for each in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
 
 
-def takes_sigterm(pid: int) -> bool:
+def handles_sigterm(pid: int) -> bool:
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     caught = next(line.split()[1] for line in lines if line.startswith("SigCgt:"))
     return bool(int(caught, 16) >> (signal.SIGTERM - 1) & 1)
@@ -106,7 +106,7 @@ def takes_sigterm(pid: int) -> bool:
     reason="no process may be the first of its own here",
 )
 @pytest.mark.parametrize("after_s", [0, 0.5])
-def test_the_first_process_of_a_container_heeds_a_stop_while_it_loads(tmp_path: Path, after_s: float) -> None:
+def test_the_first_process_of_a_container_handles_a_stop_during_startup(tmp_path: Path, after_s: float) -> None:
     command = [sys.executable, "-m", "wukong", "serve", "--data", str(tmp_path / "data")]
     anywhere: dict[str, Any] = {
         f"WK_{name}": f"{scheme}127.0.0.1:0"
@@ -118,8 +118,8 @@ def test_the_first_process_of_a_container_heeds_a_stop_while_it_loads(tmp_path: 
     try:
         until(lambda: bool(children(container.pid)))
         (server,) = children(container.pid)
-        # From its first lines on. Before, while Python itself starts, the kernel keeps the signal from it.
-        until(lambda: takes_sigterm(server))
+        # The program installs its handler first. Until then, while Python starts, the kernel discards the signal.
+        until(lambda: handles_sigterm(server))
         time.sleep(after_s)
         os.kill(server, signal.SIGTERM)
         assert container.wait(20) in (0, 128 + signal.SIGTERM)
@@ -129,7 +129,7 @@ def test_the_first_process_of_a_container_heeds_a_stop_while_it_loads(tmp_path: 
 
 
 async def test_a_closed_terminal_ends_its_server(tmp_path: Path) -> None:
-    """As a closed window does. A server without one goes on."""
+    """Close the terminal as closing its window does. A server without a terminal keeps running."""
     parent, child = os.openpty()
     began = asyncio.get_running_loop().time()
     code = "import os, sys, asyncio; from wukong.app.signals import Signals\nasync def main():\n got = asyncio.Event()\n Signals(9).listen(lambda number: (print(number.name, flush=True), got.set()))\n print('ready', flush=True)\n await got.wait()\nasyncio.run(main())"  # noqa: E501

@@ -1,4 +1,4 @@
-"""A node that waits for others says so at its HTTP ports, and serves at the same ones."""
+"""A node that waits for its peers reports this on its HTTP ports, and later serves on the same ports."""
 
 import json
 import threading
@@ -15,8 +15,8 @@ from tests.support.server import free_ports
 pytestmark = pytest.mark.timeout(240)
 
 
-def look(url: str) -> tuple[int, str]:
-    """Status and body; 0 for a refused connection."""
+def fetch(url: str) -> tuple[int, str]:
+    """Return the status and body. The status is 0 for a refused connection."""
     try:
         with urllib.request.urlopen(url, timeout=30) as answer:
             return answer.status, answer.read().decode()
@@ -27,49 +27,49 @@ def look(url: str) -> tuple[int, str]:
 
 
 def until_open(node: NodeProcess) -> None:
-    while look(f"{node.http_url}/health")[0] == 0:
+    while fetch(f"{node.http_url}/health")[0] == 0:
         assert node.is_running, node.log_tail()
 
 
 def check_waiting(node: NodeProcess, manager: str, why: str) -> None:
     for url in (node.http_url, manager):
-        status, told = look(f"{url}/health")
-        assert status == 500 and why in json.loads(told)["message"]
-        assert (look(f"{url}/healthz")[0], look(f"{url}/readyz")[0]) == (200, 503)
-        assert "wukong_serving 0.0" in look(f"{url}/metrics")[1]
-    status, told = look(f"{node.http_url}/channel/subscribers?channel_id=a&channel_type=2")
-    assert status == 503 and why in json.loads(told)["msg"]
+        status, body = fetch(f"{url}/health")
+        assert status == 500 and why in json.loads(body)["message"]
+        assert (fetch(f"{url}/healthz")[0], fetch(f"{url}/readyz")[0]) == (200, 503)
+        assert "wukong_serving 0.0" in fetch(f"{url}/metrics")[1]
+    status, body = fetch(f"{node.http_url}/channel/subscribers?channel_id=a&channel_type=2")
+    assert status == 503 and why in json.loads(body)["msg"]
     assert node.ask("/cluster/status")["troubles"][0]["name"] == "waiting"
-    assert look(f"{manager}/cluster/status")[0] == 401
-    status, page = look(f"{manager}/")
+    assert fetch(f"{manager}/cluster/status")[0] == 401
+    status, page = fetch(f"{manager}/")
     assert status == 200 and "Node 1 does not serve yet" in page and why in page
     for command, code in ((["cluster", "status"], 0), (["doctor"], 1), (["top", "--once"], 0)):
-        found, out, said = run_wukong(*command, "--api", node.http_url)
-        assert found == code, said
+        found, out, errors = run_wukong(*command, "--api", node.http_url)
+        assert found == code, errors
         assert "node 1 does not serve yet" in out
 
 
-def test_its_ports_are_there_from_the_start_and_go_on_without_a_gap(tmp_path: Path) -> None:
+def test_the_http_ports_are_open_from_the_start_and_stay_open(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     manager = f"http://127.0.0.1:{port}"
     own = {1: {"manager": {"on": True, "addr": f"127.0.0.1:{port}"}}}
     cluster = ClusterProcesses(tmp_path, proxied=False, own_settings=own)
     node, answers = cluster[1], []
 
-    def ask() -> None:
+    def poll() -> None:
         while not answers or answers[-1] != 200:
-            answers.append(look(f"{node.http_url}/health")[0])
+            answers.append(fetch(f"{node.http_url}/health")[0])
 
     try:
         node.launch()
         until_open(node)
         check_waiting(node, manager, "waiting for nodes: 2, 3")
-        asking = threading.Thread(target=ask, daemon=True)
-        asking.start()
+        polling = threading.Thread(target=poll, daemon=True)
+        polling.start()
         cluster.start()
-        asking.join(30)
+        polling.join(30)
         assert set(answers) == {500, 200}
-        assert "Node 1 does not serve yet" not in look(f"{manager}/")[1]
+        assert "Node 1 does not serve yet" not in fetch(f"{manager}/")[1]
         cluster.kill()
         node.launch()
         until_open(node)

@@ -1,4 +1,4 @@
-"""examples/web_chat.py in a real browser against a real node that asks for tokens."""
+"""examples/web_chat.py in a real browser against a real node that requires tokens."""
 
 import asyncio
 import contextlib
@@ -35,14 +35,14 @@ async def test_two_people_talk_and_find_everything_again_in_a_second_tab_and_aft
             await expect(bob.page.get_by_role("log")).to_have_text("alice: <b>noon?</b>")
             await say(bob.page, "yes")
 
-            # Another tab has the list, the history and what is unread, and ends nothing in the first.
+            # A second tab shows the list, history and unread counts, and does not disconnect the first.
             tab = await alice.page.context.new_page()
             await tab.goto(url)
             await tab.get_by_role("button", name="lunch (1)").click()
             await expect(tab.get_by_role("log").locator("div")).to_have_text(["alice: <b>noon?</b>", "bob: yes"])
             await expect(alice.page.get_by_role("status")).to_contain_text("connected")
 
-            # While the server is away somebody changes the token: the page gets a new one, and what it missed.
+            # The token changes while the server is down. The page gets a new token and the messages it missed.
             alice.forgive(AWAY + "|503")
             bob.forgive(AWAY + "|503")
             await asyncio.to_thread(server.kill)
@@ -173,7 +173,7 @@ async def test_a_mention_and_an_unread_mark_stay_in_the_list_until_the_chat_is_o
 
 @contextlib.asynccontextmanager
 async def alice_and_a_shop(directory: Path, browser: Browser) -> AsyncIterator[tuple[AdminClient, Visit, str]]:
-    """She has not logged in at the address yet; the shop writes by `shop_says`."""
+    """Alice has not opened the page yet. The shop sends with `send_as_shop`."""
     async with (
         running(directory) as (server, url),
         AdminClient(server.http_url, TOKEN) as admin,
@@ -182,7 +182,7 @@ async def alice_and_a_shop(directory: Path, browser: Browser) -> AsyncIterator[t
         yield admin, alice, url
 
 
-async def shop_says(admin: AdminClient, *texts: str) -> None:
+async def send_as_shop(admin: AdminClient, *texts: str) -> None:
     for words in texts:
         await admin.send_message("alice", ChannelType.PERSON, text_payload(words), from_uid="shop")
 
@@ -198,7 +198,7 @@ async def test_a_long_chat_is_read_to_its_beginning_also_after_a_long_absence(tm
                 await older.click()
             await expect(older).to_have_count(0)
 
-        await shop_says(admin, *map(str, range(1, 121)))
+        await send_as_shop(admin, *map(str, range(1, 121)))
         await log_in(alice.page, url, "alice")
         await alice.page.get_by_role("button", name="shop (120)").click()
         await read_from(71, 21)
@@ -207,7 +207,7 @@ async def test_a_long_chat_is_read_to_its_beginning_also_after_a_long_absence(tm
         alice.forgive("400")  # no token for her
         await admin.ban("alice")
         await expect(alice.page.get_by_role("status")).to_contain_text("waiting banned")
-        await shop_says(admin, *map(str, range(121, 181)))
+        await send_as_shop(admin, *map(str, range(121, 181)))
         await admin.erase_message("alice@shop", 3, ChannelType.PERSON)
         await admin.unban("alice")
         words = [f"shop: {number}" if number != 3 else "shop: (deleted)" for number in range(1, 181)]
@@ -215,31 +215,31 @@ async def test_a_long_chat_is_read_to_its_beginning_also_after_a_long_absence(tm
         assert alice.complaints == []
 
 
-async def test_what_comes_while_the_page_reads_its_chats_anew_stays(tmp_path: Path, browser: Browser) -> None:
+async def test_a_message_that_arrives_while_the_page_reloads_its_chats_is_kept(
+    tmp_path: Path, browser: Browser
+) -> None:
     async with alice_and_a_shop(tmp_path, browser) as (admin, alice, url):
         said = alice.page.get_by_role("log").locator("div")
 
         async def slowly(route: Route) -> None:
             answer = await route.fetch()
-            await shop_says(admin, "two")
+            await send_as_shop(admin, "two")
             await expect(said.last).to_have_text("shop: two")
             await route.fulfill(response=answer)
 
-        await shop_says(admin, "one")
+        await send_as_shop(admin, "one")
         await log_in(alice.page, url, "alice")
         await alice.page.get_by_role("button", name="shop (1)").click()
         await expect(said).to_have_text(["shop: one"])
         await alice.page.route("**/conversations", slowly, times=1)
         async with alice.page.expect_response("**/conversations"):
             await admin.send_command_to(["alice"], text_payload("read again"))
-        await shop_says(admin, "three")
+        await send_as_shop(admin, "three")
         await expect(said).to_have_text(["shop: one", "shop: two", "shop: three"])
         assert alice.complaints == []
 
 
-async def test_a_ban_ends_by_itself_and_who_is_added_reads_what_was_said_before(
-    tmp_path: Path, browser: Browser
-) -> None:
+async def test_a_ban_expires_and_a_new_member_reads_earlier_messages(tmp_path: Path, browser: Browser) -> None:
     async with running(tmp_path) as (server, url), two(browser, url) as (alice, bob):
         async with AdminClient(server.http_url, TOKEN) as admin:
             await admin.create_channel("lunch", subscribers=["alice"])
@@ -257,7 +257,7 @@ async def test_a_ban_ends_by_itself_and_who_is_added_reads_what_was_said_before(
         assert bob.complaints == alice.complaints == []
 
 
-async def test_what_a_bot_writes_is_seen_word_by_word(tmp_path: Path, browser: Browser) -> None:
+async def test_the_message_of_a_bot_appears_word_by_word(tmp_path: Path, browser: Browser) -> None:
     may_end = asyncio.Event()
 
     async def answer(request: web.Request) -> web.StreamResponse:
@@ -288,7 +288,7 @@ async def test_what_a_bot_writes_is_seen_word_by_word(tmp_path: Path, browser: B
         assert alice.complaints == []
 
 
-async def test_nobody_reads_the_chats_of_others(tmp_path: Path) -> None:
+async def test_a_user_cannot_read_the_chats_of_others(tmp_path: Path) -> None:
     jar = aiohttp.CookieJar(unsafe=True)  # also for an address without a name
     of_chats = ("history", "changes", "pins", "read", "unread")
     of_messages = ("edit", "recall", "react", "pin", "unpin")
@@ -307,7 +307,7 @@ async def test_nobody_reads_the_chats_of_others(tmp_path: Path) -> None:
             for route in (*of_chats, *of_messages):
                 async with session.post(f"{url}chat/{route}", json=chat) as answer:
                     assert answer.status == (404 if status == 200 and route in of_messages else status)
-        # A name that the server does not take: the reason is what the page shows.
+        # The page shows the reason when the server rejects a name.
         async with session.post(url + "login", data={"uid": "a@b"}) as answer:
             assert answer.status == 200
         async with session.post(url + "chat/session") as answer:

@@ -1,6 +1,6 @@
-"""Clients' sockets in worker processes (`wukong.workers`): whatever becomes of those, nobody misses a message.
+"""Gateway workers (`wukong.workers`): no client misses a message when a worker fails.
 
-For longer: python -m tests.cluster.nemesis --nodes 1 --workers 2 --faults kill-worker,hang-worker --cycles 200
+For a longer run: python -m tests.cluster.nemesis --nodes 1 --workers 2 --faults kill-worker,hang-worker --cycles 200
 """
 
 import asyncio
@@ -17,7 +17,7 @@ from tests.support.server import ServerProcess
 from tests.support.wire import PERSON, Client, Kind
 
 
-async def test_workers_die_under_load_and_nothing_is_lost_and_nobody_is_missed(tmp_path: Path) -> None:
+async def test_no_message_is_lost_and_no_recipient_is_missed_when_workers_die_under_load(tmp_path: Path) -> None:
     seed = random.randrange(1 << 32)
     nemesis = await run(tmp_path, ["kill-worker"], seed, nodes=1, workers=2, report=lambda row: print(line(row)))
     assert nemesis.faults == [], "\n".join(nemesis.faults[:20])
@@ -25,7 +25,7 @@ async def test_workers_die_under_load_and_nothing_is_lost_and_nobody_is_missed(t
         assert nemesis.totals[what] > 10, f"the load did nothing: {nemesis.totals}"
 
 
-async def test_where_there_are_four_processors_two_workers_begin_and_end_with_the_server(
+async def test_on_four_processors_two_workers_start_and_stop_with_the_server(
     own_server: Callable[..., ServerProcess], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("DEFAULT_WK_WUKONG_WORKERS")
@@ -43,10 +43,10 @@ async def test_where_there_are_four_processors_two_workers_begin_and_end_with_th
         assert (await alice.send("bob", b"hi", kind=PERSON)).reason_code == 1
         await bob.until_received(1)
         for worker in workers:
-            # As a terminal or a service manager does, to all processes at once. The server says when to stop.
+            # Signal all processes at once, as a terminal or service manager does. The server decides when workers stop.
             worker.send_signal(signal.SIGTERM)
         assert (await alice.send("bob", b"hi", kind=PERSON)).reason_code == 1
-        # One that hangs when the server ends goes too.
+        # A worker that hangs during shutdown is killed too.
         workers[0].suspend()
         await asyncio.to_thread(end)
         for client in (alice, bob):
@@ -56,5 +56,5 @@ async def test_where_there_are_four_processors_two_workers_begin_and_end_with_th
 
 
 def _status(process: psutil.Process) -> str:
-    """With its parent, and the signals that wait."""
+    """Return the status of a process, including its parent and pending signals."""
     return Path(f"/proc/{process.pid}/status").read_text()
