@@ -101,9 +101,6 @@ class History:
 
         return is_member
 
-    def verdict(self, uid: str, message: Sent) -> Verdict:
-        return _verdict(self.changes_of(uid), message)
-
     def judge(self, uid: str, got: Mapping[int, bytes] | Iterable[int], *, skip: Iterable[int] = ()) -> list[str]:
         """Return the delivery faults of a user who was always reachable. got: seqs, optionally with payloads. skip:
         seqs to ignore, such as those that the user's own connection sent."""

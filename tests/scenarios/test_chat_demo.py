@@ -11,10 +11,9 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from playwright.async_api import Browser, expect
 
-from tests.scenarios.demo_page import chat, line, running, say, window
+from tests.scenarios.demo_page import chat, line, operator, running, say, window
 from tests.support.browser import AWAY, DESKTOP, PHONE, visiting
 from tests.support.http import Api
-from wukong.client import AdminClient
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -210,7 +209,7 @@ async def test_the_answer_of_a_bot_appears_word_by_word(tmp_path: Path, browser:
         TestServer(app) as program,
         visiting(browser) as visit,
     ):
-        async with AdminClient(server.http_url, (server.data_dir / "operator.token").read_text()) as admin:
+        async with operator(server) as admin:
             await admin.set_bot("demo-helper", str(program.make_url("/answer")))
         await visit.page.goto(f"{url}?users=alice,helper")
         alice = window(visit, "alice")

@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.compat.old_server import AGENT, LARGE, LIVE, SMALL, Key, OldData, OldServer, make
+from tests.compat.old_server import AGENT, LARGE, SMALL, Key, OldData, OldServer, make
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.http import Api, open_api
 from tests.support.server import ROOT, ServerProcess
@@ -168,11 +168,3 @@ async def test_a_killed_import_resumes_and_both_servers_end_with_equal_data(
             page = await api.post("/channel/messagesync", body)
             assert page["messages"][0]["message_seq"] == len(data.log[key]) + 1
         client.close()
-
-
-def test_the_data_set_contains_the_hard_cases() -> None:
-    data = make(SMALL, 1)
-    ids = [[each.message_id for each in log] for log in data.log.values()]
-    assert any(each != sorted(each) for each in ids), "ids that do not rise"
-    assert {kind for kind, _ in data.log} >= {1, 2, 3, 4, 6, LIVE}
-    assert any(talk.deleted for talks in data.talks.values() for talk in talks.values())

@@ -6,8 +6,9 @@ from collections.abc import Callable
 from unittest.mock import AsyncMock
 
 from aiohttp.test_utils import TestClient, TestServer
-from playwright.async_api import Browser, Page, expect
+from playwright.async_api import Browser, expect
 
+from tests.scenarios.web_chat_page import say
 from tests.support.browser import PHONE, visiting
 from tests.support.server import ROOT, ServerProcess
 from wukong.client import AdminClient, ChannelType, connect, json_payload, text_payload
@@ -15,11 +16,6 @@ from wukong.client import AdminClient, ChannelType, connect, json_payload, text_
 SECRET, TOKEN = "s" * 32, "t" * 32
 LIVE = ChannelType.LIVE
 MARKUP = "<img src=x onerror=alert(1)>"
-
-
-async def say(page: Page, words: str) -> None:
-    await page.get_by_label("Message", exact=True).fill(words)
-    await page.keyboard.press("Enter")
 
 
 async def test_guests_chat_and_like_and_only_the_host_moderates(

@@ -25,7 +25,7 @@ def stored(cluster: ClusterProcesses, node: int, no: str) -> list[str]:
     return [line.split()[-1] for line in lines if line.startswith("stored")]
 
 
-def notified_channels(cluster: ClusterProcesses, no: str, *nodes: int) -> set[str]:
+def channels_seen(cluster: ClusterProcesses, no: str, *nodes: int) -> set[str]:
     """Return the channels of the messages that the plugin received on any of these nodes."""
     lines = [line for node in nodes for line in recorded_lines(cluster[node].directory / "plugins", no)]
     return {line.split()[1] for line in lines if line.startswith("stored")}
@@ -45,12 +45,10 @@ async def test_plugins_of_a_cluster_receive_every_message_although_a_node_is_kil
             for room in rooms:
                 await api.create(room, ["alice"])
 
-            # The rooms lie in several slots, and no message is missed only once every slot has registered each plugin.
+            # The rooms lie in several slots. A plugin gets every message only after each slot has registered it.
             for node in (1, 2, 3):
                 probing = 0
-                while not {*rooms} <= notified_channels(cluster, INDEX, node) & notified_channels(
-                    cluster, "once", 1, 2, 3
-                ):
+                while not {*rooms} <= channels_seen(cluster, INDEX, node) & channels_seen(cluster, "once", 1, 2, 3):
                     for room in rooms:
                         await api.send("alice", room, f"probe-{probing}".encode())
                     probing += 1

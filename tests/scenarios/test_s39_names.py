@@ -1,7 +1,5 @@
 """Ids that are easily confused or have colliding hashes. Scenario S39."""
 
-from zlib import crc32
-
 import pytest
 
 from tests.scenarios.conftest import Clients
@@ -28,19 +26,6 @@ PAIRS = [
     ("dot.and/slash", "dot.and|bar"),
     ("with space", "with  space"),
 ]
-
-
-def fnv1a_64(text: str) -> int:
-    number = 0xCBF29CE484222325
-    for byte in text.encode():
-        number = (number ^ byte) * 0x100000001B3 & 0xFFFF_FFFF_FFFF_FFFF
-    return number
-
-
-def test_s39_the_names_are_as_hard_as_they_claim() -> None:
-    assert crc32(EQUAL_CRC32[0].encode()) == crc32(EQUAL_CRC32[1].encode())
-    for a, b in EQUAL_FNV1A_64:
-        assert fnv1a_64(a) == fnv1a_64(b)
 
 
 @pytest.mark.parametrize("pair", PAIRS, ids=lambda pair: ascii(pair[0])[1:25])

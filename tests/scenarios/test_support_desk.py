@@ -18,6 +18,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from playwright.async_api import Browser, Page, expect
 
+from tests.scenarios.web_chat_page import say
 from tests.support.browser import PHONE, visiting
 from tests.support.server import ROOT, ServerProcess, free_ports
 from wukong.client import AdminClient, ChannelType, Client, SendRefused, connect, text_payload
@@ -84,11 +85,6 @@ def test_the_desk_overwrites_no_file_in_a_directory_that_is_not_its_own(tmp_path
     )
     assert b"is not empty" in ended.stderr
     assert [each.read_text() for each in tmp_path.iterdir()] == ["mine"]
-
-
-async def say(page: Page, words: str) -> None:
-    await page.get_by_label("Message", exact=True).fill(words)
-    await page.keyboard.press("Enter")
 
 
 async def log_in(page: Page, desk: Desk, name: str) -> None:

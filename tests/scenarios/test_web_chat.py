@@ -11,16 +11,11 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from playwright.async_api import Browser, Locator, Page, Route, expect
 
-from tests.scenarios.web_chat_page import TOKEN, log_in, running, two
+from tests.scenarios.web_chat_page import TOKEN, log_in, running, say, two
 from tests.support.browser import AWAY, Visit, visiting
 from wukong.client import AdminClient, ChannelType, text_payload
 
 pytestmark = pytest.mark.timeout(120)
-
-
-async def say(page: Page, words: str) -> None:
-    await page.get_by_label("Message", exact=True).fill(words)
-    await page.keyboard.press("Enter")
 
 
 async def test_two_people_talk_and_find_everything_again_in_a_second_tab_and_after_a_restart(

@@ -42,6 +42,11 @@ async def log_in(page: Page, url: str, name: str) -> None:
     await expect(page.get_by_role("status")).to_contain_text(f"{name} connected")
 
 
+async def say(page: Page, words: str) -> None:
+    await page.get_by_label("Message", exact=True).fill(words)
+    await page.keyboard.press("Enter")
+
+
 @contextlib.asynccontextmanager
 async def two(browser: Browser, url: str) -> AsyncIterator[tuple[Visit, Visit]]:
     async with visiting(browser) as alice, visiting(browser, size=PHONE) as bob:
