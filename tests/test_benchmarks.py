@@ -1,4 +1,4 @@
-"""The benchmarks that the manual names run, so that anyone can repeat its figures. Here they are short."""
+"""Short runs of the benchmarks that the documentation names."""
 
 import re
 import subprocess
@@ -21,7 +21,7 @@ SHORT_OPTIONS = {
 }
 
 
-def test_every_benchmark_that_a_page_names_is_tried_here() -> None:
+def test_every_documented_benchmark_is_run_here() -> None:
     pages = [*(ROOT / "docs").rglob("*.md"), ROOT / "README.md"]
     named = {name for page in pages for name in re.findall(r"benchmarks[./](\w+)", page.read_text())}
     assert named - {"README", "md"} <= SHORT_OPTIONS.keys()
@@ -29,7 +29,7 @@ def test_every_benchmark_that_a_page_names_is_tried_here() -> None:
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", SHORT_OPTIONS)
-def test_a_benchmark_runs_and_prints_figures(name: str) -> None:
+def test_a_benchmark_runs_and_prints_numbers(name: str) -> None:
     command = [sys.executable, "-m", f"benchmarks.{name}", *SHORT_OPTIONS[name].split()]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-2000:]

@@ -30,23 +30,23 @@ async def test_one_iteration_of_the_loop_runs_one_time_slice_of_all_long_work() 
 
 
 async def test_a_work_queue_runs_priority_callbacks_first_and_few_per_iteration() -> None:
-    rush, done = WorkQueue.current(), list[str]()
-    assert rush is WorkQueue.current()
+    queue, done = WorkQueue.current(), list[str]()
+    assert queue is WorkQueue.current()
 
     def begin(number: int) -> None:
         done.append(f"begin {number}")
-        rush.add_priority(lambda: done.append(f"end {number}"))
+        queue.add_priority(lambda: done.append(f"end {number}"))
 
     for number in range(1_000):
-        rush.add(lambda number=number: begin(number))
+        queue.add(lambda number=number: begin(number))
     before = 0
     while len(done) < 2_000:
         await asyncio.sleep(0)
         assert before < len(done) <= before + 64
         before = len(done)
     assert done[:4] == ["begin 0", "end 0", "begin 1", "end 1"]
-    rush.add(done.clear)
-    await rush.join()
+    queue.add(done.clear)
+    await queue.join()
     assert not done
 
 

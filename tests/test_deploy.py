@@ -1,4 +1,4 @@
-"""Samples under deploy/, read by the programs that they are for."""
+"""Sample files in deploy/, checked by the programs that read them."""
 
 import asyncio
 import re
@@ -26,11 +26,11 @@ TOKEN = "an-operator-s-token"
 NGINX = (ROOT / "deploy/nginx.conf").read_text()
 MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 
-# A program may have to be fetched.
+# A program may have to be downloaded.
 pytestmark = pytest.mark.timeout(400)
 
 
-def test_systemd_takes_the_unit_and_finds_it_shut_in() -> None:
+def test_systemd_accepts_the_unit_and_rates_it_as_sandboxed() -> None:
     if shutil.which("systemd-analyze") is None:
         pytest.skip("no systemd-analyze: apt install systemd")
     unit = ROOT / "deploy/wukong.service"
@@ -39,8 +39,8 @@ def test_systemd_takes_the_unit_and_finds_it_shut_in() -> None:
         assert (done.returncode, done.stderr) == (0, ""), done.stdout
 
 
-def shown_files() -> dict[str, str]:
-    """Configurations that somebody may start from, as YAML."""
+def sample_configs() -> dict[str, str]:
+    """Return the YAML of all sample configurations, by their location."""
     init = _FIRST_FILE.format(
         root="/r", token="t" * 32, secret="s" * 32, public="true", mode="release", host="0.0.0.0", external=""
     )
@@ -52,9 +52,9 @@ def shown_files() -> dict[str, str]:
     return found
 
 
-@pytest.mark.parametrize("name", shown_files())
-def test_a_configuration_that_we_ship_or_show_lets_nobody_in_without_a_token(name: str, tmp_path: Path) -> None:
-    (tmp_path / "wk.yaml").write_text(shown_files()[name])
+@pytest.mark.parametrize("name", sample_configs())
+def test_every_sample_configuration_requires_tokens(name: str, tmp_path: Path) -> None:
+    (tmp_path / "wk.yaml").write_text(sample_configs()[name])
     config, warnings = load_config(tmp_path / "wk.yaml", {"HOME": str(tmp_path)}, local_defaults=False)
     assert config.public_client_addresses()
     assert config.token_auth_on
@@ -62,7 +62,7 @@ def test_a_configuration_that_we_ship_or_show_lets_nobody_in_without_a_token(nam
 
 
 def compose_environment(**variables: str) -> dict[str, str]:
-    """The environment of node1 as Compose substitutes the variables. Version 1 knows no other forms than these."""
+    """Return node1's environment after substitution, with only the forms that Compose version 1 supports."""
 
     def value(found: re.Match[str]) -> str:
         assert found[1], f"docker-compose 1.29 cannot substitute ${found.string[found.start() :][:30]}"
@@ -103,7 +103,7 @@ class Proxied(NamedTuple):
 
 
 def own_settings(https: int, tcp: int) -> dict[str, object]:
-    """What the head of nginx.conf says of the node's file, but for where it listens."""
+    """Return the node's settings from the header of nginx.conf, without the listen addresses."""
     lines = re.findall(r"^#   (\w+: .*)$", NGINX, re.MULTILINE)
     text = "\n".join(lines).replace("im.example.com:5100", f"127.0.0.1:{tcp}")
     settings: dict[str, object] = yaml.safe_load(text.replace("im.example.com", f"127.0.0.1:{https}"))
@@ -112,7 +112,7 @@ def own_settings(https: int, tcp: int) -> dict[str, object]:
 
 @pytest.fixture
 def proxied(tmp_path: Path) -> Iterator[Proxied]:
-    """A node and nginx before it, with ports and files of this test."""
+    """A node behind nginx, with ports and files of this test."""
     nginx = program("nginx", "nginx")
     module = MODULE if MODULE.exists() else unpacked("**/ngx_stream_module.so", "libnginx-mod-stream")
     https, tcp, manager = free_ports(3)
@@ -123,7 +123,7 @@ def proxied(tmp_path: Path) -> Iterator[Proxied]:
     chain, key = write_certificate(tmp_path)
     folders = "".join(f"{of}_temp_path {tmp_path}/{of};" for of in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     text = NGINX
-    for said, here in {
+    for original, replacement in {
         "include /etc/nginx/modules-enabled/*.conf;": f"load_module {module};",
         "http {": f"http {{ access_log off; {folders}",
         "/etc/nginx/im.example.com.pem": str(chain),
@@ -135,8 +135,8 @@ def proxied(tmp_path: Path) -> Iterator[Proxied]:
         "127.0.0.1:5300/": f"127.0.0.1:{manager}/",
         "proxy_pass 127.0.0.1:15100": f"proxy_pass 127.0.0.1:{node.tcp_port}",
     }.items():
-        assert said in text
-        text = text.replace(said, here)
+        assert original in text
+        text = text.replace(original, replacement)
     (tmp_path / "nginx.conf").write_text(text)
     command = [nginx, "-p", tmp_path, "-e", "stderr", "-c", "nginx.conf", "-g", f"pid {tmp_path}/pid; daemon off;"]
     tested = subprocess.run([*command, "-t"], capture_output=True, text=True, timeout=60, check=False)
@@ -160,7 +160,7 @@ async def until_served(session: aiohttp.ClientSession, url: str) -> None:
             await asyncio.sleep(0.05)
 
 
-async def test_clients_back_ends_and_operators_come_through_nginx_as_the_sample_has_it(proxied: Proxied) -> None:
+async def test_the_nginx_sample_proxies_clients_back_ends_and_operators(proxied: Proxied) -> None:
     site = f"https://127.0.0.1:{proxied.https}"
     tls = ssl.create_default_context()
     tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
@@ -171,11 +171,11 @@ async def test_clients_back_ends_and_operators_come_through_nginx_as_the_sample_
             async with session.post(f"{site}/api/user/token", json=body) as answer:
                 assert answer.status == 200
         async with session.get(f"{site}/api/route") as answer:
-            told = await answer.json()
-        assert told["ws_addr"] == f"wss://127.0.0.1:{proxied.https}/ws"
+            route = await answer.json()
+        assert route["ws_addr"] == f"wss://127.0.0.1:{proxied.https}/ws"
         async with (
-            connect(told["ws_addr"], "alice", token="of-alice", tls=tls) as alice,
-            connect(told["tcp_addr"], "bob", token="of-bob") as bob,
+            connect(route["ws_addr"], "alice", token="of-alice", tls=tls) as alice,
+            connect(route["tcp_addr"], "bob", token="of-bob") as bob,
         ):
             await alice.send("bob", 1, text_payload("noon?"))
             assert (await anext(bob)).text == "noon?"

@@ -23,7 +23,7 @@ warn("text")
 
 
 def first_characters(log_format: str, *, is_journal: bool) -> str:
-    """Let a process log to a pipe, which is the journal's or not. Return how its lines begin."""
+    """Run a process that logs to a pipe, which may be the journal's. Return the prefixes of its lines."""
     reading, writing = os.pipe()
     status = os.fstat(writing)
     stream = f"{status.st_dev}:{status.st_ino if is_journal else status.st_ino + 1}"

@@ -40,7 +40,7 @@ NOT_OURS = {"up"}
 
 
 class Seen(NamedTuple):
-    """What a node showed after the traffic."""
+    """A node's output after the traffic."""
 
     metrics: dict[str, float]
     """Sample with labels -> value."""
@@ -79,7 +79,7 @@ def seen(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seen]:
         server.kill()
 
 
-def look(url: str, token: str = MANAGER_TOKEN) -> str:
+def fetch(url: str, token: str = MANAGER_TOKEN) -> str:
     with urllib.request.urlopen(urllib.request.Request(url, headers={"token": token}), timeout=5) as answer:
         text: str = answer.read().decode()
         return text
@@ -118,15 +118,15 @@ async def traffic(server: ServerProcess, manager_port: int) -> Seen:
         ).release()
         for client in others:
             await client.until_received(SENDS + 2)
-        while read_metrics(text := look(f"{server.http_url}/metrics"))['wukong_recvacks_total{when="in_time"}'] < (
+        while read_metrics(text := fetch(f"{server.http_url}/metrics"))['wukong_recvacks_total{when="in_time"}'] < (
             RECEIVERS * (SENDS + 2)
         ):
             await asyncio.sleep(0.02)
-        while not (history := json.loads(look(f"{manager}/history")))["series"]["sessions"]:
+        while not (history := json.loads(fetch(f"{manager}/history")))["series"]["sessions"]:
             await asyncio.sleep(0.1)
-        while not read_metrics(text := look(f"{server.http_url}/metrics"))["wukong_audit_channels_total"]:
+        while not read_metrics(text := fetch(f"{server.http_url}/metrics"))["wukong_audit_channels_total"]:
             await asyncio.sleep(0.1)
-        at_manager = look(f"{manager}/metrics")
+        at_manager = fetch(f"{manager}/metrics")
         for client in clients:
             await client.close()
     await asyncio.to_thread(server.stop)
@@ -152,7 +152,7 @@ def test_sends_and_their_results_are_counted(seen: Seen) -> None:
     assert sum(refused.values()) == 1
     assert found['wukong_logins_refused_total{reason="2"}'] == 1
     assert found["wukong_logins_total"] == RECEIVERS + 1
-    # Ann has one session: she receives nothing of her own SENDs, but what the back end sends in her name.
+    # Ann has one session. It receives the back end's messages in her name, but not her own SENDs.
     pushed = RECEIVERS * (SENDS + 2) + 2
     assert found["wukong_pushes_total"] == found["wukong_recvacks_expected_total"] == pushed
     assert found["wukong_recvs_written_total"] == pushed
@@ -164,7 +164,7 @@ def test_the_stages_of_a_send_are_timed(seen: Seen) -> None:
     timed = found["wukong_send_duration_seconds_count"]
     assert SENDS / 32 <= timed <= SENDS + 1
     assert 0 < found["wukong_send_duration_seconds_sum"] < 60
-    # The refused SEND was answered, but delivered to nobody.
+    # The refused SEND got a SENDACK, but was not delivered.
     assert timed - 1 <= found["wukong_delivery_duration_seconds_count"] <= timed
     assert 0 < found["wukong_wal_sync_duration_seconds_count"] <= found["wukong_wal_syncs_total"]
     assert found["wukong_entry_commands_sum"] == found["wukong_commands_applied_total"]
@@ -267,10 +267,10 @@ def test_dashboards_and_rules_use_existing_metrics(seen: Seen) -> None:
     shown = {name.partition("{")[0] for name in seen.metrics}
     # Also metrics without a value yet, and those of a cluster.
     shown |= {f"{name}_total" for name, kind in seen.families.items() if kind == "counter"} | set(seen.families)
-    asked = expressions()
-    assert len(asked) > 30
-    missing = {where: names_in(expression) - shown - NOT_OURS for where, expression in asked.items()}
-    recorded = {rule.partition(": ")[2] for rule in asked if ":" in rule.partition(": ")[2]}
+    queries = expressions()
+    assert len(queries) > 30
+    missing = {where: names_in(expression) - shown - NOT_OURS for where, expression in queries.items()}
+    recorded = {rule.partition(": ")[2] for rule in queries if ":" in rule.partition(": ")[2]}
     assert {where: names - recorded for where, names in missing.items() if names - recorded} == {}
 
 
@@ -280,7 +280,7 @@ def test_prometheus_scrapes_the_port_that_needs_no_token() -> None:
     assert ports == {str(nodes["dns_sd_configs"][0]["port"])} == {str(Config().manager.addr.port)}
 
 
-def test_every_alert_says_what_to_do() -> None:
+def test_every_alert_has_a_severity_and_advice() -> None:
     rules = yaml.safe_load((ROOT / "deploy/prometheus/alerts.yml").read_text())["groups"]
     alerts = [rule for group in rules for rule in group["rules"] if "alert" in rule]
     for alert in alerts:
@@ -288,7 +288,7 @@ def test_every_alert_says_what_to_do() -> None:
         assert set(alert["annotations"]) == {"summary", "what"}, alert
 
 
-def test_panels_have_units_and_no_two_the_same_place() -> None:
+def test_panels_have_units_and_do_not_overlap() -> None:
     for path in sorted((ROOT / "deploy/grafana/dashboards").glob("*.json")):
         board = json.loads(path.read_text())
         taken: set[tuple[int, int]] = set()

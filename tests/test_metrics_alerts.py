@@ -66,7 +66,7 @@ def cluster(name: str, *nodes: str) -> Series:
                 "slots_led": 5,
                 "slots_leaderless": 0,
             }
-            found |= {f"wukong_{figure}{{{labels}}}": f"{value}x{LONG}" for figure, value in values.items()}
+            found |= {f"wukong_{metric}{{{labels}}}": f"{value}x{LONG}" for metric, value in values.items()}
     return found
 
 
@@ -85,8 +85,14 @@ def test_a_critical_alert_fires_when_all_nodes_are_down(tmp_path: Path) -> None:
 
 def test_a_critical_alert_fires_without_a_majority_only(tmp_path: Path) -> None:
     below = firing(cluster("a", UP, DOWN, DOWN), minute=3, expected=["MajorityDown"], labels=CRITICAL)
-    said = {**ALERTS["MajorityDown"]["annotations"], "summary": "nodes of a that answer: 1, no majority"}
-    alert = {"exp_labels": {"cluster": "a", "job": "wukong", "severity": "critical"}, "exp_annotations": said}
+    expected_annotations = {
+        **ALERTS["MajorityDown"]["annotations"],
+        "summary": "nodes of a that answer: 1, no majority",
+    }
+    alert = {
+        "exp_labels": {"cluster": "a", "job": "wukong", "severity": "critical"},
+        "exp_annotations": expected_annotations,
+    }
     below["alert_rule_test"] = [{"eval_time": "3m", "alertname": "MajorityDown", "exp_alerts": [alert]}]
     check(
         tmp_path,
@@ -121,7 +127,7 @@ def test_dead_letters_raise_an_alert_until_they_are_released(tmp_path: Path) -> 
 
 
 def found(problem: str) -> Series:
-    """Series of an error that nodes find by themselves."""
+    """Return the series of an error that a node's health check reports."""
     return {f'wukong_problems{{problem="{problem}",level="error",of="node 1"}}': UP}
 
 
@@ -187,7 +193,7 @@ def test_every_alert_can_fire_and_has_units(tmp_path: Path) -> None:
     assert RAISED.keys() == ALERTS.keys()
     cases = []
     for name, series in RAISED.items():
-        of_one_node = {_of_node(figure): values for figure, values in series.items()}
+        of_one_node = {_of_node(metric): values for metric, values in series.items()}
         cases.append(firing(of_one_node, minute=LONG, expected=[name], labels=f',alertname="{name}"'))
     check(tmp_path, *cases)
     # A number of nodes needs no unit.
@@ -195,6 +201,6 @@ def test_every_alert_can_fire_and_has_units(tmp_path: Path) -> None:
     assert [name for name, rule in ALERTS.items() if raw.search(rule["annotations"]["summary"])] == []
 
 
-def _of_node(figure: str) -> str:
-    name, _, labels = figure.partition("{")
+def _of_node(metric: str) -> str:
+    name, _, labels = metric.partition("{")
     return f'{name}{{job="wukong",node="node1"{"," + labels if labels else "}"}'

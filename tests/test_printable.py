@@ -61,5 +61,5 @@ def test_escaped_json_keeps_its_meaning() -> None:
     assert printable(shown) == shown
 
 
-def test_every_text_of_an_answer_is_made_printable() -> None:
+def test_every_string_of_a_response_is_made_printable() -> None:
     assert printable_values({"a": ["\n", 1, None, {"b": "\x1b"}]}) == {"a": ["\\n", 1, None, {"b": "\\x1b"}]}

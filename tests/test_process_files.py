@@ -14,7 +14,7 @@ def test_file_systems_without_fsync_for_directories_are_supported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fsync_directory(tmp_path)
-    fsync_directory(Path("/proc"))  # answers as CIFS and 9p do
+    fsync_directory(Path("/proc"))  # fails like CIFS and 9p
 
     def broken(handle: int) -> None:
         raise OSError(errno.EIO, "a disk that fails")

@@ -49,9 +49,9 @@ def test_a_single_address_listens_in_one_family(listen: Listen) -> None:
 
 
 @pytest.mark.parametrize(("lacking", "host"), [(socket.AF_INET6, "127.0.0.1"), (socket.AF_INET, "::1")])
-@pytest.mark.parametrize("asked", ["0.0.0.0", "::"])
+@pytest.mark.parametrize("wildcard", ["0.0.0.0", "::"])
 def test_a_missing_address_family_is_skipped(
-    listen: Listen, monkeypatch: pytest.MonkeyPatch, lacking: int, host: str, asked: str
+    listen: Listen, monkeypatch: pytest.MonkeyPatch, lacking: int, host: str, wildcard: str
 ) -> None:
     class Kernel(socket.socket):
         def __init__(self, family: int = -1, *rest: int, **more: int) -> None:
@@ -60,7 +60,7 @@ def test_a_missing_address_family_is_skipped(
             super().__init__(family, *rest, **more)
 
     monkeypatch.setattr(socket, "socket", Kernel)
-    port = listen(asked)
+    port = listen(wildcard)
     monkeypatch.undo()
     assert reached(host, port)
 

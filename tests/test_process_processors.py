@@ -44,8 +44,8 @@ def test_gateway_workers_use_half_of_the_available_cpus(
     workers: int,
 ) -> None:
     monkeypatch.setattr(os, "sched_getaffinity", lambda process: set(range(cores)))
-    told = {"proc/meminfo": "MemTotal: 16777216 kB\nMemFree: 1 kB", "proc/self/cgroup": own}
-    for name, text in (told | {f"sys/fs/cgroup/{name}": text for name, text in files.items()}).items():
+    proc_files = {"proc/meminfo": "MemTotal: 16777216 kB\nMemFree: 1 kB", "proc/self/cgroup": own}
+    for name, text in (proc_files | {f"sys/fs/cgroup/{name}": text for name, text in files.items()}).items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     assert (available_cpus(tmp_path), gateway_worker_count(None, tmp_path)[0]) == (usable, workers)

@@ -1,4 +1,4 @@
-"""Rules about the tree itself: what belongs together is there, documented, executable and free of traces."""
+"""Repository rules: layout, documented configuration, scripts, dependencies and packaging."""
 
 import os
 import re
@@ -20,7 +20,7 @@ from wukong.config.wukongim_keys import IGNORED_KEYS, UNSUPPORTED_KEYS
 ROOT = Path(__file__).parents[1]
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROJECT = SETTINGS["project"]
-# Suites that look at the whole server rather than at one module.
+# Suites that test the whole server rather than one module.
 WHOLE_SERVER = {"simulation", "cluster", "compat", "released", "scenarios"}
 # Tests of a package as a whole: one suite for several modules with the same interface, golden cases.
 WITHOUT_MODULE = {
@@ -43,14 +43,14 @@ EXECUTABLE = [
 
 
 def files_of_the_project() -> list[Path]:
-    """Tracked files, and new ones that are not ignored."""
+    """Return tracked files, and new ones that are not ignored."""
     command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"]
     listed = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, timeout=60).stdout.decode()
     return [ROOT / name for name in listed.split("\0") if name and (ROOT / name).is_file()]
 
 
 def documented_rows(page: str = "docs/configuration.md") -> dict[str, str]:
-    """Key -> default, as the tables of the configuration page have them."""
+    """Return key -> default from the tables of a configuration page."""
     text = (ROOT / page).read_text()
     rows = re.findall(r"^\| `([^`]+)` \| *(.*?) *\| ", text, re.MULTILINE)
     assert len(rows) == len(dict(rows)), "a key is documented twice"
@@ -65,7 +65,7 @@ def shown_default(key: Key) -> str:
 
 
 def test_every_test_file_mirrors_a_module() -> None:
-    strangers = []
+    unmatched = []
     for path in sorted((ROOT / "tests").rglob("test_*.py")):
         name = path.relative_to(ROOT).as_posix()
         package = path.parent.relative_to(ROOT / "tests")
@@ -76,8 +76,8 @@ def test_every_test_file_mirrors_a_module() -> None:
         candidates = ["_".join(words[:count]) for count in range(1, len(words) + 1)]
         folder = ROOT / "wukong" / package
         if not any((folder / f"{each}.py").is_file() or (folder / each).is_dir() for each in candidates):
-            strangers.append(name)
-    assert strangers == [], "name them after their module, or list them in WITHOUT_MODULE"
+            unmatched.append(name)
+    assert unmatched == [], "name them after their module, or list them in WITHOUT_MODULE"
 
 
 def test_the_configuration_page_lists_exactly_the_keys_that_have_an_effect() -> None:
@@ -122,7 +122,7 @@ def test_the_sample_configuration_has_known_keys_and_comments_out_their_defaults
 
 
 @pytest.mark.parametrize("name", EXECUTABLE)
-def test_a_script_can_be_executed_and_stops_at_the_first_surprise(name: str) -> None:
+def test_a_script_is_executable_and_uses_strict_mode(name: str) -> None:
     path = ROOT / name
     assert os.access(path, os.X_OK)
     lines = path.read_text().splitlines()
@@ -140,9 +140,7 @@ def test_a_script_can_be_executed_and_stops_at_the_first_surprise(name: str) -> 
         ({"python3": (3, 9)}, "Wukong needs Python 3.11 to 3.14; found: Python 3.9"),
     ],
 )
-def test_setup_takes_a_python_that_the_server_runs_on(
-    versions: dict[str, tuple[int, int]], taken: str, tmp_path: Path
-) -> None:
+def test_setup_selects_a_supported_python(versions: dict[str, tuple[int, int]], taken: str, tmp_path: Path) -> None:
     for name, version in versions.items():
         stub = f'#!/bin/sh\n[ "$1" = -c ] || {{ echo "Python {version[0]}.{version[1]}"; exit; }}\n'
         stub += f'exec {sys.executable} -c "import sys; sys.version_info = {version}; $(echo "$2" | cut -d";" -f2-)"\n'
@@ -157,7 +155,7 @@ def test_setup_takes_a_python_that_the_server_runs_on(
     assert (found.stdout + found.stderr).splitlines()[0].startswith(taken)
 
 
-def test_on_a_python_that_is_too_new_the_server_names_those_it_runs_on() -> None:
+def test_on_a_python_that_is_too_new_the_server_names_the_supported_versions() -> None:
     code = """
 import sys
 class Missing:
@@ -178,8 +176,8 @@ main()
     assert ended.stderr.splitlines()[-1].startswith("wukong: the server needs Python 3.11 to 3.14")
 
 
-def test_no_file_names_a_place_of_one_machine() -> None:
-    # Put together here, so that this file does not find itself. In containers of WuKongIM its data have their place.
+def test_no_file_contains_a_machine_specific_path() -> None:
+    # Concatenated, so that this file does not match. The exceptions are data directories of WuKongIM's containers.
     ours = ["w" + "ork", "r" + "oot(?!/wukongim\\b)", "ho" + "me/(?!op\\b|wukongimdata\\b)\\w+"]
     places = re.compile(r"(?<![\w.~-])/(?:" + "|".join(ours) + r")/")
     found = []
@@ -192,14 +190,14 @@ def test_no_file_names_a_place_of_one_machine() -> None:
     assert found == []
 
 
-def test_every_runtime_dependency_has_its_line() -> None:
+def test_every_runtime_dependency_is_documented() -> None:
     names = {Requirement(line).name for line in PROJECT["dependencies"]}
     table = re.findall(r"^\| ([\w-]+) [^|]*\|", (ROOT / "docs/design/dependencies.md").read_text(), re.MULTILINE)
     assert names - set(table) == set()
 
 
 def test_the_lock_file_has_exactly_what_the_project_needs() -> None:
-    """scripts/lock writes it anew."""
+    """scripts/lock regenerates the file."""
     locked = {}
     for line in (ROOT / "requirements.lock").read_text().splitlines():
         if not line.startswith("#"):
@@ -227,7 +225,7 @@ def test_the_lock_file_has_exactly_what_the_project_needs() -> None:
     assert needed == here
 
 
-def test_what_is_installed_has_every_file_of_the_package() -> None:
+def test_the_package_data_includes_every_file_of_the_package() -> None:
     package = ROOT / "wukong"
     patterns = SETTINGS["tool"]["setuptools"]["package-data"]["wukong"]
     packed = {path for pattern in patterns for path in package.glob(pattern)}
@@ -236,23 +234,23 @@ def test_what_is_installed_has_every_file_of_the_package() -> None:
 
 
 def test_the_sdk_needs_nothing_that_windows_lacks() -> None:
-    """aiohttp comes first: with Windows' Python asyncio gets along without these."""
+    """aiohttp is imported first, because asyncio works without these modules only on Windows."""
     server_only = {Requirement(line).name.replace("-", "_") for line in PROJECT["dependencies"] if "win32" in line}
     missing = sorted(server_only | {"google.protobuf", "fcntl", "resource", "pwd", "grp", "termios"})
     code = f"import aiohttp, sys; sys.modules.update(dict.fromkeys({missing})); import wukong.client"
     subprocess.run([sys.executable, "-c", code], check=True, timeout=60)
 
 
-def test_a_type_checker_finds_the_sdk_from_somebody_else_s_folder(tmp_path: Path) -> None:
+def test_a_type_checker_finds_the_sdk_from_another_directory(tmp_path: Path) -> None:
     (tmp_path / "bot.py").write_text("from wukong.client import connect\n\nbot = connect('127.0.0.1:5100', 'bot')\n")
-    # Whether it finds the SDK, not whether the SDK is right.
+    # This checks only that mypy finds the SDK, not the SDK's types.
     command = [sys.executable, "-m", "mypy", "--follow-imports=skip", "bot.py"]
     done = subprocess.run(command, cwd=tmp_path, check=False, capture_output=True, text=True, timeout=100)
     assert done.returncode == 0, done.stdout
 
 
-def test_nobody_is_told_to_install_a_name_that_is_not_registered() -> None:
-    """Whoever registers it would be run. A clone is installed from its folder."""
+def test_no_file_advises_installing_an_unregistered_package_name() -> None:
+    """A third party could register the name and run code on users' machines. Users install from a clone."""
     advice = re.compile(r"\b(?:install|add)\b[^`\n]*?[ '\"]" + "wuk" + r"ong(?:-im)?(?![\w./-])")
     assert advice.search("pip install 'wuk" + "ong-im[grpc]'")
     found = []

@@ -81,9 +81,9 @@ def applied_row(index: int, term: int) -> bytes:
 class SnapshotNode:
     """A node with its store, both sides of snapshot transfers, and what its log would know."""
 
-    def __init__(self, world: "Environment", node: int, store: Store, options: SnapshotOptions) -> None:
+    def __init__(self, env: "Environment", node: int, store: Store, options: SnapshotOptions) -> None:
         self.node = node
-        self.world = world
+        self.env = env
         self.store = store
         self.alive = True
         self.term = 1
@@ -101,15 +101,15 @@ class SnapshotNode:
             slot_count=SLOT_COUNT,
             store=store,
             generations=self.generations,
-            send=lambda to, slot, body: world.send(node, to, slot, body),
+            send=lambda to, slot, body: env.send(node, to, slot, body),
             install=self.install,
             snapshot_at=self.snapshot_at,
             term_of=lambda slot: self.term,
             applied_index=lambda slot: self.applied[slot],
-            clock=world.clock,
+            clock=env.clock,
             options=options,
         )
-        world.sides[node] = self
+        env.sides[node] = self
 
     async def end(self) -> None:
         """Simulate kill -9: nothing runs, sends or writes any more."""
@@ -251,16 +251,16 @@ class Environment:
 def run(scenario: Callable[[Environment], Coroutine[Any, Any, None]], seed: int = 0) -> None:
     """Run a scenario in its own environment. Cancels remaining tasks, and raises exceptions of callbacks."""
     loop = VirtualLoop()
-    world = Environment(loop, seed)
+    env = Environment(loop, seed)
 
     async def whole() -> None:
         try:
-            await scenario(world)
+            await scenario(env)
         finally:
-            for task in world.tasks:
+            for task in env.tasks:
                 task.cancel()
-            await asyncio.gather(*world.tasks, return_exceptions=True)
-            for side in world.sides.values():
+            await asyncio.gather(*env.tasks, return_exceptions=True)
+            for side in env.sides.values():
                 await side.snapshots.stop()
 
     try:
@@ -277,11 +277,11 @@ def in_virtual_time(scenario: Callable[..., Coroutine[Any, Any, None]]) -> Calla
 
     def test(**given: Any) -> None:
         print("seed", given.get("seed", 0))
-        run(lambda world: scenario(world, **given), given.get("seed", 0))
+        run(lambda env: scenario(env, **given), given.get("seed", 0))
 
     signature = inspect.signature(scenario)
     test.__signature__ = signature.replace(  # type: ignore[attr-defined]
-        parameters=[each for name, each in signature.parameters.items() if name != "world"]
+        parameters=[each for name, each in signature.parameters.items() if name != "env"]
     )
     test.__name__, test.__module__, test.__doc__ = scenario.__name__, scenario.__module__, scenario.__doc__
     return test

@@ -15,7 +15,7 @@ from wukong.node import compaction
 from wukong.node.compaction import Compactor
 
 GROUP, OTHER = ChannelId(2, "g"), ChannelId(2, "o")
-WORTH = 100
+MIN_BYTES = 100
 
 
 def prefix(slot: int) -> bytes:
@@ -44,21 +44,21 @@ class Store:
 
 async def settled(store: Store, what: Callable[[Compactor], None]) -> None:
     """Start the compactor, and give it time for more than is expected."""
-    reclaimer = Compactor(store.compact, prefix, delay_s=0.0, min_bytes=WORTH)
-    work = asyncio.create_task(reclaimer.run())
-    what(reclaimer)
-    await until(lambda: reclaimer.compactions)
+    compactor = Compactor(store.compact, prefix, delay_s=0.0, min_bytes=MIN_BYTES)
+    work = asyncio.create_task(compactor.run())
+    what(compactor)
+    await until(lambda: compactor.compactions)
     for _ in range(25):
         await asyncio.sleep(0.002)
     work.cancel()
-    assert reclaimer.compactions == len(store.ranges)
+    assert compactor.compactions == len(store.ranges)
 
 
 async def test_the_range_of_deleted_messages_is_compacted_in_a_thread() -> None:
     store = Store()
 
-    def what(reclaimer: Compactor) -> None:
-        reclaimer.add_deleted(3, MessagesRemoved(GROUP, False, 1, 8, WORTH))
+    def what(compactor: Compactor) -> None:
+        compactor.add_deleted(3, MessagesRemoved(GROUP, False, 1, 8, MIN_BYTES))
 
     await settled(store, what)
     assert store.ranges == [(key(3, GROUP, 1), key(3, GROUP, 8) + b"\x00")]
@@ -68,11 +68,11 @@ async def test_the_range_of_deleted_messages_is_compacted_in_a_thread() -> None:
 async def test_small_deletions_wait_for_more_in_the_same_log() -> None:
     store = Store()
 
-    def what(reclaimer: Compactor) -> None:
-        reclaimer.add_deleted(3, MessagesRemoved(OTHER, False, 4, 5, WORTH // 2))
-        reclaimer.add_deleted(4, MessagesRemoved(GROUP, False, 1, 1, WORTH // 2))
-        reclaimer.add_deleted(3, MessagesRemoved(GROUP, True, 1, 1, WORTH // 2))
-        reclaimer.add_deleted(3, MessagesRemoved(GROUP, False, 2, 9, WORTH // 2))
+    def what(compactor: Compactor) -> None:
+        compactor.add_deleted(3, MessagesRemoved(OTHER, False, 4, 5, MIN_BYTES // 2))
+        compactor.add_deleted(4, MessagesRemoved(GROUP, False, 1, 1, MIN_BYTES // 2))
+        compactor.add_deleted(3, MessagesRemoved(GROUP, True, 1, 1, MIN_BYTES // 2))
+        compactor.add_deleted(3, MessagesRemoved(GROUP, False, 2, 9, MIN_BYTES // 2))
 
     await settled(store, what)
     assert store.ranges == [(key(3, GROUP, 2), key(3, OTHER, 5) + b"\x00")]
@@ -81,8 +81,8 @@ async def test_small_deletions_wait_for_more_in_the_same_log() -> None:
 async def test_erased_messages_are_compacted_however_small() -> None:
     store = Store()
 
-    def what(reclaimer: Compactor) -> None:
-        reclaimer.add_deleted(3, MessagesRemoved(GROUP, True, 2, 2, 1, is_erased=True))
+    def what(compactor: Compactor) -> None:
+        compactor.add_deleted(3, MessagesRemoved(GROUP, True, 2, 2, 1, is_erased=True))
 
     await settled(store, what)
     assert store.ranges == [(key(3, GROUP, 2, b"K"), key(3, GROUP, 2, b"K") + b"\x00")]
@@ -94,8 +94,8 @@ async def test_a_failure_is_logged_and_retried(
     monkeypatch.setattr(compaction, "RETRY_S", 0.001)
     store = Store(fail=1)
 
-    def what(reclaimer: Compactor) -> None:
-        reclaimer.add_deleted(3, MessagesRemoved(GROUP, False, 1, 8, WORTH))
+    def what(compactor: Compactor) -> None:
+        compactor.add_deleted(3, MessagesRemoved(GROUP, False, 1, 8, MIN_BYTES))
 
     await settled(store, what)
     assert len(store.ranges) == 1
@@ -109,20 +109,20 @@ async def test_deletions_during_a_retry_pause_are_compacted_together(
     monkeypatch.setattr(compaction, "RETRY_S", 0.001)
     ranges: list[tuple[bytes, bytes]] = []
     faults = [fault]
-    reclaimed = asyncio.Event()
+    compacted = asyncio.Event()
     loop = asyncio.get_running_loop()
 
     def compact(start: bytes, end: bytes) -> None:
         if faults:
-            loop.call_soon_threadsafe(reclaimer.add_deleted, 3, MessagesRemoved(OTHER, False, 4, 5, 1))
+            loop.call_soon_threadsafe(compactor.add_deleted, 3, MessagesRemoved(OTHER, False, 4, 5, 1))
             raise faults.pop()
         ranges.append((start, end))
-        loop.call_soon_threadsafe(reclaimed.set)
+        loop.call_soon_threadsafe(compacted.set)
 
-    reclaimer = Compactor(compact, prefix, delay_s=0.0, min_bytes=WORTH)
-    work = asyncio.create_task(reclaimer.run())
-    reclaimer.add_deleted(3, MessagesRemoved(GROUP, False, 1, 8, 1, is_erased=True))
+    compactor = Compactor(compact, prefix, delay_s=0.0, min_bytes=MIN_BYTES)
+    work = asyncio.create_task(compactor.run())
+    compactor.add_deleted(3, MessagesRemoved(GROUP, False, 1, 8, 1, is_erased=True))
     async with asyncio.timeout(60):
-        await reclaimed.wait()
+        await compacted.wait()
     work.cancel()
     assert ranges == [(key(3, GROUP, 1), key(3, OTHER, 5) + b"\x00")]

@@ -37,9 +37,9 @@ def stores(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[list[Stor
 @pytest.mark.parametrize("count", [0, 1, 63, 64, 65, 1000])
 @in_virtual_time
 async def test_a_slot_is_transferred_exactly_and_other_slots_are_unchanged(
-    world: Environment, stores: list[Store], count: int
+    env: Environment, stores: list[Store], count: int
 ) -> None:
-    leader, follower = world.pair(stores, 0)
+    leader, follower = env.pair(stores, 0)
     for slot in (0, 1, 2):
         fill(leader, slot, max(count, 1) if slot != 1 else count, tag=b"leader's ")
         fill(follower, slot, 50, tag=b"follower's ")
@@ -49,8 +49,8 @@ async def test_a_slot_is_transferred_exactly_and_other_slots_are_unchanged(
     neighbours = {slot: follower.current(slot) for slot in (0, 2)}
     received_bytes: list[int] = []
     follower.snapshots.receiver.on_growth = received_bytes.append
-    await world.transfer(leader, follower)
-    await world.until(lambda: not follower.snapshots.progress())
+    await env.transfer(leader, follower)
+    await env.until(lambda: not follower.snapshots.progress())
     assert follower.current(1) == leader.current(1) == leader.model[1]
     assert sum(received_bytes) == sum(len(key) + len(value) for key, value in leader.model[1].items())
     assert follower.generations.current(1) == 1
@@ -58,24 +58,24 @@ async def test_a_slot_is_transferred_exactly_and_other_slots_are_unchanged(
     assert {slot: follower.current(slot) for slot in (0, 2)} == neighbours
     index = leader.applied[1]
     assert follower.installs == [(1, 1, 1, Snapshot(index, 1, MEMBERS))]
-    await world.until(lambda: not leader.snapshots.sender._views, 1.0)
+    await env.until(lambda: not leader.snapshots.sender._views, 1.0)
 
 
 @in_virtual_time
-async def test_changes_during_a_transfer_are_not_included(world: Environment, stores: list[Store]) -> None:
-    leader, follower = world.pair(stores, 2000)
+async def test_changes_during_a_transfer_are_not_included(env: Environment, stores: list[Store]) -> None:
+    leader, follower = env.pair(stores, 2000)
 
     async def write() -> None:
         while True:
-            keys = world.chance.sample(sorted(leader.model[1]), 20)
+            keys = env.chance.sample(sorted(leader.model[1]), 20)
             changes: dict[bytes, bytes | None] = {
-                key: None if world.chance.random() < 0.5 else b"new" for key in keys if key != APPLIED_KEY
+                key: None if env.chance.random() < 0.5 else b"new" for key in keys if key != APPLIED_KEY
             }
-            leader.apply(1, {**changes, b"k%d" % world.chance.randrange(10**9): b"added"})
+            leader.apply(1, {**changes, b"k%d" % env.chance.randrange(10**9): b"added"})
             await asyncio.sleep(0.002)
 
-    world.spawn(write())
-    await world.transfer(leader, follower)
+    env.spawn(write())
+    await env.transfer(leader, follower)
     index = follower.installs[0][3].index
     assert index < leader.applied[1] - 10, "nothing was written meanwhile"
     assert follower.current(1) == leader.history[1, index]
@@ -83,68 +83,68 @@ async def test_changes_during_a_transfer_are_not_included(world: Environment, st
 
 @pytest.mark.parametrize("seed", range(8))
 @in_virtual_time
-async def test_a_transfer_succeeds_over_an_unreliable_network(world: Environment, seed: int) -> None:
-    leader, follower = world.pair(rows=1500)
-    world.drop = world.chance.choice((0.0, 0.1, 0.3))
-    world.double = world.chance.choice((0.0, 0.3))
-    world.delay_s = world.chance.choice((0.0, 0.05, 1.5))
+async def test_a_transfer_succeeds_over_an_unreliable_network(env: Environment, seed: int) -> None:
+    leader, follower = env.pair(rows=1500)
+    env.drop = env.chance.choice((0.0, 0.1, 0.3))
+    env.double = env.chance.choice((0.0, 0.3))
+    env.delay_s = env.chance.choice((0.0, 0.05, 1.5))
 
     async def write() -> None:
         while True:
-            leader.apply(1, {b"k%d" % world.chance.randrange(2000): b"%d" % leader.applied[1]})
+            leader.apply(1, {b"k%d" % env.chance.randrange(2000): b"%d" % leader.applied[1]})
             await asyncio.sleep(0.05)
 
-    world.spawn(write())
-    await world.transfer(leader, follower, 3000)
+    env.spawn(write())
+    await env.transfer(leader, follower, 3000)
     assert follower.current(1) == leader.history[1, follower.installs[0][3].index]
     assert follower.snapshots.receiver.invalid_chunks == 0
 
 
 @in_virtual_time
-async def test_a_broken_link_costs_one_chunk(world: Environment, stores: list[Store]) -> None:
-    leader, follower = world.pair(stores, 2000)
+async def test_a_broken_link_costs_one_chunk(env: Environment, stores: list[Store]) -> None:
+    leader, follower = env.pair(stores, 2000)
 
     def cut(origin: int, to: int, slot: int, body: dict[str, Any]) -> None:
-        if body["op"] == "chunk" and len(world.chunks()) == 20:
-            world.cut = {(1, 2), (2, 1)}
+        if body["op"] == "chunk" and len(env.chunks()) == 20:
+            env.cut = {(1, 2), (2, 1)}
 
-    world.on_send = cut
-    world.send_heartbeats(leader, follower)
-    await world.until(lambda: bool(world.cut))
+    env.on_send = cut
+    env.send_heartbeats(leader, follower)
+    await env.until(lambda: bool(env.cut))
     await asyncio.sleep(12)
-    world.on_send = lambda *message: None
-    world.cut = set()
-    before = world.loop.now
+    env.on_send = lambda *message: None
+    env.cut = set()
+    before = env.loop.now
     follower.snapshots.connected(1)
-    await world.until(lambda: bool(follower.installs))
-    assert world.loop.now - before < 1, "the pull is repeated at once"
-    afters = [body["after"] for body in world.chunks()]
+    await env.until(lambda: bool(follower.installs))
+    assert env.loop.now - before < 1, "the pull is repeated at once"
+    afters = [body["after"] for body in env.chunks()]
     assert len(afters) - len(set(afters)) == 1
     assert follower.current(1) == leader.current(1)
 
 
 @in_virtual_time
-async def test_a_new_leader_takes_over_during_a_transfer(world: Environment, stores: list[Store]) -> None:
-    leader, follower = world.pair(stores, 0)
-    third = world.start_node(3, stores[2])
+async def test_a_new_leader_takes_over_during_a_transfer(env: Environment, stores: list[Store]) -> None:
+    leader, follower = env.pair(stores, 0)
+    third = env.start_node(3, stores[2])
     fill(leader, 1, 2000, tag=b"first ")
     fill(third, 1, 1000, tag=b"third ")
     third.term = 2
     third.apply(1, {b"by": b"the new leader"})
     leader.trim_log()
     third.trim_log()
-    beats = world.send_heartbeats(leader, follower)
-    await world.until(lambda: len(world.chunks()) >= 10)
+    beats = env.send_heartbeats(leader, follower)
+    await env.until(lambda: len(env.chunks()) >= 10)
     leader.term = follower.term = 2
     beats.cancel()
-    world.send_heartbeats(third, follower)
-    await world.until(lambda: bool(follower.installs))
-    await world.until(lambda: not follower.snapshots.progress())
+    env.send_heartbeats(third, follower)
+    await env.until(lambda: bool(follower.installs))
+    await env.until(lambda: not follower.snapshots.progress())
     assert follower.installs == [(1, 3, 2, Snapshot(third.applied[1], 2, MEMBERS))]
     assert follower.current(1) == third.current(1)
     assert follower.generations._staged.get(1) is None
     assert (rows_of(follower.store, 1, 0), rows_of(follower.store, 1, 1)) == ({}, {})
-    await world.until(lambda: not leader.snapshots.sender._views, 1.0)
+    await env.until(lambda: not leader.snapshots.sender._views, 1.0)
 
 
 class CountingStore(MemoryStore):
@@ -176,38 +176,38 @@ class CountingStore(MemoryStore):
 
 
 @in_virtual_time
-async def test_20_000_rows_never_block_the_loop_for_more_than_one_slice(world: Environment) -> None:
-    stores: list[Store] = [CountingStore(world.loop), CountingStore(world.loop)]
-    leader = world.side(1, stores[0])
-    follower = world.side(2, stores[1])
+async def test_20_000_rows_never_block_the_loop_for_more_than_one_slice(env: Environment) -> None:
+    stores: list[Store] = [CountingStore(env.loop), CountingStore(env.loop)]
+    leader = env.side(1, stores[0])
+    follower = env.side(2, stores[1])
     leader.snapshots.start()
     follower.snapshots.start()
     leader.keeps_history = False
     fill(leader, 1, 20_000)
     leader.trim_log()
-    await world.transfer(leader, follower)
+    await env.transfer(leader, follower)
     assert follower.current(1) == leader.model[1]
     source, target = stores
     assert isinstance(source, CountingStore)
     assert isinstance(target, CountingStore)
     options = SnapshotOptions()
     assert max(source.scanned.values()) == options.slice_rows
-    assert sum(source.scanned.values()) <= 20_100 + len(world.chunks())
+    assert sum(source.scanned.values()) <= 20_100 + len(env.chunks())
     assert max(target.written.values()) == options.slice_rows
-    assert max(len(body["rows"]) for body in world.chunks()) <= options.chunk_rows
-    sizes = [sum(len(key) + len(value) for key, value in body["rows"]) for body in world.chunks()]
+    assert max(len(body["rows"]) for body in env.chunks()) <= options.chunk_rows
+    sizes = [sum(len(key) + len(value) for key, value in body["rows"]) for body in env.chunks()]
     assert max(sizes) <= options.chunk_bytes
 
 
 @in_virtual_time
-async def test_a_row_larger_than_a_chunk_gets_its_own_chunk(world: Environment, stores: list[Store]) -> None:
-    leader, follower = world.pair(stores, 0)
+async def test_a_row_larger_than_a_chunk_gets_its_own_chunk(env: Environment, stores: list[Store]) -> None:
+    leader, follower = env.pair(stores, 0)
     big = random.Random(1).randbytes(3 << 20)
     leader.apply(1, {b"a": b"small", b"b": big, b"c": b"small", b"d": big[: 1 << 20]})
     leader.trim_log()
-    await world.transfer(leader, follower)
+    await env.transfer(leader, follower)
     assert follower.current(1) == leader.current(1)
-    assert [[key for key, _ in body["rows"]] for body in world.chunks()] == [
+    assert [[key for key, _ in body["rows"]] for body in env.chunks()] == [
         [APPLIED_KEY, b"a"],
         [b"b"],
         [b"c"],
@@ -217,27 +217,27 @@ async def test_a_row_larger_than_a_chunk_gets_its_own_chunk(world: Environment, 
 
 
 @in_virtual_time
-async def test_followers_share_one_view(world: Environment, stores: list[Store]) -> None:
-    source = CountingStore(world.loop)
-    leader, follower = world.pair([source, stores[1]], 2000)
-    third = world.start_node(3, stores[2])
-    world.send_heartbeats(leader, follower)
-    await world.until(lambda: len(world.chunks()) >= 10)
-    world.send_heartbeats(leader, third)
+async def test_followers_share_one_view(env: Environment, stores: list[Store]) -> None:
+    source = CountingStore(env.loop)
+    leader, follower = env.pair([source, stores[1]], 2000)
+    third = env.start_node(3, stores[2])
+    env.send_heartbeats(leader, follower)
+    await env.until(lambda: len(env.chunks()) >= 10)
+    env.send_heartbeats(leader, third)
     leader.apply(1, {b"later": b"not in the view"})
-    await world.until(lambda: bool(follower.installs) and bool(third.installs))
+    await env.until(lambda: bool(follower.installs) and bool(third.installs))
     assert source.views == 1
     assert follower.current(1) == third.current(1) == leader.history[1, leader.base[1]]
 
 
 @in_virtual_time
-async def test_simultaneous_transfers_are_limited_and_all_complete(world: Environment, stores: list[Store]) -> None:
-    leader, follower = world.pair(stores, 0, view_limit=3, receive_limit=2)
+async def test_simultaneous_transfers_are_limited_and_all_complete(env: Environment, stores: list[Store]) -> None:
+    leader, follower = env.pair(stores, 0, view_limit=3, receive_limit=2)
     slots = tuple(range(SLOT_COUNT))
     for slot in slots:
         fill(leader, slot, 300)
         leader.trim_log(slot)
-    world.send_heartbeats(leader, follower, slots)
+    env.send_heartbeats(leader, follower, slots)
     most_views = most_receiving = 0
 
     def look(*message: Any) -> None:
@@ -245,21 +245,21 @@ async def test_simultaneous_transfers_are_limited_and_all_complete(world: Enviro
         most_views = max(most_views, len(leader.snapshots.sender._views))
         most_receiving = max(most_receiving, len(follower.snapshots.receiver.progress()))
 
-    world.on_send = look
-    await world.until(lambda: len(follower.installs) == SLOT_COUNT)
+    env.on_send = look
+    await env.until(lambda: len(follower.installs) == SLOT_COUNT)
     assert (most_views, most_receiving) == (3, 2)
     assert [follower.current(slot) for slot in slots] == leader.model
 
 
 @in_virtual_time
-async def test_the_rate_limit_applies_to_all_followers_together(world: Environment, stores: list[Store]) -> None:
+async def test_the_rate_limit_applies_to_all_followers_together(env: Environment, stores: list[Store]) -> None:
     rate = 50_000
-    leader, follower = world.pair(stores, 3000, bytes_per_s=rate)
-    third = world.start_node(3, stores[2])
-    world.send_heartbeats(leader, follower)
-    world.send_heartbeats(leader, third)
-    await world.until(lambda: bool(follower.installs) and bool(third.installs))
-    sent = [(at, sum(len(k) + len(v) for k, v in body["rows"])) for at, *_, body in world.sent if body["op"] == "chunk"]
+    leader, follower = env.pair(stores, 3000, bytes_per_s=rate)
+    third = env.start_node(3, stores[2])
+    env.send_heartbeats(leader, follower)
+    env.send_heartbeats(leader, third)
+    await env.until(lambda: bool(follower.installs) and bool(third.installs))
+    sent = [(at, sum(len(k) + len(v) for k, v in body["rows"])) for at, *_, body in env.sent if body["op"] == "chunk"]
     total = sum(size for _, size in sent)
     took = sent[-1][0] - sent[0][0]
     assert total > 300_000
@@ -267,11 +267,11 @@ async def test_the_rate_limit_applies_to_all_followers_together(world: Environme
 
 
 @in_virtual_time
-async def test_progress_is_reported_on_both_sides(world: Environment, stores: list[Store]) -> None:
-    leader, follower = world.pair(stores, 2000)
+async def test_progress_is_reported_on_both_sides(env: Environment, stores: list[Store]) -> None:
+    leader, follower = env.pair(stores, 2000)
     assert leader.snapshots.progress() == follower.snapshots.progress() == []
-    world.send_heartbeats(leader, follower)
-    await world.until(lambda: len(world.chunks()) > 20)
+    env.send_heartbeats(leader, follower)
+    await env.until(lambda: len(env.chunks()) > 20)
     [there] = leader.snapshots.progress()
     [here] = follower.snapshots.progress()
     assert (there.slot, there.node, there.is_sending, there.index) == (1, 2, True, leader.base[1])
@@ -281,17 +281,17 @@ async def test_progress_is_reported_on_both_sides(world: Environment, stores: li
     # The cluster's status shows these lines to operators.
     assert str(there._replace(rows=1_200, bytes=3 << 20)) == "slot 1 to node 2: 1,200 rows, 3.0 MiB"
     assert str(here._replace(rows=1_200, bytes=3 << 20)) == "slot 1 from node 1: 1,200 rows, 3.0 MiB"
-    await world.until(lambda: not follower.snapshots.progress())
+    await env.until(lambda: not follower.snapshots.progress())
     assert leader.snapshots.sender.sent_rows == 2001
 
 
 @in_virtual_time
-async def test_an_idle_node_has_no_timers(world: Environment, stores: list[Store]) -> None:
-    leader, follower = world.pair(stores, 100)
-    beats = world.send_heartbeats(leader, follower)
-    await world.until(lambda: bool(follower.installs))
+async def test_an_idle_node_has_no_timers(env: Environment, stores: list[Store]) -> None:
+    leader, follower = env.pair(stores, 100)
+    beats = env.send_heartbeats(leader, follower)
+    await env.until(lambda: bool(follower.installs))
     beats.cancel()
     await asyncio.sleep(1)
-    turns = world.loop.turns
+    turns = env.loop.turns
     await asyncio.sleep(1000)
-    assert world.loop.turns - turns < 5
+    assert env.loop.turns - turns < 5

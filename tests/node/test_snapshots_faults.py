@@ -76,23 +76,23 @@ def copy_until_it_ends(batches: int) -> tuple[EndingStore, dict[bytes, bytes], b
     store.batches_left = batches
     copied: list[dict[bytes, bytes]] = []
 
-    async def scenario(world: Environment) -> None:
-        leader = world.start_node(1, MemoryStore())
+    async def scenario(env: Environment) -> None:
+        leader = env.start_node(1, MemoryStore())
         fill(leader, 1, 300)
         leader.trim_log()
         copied.append(dict(leader.model[1]))
         try:
-            follower = world.side(2, store, **SMALL)
+            follower = env.side(2, store, **SMALL)
         except Ended:
             return
         follower.applied[1] = 2
         follower.snapshots.start()
-        world.send_heartbeats(leader, follower)
-        await world.until(lambda: store.ended or (bool(follower.installs) and not follower.snapshots.progress()))
+        env.send_heartbeats(leader, follower)
+        await env.until(lambda: store.ended or (bool(follower.installs) and not follower.snapshots.progress()))
         if store.ended:
             await follower.end()
         follower.alive = False
-        world.loop.failures = [each for each in world.loop.failures if not isinstance(each, Ended)]
+        env.loop.failures = [each for each in env.loop.failures if not isinstance(each, Ended)]
 
     run(scenario)
     return store, copied[0], not store.ended
@@ -126,48 +126,48 @@ def test_a_crash_at_any_write_leaves_the_slot_complete() -> None:
 
 
 def take_another_copy(store: MemoryStore, expected: dict[bytes, bytes]) -> None:
-    async def scenario(world: Environment) -> None:
+    async def scenario(env: Environment) -> None:
         source = MemoryStore({slot_prefix(1, 0) + key: value for key, value in expected.items()})
-        leader = world.side(1, source, **SMALL)
-        follower = world.side(2, store, **SMALL)
+        leader = env.side(1, source, **SMALL)
+        follower = env.side(2, store, **SMALL)
         assert follower.generations._staged.get(1) is None, "the generation staged by the previous process is deleted"
         index = int.from_bytes(expected[APPLIED_KEY][:8], "big")
         leader.applied[1] = leader.base[1] = index
         leader.terms[index] = 1
         leader.snapshots.start()
         follower.snapshots.start()
-        world.send_heartbeats(leader, follower)
-        await world.until(lambda: bool(follower.installs) and not follower.snapshots.progress())
+        env.send_heartbeats(leader, follower)
+        await env.until(lambda: bool(follower.installs) and not follower.snapshots.progress())
 
     run(scenario)
 
 
 @in_virtual_time
-async def test_a_stop_waits_for_the_installation_and_leaves_the_rest(world: Environment) -> None:
-    leader, follower = world.pair()
+async def test_a_stop_waits_for_the_installation_and_leaves_the_rest(env: Environment) -> None:
+    leader, follower = env.pair()
     follower.install_s = 2.0
-    world.send_heartbeats(leader, follower)
-    await world.until(lambda: any(each.installing for each in follower.snapshots.receiver._transfers.values()))
-    before = world.loop.now
+    env.send_heartbeats(leader, follower)
+    await env.until(lambda: any(each.installing for each in follower.snapshots.receiver._transfers.values()))
+    before = env.loop.now
     await follower.snapshots.stop(timeout_s=5.0)
-    assert 1.9 < world.loop.now - before < 2.1
+    assert 1.9 < env.loop.now - before < 2.1
     assert follower.generations.current(1) == 1
-    sent = len(world.sent)
+    sent = len(env.sent)
     follower.snapshots.handle_message(1, 1, encode(Offer(9, 9, 10**6, 1, MEMBERS)))
-    assert [each for each in world.sent[sent:] if each[1] == 2] == []
+    assert [each for each in env.sent[sent:] if each[1] == 2] == []
 
 
 @in_virtual_time
-async def test_a_log_failure_during_the_installation_does_not_change_the_store(world: Environment) -> None:
-    leader, follower = world.pair()
+async def test_a_log_failure_during_the_installation_does_not_change_the_store(env: Environment) -> None:
+    leader, follower = env.pair()
 
     async def fail(*call: Any) -> bool:
         raise OSError("the disk is gone")
 
     follower.snapshots.receiver._install = fail
-    beat = world.send_heartbeats(leader, follower)
-    await world.until(lambda: follower.generations._staged.get(1) is not None)
-    await world.until(lambda: not follower.snapshots.progress())
+    beat = env.send_heartbeats(leader, follower)
+    await env.until(lambda: follower.generations._staged.get(1) is not None)
+    await env.until(lambda: not follower.snapshots.progress())
     beat.cancel()
     assert follower.generations._staged.get(1) == 1
     assert len(rows_of(follower.store, 1, 1)) == 1001
@@ -177,9 +177,9 @@ async def test_a_log_failure_during_the_installation_does_not_change_the_store(w
 
 
 @in_virtual_time
-async def test_an_idle_view_is_closed(world: Environment) -> None:
-    leader, _ = world.pair()
-    world.cut = {(1, 2), (2, 1)}
+async def test_an_idle_view_is_closed(env: Environment) -> None:
+    leader, _ = env.pair()
+    env.cut = {(1, 2), (2, 1)}
     leader.snapshots.offer(1, 2)
     index = leader.applied[1]
     leader.apply(1, {b"more": b""})
@@ -193,14 +193,14 @@ async def test_an_idle_view_is_closed(world: Environment) -> None:
 
 
 @in_virtual_time
-async def test_the_log_after_a_snapshot_is_kept_for_a_while(world: Environment) -> None:
-    leader, follower = world.pair()
-    beat = world.send_heartbeats(leader, follower)
-    await world.until(lambda: views(leader) == 1)
+async def test_the_log_after_a_snapshot_is_kept_for_a_while(env: Environment) -> None:
+    leader, follower = env.pair()
+    beat = env.send_heartbeats(leader, follower)
+    await env.until(lambda: views(leader) == 1)
     index = leader.applied[1]
     leader.apply(1, {b"more": b""})
-    await world.until(lambda: bool(follower.installs))
-    await world.until(lambda: views(leader) == 0, 1.0)
+    await env.until(lambda: bool(follower.installs))
+    await env.until(lambda: views(leader) == 0, 1.0)
     beat.cancel()
     assert leader.snapshots.pinned_index(1) == index
     await asyncio.sleep(59)
@@ -210,40 +210,40 @@ async def test_the_log_after_a_snapshot_is_kept_for_a_while(world: Environment) 
 
 
 @in_virtual_time
-async def test_a_view_of_an_older_term_is_closed_and_the_follower_notified(world: Environment) -> None:
-    leader, follower = world.pair()
-    beat = world.send_heartbeats(leader, follower)
-    await world.until(lambda: len(world.chunks()) >= 3)
+async def test_a_view_of_an_older_term_is_closed_and_the_follower_notified(env: Environment) -> None:
+    leader, follower = env.pair()
+    beat = env.send_heartbeats(leader, follower)
+    await env.until(lambda: len(env.chunks()) >= 3)
     beat.cancel()
     leader.term = 2
-    await world.until(lambda: not follower.snapshots.progress(), 5.0)
+    await env.until(lambda: not follower.snapshots.progress(), 5.0)
     assert views(leader) == 0
-    assert world.count("gone") == 1
+    assert env.count("gone") == 1
     assert follower.generations._staged.get(1) is None
     assert follower.generations.current(1) == 0
 
 
 @in_virtual_time
-async def test_a_view_whose_log_was_trimmed_is_closed_and_a_newer_one_succeeds(world: Environment) -> None:
-    leader, follower = world.pair()
-    world.send_heartbeats(leader, follower)
-    await world.until(lambda: len(world.chunks()) >= 3)
+async def test_a_view_whose_log_was_trimmed_is_closed_and_a_newer_one_succeeds(env: Environment) -> None:
+    leader, follower = env.pair()
+    env.send_heartbeats(leader, follower)
+    await env.until(lambda: len(env.chunks()) >= 3)
     leader.apply(1, {b"more": b""})
     leader.trim_log()
-    await world.until(lambda: bool(follower.installs))
+    await env.until(lambda: bool(follower.installs))
     assert follower.installs[0][3].index == leader.applied[1]
     assert follower.current(1) == leader.current(1)
 
 
 @in_virtual_time
-async def test_a_pull_from_an_unknown_view_is_answered(world: Environment) -> None:
-    leader, _ = world.pair()
+async def test_a_pull_from_an_unknown_view_is_answered(env: Environment) -> None:
+    leader, _ = env.pair()
     leader.snapshots.offer(1, 2)
-    world.sent.clear()
+    env.sent.clear()
     for pull in (Pull(7, 1, b""), Pull(1, 3, b"")):
         leader.snapshots.handle_message(2, 1, encode(pull))
     leader.snapshots.handle_message(3, 1, encode(Pull(1, 1, b"")))  # it was offered to node 2
-    assert [(to, body["op"], body["id"], body["term"]) for _, _, to, _, body in world.sent] == [
+    assert [(to, body["op"], body["id"], body["term"]) for _, _, to, _, body in env.sent] == [
         (2, "gone", 7, 1),
         (2, "gone", 1, 3),
         (3, "gone", 1, 1),
@@ -251,41 +251,41 @@ async def test_a_pull_from_an_unknown_view_is_answered(world: Environment) -> No
 
 
 @in_virtual_time
-async def test_offers_are_repeated_only_to_followers_that_do_not_pull(world: Environment) -> None:
-    leader, follower = world.pair(bytes_per_s=20_000)
-    await world.transfer(leader, follower)
-    assert world.loop.now > 2
-    assert world.count("offer") == 1
+async def test_offers_are_repeated_only_to_followers_that_do_not_pull(env: Environment) -> None:
+    leader, follower = env.pair(bytes_per_s=20_000)
+    await env.transfer(leader, follower)
+    assert env.loop.now > 2
+    assert env.count("offer") == 1
     follower.alive = False
     follower.applied[1] = 0
     await asyncio.sleep(10)
-    assert 9 <= world.count("offer") - 1 <= 11
+    assert 9 <= env.count("offer") - 1 <= 11
 
 
 @in_virtual_time
-async def test_a_store_that_cannot_be_read_closes_the_view(world: Environment) -> None:
-    leader, follower = world.pair()
-    beat = world.send_heartbeats(leader, follower)
-    await world.until(lambda: len(world.chunks()) >= 3)
+async def test_a_store_that_cannot_be_read_closes_the_view(env: Environment) -> None:
+    leader, follower = env.pair()
+    beat = env.send_heartbeats(leader, follower)
+    await env.until(lambda: len(env.chunks()) >= 3)
     beat.cancel()
     leader.snapshots.sender._views[1].rows.close()
-    await world.until(lambda: views(leader) == 0)
-    await world.until(lambda: not follower.snapshots.progress(), 5.0)
+    await env.until(lambda: views(leader) == 0)
+    await env.until(lambda: not follower.snapshots.progress(), 5.0)
 
 
 # --- the follower
 
 
-class HandMade:
+class ManualLeader:
     """A leader controlled by the test, for a real follower."""
 
-    def __init__(self, world: Environment, **options: Any) -> None:
-        self.world = world
-        self.follower = world.side(2, old_store(), **{**SMALL, **options})
+    def __init__(self, env: Environment, **options: Any) -> None:
+        self.env = env
+        self.follower = env.side(2, old_store(), **{**SMALL, **options})
         self.follower.applied[1] = 2
         self.follower.snapshots.start()
         self.before = self.rows()
-        world.sides[1] = world.sides[3] = Silent()  # type: ignore[assignment]
+        env.sides[1] = env.sides[3] = Silent()  # type: ignore[assignment]
 
     def rows(self) -> list[tuple[bytes, bytes]]:
         return self.follower.store.scan(b"", META_PREFIX)
@@ -303,8 +303,8 @@ class HandMade:
         self.follower.snapshots.handle_message(1, 1, body | {"rows": [list(row) for row in rows]})
 
     def pop_sent(self) -> list[tuple[str, Any]]:
-        messages = [(body["op"], body.get("after")) for *_, body in self.world.sent]
-        self.world.sent.clear()
+        messages = [(body["op"], body.get("after")) for *_, body in self.env.sent]
+        self.env.sent.clear()
         return messages
 
 
@@ -320,7 +320,7 @@ class Silent:
 
 APPLIED = (APPLIED_KEY, applied_row(10, 1))
 
-WRONG: dict[str, Callable[[HandMade], None]] = {
+WRONG: dict[str, Callable[[ManualLeader], None]] = {
     "a wrong checksum": lambda leader: leader.chunk([APPLIED, (b"a", b"")], crc=1),
     "rows out of order": lambda leader: leader.chunk([APPLIED, (b"b", b""), (b"a", b"")]),
     "the same key twice": lambda leader: leader.chunk([APPLIED, (b"a", b""), (b"a", b"")]),
@@ -335,8 +335,8 @@ WRONG: dict[str, Callable[[HandMade], None]] = {
 
 @pytest.mark.parametrize("fault", WRONG)
 @in_virtual_time
-async def test_invalid_rows_abort_the_transfer_and_change_nothing(world: Environment, fault: str) -> None:
-    leader = HandMade(world)
+async def test_invalid_rows_abort_the_transfer_and_change_nothing(env: Environment, fault: str) -> None:
+    leader = ManualLeader(env)
     leader.offer()
     assert leader.pop_sent() == [("pull", b"")]
     WRONG[fault](leader)
@@ -354,8 +354,8 @@ async def test_invalid_rows_abort_the_transfer_and_change_nothing(world: Environ
 
 
 @in_virtual_time
-async def test_an_endless_sender_is_stopped_at_the_size_limit(world: Environment) -> None:
-    leader = HandMade(world, receive_bytes=10_000)
+async def test_an_endless_sender_is_stopped_at_the_size_limit(env: Environment) -> None:
+    leader = ManualLeader(env, receive_bytes=10_000)
     leader.offer()
     after, sent = b"", 0
     while leader.follower.snapshots.progress():
@@ -369,8 +369,8 @@ async def test_an_endless_sender_is_stopped_at_the_size_limit(world: Environment
 
 
 @in_virtual_time
-async def test_an_unrequested_chunk_is_ignored(world: Environment) -> None:
-    leader = HandMade(world)
+async def test_an_unrequested_chunk_is_ignored(env: Environment) -> None:
+    leader = ManualLeader(env)
     leader.chunk([APPLIED])
     leader.offer()
     leader.chunk([(b"m", b"")], after=b"elsewhere")
@@ -382,13 +382,13 @@ async def test_an_unrequested_chunk_is_ignored(world: Environment) -> None:
     leader.chunk([(b"b", b"2")], after=b"a", last=True)
     leader.chunk([(b"c", b"3")], after=b"b", last=True)
     leader.send(Gone(1, 1))
-    await world.until(lambda: bool(leader.follower.installs))
+    await env.until(lambda: bool(leader.follower.installs))
     assert leader.follower.current(1) == {APPLIED_KEY: APPLIED[1], b"a": b"1", b"b": b"2"}
 
 
 @in_virtual_time
-async def test_one_chunk_is_requested_in_advance(world: Environment) -> None:
-    leader = HandMade(world, slice_rows=1)
+async def test_one_chunk_is_requested_in_advance(env: Environment) -> None:
+    leader = ManualLeader(env, slice_rows=1)
     leader.offer()
     assert leader.pop_sent() == [("pull", b"")]
     leader.chunk([APPLIED, *((b"a%d" % number, b"") for number in range(9))])
@@ -402,11 +402,11 @@ async def test_one_chunk_is_requested_in_advance(world: Environment) -> None:
 
 
 @in_virtual_time
-async def test_an_unanswered_pull_is_retried_with_growing_pauses_and_then_aborted(world: Environment) -> None:
-    leader = HandMade(world)
+async def test_an_unanswered_pull_is_retried_with_growing_pauses_and_then_aborted(env: Environment) -> None:
+    leader = ManualLeader(env)
     leader.offer()
     await asyncio.sleep(100)
-    times = [at for at, *_, body in world.sent if body["op"] == "pull"]
+    times = [at for at, *_, body in env.sent if body["op"] == "pull"]
     gaps = [later - earlier for earlier, later in pairwise(times)]
     assert [round(gap) for gap in gaps[:5]] == [1, 2, 4, 8, 8]
     assert max(times) < 61
@@ -418,8 +418,8 @@ async def test_an_unanswered_pull_is_retried_with_growing_pauses_and_then_aborte
 
 
 @in_virtual_time
-async def test_a_transfer_is_aborted_when_the_log_has_caught_up(world: Environment) -> None:
-    leader = HandMade(world)
+async def test_a_transfer_is_aborted_when_the_log_has_caught_up(env: Environment) -> None:
+    leader = ManualLeader(env)
     leader.offer(index=10)
     leader.follower.applied[1] = 10
     await asyncio.sleep(0.5)
@@ -442,9 +442,9 @@ async def test_a_transfer_is_aborted_when_the_log_has_caught_up(world: Environme
 )
 @in_virtual_time
 async def test_only_newer_or_better_offers_replace_a_transfer(
-    world: Environment, number: int, term: int, origin: int, wait_s: float, accepted: bool
+    env: Environment, number: int, term: int, origin: int, wait_s: float, accepted: bool
 ) -> None:
-    leader = HandMade(world)
+    leader = ManualLeader(env)
     leader.offer()
     await asyncio.sleep(wait_s)
     leader.pop_sent()
@@ -455,50 +455,50 @@ async def test_only_newer_or_better_offers_replace_a_transfer(
 
 
 @in_virtual_time
-async def test_a_refused_installation_leaves_the_slot_as_it_was(world: Environment) -> None:
-    leader = HandMade(world)
+async def test_a_refused_installation_leaves_the_slot_as_it_was(env: Environment) -> None:
+    leader = ManualLeader(env)
     leader.follower.refuses = True
     leader.offer()
     leader.chunk([APPLIED, (b"a", b"1")], last=True)
-    await world.until(lambda: not leader.follower.snapshots.progress())
+    await env.until(lambda: not leader.follower.snapshots.progress())
     assert leader.rows() == leader.before
     assert leader.follower.generations._staged.get(1) is None
     assert leader.pop_sent() == [("pull", b""), ("done", None)]
 
 
 @in_virtual_time
-async def test_an_installation_is_never_replaced(world: Environment) -> None:
-    leader = HandMade(world)
+async def test_an_installation_is_never_replaced(env: Environment) -> None:
+    leader = ManualLeader(env)
     leader.follower.install_s = 100.0
     leader.offer()
     leader.chunk([APPLIED, (b"a", b"1")], last=True)
     await asyncio.sleep(50)
     leader.offer(2, 9, 99, 3)
     leader.send(Gone(1, 1))
-    await world.until(lambda: bool(leader.follower.installs))
+    await env.until(lambda: bool(leader.follower.installs))
     assert leader.follower.current(1) == {APPLIED_KEY: APPLIED[1], b"a": b"1"}
 
 
 @in_virtual_time
-async def test_writing_pauses_on_a_slow_disk(world: Environment) -> None:
-    leader = HandMade(world, slice_rows=1)
+async def test_writing_pauses_on_a_slow_disk(env: Environment) -> None:
+    leader = ManualLeader(env, slice_rows=1)
     write = leader.follower.store.write
 
     def slow(changes: Any) -> None:
-        world.loop.now += 0.1
+        env.loop.now += 0.1
         write(changes)
 
     leader.offer()
     leader.follower.store.write = slow  # type: ignore[method-assign]
-    before = world.loop.now
+    before = env.loop.now
     leader.chunk([APPLIED, *((b"a%d" % number, b"") for number in range(4))], last=True)
-    await world.until(lambda: bool(leader.follower.installs))
-    assert world.loop.now - before > 5 * 0.1 + 4 * 0.5
+    await env.until(lambda: bool(leader.follower.installs))
+    assert env.loop.now - before > 5 * 0.1 + 4 * 0.5
 
 
 @in_virtual_time
-async def test_a_failed_write_aborts_only_its_own_transfer(world: Environment) -> None:
-    leader, follower = world.pair()
+async def test_a_failed_write_aborts_only_its_own_transfer(env: Environment) -> None:
+    leader, follower = env.pair()
     fill(leader, 3, 200)
     leader.trim_log(3)
     write = follower.store.write
@@ -509,24 +509,24 @@ async def test_a_failed_write_aborts_only_its_own_transfer(world: Environment) -
         write(changes)
 
     follower.store.write = failing  # type: ignore[method-assign]
-    world.send_heartbeats(leader, follower, (1, 3))
-    await world.until(lambda: bool(follower.installs))
+    env.send_heartbeats(leader, follower, (1, 3))
+    await env.until(lambda: bool(follower.installs))
     assert [each[0] for each in follower.installs] == [3]
     assert follower.current(1) == {}
 
 
 @pytest.mark.parametrize("seed", range(4))
 @in_virtual_time
-async def test_malformed_messages_are_counted_and_ignored(world: Environment, seed: int) -> None:
-    leader, follower = world.pair()
-    world.send_heartbeats(leader, follower)
+async def test_malformed_messages_are_counted_and_ignored(env: Environment, seed: int) -> None:
+    leader, follower = env.pair()
+    env.send_heartbeats(leader, follower)
     bodies: list[Any] = [None, 3, b"x", [], {}, {"op": "chunk"}, {"op": "offer", "id": 1, "term": 1}, {"op": "pull"}]
     sent = 0
     while not follower.installs:
         for side in (leader, follower):
             sent += 1
-            slot = world.chance.choice((1, 1, 1, -1, 8, 1 << 40))
-            side.snapshots.handle_message(world.chance.choice((1, 2, 99)), slot, world.chance.choice(bodies))
+            slot = env.chance.choice((1, 1, 1, -1, 8, 1 << 40))
+            side.snapshots.handle_message(env.chance.choice((1, 2, 99)), slot, env.chance.choice(bodies))
         await asyncio.sleep(0.001)
     assert leader.snapshots.malformed_messages + follower.snapshots.malformed_messages == sent
     assert follower.current(1) == leader.current(1)
@@ -534,11 +534,11 @@ async def test_malformed_messages_are_counted_and_ignored(world: Environment, se
 
 @pytest.mark.parametrize("seed", range(6))
 @in_virtual_time
-async def test_random_faults_in_combination(world: Environment, seed: int) -> None:
+async def test_random_faults_in_combination(env: Environment, seed: int) -> None:
     """Three nodes, all slots, changing leaders, restarts of the follower and a bad network: snapshots are exact or
     absent."""
-    chance = world.chance
-    leaders = [world.side(number, MemoryStore(), **SMALL) for number in (1, 3)]
+    chance = env.chance
+    leaders = [env.side(number, MemoryStore(), **SMALL) for number in (1, 3)]
     for number, leader in enumerate(leaders):
         leader.term = number + 1
         leader.snapshots.start()
@@ -547,9 +547,9 @@ async def test_random_faults_in_combination(world: Environment, seed: int) -> No
             leader.base[slot] = leader.applied[slot] + 1
             leader.apply(slot, {b"made by": b"%d" % leader.node})
     store = MemoryStore()
-    follower = world.start_node(2, store)
-    world.drop, world.double, world.delay_s = 0.1, 0.1, 0.05
-    beat = world.send_heartbeats(leaders[0], follower, tuple(range(8)))
+    follower = env.start_node(2, store)
+    env.drop, env.double, env.delay_s = 0.1, 0.1, 0.05
+    beat = env.send_heartbeats(leaders[0], follower, tuple(range(8)))
     for life in range(4):
         await asyncio.sleep(chance.random())
         await follower.end()
@@ -557,12 +557,12 @@ async def test_random_faults_in_combination(world: Environment, seed: int) -> No
         applied = follower.applied
         store.lose(chance.randint(0, store.unflushed))
         store = store.reopen()
-        follower = world.side(2, store, **SMALL)
+        follower = env.side(2, store, **SMALL)
         follower.applied = applied
         check(follower, leaders)
         follower.snapshots.start()
-        beat = world.send_heartbeats(leaders[life // 2], follower, tuple(range(8)))
-    await world.until(lambda: all(follower.applied[slot] >= leaders[1].base[slot] for slot in range(8)), 3000)
+        beat = env.send_heartbeats(leaders[life // 2], follower, tuple(range(8)))
+    await env.until(lambda: all(follower.applied[slot] >= leaders[1].base[slot] for slot in range(8)), 3000)
     check(follower, leaders)
 
 

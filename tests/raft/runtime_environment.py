@@ -15,12 +15,12 @@ from wukong.raft.statemachine import Committed
 from wukong.raft.wal import Wal
 
 FAST = RaftConfig(heartbeat_ms=20, election_min_ms=100, election_max_ms=200, quorum_timeout_ms=300, tick_ms=10)
-# Something hangs if it takes longer.
+# A longer wait indicates a hang.
 WITHIN_S = 60.0
 
 
 class Machine:
-    """Keeps what it is given, in order. `put` proposes and waits until the value is applied here."""
+    """A state machine that records applied values in order. `put` proposes a value and waits until it is applied."""
 
     def __init__(self) -> None:
         self.runtime: Runtime | None = None

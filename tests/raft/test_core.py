@@ -1,4 +1,4 @@
-"""What we know of the core is pinned: another syncobj.py is another core."""
+"""Assumptions about pysyncobj, which hold for one reviewed version of syncobj.py."""
 
 import hashlib
 import inspect
@@ -16,7 +16,7 @@ import pysyncobj.syncobj as syncobj
 import pytest
 from pysyncobj.version import VERSION
 
-from tests.raft.hand_cluster import CONFIG, HandCluster, voters
+from tests.raft.manual_cluster import CONFIG, ManualCluster, voters
 from wukong.raft.core import RaftGroup
 from wukong.raft.log import Change, GroupLog
 
@@ -27,7 +27,7 @@ def test_the_core_is_the_reviewed_one() -> None:
     assert hashlib.sha256(Path(syncobj.__file__).read_bytes()).hexdigest() == reviewed
 
 
-def test_the_library_leaves_no_function_for_windows_behind() -> None:
+def test_the_library_leaves_no_windows_shim_in_socket() -> None:
     assert socket.inet_ntop(socket.AF_INET, b"\x7f\0\0\1") == "127.0.0.1"
 
 
@@ -55,14 +55,14 @@ def test_64_groups_open_no_files_and_start_no_threads() -> None:
     assert len(groups) == 64
 
 
-def test_nothing_is_pickled_by_a_cluster_at_work(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_running_cluster_pickles_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     def forbidden(*_: Any, **__: Any) -> None:
         raise AssertionError("pickle")
 
     for module in (pysyncobj.pickle, pickle):
         for name in ("dumps", "loads", "dump", "load"):
             monkeypatch.setattr(module, name, forbidden)
-    cluster = HandCluster()
+    cluster = ManualCluster()
     cluster.elect(1)
     cluster.settle()
     cluster.propose(1, b"a", b"x" * 200_000)

@@ -1,10 +1,10 @@
-"""What a peer may say to the core. Here the core is a stub that writes down what reaches it."""
+"""Filtering of peers' messages, with a stub core that records the messages it receives."""
 
 from typing import Any
 
 import pytest
 
-from tests.raft.hand_cluster import voters
+from tests.raft.manual_cluster import voters
 from wukong.raft.filter import Message, MessageFilter
 from wukong.raft.log import GroupLog, Member
 from wukong.raft.reads import ReadRounds
@@ -59,7 +59,7 @@ class StubCore:
         self.windows.append(("learner asks", index))
 
 
-class Bench:
+class Harness:
     def __init__(self, **options: Any) -> None:
         self.core = StubCore(**options)
         self.sent: list[tuple[int, Message]] = []
@@ -71,7 +71,7 @@ class Bench:
             now=100.0,
         )
 
-    def hears(self, node: int, **message: Any) -> None:
+    def receive(self, node: int, **message: Any) -> None:
         self.filter.incoming(node, message)
 
     @property
@@ -124,43 +124,43 @@ MALFORMED: list[Message] = [
 
 @pytest.mark.parametrize("message", MALFORMED, ids=[str(message)[:60] for message in MALFORMED])
 def test_malformed_messages_are_dropped(message: Message) -> None:
-    bench = Bench()
-    bench.filter.incoming(2, message)
-    assert (bench.core.delivered, bench.sent) == ([], [])
+    harness = Harness()
+    harness.filter.incoming(2, message)
+    assert (harness.core.delivered, harness.sent) == ([], [])
 
 
 # -- entries
 
 
-def test_entries_that_are_there_already_never_reach_the_core() -> None:
-    bench = Bench()
-    bench.hears(2, **append(3, 1, (b"\x00", 4, 1), (b"\x00", 5, 1)))
-    (beat,) = bench.reached
+def test_known_entries_never_reach_the_core() -> None:
+    harness = Harness()
+    harness.receive(2, **append(3, 1, (b"\x00", 4, 1), (b"\x00", 5, 1)))
+    (beat,) = harness.reached
     assert "prevLogIdx" not in beat
     assert beat["commit_index"] == 5
-    ((_, answer),) = bench.sent
+    ((_, answer),) = harness.sent
     assert (answer["next_node_idx"], answer["success"], answer["rid"]) == (6, True, 7)
 
 
-def test_of_entries_that_overlap_only_the_new_ones_reach_the_core() -> None:
-    bench = Bench()
-    bench.hears(2, **append(6, 2, (b"\x00", 7, 2), (b"\x00", 8, 2), (b"new", 9, 3)))
-    (message,) = bench.reached
+def test_only_the_new_part_of_overlapping_entries_reaches_the_core() -> None:
+    harness = Harness()
+    harness.receive(2, **append(6, 2, (b"\x00", 7, 2), (b"\x00", 8, 2), (b"new", 9, 3)))
+    (message,) = harness.reached
     assert (message["prevLogIdx"], message["prevLogTerm"], message["entries"]) == (8, 2, [(b"new", 9, 3)])
     assert message["commit_index"] == 9
 
 
 def test_entries_that_conflict_replace_from_the_first_that_differs() -> None:
-    bench = Bench()
-    bench.hears(2, **append(4, 1, (b"\x00", 5, 1), (b"other", 6, 3)))
-    (message,) = bench.reached
+    harness = Harness()
+    harness.receive(2, **append(4, 1, (b"\x00", 5, 1), (b"other", 6, 3)))
+    (message,) = harness.reached
     assert (message["prevLogIdx"], message["prevLogTerm"], message["entries"]) == (5, 1, [(b"other", 6, 3)])
 
 
-def test_replacing_what_is_committed_stops_the_process() -> None:
-    bench = Bench()
+def test_replacing_a_committed_entry_stops_the_process() -> None:
+    harness = Harness()
     with pytest.raises(AssertionError, match="committed up to 4"):
-        bench.hears(2, **append(2, 1, (b"other", 3, 2)))
+        harness.receive(2, **append(2, 1, (b"other", 3, 2)))
 
 
 @pytest.mark.parametrize(
@@ -168,28 +168,28 @@ def test_replacing_what_is_committed_stops_the_process() -> None:
     [(12, 3, 9), (8, 3, 6), (5, 2, 5)],
     ids=["log too short", "start of the conflicting term", "not below the commit index"],
 )
-def test_a_mismatch_is_answered_with_where_to_go_on(prev: int, prev_term: int, expected: int) -> None:
-    bench = Bench()
-    bench.hears(2, **append(prev, prev_term))
-    (beat,) = bench.reached
+def test_a_mismatch_is_answered_with_the_index_to_resume_from(prev: int, prev_term: int, expected: int) -> None:
+    harness = Harness()
+    harness.receive(2, **append(prev, prev_term))
+    (beat,) = harness.reached
     assert beat["commit_index"] == 0
-    ((_, answer),) = bench.sent
+    ((_, answer),) = harness.sent
     assert (answer["reset"], answer["success"], answer["next_node_idx"]) == (True, False, expected)
 
 
 def test_entries_before_the_base_count_as_known() -> None:
-    bench = Bench()
-    bench.core.log.trim(4)
-    bench.hears(2, **append(1, 0, (b"\x00", 2, 1), (b"\x00", 3, 1)))
-    bench.hears(2, **append(2, 1, (b"\x00", 3, 1), (b"\x00", 4, 1), (b"\x00", 5, 1)))
-    assert [answer["next_node_idx"] for _, answer in bench.sent] == [4, 6]
-    assert all("prevLogIdx" not in message for message in bench.reached)
+    harness = Harness()
+    harness.core.log.trim(4)
+    harness.receive(2, **append(1, 0, (b"\x00", 2, 1), (b"\x00", 3, 1)))
+    harness.receive(2, **append(2, 1, (b"\x00", 3, 1), (b"\x00", 4, 1), (b"\x00", 5, 1)))
+    assert [answer["next_node_idx"] for _, answer in harness.sent] == [4, 6]
+    assert all("prevLogIdx" not in message for message in harness.reached)
 
 
 def test_a_second_leader_of_the_term_stops_the_process() -> None:
-    bench = Bench(leader=True)
+    harness = Harness(leader=True)
     with pytest.raises(AssertionError, match="two leaders in term 3"):
-        bench.hears(2, **append(8, 2))
+        harness.receive(2, **append(8, 2))
 
 
 # -- answers
@@ -203,16 +203,16 @@ def answer(next_index: int, *, term: int = 3, success: bool = True, reset: bool 
 
 
 def test_an_answer_of_a_higher_term_ends_the_leadership() -> None:
-    bench = Bench(leader=True)
-    bench.hears(2, **answer(9, term=5))
-    (message,) = bench.reached
+    harness = Harness(leader=True)
+    harness.receive(2, **answer(9, term=5))
+    (message,) = harness.reached
     assert (message["type"], message["term"], message["last_log_index"]) == ("request_vote", 5, -1)
 
 
 def test_an_answer_does_not_claim_more_than_the_log_holds() -> None:
-    bench = Bench(leader=True)
-    bench.hears(2, **answer(500))
-    assert [message["next_node_idx"] for message in bench.reached] == [9]
+    harness = Harness(leader=True)
+    harness.receive(2, **answer(500))
+    assert [message["next_node_idx"] for message in harness.reached] == [9]
 
 
 # -- elections
@@ -222,21 +222,21 @@ def vote_request(term: int, *, transfer: bool = False) -> Message:
     return {"type": "request_vote", "term": term, "last_log_index": 99, "last_log_term": 9, "transfer": transfer}
 
 
-def test_while_a_leader_is_heard_only_a_transfer_gets_a_vote_in_a_new_term() -> None:
-    bench = Bench()
-    bench.hears(2, **append(8, 2))
-    bench.core.delivered.clear()
-    bench.filter.now += 0.4
-    bench.hears(3, **vote_request(4))
-    assert bench.reached == []
-    bench.hears(3, **vote_request(4, transfer=True))
-    bench.filter.now += 0.2
-    bench.hears(3, **vote_request(4))
-    assert len(bench.reached) == 2
+def test_during_a_leader_lease_only_a_transfer_gets_a_vote_in_a_new_term() -> None:
+    harness = Harness()
+    harness.receive(2, **append(8, 2))
+    harness.core.delivered.clear()
+    harness.filter.now += 0.4
+    harness.receive(3, **vote_request(4))
+    assert harness.reached == []
+    harness.receive(3, **vote_request(4, transfer=True))
+    harness.filter.now += 0.2
+    harness.receive(3, **vote_request(4))
+    assert len(harness.reached) == 2
 
 
 @pytest.mark.parametrize(
-    ("term", "last", "heard", "granted"),
+    ("term", "last", "has_lease", "granted"),
     [
         (3, (2, 8), False, True),
         (3, (2, 7), False, False),
@@ -245,145 +245,145 @@ def test_while_a_leader_is_heard_only_a_transfer_gets_a_vote_in_a_new_term() -> 
         (3, (2, 8), True, False),
     ],
 )
-def test_a_pre_vote_is_granted_like_a_vote_but_never_while_a_leader_is_heard(
-    term: int, last: tuple[int, int], heard: bool, granted: bool
+def test_a_pre_vote_is_granted_like_a_vote_but_never_during_a_leader_lease(
+    term: int, last: tuple[int, int], has_lease: bool, granted: bool
 ) -> None:
-    bench = Bench()
-    if heard:
-        bench.hears(2, **append(8, 2))
-        bench.sent.clear()
-    bench.hears(3, type="pre_vote", term=term, last_log_term=last[0], last_log_index=last[1])
-    (told,) = bench.sent
-    assert told == (3, {"type": "pre_vote_answer", "asked_term": term, "granted": granted, "term": 3, "disk": 0})
+    harness = Harness()
+    if has_lease:
+        harness.receive(2, **append(8, 2))
+        harness.sent.clear()
+    harness.receive(3, type="pre_vote", term=term, last_log_term=last[0], last_log_index=last[1])
+    (response,) = harness.sent
+    assert response == (3, {"type": "pre_vote_answer", "asked_term": term, "granted": granted, "term": 3, "disk": 0})
 
 
-def test_an_election_needs_a_majority_of_pre_votes_of_this_term_and_question() -> None:
-    bench = Bench()
-    assert not bench.filter.may_campaign()
-    assert [node for node, _ in bench.sent] == [2, 3]
-    bench.hears(2, type="pre_vote_answer", asked_term=3, granted=False, term=3)
-    bench.hears(3, type="pre_vote_answer", asked_term=2, granted=True, term=3)
-    bench.hears(9, type="pre_vote_answer", asked_term=3, granted=True, term=3)
-    assert not bench.filter.may_campaign()
-    bench.hears(3, type="pre_vote_answer", asked_term=3, granted=True, term=3)
-    assert bench.filter.may_campaign()
-    assert not bench.filter.may_campaign()  # the next election asks again
-    assert len(bench.sent) == 4
+def test_an_election_needs_a_majority_of_pre_votes_for_the_current_request() -> None:
+    harness = Harness()
+    assert not harness.filter.may_campaign()
+    assert [node for node, _ in harness.sent] == [2, 3]
+    harness.receive(2, type="pre_vote_answer", asked_term=3, granted=False, term=3)
+    harness.receive(3, type="pre_vote_answer", asked_term=2, granted=True, term=3)
+    harness.receive(9, type="pre_vote_answer", asked_term=3, granted=True, term=3)
+    assert not harness.filter.may_campaign()
+    harness.receive(3, type="pre_vote_answer", asked_term=3, granted=True, term=3)
+    assert harness.filter.may_campaign()
+    assert not harness.filter.may_campaign()  # the next election needs new pre-votes
+    assert len(harness.sent) == 4
 
 
-def test_unanswered_pre_votes_are_asked_again_after_half_an_election_time() -> None:
-    bench = Bench()
-    bench.filter.may_campaign()
-    bench.filter.now += 0.2
-    bench.filter.may_campaign()
-    assert len(bench.sent) == 2
-    bench.filter.now += 0.1
-    bench.filter.may_campaign()
-    assert len(bench.sent) == 4
+def test_unanswered_pre_votes_are_resent_after_half_an_election_timeout() -> None:
+    harness = Harness()
+    harness.filter.may_campaign()
+    harness.filter.now += 0.2
+    harness.filter.may_campaign()
+    assert len(harness.sent) == 2
+    harness.filter.now += 0.1
+    harness.filter.may_campaign()
+    assert len(harness.sent) == 4
 
 
 def test_hints_of_a_higher_term_are_adopted_and_lower_ones_ignored() -> None:
-    bench = Bench()
-    bench.hears(2, type="term_hint", term=3)
-    assert bench.reached == []
-    bench.hears(2, type="term_hint", term=6)
-    bench.hears(2, type="pre_vote_answer", asked_term=3, granted=False, term=7)
-    assert [message["term"] for message in bench.reached] == [6, 7]
+    harness = Harness()
+    harness.receive(2, type="term_hint", term=3)
+    assert harness.reached == []
+    harness.receive(2, type="term_hint", term=6)
+    harness.receive(2, type="pre_vote_answer", asked_term=3, granted=False, term=7)
+    assert [message["term"] for message in harness.reached] == [6, 7]
 
 
-def test_a_request_to_take_over_is_obeyed_only_from_the_leader() -> None:
-    bench = Bench()
-    bench.core.leader_id = 2
-    bench.hears(3, type="timeout_now", term=3)
-    bench.hears(2, type="timeout_now", term=2)
-    assert bench.reached == []
-    bench.hears(2, type="timeout_now", term=3)
-    assert len(bench.reached) == 1
-    bench.filter.outgoing(3, {"type": "request_vote", "term": 4})
-    assert bench.sent[-1][1]["transfer"]
-    bench.filter.outgoing(3, {"type": "request_vote", "term": 5})
-    assert not bench.sent[-1][1]["transfer"]
+def test_timeout_now_is_accepted_only_from_the_leader() -> None:
+    harness = Harness()
+    harness.core.leader_id = 2
+    harness.receive(3, type="timeout_now", term=3)
+    harness.receive(2, type="timeout_now", term=2)
+    assert harness.reached == []
+    harness.receive(2, type="timeout_now", term=3)
+    assert len(harness.reached) == 1
+    harness.filter.outgoing(3, {"type": "request_vote", "term": 4})
+    assert harness.sent[-1][1]["transfer"]
+    harness.filter.outgoing(3, {"type": "request_vote", "term": 5})
+    assert not harness.sent[-1][1]["transfer"]
 
 
 # -- members
 
 
 def test_answers_of_a_learner_move_its_own_position_and_do_not_reach_the_core() -> None:
-    bench = Bench(leader=True)
-    bench.core.learners = {4: None}
-    bench.core.log.set_members((*voters(1, 2, 3), Member(4, 0, False)))
-    bench.hears(4, **answer(7))
-    bench.hears(4, **answer(3, success=False, reset=True))
-    bench.hears(4, **answer(3, success=False, reset=True))  # of the probe before
-    bench.hears(4, **answer(9, term=2))
-    assert bench.core.windows == [("answered", 6), ("learner has", 6), ("restart", 4), ("learner asks", 3)]
-    assert bench.reached == []
+    harness = Harness(leader=True)
+    harness.core.learners = {4: None}
+    harness.core.log.set_members((*voters(1, 2, 3), Member(4, 0, False)))
+    harness.receive(4, **answer(7))
+    harness.receive(4, **answer(3, success=False, reset=True))
+    harness.receive(4, **answer(3, success=False, reset=True))  # response to the previous probe
+    harness.receive(4, **answer(9, term=2))
+    assert harness.core.windows == [("answered", 6), ("learner has", 6), ("restart", 4), ("learner asks", 3)]
+    assert harness.reached == []
 
 
-def test_a_learner_that_was_removed_is_a_stranger() -> None:
-    bench = Bench(leader=True)
-    bench.hears(4, **answer(7))
-    assert (bench.core.windows, bench.reached) == ([], [])
+def test_answers_of_a_removed_learner_are_ignored() -> None:
+    harness = Harness(leader=True)
+    harness.receive(4, **answer(7))
+    assert (harness.core.windows, harness.reached) == ([], [])
 
 
-def test_who_must_not_stand_for_election_does_not_take_over() -> None:
-    bench = Bench()
-    bench.core.leader_id = 2
-    bench.core.is_voter = False
-    bench.hears(2, type="timeout_now", term=3)
-    assert bench.reached == []
+def test_a_non_voter_ignores_timeout_now() -> None:
+    harness = Harness()
+    harness.core.leader_id = 2
+    harness.core.is_voter = False
+    harness.receive(2, type="timeout_now", term=3)
+    assert harness.reached == []
 
 
-# -- two that ask for an election at once
+# -- simultaneous pre-votes
 
 
 def pre_vote(last_index: int = 8, term: int = 3) -> Message:
     return {"type": "pre_vote", "term": term, "last_log_term": 2, "last_log_index": last_index}
 
 
-def test_of_two_that_ask_at_once_the_one_with_the_longer_log_or_the_higher_number_goes_first() -> None:
-    bench = Bench()
-    bench.filter.may_campaign()
-    bench.sent.clear()
-    bench.core.node_id = 3
-    bench.hears(2, **pre_vote())
-    assert not bench.sent[-1][1]["granted"]
-    bench.hears(2, **pre_vote(last_index=9))
-    assert bench.sent[-1][1]["granted"]
+def test_of_two_pre_candidates_the_longer_log_or_the_higher_id_takes_precedence() -> None:
+    harness = Harness()
+    harness.filter.may_campaign()
+    harness.sent.clear()
+    harness.core.node_id = 3
+    harness.receive(2, **pre_vote())
+    assert not harness.sent[-1][1]["granted"]
+    harness.receive(2, **pre_vote(last_index=9))
+    assert harness.sent[-1][1]["granted"]
 
 
-def test_who_grants_a_pre_vote_steps_back_for_a_moment() -> None:
-    bench = Bench()
-    bench.filter.may_campaign()
-    bench.hears(3, **pre_vote())
-    assert bench.sent[-1][1]["granted"]
-    assert bench.core.windows == [("postpone", 125)]
-    bench.hears(2, type="pre_vote_answer", asked_term=3, granted=True, term=3)
-    assert not bench.filter.may_campaign()  # the answer is to a question that was taken back
+def test_a_node_that_grants_a_pre_vote_postpones_its_own_election() -> None:
+    harness = Harness()
+    harness.filter.may_campaign()
+    harness.receive(3, **pre_vote())
+    assert harness.sent[-1][1]["granted"]
+    assert harness.core.windows == [("postpone", 125)]
+    harness.receive(2, type="pre_vote_answer", asked_term=3, granted=True, term=3)
+    assert not harness.filter.may_campaign()  # the node has withdrawn its request
 
 
-def test_who_asks_again_lets_others_go_first() -> None:
-    bench = Bench()
-    bench.core.node_id = 9
-    bench.filter.may_campaign()
-    bench.filter.now += 0.3
-    bench.filter.may_campaign()  # the first question was not answered: it may reach too few
-    bench.hears(2, **pre_vote())
-    assert bench.sent[-1][1]["granted"]
+def test_a_node_that_repeats_its_pre_vote_request_gives_others_precedence() -> None:
+    harness = Harness()
+    harness.core.node_id = 9
+    harness.filter.may_campaign()
+    harness.filter.now += 0.3
+    harness.filter.may_campaign()  # the first request got no response: the node may lack a majority
+    harness.receive(2, **pre_vote())
+    assert harness.sent[-1][1]["granted"]
 
 
-def test_that_something_is_committed_is_not_answered() -> None:
-    bench = Bench()
-    bench.hears(2, **append(8, 2), quiet=True)
-    assert bench.sent == []
-    bench.hears(2, **append(8, 2))
-    assert len(bench.sent) == 1
+def test_a_commit_notification_gets_no_response() -> None:
+    harness = Harness()
+    harness.receive(2, **append(8, 2), quiet=True)
+    assert harness.sent == []
+    harness.receive(2, **append(8, 2))
+    assert len(harness.sent) == 1
 
 
-def test_a_heartbeat_that_announces_a_snapshot_is_answered_with_what_is_committed_here() -> None:
-    bench = Bench()
+def test_a_heartbeat_that_announces_a_snapshot_is_answered_with_the_local_commit_index() -> None:
+    harness = Harness()
     message = append(8, 2)
     del message["prevLogIdx"]
-    bench.hears(2, **message)
-    _, told = bench.sent[-1]
-    assert (told["success"], told["next_node_idx"]) == (True, bench.core.commit_index + 1)
+    harness.receive(2, **message)
+    _, response = harness.sent[-1]
+    assert (response["success"], response["next_node_idx"]) == (True, harness.core.commit_index + 1)

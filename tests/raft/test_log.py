@@ -1,10 +1,10 @@
-"""The log in memory: what it holds, what it tells the disk, and that the disk's records build it again."""
+"""The in-memory log: its entries, the records that it writes, and recovery from these records."""
 
 import random
 
 import pytest
 
-from tests.raft.hand_cluster import voters
+from tests.raft.manual_cluster import voters
 from wukong.raft.log import (
     ENTRY,
     HARD_STATE,
@@ -98,7 +98,7 @@ def test_the_same_term_and_vote_leave_no_record() -> None:
     assert log.getVotedForNodeId() is None
 
 
-def test_trimming_remembers_the_members_and_only_what_is_behind_the_base() -> None:
+def test_trimming_keeps_the_members_and_the_entries_after_the_base() -> None:
     log = filled(3)
     log.add(encode_change(Change("add", 9)), 4, 1)
     log.add(b"\x00tail", 5, 1)
@@ -120,10 +120,10 @@ def test_a_snapshot_replaces_a_log_that_does_not_agree_with_it() -> None:
     assert log.durable_index == 4
 
 
-def test_changes_survive_their_encoding_and_nothing_else_passes() -> None:
+def test_changes_survive_encoding_and_invalid_encodings_are_refused() -> None:
     for change in (Change("rem", 12), Change("learn", 3, 2**63), Change("add", 3, 7)):
         assert decode_change(encode_change(change)) == change
-    assert decode_change(b"\x02\x92\xa3add\x04") == Change("add", 4, 0)  # before disks were known
+    assert decode_change(b"\x02\x92\xa3add\x04") == Change("add", 4, 0)  # old encoding without a disk id
     assert decode_change(b"\x00\x92") is None
     for bad in (b"\x02\x91\xa3add", b"\x02", b"\x02\x92\xa3add\xa1x", b"\x02\x92\xa3xxx\x01", b"\x02\x01"):
         with pytest.raises(ValueError):
@@ -160,7 +160,7 @@ def test_replaying_the_records_builds_the_same_log(seed: int) -> None:
         if rng.random() < 0.2:
             records += log.pop_records()
             assert same(rebuilt(records), log)
-        if rng.random() < 0.05:  # a new segment repeats everything, and the older ones go
+        if rng.random() < 0.05:  # a new segment repeats the state, and older segments are deleted
             records += log.pop_records()
             records = log.state_records(entries=True)
             assert same(rebuilt(records), log)
@@ -231,7 +231,7 @@ TWO_MEMBERS = (Member(1, 10, True), Member(2, 20, False))
     ],
     ids=str,
 )
-def test_a_change_leads_from_members_to_members(change: Change, expected: tuple[Member, ...]) -> None:
+def test_a_change_yields_the_expected_members(change: Change, expected: tuple[Member, ...]) -> None:
     assert after_change(TWO_MEMBERS, change) == expected
 
 
@@ -243,7 +243,7 @@ def test_a_node_is_a_member_with_its_own_disk_only() -> None:
     assert log.voters() == (1,)
 
 
-def test_a_write_that_tears_anywhere_leaves_the_members_of_what_is_there() -> None:
+def test_a_torn_write_leaves_members_that_match_the_remaining_log() -> None:
     log = filled(3)
     log.add(encode_change(Change("rem", 3)), 4, 1)
     log.add(b"\x00tail", 5, 1)

@@ -1,35 +1,35 @@
-"""A leader that dies, one that is only cut off from somebody, one that hands over; and who was heard when."""
+"""Leader failure, partitions, leases and leadership transfer."""
 
 import math
 
 import pytest
 
-from tests.raft.hand_cluster import CONFIG, HandCluster
+from tests.raft.manual_cluster import CONFIG, ManualCluster
 from wukong.errors import NotLeader
 from wukong.raft.log import Change
 
 HASTE_SECONDS = 0.25 * CONFIG.election_min_ms / 1000
 
 
-def led_by_one(count: int = 3) -> HandCluster:
-    cluster = HandCluster(count)
+def led_by_one(count: int = 3) -> ManualCluster:
+    cluster = ManualCluster(count)
     cluster.elect(1)
     cluster.settle()
     return cluster
 
 
-def run(cluster: HandCluster, seconds: float, *nodes: int) -> None:
-    """Time passes and these nodes work, with elections as they come."""
+def run(cluster: ManualCluster, seconds: float, *nodes: int) -> None:
+    """Run these nodes for some time, with elections enabled."""
     for _ in range(round(seconds / 0.01)):
         cluster.wait(0.01)
         cluster.tick(*nodes)
         cluster.deliver_all()
 
 
-# -- a leader is gone
+# -- leader failure
 
 
-def test_when_the_links_to_a_killed_leader_break_nobody_waits_for_the_election_time() -> None:
+def test_broken_links_to_a_killed_leader_shorten_the_election_timeout() -> None:
     cluster = led_by_one()
     for node in (2, 3):
         cluster[node].raw._core._SyncObj__raftElectionDeadline = cluster.now + CONFIG.election_max_ms / 1000
@@ -39,17 +39,17 @@ def test_when_the_links_to_a_killed_leader_break_nobody_waits_for_the_election_t
     assert cluster[3].raw.leader == 2
 
 
-def test_followers_that_notice_at_the_same_moment_elect_one_of_them_at_once() -> None:
+def test_followers_with_the_same_deadline_elect_a_leader_at_once() -> None:
     cluster = led_by_one()
     cluster.crash(1)
     for node in (2, 3):
         cluster[node].raw._core._SyncObj__raftElectionDeadline = cluster.now
     run(cluster, 0.05)
     assert cluster[3].raw.is_leader
-    assert [hand.raw.term for hand in cluster.nodes.values()] == [2, 2]
+    assert [replica.raw.term for replica in cluster.nodes.values()] == [2, 2]
 
 
-def test_a_leader_that_one_follower_cannot_reach_stays_in_office() -> None:
+def test_a_leader_that_one_follower_cannot_reach_stays_leader() -> None:
     cluster = led_by_one()
     cluster.cut |= {(1, 3), (3, 1)}
     for a, b in ((1, 3), (3, 1)):
@@ -58,31 +58,31 @@ def test_a_leader_that_one_follower_cannot_reach_stays_in_office() -> None:
     run(cluster, 3.0)
     assert any(m["type"] == "pre_vote" for source, _, m in cluster.sent if source == 3)
     assert cluster[1].raw.is_leader
-    assert [hand.raw.term for hand in cluster.nodes.values()] == [1, 1, 1]
+    assert [replica.raw.term for replica in cluster.nodes.values()] == [1, 1, 1]
 
 
-def test_a_follower_whose_disk_is_slow_keeps_its_leader_in_office() -> None:
-    """With one node of three away, or of two, everything hangs on its answers."""
-    cluster = HandCluster(2)
+def test_a_follower_with_a_slow_disk_keeps_its_leader_from_stepping_down() -> None:
+    """The majority depends on this follower, as in a cluster of three with one node down."""
+    cluster = ManualCluster(2)
     cluster.elect(1)
     cluster.settle()
-    cluster[2].disk_answers = False
+    cluster[2].auto_sync = False
     cluster.propose(1, b"a")
     run(cluster, 3.0)
     assert cluster[1].raw.is_leader
-    assert [hand.raw.term for hand in cluster.nodes.values()] == [1, 1]
+    assert [replica.raw.term for replica in cluster.nodes.values()] == [1, 1]
     assert cluster[1].values == [], "one of two has it"
-    cluster[2].disk_answers = True
+    cluster[2].auto_sync = True
     cluster[2].sync()
     run(cluster, 0.3)
     assert cluster[1].values == cluster[2].values == [b"a"]
 
 
-def test_a_follower_whose_disk_hangs_falls_silent() -> None:
-    cluster = HandCluster(2)
+def test_a_follower_with_a_stalled_disk_stops_responding() -> None:
+    cluster = ManualCluster(2)
     cluster.elect(1)
     cluster.settle()
-    cluster[2].disk_answers = False
+    cluster[2].auto_sync = False
     cluster[2].raw.set_disk_stalled(True)
     cluster.propose(1, b"a")
     run(cluster, 2.0)
@@ -97,7 +97,7 @@ def test_a_broken_link_to_a_follower_changes_nothing_for_the_lease() -> None:
     assert not cluster[2].raw._filter._leader_is_alive()
 
 
-def test_the_lease_is_back_when_the_leader_is_heard_again() -> None:
+def test_the_next_heartbeat_renews_the_lease() -> None:
     cluster = led_by_one()
     cluster.reconnect(1, 2)
     assert not cluster[2].raw._filter._leader_is_alive()
@@ -105,7 +105,7 @@ def test_the_lease_is_back_when_the_leader_is_heard_again() -> None:
     assert cluster[2].raw._filter._leader_is_alive()
 
 
-def test_reads_that_were_asked_of_a_lost_leader_fail_at_once_and_new_ones_are_not_sent() -> None:
+def test_reads_forwarded_to_a_lost_leader_fail_at_once_and_new_ones_are_not_sent() -> None:
     cluster = led_by_one()
     answers: list[int | None] = []
     cluster[2].raw.read_index(answers.append)
@@ -120,10 +120,10 @@ def test_reads_that_were_asked_of_a_lost_leader_fail_at_once_and_new_ones_are_no
     assert not [m for _, _, m in cluster.sent if m["type"] == "read"]
 
 
-# -- who was heard
+# -- last contact
 
 
-def test_a_follower_knows_when_it_heard_its_leader() -> None:
+def test_a_follower_records_the_last_contact_with_its_leader() -> None:
     cluster = led_by_one()
     assert cluster[2].raw.last_contact_at() == cluster.now
     before = cluster.now
@@ -132,32 +132,32 @@ def test_a_follower_knows_when_it_heard_its_leader() -> None:
     cluster.tick()
     cluster.deliver_all()
     assert cluster[2].raw.last_contact_at() == before
-    assert HandCluster()[2].raw.last_contact_at() == -math.inf
+    assert ManualCluster()[2].raw.last_contact_at() == -math.inf
 
 
-def test_a_leader_knows_when_it_heard_a_majority() -> None:
+def test_a_leader_records_the_last_contact_with_a_majority() -> None:
     cluster = led_by_one(5)
     start = cluster.now
     cluster.isolate(2)
     cluster.isolate(3)
     cluster.settle(2)
     assert cluster[1].raw.last_contact_at() == cluster.now > start
-    heard = cluster.now
+    last_contact = cluster.now
     cluster.isolate(4)
     cluster.settle(2)
-    assert cluster[1].raw.last_contact_at() == heard
+    assert cluster[1].raw.last_contact_at() == last_contact
 
 
-def test_a_leader_that_is_a_majority_alone_is_always_heard() -> None:
-    cluster = HandCluster(1)
+def test_a_lone_voter_always_has_contact_with_a_majority() -> None:
+    cluster = ManualCluster(1)
     cluster.tick(1)
     assert cluster[1].raw.last_contact_at() == math.inf
 
 
-# -- handing over
+# -- leadership transfer
 
 
-def test_a_transfer_to_a_voter_that_has_everything_is_done_at_once() -> None:
+def test_a_transfer_to_an_up_to_date_voter_completes_at_once() -> None:
     cluster = led_by_one()
     cluster.propose(1, b"a")
     cluster.settle()
@@ -173,7 +173,7 @@ def test_a_transfer_to_a_voter_that_has_everything_is_done_at_once() -> None:
 
 def test_a_transfer_to_a_voter_that_is_behind_waits_for_it_and_loses_nothing() -> None:
     cluster = led_by_one()
-    cluster.propose(1, b"a", b"b")  # under way
+    cluster.propose(1, b"a", b"b")  # in flight
     assert cluster[1].raw.transfer(2)
     cluster[1].pump()
     assert not [m for _, _, m in cluster.sent if m["type"] == "timeout_now"]
@@ -190,17 +190,17 @@ def test_a_transfer_to_a_voter_that_is_behind_waits_for_it_and_loses_nothing() -
     assert cluster[2].raw.is_leader
     cluster.propose(2, b"c")
     cluster.settle()
-    assert all(hand.values == [b"a", b"b", b"c"] for hand in cluster.nodes.values())
+    assert all(replica.values == [b"a", b"b", b"c"] for replica in cluster.nodes.values())
 
 
-def test_a_transfer_that_does_not_succeed_ends_by_time_and_the_leader_goes_on() -> None:
+def test_a_failed_transfer_times_out_and_the_leader_resumes() -> None:
     cluster = led_by_one()
     cluster.cut.add((1, 2))
     assert cluster[1].raw.transfer(2)
     cluster[1].pump()
     assert cluster[1].raw.is_transferring
     cluster.wait(CONFIG.election_max_ms / 1000)
-    cluster.never()
+    cluster.disable_elections()
     cluster.tick(1)
     cluster.deliver_all()
     assert cluster[1].raw.is_leader
@@ -218,7 +218,7 @@ def test_a_transfer_ends_when_the_link_to_the_target_breaks() -> None:
     assert not cluster[1].raw.is_transferring
 
 
-def test_what_was_appended_before_a_transfer_is_there_once_when_the_old_leader_dies_in_it() -> None:
+def test_an_entry_is_applied_once_when_the_old_leader_dies_during_a_transfer() -> None:
     cluster = led_by_one()
     cluster.propose(1, b"a")
     assert cluster[1].raw.transfer(2)
@@ -227,11 +227,11 @@ def test_what_was_appended_before_a_transfer_is_there_once_when_the_old_leader_d
     cluster.deliver(2, 1)
     cluster.tick(1)
     cluster.deliver(1, 2)
-    hand = cluster.crash(1)
+    replica = cluster.crash(1)
     cluster.tick(2)
     cluster.deliver_all()
     assert cluster[2].raw.is_leader
-    cluster.restart(hand)
+    cluster.restart(replica)
     cluster.settle()
     assert all(other.values == [b"a"] for other in cluster.nodes.values())
 
@@ -245,20 +245,20 @@ def test_only_another_voter_can_take_over(target: int) -> None:
     assert not cluster[2].raw.transfer(1)
 
 
-def test_a_voter_that_is_away_or_needs_a_snapshot_cannot_take_over() -> None:
+def test_a_voter_that_is_disconnected_or_needs_a_snapshot_cannot_take_over() -> None:
     cluster = led_by_one()
     cluster.isolate(3)
     cluster.propose(1, b"a", b"b")
     cluster.settle(skip=(3,))
     cluster[1].raw.trim(cluster[1].raw.commit_index)
-    cluster.mend()
+    cluster.heal()
     cluster.settle(1)
     assert not cluster[1].raw.transfer(3)
     cluster[1].raw.disconnected(2)
     assert not cluster[1].raw.transfer(2)
 
 
-def test_members_do_not_change_while_leadership_is_handed_over() -> None:
+def test_members_do_not_change_during_a_transfer() -> None:
     cluster = led_by_one()
     assert cluster[1].raw.transfer(2)
     assert not cluster[1].raw.transfer(3)

@@ -31,7 +31,7 @@ async def test_a_proposal_is_applied_and_its_index_known(tmp_path: Path) -> None
         assert (runtime.is_leader(2), runtime.leader(2), runtime.term(2)) == (True, 1, 1)
 
 
-async def test_after_a_restart_only_what_the_machine_lacks_is_applied_again(tmp_path: Path) -> None:
+async def test_after_a_restart_only_entries_that_the_machine_lacks_are_applied(tmp_path: Path) -> None:
     async with running(tmp_path) as (_, machine):
         for value in (b"a", b"b", b"c"):
             await machine.put(0, value)
@@ -55,7 +55,7 @@ async def test_a_state_ahead_of_the_log_is_refused_at_start(tmp_path: Path) -> N
     assert await runtime.stop()
 
 
-async def test_what_arrives_while_the_disk_is_busy_becomes_one_entry(tmp_path: Path) -> None:
+async def test_proposals_during_a_disk_write_become_one_entry(tmp_path: Path) -> None:
     async with running(tmp_path) as (runtime, machine):
         release = threading.Event()
         started = asyncio.Event()
@@ -90,7 +90,7 @@ async def test_all_groups_share_one_write(tmp_path: Path) -> None:
         assert runtime._wal.sync_count == before + 1
 
 
-async def test_nothing_happens_without_a_reason(tmp_path: Path) -> None:
+async def test_an_idle_runtime_runs_no_steps_and_wakeups_are_coalesced(tmp_path: Path) -> None:
     async with running(tmp_path) as (runtime, machine):
         await machine.put(0, b"a")
         turns = 0
@@ -119,22 +119,22 @@ async def test_applying_is_cut_into_slices_of_a_few_milliseconds(tmp_path: Path)
     again = Machine()
     clock = FakeClock()
     again.on_apply = lambda entry: clock.advance(0.001)
-    turns_of_others = 0
+    other_iterations = 0
     runtime, _, _ = build(tmp_path, again, clock=clock)
 
-    async def somebody_else() -> None:
-        nonlocal turns_of_others
+    async def other_task() -> None:
+        nonlocal other_iterations
         while True:
             await asyncio.sleep(0)
-            turns_of_others += 1
+            other_iterations += 1
 
-    other = asyncio.ensure_future(somebody_else())
+    other = asyncio.ensure_future(other_task())
     runtime.start()
     await runtime.ready()
     other.cancel()
     assert len(again.values[0]) == 200
     assert {len(call) for call in again.calls} == {2}
-    assert turns_of_others >= len(again.calls)
+    assert other_iterations >= len(again.calls)
     assert await runtime.stop()
 
 
@@ -157,7 +157,7 @@ async def test_while_applying_lags_nothing_more_is_collected(tmp_path: Path) -> 
         assert max(queued_at_collect) < 100
 
 
-async def test_there_is_never_more_than_one_turn_in_a_round_of_the_event_loop(tmp_path: Path) -> None:
+async def test_at_most_one_step_runs_per_iteration_of_the_event_loop(tmp_path: Path) -> None:
     async with running(tmp_path, groups=32, config=ONE_AT_A_TIME) as (runtime, machine):
         rounds = turns = 0
         turn = runtime._step
@@ -172,7 +172,7 @@ async def test_there_is_never_more_than_one_turn_in_a_round_of_the_event_loop(tm
         while not runtime._disk_busy:
             await asyncio.sleep(0)
         while runtime._disk_busy:
-            runtime.wake()  # a turn is always due when the disk reports
+            runtime.wake()  # a step is always due when the write completes
             turns = 0
             await asyncio.sleep(0)
         turns = 0
@@ -195,7 +195,7 @@ async def test_a_barrier_on_a_lone_voter_does_not_wait(tmp_path: Path) -> None:
             coroutine.send(None)
 
 
-async def test_a_barrier_waits_until_what_was_committed_is_applied(tmp_path: Path) -> None:
+async def test_a_barrier_waits_until_committed_entries_are_applied(tmp_path: Path) -> None:
     async with running(tmp_path, config=ONE_AT_A_TIME) as (runtime, machine):
         first = asyncio.ensure_future(machine.put(0, b"a"))
         second = asyncio.ensure_future(machine.put(1, b"b"))
@@ -216,10 +216,10 @@ async def test_a_barrier_has_a_time_limit(tmp_path: Path) -> None:
         runtime._applied[0] = 3
 
 
-# -- failure and end
+# -- failure and shutdown
 
 
-async def test_an_exception_in_apply_ends_everything_once(tmp_path: Path) -> None:
+async def test_an_exception_in_apply_is_fatal_and_reported_once(tmp_path: Path) -> None:
     runtime, machine, fatal = build(tmp_path)
     runtime.start()
     await runtime.ready()
@@ -241,7 +241,7 @@ async def test_an_exception_in_apply_ends_everything_once(tmp_path: Path) -> Non
     assert fatal.errors == [broken]
 
 
-async def test_a_disk_that_fails_ends_everything_and_acknowledges_nothing(
+async def test_a_disk_failure_is_fatal_and_acknowledges_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     runtime, machine, fatal = build(tmp_path)
@@ -260,7 +260,7 @@ async def test_a_disk_that_fails_ends_everything_and_acknowledges_nothing(
     assert await runtime.stop()
 
 
-async def test_stop_finishes_what_was_offered(tmp_path: Path) -> None:
+async def test_stop_finishes_pending_proposals(tmp_path: Path) -> None:
     runtime, machine, _ = build(tmp_path)
     runtime.start()
     await runtime.ready()
@@ -322,7 +322,7 @@ async def test_the_log_is_trimmed_behind_the_flushed_state(tmp_path: Path) -> No
         assert sum(len(values) for values in machine.values.values()) == 200
 
 
-async def test_the_log_goes_on_while_the_state_is_flushed(tmp_path: Path) -> None:
+async def test_the_log_accepts_entries_while_the_state_is_flushed(tmp_path: Path) -> None:
     async with running(tmp_path, config=RaftConfig(trim_bytes=1000)) as (_, machine):
         release = threading.Event()
 
@@ -337,7 +337,7 @@ async def test_the_log_goes_on_while_the_state_is_flushed(tmp_path: Path) -> Non
         release.set()
 
 
-async def test_a_state_that_cannot_be_flushed_ends_everything(tmp_path: Path) -> None:
+async def test_a_failed_flush_of_the_state_is_fatal(tmp_path: Path) -> None:
     runtime, machine, fatal = build(tmp_path, config=RaftConfig(trim_bytes=1000))
     runtime.start()
     await runtime.ready()
@@ -372,7 +372,7 @@ asyncio.run(main())
 """
 
 
-async def test_what_a_killed_process_acknowledged_is_there_after_the_restart(tmp_path: Path) -> None:
+async def test_acknowledged_entries_survive_a_kill(tmp_path: Path) -> None:
     process = await asyncio.create_subprocess_exec(
         sys.executable,
         "-c",

@@ -17,7 +17,7 @@ from wukong.raft.runtime import Runtime
 
 
 class Net:
-    """Links between runtimes of one loop. Messages arrive in the next turn; a cut loses them."""
+    """Links between runtimes of one loop. Messages arrive in the next iteration, or are lost on a cut link."""
 
     def __init__(self, path: Path, count: int = 3) -> None:
         self.path = path
@@ -85,7 +85,7 @@ async def cluster(path: Path) -> AsyncIterator[Net]:
             await net.stop(node)
 
 
-async def test_three_nodes_apply_the_same_in_the_same_order(tmp_path: Path) -> None:
+async def test_three_nodes_apply_the_same_entries_in_the_same_order(tmp_path: Path) -> None:
     async with cluster(tmp_path) as net:
         for group in (0, 1):
             leader = await net.leader(group)
@@ -97,7 +97,7 @@ async def test_three_nodes_apply_the_same_in_the_same_order(tmp_path: Path) -> N
         assert [net.machines[node].values for node in net.ids] == [expected] * 3
 
 
-async def test_when_the_leader_goes_another_takes_over_and_the_old_one_catches_up(tmp_path: Path) -> None:
+async def test_when_the_leader_stops_another_takes_over_and_the_old_one_catches_up(tmp_path: Path) -> None:
     async with cluster(tmp_path) as net:
         first = await net.leader()
         await net.machines[first].put(0, b"a")
@@ -111,7 +111,7 @@ async def test_when_the_leader_goes_another_takes_over_and_the_old_one_catches_u
         assert machine.values[0] == [b"a", b"b"]
 
 
-async def test_a_node_that_was_away_for_a_moment_finds_its_entries_in_the_log(tmp_path: Path) -> None:
+async def test_the_leader_retains_entries_for_an_absent_node_up_to_a_limit(tmp_path: Path) -> None:
     async with cluster(tmp_path) as net:
         leader = await net.leader()
         away = next(node for node in net.ids if node != leader)
@@ -129,7 +129,7 @@ async def test_a_node_that_was_away_for_a_moment_finds_its_entries_in_the_log(tm
         net.start(away, machine)
         wanted = asyncio.Event()
         runtime._snapshot_needed = lambda group, node: wanted.set()
-        await asyncio.wait_for(wanted.wait(), WITHIN_S)  # ... but not for ever
+        await asyncio.wait_for(wanted.wait(), WITHIN_S)  # beyond the limit, the node needs a snapshot
 
 
 async def test_a_barrier_without_a_majority_fails(tmp_path: Path) -> None:
@@ -139,7 +139,7 @@ async def test_a_barrier_without_a_majority_fails(tmp_path: Path) -> None:
         net.cut = {(node, leader) for node in others} | {(leader, node) for node in others}
         with pytest.raises(Unavailable):
             await net.runtimes[leader].barrier([0], 0.5)
-        # One that is asked meanwhile is answered as soon as there is a leader again.
+        # A barrier that starts now completes as soon as there is a leader again.
         waiting = asyncio.create_task(net.runtimes[leader].barrier([0], 30.0))
         await asyncio.sleep(0)
         net.cut.clear()
@@ -147,7 +147,7 @@ async def test_a_barrier_without_a_majority_fails(tmp_path: Path) -> None:
         await net.leader()
 
 
-async def test_a_leader_whose_disk_hangs_gives_way_and_takes_part_again(
+async def test_a_leader_with_a_stalled_disk_steps_down_and_later_catches_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with cluster(tmp_path) as net:
@@ -177,18 +177,18 @@ async def test_a_leader_whose_disk_hangs_gives_way_and_takes_part_again(
         assert not runtime._is_disk_stalled
 
 
-async def test_a_node_that_stands_aside_takes_nothing_leads_nothing_and_catches_up_afterwards(tmp_path: Path) -> None:
+async def test_a_suspended_node_neither_leads_nor_appends_and_catches_up_afterwards(tmp_path: Path) -> None:
     async with cluster(tmp_path) as net:
-        aside = await net.leader()
-        net.runtimes[aside].set_suspended(True)
+        suspended = await net.leader()
+        net.runtimes[suspended].set_suspended(True)
         async with asyncio.timeout(WITHIN_S):
-            while (leader := await net.leader()) == aside:
+            while (leader := await net.leader()) == suspended:
                 await asyncio.sleep(0.01)
-        before = net.runtimes[aside].last_index(0)
+        before = net.runtimes[suspended].last_index(0)
         for number in range(20):
             await net.machines[leader].put(0, b"%d" % number)
-        assert net.runtimes[aside].last_index(0) <= before + 1, "but for the new leader's first entry"
-        assert net.runtimes[aside].leader(0) == leader, "it hears the leader all the time"
-        net.runtimes[aside].set_suspended(False)
-        await net.runtimes[aside].barrier([0], WITHIN_S)
-        assert net.machines[aside].values[0] == net.machines[leader].values[0]
+        assert net.runtimes[suspended].last_index(0) <= before + 1, "but for the new leader's first entry"
+        assert net.runtimes[suspended].leader(0) == leader, "it hears the leader all the time"
+        net.runtimes[suspended].set_suspended(False)
+        await net.runtimes[suspended].barrier([0], WITHIN_S)
+        assert net.machines[suspended].values[0] == net.machines[leader].values[0]

@@ -1,4 +1,4 @@
-"""A log that is only looked at."""
+"""Read-only inspection of a write-ahead log."""
 
 from pathlib import Path
 

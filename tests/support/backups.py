@@ -1,4 +1,4 @@
-"""What a backup is taken from, with a replica in memory: its logs too."""
+"""Backup sources over an in-memory node, including its logs."""
 
 from tests.support.stack import Stack
 from wukong.api.backup import BackupOptions, Backups
@@ -23,7 +23,7 @@ def backups_of(stack: Stack, *, cluster: int, **options: int) -> tuple[Backups, 
 
 
 def write_logs(stack: Stack, logs: list[GroupLog]) -> None:
-    """What was committed, as the log has it."""
+    """Copy the stack's committed entries into the logs."""
     for log in logs:
         for entry in stack.log.entries:
             if entry.group == log.group and entry.index == log.last_index + 1:

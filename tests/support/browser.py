@@ -1,4 +1,4 @@
-"""Pages in a real browser: headless Chromium by Playwright, with what the page complained about, and axe-core.
+"""Browser tests: headless Chromium through Playwright, with a record of page errors, and axe-core.
 
 Needs Debian's package `chromium`, which scripts/setup installs for root; WUKONG_CHROMIUM names another binary. Without
 one the tests are skipped, unless WUKONG_BROWSER_TESTS=required, which is for continuous integration.
@@ -25,10 +25,10 @@ _AXE = files("axe_playwright_python") / "axe.min.js"
 
 DESKTOP = (1280, 800)
 PHONE = (390, 844)
-# A machine that is busy with other tests takes its time.
+# Generous, because other tests keep the machine busy.
 TIMEOUT_S = 60.0
 expect.set_options(timeout=TIMEOUT_S * 1000)
-_GRAVE = ("serious", "critical")
+_SEVERE_IMPACTS = ("serious", "critical")
 _OPTIONS = [
     # Root has no sandbox, and /dev/shm is small in containers.
     *("--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"),
@@ -38,7 +38,7 @@ _OPTIONS = [
 
 
 def chromium_path() -> str:
-    """The browser to start. Skips the test where there is none."""
+    """Return the browser's path. Skips the test if there is none."""
     candidates = [os.environ.get("WUKONG_CHROMIUM", ""), "chromium", "chromium-browser", "google-chrome"]
     for candidate in filter(None, candidates):
         found = shutil.which(candidate)
@@ -52,7 +52,7 @@ def chromium_path() -> str:
 
 @contextlib.asynccontextmanager
 async def browsing() -> AsyncIterator[Browser]:
-    """A browser process. Tests share one, the fixture `browser`."""
+    """Start a browser process. Tests share one through the fixture `browser`."""
     path = chromium_path()
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=path, args=_OPTIONS)
@@ -63,48 +63,48 @@ async def browsing() -> AsyncIterator[Browser]:
 
 
 class Visit:
-    """One page in a context of its own (cookies, storage). complaints: console errors and warnings, which failed
-    requests are among, uncaught exceptions, and requests for an address outside."""
+    """One page in its own context (cookies, storage). complaints: console errors and warnings (including failed
+    requests), uncaught exceptions, and requests to external addresses."""
 
     def __init__(self, page: Page, forgiven: Iterable[str]) -> None:
         self.page = page
         self.complaints: list[str] = []
         self._forgiven = [re.compile(each) for each in forgiven]
         page.on("console", self._on_console)
-        page.on("pageerror", lambda error: self._note(f"uncaught: {error}"))
+        page.on("pageerror", lambda error: self._record(f"uncaught: {error}"))
         page.on("request", self._on_request)
 
     def forgive(self, pattern: str) -> None:
-        """Complaints that this pattern is found in are expected from here on."""
+        """Ignore later complaints that match this pattern."""
         self._forgiven.append(re.compile(pattern))
 
-    def _note(self, text: str) -> None:
+    def _record(self, text: str) -> None:
         if not any(each.search(text) for each in self._forgiven):
             self.complaints.append(text)
 
     def _on_console(self, message: ConsoleMessage) -> None:
         if message.type in ("error", "warning"):
-            self._note(f"{message.type}: {message.text} ({message.location.get('url', '')})")
+            self._record(f"{message.type}: {message.text} ({message.location.get('url', '')})")
 
     def _on_request(self, request: Request) -> None:
         if not re.match(r"(?:(?:https?|wss?)://(?:127\.0\.0\.1|localhost)[:/]|data:|blob:|about:)", request.url):
-            self._note(f"asks an address outside: {request.url}")
+            self._record(f"asks an address outside: {request.url}")
 
     async def faults_of_accessibility(self) -> list[str]:
-        """What axe-core calls serious or critical, as rule, place and how to mend it. Works under a strict CSP: the
-        script comes through the debugger, not through the page."""
+        """Return the serious and critical findings of axe-core: rule, element and fix. Works under a strict CSP,
+        because the debugger injects the script."""
         if not await self.page.evaluate("() => 'axe' in window"):
             await self.page.evaluate(_AXE.read_text() + "\n;undefined")
         found: dict[str, Any] = await self.page.evaluate("() => axe.run(document, {resultTypes: ['violations']})")
         return [
             f"{fault['id']}: {node['target']} {node['failureSummary']}"
             for fault in found["violations"]
-            if fault["impact"] in _GRAVE
+            if fault["impact"] in _SEVERE_IMPACTS
             for node in fault["nodes"]
         ]
 
     async def is_wider_than_the_screen(self) -> bool:
-        """Whether one has to scroll sideways."""
+        """Return whether the page scrolls horizontally."""
         wider: bool = await self.page.evaluate(
             "() => document.documentElement.scrollWidth > document.documentElement.clientWidth"
         )
@@ -120,7 +120,7 @@ async def visiting(
     locale: str = "en-GB",
     forgiven: Iterable[str] = (),
 ) -> AsyncIterator[Visit]:
-    """size: CSS pixels. locale: what the page finds in navigator.language."""
+    """size: CSS pixels. locale: the value of navigator.language."""
     context = await browser.new_context(
         viewport={"width": size[0], "height": size[1]}, color_scheme=theme, locale=locale, reduced_motion="reduce"
     )
@@ -131,5 +131,5 @@ async def visiting(
         await context.close()
 
 
-# While the server is away, the browser says that it cannot be reached.
+# The browser's errors while the server is down.
 AWAY = r"WebSocket connection to|ERR_(CONNECTION_REFUSED|CONNECTION_RESET|EMPTY_RESPONSE|FAILED|SOCKET_NOT_CONNECTED)"

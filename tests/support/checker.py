@@ -1,4 +1,4 @@
-"""A back end that is asked before messages are stored, in the loop of the test."""
+"""A pre-send hook endpoint that runs in the test's event loop."""
 
 import asyncio
 import json
@@ -13,7 +13,7 @@ from tests.support.server import free_ports
 
 
 class Asked(NamedTuple):
-    """headers: names in lower case. payload: in clear."""
+    """A hook request. headers: names in lower case. payload: decoded."""
 
     body: dict[str, Any]
     raw: bytes
@@ -23,7 +23,7 @@ class Asked(NamedTuple):
 
 
 class Answered(NamedTuple):
-    """body: JSON, or bytes as they are."""
+    """A hook response. body: JSON, or raw bytes."""
 
     body: Any = {}
     status: int = 200
@@ -35,7 +35,7 @@ def stored_instead(payload: bytes) -> Answered:
 
 
 class Checker:
-    """answer: called with each question; it may wait. asked: the questions so far."""
+    """The endpoint. answer: handles each request, and may wait. asked: the requests so far."""
 
     def __init__(self) -> None:
         (self.port,) = free_ports(1)
@@ -54,7 +54,7 @@ class Checker:
         await asyncio.sleep(60)
         return Answered()
 
-    async def _take(self, request: web.Request) -> web.Response:
+    async def _handle_request(self, request: web.Request) -> web.Response:
         raw = await request.read()
         headers = {name.lower(): value for name, value in request.headers.items()}
         body = json.loads(raw)
@@ -66,13 +66,13 @@ class Checker:
 
     async def open(self) -> None:
         app = web.Application(client_max_size=1 << 24)
-        app.router.add_post("/{path:.*}", self._take)
+        app.router.add_post("/{path:.*}", self._handle_request)
         self._runner = web.AppRunner(app, shutdown_timeout=0.01, access_log=None)
         await self._runner.setup()
         await web.TCPSite(self._runner, "127.0.0.1", self.port, reuse_address=True).start()
 
     async def close(self) -> None:
-        """Like a killed process: nobody listens, and questions under way have no answer."""
+        """Stop like a killed process: the port closes, and requests in flight get no response."""
         runner, self._runner = self._runner, None
         if runner is not None:
             await runner.cleanup()
@@ -89,7 +89,7 @@ async def checker() -> AsyncIterator[Checker]:
 
 
 async def judge(asked: Asked) -> Answered:
-    """Bad words are starred, and worse ones refused."""
+    """Mask mild banned words with asterisks, and refuse messages with severe ones."""
     if b"worse" in asked.payload:
         return Answered({"reason": 13})
     return stored_instead(asked.payload.replace(b"bad", b"***")) if b"bad" in asked.payload else Answered()

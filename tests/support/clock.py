@@ -1,4 +1,4 @@
-"""Clocks of the tests: time passes when a test says so, or while the process runs."""
+"""Clocks for tests: manual, without process pauses, and idle time only."""
 
 import asyncio
 import time
@@ -10,7 +10,7 @@ START_MS = 1_700_000_000_000
 
 
 class FakeClock:
-    """ms: the wall clock; whole numbers unless a test advances by less. The monotonic clock began at another time."""
+    """A manual clock. ms: wall time, whole unless a test advances by less. The monotonic clock has another origin."""
 
     def __init__(self) -> None:
         self.ms: float = START_MS
@@ -26,7 +26,7 @@ class FakeClock:
 
 
 class SteadyClock(SystemClock):
-    """Passes over the pauses of this process, which would be taken for the leader's."""
+    """A clock that skips pauses of this process, which would look like a silent leader."""
 
     def __init__(self) -> None:
         self._passed_s, self._seen_s = 0.0, time.monotonic()

@@ -1,4 +1,4 @@
-"""Programs of other projects that check what we ship for them: as installed, or out of a Debian package.
+"""Third-party programs that validate our sample files: installed ones, or from a Debian package.
 
 A package is unpacked and not installed, so that no service is started.
 """
@@ -17,19 +17,19 @@ FOLDER = ROOT / ".venv/debian"
 
 
 def program(name: str, package: str) -> str:
-    """Its path. Skips the test where it cannot be had."""
+    """Return a program's path. Skips the test if it is unavailable."""
     given = os.environ.get(f"WUKONG_{name.upper()}") or shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin")
     return given or str(unpacked(f"usr/*bin/{name}", package))
 
 
 def unpacked(pattern: str, package: str) -> Path:
-    """A file of a package. Skips the test where it cannot be had."""
+    """Return a file of a package. Skips the test if it is unavailable."""
     folder = FOLDER / package
     if not folder.exists():
         beside = FOLDER / f"{package}.{os.getpid()}"
         beside.mkdir(parents=True)
         try:
-            # A fresh machine has no lists yet.
+            # A fresh machine has no package lists yet.
             if not _run(["apt-get", "download", package], beside):
                 _run(["apt-get", "update"], beside)
                 _run(["apt-get", "download", package], beside)

@@ -1,7 +1,7 @@
-"""Starts servers and commands by forking a process that has loaded the program already: loading is nine tenths of a
-start's work.
+"""Fork server: starts servers and commands from a process that has already imported the program. Imports are nine
+tenths of the startup time.
 
-Every process of tests has one such process, `python -m tests.support.forker`, and asks it line by line.
+Each test process has one fork server, `python -m tests.support.forker`, and sends it requests as JSON lines.
 """
 
 import atexit
@@ -25,7 +25,7 @@ PRELOADED = ("wukong.cli.main", "wukong.cli.serve", "wukong.app.run")
 
 
 class Forked:
-    """What servers need of subprocess.Popen."""
+    """A forked process, with the part of subprocess.Popen that ServerProcess uses."""
 
     def __init__(self, forker: "Forker", pid: int) -> None:
         self.pid = pid
@@ -38,7 +38,7 @@ class Forked:
         return self._code
 
     def wait(self, timeout: float | None = None) -> int:
-        """While the machine has no time for the tests, none passes: nor had it any for the server."""
+        """Wait for the exit. Pauses of this process do not count towards the timeout, because the server paused too."""
         clock = SteadyClock()
         deadline = clock.monotonic() + (timeout or float("inf"))
         while (code := self.poll()) is None:
@@ -48,7 +48,7 @@ class Forked:
         return code
 
     def send_signal(self, number: signal.Signals) -> None:
-        # Its number stays its own until its end was asked for.
+        # The pid cannot be reused until `poll` has reaped the process.
         if self.poll() is None:
             os.kill(self.pid, number)
 
@@ -68,20 +68,20 @@ class Forker:
         )
         atexit.register(self.end)
 
-    def ask(self, *wish: Any) -> Any:
+    def ask(self, *request: Any) -> Any:
         assert self._process.stdin is not None and self._process.stdout is not None
         with self._lock:
-            self._process.stdin.write(json.dumps(wish).encode() + b"\n")
+            self._process.stdin.write(json.dumps(request).encode() + b"\n")
             self._process.stdin.flush()
             return json.loads(self._process.stdout.readline())
 
     def start(self, arguments: list[str], log: Path, before: str = "", *, errors: Path | None = None) -> Forked:
-        """before: Python that it runs first. errors: where its stderr goes, if not into the log too."""
+        """before: Python code to run first. errors: a file for stderr, by default the log."""
         paths = [os.devnull, str(log), str(errors or log)]
         return Forked(self, self.ask("start", arguments, paths, dict(os.environ), before))
 
     def end(self) -> None:
-        """Also of what it started."""
+        """Stop the fork server and its children."""
         self._process.communicate()
 
 
@@ -91,20 +91,20 @@ def forker() -> Forker:
 
 
 def run_wukong(*arguments: object, timeout_s: float = 90.0) -> tuple[int, str, str]:
-    """A command of the program, as a process: its status, and what it wrote to stdout and stderr."""
+    """Run a command in a process. Returns its exit status, stdout and stderr."""
     with tempfile.TemporaryDirectory() as folder:
         out, errors = Path(folder, "out"), Path(folder, "errors")
         code = forker().start([str(each) for each in arguments], out, errors=errors).wait(timeout_s)
         return code, out.read_text(), errors.read_text()
 
 
-def serve_wishes() -> list[str]:
-    """Returns in the forked process, with the arguments of its command."""
-    codes: dict[int, int | None] = {}  # by process; several threads may ask for one
+def serve_requests() -> list[str]:
+    """Serve requests from stdin. Returns only in a forked child, with the arguments of its command."""
+    codes: dict[int, int | None] = {}  # exit codes by pid; several threads may poll the same one
     for line in sys.stdin:
-        what, *wish = json.loads(line)
+        what, *request = json.loads(line)
         if what == "poll":
-            (pid,) = wish
+            (pid,) = request
             if codes[pid] is None:
                 ended, status = os.waitpid(pid, os.WNOHANG)
                 codes[pid] = os.waitstatus_to_exitcode(status) if ended else None
@@ -112,7 +112,7 @@ def serve_wishes() -> list[str]:
         else:
             answer = os.fork()
             if not answer:
-                arguments, paths, environment, before = wish
+                arguments, paths, environment, before = request
                 os.environ.clear()
                 os.environ.update(environment)
                 for number, path in enumerate(paths):
@@ -132,5 +132,5 @@ def serve_wishes() -> list[str]:
 if __name__ == "__main__":
     for name in PRELOADED:
         import_module(name)
-    sys.argv[1:] = serve_wishes()
+    sys.argv[1:] = serve_requests()
     runpy.run_module("wukong", run_name="__main__", alter_sys=True)

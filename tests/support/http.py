@@ -45,7 +45,7 @@ MEMBERS_PAGE = 1_000
 
 
 class ApiError(AssertionError):
-    """An answer other than the success that was expected."""
+    """An unexpected error response."""
 
     def __init__(self, path: str, status: int, body: str) -> None:
         super().__init__(f"{path}: HTTP {status} {body[:500]}")
@@ -54,13 +54,13 @@ class ApiError(AssertionError):
 
 
 async def own_proof(url: str, path: str) -> dict[str, str]:
-    """What an operator on the server's machine sends, as the command line does."""
+    """Return the headers that authenticate a local operator, as the command line sends them."""
     token = (await asyncio.to_thread(find_local_token, url)).token if path.startswith(FOR_OPERATORS) else ""
     return {"token": token} if token else {}
 
 
 NO_ANSWER = (aiohttp.ClientError, TimeoutError, ConnectionError)
-"""What a call raises whose outcome is unknown."""
+"""Errors after which the outcome of a call is unknown."""
 
 
 class ApiResponse(NamedTuple):
@@ -126,8 +126,8 @@ class HttpClient(ABC):
 
 
 class Api(HttpClient):
-    """fence_slots: how many slots have an order of their own, so that a fence has to go through each (wire.fence); on a
-    single node all have one."""
+    """A back end's calls. fence_slots: the number of independently ordered slots that `wire.fence` has to pass through;
+    1 on a single node."""
 
     def __init__(self, url: str, session: aiohttp.ClientSession, *, fence_slots: int = 1) -> None:
         self.url = url
@@ -135,7 +135,7 @@ class Api(HttpClient):
         self._session = session
 
     def base_url(self) -> str:
-        """Whom the next call goes to."""
+        """Return the URL of the server for the next call."""
         return self.url
 
     async def request(self, method: str, path: str, data: Any, headers: dict[str, str]) -> aiohttp.ClientResponse:
@@ -171,12 +171,12 @@ class Api(HttpClient):
         await self.post("/channel/subscriber_remove_all", {"channel_id": channel_id, "channel_type": kind})
 
     async def change_list(self, name: str, channel_id: str, uids: Iterable[str] = (), *, kind: int = GROUP) -> None:
-        """name: what follows /channel/, like blacklist_add."""
+        """name: the route after /channel/, such as blacklist_add."""
         body = {"channel_id": channel_id, "channel_type": kind, "uids": list(uids)}
         await self.post(f"/channel/{name}", body)
 
     async def members(self, channel_id: str, *, kind: int = GROUP) -> list[str]:
-        """All members, as the API lists them, page by page."""
+        """Fetch all members, page by page."""
         found: list[str] = []
         cursor = ""
         while True:
@@ -201,7 +201,7 @@ class Api(HttpClient):
         no_persist: bool = False,
         client_msg_no: str = "",
     ) -> dict[str, Any]:
-        """The answer's data."""
+        """Send a message, and return the response's `data`."""
         body = {
             "header": {"sync_once": int(sync_once), "no_persist": int(no_persist), "red_dot": 1},
             "from_uid": from_uid,
@@ -215,7 +215,7 @@ class Api(HttpClient):
         return data
 
     async def send_each(self, from_uid: str, uids: Sequence[str], payload: bytes, *, no_persist: bool = True) -> None:
-        """A message to each person; unless stored, pushed only."""
+        """Send a message to each user. By default it is pushed but not stored."""
         answer = await self.post(
             "/message/sendbatch",
             {
@@ -272,7 +272,7 @@ class Api(HttpClient):
 
 
 class SpreadApi(Api):
-    """Every call goes to the next node. url: of the first, which names the cluster."""
+    """Sends calls to the nodes in round-robin order. url: the first node's, which identifies the cluster."""
 
     def __init__(self, urls: Sequence[str], session: aiohttp.ClientSession, *, fence_slots: int) -> None:
         super().__init__(urls[0], session, fence_slots=fence_slots)
@@ -288,7 +288,7 @@ def payload_of(message: dict[str, Any]) -> bytes:
 
 @contextlib.asynccontextmanager
 async def open_api(*urls: str, fence_slots: int = 1) -> AsyncIterator[Api]:
-    """One server's, or spread over several; see Api for fence_slots."""
+    """Open a client for one server or several. See Api for fence_slots."""
     connector = aiohttp.TCPConnector(limit=_CONNECTIONS)
     timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
     async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:

@@ -1,4 +1,4 @@
-"""JSON-RPC as SDKs speak it: they read the names as they are written, and miss what is not there."""
+"""JSON-RPC encoding as in the SDKs: field names must match exactly, and required fields must be present."""
 
 from base64 import b64decode, b64encode
 from typing import Any

@@ -1,4 +1,4 @@
-"""The store's twin in memory, for tests and simulations: same interface, and on demand it forgets like a disk.
+"""An in-memory store for tests and simulations, which can lose unflushed writes like a disk.
 
 Values are in a dict; scans use a sorted list of the keys, brought up to date when a scan or a deletion needs it.
 Every batch since the last flush keeps what it replaced, so the newest can be undone.
@@ -11,7 +11,7 @@ from wukong.store.keylist import add_keys
 
 
 class MemoryStore:
-    """`Store` (wukong/store/interface.py) in memory. What undoes the batches grows until the next flush.
+    """`Store` (wukong/store/interface.py) in memory. Its undo log grows until the next flush.
 
     A crash of the process is `reopen()`; a power loss is `lose(n)` for some n <= unflushed, then `reopen()`.
     """
@@ -74,7 +74,7 @@ class MemoryStore:
             self._undo.append(self._apply(dict.fromkeys(self._keys[first:last])))
 
     def compact(self, start: bytes, end: bytes) -> None:
-        """Nothing is held that was deleted."""
+        """Do nothing: deleted rows take no space."""
         self._check_open()
 
     def snapshot(self, end: bytes) -> "MemoryView":
@@ -97,7 +97,7 @@ class MemoryStore:
             raise RuntimeError("the store is closed")
 
     def _apply(self, changes: Mapping[bytes, bytes | None]) -> dict[bytes, bytes | None]:
-        """Do the changes and return those that undo them."""
+        """Apply the changes, and return their inverse."""
         values, fresh = self._values, self._fresh
         undo: dict[bytes, bytes | None] = {}
         gone: list[bytes] = []

@@ -1,4 +1,4 @@
-"""Pages of documentation: their headings, links and code blocks; and a sandbox in which the blocks of a page are run.
+"""Parser for documentation pages (headings, links, code blocks), and a sandbox that runs their blocks.
 
 The words behind a block's language say what a test does with it. Blocks of a page are run in order, in one folder:
 
@@ -38,11 +38,11 @@ _RUNS = {"run", "serve"}
 
 
 class PageFailed(AssertionError):
-    """A block did not do what its page says."""
+    """A block failed, or its output differs from the page."""
 
 
 class Block(NamedTuple):
-    """words: behind the language. line: of the opening fence, from 1. output: what it prints, as the page says."""
+    """A code block. words: those after the language. line: of the opening fence, from 1. output: the expected lines."""
 
     language: str
     words: tuple[str, ...]
@@ -90,7 +90,7 @@ def headings_of(page: str) -> list[tuple[int, str]]:
 
 
 def anchors_of(page: str) -> set[str]:
-    """What a link to a part of the page may name: headings by GitHub's rule, and `<a id="...">`."""
+    """Return a page's anchors: headings by GitHub's rule, and `<a id="...">`."""
     seen: Counter[str] = Counter()
     found = set(re.findall(r'^<a id="([^"]+)"></a>$', prose_of(page), re.MULTILINE))
     for _, text in headings_of(page):
@@ -108,16 +108,16 @@ def links_of(page: str) -> list[str]:
 
 
 def ports_of(page: str) -> set[int]:
-    """The ports that a sandbox moves: those on the page, and those of its own server."""
+    """Return the ports that a sandbox remaps: those on the page, and those of its own server."""
     return {5001, 5100, 5200, 5300, 5400, *(int(port) for _, port in _PORT.findall(page))}
 
 
-def is_told(lines: tuple[str, ...], said: str) -> bool:
-    """Whether all lines were said, in this order. … stands for anything within a line."""
+def contains_lines(lines: tuple[str, ...], output: str) -> bool:
+    """Return whether the output has all lines, in this order. … matches anything within a line."""
     position = 0
     for line in lines:
         pattern = ".*?".join(map(re.escape, re.split("…|\\.\\.\\.", line.strip())))
-        match = re.compile(pattern).search(said, position)
+        match = re.compile(pattern).search(output, position)
         if match is None:
             return False
         position = match.end()
@@ -125,7 +125,7 @@ def is_told(lines: tuple[str, ...], said: str) -> bool:
 
 
 class Sandbox:
-    """Where a reader of a page stands after cloning the project. Ends what it has started."""
+    """A directory that resembles a fresh clone. Stops the processes that it has started."""
 
     def __init__(self, folder: Path, base_port: int) -> None:
         self.folder = folder
@@ -133,14 +133,14 @@ class Sandbox:
         self._started: list[tuple[subprocess.Popen[bytes], Path]] = []
         self._assigned: list[str] = []
         self._count = 0
-        self._make()
+        self._populate()
 
-    def _make(self) -> None:
+    def _populate(self) -> None:
         listeners = {"HTTPADDR": "127.0.0.1:5001", "ADDR": "tcp://127.0.0.1:5100", "WSADDR": "ws://127.0.0.1:5200",
                      "MANAGER_ADDR": "127.0.0.1:5300", "CLUSTER_ADDR": "tcp://127.0.0.1:5400"}  # fmt: skip
         moved = " ".join(f"WK_{key}={self.moved(value)}" for key, value in listeners.items())
         python = shlex.quote(sys.executable)
-        # The same program as in .venv/bin, told where to listen.
+        # The same program as in .venv/bin, with the sandbox's ports.
         wukong = f"""
             case "${{1:-}} ${{2:-}}" in
             serve\\ *) export {moved} ;;
@@ -151,14 +151,14 @@ class Sandbox:
         self._script(self.folder / ".venv/bin/wukong", wukong)
         self._script(self.folder / ".venv/bin/python", f'exec {python} "$@"')
         for name in ("serve", "demo-missed-subscriber"):
-            # As it is, but without making an environment, which here is there.
+            # The original script without its setup step, because the environment exists.
             text = (ROOT / "scripts" / name).read_text()
             prepared = re.sub(r"^source .*setup.*$", f"root={self.folder}", text, flags=re.MULTILINE)
             assert prepared != text
             self._script(self.folder / "scripts" / name, prepared)
         for name in ("examples", "sdk"):
             (self.folder / name).symlink_to(ROOT / name)
-        # What `npm install wukongimjssdk` brings, and the WebSocket that Node has from version 22 on.
+        # The result of `npm install wukongimjssdk`, and the WebSocket that Node has from version 22 on.
         packages = ROOT / "tests/compat/js/node_modules"
         (self.folder / "node_modules").mkdir()
         (self.folder / "node_modules/wukongimjssdk").symlink_to(packages / "wukongimjssdk-1.3")
@@ -171,7 +171,7 @@ class Sandbox:
         path.chmod(0o755)
 
     def moved(self, text: str) -> str:
-        """With the ports of this sandbox."""
+        """Replace the default ports with those of this sandbox."""
 
         def move(match: re.Match[str]) -> str:
             return f"{match[1]}{int(match[2]) - DEFAULT_BASE_PORT + self._base_port}"
@@ -195,7 +195,7 @@ class Sandbox:
     # -- blocks
 
     def do(self, block: Block) -> None:
-        """What the words of a block say. Raises PageFailed."""
+        """Run, serve or save a block, according to its words. Raises PageFailed."""
         match block.words:
             case ("run",):
                 self._run(block)
@@ -215,7 +215,7 @@ class Sandbox:
         self._count += 1
         text = self.moved(block.text)
         if block.language == "sh":
-            # What a block calls by a name, later blocks of the page know.
+            # Shell variables of a block stay set in later blocks of the page.
             before, self._assigned = self._assigned, self._assigned + re.findall(r"^\w+=\S*$", text, re.MULTILINE)
             return ["bash", "-euo", "pipefail", "-c", "\n".join([*before, text])]
         if block.language == "python":
@@ -242,16 +242,16 @@ class Sandbox:
                 check=False,
             )
         except subprocess.TimeoutExpired as expired:
-            said = (expired.output or b"").decode(errors="replace")
-            raise PageFailed(f"line {block.line}: no end within {_RUN_TIMEOUT_S} s\n{said}") from None
-        said = done.stdout.decode(errors="replace")
+            output = (expired.output or b"").decode(errors="replace")
+            raise PageFailed(f"line {block.line}: no end within {_RUN_TIMEOUT_S} s\n{output}") from None
+        output = done.stdout.decode(errors="replace")
         if done.returncode != 0:
-            raise PageFailed(f"line {block.line}: exit status {done.returncode}\n{said}\n{self._logs()}")
-        self._compare(block, said)
+            raise PageFailed(f"line {block.line}: exit status {done.returncode}\n{output}\n{self._logs()}")
+        self._compare(block, output)
 
     def _serve(self, block: Block) -> None:
         command = self._command(block)
-        log = self.folder / f"said-{self._count}"
+        log = self.folder / f"output-{self._count}"
         with log.open("wb") as output:
             process = subprocess.Popen(
                 command,
@@ -264,31 +264,31 @@ class Sandbox:
             )
         self._started.append((process, log))
         deadline = time.monotonic() + _READY_TIMEOUT_S
-        while not self._is_told(block, log.read_text(errors="replace")):
+        while not self._has_expected_output(block, log.read_text(errors="replace")):
             if process.poll() is not None or time.monotonic() > deadline:
                 raise PageFailed(f"line {block.line}: it does not say what the page says\n{self._logs()}")
             time.sleep(_POLL_S)
 
-    def _is_told(self, block: Block, said: str) -> bool:
-        return is_told(tuple(map(self.moved, block.output)), said)
+    def _has_expected_output(self, block: Block, output: str) -> bool:
+        return contains_lines(tuple(map(self.moved, block.output)), output)
 
-    def _compare(self, block: Block, said: str) -> None:
-        if not self._is_told(block, said):
+    def _compare(self, block: Block, output: str) -> None:
+        if not self._has_expected_output(block, output):
             wanted = "\n".join(map(self.moved, block.output))
-            raise PageFailed(f"line {block.line}: the page says\n{wanted}\nand it says\n{said}")
+            raise PageFailed(f"line {block.line}: the page says\n{wanted}\nand it says\n{output}")
 
     def _logs(self) -> str:
         return "\n".join(f"--- {log.name}\n{log.read_text(errors='replace')[-4_000:]}" for _, log in self._started)
 
     def end(self) -> None:
-        """Ctrl-C to everything that was started, the last one first."""
+        """Send SIGINT to all started processes, in reverse order."""
         started, self._started = self._started, []
         for process, _ in reversed(started):
             if process.poll() is None:
                 process.send_signal(signal.SIGINT)
                 with contextlib.suppress(subprocess.TimeoutExpired):
                     process.wait(_STOP_TIMEOUT_S)
-            # Also what a child of its own has left behind.
+            # This also stops their remaining children.
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()

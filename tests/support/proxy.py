@@ -1,15 +1,15 @@
-"""A TCP proxy between nodes that can be told to cut, stall, swallow, reset and delay; one process for a whole cluster.
+"""A fault-injecting TCP proxy between nodes: cuts, stalls, drops, resets and delays. One process serves a cluster.
 
-Every directed pair of nodes has a way of its own: the dialer's configuration names the way's port instead of the other
-node's. A connection has two flows, and a fault belongs to a flow by the nodes it leads from and to, whoever dialed:
-what stops from node 1 to node 2 stops on the connections of both.
+Every directed pair of nodes has its own route (`Way`): the dialer's configuration names the route's port instead of the
+other node's. A connection has two flows. A fault applies to a direction, regardless of which node dialed: a fault from
+node 1 to node 2 affects the connections of both.
 
     pass     bytes go through, after `delay_s` if that is set
     stall    bytes are held back until the flow passes again, as when packets are lost and sent again
     swallow  bytes vanish; the connection is reset as soon as its flow passes again, for a stream has no holes
 
-`python -m tests.support.proxy` takes commands as JSON lines on stdin and answers each with one on stdout; `LinkProxy`
-speaks with it.
+`python -m tests.support.proxy` reads commands as JSON lines from stdin and answers each on stdout. `LinkProxy` is its
+client.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ Pair = tuple[int, int]
 
 _ROOT = Path(__file__).parents[2]
 _CHUNK_BYTES = 64 << 10
-# What a delayed flow holds in its chunks; then it is not read, as a full network buffer would have it.
+# A delayed flow stops reading at this many buffered bytes, like a full network buffer.
 _DELAYED_CHUNKS = 256
 _DIAL_TIMEOUT_S = 2.0
 _STOP_TIMEOUT_S = 5.0
@@ -37,7 +37,7 @@ _STOP_TIMEOUT_S = 5.0
 
 
 class Flow:
-    """From one node to another. mode, delay_s: see above."""
+    """One direction between two nodes. mode, delay_s: see the module's docstring."""
 
     def __init__(self) -> None:
         self.mode = PASS
@@ -56,7 +56,7 @@ class Flow:
 
 
 class Connection:
-    """One connection through a way. is_torn: bytes of it were swallowed."""
+    """One proxied connection. is_torn: the proxy has dropped some of its bytes."""
 
     def __init__(self, near: asyncio.StreamWriter, far: asyncio.StreamWriter) -> None:
         self.near = near
@@ -69,7 +69,7 @@ class Connection:
 
 
 class Way:
-    """How `dialer` reaches `listener`. refused: connections are closed as they come."""
+    """The route from `dialer` to `listener`. refused: new connections are closed immediately."""
 
     def __init__(self, dialer: int, listener: int, port: int, flows: dict[Pair, Flow]) -> None:
         self.pair = (dialer, listener)
@@ -81,11 +81,11 @@ class Way:
         self._back = flows[listener, dialer]
 
     def accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.create_task(self._carry(reader, writer))
+        task = asyncio.create_task(self._forward(reader, writer))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if self.refused:
             writer.transport.abort()
             return
@@ -105,7 +105,7 @@ class Way:
             asyncio.create_task(_pump(connection, far_reader, writer, self._back)),
         ]
         try:
-            # The first end ends both: nodes do not half-close.
+            # The first EOF closes both directions, because nodes do not half-close.
             await asyncio.wait(pumps, return_when=asyncio.FIRST_COMPLETED)
         finally:
             for pump in pumps:
@@ -116,7 +116,7 @@ class Way:
 
 
 async def _pump(connection: Connection, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, flow: Flow) -> None:
-    """Until one side ends. The end of a connection is news too: a flow that does not pass does not tell it."""
+    """Copy bytes until one side closes. A blocked flow also holds back the close."""
     loop = asyncio.get_running_loop()
     held: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue(_DELAYED_CHUNKS)
 
@@ -169,7 +169,7 @@ class Proxy:
         return ports
 
     def command(self, order: dict[str, Any]) -> dict[str, Any]:
-        """One fault, or its end; or figures."""
+        """Inject or clear a fault, or return statistics."""
         pairs = [(dialer, listener) for dialer, listener in order.get("pairs", ())]
         match order["do"]:
             case "flow":
@@ -222,11 +222,11 @@ async def _serve() -> None:
         sys.stdout.flush()
 
 
-# -- its handle
+# -- its client
 
 
 class LinkProxy:
-    """Owns the proxy's process. Methods block for a moment; their effect is there when they return."""
+    """Owns the proxy's process. Methods block until their command has taken effect."""
 
     def __init__(self, nodes: dict[int, int]) -> None:
         """nodes: number -> port where the node listens for other nodes."""
@@ -237,7 +237,7 @@ class LinkProxy:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )
-        answer = self._ask({"do": "listen", "nodes": nodes})
+        answer = self._request({"do": "listen", "nodes": nodes})
         self._ports = {name: int(port) for name, port in answer.items()}
 
     def port(self, dialer: int, listener: int) -> int:
@@ -257,26 +257,26 @@ class LinkProxy:
     # -- faults
 
     def block(self, pairs: Iterable[Pair], mode: str = STALL) -> None:
-        """Nothing gets from the first node of each pair to the second. mode: STALL or SWALLOW."""
-        self._ask({"do": "flow", "pairs": list(pairs), "mode": mode})
+        """Block traffic from the first node of each pair to the second. mode: STALL or SWALLOW."""
+        self._request({"do": "flow", "pairs": list(pairs), "mode": mode})
 
     def delay(self, pairs: Iterable[Pair], delay_s: float) -> None:
-        """Whatever goes from the first node to the second takes so long."""
-        self._ask({"do": "flow", "pairs": list(pairs), "mode": PASS, "delay_s": delay_s})
+        """Delay traffic from the first node of each pair to the second."""
+        self._request({"do": "flow", "pairs": list(pairs), "mode": PASS, "delay_s": delay_s})
 
     def cut(self, pairs: Iterable[Pair]) -> None:
         """Connections that the first dialed to the second are reset, and new ones refused."""
-        self._ask({"do": "refuse", "pairs": list(pairs), "on": True})
+        self._request({"do": "refuse", "pairs": list(pairs), "on": True})
 
     def reset(self, pairs: Iterable[Pair]) -> None:
-        """The same, but new ones are taken."""
-        self._ask({"do": "reset", "pairs": list(pairs)})
+        """Reset connections like `cut`, but accept new ones."""
+        self._request({"do": "reset", "pairs": list(pairs)})
 
     def heal(self) -> None:
-        """No fault any more."""
+        """Clear all faults."""
         every = self.pairs()
-        self._ask({"do": "refuse", "pairs": every, "on": False})
-        self._ask({"do": "flow", "pairs": every, "mode": PASS})
+        self._request({"do": "refuse", "pairs": every, "on": False})
+        self._request({"do": "flow", "pairs": every, "mode": PASS})
 
     def pairs(self) -> list[Pair]:
         return list(permutations(self._nodes, 2))
@@ -286,19 +286,19 @@ class LinkProxy:
         return [pair for pair in self.pairs() if node in pair]
 
     def figures(self) -> dict[str, Any]:
-        """connections: through the proxy now; bytes: carried so far, by "from-to"."""
-        return self._ask({"do": "figures"})
+        """Return statistics. connections: currently open; bytes: forwarded so far, by "from-to"."""
+        return self._request({"do": "figures"})
 
     @contextlib.contextmanager
     def isolating(self, node: int) -> Iterator[None]:
-        """A node that neither hears nor is heard while the block lasts."""
+        """Block all traffic to and from a node for the duration of the block."""
         self.block(self.around(node))
         try:
             yield
         finally:
             self.heal()
 
-    def _ask(self, order: dict[str, Any]) -> dict[str, Any]:
+    def _request(self, order: dict[str, Any]) -> dict[str, Any]:
         assert self._process.stdin is not None and self._process.stdout is not None
         self._process.stdin.write(json.dumps(order).encode() + b"\n")
         self._process.stdin.flush()

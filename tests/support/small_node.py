@@ -1,7 +1,7 @@
-"""A server for tests of clients that fails on demand: the protocol's server half and an HTTP API, on loopback.
+"""A fake server for client tests, with injectable faults: the protocol's server half and an HTTP API, on loopback.
 
-A `Stack` stores the messages, and answers repeated SENDs with the first result. The test decides who receives them and
-what the API answers. The server's lists record what it received.
+A `Stack` stores the messages, and answers repeated SENDs with the first result. The test chooses their recipients and
+the API's responses. The server's lists record the requests that it received.
 """
 
 import asyncio
@@ -52,7 +52,7 @@ class Request:
     token: str
 
 
-# HTTP status and body; a body that is no text becomes JSON.
+# HTTP status and body. A body other than a string is sent as JSON.
 Answer = tuple[int, Any]
 Answers = Mapping[str, Answer | Callable[[Request], Answer]]
 NOTHING: Answers = {}
@@ -114,7 +114,7 @@ class Session:
         elif isinstance(event, SendReceived):
             server.sends.append(event.packet)
             server.changed.set()
-            await self._answer(event)
+            await self._handle_send(event)
         elif isinstance(event, Recvack):
             server.recvacks.append(event)
             server.changed.set()
@@ -140,7 +140,7 @@ class Session:
         await self._write(self.protocol.accept_login(node_id=1, now_ms=now_ms, handshake=handshake))
         server.changed.set()
 
-    async def _answer(self, event: SendReceived) -> None:
+    async def _handle_send(self, event: SendReceived) -> None:
         server, packet = self.server, event.packet
         if server.on_send is not None:
             answer = server.on_send(self, packet)
@@ -201,7 +201,7 @@ class Session:
 
 
 class SmallNode:
-    """answers: of the API, by path; other paths get 404. token: wanted there, if there is one."""
+    """The fake server. answers: API responses by path; other paths get 404. token: required by the API, if set."""
 
     def __init__(
         self, answers: Answers = NOTHING, *, encryption: bool = True, latest_version: int = 5, host: str = "127.0.0.1"
@@ -230,14 +230,14 @@ class SmallNode:
         self.tcp = ""
         self.ws = ""
         self.changed = asyncio.Event()
-        # What it does wrong on demand.
+        # Injectable faults.
         self.on_send: OnSend | None = None
         self.login_reason = 1
         self.cut_before_sendack = 0
         self.sendacks_lost = 0
         self.mute = False
         self.refuse_connections = False
-        # Sessions of these users are not pushed to: what is stored has to be found by sync.
+        # These users get no pushes, so their clients have to sync.
         self.silent_for: set[str] = set()
         self._stack = Stack(slot_count=1)
         self._numbers = itertools.count(1)
@@ -246,7 +246,7 @@ class SmallNode:
     # -- state --
 
     def channel(self, channel_id: str, channel_type: int, uid: str = "") -> Channel:
-        """uid: who names the channel; persons name the other one."""
+        """Return a channel. uid: the requesting user, for whom a person channel has the peer's id."""
         stored_id = person_id(uid, channel_id) if channel_type == PERSON else channel_id
         key = (stored_id, channel_type)
         if key not in self.channels:
@@ -268,7 +268,7 @@ class SmallNode:
         expire: int = 0,
         origin: Session | None = None,
     ) -> Stored:
-        """Take a message and push it to everybody but the connection it came from."""
+        """Store a message, and push it to all sessions except its origin."""
         channel = self.channel(channel_id, channel_type, from_uid)
         is_cmd, stored_id = bool(flags & SYNC_ONCE), ChannelId(channel_type, channel.channel_id)
         number = client_msg_no or f"no-{next(self._numbers)}"
@@ -317,7 +317,7 @@ class SmallNode:
             channel_id = channel.channel_id
             if channel.channel_type == PERSON:
                 channel_id = next((uid for uid in channel.members if uid != session.uid), session.uid)
-            # A session that has gone gets nothing, as on any server.
+            # As on a real server, a closed session misses the message.
             with contextlib.suppress(OSError):
                 await session.push(channel_id, channel.channel_type, stored)
 
@@ -330,7 +330,7 @@ class SmallNode:
             await self.changed.wait()
 
     async def until_logged_in(self, uid: str, logins_count: int = 1) -> Session:
-        """So many logins of this user since the start."""
+        """Wait until the user has logged in this many times since the start."""
         await self.until(lambda: sum(packet.uid == uid for packet in self.connects) >= logins_count)
         await self.until(lambda: any(session.uid == uid for session in self.sessions))
         return self.of(uid)
@@ -389,7 +389,7 @@ class SmallNode:
         except OSError:
             pass
         finally:
-            self._gone(session)
+            self._remove_session(session)
             writer.close()
             with contextlib.suppress(OSError):
                 await writer.wait_closed()
@@ -424,17 +424,17 @@ class SmallNode:
                 if message.type is WSMsgType.BINARY:
                     await session.receive(message.data)
         finally:
-            self._gone(session)
+            self._remove_session(session)
         return socket
 
-    def _gone(self, session: Session) -> None:
+    def _remove_session(self, session: Session) -> None:
         if session in self.sessions:
             self.sessions.remove(session)
         self.changed.set()
 
 
 class SmallProvider:
-    """The server's history as a sync provider, without HTTP. fail: raised by the next calls, one after the other."""
+    """A sync provider over the server's history, without HTTP. fail: exceptions for the next calls, in order."""
 
     def __init__(self, server: SmallNode, uid: str) -> None:
         self.server = server
@@ -488,7 +488,7 @@ def as_message(row: Stored, channel_id: str, channel_type: int) -> Message:
 
 @contextlib.contextmanager
 def in_thread(node: contextlib.AbstractAsyncContextManager[T]) -> Iterator[T]:
-    """For commands that run a loop of their own."""
+    """Run a server in a thread, for commands that run their own event loop."""
     loop = asyncio.new_event_loop()
     thread = threading.Thread(target=loop.run_forever)
     thread.start()

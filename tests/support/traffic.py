@@ -1,4 +1,4 @@
-"""Traffic beside a test, for as long as the test takes."""
+"""Pacing of background traffic that runs as long as a test."""
 
 import asyncio
 import contextlib
@@ -9,13 +9,13 @@ FAST = 300
 
 
 def slowdown(done: int, fast: int = FAST) -> int:
-    """How many times longer to pause after so many steps. What runs until something else is done would otherwise give a
-    slow machine more to do than a fast one, which makes it slower still."""
+    """Return the factor for the pause after this many steps. At a constant rate a slow machine would get more work than
+    a fast one, and become slower still."""
     return int(2 ** (done // fast))
 
 
 async def ticks(stop: asyncio.Event, *, per_second: float, fast: int = FAST) -> AsyncIterator[int]:
-    """0, 1, 2, ... until told to stop: `fast` of them at this rate, as many at half of it, and so on."""
+    """Yield 0, 1, 2, ... until `stop` is set: `fast` of them at this rate, as many at half of it, and so on."""
     for number in itertools.count():
         if stop.is_set():
             return

@@ -1,6 +1,6 @@
-"""A back end that takes webhook requests, and can be made to fail: by HTTP in a thread of its own.
+"""A webhook endpoint with injectable faults: an HTTP server in its own thread.
 
-What it has taken, it answered 200 for; `requests` holds those, in the order in which they were answered.
+`requests` holds the requests that got a 200, in the order of the responses.
 """
 
 import contextlib
@@ -17,7 +17,7 @@ from tests.support.server import free_ports
 
 
 class Request(NamedTuple):
-    """headers: names in lower case. at: when it came, seconds since 1970."""
+    """A webhook request. headers: names in lower case. at: Unix time of its arrival."""
 
     event: str
     body: bytes
@@ -33,11 +33,10 @@ class Request(NamedTuple):
 
 
 class WebhookReceiver:
-    """Listens from the start on, on a port that stays the same over `close` and `open`, but for `move`.
+    """The endpoint. It listens immediately, and keeps its port across `close` and `open` unless `move` is called.
 
-    answer: called with each request in a thread of its own; the status to give, 200 by default. It may wait.
-    location: where redirects point to.
-    concurrent: the most requests that were worked on at once."""
+    answer: returns the status for each request, 200 by default; runs in the request's thread and may wait. location:
+    the target of redirects. concurrent: the peak number of simultaneous requests."""
 
     def __init__(self) -> None:
         (self.port,) = free_ports(1)
@@ -55,15 +54,15 @@ class WebhookReceiver:
     def address(self) -> str:
         return f"http://127.0.0.1:{self.port}/hook"
 
-    # -- life
+    # -- lifecycle
 
     def open(self) -> None:
         assert self._server is None
-        self._server = _Server(("127.0.0.1", self.port), self._take, lambda: self.location)
+        self._server = _Server(("127.0.0.1", self.port), self._handle_request, lambda: self.location)
         threading.Thread(target=self._server.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True).start()
 
     def close(self) -> None:
-        """Like a killed process: its connections end without an answer, nobody listens."""
+        """Stop like a killed process: the port closes, and requests in flight get no response."""
         server, self._server = self._server, None
         if server is not None:
             server.shutdown()
@@ -71,13 +70,13 @@ class WebhookReceiver:
             server.cut()
 
     def move(self) -> None:
-        """To another port; closed before and after."""
+        """Switch to another port. The receiver is closed before and after."""
         assert self._server is None
         (self.port,) = free_ports(1)
 
-    # -- what came
+    # -- received requests
 
-    def _take(self, request: Request) -> int:
+    def _handle_request(self, request: Request) -> int:
         with self._lock:
             self.tries += 1
             self._busy += 1
@@ -98,7 +97,7 @@ class WebhookReceiver:
             return [item for request in self.requests if request.event == event for item in request.items]
 
     def first_items(self, event: str) -> list[Any]:
-        """Without what an earlier request had: a server that has lost its leader, or an answer, sends events again."""
+        """Return items without duplicates. A server resends events after a leader change or a lost response."""
         with self._lock:
             requests = [request.items for request in self.requests if request.event == event]
         found: list[Any] = []
@@ -111,7 +110,7 @@ class WebhookReceiver:
         return found
 
     def wait(self, done: Callable[[], bool], timeout_s: float = 60.0) -> bool:
-        """Until done, which is asked again whenever something came; whether it is."""
+        """Wait until `done`, which is checked after every request. Returns False on a timeout."""
         deadline = time.monotonic() + timeout_s
         while not done():
             with self._lock:

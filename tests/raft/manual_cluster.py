@@ -1,7 +1,7 @@
-"""Replicas driven by hand: every message, every disk write and every tick is a line of the test.
+"""A Raft cluster that a test drives step by step: each message, disk write and tick.
 
-Links are queues in both directions; nothing moves unless the test says so. The disk is the records a node has been told
-are persisted; by default that happens at once.
+Links are queues in both directions, and only the test delivers their messages. A disk is the list of a node's persisted
+records. By default, writes are persisted immediately.
 """
 
 import random
@@ -23,17 +23,17 @@ def voters(*nodes: int) -> tuple[Member, ...]:
     return tuple(Member(node, 0, True) for node in nodes)
 
 
-class Hand:
-    """One replica: its RawNode, its disk, what it applied, whether its disk answers at once."""
+class Replica:
+    """A RawNode with its disk and applied entries. auto_sync: whether writes are persisted immediately."""
 
-    def __init__(self, cluster: "HandCluster", node_id: int, disk_number: int = 0) -> None:
+    def __init__(self, cluster: "ManualCluster", node_id: int, disk_number: int = 0) -> None:
         self.cluster = cluster
         self.node_id = node_id
         self.disk_number = disk_number
         self.disk: list[Record] = []
         self.applied: list[tuple[int, bytes]] = []
         self.position = (0, 0)
-        self.disk_answers = True
+        self.auto_sync = True
         self.written: list[Record] = []
         self.written_seq = 0
         self.snapshots_wanted: list[int] = []
@@ -59,7 +59,7 @@ class Hand:
         )
 
     def pump(self) -> None:
-        """Carry out what is ready, as the runtime would."""
+        """Process the node's ready output, as the runtime does."""
         while True:
             ready = self.raw.ready()
             for node, message in ready.messages:
@@ -73,13 +73,13 @@ class Hand:
             self.snapshots_wanted += ready.snapshots
             if ready.leadership is not None:
                 self.leaderships.append((ready.leadership.leader, ready.leadership.term))
-            if self.disk_answers and self.written:
+            if self.auto_sync and self.written:
                 self.sync()
             elif not (ready.messages or ready.records or ready.committed):
                 return
 
     def sync(self) -> None:
-        """The disk has everything written so far."""
+        """Persist all written records."""
         self.disk += self.written
         self.written = []
         self.raw.persisted(self.written_seq)
@@ -93,7 +93,7 @@ class Hand:
         return [(index, term) for _, index, term in self.raw.log[1:]]
 
 
-class HandCluster:
+class ManualCluster:
     def __init__(self, count: int = 3, config: RaftConfig = CONFIG) -> None:
         self.config = config
         self.now = 1000.0
@@ -101,17 +101,17 @@ class HandCluster:
         self.links: dict[tuple[int, int], deque[Message]] = {}
         self.cut: set[tuple[int, int]] = set()
         self.sent: list[tuple[int, int, Message]] = []
-        self.nodes: dict[int, Hand] = {}
+        self.nodes: dict[int, Replica] = {}
         for node in self.voters:
-            self.nodes[node] = Hand(self, node)
+            self.nodes[node] = Replica(self, node)
         for a in self.voters:
             for b in self.voters:
                 if a != b:
                     self.nodes[a].raw.connected(b)
-        for hand in self.nodes.values():
-            hand.pump()
+        for replica in self.nodes.values():
+            replica.pump()
 
-    def __getitem__(self, node: int) -> Hand:
+    def __getitem__(self, node: int) -> Replica:
         return self.nodes[node]
 
     def put(self, source: int, target: int, message: Message) -> None:
@@ -123,7 +123,7 @@ class HandCluster:
         return self.links.setdefault((source, target), deque())
 
     def deliver(self, source: int, target: int, count: int | None = None) -> int:
-        """Deliver messages of one link in order; all that wait, unless count says less."""
+        """Deliver the waiting messages of one link in order, at most `count`."""
         queue = self.waiting(source, target)
         delivered = 0
         while queue and (count is None or delivered < count):
@@ -135,7 +135,7 @@ class HandCluster:
         return delivered
 
     def deliver_all(self, *, skip: Iterable[int] = ()) -> None:
-        """Deliver until nothing is under way, except to and from the skipped nodes."""
+        """Deliver all messages in flight, except those to and from the skipped nodes."""
         left_out = set(skip)
         while any(
             self.deliver(source, target)
@@ -150,24 +150,24 @@ class HandCluster:
             self.nodes[node].pump()
 
     def wait(self, seconds: float) -> None:
-        """Let time pass; no node notices until it ticks."""
+        """Advance the time. A node sees it at its next tick."""
         self.now += seconds
 
-    def never(self, *nodes: int) -> None:
-        """These nodes do not stand for election by themselves."""
+    def disable_elections(self, *nodes: int) -> None:
+        """Prevent election timeouts of these nodes, by default of all."""
         for node in nodes or sorted(self.nodes):
             self.nodes[node].raw._core._SyncObj__raftElectionDeadline = self.now + 1e6
 
-    def forget_leases(self) -> None:
-        """Enough time has passed for everybody to vote."""
-        for hand in self.nodes.values():
-            hand.raw._filter.last_contact_at = float("-inf")
+    def expire_leases(self) -> None:
+        """Expire all leader leases, so that every node may vote."""
+        for replica in self.nodes.values():
+            replica.raw._filter.last_contact_at = float("-inf")
 
     def elect(self, node: int, voters: Iterable[int] | None = None) -> None:
-        """The node stands for election and wins with these voters; nobody else hears of it."""
+        """Elect the node with these voters. Other nodes receive no vote requests."""
         chosen = [voter for voter in (self.nodes if voters is None else voters) if voter != node]
-        self.never()
-        self.forget_leases()
+        self.disable_elections()
+        self.expire_leases()
         self.nodes[node].raw._core._SyncObj__raftElectionDeadline = self.now - 1
         for _ in range(2):  # PreVote, then the vote
             self.tick(node)
@@ -175,7 +175,7 @@ class HandCluster:
                 if not self.nodes[node].raw.is_leader:
                     self.deliver(node, voter)
                     self.deliver(voter, node)
-        self.never()
+        self.disable_elections()
         self.tick(node)
         for other in self.nodes:
             if other not in (node, *chosen):
@@ -186,10 +186,10 @@ class HandCluster:
         assert self.nodes[node].raw.is_leader
 
     def settle(self, rounds: int = 4, *, skip: Iterable[int] = ()) -> None:
-        """Some heartbeats' worth of normal operation without elections."""
+        """Run for some heartbeat intervals without elections."""
         for _ in range(rounds):
             self.wait(0.11)
-            self.never()
+            self.disable_elections()
             self.tick(*[node for node in self.nodes if node not in set(skip)])
             self.deliver_all(skip=skip)
 
@@ -198,41 +198,41 @@ class HandCluster:
             self.nodes[node].raw.propose(value)
         self.nodes[node].pump()
 
-    def crash(self, node: int, *, lose_unsynced: bool = True) -> Hand:
-        """The process is gone, with what was on its links."""
-        hand = self.nodes.pop(node)
+    def crash(self, node: int, *, lose_unsynced: bool = True) -> Replica:
+        """Kill a node, and lose the messages on its links."""
+        replica = self.nodes.pop(node)
         if not lose_unsynced:
-            hand.disk += hand.written
-        hand.written = []
+            replica.disk += replica.written
+        replica.written = []
         for pair in self.links:
             if node in pair:
                 self.links[pair].clear()
         for other in self.nodes.values():
             other.raw.disconnected(node)
-        return hand
+        return replica
 
-    def restart(self, hand: Hand) -> Hand:
-        hand.boot()
-        self.nodes[hand.node_id] = hand
+    def restart(self, replica: Replica) -> Replica:
+        replica.boot()
+        self.nodes[replica.node_id] = replica
         for other in self.nodes:
-            if other != hand.node_id:
-                hand.raw.connected(other)
-                self.nodes[other].raw.connected(hand.node_id)
-        hand.pump()
-        return hand
+            if other != replica.node_id:
+                replica.raw.connected(other)
+                self.nodes[other].raw.connected(replica.node_id)
+        replica.pump()
+        return replica
 
-    def join(self, node: int, disk_number: int = 0) -> Hand:
-        """A blank node comes up: one that is new, or one that has lost its disk."""
-        return self.restart(Hand(self, node, disk_number))
+    def join(self, node: int, disk_number: int = 0) -> Replica:
+        """Start a node with an empty disk: a new node, or one that has lost its disk."""
+        return self.restart(Replica(self, node, disk_number))
 
     def change(self, leader: int, kind: str, node: int, disk: int = 0) -> None:
-        """The leader makes a membership change and everybody hears of it."""
+        """Make a membership change on the leader, and replicate it."""
         assert self.nodes[leader].raw.change_members(Change(kind, node, disk))
         self.nodes[leader].pump()
         self.settle()
 
     def reconnect(self, a: int, b: int) -> None:
-        """A connection breaks, what was on it is lost, and it comes back."""
+        """Break a connection, lose its messages, and connect again."""
         for x, y in ((a, b), (b, a)):
             self.waiting(x, y).clear()
             self.nodes[x].raw.disconnected(y)
@@ -246,12 +246,12 @@ class HandCluster:
                 self.waiting(node, other).clear()
                 self.waiting(other, node).clear()
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         self.cut.clear()
 
 
-def led_by_one(count: int = 3, config: RaftConfig = CONFIG) -> HandCluster:
-    cluster = HandCluster(count, config)
+def led_by_one(count: int = 3, config: RaftConfig = CONFIG) -> ManualCluster:
+    cluster = ManualCluster(count, config)
     cluster.elect(1)
     cluster.settle()
     return cluster
