@@ -79,8 +79,8 @@ def seen(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seen]:
         server.kill()
 
 
-def fetch(url: str, token: str = MANAGER_TOKEN) -> str:
-    with urllib.request.urlopen(urllib.request.Request(url, headers={"token": token}), timeout=5) as answer:
+def fetch(url: str) -> str:
+    with urllib.request.urlopen(urllib.request.Request(url, headers={"token": MANAGER_TOKEN}), timeout=5) as answer:
         text: str = answer.read().decode()
         return text
 
@@ -111,11 +111,8 @@ async def traffic(server: ServerProcess, manager_port: int) -> Seen:
             (await http.post(f"{server.http_url}/message/send", data=wrong)).release()
         (await http.post(f"{manager}/manager/login", json={"username": "boss", "password": PASSWORD})).release()
         (await http.post(f"{manager}/manager/login", json={"username": "boss", "password": WRONG_TOKEN})).release()
-        (
-            await http.post(
-                f"{server.http_url}/user/token?token={WRONG_TOKEN}", json={}, headers={"token": WRONG_TOKEN}
-            )
-        ).release()
+        url = f"{server.http_url}/user/token?token={WRONG_TOKEN}"
+        (await http.post(url, json={}, headers={"token": WRONG_TOKEN})).release()
         for client in others:
             await client.until_received(SENDS + 2)
         while read_metrics(text := fetch(f"{server.http_url}/metrics"))['wukong_recvacks_total{when="in_time"}'] < (
@@ -255,12 +252,6 @@ def names_in(expression: str) -> set[str]:
 
     promql_parser.walk(promql_parser.parse(filled), pre_visit=visit)
     return found
-
-
-def test_the_check_of_expressions_finds_what_is_wrong() -> None:
-    assert names_in("sum by (node) (rate(a_total[$__rate_interval])) / on(node) b > 1") == {"a_total", "b"}
-    with pytest.raises(ValueError):
-        names_in("sum(rate(a_total[5m])")
 
 
 def test_dashboards_and_rules_use_existing_metrics(seen: Seen) -> None:

@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-from collections.abc import Callable
 
 import pytest
 
@@ -42,11 +41,12 @@ class Store:
         self.ranges.append((start, end))
 
 
-async def settled(store: Store, what: Callable[[Compactor], None]) -> None:
-    """Start the compactor, and give it time for more than is expected."""
+async def settled(store: Store, *deletions: tuple[int, MessagesRemoved]) -> None:
+    """Run a compactor on these (slot, deletion) pairs, and allow time for unexpected compactions."""
     compactor = Compactor(store.compact, prefix, delay_s=0.0, min_bytes=MIN_BYTES)
     work = asyncio.create_task(compactor.run())
-    what(compactor)
+    for slot, removed in deletions:
+        compactor.add_deleted(slot, removed)
     await until(lambda: compactor.compactions)
     for _ in range(25):
         await asyncio.sleep(0.002)
@@ -56,35 +56,26 @@ async def settled(store: Store, what: Callable[[Compactor], None]) -> None:
 
 async def test_the_range_of_deleted_messages_is_compacted_in_a_thread() -> None:
     store = Store()
-
-    def what(compactor: Compactor) -> None:
-        compactor.add_deleted(3, MessagesRemoved(GROUP, False, 1, 8, MIN_BYTES))
-
-    await settled(store, what)
+    await settled(store, (3, MessagesRemoved(GROUP, False, 1, 8, MIN_BYTES)))
     assert store.ranges == [(key(3, GROUP, 1), key(3, GROUP, 8) + b"\x00")]
     assert threading.get_ident() not in store.threads
 
 
 async def test_small_deletions_wait_for_more_in_the_same_log() -> None:
     store = Store()
-
-    def what(compactor: Compactor) -> None:
-        compactor.add_deleted(3, MessagesRemoved(OTHER, False, 4, 5, MIN_BYTES // 2))
-        compactor.add_deleted(4, MessagesRemoved(GROUP, False, 1, 1, MIN_BYTES // 2))
-        compactor.add_deleted(3, MessagesRemoved(GROUP, True, 1, 1, MIN_BYTES // 2))
-        compactor.add_deleted(3, MessagesRemoved(GROUP, False, 2, 9, MIN_BYTES // 2))
-
-    await settled(store, what)
+    await settled(
+        store,
+        (3, MessagesRemoved(OTHER, False, 4, 5, MIN_BYTES // 2)),
+        (4, MessagesRemoved(GROUP, False, 1, 1, MIN_BYTES // 2)),
+        (3, MessagesRemoved(GROUP, True, 1, 1, MIN_BYTES // 2)),
+        (3, MessagesRemoved(GROUP, False, 2, 9, MIN_BYTES // 2)),
+    )
     assert store.ranges == [(key(3, GROUP, 2), key(3, OTHER, 5) + b"\x00")]
 
 
 async def test_erased_messages_are_compacted_however_small() -> None:
     store = Store()
-
-    def what(compactor: Compactor) -> None:
-        compactor.add_deleted(3, MessagesRemoved(GROUP, True, 2, 2, 1, is_erased=True))
-
-    await settled(store, what)
+    await settled(store, (3, MessagesRemoved(GROUP, True, 2, 2, 1, is_erased=True)))
     assert store.ranges == [(key(3, GROUP, 2, b"K"), key(3, GROUP, 2, b"K") + b"\x00")]
 
 
@@ -93,11 +84,7 @@ async def test_a_failure_is_logged_and_retried(
 ) -> None:
     monkeypatch.setattr(compaction, "RETRY_S", 0.001)
     store = Store(fail=1)
-
-    def what(compactor: Compactor) -> None:
-        compactor.add_deleted(3, MessagesRemoved(GROUP, False, 1, 8, MIN_BYTES))
-
-    await settled(store, what)
+    await settled(store, (3, MessagesRemoved(GROUP, False, 1, 8, MIN_BYTES)))
     assert len(store.ranges) == 1
     assert "could not be freed: no space left" in caplog.text
 

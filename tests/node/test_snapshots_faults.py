@@ -18,6 +18,7 @@ from tests.node.snapshot_environment import (
     rows_of,
     run,
 )
+from tests.store.ending_store import Ended, EndingStore
 from tests.support.memory_store import MemoryStore
 from wukong.node.node import APPLIED_KEY
 from wukong.node.snapshot_messages import Chunk, Done, Gone, Message, Offer, Pull, checksum, encode
@@ -29,35 +30,6 @@ def views(side: SnapshotNode) -> int:
 
 
 # --- crashes and power loss
-
-
-class Ended(BaseException):
-    """The process has ended here."""
-
-
-class EndingStore(MemoryStore):
-    """Ends before a given write. `flush` does not reach the disk, so any number of the last writes can be lost."""
-
-    batches_left = 1 << 30
-    ended = False
-    flushes: Callable[[], None] = staticmethod(lambda: None)
-
-    def flush(self) -> None:
-        self.flushes()
-
-    def write(self, changes: Any) -> None:
-        self._count()
-        super().write(changes)
-
-    def delete_range(self, start: bytes, end: bytes) -> None:
-        self._count()
-        super().delete_range(start, end)
-
-    def _count(self) -> None:
-        if self.batches_left == 0:
-            self.ended = True
-            raise Ended
-        self.batches_left -= 1
 
 
 OLD = {APPLIED_KEY: applied_row(2, 1), b"old": b"row"}

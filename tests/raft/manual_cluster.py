@@ -84,6 +84,17 @@ class Replica:
         self.written = []
         self.raw.persisted(self.written_seq)
 
+    def step(self, source: int, message: Message) -> None:
+        self.raw.step(source, message)
+        self.pump()
+
+    def read(self) -> list[int | None]:
+        """Start a read. Returns the list that will receive its result."""
+        answers: list[int | None] = []
+        self.raw.read_index(answers.append)
+        self.pump()
+        return answers
+
     @property
     def values(self) -> list[bytes]:
         return [data for _, data in self.applied]
@@ -130,8 +141,7 @@ class ManualCluster:
             message = queue.popleft()
             delivered += 1
             if target in self.nodes:
-                self.nodes[target].raw.step(source, message)
-                self.nodes[target].pump()
+                self.nodes[target].step(source, message)
         return delivered
 
     def deliver_all(self, *, skip: Iterable[int] = ()) -> None:
@@ -198,11 +208,9 @@ class ManualCluster:
             self.nodes[node].raw.propose(value)
         self.nodes[node].pump()
 
-    def crash(self, node: int, *, lose_unsynced: bool = True) -> Replica:
+    def crash(self, node: int) -> Replica:
         """Kill a node, and lose the messages on its links."""
         replica = self.nodes.pop(node)
-        if not lose_unsynced:
-            replica.disk += replica.written
         replica.written = []
         for pair in self.links:
             if node in pair:
@@ -231,6 +239,16 @@ class ManualCluster:
         self.nodes[leader].pump()
         self.settle()
 
+    def install_snapshot(self, leader: int, node: int) -> None:
+        """Install a snapshot of the leader's applied state on a node."""
+        source, target = self.nodes[leader], self.nodes[node]
+        snapshot = source.raw.snapshot_at(source.position[0])
+        assert target.raw.begin_install(leader, source.raw.term, snapshot)
+        target.pump()
+        target.applied, target.position = list(source.applied), source.position
+        target.raw.finish_install(leader, snapshot)
+        target.pump()
+
     def reconnect(self, a: int, b: int) -> None:
         """Break a connection, lose its messages, and connect again."""
         for x, y in ((a, b), (b, a)):
@@ -254,4 +272,14 @@ def led_by_one(count: int = 3, config: RaftConfig = CONFIG) -> ManualCluster:
     cluster = ManualCluster(count, config)
     cluster.elect(1)
     cluster.settle()
+    return cluster
+
+
+def trimmed_without_three() -> ManualCluster:
+    """Node 1 leads, and has committed and trimmed `a` and `b`. Node 3 is isolated and lacks them."""
+    cluster = led_by_one()
+    cluster.isolate(3)
+    cluster.propose(1, b"a", b"b")
+    cluster.settle(skip=(3,))
+    cluster[1].raw.trim(cluster[1].raw.commit_index)
     return cluster

@@ -35,7 +35,6 @@ class Machine:
         self.futures: dict[bytes, asyncio.Future[int]] = {}
         self.on_apply: Callable[[Committed], None] = lambda entry: None
         self.on_flush: Callable[[], None] = lambda: None
-        self.durable: dict[int, tuple[int, int]] = {}
 
     async def put(self, group: int, value: bytes) -> int:
         future = self.futures[value] = asyncio.get_running_loop().create_future()
@@ -96,6 +95,11 @@ class Fatal:
         self.errors.append(error)
         self.happened.set()
 
+    async def wait(self) -> BaseException:
+        """Wait for a fatal error, and return the first."""
+        await asyncio.wait_for(self.happened.wait(), WITHIN_S)
+        return self.errors[0]
+
 
 def build(
     path: Path,
@@ -116,11 +120,16 @@ def build(
     return runtime, machine, fatal
 
 
-@asynccontextmanager
-async def running(path: Path, machine: Machine | None = None, **options: Any) -> AsyncIterator[tuple[Runtime, Machine]]:
+async def started(path: Path, machine: Machine | None = None, **options: Any) -> tuple[Runtime, Machine, Fatal]:
     runtime, machine, fatal = build(path, machine, **options)
     runtime.start()
     await asyncio.wait_for(runtime.ready(), WITHIN_S)
+    return runtime, machine, fatal
+
+
+@asynccontextmanager
+async def running(path: Path, machine: Machine | None = None, **options: Any) -> AsyncIterator[tuple[Runtime, Machine]]:
+    runtime, machine, fatal = await started(path, machine, **options)
     try:
         yield runtime, machine
     finally:

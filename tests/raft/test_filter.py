@@ -11,8 +11,9 @@ from wukong.raft.reads import ReadRounds
 
 
 class StubCore:
+    """A core whose state never advances. delivered: the messages that passed the filter."""
+
     disk, cannot_lead = 0, False
-    """Stands still; `delivered` is what the filter let through."""
 
     def __init__(self, *, term: int = 3, leader: bool = False, last: int = 8) -> None:
         self.node_id = 1
@@ -53,10 +54,10 @@ class StubCore:
         self.windows.append(("postpone", round(after_s * 1000)))
 
     def record_learner_match(self, node: int, index: int) -> None:
-        self.windows.append(("learner has", index))
+        self.windows.append(("learner match", index))
 
     def reset_learner(self, node: int, index: int) -> None:
-        self.windows.append(("learner asks", index))
+        self.windows.append(("learner reset", index))
 
 
 class Harness:
@@ -316,7 +317,7 @@ def test_answers_of_a_learner_move_its_own_position_and_do_not_reach_the_core() 
     harness.receive(4, **answer(3, success=False, reset=True))
     harness.receive(4, **answer(3, success=False, reset=True))  # response to the previous probe
     harness.receive(4, **answer(9, term=2))
-    assert harness.core.windows == [("answered", 6), ("learner has", 6), ("restart", 4), ("learner asks", 3)]
+    assert harness.core.windows == [("answered", 6), ("learner match", 6), ("restart", 4), ("learner reset", 3)]
     assert harness.reached == []
 
 

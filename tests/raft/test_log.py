@@ -166,7 +166,6 @@ def test_replaying_the_records_builds_the_same_log(seed: int) -> None:
             assert same(rebuilt(records), log)
     records += log.pop_records()
     assert same(rebuilt(records), log)
-    print("seed", seed)
 
 
 def test_a_gap_is_accepted_only_if_a_later_trim_point_covers_it() -> None:

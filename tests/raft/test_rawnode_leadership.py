@@ -4,18 +4,11 @@ import math
 
 import pytest
 
-from tests.raft.manual_cluster import CONFIG, ManualCluster
+from tests.raft.manual_cluster import CONFIG, ManualCluster, led_by_one, trimmed_without_three
 from wukong.errors import NotLeader
 from wukong.raft.log import Change
 
 HASTE_SECONDS = 0.25 * CONFIG.election_min_ms / 1000
-
-
-def led_by_one(count: int = 3) -> ManualCluster:
-    cluster = ManualCluster(count)
-    cluster.elect(1)
-    cluster.settle()
-    return cluster
 
 
 def run(cluster: ManualCluster, seconds: float, *nodes: int) -> None:
@@ -34,7 +27,7 @@ def test_broken_links_to_a_killed_leader_shorten_the_election_timeout() -> None:
     for node in (2, 3):
         cluster[node].raw._core._SyncObj__raftElectionDeadline = cluster.now + CONFIG.election_max_ms / 1000
     cluster.crash(1)
-    run(cluster, HASTE_SECONDS + 0.02, 2)  # node 3 only answers
+    run(cluster, HASTE_SECONDS + 0.02, 2)  # node 3 only responds
     assert cluster[2].raw.is_leader
     assert cluster[3].raw.leader == 2
 
@@ -63,9 +56,7 @@ def test_a_leader_that_one_follower_cannot_reach_stays_leader() -> None:
 
 def test_a_follower_with_a_slow_disk_keeps_its_leader_from_stepping_down() -> None:
     """The majority depends on this follower, as in a cluster of three with one node down."""
-    cluster = ManualCluster(2)
-    cluster.elect(1)
-    cluster.settle()
+    cluster = led_by_one(2)
     cluster[2].auto_sync = False
     cluster.propose(1, b"a")
     run(cluster, 3.0)
@@ -79,9 +70,7 @@ def test_a_follower_with_a_slow_disk_keeps_its_leader_from_stepping_down() -> No
 
 
 def test_a_follower_with_a_stalled_disk_stops_responding() -> None:
-    cluster = ManualCluster(2)
-    cluster.elect(1)
-    cluster.settle()
+    cluster = led_by_one(2)
     cluster[2].auto_sync = False
     cluster[2].raw.set_disk_stalled(True)
     cluster.propose(1, b"a")
@@ -107,9 +96,7 @@ def test_the_next_heartbeat_renews_the_lease() -> None:
 
 def test_reads_forwarded_to_a_lost_leader_fail_at_once_and_new_ones_are_not_sent() -> None:
     cluster = led_by_one()
-    answers: list[int | None] = []
-    cluster[2].raw.read_index(answers.append)
-    cluster[2].pump()
+    answers = cluster[2].read()
     assert answers == []
     cluster[2].raw.disconnected(1)
     assert answers == [None]
@@ -246,11 +233,7 @@ def test_only_another_voter_can_take_over(target: int) -> None:
 
 
 def test_a_voter_that_is_disconnected_or_needs_a_snapshot_cannot_take_over() -> None:
-    cluster = led_by_one()
-    cluster.isolate(3)
-    cluster.propose(1, b"a", b"b")
-    cluster.settle(skip=(3,))
-    cluster[1].raw.trim(cluster[1].raw.commit_index)
+    cluster = trimmed_without_three()
     cluster.heal()
     cluster.settle(1)
     assert not cluster[1].raw.transfer(3)

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.raft.runtime_environment import WITHIN_S, Machine, build, running
+from tests.raft.runtime_environment import WITHIN_S, Machine, build, running, started
 from tests.support.clock import FakeClock
+from tests.support.waiting import until
 from wukong.errors import DataError, Unavailable
 from wukong.raft.config import RaftConfig
 from wukong.raft.statemachine import Committed
@@ -58,18 +59,18 @@ async def test_a_state_ahead_of_the_log_is_refused_at_start(tmp_path: Path) -> N
 async def test_proposals_during_a_disk_write_become_one_entry(tmp_path: Path) -> None:
     async with running(tmp_path) as (runtime, machine):
         release = threading.Event()
-        started = asyncio.Event()
+        writing = asyncio.Event()
         loop = asyncio.get_running_loop()
         write = runtime._wal.write
 
         def slow(batch: Batch) -> None:
-            loop.call_soon_threadsafe(started.set)
+            loop.call_soon_threadsafe(writing.set)
             release.wait(5)
             write(batch)
 
         runtime._wal.write = slow  # type: ignore[method-assign]
         first = asyncio.ensure_future(machine.put(0, b"first"))
-        await started.wait()
+        await writing.wait()
         rest = []
         for number in range(50):
             rest.append(asyncio.ensure_future(machine.put(0, b"%d" % number)))
@@ -151,7 +152,6 @@ async def test_while_applying_lags_nothing_more_is_collected(tmp_path: Path) -> 
 
         machine.collect = observed  # type: ignore[method-assign]
         while len(machine.values) < 4:
-            machine.runtime = runtime
             runtime.wake()
             await asyncio.sleep(0)
         assert max(queued_at_collect) < 100
@@ -220,9 +220,7 @@ async def test_a_barrier_has_a_time_limit(tmp_path: Path) -> None:
 
 
 async def test_an_exception_in_apply_is_fatal_and_reported_once(tmp_path: Path) -> None:
-    runtime, machine, fatal = build(tmp_path)
-    runtime.start()
-    await runtime.ready()
+    runtime, machine, fatal = await started(tmp_path)
     broken = RuntimeError("apply")
 
     def fail(entry: Committed) -> None:
@@ -230,7 +228,7 @@ async def test_an_exception_in_apply_is_fatal_and_reported_once(tmp_path: Path) 
 
     machine.on_apply = fail
     machine.offer(0, b"a")
-    await asyncio.wait_for(fatal.happened.wait(), WITHIN_S)
+    await fatal.wait()
     assert fatal.errors == [broken]
     machine.offer(0, b"b")
     await asyncio.sleep(0.01)
@@ -244,9 +242,7 @@ async def test_an_exception_in_apply_is_fatal_and_reported_once(tmp_path: Path) 
 async def test_a_disk_failure_is_fatal_and_acknowledges_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    runtime, machine, fatal = build(tmp_path)
-    runtime.start()
-    await runtime.ready()
+    runtime, machine, fatal = await started(tmp_path)
 
     def broken(fd: int) -> None:
         raise OSError(5, "disk")
@@ -254,16 +250,13 @@ async def test_a_disk_failure_is_fatal_and_acknowledges_nothing(
     with monkeypatch.context() as patch:
         patch.setattr(os, "fdatasync", broken)
         machine.offer(0, b"a")
-        await asyncio.wait_for(fatal.happened.wait(), WITHIN_S)
-    assert isinstance(fatal.errors[0], OSError)
+        assert isinstance(await fatal.wait(), OSError)
     assert machine.values == {}
     assert await runtime.stop()
 
 
 async def test_stop_finishes_pending_proposals(tmp_path: Path) -> None:
-    runtime, machine, _ = build(tmp_path)
-    runtime.start()
-    await runtime.ready()
+    runtime, machine, _ = await started(tmp_path)
     for number in range(20):
         machine.offer(number % 4, b"%d" % number)
     assert await runtime.stop()
@@ -275,9 +268,7 @@ async def test_stop_finishes_pending_proposals(tmp_path: Path) -> None:
 
 
 async def test_stop_does_not_wait_for_a_disk_that_hangs(tmp_path: Path) -> None:
-    runtime, machine, _ = build(tmp_path)
-    runtime.start()
-    await runtime.ready()
+    runtime, machine, _ = await started(tmp_path)
     release = threading.Event()
     write = runtime._wal.write
 
@@ -312,8 +303,7 @@ async def test_the_log_is_trimmed_behind_the_flushed_state(tmp_path: Path) -> No
     async with running(tmp_path, config=config, wal={"segment_bytes": 10_000}) as (runtime, machine):
         for number in range(200):
             await machine.put(number % 4, b"%d" % number + b"x" * 1000)
-        while runtime._trim_task is not None or runtime._disk_busy:
-            await asyncio.sleep(0.005)
+        await until(lambda: runtime._trim_task is None and not runtime._disk_busy)
         assert machine.flushes
         assert set(machine.flushes) == {"raft-flush_0"}
         assert runtime._wal.size_bytes < 80_000
@@ -338,17 +328,14 @@ async def test_the_log_accepts_entries_while_the_state_is_flushed(tmp_path: Path
 
 
 async def test_a_failed_flush_of_the_state_is_fatal(tmp_path: Path) -> None:
-    runtime, machine, fatal = build(tmp_path, config=RaftConfig(trim_bytes=1000))
-    runtime.start()
-    await runtime.ready()
+    runtime, machine, fatal = await started(tmp_path, config=RaftConfig(trim_bytes=1000))
 
     def fail() -> None:
         raise OSError(28, "full")
 
     machine.on_flush = fail
     machine.offer(0, b"x" * 2000)
-    await asyncio.wait_for(fatal.happened.wait(), WITHIN_S)
-    assert isinstance(fatal.errors[0], OSError)
+    assert isinstance(await fatal.wait(), OSError)
     assert await runtime.stop()
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from tests.raft.runtime_environment import FAST, WITHIN_S, Fatal, Machine, build
 from tests.support.clock import SteadyClock
+from tests.support.waiting import until
 from wukong.errors import Unavailable
 from wukong.raft.config import RaftConfig
 from wukong.raft.log import Member
@@ -160,9 +161,7 @@ async def test_a_leader_with_a_stalled_disk_steps_down_and_later_catches_up(
         monkeypatch.setattr(disk, "submit", held.append)
         stuck = asyncio.create_task(net.machines[leader].put(0, b"stuck"))
         others = [node for node in net.ids if node != leader]
-        async with asyncio.timeout(60):
-            while not any(net.runtimes[node].is_leader(0) for node in others):
-                await asyncio.sleep(0.01)
+        await until(lambda: any(net.runtimes[node].is_leader(0) for node in others))
         assert not runtime.is_leader(0)
         assert runtime.disk_busy_s() > 0
         new = next(node for node in others if net.runtimes[node].is_leader(0))
@@ -170,9 +169,7 @@ async def test_a_leader_with_a_stalled_disk_steps_down_and_later_catches_up(
         monkeypatch.setattr(disk, "submit", submit)
         for batch in held:
             submit(batch)
-        async with asyncio.timeout(60):
-            while b"goes on" not in net.machines[leader].values.get(0, ()):
-                await asyncio.sleep(0.01)
+        await until(lambda: b"goes on" in net.machines[leader].values.get(0, ()))
         stuck.cancel()
         assert not runtime._is_disk_stalled
 
@@ -188,7 +185,7 @@ async def test_a_suspended_node_neither_leads_nor_appends_and_catches_up_afterwa
         for number in range(20):
             await net.machines[leader].put(0, b"%d" % number)
         assert net.runtimes[suspended].last_index(0) <= before + 1, "but for the new leader's first entry"
-        assert net.runtimes[suspended].leader(0) == leader, "it hears the leader all the time"
+        assert net.runtimes[suspended].leader(0) == leader, "it still receives heartbeats"
         net.runtimes[suspended].set_suspended(False)
         await net.runtimes[suspended].barrier([0], WITHIN_S)
         assert net.machines[suspended].values[0] == net.machines[leader].values[0]

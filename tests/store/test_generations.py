@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.store.conftest import Backend
+from tests.store.ending_store import Ended, EndingStore
 from tests.support.memory_store import MemoryStore
 from wukong.store.generations import META_PREFIX, Generations, slot_prefix
 from wukong.store.interface import Store
@@ -133,32 +134,6 @@ def install(store: Store) -> None:
     generations.delete(1, staged - 1)
 
 
-class CutShort(Exception):
-    """The process has ended here."""
-
-
-class EndingStore(MemoryStore):
-    """Ends after a number of writes. `flush` does not reach the disk, so any number of the last writes can be lost."""
-
-    batches_left = 0
-
-    def flush(self) -> None:
-        pass
-
-    def write(self, changes: object) -> None:
-        self._count()
-        super().write(changes)  # type: ignore[arg-type]
-
-    def delete_range(self, start: bytes, end: bytes) -> None:
-        self._count()
-        super().delete_range(start, end)
-
-    def _count(self) -> None:
-        if self.batches_left == 0:
-            raise CutShort
-        self.batches_left -= 1
-
-
 @pytest.mark.parametrize("batches", range(8))
 def test_a_crash_at_any_write_leaves_one_complete_generation(batches: int) -> None:
     for lost in range(batches + 1):
@@ -166,7 +141,7 @@ def test_a_crash_at_any_write_leaves_one_complete_generation(batches: int) -> No
         store.batches_left = batches
         try:
             install(store)
-        except CutShort:
+        except Ended:
             pass
         else:
             assert batches >= 6
