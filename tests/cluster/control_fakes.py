@@ -35,9 +35,7 @@ class FakeNodeInfo(NamedTuple):
 class Group:
     def __init__(self, members: tuple[Member, ...], leader: int | None) -> None:
         self.members = members
-        self.applied_members: tuple[Member, ...] | None = (
-            None  # where the applied members differ from those at the log's end
-        )
+        self.applied_members: tuple[Member, ...] | None = None  # if they differ from those at the log's end
         self.leader = leader
         self.term = 1
         self.last = self.commit = self.applied = 1_000
@@ -72,6 +70,14 @@ class FakeGroups:
     @property
     def group_count(self) -> int:
         return len(self.groups)
+
+    @property
+    def leaders(self) -> list[int | None]:
+        return [group.leader for group in self.groups]
+
+    def set_leader(self, node: int | None) -> None:
+        for group in self.groups:
+            group.leader = node
 
     def is_leader(self, group: int) -> bool:
         return self.groups[group].leader == self.node_id
@@ -124,7 +130,7 @@ class FakeReplica:
         self.proposed: list[tuple[int, Command]] = []
         self.waiting: list[tuple[int, Command, OnReply | None]] = []
         self.barriers = 0
-        self.barrier_fails = False  # barriers fail
+        self.barrier_fails = False
         self.refusal_reason, self.only_deletions = "", False
         self.in_flight_bytes = 0
         self.backpressure = self

@@ -175,7 +175,7 @@ class Nemesis:
                 try:
                     listed = Counter(each["uid"] for each in await self.load.api(node).online(uids) if each["online"])
                 except (*NO_ANSWER, ApiError) as error:
-                    found.append(f"node {node.node_id} does not say who is online: {error!r}")
+                    found.append(f"node {node.node_id} does not report its online users: {error!r}")
                     continue
                 connected = {person.uid: 1 for person in self.load.present if person.client is not None}
                 found += [f"GHOST: {fault}" for fault in find_ghost_sessions(node.node_id, listed, connected)]

@@ -1,8 +1,7 @@
 """The log format rises only when all nodes support it, during an upgrade node by node."""
 
-from typing import NamedTuple
-
-from tests.cluster.control_fakes import FakeGroups, ReconcilerEnvironment, row, voters
+from tests.cluster.control_fakes import FakeGroups, FakeNodeInfo, ReconcilerEnvironment, row, voters
+from tests.support.clock import START_MS
 from wukong.channel.commands import NEWEST_FORMAT, PutSettings, RaiseFormat
 from wukong.channel.state import Settings, encode
 from wukong.cluster.format_upgrade import FormatUpgrade
@@ -10,29 +9,23 @@ from wukong.cluster.format_upgrade import FormatUpgrade
 DELAY_MS = 10_000
 
 
-class ToldFacts(NamedTuple):
-    format: int
-    disk: int = 1
-    format_since_ms: int = 0
-
-
-class World(ReconcilerEnvironment):
+class Environment(ReconcilerEnvironment):
     """Nodes 2 and 3 support these formats; 0 means unreachable. since_ms: since when this node does."""
 
-    def __init__(self, *formats: int, settled: bool = True, since_ms: int = 0) -> None:
+    def __init__(self, *formats: int, has_settings: bool = True, since_ms: int = 0) -> None:
         super().__init__(voters(1))
         groups = self.groups = FakeGroups(1, 2, voters(1, 2, 3))
-        if settled:
+        if has_settings:
             self.replica.slots[0].do(PutSettings(encode(Settings(token_auth_on=True)), initial=True))
             self.replica.slots[0].deliver()
-        for node, known in enumerate(formats, 2):
-            self.starts(node, known)
+        for node, supported in enumerate(formats, 2):
+            self.connect(node, supported)
         self.formats = FormatUpgrade(self.context._replace(groups=groups), since_ms=since_ms, delay_ms=DELAY_MS)
 
-    def starts(self, node: int, known: int, since_ms: int = 0) -> None:
-        if known:
+    def connect(self, node: int, supported: int, since_ms: int = 0) -> None:
+        if supported:
             self.peers.connected(node)
-            self.peers.update_info(node, ToldFacts(known, format_since_ms=since_ms))  # type: ignore[arg-type]
+            self.peers.update_info(node, FakeNodeInfo(1, format=supported, format_since_ms=since_ms))
 
     def step(self) -> int:
         """Run a step, and return the format that is used afterwards."""
@@ -45,54 +38,53 @@ class World(ReconcilerEnvironment):
 
 
 def test_the_format_rises_when_every_node_supports_it() -> None:
-    world = World(NEWEST_FORMAT, NEWEST_FORMAT)
-    assert world.step() == NEWEST_FORMAT
-    assert world.replica.states[0].settings == Settings(token_auth_on=True, format=NEWEST_FORMAT)
-    assert world.step() == NEWEST_FORMAT
-    assert world.replica.proposed == [(0, RaiseFormat(NEWEST_FORMAT))]
+    env = Environment(NEWEST_FORMAT, NEWEST_FORMAT)
+    assert env.step() == NEWEST_FORMAT
+    assert env.replica.states[0].settings == Settings(token_auth_on=True, format=NEWEST_FORMAT)
+    assert env.step() == NEWEST_FORMAT
+    assert env.replica.proposed == [(0, RaiseFormat(NEWEST_FORMAT))]
 
 
 def test_one_old_node_delays_the_format() -> None:
-    world = World(NEWEST_FORMAT, 1)
-    assert [world.step() for _ in range(3)] == [1, 1, 1]
-    world.peers.disconnected(3)
-    assert world.step() == 1
-    world.starts(2, NEWEST_FORMAT)
-    world.starts(3, NEWEST_FORMAT)
-    assert world.step() == NEWEST_FORMAT
+    env = Environment(NEWEST_FORMAT, 1)
+    assert [env.step() for _ in range(3)] == [1, 1, 1]
+    env.peers.disconnected(3)
+    assert env.step() == 1
+    env.connect(2, NEWEST_FORMAT)
+    env.connect(3, NEWEST_FORMAT)
+    assert env.step() == NEWEST_FORMAT
 
 
 def test_an_unreachable_node_delays_the_format() -> None:
-    assert World(NEWEST_FORMAT, 0).step() == 1
+    assert Environment(NEWEST_FORMAT, 0).step() == 1
 
 
 def test_a_joining_node_delays_the_format() -> None:
-    world = World(NEWEST_FORMAT, NEWEST_FORMAT)
-    world.replica.put_row(4, row(4))
-    assert world.step() == 1
+    env = Environment(NEWEST_FORMAT, NEWEST_FORMAT)
+    env.replica.put_row(4, row(4))
+    assert env.step() == 1
 
 
 def test_only_the_leader_of_slot_0_acts_and_only_when_there_are_settings() -> None:
-    world = World(NEWEST_FORMAT, NEWEST_FORMAT)
-    world.groups[0].leader = 2
-    assert world.step() == 1
-    assert World(NEWEST_FORMAT, NEWEST_FORMAT, settled=False).step() == 1
+    env = Environment(NEWEST_FORMAT, NEWEST_FORMAT)
+    env.groups[0].leader = 2
+    assert env.step() == 1
+    assert Environment(NEWEST_FORMAT, NEWEST_FORMAT, has_settings=False).step() == 1
 
 
 def test_nodes_can_be_downgraded_for_a_while_after_the_last_upgrade() -> None:
-    world = World(0, 0)
-    now_ms = world.clock.now_ms()
-    world = World(0, NEWEST_FORMAT, since_ms=now_ms - 5_000)
-    assert world.formats.planned_upgrade() is None
-    assert world.formats.outdated_nodes() == [2]
-    world.starts(2, NEWEST_FORMAT, now_ms)
-    assert world.formats.planned_upgrade() == (NEWEST_FORMAT, now_ms + DELAY_MS)
-    assert world.formats.outdated_nodes() == []
+    now_ms = START_MS
+    env = Environment(0, NEWEST_FORMAT, since_ms=now_ms - 5_000)
+    assert env.formats.planned_upgrade() is None
+    assert env.formats.outdated_nodes() == [2]
+    env.connect(2, NEWEST_FORMAT, now_ms)
+    assert env.formats.planned_upgrade() == (NEWEST_FORMAT, now_ms + DELAY_MS)
+    assert env.formats.outdated_nodes() == []
     # A step takes 2.5 s. Changes of the leader do not matter, because each node has its own time.
-    assert [world.step() for _ in range(4)] == [1] * 4
-    assert world.step() == NEWEST_FORMAT
-    assert world.formats.planned_upgrade() is None
+    assert [env.step() for _ in range(4)] == [1] * 4
+    assert env.step() == NEWEST_FORMAT
+    assert env.formats.planned_upgrade() is None
 
 
 def test_a_newer_node_does_not_raise_the_format_beyond_this_program() -> None:
-    assert World(NEWEST_FORMAT + 1, NEWEST_FORMAT + 1).step() == NEWEST_FORMAT
+    assert Environment(NEWEST_FORMAT + 1, NEWEST_FORMAT + 1).step() == NEWEST_FORMAT

@@ -40,18 +40,18 @@ def test_preferred_leaders_depend_only_on_slot_and_voters() -> None:
         assert sorted(order) == [1, 2, 3]
 
 
-class World(ReconcilerEnvironment):
+class Environment(ReconcilerEnvironment):
     """Node 1 leads all six slots. Slots 0 and 3 prefer it, 1 and 4 prefer node 2, 2 and 5 node 3."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, *, count: int = 6, **options: Any) -> None:
-        super().__init__(count=count)
-        self.sick: set[int] = set()
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, **options: Any) -> None:
+        super().__init__(count=6)
+        self.unhealthy: set[int] = set()
         self.announced: list[tuple[int, int]] = []
-        self.balance = LeaderBalancer(
+        self.balancer = LeaderBalancer(
             self.context,
             LeaderBalancerOptions(**options),
             on_requested_transfer=lambda slot, node: self.announced.append((slot, node)),
-            healthy_s=lambda node: 0.0 if node in self.sick else math.inf,
+            healthy_s=lambda node: 0.0 if node in self.unhealthy else math.inf,
         )
         sleep = asyncio.sleep
 
@@ -65,180 +65,167 @@ class World(ReconcilerEnvironment):
         end = self.clock.monotonic() + seconds
         while self.clock.monotonic() < end:
             self.led_slots.refresh()
-            self.balance.step()
+            self.balancer.step()
             await asyncio.sleep(0.2)
 
     @property
     def moved(self) -> int:
         return sum(len(group.transfers) for group in self.groups.groups)
 
-    @property
-    def leaders(self) -> list[int | None]:
-        return [group.leader for group in self.groups.groups]
+
+@pytest.fixture
+async def env(monkeypatch: pytest.MonkeyPatch) -> Environment:
+    return Environment(monkeypatch)
 
 
-async def test_slots_move_to_their_preferred_leaders_one_per_second(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    await world.run(9.5)
-    assert world.leaders == [1] * 6
-    await world.run(1)
-    assert world.leaders == [1, 2, 1, 1, 1, 1]
-    await world.run(1)
-    assert world.leaders == [1, 2, 3, 1, 1, 1]
-    await world.run(10)
-    assert world.leaders == [1, 2, 3, 1, 2, 3]
-    assert world.moved == 4
+async def test_slots_move_to_their_preferred_leaders_one_per_second(env: Environment) -> None:
+    await env.run(9.5)
+    assert env.groups.leaders == [1] * 6
+    await env.run(1)
+    assert env.groups.leaders == [1, 2, 1, 1, 1, 1]
+    await env.run(1)
+    assert env.groups.leaders == [1, 2, 3, 1, 1, 1]
+    await env.run(10)
+    assert env.groups.leaders == [1, 2, 3, 1, 2, 3]
+    assert env.moved == 4
 
 
 async def test_a_transfer_that_times_out_is_retried_later(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch, transfer_timeout_s=0.2)
-    world.groups[1].takes_over = False
-    await world.run(12)
-    assert world.groups[1].transfers
-    assert world.leaders[2] == 3, "other slots are not delayed"
-    world.groups[1].takes_over = True
-    await world.run(8)
-    assert world.leaders[1] == 2
-    await world.balance.stop()
+    env = Environment(monkeypatch, transfer_timeout_s=0.2)
+    env.groups[1].takes_over = False
+    await env.run(12)
+    assert env.groups[1].transfers
+    assert env.groups.leaders[2] == 3, "other slots are not delayed"
+    env.groups[1].takes_over = True
+    await env.run(8)
+    assert env.groups.leaders[1] == 2
+    await env.balancer.stop()
 
 
-async def test_a_slot_that_cannot_move_does_not_delay_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    world.groups[1].match[2] = world.groups[4].match[2] = 10
-    await world.run(20)
+async def test_a_slot_that_cannot_move_does_not_delay_the_others(env: Environment) -> None:
+    env.groups[1].match[2] = env.groups[4].match[2] = 10
+    await env.run(20)
     # While node 2 lags so far, node 3 is next for slot 1 and this node for slot 4.
-    assert world.leaders == [1, 3, 3, 1, 1, 3]
+    assert env.groups.leaders == [1, 3, 3, 1, 1, 3]
 
 
-async def test_a_flapping_node_gets_no_slots(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
+async def test_a_flapping_node_gets_no_slots(env: Environment) -> None:
     for _ in range(10):
-        await world.run(8)
-        world.peers.disconnected(2)
-        world.peers.connected(2)
-    assert world.leaders == [1, 3, 3, 1, 1, 3]
-    await world.run(15)
-    assert world.leaders[4] == 2
+        await env.run(8)
+        env.peers.disconnected(2)
+        env.peers.connected(2)
+    assert env.groups.leaders == [1, 3, 3, 1, 1, 3]
+    await env.run(15)
+    assert env.groups.leaders[4] == 2
 
 
-async def test_a_silent_node_gets_no_slots(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    world.linked = {3}
-    await world.run(60)
-    assert 2 not in world.leaders
+async def test_a_silent_node_gets_no_slots(env: Environment) -> None:
+    env.linked = {3}
+    await env.run(60)
+    assert 2 not in env.groups.leaders
 
 
-async def test_a_young_leadership_stays(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    world.groups[4].leader = 3
-    await world.run(20)
-    world.groups[4].leader, world.groups[4].term = 1, 9
-    await world.run(4.5)
-    assert world.leaders[4] == 1
-    await world.run(1.5)
-    assert world.leaders[4] == 2
+async def test_a_new_leader_keeps_its_slot_for_a_while(env: Environment) -> None:
+    env.groups[4].leader = 3
+    await env.run(20)
+    env.groups[4].leader, env.groups[4].term = 1, 9
+    await env.run(4.5)
+    assert env.groups.leaders[4] == 1
+    await env.run(1.5)
+    assert env.groups.leaders[4] == 2
 
 
-async def test_leaving_nodes_and_learners_get_no_slots(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    world.replica.slots[0].do(StartNodeRemoval(2))
-    for group in world.groups.groups:
+async def test_leaving_nodes_and_learners_get_no_slots(env: Environment) -> None:
+    env.replica.slots[0].do(StartNodeRemoval(2))
+    for group in env.groups.groups:
         group.members = (*group.members, Member(4, 40, False))
-    await world.run(30)
-    assert 2 not in world.leaders
-    assert 4 not in world.leaders
-    assert world.leaders.count(3) == 3
+    await env.run(30)
+    assert 2 not in env.groups.leaders
+    assert 4 not in env.groups.leaders
+    assert env.groups.leaders.count(3) == 3
 
 
 async def test_a_pinned_slot_stays(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch, pin_duration_s=60.0)
-    world.balance.pin(1)
-    await world.run(30)
-    assert world.leaders == [1, 1, 3, 1, 2, 3]
-    await world.run(35)
-    assert world.leaders[1] == 2
+    env = Environment(monkeypatch, pin_duration_s=60.0)
+    env.balancer.pin(1)
+    await env.run(30)
+    assert env.groups.leaders == [1, 1, 3, 1, 2, 3]
+    await env.run(35)
+    assert env.groups.leaders[1] == 2
 
 
-async def test_an_unhealthy_leader_gives_all_slots_to_healthy_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    world.balance.pin(0)
-    world.sick = {1, 2, 3}
-    await world.run(12)
-    assert world.leaders == [1] * 6, "no other node is better"
-    world.sick = {1, 2}
-    await world.run(3)
-    assert world.leaders == [3] * 6
+async def test_an_unhealthy_leader_gives_all_slots_to_healthy_nodes(env: Environment) -> None:
+    env.balancer.pin(0)
+    env.unhealthy = {1, 2, 3}
+    await env.run(12)
+    assert env.groups.leaders == [1] * 6, "no other node is better"
+    env.unhealthy = {1, 2}
+    await env.run(3)
+    assert env.groups.leaders == [3] * 6
 
 
-async def test_a_requested_transfer_starts_at_once_and_is_announced(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    assert world.balance.request_transfer(0, 3)
-    await world.run(0.4)
-    assert world.leaders[0] == 3
-    assert world.announced == [(0, 3)]
+async def test_a_requested_transfer_starts_at_once_and_is_announced(env: Environment) -> None:
+    assert env.balancer.request_transfer(0, 3)
+    await env.run(0.4)
+    assert env.groups.leaders[0] == 3
+    assert env.announced == [(0, 3)]
 
 
-async def test_an_impossible_transfer_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    world.groups[1].leader = 2
-    world.groups[2].match[3] = 1
-    assert not world.balance.request_transfer(1, 3), "not led here"
-    assert not world.balance.request_transfer(2, 3), "far behind"
-    assert not world.balance.request_transfer(0, 4), "no voter"
-    assert not world.balance.request_transfer(0, 1), "this node itself"
-    assert not world.balance.request_transfer(99, 2), "no slot"
-    world.peers.disconnected(2)
-    assert not world.balance.request_transfer(0, 2), "cannot be reached"
-    assert world.announced == []
+async def test_an_impossible_transfer_is_refused(env: Environment) -> None:
+    env.groups[1].leader = 2
+    env.groups[2].match[3] = 1
+    assert not env.balancer.request_transfer(1, 3), "not led here"
+    assert not env.balancer.request_transfer(2, 3), "far behind"
+    assert not env.balancer.request_transfer(0, 4), "no voter"
+    assert not env.balancer.request_transfer(0, 1), "this node itself"
+    assert not env.balancer.request_transfer(99, 2), "no slot"
+    env.peers.disconnected(2)
+    assert not env.balancer.request_transfer(0, 2), "cannot be reached"
+    assert env.announced == []
 
 
-async def test_before_a_stop_all_slots_are_transferred_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    started_at = world.clock.monotonic()
-    assert await world.balance.transfer_all_slots(5.0) == 0
-    assert world.clock.monotonic() - started_at < 0.5
-    assert Counter(world.leaders) == {2: 3, 3: 3}
-    await world.run(30)
-    assert world.moved == 6, "balancing has stopped"
+async def test_before_a_stop_all_slots_are_transferred_at_once(env: Environment) -> None:
+    started_at = env.clock.monotonic()
+    assert await env.balancer.transfer_all_slots(5.0) == 0
+    assert env.clock.monotonic() - started_at < 0.5
+    assert Counter(env.groups.leaders) == {2: 3, 3: 3}
+    await env.run(30)
+    assert env.moved == 6, "balancing has stopped"
 
 
-async def test_slots_without_a_target_do_not_delay_the_stop(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    world.groups[2].takes_over = False
-    world.groups[5].match.update({2: 1, 3: 1})
-    started_at = world.clock.monotonic()
-    assert await world.balance.transfer_all_slots(0.4) == 2
-    assert world.clock.monotonic() - started_at < 0.6
-    assert world.leaders == [3, 2, 1, 2, 2, 1]
-    world.groups[2].takes_over = True
-    await world.run(1)
-    assert world.leaders[2] == 3, "slots are transferred later when that becomes possible"
+async def test_slots_without_a_target_do_not_delay_the_stop(env: Environment) -> None:
+    env.groups[2].takes_over = False
+    env.groups[5].match.update({2: 1, 3: 1})
+    started_at = env.clock.monotonic()
+    assert await env.balancer.transfer_all_slots(0.4) == 2
+    assert env.clock.monotonic() - started_at < 0.6
+    assert env.groups.leaders == [3, 2, 1, 2, 2, 1]
+    env.groups[2].takes_over = True
+    await env.run(1)
+    assert env.groups.leaders[2] == 3, "slots are transferred later when that becomes possible"
 
 
-async def test_a_stopping_node_gives_away_slots_that_it_wins(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    assert await world.balance.transfer_all_slots(5.0) == 0
+async def test_a_stopping_node_transfers_slots_that_it_wins(env: Environment) -> None:
+    assert await env.balancer.transfer_all_slots(5.0) == 0
     for slot in (0, 3):
-        world.groups[slot].leader = 1
-    await world.run(0.6)
-    assert 1 not in world.leaders
+        env.groups[slot].leader = 1
+    await env.run(0.6)
+    assert 1 not in env.groups.leaders
 
 
-async def test_before_a_stop_healthy_nodes_are_preferred(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    world.sick = {1, 3}
-    assert await world.balance.transfer_all_slots(5.0) == 0
-    assert world.leaders == [2] * 6
-    world = World(monkeypatch)
-    world.sick = {1, 2, 3}
-    assert await world.balance.transfer_all_slots(5.0) == 0
-    assert Counter(world.leaders) == {2: 3, 3: 3}
+async def test_before_a_stop_healthy_nodes_are_preferred(env: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
+    env.unhealthy = {1, 3}
+    assert await env.balancer.transfer_all_slots(5.0) == 0
+    assert env.groups.leaders == [2] * 6
+    env = Environment(monkeypatch)
+    env.unhealthy = {1, 2, 3}
+    assert await env.balancer.transfer_all_slots(5.0) == 0
+    assert Counter(env.groups.leaders) == {2: 3, 3: 3}
 
 
-async def test_a_single_node_stops_without_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    world = World(monkeypatch)
-    for group in world.groups.groups:
+async def test_a_single_node_stops_without_waiting(env: Environment) -> None:
+    for group in env.groups.groups:
         group.members = voters(1)
-    started_at = world.clock.monotonic()
-    assert await world.balance.transfer_all_slots(0.4) == 6
-    assert world.clock.monotonic() == started_at
+    started_at = env.clock.monotonic()
+    assert await env.balancer.transfer_all_slots(0.4) == 6
+    assert env.clock.monotonic() == started_at

@@ -22,12 +22,12 @@ OURS = Formation(77, ((1, 11), (2, 12)))
 class FakeLinks:
     def __init__(self) -> None:
         self.peers: dict[int, tuple[str, int]] = {}
-        self.also: dict[int, tuple[str, int]] = {}
+        self.alternatives: dict[int, tuple[str, int]] = {}
         self.sent_infos: list[Any] = []
         self.sent: list[tuple[int, int, int, object]] = []
 
     def set_peers(self, peers: Mapping[int, tuple[str, int]], alternatives: Mapping[int, tuple[str, int]]) -> None:
-        self.peers, self.also = dict(peers), dict(alternatives)
+        self.peers, self.alternatives = dict(peers), dict(alternatives)
 
     def set_node_info(self, info: object) -> None:
         self.sent_infos.append(info)
@@ -54,76 +54,78 @@ class FakeRouter:
         self.events.append(("info", node, info.cluster))
 
 
-def wire(info: NodeInfo) -> object:
-    return msgspec.msgpack.decode(msgspec.msgpack.encode(msgspec.to_builtins(info)))
+class Directory(PeerDirectory):
+    """A started directory with a fake clock, links and router."""
+
+    def __init__(self, node: int, info: NodeInfo, configured: dict[int, str]) -> None:
+        self.clock, self.links, self.router = FakeClock(), FakeLinks(), FakeRouter()
+        super().__init__(node, self.clock, info, configured)
+        self.start(self.links)
+
+    def receive(self, node: int, info: NodeInfo) -> bool:
+        """Receive a node info in the form in which a link delivers it."""
+        return self.node_info_received(node, msgspec.msgpack.decode(msgspec.msgpack.encode(msgspec.to_builtins(info))))
+
+    def connect(self, node: int, info: NodeInfo) -> bool:
+        self.connected(node)
+        return self.receive(node, info)
 
 
-THEIRS = wire(NodeInfo(12, 16, 77, OURS.members, "127.0.0.1:2"))
+def member(disk: int, addr: str = "", **fields: Any) -> NodeInfo:
+    """Info of a node of this cluster."""
+    return NodeInfo(disk, 16, 77, OURS.members, addr, **fields)
 
 
-def serving(clock: FakeClock | None = None) -> tuple[PeerDirectory, FakeLinks, FakeRouter]:
-    directory, links, router = (
-        PeerDirectory(1, clock or FakeClock(), NodeInfo(11, 16, addr="127.0.0.1:1"), {2: "127.0.0.1:2"}),
-        FakeLinks(),
-        FakeRouter(),
-    )
-    directory.start(links)
+NODE_2 = member(12, "127.0.0.1:2")
+
+
+@pytest.fixture
+def directory() -> Directory:
+    """Node 1, serving in a cluster with node 2."""
+    directory = Directory(1, NodeInfo(11, 16, addr="127.0.0.1:1"), {2: "127.0.0.1:2"})
     directory.join_cluster(OURS)
-    directory.attach_router(router)
-    return directory, links, router
+    directory.attach_router(directory.router)
+    return directory
 
 
-def test_a_node_is_connected_after_its_link_and_its_node_info() -> None:
-    directory, _, router = serving()
+def test_a_node_is_connected_after_its_link_and_its_node_info(directory: Directory) -> None:
     directory.connected(2)
-    assert router.events == []
-    directory.node_info_received(2, THEIRS)
-    assert router.events == [("info", 2, 77), ("connected", 2)]
+    assert directory.router.events == []
+    directory.receive(2, NODE_2)
+    assert directory.router.events == [("info", 2, 77), ("connected", 2)]
     assert directory.connected_nodes == {2}
     directory.disconnected(2)
-    assert router.events[-1] == ("disconnected", 2)
+    assert directory.router.events[-1] == ("disconnected", 2)
 
 
-def test_only_node_infos_are_accepted_from_other_clusters() -> None:
-    directory, _, router = serving()
-    for info in (wire(NodeInfo(12, 16)), wire(NodeInfo(12, 16, 78, OURS.members))):
-        directory.connected(2)
-        directory.node_info_received(2, info)
+def test_only_node_infos_are_accepted_from_other_clusters(directory: Directory) -> None:
+    for info in (NodeInfo(12, 16), NodeInfo(12, 16, 78, OURS.members)):
+        directory.connect(2, info)
         for kind in (RAFT, FORWARD, SNAPSHOT, CONTROL):
             directory.message_received(2, kind, 0, {})
-        assert router.events == []
+        assert directory.router.events == []
         assert not directory.send(2, CONTROL, 0, {})
 
 
-def test_a_node_that_changes_to_another_cluster_is_disconnected() -> None:
-    directory, _, router = serving()
-    directory.connected(2)
-    directory.node_info_received(2, THEIRS)
-    directory.node_info_received(2, wire(NodeInfo(12, 16, 78, OURS.members)))
-    assert router.events[-1] == ("disconnected", 2)
+def test_a_node_that_changes_to_another_cluster_is_disconnected(directory: Directory) -> None:
+    directory.connect(2, NODE_2)
+    directory.receive(2, NodeInfo(12, 16, 78, OURS.members))
+    assert directory.router.events[-1] == ("disconnected", 2)
 
 
 def test_node_infos_received_before_the_log_runs_are_used_later() -> None:
-    directory, links, router = (
-        PeerDirectory(1, FakeClock(), NodeInfo(11, 16), {2: "127.0.0.1:2"}),
-        FakeLinks(),
-        FakeRouter(),
-    )
-    directory.start(links)
-    directory.connected(2)
-    directory.node_info_received(2, THEIRS)
+    directory = Directory(1, NodeInfo(11, 16), {2: "127.0.0.1:2"})
+    directory.connect(2, NODE_2)
     directory.join_cluster(OURS)
     directory.message_received(2, RAFT, 0, {})
-    directory.attach_router(router)
-    assert router.events == [("info", 2, 77), ("connected", 2)]
+    directory.attach_router(directory.router)
+    assert directory.router.events == [("info", 2, 77), ("connected", 2)]
 
 
-def test_messages_are_routed_by_kind() -> None:
-    directory, links, _ = serving()
+def test_messages_are_routed_by_kind(directory: Directory) -> None:
     log, streams, snapshots, control = parts = [Mock() for _ in range(4)]
     control.disk_pressure.is_suspended = False
-    directory.connected(2)
-    directory.node_info_received(2, THEIRS)
+    directory.connect(2, NODE_2)
     directory.attach_router(MessageRouter(*parts))
     assert snapshots.receiver.on_growth is control.disk_pressure.monitor.add_log_bytes
     for kind, group, body in [(RAFT, 3, {"type": "x"}), (RAFT, 3, "no message"), (FORWARD, 4, b"pack"), (99, 0, {})]:
@@ -137,265 +139,227 @@ def test_messages_are_routed_by_kind() -> None:
     assert control.record_contact.call_count == 6
     directory.send_raft(3, 2, {"type": "y"})
     assert directory.send_forward(2, 4, b"p")
-    assert [sent[1] for sent in links.sent] == [RAFT, FORWARD]
+    assert [sent[1] for sent in directory.links.sent] == [RAFT, FORWARD]
 
 
-def test_an_unknown_node_is_connected_at_the_address_in_its_info() -> None:
-    directory, links, _ = serving()
-    directory.node_info_received(9, wire(NodeInfo(19, 16, join=True, addr="127.0.0.1:9")))
-    assert links.peers[9] == ("127.0.0.1", 9)
+def test_an_unknown_node_is_connected_at_the_address_in_its_info(directory: Directory) -> None:
+    directory.receive(9, NodeInfo(19, 16, join=True, addr="127.0.0.1:9"))
+    assert directory.links.peers[9] == ("127.0.0.1", 9)
 
 
 def test_a_new_node_gets_all_addresses_from_its_seed() -> None:
-    directory, links = PeerDirectory(4, FakeClock(), NodeInfo(14, 16, join=True), {1: "127.0.0.1:1"}), FakeLinks()
-    directory.start(links)
+    directory = Directory(4, NodeInfo(14, 16, join=True), {1: "127.0.0.1:1"})
     directory.bootstrap = Bootstrap(4, 14, 16, frozenset())
     nodes = {1: "x:1", 2: "127.0.0.1:2", 4: "127.0.0.1:4"}
-    directory.node_info_received(1, wire(NodeInfo(11, 16, 77, OURS.members, nodes=nodes)))
-    assert links.peers == {1: ("127.0.0.1", 1), 2: ("127.0.0.1", 2)}
+    directory.receive(1, member(11, nodes=nodes))
+    assert directory.links.peers == {1: ("127.0.0.1", 1), 2: ("127.0.0.1", 2)}
     assert directory.bootstrap.find_formation(1) == OURS
 
 
 def test_a_node_requests_to_join_until_the_request_is_withdrawn() -> None:
-    directory, links = PeerDirectory(1, FakeClock(), NodeInfo(99, 16, join=True), {}), FakeLinks()
-    directory.start(links)
+    directory = Directory(1, NodeInfo(99, 16, join=True), {})
     directory.join_cluster(OURS)
-    assert links.sent_infos[-1]["join"] is True
+    assert directory.links.sent_infos[-1]["join"] is True
     directory.set_join_request(False)
-    assert links.sent_infos[-1]["join"] is False
+    assert directory.links.sent_infos[-1]["join"] is False
 
 
-def test_a_malformed_node_info_changes_nothing() -> None:
-    directory, links, router = serving()
+def test_a_malformed_node_info_changes_nothing(directory: Directory) -> None:
     for info in (None, 3, {"disk": "x"}, {"disk": 1, "nodes": {"a": 1}}):
         directory.node_info_received(9, info)
-    assert 9 not in links.peers
-    assert router.events == []
+    assert 9 not in directory.links.peers
+    assert directory.router.events == []
 
 
-def test_the_node_table_overrides_the_configuration() -> None:
-    directory, links, _ = serving()
+def test_the_node_table_overrides_the_configuration(directory: Directory) -> None:
     directory.update_addresses({2: "127.0.0.1:22", 3: "127.0.0.1:33"})
     directory.update_addresses({3: "127.0.0.1:3"})
-    assert links.peers == {2: ("127.0.0.1", 22), 3: ("127.0.0.1", 3)}
-    assert links.also == {2: ("127.0.0.1", 2)}, "the configured address may be a private route"
+    assert directory.links.peers == {2: ("127.0.0.1", 22), 3: ("127.0.0.1", 3)}
+    assert directory.links.alternatives == {2: ("127.0.0.1", 2)}, "the configured address may be a private route"
     for node in (2, 3):
         directory.remove_node(node)
-    assert links.peers == links.also == {}
+    assert directory.links.peers == directory.links.alternatives == {}
 
 
-def test_messages_of_a_node_with_another_slot_count_are_ignored() -> None:
-    directory, _, router = serving()
-    directory.connected(2)
-    directory.node_info_received(2, wire(NodeInfo(12, 64, 77, OURS.members)))
+def test_messages_of_a_node_with_another_slot_count_are_ignored(directory: Directory) -> None:
+    directory.connect(2, NodeInfo(12, 64, 77, OURS.members))
     directory.message_received(2, RAFT, 0, {})
-    assert router.events == []
+    assert directory.router.events == []
     assert directory.connected_nodes == set()
 
 
 # -- addresses
 
 
-def test_a_moved_node_is_connected_at_its_new_address() -> None:
-    directory, links, _ = serving()
+def test_a_moved_node_is_connected_at_its_new_address(directory: Directory) -> None:
     directory.update_addresses({4: "old:4"}, {4: 14})
-    directory.node_info_received(4, wire(NodeInfo(14, 16, 77, OURS.members, addr="new:4")))
-    assert links.peers[4] == ("new", 4)
+    directory.receive(4, member(14, addr="new:4"))
+    assert directory.links.peers[4] == ("new", 4)
     directory.update_addresses({4: "old:4", 5: "h:5"}, {4: 14, 5: 15})
-    assert links.peers[4] == ("new", 4), "its row has not changed, so its own info is newer"
+    assert directory.links.peers[4] == ("new", 4), "its row has not changed, so its own info is newer"
     directory.update_addresses({4: "newer:4", 5: "h:5"}, {4: 14, 5: 15})
-    assert links.peers[4] == ("newer", 4)
+    assert directory.links.peers[4] == ("newer", 4)
 
 
-def test_a_node_with_a_new_disk_and_address_is_connected_there() -> None:
-    directory, links, _ = serving()
+def test_a_node_with_a_new_disk_and_address_is_connected_there(directory: Directory) -> None:
     directory.update_addresses({4: "old:4"}, {4: 14})
-    directory.node_info_received(4, wire(NodeInfo(99, 16, join=True, addr="new:4")))
-    assert links.peers[4] == ("new", 4)
+    directory.receive(4, NodeInfo(99, 16, join=True, addr="new:4"))
+    assert directory.links.peers[4] == ("new", 4)
 
 
-def test_a_configured_node_is_tried_at_both_addresses() -> None:
-    directory, links, _ = serving()
-    directory.node_info_received(2, wire(NodeInfo(12, 16, 77, OURS.members, addr="direct:2")))
-    assert (links.peers, links.also) == ({2: ("direct", 2)}, {2: ("127.0.0.1", 2)})
+def test_a_configured_node_is_tried_at_both_addresses(directory: Directory) -> None:
+    directory.receive(2, member(12, addr="direct:2"))
+    assert (directory.links.peers, directory.links.alternatives) == ({2: ("direct", 2)}, {2: ("127.0.0.1", 2)})
 
 
-def test_the_newest_address_counts_whether_from_the_table_or_the_node(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_newest_address_counts_whether_from_the_table_or_the_node(
+    directory: Directory, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.INFO)
-    directory, links, _ = serving()
     directory.update_addresses({2: "direct:2"}, {2: 12})
-    directory.node_info_received(2, wire(NodeInfo(12, 16, 77, OURS.members, addr="again:2")))
-    assert links.peers[2] == ("again", 2)
+    directory.receive(2, member(12, addr="again:2"))
+    assert directory.links.peers[2] == ("again", 2)
     directory.update_addresses({2: "direct:2"}, {2: 0})
-    assert links.peers[2] == ("direct", 2), "added again"
+    assert directory.links.peers[2] == ("direct", 2), "added again"
     directory.update_addresses({2: "moved:2"}, {2: 0})
-    assert links.peers[2] == ("moved", 2)
+    assert directory.links.peers[2] == ("moved", 2)
     directory.update_addresses({2: "moved:2"}, {2: 12})
-    directory.node_info_received(2, wire(NodeInfo(12, 16, 77, OURS.members, addr="again:2")))
-    assert links.peers[2] == ("again", 2)
+    directory.receive(2, member(12, addr="again:2"))
+    assert directory.links.peers[2] == ("again", 2)
     assert "node 2 has moved from moved:2 to again:2" in caplog.text
 
 
-def test_the_address_of_a_node_in_another_cluster_is_ignored() -> None:
-    directory, links, _ = serving()
+def test_the_address_of_a_node_in_another_cluster_is_ignored(directory: Directory) -> None:
     directory.update_addresses({4: "h:4"}, {4: 14})
     for node in (4, 9):
-        directory.node_info_received(node, wire(NodeInfo(99, 16, 78, OURS.members, addr="theirs:9", join=True)))
-    assert links.peers == {2: ("127.0.0.1", 2), 4: ("h", 4)}
+        directory.receive(node, NodeInfo(99, 16, 78, OURS.members, addr="theirs:9", join=True))
+    assert directory.links.peers == {2: ("127.0.0.1", 2), 4: ("h", 4)}
 
 
-def test_joining_nodes_beyond_the_table_size_are_not_connected() -> None:
-    directory, links, _ = serving()
+def test_joining_nodes_beyond_the_table_size_are_not_connected(directory: Directory) -> None:
     for node in range(100, 300):
-        directory.node_info_received(node, wire(NodeInfo(node, 16, join=True, addr=f"h:{node}")))
-    assert len(links.peers) == MAX_NODES
+        directory.receive(node, NodeInfo(node, 16, join=True, addr=f"h:{node}"))
+    assert len(directory.links.peers) == MAX_NODES
 
 
 # -- two processes with one node id
 
 
 def test_a_second_process_with_another_disk_is_rejected_while_the_first_responds(
-    caplog: pytest.LogCaptureFixture,
+    directory: Directory, caplog: pytest.LogCaptureFixture
 ) -> None:
-    clock = FakeClock()
-    directory, links, router = serving(clock)
     directory.update_addresses({4: "h:4"}, {4: 14})
-    ours = wire(NodeInfo(14, 16, 77, OURS.members, addr="h:4"))
-    assert directory.node_info_received(4, ours)
+    ours = member(14, addr="h:4")
+    assert directory.receive(4, ours)
     directory.connected(4)
-    events = list(router.events)
+    events = list(directory.router.events)
+    other_processes = NodeInfo(99, 16, addr="twin:4", join=True), NodeInfo(98, 16, 78, OURS.members, addr="twin:4")
     for _ in range(30):
-        clock.advance(1)
+        directory.clock.advance(1)
         directory.message_received(4, CONTROL, 0, {})
-        for other_process in (
-            NodeInfo(99, 16, addr="twin:4", join=True),
-            NodeInfo(98, 16, 78, OURS.members, addr="twin:4"),
-        ):
-            assert not directory.node_info_received(4, wire(other_process))
-    assert [event for event in router.events if event[0] != CONTROL] == events
-    assert links.peers[4] == ("h", 4)
-    assert directory.node_info_received(4, ours), "a restart is accepted at once"
+        for other_process in other_processes:
+            assert not directory.receive(4, other_process)
+    assert [event for event in directory.router.events if event[0] != CONTROL] == events
+    assert directory.links.peers[4] == ("h", 4)
+    assert directory.receive(4, ours), "a restart is accepted at once"
     errors = [record.getMessage() for record in caplog.records if record.levelno == logging.ERROR]
     assert len(errors) == 3, "one in 10 s"
     assert "node 4 uses disk 63, but disk e was active under that id 0 s ago" in errors[0]
 
 
-def test_a_node_with_a_new_disk_is_accepted_after_a_long_silence() -> None:
-    clock = FakeClock()
-    directory, _, router = serving(clock)
-    directory.node_info_received(2, THEIRS)
+def test_a_node_with_a_new_disk_is_accepted_after_a_long_silence(directory: Directory) -> None:
+    directory.receive(2, NODE_2)
     directory.connected(2)
-    clock.advance(4)
+    directory.clock.advance(4)
     directory.message_received(2, RAFT, 0, {})
-    clock.advance(DUPLICATE_ID_SILENCE_S - 0.1)
-    assert not directory.node_info_received(2, wire(NodeInfo(99, 16, 77, OURS.members)))
-    clock.advance(0.1)
-    assert directory.node_info_received(2, wire(NodeInfo(99, 16, 77, OURS.members)))
+    directory.clock.advance(DUPLICATE_ID_SILENCE_S - 0.1)
+    assert not directory.receive(2, member(99))
+    directory.clock.advance(0.1)
+    assert directory.receive(2, member(99))
     assert directory.node_infos[2].disk == 99
-    assert router.events[-1] == ("info", 2, 77)
+    assert directory.router.events[-1] == ("info", 2, 77)
 
 
-def process(boot: int) -> object:
+def process(boot: int) -> NodeInfo:
     """Info of node 2, sent by one of its processes."""
-    return wire(NodeInfo(12, 16, 77, OURS.members, "127.0.0.1:2", boot=boot + 100, starts=boot))
+    return member(12, "127.0.0.1:2", boot=boot + 100, starts=boot)
 
 
-def test_a_restarted_node_is_accepted_at_once_after_its_link_broke() -> None:
-    directory, _, _ = serving()
+def test_a_restarted_node_is_accepted_at_once_after_its_link_broke(directory: Directory) -> None:
     for boot in (1, 2, 3):
-        directory.connected(2)
-        assert directory.node_info_received(2, process(boot))
+        assert directory.connect(2, process(boot))
         assert directory.connected_nodes == {2}
         directory.disconnected(2)
 
 
 def test_a_copy_of_a_data_directory_is_rejected_while_the_original_responds(
-    caplog: pytest.LogCaptureFixture,
+    directory: Directory, caplog: pytest.LogCaptureFixture
 ) -> None:
-    clock = FakeClock()
-    directory, _, _ = serving(clock)
-    directory.connected(2)
-    assert directory.node_info_received(2, process(1))
+    assert directory.connect(2, process(1))
     for _ in range(15):
-        clock.advance(1)
+        directory.clock.advance(1)
         directory.message_received(2, CONTROL, 0, {})
-        assert not directory.node_info_received(2, process(2))
-        assert directory.node_info_received(2, process(1))
+        assert not directory.receive(2, process(2))
+        assert directory.receive(2, process(1))
     assert directory.connected_nodes == {2}
     errors = [record.getMessage() for record in caplog.records if record.levelno == logging.ERROR]
     assert len(errors) == 2, "one in 10 s"
     assert "two processes run as node 2 with copies of one data directory" in errors[0]
 
 
-def test_a_restart_after_a_hang_is_accepted() -> None:
-    clock = FakeClock()
-    directory, _, _ = serving(clock)
-    directory.connected(2)
-    directory.node_info_received(2, process(1))
-    clock.advance(3)
-    assert directory.node_info_received(2, process(2)), "its machine has failed without closing its connections"
+def test_a_restart_after_a_hang_is_accepted(directory: Directory) -> None:
+    directory.connect(2, process(1))
+    directory.clock.advance(3)
+    assert directory.receive(2, process(2)), "its machine has failed without closing its connections"
 
 
-def test_late_messages_of_a_dead_process_do_not_block_its_restart() -> None:
-    directory, _, _ = serving()
-    directory.connected(2)
-    directory.node_info_received(2, process(2))
+def test_late_messages_of_a_dead_process_do_not_block_its_restart(directory: Directory) -> None:
+    directory.connect(2, process(2))
     directory.disconnected(2)
-    assert not directory.node_info_received(2, process(1)), "from the previous process, read late"
-    directory.connected(2)
-    assert directory.node_info_received(2, process(2))
+    assert not directory.receive(2, process(1)), "from the previous process, read late"
+    assert directory.connect(2, process(2))
     assert directory.connected_nodes == {2}
 
 
-def test_a_dead_process_with_late_messages_is_replaced_by_the_running_one() -> None:
-    clock = FakeClock()
-    directory, _, _ = serving(clock)
-    assert directory.node_info_received(2, process(1)), "from the previous process, and there is no newer info"
-    assert not directory.node_info_received(2, process(2))
-    clock.advance(3)
-    assert directory.node_info_received(2, process(2))
+def test_a_dead_process_with_late_messages_is_replaced_by_the_running_one(directory: Directory) -> None:
+    assert directory.receive(2, process(1)), "from the previous process, and there is no newer info"
+    assert not directory.receive(2, process(2))
+    directory.clock.advance(3)
+    assert directory.receive(2, process(2))
 
 
-def test_two_running_copies_are_both_ignored_until_one_stops() -> None:
-    clock = FakeClock()
-    directory, _, router = serving(clock)
-    directory.connected(2)
-    directory.node_info_received(2, process(1))
+def test_two_running_copies_are_both_ignored_until_one_stops(directory: Directory) -> None:
+    directory.connect(2, process(1))
     directory.disconnected(2)
-    directory.connected(2)
-    assert directory.node_info_received(2, process(2)), "it looks like a restart"
-    assert not directory.node_info_received(2, process(1)), "but this may be late"
+    assert directory.connect(2, process(2)), "it looks like a restart"
+    assert not directory.receive(2, process(1)), "but this may be late"
     assert directory.connected_nodes == {2}
-    clock.advance(3)
+    directory.clock.advance(3)
     directory.message_received(2, CONTROL, 0, {})
-    assert not directory.node_info_received(2, process(1)), "the first process is still running"
+    assert not directory.receive(2, process(1)), "the first process is still running"
     assert directory.connected_nodes == set()
     directory.message_received(2, RAFT, 0, {})
-    assert (RAFT, 2, 0, {}) not in router.events
+    assert (RAFT, 2, 0, {}) not in directory.router.events
     for boot in (2, 1, 2, 1):
-        clock.advance(4)
-        assert not directory.node_info_received(2, process(boot))
-    clock.advance(9.9)
-    assert not directory.node_info_received(2, process(1))
-    clock.advance(0.2)
-    assert directory.node_info_received(2, process(1)), "the other one has been stopped"
+        directory.clock.advance(4)
+        assert not directory.receive(2, process(boot))
+    directory.clock.advance(9.9)
+    assert not directory.receive(2, process(1))
+    directory.clock.advance(0.2)
+    assert directory.receive(2, process(1)), "the other one has been stopped"
     assert directory.connected_nodes == {2}
 
 
-def test_the_process_with_the_disk_in_the_table_gets_its_id_back_at_once() -> None:
-    clock = FakeClock()
-    directory, _, _ = serving(clock)
+def test_the_process_with_the_disk_in_the_table_gets_its_id_back_at_once(directory: Directory) -> None:
     directory.update_addresses({2: "h:2"}, {2: 12})
-    directory.node_info_received(2, wire(NodeInfo(99, 16, 77, OURS.members)))
-    assert directory.node_info_received(2, THEIRS)
-    assert not directory.node_info_received(2, wire(NodeInfo(99, 16, 77, OURS.members)))
+    directory.receive(2, member(99))
+    assert directory.receive(2, NODE_2)
+    assert not directory.receive(2, member(99))
 
 
-def test_an_outdated_node_info_from_a_slower_link_is_ignored() -> None:
-    directory, _, _ = serving()
-    directory.node_info_received(2, THEIRS)
-    directory.connected(2)
-    assert directory.node_info_received(2, wire(NodeInfo(12, 16, join=True)))
+def test_an_outdated_node_info_from_a_slower_link_is_ignored(directory: Directory) -> None:
+    directory.receive(2, NODE_2)
+    assert directory.connect(2, NodeInfo(12, 16, join=True))
     assert directory.connected_nodes == {2}
 
 
@@ -415,24 +379,24 @@ def test_an_outdated_node_info_from_a_slower_link_is_ignored() -> None:
         {"slots": 100_000},
     ],
 )
-def test_harmful_node_infos_are_rejected(broken: dict[str, object]) -> None:
-    directory, links, router = serving()
+def test_harmful_node_infos_are_rejected(directory: Directory, broken: dict[str, object]) -> None:
     info = {"disk": 19, "slots": 16, "join": True, "addr": "h:9", **broken}
     assert not directory.node_info_received(9, info)
     directory.bootstrap = Bootstrap(1, 11, 16, frozenset((1, 2)))
     assert not directory.node_info_received(2, info)
     directory.update_addresses({5: "h:5"})
-    assert links.peers == {2: ("127.0.0.1", 2), 5: ("h", 5)}
-    assert router.events == []
+    assert directory.links.peers == {2: ("127.0.0.1", 2), 5: ("h", 5)}
+    assert directory.router.events == []
 
 
-def test_problems_of_a_node_info_are_logged_once_until_they_change(caplog: pytest.LogCaptureFixture) -> None:
+def test_problems_of_a_node_info_are_logged_once_until_they_change(
+    directory: Directory, caplog: pytest.LogCaptureFixture
+) -> None:
     caplog.set_level(logging.INFO)
-    directory, _, _ = serving()
     for _ in range(3):
-        directory.node_info_received(2, wire(NodeInfo(12, 64, 77, OURS.members)))
+        directory.receive(2, NodeInfo(12, 64, 77, OURS.members))
     for _ in range(3):
-        directory.node_info_received(9, wire(NodeInfo(19, 64, 78, OURS.members)))
+        directory.receive(9, NodeInfo(19, 64, 78, OURS.members))
     for _ in range(3):
         directory.node_info_received(8, "nonsense")
     messages = [record.getMessage().partition(";")[0] for record in caplog.records]
@@ -441,35 +405,30 @@ def test_problems_of_a_node_info_are_logged_once_until_they_change(caplog: pytes
         "node 9 belongs to another cluster",
         "node 8 sent a node info that cannot be read",
     ]
-    directory.node_info_received(2, THEIRS)
-    directory.node_info_received(2, wire(NodeInfo(12, 64, 77, OURS.members)))
+    directory.receive(2, NODE_2)
+    directory.receive(2, NodeInfo(12, 64, 77, OURS.members))
     assert len(caplog.records) == 4
 
 
-def test_slot_counts_are_compared_only_within_a_cluster(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    directory = PeerDirectory(1, FakeClock(), NodeInfo(11, 16), {2: "h:2"})
-    directory.start(FakeLinks())
-    directory.node_info_received(9, wire(NodeInfo(19, 64)))
+def test_slot_counts_are_compared_only_within_a_cluster(caplog: pytest.LogCaptureFixture) -> None:
+    directory = Directory(1, NodeInfo(11, 16), {2: "h:2"})
+    directory.receive(9, NodeInfo(19, 64))
     assert caplog.records == []
 
 
 # -- formation
 
 
-def blank(node: int, *, wanted: frozenset[int] = frozenset((1, 2))) -> tuple[PeerDirectory, Bootstrap]:
-    directory = PeerDirectory(
-        node, FakeClock(), NodeInfo(10 + node, 16), {other: f"h:{other}" for other in wanted - {node}}
-    )
-    directory.start(FakeLinks())
-    directory.bootstrap = Bootstrap(node, 10 + node, 16, wanted)
+def blank() -> tuple[Directory, Bootstrap]:
+    """Node 1, before it has formed a cluster with node 2."""
+    directory = Directory(1, NodeInfo(11, 16), {2: "h:2"})
+    directory.bootstrap = Bootstrap(1, 11, 16, frozenset((1, 2)))
     return directory, directory.bootstrap
 
 
 def test_a_reconnected_link_needs_no_new_node_info() -> None:
-    directory, bootstrap = blank(1)
-    directory.node_info_received(2, wire(NodeInfo(12, 16)))
+    directory, bootstrap = blank()
+    directory.receive(2, NodeInfo(12, 16))
     directory.connected(2)
     directory.disconnected(2)
     assert bootstrap.missing_nodes == [2]
@@ -478,21 +437,19 @@ def test_a_reconnected_link_needs_no_new_node_info() -> None:
 
 
 def test_a_node_without_a_cluster_counts_only_while_its_link_is_up() -> None:
-    directory, bootstrap = blank(1)
-    directory.node_info_received(2, wire(NodeInfo(12, 16)))
+    directory, bootstrap = blank()
+    directory.receive(2, NodeInfo(12, 16))
     assert bootstrap.missing_nodes == [2]
     directory.connected(2)
     assert bootstrap.find_formation(77) == OURS
 
 
 def test_a_formation_is_adopted_only_from_configured_nodes() -> None:
-    directory, bootstrap = blank(1)
-    directory.node_info_received(
-        7, wire(NodeInfo(70, 16, 666, ((7, 70), (8, 80)), "x:1", nodes={2: "theirs:2", 8: "theirs:8"}))
-    )
+    directory, bootstrap = blank()
+    directory.receive(7, NodeInfo(70, 16, 666, ((7, 70), (8, 80)), "x:1", nodes={2: "theirs:2", 8: "theirs:8"}))
     assert bootstrap.find_formation(1) is None
     assert set(directory._addresses) == {2}
-    directory.node_info_received(2, wire(NodeInfo(12, 16, 77, OURS.members, nodes={3: "h:3"})))
+    directory.receive(2, member(12, nodes={3: "h:3"}))
     assert bootstrap.find_formation(1) == OURS
     assert set(directory._addresses) == {2, 3}
 
@@ -501,28 +458,25 @@ def test_a_formation_is_adopted_only_from_configured_nodes() -> None:
 
 
 def test_a_removed_node_logs_it_once_and_sends_nothing_until_it_is_added_again(
-    caplog: pytest.LogCaptureFixture,
+    directory: Directory, caplog: pytest.LogCaptureFixture
 ) -> None:
-    directory, links, router = serving()
-    directory.connected(2)
-    directory.node_info_received(2, THEIRS)
+    directory.connect(2, NODE_2)
 
     def send_removed(removed: dict[int, tuple[int, int]]) -> None:
-        directory.node_info_received(2, wire(NodeInfo(12, 16, 77, OURS.members, removed=removed)))
+        directory.receive(2, member(12, removed=removed))
 
     for _ in range(3):
         send_removed({1: (11, 1_700_000_000_000)})
     assert directory.removed_at == "2023-11-14 at 22:13 UTC"
     assert caplog.text.count("this node was removed from the cluster on 2023-11-14 at 22:13 UTC") == 1
-    assert router.events.count(("disconnected", 2)) == 1
+    assert directory.router.events.count(("disconnected", 2)) == 1
     assert not directory.send_forward(2, 0, b"")
-    assert links.sent == []
+    assert directory.links.sent == []
     send_removed({1: (99, 1_700_000_000_000)})  # another node that had the same id
     assert directory.removed_at == ""
     assert directory.connected_nodes == {2}
 
 
-def test_removals_of_another_cluster_are_ignored() -> None:
-    directory, _, _ = serving()
-    directory.node_info_received(2, wire(NodeInfo(12, 16, 78, OURS.members, removed={1: (11, 5)})))
+def test_removals_of_another_cluster_are_ignored(directory: Directory) -> None:
+    directory.receive(2, NodeInfo(12, 16, 78, OURS.members, removed={1: (11, 5)}))
     assert directory.removed_at == ""

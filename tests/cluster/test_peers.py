@@ -2,18 +2,24 @@
 
 import math
 
+import pytest
+
 from tests.cluster.control_fakes import FakeNodeInfo
 from tests.support.clock import FakeClock
 from wukong.cluster.peers import REACHABLE_SILENCE_S, Peers
 
 
-def made() -> tuple[Peers, FakeClock]:
-    clock = FakeClock()
-    return Peers(1, clock), clock
+@pytest.fixture
+def clock() -> FakeClock:
+    return FakeClock()
 
 
-def test_a_node_is_reachable_with_an_open_link_and_recent_messages() -> None:
-    peers, clock = made()
+@pytest.fixture
+def peers(clock: FakeClock) -> Peers:
+    return Peers(1, clock)
+
+
+def test_a_node_is_reachable_with_an_open_link_and_recent_messages(peers: Peers, clock: FakeClock) -> None:
     peers.record_contact(2)
     assert not peers.is_reachable(2), "there is no link from this node"
     peers.connected(2)
@@ -25,8 +31,7 @@ def test_a_node_is_reachable_with_an_open_link_and_recent_messages() -> None:
     assert peers.reachable() == {1}
 
 
-def test_silence_starts_when_either_direction_fails() -> None:
-    peers, clock = made()
+def test_silence_starts_when_either_direction_fails(peers: Peers, clock: FakeClock) -> None:
     assert peers.silent_s(2) == math.inf
     peers.connected(2)
     clock.advance(2)
@@ -41,8 +46,7 @@ def test_silence_starts_when_either_direction_fails() -> None:
     assert peers.silent_s(2) == 0
 
 
-def test_a_node_that_sent_until_its_links_closed_has_exited() -> None:
-    peers, clock = made()
+def test_a_node_that_sent_until_its_links_closed_has_exited(peers: Peers, clock: FakeClock) -> None:
     assert not peers.has_exited(2)
     for node in (2, 3):
         peers.connected(node)
@@ -59,8 +63,7 @@ def test_a_node_that_sent_until_its_links_closed_has_exited() -> None:
     assert not peers.has_exited(2)
 
 
-def test_a_node_that_only_sends_its_info_is_silent() -> None:
-    peers, clock = made()
+def test_a_node_that_only_sends_its_info_is_silent(peers: Peers, clock: FakeClock) -> None:
     for _ in range(20):
         clock.advance(1)
         peers.update_info(4, FakeNodeInfo(40))
@@ -68,8 +71,7 @@ def test_a_node_that_only_sends_its_info_is_silent() -> None:
     assert peers.since_contact_s(4) == 0
 
 
-def test_a_broken_direction_is_told_from_a_silent_node() -> None:
-    peers, clock = made()
+def test_a_broken_direction_differs_from_a_silent_node(peers: Peers, clock: FakeClock) -> None:
     for node in (2, 3, 4):
         peers.update_info(node, FakeNodeInfo(10 * node))
     for node in (3, 4):
@@ -86,16 +88,14 @@ def test_a_broken_direction_is_told_from_a_silent_node() -> None:
     assert not any(peers.is_only_heard(node) or peers.is_only_linked(node) for node in nodes)
 
 
-def test_contact_counts_without_a_link_in_the_other_direction() -> None:
-    peers, clock = made()
+def test_contact_counts_without_a_link_in_the_other_direction(peers: Peers, clock: FakeClock) -> None:
     assert peers.since_contact_s(2) == math.inf
     peers.update_info(2, FakeNodeInfo(20))
     clock.advance(4)
     assert peers.since_contact_s(2) == 4
 
 
-def test_a_disk_is_silent_since_its_last_contact_or_the_start() -> None:
-    peers, clock = made()
+def test_a_disk_is_silent_since_its_last_contact_or_the_start(peers: Peers, clock: FakeClock) -> None:
     clock.advance(5)
     assert peers.disk_silent_s(2, 20) == 5
     peers.update_info(2, FakeNodeInfo(20))

@@ -18,7 +18,7 @@ def pytest_asyncio_loop_factories(
 
 
 @pytest.fixture
-async def world() -> AsyncIterator[Environment]:
+async def env() -> AsyncIterator[Environment]:
     before = asyncio.all_tasks()
     made = Environment()
     yield made

@@ -2,11 +2,13 @@
 
 import asyncio
 import random
+import socket
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
 from tests.support.ports import free_port
+from tests.support.waiting import until
 from wukong.cluster.links import handshake
 from wukong.cluster.links.frames import Opener, Sealer, encode_message, frame, join_messages, split_messages
 from wukong.cluster.links.handshake import DialerHandshake, ListenerHandshake
@@ -27,13 +29,6 @@ FAST: dict[str, Any] = {
 }
 
 
-async def eventually(true: Callable[[], object]) -> None:
-    """Poll until a condition is true that has no event."""
-    async with asyncio.timeout(LIMIT_S):
-        while not true():
-            await asyncio.sleep(0.002)
-
-
 class Node:
     """Links of one node, and the calls that their handler got, in order."""
 
@@ -51,31 +46,31 @@ class Node:
             rng=random.Random(node),
         )
 
-    def _note(self, *event: Any) -> None:
+    def _record(self, *event: Any) -> None:
         self.events.append(event)
         self.on_event(event)
 
     def connected(self, node: int) -> None:
-        self._note("connected", node)
+        self._record("connected", node)
 
     def disconnected(self, node: int) -> None:
-        self._note("disconnected", node)
+        self._record("disconnected", node)
 
     def node_info_received(self, node: int, info: object) -> bool:
-        self._note("info", node, info)
+        self._record("info", node, info)
         return self.is_known(info)
 
     def message_received(self, node: int, kind: int, group: int, body: object) -> None:
-        self._note("received", node, kind, group, body)
+        self._record("received", node, kind, group, body)
 
     def bodies(self, node: int | None = None) -> list[Any]:
         return [event[4] for event in self.events if event[0] == "received" and node in (None, event[1])]
 
-    async def saw(self, *event: Any, times: int = 1) -> None:
-        await eventually(lambda: self.events.count(event) >= times)
+    async def wait_for_event(self, *event: Any, times: int = 1) -> None:
+        await until(lambda: self.events.count(event) >= times)
 
-    async def got(self, count: int, node: int | None = None) -> list[Any]:
-        await eventually(lambda: len(self.bodies(node)) >= count)
+    async def wait_for_bodies(self, count: int, node: int | None = None) -> list[Any]:
+        await until(lambda: len(self.bodies(node)) >= count)
         return self.bodies(node)
 
 
@@ -129,6 +124,10 @@ class Environment:
         self.peers: list[Peer] = []
         self.servers: list[asyncio.Server] = []
         self.faults: list[dict[str, Any]] = []
+        self._unused_socket = socket.socket()
+        self._unused_socket.bind((HOST, 0))
+        self.unreachable: tuple[str, int] = self._unused_socket.getsockname()
+        """An address at which no node listens."""
         asyncio.get_running_loop().set_exception_handler(lambda loop, context: self.faults.append(context))
 
     async def node(self, node: int, *, secret: str = SECRET, **options: Any) -> Node:
@@ -137,12 +136,18 @@ class Environment:
         made.port = await made.links.listen(HOST, free_port())
         return made
 
+    async def dialed_node(self, **options: Any) -> tuple[Node, Peer]:
+        """Node 1, and a connection to it on which the test acts as node 2."""
+        one = await self.node(1, **options)
+        one.links.set_peers({2: self.unreachable})
+        return one, await self.dial(one.port, 2, 1)
+
     async def pair(self, **options: Any) -> tuple[Node, Node]:
         """Nodes 1 and 2, connected in both directions."""
         one, two = await self.node(1, **options), await self.node(2, **options)
         self.introduce(one, two)
-        await one.saw("connected", 2)
-        await two.saw("connected", 1)
+        await one.wait_for_event("connected", 2)
+        await two.wait_for_event("connected", 1)
         await self.settled(one, two)
         return one, two
 
@@ -150,7 +155,7 @@ class Environment:
         """Wait until links of both directions are up."""
         for node in nodes:
             peers, out, into = node.links._peers, node.links._outgoing, node.links._incoming
-            await eventually(lambda peers=peers, out=out, into=into: peers.keys() <= out.keys() & into.keys())  # type: ignore[misc]
+            await until(lambda peers=peers, out=out, into=into: peers.keys() <= out.keys() & into.keys())  # type: ignore[misc]
 
     def introduce(self, *nodes: Node) -> None:
         for node in nodes:
@@ -184,20 +189,21 @@ class Environment:
         peer.writer.write(frame(dialing.receive(await peer.read_frame())))
         return peer
 
-    async def serve(self, talk: Callable[[Peer], Any]) -> int:
+    async def serve(self, handle: Callable[[Peer], Any]) -> int:
         """Listen on a port, and pass every connection to a coroutine function."""
 
         async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             peer = Peer(reader, writer)
             self.peers.append(peer)
             with suppress(asyncio.IncompleteReadError, ConnectionError):
-                await talk(peer)
+                await handle(peer)
 
         server = await asyncio.start_server(accept, HOST, 0)
         self.servers.append(server)
         return int(server.sockets[0].getsockname()[1])
 
     async def close(self) -> None:
+        self._unused_socket.close()
         for server in self.servers:
             server.close()
         for node in self.nodes:
@@ -232,18 +238,18 @@ class Wire:
         self.change: Callable[[int, bool, int, bytes], bytes] = lambda number, dialer, offset, data: data
 
     @classmethod
-    async def open(cls, world: Environment, port: int) -> "Wire":
+    async def open(cls, env: Environment, port: int) -> "Wire":
         wire = cls()
 
-        async def talk(near: Peer) -> None:
+        async def handle(near: Peer) -> None:
             number = len(wire.passed)
             wire.passed.append((bytearray(), bytearray()))
-            far = await world.bare(port)
+            far = await env.bare(port)
             await asyncio.gather(
                 wire._copy(number, True, near.reader, far.writer), wire._copy(number, False, far.reader, near.writer)
             )
 
-        wire.port = await world.serve(talk)
+        wire.port = await env.serve(handle)
         return wire
 
     async def _copy(

@@ -9,8 +9,9 @@ from contextlib import suppress
 
 import pytest
 
-from tests.cluster.links.environment import HOST, Environment, Node, Peer, Wire, answer, eventually
-from wukong.cluster.links.frames import encode_message, frame, join_messages
+from tests.cluster.links.environment import HOST, Environment, Node, Peer, Wire, answer
+from tests.support.waiting import until
+from wukong.cluster.links.frames import frame
 from wukong.cluster.links.handshake import HandshakeRefused
 from wukong.cluster.links.kinds import FORWARD, NODE_INFO, RAFT
 
@@ -34,9 +35,9 @@ class Traffic:
     def start(self) -> None:
         assert self.one.links.send(2, RAFT, 1, 0)
 
-    async def goes_on(self) -> None:
+    async def check_progress(self) -> None:
         """Check that another hundred messages arrive, unchanged and complete, over the same links."""
-        await self.two.got(len(self.two.bodies(1)) + 50, 1)
+        await self.two.wait_for_bodies(len(self.two.bodies(1)) + 50, 1)
         bodies = self.two.bodies(1)
         assert bodies == list(range(0, 2 * len(bodies), 2))
         for node, other in ((self.one, 2), (self.two, 1)):
@@ -45,11 +46,11 @@ class Traffic:
 
 
 @pytest.fixture
-async def traffic(world: Environment) -> AsyncIterator[Traffic]:
-    made = Traffic(*await world.pair(half_open_limit=32, handshake_timeout_ms=300))
+async def traffic(env: Environment) -> AsyncIterator[Traffic]:
+    made = Traffic(*await env.pair(half_open_limit=32, handshake_timeout_ms=300))
     made.start()
     yield made
-    await made.goes_on()
+    await made.check_progress()
     # Stop it, so that no further messages arrive.
     made.two.on_event = made.one.on_event = lambda event: None
 
@@ -63,12 +64,12 @@ def seeded() -> random.Random:
 # --- attackers without the secret -----------------------------------------------------------------------------------
 
 
-async def test_random_bytes_are_counted_and_closed(world: Environment, traffic: Traffic) -> None:
+async def test_random_bytes_are_counted_and_closed(env: Environment, traffic: Traffic) -> None:
     rng = seeded()
     counters = traffic.one.links.counters
     before = counters.accepted
     for _ in range(80):
-        peer = await world.bare(traffic.one.port)
+        peer = await env.bare(traffic.one.port)
         data = rng.randbytes(rng.choice((1, 4, 5, 50, 1_000, 100_000)))
         if rng.random() < 0.5:  # a plausible length
             data = frame(rng.choice((b"", b"WKIL")) + data[:100])
@@ -83,21 +84,21 @@ async def test_random_bytes_are_counted_and_closed(world: Environment, traffic: 
     assert counters.incoming_up == 1
 
 
-async def test_an_interrupted_handshake_leaves_no_connection(world: Environment, traffic: Traffic) -> None:
+async def test_an_interrupted_handshake_leaves_no_connection(env: Environment, traffic: Traffic) -> None:
     links = traffic.one.links
-    hello = world.hello(node=2, target=1)
+    hello = env.hello(node=2, target=1)
     for end in range(len(hello)):
-        peer = await world.bare(traffic.one.port)
+        peer = await env.bare(traffic.one.port)
         peer.writer.write(hello[:end])
         await asyncio.sleep(0)
         peer.close()
-    await eventually(lambda: len(links._connections) == 2)
+    await until(lambda: len(links._connections) == 2)
     assert len(links._half_open) == 0
 
 
-async def test_a_slow_handshake_is_closed(world: Environment, traffic: Traffic) -> None:
-    peer = await world.bare(traffic.one.port)
-    hello = world.hello(node=2, target=1)
+async def test_a_slow_handshake_is_closed(env: Environment, traffic: Traffic) -> None:
+    peer = await env.bare(traffic.one.port)
+    hello = env.hello(node=2, target=1)
 
     async def trickle() -> None:
         with suppress(ConnectionError):
@@ -111,7 +112,7 @@ async def test_a_slow_handshake_is_closed(world: Environment, traffic: Traffic) 
     assert traffic.one.links.counters.handshake_timeouts == 1
 
 
-async def test_half_open_connections_do_not_keep_honest_nodes_out(world: Environment, traffic: Traffic) -> None:
+async def test_half_open_connections_do_not_keep_honest_nodes_out(env: Environment, traffic: Traffic) -> None:
     one = traffic.one
     flooding = True
 
@@ -119,51 +120,51 @@ async def test_half_open_connections_do_not_keep_honest_nodes_out(world: Environ
         peers: list[Peer] = []
         while flooding:
             with suppress(OSError):
-                peers.append(await world.bare(one.port))
+                peers.append(await env.bare(one.port))
                 if len(peers) % 2:
-                    peers[-1].writer.write(world.hello(node=2, target=1))
+                    peers[-1].writer.write(env.hello(node=2, target=1))
             if len(peers) > 100:
                 peers.pop(0).close()
 
     floods = [asyncio.create_task(flood()) for _ in range(4)]
     counters = one.links.counters
-    await eventually(lambda: counters.half_open_evicted > 100)
+    await until(lambda: counters.half_open_evicted > 100)
     assert len(one.links._half_open) <= 32
-    three = await world.node(3)
+    three = await env.node(3)
     three.links.set_peers({1: (HOST, one.port)})
     one.links.set_peers({2: (HOST, traffic.two.port), 3: (HOST, three.port)})
-    await three.saw("connected", 1)
+    await three.wait_for_event("connected", 1)
     assert three.links.send(1, FORWARD, 1, 0)
-    await one.got(1, 3)
-    await traffic.goes_on()
+    await one.wait_for_bodies(1, 3)
+    await traffic.check_progress()
     flooding = False
     await asyncio.gather(*floods)
-    assert len(world.peers) > 200
+    assert len(env.peers) > 200
 
 
-async def test_the_oldest_of_too_many_half_open_connections_is_closed(world: Environment) -> None:
-    one = await world.node(1, half_open_limit=8, handshake_timeout_ms=600_000)
+async def test_the_oldest_of_too_many_half_open_connections_is_closed(env: Environment) -> None:
+    one = await env.node(1, half_open_limit=8, handshake_timeout_ms=600_000)
     idle = []
     for count in range(1, 9):
-        idle.append(await world.bare(one.port))
-        await eventually(lambda count=count: len(one.links._half_open) == count)  # type: ignore[misc]
-    one.links.set_peers({3: (HOST, 1)})
-    three = await world.node(3)
+        idle.append(await env.bare(one.port))
+        await until(lambda count=count: len(one.links._half_open) == count)  # type: ignore[misc]
+    one.links.set_peers({3: env.unreachable})
+    three = await env.node(3)
     three.links.set_peers({1: (HOST, one.port)})
-    await three.saw("connected", 1)
+    await three.wait_for_event("connected", 1)
     await idle[0].is_closed()
     assert one.links.counters.half_open_evicted == 1
     assert three.links.counters.dials == 1
     # Authenticated connections do not count.
-    await eventually(lambda: len(one.links._half_open) == 7)
+    await until(lambda: len(one.links._half_open) == 7)
 
 
 async def test_repeated_connection_errors_are_logged_at_a_limited_rate(
-    world: Environment, traffic: Traffic, caplog: pytest.LogCaptureFixture
+    env: Environment, traffic: Traffic, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.INFO)
     for _ in range(50):
-        peer = await world.bare(traffic.one.port)
+        peer = await env.bare(traffic.one.port)
         peer.writer.write(frame(b"GET / HTTP/1.1"))
         await peer.is_closed()
     assert traffic.one.links.counters.refused_malformed == 50
@@ -171,10 +172,10 @@ async def test_repeated_connection_errors_are_logged_at_a_limited_rate(
 
 
 async def test_a_wrong_version_is_refused_and_logged(
-    world: Environment, traffic: Traffic, caplog: pytest.LogCaptureFixture
+    env: Environment, traffic: Traffic, caplog: pytest.LogCaptureFixture
 ) -> None:
-    peer = await world.bare(traffic.one.port)
-    hello = bytearray(world.hello(node=2, target=1))
+    peer = await env.bare(traffic.one.port)
+    hello = bytearray(env.hello(node=2, target=1))
     hello[4 + 5] = 7
     peer.writer.write(hello)
     refusal = await peer.read_frame()
@@ -184,8 +185,8 @@ async def test_a_wrong_version_is_refused_and_logged(
     assert "a node speaks link version 7, this node 1" in caplog.text
 
 
-async def test_a_listener_without_the_secret_receives_no_messages(world: Environment) -> None:
-    one = await world.node(1)
+async def test_a_listener_without_the_secret_receives_no_messages(env: Environment) -> None:
+    one = await env.node(1)
     one.links.set_node_info({"disk": 1})
     received: list[bytes] = []
 
@@ -197,8 +198,8 @@ async def test_a_listener_without_the_secret_receives_no_messages(world: Environ
         with suppress(asyncio.IncompleteReadError, ConnectionError):
             received.append(await peer.read_frame())
 
-    one.links.set_peers({2: (HOST, await world.serve(impostor))})
-    await eventually(lambda: one.links.counters.dials_failed >= 3)
+    one.links.set_peers({2: (HOST, await env.serve(impostor))})
+    await until(lambda: one.links.counters.dials_failed >= 3)
     assert one.links.counters.refused_proof >= 3
     assert one.events == received == []
     assert not one.links.send(2, RAFT, 1, {})
@@ -207,24 +208,24 @@ async def test_a_listener_without_the_secret_receives_no_messages(world: Environ
 # --- attackers between two nodes ------------------------------------------------------------------------------------
 
 
-async def wired(world: Environment, **options: int) -> tuple[Node, Node, Wire]:
+async def wired(env: Environment, **options: int) -> tuple[Node, Node, Wire]:
     """Node 1 connects to node 2 through a wire, and sends one message on every new link."""
-    one, two = await world.node(1, **options), await world.node(2, **options)
-    wire = await Wire.open(world, two.port)
+    one, two = await env.node(1, **options), await env.node(2, **options)
+    wire = await Wire.open(env, two.port)
     one.links.set_node_info({"disk": 1})
     one.on_event = lambda event: one.links.send(2, FORWARD, 1, b"pay 100") if event[0] == "connected" else None
     two.links.set_peers({1: (HOST, one.port)})
     return one, two, wire
 
 
-async def test_a_replayed_session_delivers_nothing(world: Environment) -> None:
-    one, two, wire = await wired(world)
+async def test_a_replayed_session_delivers_nothing(env: Environment) -> None:
+    one, two, wire = await wired(env)
     one.links.set_peers({2: (HOST, wire.port)})
-    await two.got(1)
+    await two.wait_for_bodies(1)
     recorded = bytes(wire.passed[0][0])
     before = list(two.events)
     for data in (recorded, recorded[:47], recorded[47:]):
-        peer = await world.bare(two.port)
+        peer = await env.bare(two.port)
         peer.writer.write(data)
         peer.finish()
         await peer.is_closed()
@@ -232,28 +233,24 @@ async def test_a_replayed_session_delivers_nothing(world: Environment) -> None:
     assert two.events == before
     # The real connection is still open.
     assert one.links.send(2, FORWARD, 1, b"more")
-    assert (await two.got(2))[1] == b"more"
+    assert (await two.wait_for_bodies(2))[1] == b"more"
 
 
 # --- misbehaving peers with the secret ------------------------------------------------------------------------------
 
 
-async def test_a_peer_that_sends_an_oversized_frame_is_disconnected(world: Environment) -> None:
-    one = await world.node(1, message_limit_bytes=100_000)
-    one.links.set_peers({2: (HOST, 1)})
-    peer = await world.dial(one.port, 2, 1)
+async def test_a_peer_that_sends_an_oversized_frame_is_disconnected(env: Environment) -> None:
+    one, peer = await env.dialed_node(message_limit_bytes=100_000)
     peer.send((FORWARD, 1, bytes(99_000)))
-    await one.got(1)
+    await one.wait_for_bodies(1)
     peer.writer.write((100_100).to_bytes(4, "big"))
     await peer.is_closed()
     assert one.links.counters.oversized == 1
 
 
-async def test_a_frame_that_never_completes_times_out(world: Environment) -> None:
+async def test_a_frame_that_never_completes_times_out(env: Environment) -> None:
     # As after a corrupted length: bytes keep arriving, but never complete a frame.
-    one = await world.node(1, ping_ms=20, silence_ms=100, min_bytes_per_s=1 << 30)
-    one.links.set_peers({2: (HOST, 1)})
-    peer = await world.dial(one.port, 2, 1)
+    one, peer = await env.dialed_node(ping_ms=20, silence_ms=100, min_bytes_per_s=1 << 30)
     peer.writer.write((8 << 20).to_bytes(4, "big"))
 
     async def trickle() -> None:
@@ -271,64 +268,60 @@ async def test_a_frame_that_never_completes_times_out(world: Environment) -> Non
     "body", [b"", b"\xc0", b"\x91\x92\x01\x02", b"\x91\x93\x01\xff\xc0", b"\x91\x93\x01\x01" + b"\x91" * 50_000]
 )
 async def test_a_peer_that_sends_malformed_frames_is_disconnected(
-    world: Environment, traffic: Traffic, body: bytes
+    env: Environment, traffic: Traffic, body: bytes
 ) -> None:
     one = traffic.one
-    one.links.set_peers({2: (HOST, traffic.two.port), 3: (HOST, 1)})
-    peer = await world.dial(one.port, 3, 1)
+    one.links.set_peers({2: (HOST, traffic.two.port), 3: env.unreachable})
+    peer = await env.dial(one.port, 3, 1)
     peer.writer.write(b"".join(peer.sealer.seal(body)))
     await peer.is_closed()
     assert one.links.counters.malformed == 1
 
 
-async def test_an_unknown_message_kind_is_ignored_and_counted(world: Environment) -> None:
-    one = await world.node(1)
-    one.links.set_peers({2: (HOST, 1)})
-    peer = await world.dial(one.port, 2, 1)
+async def test_an_unknown_message_kind_is_ignored_and_counted(env: Environment) -> None:
+    one, peer = await env.dialed_node()
     peer.send((200, 1, {}), (RAFT, 1, "known"))
-    assert await one.got(1) == ["known"]
+    assert await one.wait_for_bodies(1) == ["known"]
     assert one.links.counters.unknown_kinds == 1
 
 
-async def test_an_unknown_node_may_not_send_large_frames(world: Environment) -> None:
-    one = await world.node(1, node_info_limit_bytes=1_000, frame_bytes=1_000)
+async def test_an_unknown_node_may_not_send_large_frames(env: Environment) -> None:
+    one = await env.node(1, node_info_limit_bytes=1_000, frame_bytes=1_000)
     one.links.allow_unknown_nodes(True)
-    peer = await world.dial(one.port, 7, 1)
+    peer = await env.dial(one.port, 7, 1)
     peer.send((NODE_INFO, 0, bytes(900)))
-    await one.saw("info", 7, bytes(900))
+    await one.wait_for_event("info", 7, bytes(900))
     peer.writer.write((1_100).to_bytes(4, "big"))
     await peer.is_closed()
     assert one.links.counters.oversized == 1
 
 
-async def test_an_unknown_node_is_disconnected_at_its_first_message(world: Environment) -> None:
-    one = await world.node(1)
+async def test_an_unknown_node_is_disconnected_at_its_first_message(env: Environment) -> None:
+    one = await env.node(1)
     one.links.allow_unknown_nodes(True)
-    peer = await world.dial(one.port, 7, 1)
+    peer = await env.dial(one.port, 7, 1)
     peer.send((NODE_INFO, 0, 1), (RAFT, 1, "order"), (NODE_INFO, 0, 2))
     await peer.is_closed()
     assert one.events == [("info", 7, 1)]
     assert one.links.counters.stranger_violations == 1
 
 
-async def test_a_listener_may_not_send_messages_on_the_dialers_link(world: Environment) -> None:
-    one = await world.node(1)
+async def test_a_listener_may_not_send_messages_on_the_dialers_link(env: Environment) -> None:
+    one = await env.node(1)
 
-    async def talk(peer: Peer) -> None:
+    async def handle(peer: Peer) -> None:
         await answer(peer, 2)
-        peer.writer.write(b"".join(peer.sealer.seal(join_messages([encode_message(RAFT, 1, "order")]))))
+        peer.send((RAFT, 1, "order"))
         await peer.is_closed()
 
-    one.links.set_peers({2: (HOST, await world.serve(talk))})
-    await one.saw("disconnected", 2)
+    one.links.set_peers({2: (HOST, await env.serve(handle))})
+    await one.wait_for_event("disconnected", 2)
     assert one.bodies() == []
     assert one.links.counters.stranger_violations >= 1
 
 
-async def test_a_frame_changed_in_transit_closes_the_connection(world: Environment) -> None:
-    one = await world.node(1)
-    one.links.set_peers({2: (HOST, 1)})
-    peer = await world.dial(one.port, 2, 1)
+async def test_a_frame_changed_in_transit_closes_the_connection(env: Environment) -> None:
+    one, peer = await env.dialed_node()
     sealed = bytearray(peer.sealed((FORWARD, 1, b"pay 100 to alice")))
     sealed[-1] ^= 1
     peer.writer.write(sealed)
