@@ -64,7 +64,7 @@ async def test_over_the_limit_the_oldest_dead_letters_are_dropped(make: Make) ->
     ).start(webhook_events=[NOTIFY], format=2)
     for number in range(30):
         await env.send(ChannelId(2, f"odd{number}"))
-    await env.talk_on()
+    await env.send_until_delivered()
     await until(lambda: env.sender.totals.dropped[NOTIFY] > 0 and env.sender.totals.refused == {NOTIFY: 30})
     await asyncio.sleep(0.05)
     assert 0 < env.sender.dead_letter_counts()[NOTIFY] == 30 - env.sender.totals.dropped[NOTIFY]

@@ -75,9 +75,9 @@ async def test_a_position_with_an_unknown_outcome_is_proposed_again(monkeypatch:
     replica.settle(known=False)
     assert upto(replica) == []
     async with asyncio.timeout(60):
-        while (asked := upto(replica)) == []:
+        while (proposed := upto(replica)) == []:
             await asyncio.sleep(0.001)
-    assert asked == [2]
+    assert proposed == [2]
     replica.settle(known=False)
     moved.close()
     await asyncio.sleep(0.05)

@@ -11,7 +11,7 @@ from wukong.webhook.queues import Attempts
 from wukong.webhook.transport import DeliveryFailed, Outcome
 
 
-class Scripted:
+class FakeTransport:
     """A transport whose next outcome is `answer`."""
 
     name = "backend"
@@ -26,79 +26,79 @@ class Scripted:
     async def close(self) -> None: ...
 
 
-class Desk:
+class Environment:
     """A delivery client and its back end."""
 
     def __init__(self) -> None:
-        self.backend = Scripted()
-        self.courier = DeliveryClient(
+        self.backend = FakeTransport()
+        self.client = DeliveryClient(
             self.backend, "msg.offline", secret="", retry_limit=0, clock=SystemClock(), totals=DeliveryTotals()
         )
 
-    async def ask(self, answer: Outcome, trial: Attempts | None = None, *, times: int = 1) -> Attempts:
-        trial = trial or Attempts()
+    async def post(self, answer: Outcome, attempts: Attempts | None = None, *, times: int = 1) -> Attempts:
+        attempts = attempts or Attempts()
         self.backend.answer = answer
         for _ in range(times):
-            assert await self.courier.post([(0, 1)], b"{}", count=1, attempts=[trial]) is answer
-        return trial
+            assert await self.client.post([(0, 1)], b"{}", count=1, attempts=[attempts]) is answer
+        return attempts
 
 
 @pytest.mark.parametrize("outcome", [Outcome.REFUSED, Outcome.UNANSWERED])
 async def test_an_event_is_at_fault_after_five_failures_with_deliveries_in_between(outcome: Outcome) -> None:
-    desk = Desk()
-    event = await desk.ask(outcome)
+    env = Environment()
+    event = await env.post(outcome)
     for _ in range(4):
         assert not is_at_fault(event)
-        await desk.ask(Outcome.DELIVERED)
-        await desk.ask(outcome, event)
+        await env.post(Outcome.DELIVERED)
+        await env.post(outcome, event)
     assert is_at_fault(event)
 
 
 async def test_deliveries_by_other_nodes_count() -> None:
-    desk = Desk()
-    event = await desk.ask(Outcome.REFUSED)
+    env = Environment()
+    event = await env.post(Outcome.REFUSED)
     for _ in range(4):
-        desk.courier.record_remote_delivery()
-        await desk.ask(Outcome.REFUSED, event)
+        env.client.record_remote_delivery()
+        await env.post(Outcome.REFUSED, event)
     assert is_at_fault(event)
 
 
 async def test_no_event_is_at_fault_for_outages_of_the_back_end() -> None:
-    desk = Desk()
-    event = await desk.ask(Outcome.CONNECTION_LOST)
+    env = Environment()
+    event = await env.post(Outcome.CONNECTION_LOST)
     for _ in range(3):
-        await desk.ask(Outcome.DELIVERED)
-        await desk.ask(Outcome.REFUSED, event, times=50)
+        await env.post(Outcome.DELIVERED)
+        await env.post(Outcome.REFUSED, event, times=50)
     assert not is_at_fault(event)
 
 
 async def test_a_request_sent_before_the_first_refusal_proves_nothing() -> None:
     # The back end's database was down in between.
-    desk = Desk()
+    env = Environment()
     free = asyncio.Event()
 
     async def post(event: str, body: bytes, headers: Mapping[str, str]) -> None:
         await free.wait()
 
-    quick, desk.backend.post = desk.backend.post, post  # type: ignore[method-assign]
-    slow = [asyncio.create_task(desk.ask(Outcome.DELIVERED)) for _ in range(9)]
+    quick, env.backend.post = env.backend.post, post  # type: ignore[method-assign]
+    slow = [asyncio.create_task(env.post(Outcome.DELIVERED)) for _ in range(9)]
     await asyncio.sleep(0)
-    desk.backend.post = quick  # type: ignore[method-assign]
-    event = await desk.ask(Outcome.REFUSED)
+    env.backend.post = quick  # type: ignore[method-assign]
+    event = await env.post(Outcome.REFUSED)
     for _ in range(9):
-        await desk.ask(Outcome.REFUSED, event)
+        await env.post(Outcome.REFUSED, event)
     free.set()
     await asyncio.gather(*slow)
-    await desk.ask(Outcome.REFUSED, event, times=10)
+    await env.post(Outcome.REFUSED, event, times=10)
     assert not is_at_fault(event)
 
 
 async def test_an_unreachable_back_end_is_no_refusal() -> None:
-    desk = Desk()
-    event = await desk.ask(Outcome.REFUSED)
+    env = Environment()
+    event = await env.post(Outcome.REFUSED)
     for _ in range(20):
-        await desk.ask(Outcome.DELIVERED)
-        await desk.ask(Outcome.UNREACHABLE, event)
+        await env.post(Outcome.DELIVERED)
+        await env.post(Outcome.UNREACHABLE, event)
     assert not is_at_fault(event)
 
 

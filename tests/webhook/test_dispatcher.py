@@ -82,7 +82,7 @@ async def test_all_accepted_events_are_delivered_in_order_whatever_the_back_end_
     }
     env = await make(main := Moody(draw), **options).start(webhook_events=[event], format=draw.choice((2, 3)))
     sent = await talk(env, main, draw)
-    await env.talk_on()
+    await env.send_until_delivered()
     aside = set()
     for state in env.node.states:
         for kind in EVENT_NAMES:
@@ -91,6 +91,6 @@ async def test_all_accepted_events_are_delivered_in_order_whatever_the_back_end_
                 aside.add((each.record.channel.id.replace("a", "").strip("@"), each.record.message.message_seq))
     assert aside == {(uid, seq) for uid, seq in main.bad if seq <= sent[uid]}
     for uid, count in sent.items():
-        told = list(dict.fromkeys(main.seqs(uid, event)))
+        delivered = list(dict.fromkeys(main.seqs(uid, event)))
         wanted = [seq for seq in range(1, count + 1) if (uid, seq) not in main.bad]
-        assert (told if event == NOTIFY else sorted(told)) == wanted, uid
+        assert (delivered if event == NOTIFY else sorted(delivered)) == wanted, uid

@@ -27,7 +27,7 @@ class Slow:
 
     def __init__(self, loop: ProcessLoop) -> None:
         self.loop = loop
-        self.told: dict[tuple[str, str, int], float] = {}
+        self.delivered_at: dict[tuple[str, str, int], float] = {}
         self.refusals = 0
 
     async def post(self, event: str, body: bytes, headers: Mapping[str, str]) -> None:
@@ -37,7 +37,7 @@ class Slow:
         await asyncio.sleep(ANSWER_S)
         data: Any = json.loads(body)
         for item in data if isinstance(data, list) else [data]:
-            self.told.setdefault((event, item["channel_id"], item["message_seq"]), self.loop.time())
+            self.delivered_at.setdefault((event, item["channel_id"], item["message_seq"]), self.loop.time())
 
     async def close(self) -> None: ...
 
@@ -75,9 +75,9 @@ def test_very_many_refused_chats_do_not_delay_others(refused: int) -> None:
 
     running = loop.create_task(main())
     scheduler.run(TALK_S + 60)
-    told = running.result().told
+    delivered_at = running.result().delivered_at
     for event, latest_s in LATEST_S.items():
-        late = {key: told.get((event, *key), 999.0) - at_s for key, at_s in sent.items()}
+        late = {key: delivered_at.get((event, *key), 999.0) - at_s for key, at_s in sent.items()}
         assert max(late.values()) < latest_s, (event, max(late, key=late.__getitem__))
-        print(event, refused, "refused, others told after", round(max(late.values()), 2), "s at most")
+        print(event, refused, "refused, others delivered after", round(max(late.values()), 2), "s at most")
     assert faults == []

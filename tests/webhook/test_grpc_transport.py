@@ -73,7 +73,7 @@ async def test_a_call_has_the_headers_as_metadata() -> None:
 
 
 async def test_a_dead_connection_is_closed_after_20_s() -> None:
-    """The option of the socket tells; otherwise events would wait for a quarter of an hour."""
+    """A socket option detects it; otherwise events would wait for a quarter of an hour."""
     pytest.importorskip("grpc")
     with socket.create_server(("127.0.0.1", 0)) as backend:
         port = backend.getsockname()[1]

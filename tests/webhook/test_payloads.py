@@ -1,6 +1,7 @@
 import base64
 import gzip
 import json
+from typing import Any
 
 import pytest
 
@@ -22,38 +23,13 @@ GROUP = ChannelId(2, "g")
 PAIR = ChannelId(1, person_id("a", "b"))
 
 
-def message(from_uid: str = "a", **fields: int | str) -> Message:
-    return Message(
-        2047193857731457024,
-        12,
-        2,
-        0,
-        from_uid,
-        "c1",
-        1_776_844_805,
-        b'{"t',
-        **fields,  # type: ignore[arg-type]
-    )
+def message(from_uid: str = "a") -> Message:
+    return Message(2047193857731457024, 12, 2, 0, from_uid, "c1", 1_776_844_805, b'{"t')
 
 
-def offline(
-    channel: ChannelId,
-    from_uid: str = "a",
-    to_uids: tuple[str, ...] = ("b",),
-    *,
-    is_cmd: bool = False,
-    compress_above: int = 0,
-) -> dict:  # type: ignore[type-arg]
-    body = encode_offline_message(
-        channel,
-        message(from_uid),
-        SETTINGS,
-        list(to_uids),
-        is_cmd=is_cmd,
-        source_id=1001,
-        compress_above=compress_above,
-    )
-    return json.loads(body)  # type: ignore[no-any-return]
+def offline(channel: ChannelId, from_uid: str = "a", to_uids: tuple[str, ...] = ("b",), **options: Any) -> Any:
+    options = {"is_cmd": False, "source_id": 1001, "compress_above": 0} | options
+    return json.loads(encode_offline_message(channel, message(from_uid), SETTINGS, list(to_uids), **options))
 
 
 def test_msg_notify_has_the_fields_of_wukongim() -> None:

@@ -8,11 +8,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from tests.pre_send_hooks.fake_hooks import FakeHookClient as Asker
-from tests.pre_send_hooks.fake_hooks import make_request
+from tests.pre_send_hooks.fake_hooks import FakeHookClient, make_request
 from tests.support.checker import Answered, Asked, Checker, checker
 from tests.support.clock import FakeClock
-from wukong.config import Config, load_config
+from wukong.config import load_config
 from wukong.limits import MAX_EDIT_BYTES
 from wukong.pre_send_hooks.hook import FAILED, PreSendHook
 from wukong.pre_send_hooks.messages import HookFailed, HookResult
@@ -34,7 +33,7 @@ async def client(back_end: Checker) -> AsyncIterator[HttpHookClient]:
     await made.close()
 
 
-def saying(body: Any, status: int = 200, **headers: str) -> Any:  # any: JSON, and a coroutine function
+def reply(body: Any, status: int = 200, **headers: str) -> Any:  # any: JSON, and a coroutine function
     async def answer(asked: Asked) -> Answered:
         return Answered(body, status, headers)
 
@@ -45,7 +44,7 @@ LARGEST = msgspec.to_builtins({"payload": b"x" * MAX_EDIT_BYTES})
 
 
 @pytest.mark.parametrize(
-    ("body", "verdict"),
+    ("body", "result"),
     [
         ({}, HookResult()),
         ({"payload": "aGk="}, HookResult(b"hi")),
@@ -66,28 +65,28 @@ LARGEST = msgspec.to_builtins({"payload": b"x" * MAX_EDIT_BYTES})
     ],
 )
 async def test_a_response_stores_changes_or_refuses_a_message(
-    client: HttpHookClient, back_end: Checker, body: Any, verdict: HookResult
+    client: HttpHookClient, back_end: Checker, body: Any, result: HookResult
 ) -> None:
-    back_end.answer = saying(body)
-    assert await client.call(make_request()) == verdict
+    back_end.answer = reply(body)
+    assert await client.call(make_request()) == result
 
 
 @pytest.mark.parametrize(
     ("answer", "why"),
     [
-        (saying({}, 500), "HTTP 500"),
-        (saying({}, 204), "HTTP 204, not 200"),
-        (saying({}, 307, Location="/elsewhere"), "HTTP 307"),
-        (saying(b"OK"), "none of"),
-        (saying(b""), "none of"),
-        (saying([]), "none of"),
-        (saying({"refuse": True}), "none of"),
-        (saying({"allow": None}), "none of"),
-        (saying({"allow": "false"}), "none of"),
-        (saying({"reason_code": 200}), "none of"),
-        (saying({"payload": "no base64!"}), "none of"),
-        (saying({"reason": "13"}), "none of"),
-        (saying({"payload": "x" * 2 * MAX_EDIT_BYTES}), "no whole answer"),
+        (reply({}, 500), "HTTP 500"),
+        (reply({}, 204), "HTTP 204, not 200"),
+        (reply({}, 307, Location="/elsewhere"), "HTTP 307"),
+        (reply(b"OK"), "none of"),
+        (reply(b""), "none of"),
+        (reply([]), "none of"),
+        (reply({"refuse": True}), "none of"),
+        (reply({"allow": None}), "none of"),
+        (reply({"allow": "false"}), "none of"),
+        (reply({"reason_code": 200}), "none of"),
+        (reply({"payload": "no base64!"}), "none of"),
+        (reply({"reason": "13"}), "none of"),
+        (reply({"payload": "x" * 2 * MAX_EDIT_BYTES}), "no whole answer"),
     ],
 )
 async def test_any_other_response_is_a_failure(
@@ -116,45 +115,54 @@ async def test_a_restart_of_the_back_end_fails_no_request(client: HttpHookClient
     assert await client.call(make_request()) == HookResult()
 
 
-def configured(*entries: dict[str, Any]) -> Config:
-    config, _ = load_config(None, {"WK_WUKONG_BEFORESEND": json.dumps(list(entries))}, local_defaults=True)
-    return config
+class Pipeline(PreSendHooks):
+    """Pre-send hooks that follow a configuration."""
+
+    def __init__(self) -> None:
+        super().__init__(FakeClock())
+        self.configured_hooks = ConfiguredHooks(self, FakeClock())
+
+    def set_config(self, *entries: dict[str, Any]) -> None:
+        config, _ = load_config(None, {"WK_WUKONG_BEFORESEND": json.dumps(list(entries))}, local_defaults=True)
+        self.configured_hooks.apply_config(config)
 
 
-async def test_a_reloaded_configuration_keeps_unchanged_hooks(back_end: Checker) -> None:
-    chain = PreSendHooks(FakeClock())
-    back_ends = ConfiguredHooks(chain, FakeClock())
+@pytest.fixture
+async def pipeline(back_end: Checker) -> AsyncIterator[Pipeline]:
+    yield (pipeline := Pipeline())
+    await pipeline.configured_hooks.stop()
+
+
+async def test_a_reloaded_configuration_keeps_unchanged_hooks(back_end: Checker, pipeline: Pipeline) -> None:
     first, second = {"url": back_end.url}, {"url": back_end.url, "channelTypes": ["1"]}
-    back_ends.apply_config(configured(first))
-    await chain.run(make_request())
-    (kept,) = chain.hooks
-    back_ends.apply_config(configured(second, first))
-    assert [entry.channel_types for entry in chain.hooks] == [{1}, frozenset()]
-    assert kept in chain.hooks
-    assert len({entry.name for entry in chain.hooks}) == 2, "figures tell them apart"
+    pipeline.set_config(first)
+    await pipeline.run(make_request())
+    (kept,) = pipeline.hooks
+    pipeline.set_config(second, first)
+    assert [hook.channel_types for hook in pipeline.hooks] == [{1}, frozenset()]
+    assert kept in pipeline.hooks
+    assert len({hook.name for hook in pipeline.hooks}) == 2, "their metrics have different labels"
     assert kept.counts == {"stored": 1}
-    back_ends.apply_config(configured())
-    assert chain.hooks == ()
-    await back_ends.stop()
+    pipeline.set_config()
+    assert pipeline.hooks == ()
 
 
-async def test_a_configured_plugin_gets_its_position_and_settings(back_end: Checker) -> None:
-    chain = PreSendHooks(FakeClock())
-    back_ends = ConfiguredHooks(chain, FakeClock())
-    plugin = PreSendHook("wk.plugin.words", Asker(), FakeClock(), timeout_ms=1_500, refuses_on_failure=True, priority=7)
-    chain.add(plugin)
-    back_ends.apply_config(configured({"url": back_end.url}))
-    assert [entry is plugin for entry in chain.hooks] == [False, True]
+async def test_a_configured_plugin_gets_its_position_and_settings(back_end: Checker, pipeline: Pipeline) -> None:
+    plugin = PreSendHook(
+        "wk.plugin.words", FakeHookClient(), FakeClock(), timeout_ms=1_500, refuses_on_failure=True, priority=7
+    )
+    pipeline.add(plugin)
+    pipeline.set_config({"url": back_end.url})
+    assert [hook is plugin for hook in pipeline.hooks] == [False, True]
     named = {"plugin": "wk.plugin.words", "onFailure": "store", "channelTypes": [2]}
-    back_ends.apply_config(configured(named, {"url": back_end.url}))
-    assert [entry is plugin for entry in chain.hooks] == [True, False]
+    pipeline.set_config(named, {"url": back_end.url})
+    assert [hook is plugin for hook in pipeline.hooks] == [True, False]
     assert (plugin.refuses_on_failure, plugin.timeout_ms, plugin.channel_types) == (False, 1_000, {2})
-    back_ends.apply_config(configured())
+    pipeline.set_config()
     assert (plugin.refuses_on_failure, plugin.timeout_ms, plugin.channel_types) == (True, 1_500, frozenset())
-    await back_ends.stop()
 
 
-async def test_a_request_in_progress_completes_after_its_hook_is_removed(back_end: Checker) -> None:
+async def test_a_request_in_progress_completes_after_its_hook_is_removed(back_end: Checker, pipeline: Pipeline) -> None:
     arrived, answered = asyncio.Event(), asyncio.Event()
 
     async def slowly(asked: Asked) -> Answered:
@@ -163,24 +171,18 @@ async def test_a_request_in_progress_completes_after_its_hook_is_removed(back_en
         return Answered({"reason": 13})
 
     back_end.answer = slowly
-    chain = PreSendHooks(FakeClock())
-    back_ends = ConfiguredHooks(chain, FakeClock())
-    back_ends.apply_config(configured({"url": back_end.url}))
-    question = asyncio.ensure_future(chain.run(make_request()))
+    pipeline.set_config({"url": back_end.url})
+    running = asyncio.ensure_future(pipeline.run(make_request()))
     await arrived.wait()
-    back_ends.apply_config(configured())
+    pipeline.set_config()
     answered.set()
-    assert (await question).reason == 13
-    await back_ends.stop()
+    assert (await running).reason == 13
 
 
-async def test_a_hook_follows_its_configuration(back_end: Checker) -> None:
-    chain = PreSendHooks(FakeClock())
-    back_ends = ConfiguredHooks(chain, FakeClock())
-    back_ends.apply_config(configured({"url": back_end.url, "timeout": "10ms", "channelTypes": "1 2", "from": "all"}))
+async def test_a_hook_follows_its_configuration(back_end: Checker, pipeline: Pipeline) -> None:
+    pipeline.set_config({"url": back_end.url, "timeout": "10ms", "channelTypes": "1 2", "from": "all"})
     back_end.answer = back_end.hang
-    assert chain.applies_to(make_request(session=0))
-    assert not chain.applies_to(make_request(channel_type=3))
-    assert await chain.run(make_request()) == Decision()
-    assert chain.hooks[0].counts == {FAILED: 1}
-    await back_ends.stop()
+    assert pipeline.applies_to(make_request(session=0))
+    assert not pipeline.applies_to(make_request(channel_type=3))
+    assert await pipeline.run(make_request()) == Decision()
+    assert pipeline.hooks[0].counts == {FAILED: 1}

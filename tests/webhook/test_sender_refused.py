@@ -8,24 +8,19 @@ import pytest
 from tests.support.waiting import until
 from tests.webhook.backend import GROUP, NOTIFY, OFFLINE_EVENT, FakeBackEnd, WebhookEnvironment
 from tests.webhook.conftest import Make
-from wukong.channel.commands import (
-    PutChannel,
-    ReleaseDeadLetters,
-)
+from wukong.channel.commands import PutChannel, ReleaseDeadLetters
 from wukong.channel.dead_letters import list_dead_letters
 from wukong.channel.ids import ChannelId, person_id
 from wukong.webhook import delivery, dispatcher
 from wukong.webhook.transport import Outcome
 
-OTHER = ChannelId(2, "h")
 
-
-def indigestible(event: str, data: Any) -> bool:
+def refuse_seq_2(event: str, data: Any) -> bool:
     """Refuse an array because of one element."""
     return not any(item["channel_id"] == "g" and item["message_seq"] == 2 for item in data)
 
 
-def without_type(event: str, data: Any) -> bool:
+def refuse_odd(event: str, data: Any) -> bool:
     """Refuse each request with a message of an odd channel."""
     items = data if isinstance(data, list) else [data]
     return not any(item["channel_id"].startswith("odd") for item in items)
@@ -38,7 +33,7 @@ async def test_refused_events_in_70_chats_delay_no_other_chat(
     # No refused event is repeated during this test.
     monkeypatch.setattr(dispatcher, "RETRY_FIRST_S", 60.0)
     monkeypatch.setattr(dispatcher, "RETRY_LIMIT_S", 60.0)
-    env = await make(main := FakeBackEnd(without_type)).start(webhook_events=[event])
+    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[event])
     for number in range(70):
         await env.send(ChannelId(1, person_id("a", f"odd{number}")))
     people = {f"p{number}" for number in range(48)}
@@ -52,12 +47,12 @@ async def test_refused_events_in_70_chats_delay_no_other_chat(
 
 
 async def test_one_refused_event_in_an_array_is_found_by_halving(make: Make) -> None:
-    env = await make(main := FakeBackEnd(without_type), push_interval_ms=1_000).start(webhook_events=[NOTIFY])
+    env = await make(main := FakeBackEnd(refuse_odd), push_interval_ms=1_000).start(webhook_events=[NOTIFY])
     for number in range(99):
         await env.send(ChannelId(2, f"odd{number}" if number == 40 else f"c{number}"))
     await env.send(ChannelId(2, "last"))
     await until(lambda: len(main.items(NOTIFY)) == 99)
-    assert len(main.items(NOTIFY)) == len({item["channel_id"] for item in main.items(NOTIFY)}), "nobody is told twice"
+    assert len(main.items(NOTIFY)) == len({item["channel_id"] for item in main.items(NOTIFY)}), "no duplicates"
     first_tries = {str(data) for _, data, _ in main.tries}
     assert len(first_tries) < 20
 
@@ -65,7 +60,7 @@ async def test_one_refused_event_in_an_array_is_found_by_halving(make: Make) -> 
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
 async def test_an_event_that_hangs_the_back_end_delays_only_its_chat(make: Make, event: str) -> None:
     def hangs(event: str, data: Any) -> bool | Outcome:
-        return without_type(event, data) or Outcome.UNANSWERED
+        return refuse_odd(event, data) or Outcome.UNANSWERED
 
     env = await make(main := FakeBackEnd(hangs), push_interval_ms=50).start(webhook_events=[event], format=2)
     for number in range(30):
@@ -75,7 +70,7 @@ async def test_an_event_that_hangs_the_back_end_delays_only_its_chat(make: Make,
     await env.send()
     await until(lambda: len(main.items(event)) == 30)
     # Others are accepted all the time, so the event is at fault.
-    await env.talk_on()
+    await env.send_until_delivered()
     assert env.sender.totals.refused == {event: 2}
 
 
@@ -94,15 +89,15 @@ async def test_a_chat_with_many_messages_delays_no_other(make: Make, monkeypatch
     assert main.seqs(event=OFFLINE_EVENT) == list(range(1, 301))
 
 
-def elsewhere(env: WebhookEnvironment, count: int) -> list[ChannelId]:
+def in_other_slots(env: WebhookEnvironment, count: int) -> list[ChannelId]:
     """List channels in other slots than the group's."""
     found = (ChannelId(2, f"c{number}") for number in range(1_000))
     return [channel for channel in found if env.node.slot(channel.id) != env.node.slot(GROUP.id)][:count]
 
 
 async def test_a_refused_event_blocks_the_cursor_of_its_slot_only(make: Make) -> None:
-    env = await make(main := FakeBackEnd(indigestible), push_interval_ms=50).start(webhook_events=[NOTIFY])
-    others = elsewhere(env, 20)
+    env = await make(main := FakeBackEnd(refuse_seq_2), push_interval_ms=50).start(webhook_events=[NOTIFY])
+    others = in_other_slots(env, 20)
     for channel in (GROUP, *others, GROUP, GROUP):
         await env.send(channel)
     await until(lambda: len(main.items(NOTIFY)) == 21)
@@ -115,14 +110,13 @@ async def test_a_refused_event_blocks_the_cursor_of_its_slot_only(make: Make) ->
     main.recover()
     await env.until_delivered()
     assert main.seqs() == [1, 2, 3]
-    assert len(main.items(NOTIFY)) == 43, "nothing is told twice"
+    assert len(main.items(NOTIFY)) == 43, "no duplicates"
 
 
 async def test_refused_events_do_not_use_up_the_limit_on_requests(make: Make) -> None:
-    env = await make(main := FakeBackEnd(indigestible), push_interval_ms=20, requests_limit=1).start(
-        webhook_events=[NOTIFY]
-    )
-    (other,) = elsewhere(env, 1)
+    main = FakeBackEnd(refuse_seq_2)
+    env = await make(main, push_interval_ms=20, requests_limit=1).start(webhook_events=[NOTIFY])
+    (other,) = in_other_slots(env, 1)
     await env.send()
     await env.send()
     await until(lambda: main.seqs() == [1])
@@ -134,10 +128,9 @@ async def test_refused_events_do_not_use_up_the_limit_on_requests(make: Make) ->
 
 @pytest.mark.parametrize("limit", [1, 2, 5])
 async def test_at_the_limit_of_attempts_only_refused_events_are_dropped(make: Make, limit: int) -> None:
-    env = await make(main := FakeBackEnd(indigestible), push_interval_ms=50, retry_limit=limit).start(
-        webhook_events=[NOTIFY]
-    )
-    for channel in (GROUP, *elsewhere(env, 5), GROUP, GROUP):
+    main = FakeBackEnd(refuse_seq_2)
+    env = await make(main, push_interval_ms=50, retry_limit=limit).start(webhook_events=[NOTIFY])
+    for channel in (GROUP, *in_other_slots(env, 5), GROUP, GROUP):
         await env.send(channel)
     await env.until_delivered()
     assert main.seqs() == [1, 3]
@@ -146,8 +139,8 @@ async def test_at_the_limit_of_attempts_only_refused_events_are_dropped(make: Ma
 
 
 async def test_a_slot_that_moves_during_isolated_delivery_starts_again(make: Make) -> None:
-    env = await make(main := FakeBackEnd(indigestible), push_interval_ms=50).start(webhook_events=[NOTIFY])
-    others = elsewhere(env, 5)
+    env = await make(main := FakeBackEnd(refuse_seq_2), push_interval_ms=50).start(webhook_events=[NOTIFY])
+    others = in_other_slots(env, 5)
     for channel in (GROUP, GROUP, *others):
         await env.send(channel)
     await until(lambda: len(main.items(NOTIFY)) == 6)
@@ -165,7 +158,7 @@ async def test_a_slot_that_moves_during_isolated_delivery_starts_again(make: Mak
 async def test_an_event_at_fault_becomes_a_dead_letter(
     make: Make, event: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    env = await make(main := FakeBackEnd(without_type)).start(webhook_events=[event], format=2)
+    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[event], format=2)
     odd = ChannelId(2, "odd")
     await env.execute("odd", PutChannel(odd, None, ["a", "b"]))
     await env.send(odd)
@@ -173,7 +166,7 @@ async def test_an_event_at_fault_becomes_a_dead_letter(
     # Without deliveries of others, the back end might be at fault.
     await asyncio.sleep(0.2)
     assert env.waiting == 2 and not env.sender.totals.refused
-    await env.talk_on()
+    await env.send_until_delivered()
     assert env.sender.totals.refused == {event: 2}
     assert env.sender.dead_letter_counts()[event] == 2
     assert "message" in caplog.text and "in channel odd, type 2: HTTP 500" in caplog.text
@@ -200,17 +193,17 @@ async def test_only_the_event_that_crashes_the_back_end_becomes_a_dead_letter(
 
     def crashes_on_odd(event: str, data: Any) -> bool | Outcome:
         nonlocal crashes
-        if not without_type(event, data):
+        if not refuse_odd(event, data):
             crashes += 1
             main.crash()
         return True
 
-    main.takes = crashes_on_odd
+    main.accepts = crashes_on_odd
     for number, channel in enumerate(people):
         await env.send(channel)
         if number == 15:
             await env.send(ChannelId(1, person_id("a", "odd")))
-    await env.talk_on()
+    await env.send_until_delivered()
     assert env.sender.totals.refused == {event: 1}
     assert {item["channel_id"] for item in main.items(event)} == {"g", *(f"p{number}" for number in range(30))}
     # On a slow machine more attempts are needed, each after no other delivery.
@@ -218,7 +211,7 @@ async def test_only_the_event_that_crashes_the_back_end_becomes_a_dead_letter(
 
 
 async def test_refused_events_are_retried_until_all_nodes_are_upgraded(make: Make) -> None:
-    env = await make(main := FakeBackEnd(without_type)).start(webhook_events=[NOTIFY])
+    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[NOTIFY])
     await env.send(ChannelId(2, "odd"))
     for _ in range(20):
         await env.send()
@@ -232,12 +225,12 @@ async def test_refused_events_are_retried_until_all_nodes_are_upgraded(make: Mak
 
 async def test_after_an_outage_with_refusals_all_events_are_delivered_in_order(make: Make) -> None:
     env = await make(main := FakeBackEnd()).start(format=2)
-    channels = [GROUP, *elsewhere(env, 5)]
+    channels = [GROUP, *in_other_slots(env, 5)]
     for channel in channels[1:]:
         await env.execute(channel.id, PutChannel(channel, None, ["a", "b"]))
     for number in range(40):
         # Its database is down now and then, for longer than ten attempts take.
-        main.takes = lambda event, data, away=10 <= number < 30: not away
+        main.accepts = lambda event, data, away=10 <= number < 30: not away
         for channel in channels:
             await env.send(channel)
         await asyncio.sleep(0.01)
@@ -249,13 +242,13 @@ async def test_after_an_outage_with_refusals_all_events_are_delivered_in_order(m
 
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
 async def test_events_of_many_refused_chats_become_dead_letters_without_delaying_others(make: Make, event: str) -> None:
-    env = await make(main := FakeBackEnd(without_type)).start(webhook_events=[event], format=2)
+    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[event], format=2)
     for number in range(600):
         await env.send(ChannelId(1, person_id("a", f"odd{number}")))
         if number % 20 == 0:
             await env.send()
     await until(lambda: main.seqs(event=event) == list(range(1, 31)))
-    await env.talk_on()
+    await env.send_until_delivered()
     assert env.sender.dead_letter_counts()[event] == 600
     # They are sent once more while the back end still refuses them. No other event waits.
     kind = {NOTIFY: 1, OFFLINE_EVENT: 2}[event]
@@ -272,7 +265,7 @@ async def test_events_of_many_refused_chats_become_dead_letters_without_delaying
 
 
 async def test_a_chat_with_a_long_queue_delays_no_other_of_its_slot(make: Make) -> None:
-    env = await make(main := FakeBackEnd(without_type)).start(webhook_events=[OFFLINE_EVENT])
+    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[OFFLINE_EVENT])
     odd = next(c for n in range(100) if env.node.slot((c := ChannelId(2, f"odd{n}")).id) == env.node.slot("g"))
     await env.execute("g", PutChannel(odd, None, ["b"]))
     for _ in range(50):
@@ -286,9 +279,8 @@ async def test_a_refused_event_does_not_block_its_chat_for_ever(
     make: Make, event: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(delivery, "BLOCK_S", 0.1)
-    env = await make(main := FakeBackEnd(lambda event, data: "2" not in str(numbers(data)))).start(
-        webhook_events=[event], format=2
-    )
+    main = FakeBackEnd(lambda event, data: "2" not in str(numbers(data)))
+    env = await make(main).start(webhook_events=[event], format=2)
     for _ in range(9):
         await env.send()
     await env.until_delivered()

@@ -25,7 +25,7 @@ def receiver() -> AsyncIterator[WebhookReceiver]:  # type: ignore[misc]
 
 
 @pytest.fixture
-async def sent(receiver: WebhookReceiver) -> AsyncIterator[HttpTransport]:
+async def client(receiver: WebhookReceiver) -> AsyncIterator[HttpTransport]:
     made = HttpTransport(receiver.address, connections=4)
     yield made
     await made.close()
@@ -44,18 +44,18 @@ async def transport_to(
 
     backend = await asyncio.start_server(handle, "127.0.0.1", 0, ssl=tls)
     origin = "https://localhost" if tls else "http://127.0.0.1"
-    sent = HttpTransport(f"{origin}:{backend.sockets[0].getsockname()[1]}", connections=connections)
-    yield sent, backend
-    await sent.close()
+    client = HttpTransport(f"{origin}:{backend.sockets[0].getsockname()[1]}", connections=connections)
+    yield client, backend
+    await client.close()
     backend.close()
     # Early releases of Python 3.11 leave the connection of a failed handler open.
     for writer in writers:
         writer.close()
 
 
-async def failure_of(sent: HttpTransport, text: str | None = None, body: bytes = b"[]") -> Outcome:
+async def failure_of(client: HttpTransport, text: str | None = None, body: bytes = b"[]") -> Outcome:
     with pytest.raises(DeliveryFailed, match=text) as failure:
-        await sent.post("msg.notify", body, {})
+        await client.post("msg.notify", body, {})
     return failure.value.outcome
 
 
@@ -79,8 +79,8 @@ def test_the_event_is_the_last_parameter(address: str, url: str) -> None:
     assert event_url(address, "msg.notify") == url
 
 
-async def test_a_request_is_a_post_of_json(sent: HttpTransport, receiver: WebhookReceiver) -> None:
-    await sent.post("msg.notify", b'["x"]', {"X-Wukong-Id": "7"})
+async def test_a_request_is_a_post_of_json(client: HttpTransport, receiver: WebhookReceiver) -> None:
+    await client.post("msg.notify", b'["x"]', {"X-Wukong-Id": "7"})
     (request,) = receiver.requests
     assert (request.path, request.body) == ("/hook?event=msg.notify", b'["x"]')
     assert request.headers["content-type"] == "application/json"
@@ -88,38 +88,38 @@ async def test_a_request_is_a_post_of_json(sent: HttpTransport, receiver: Webhoo
 
 
 @pytest.mark.parametrize("status", [201, 204, 303, 400, 500])
-async def test_only_status_200_is_success(sent: HttpTransport, receiver: WebhookReceiver, status: int) -> None:
+async def test_only_status_200_is_success(client: HttpTransport, receiver: WebhookReceiver, status: int) -> None:
     # WuKongIM accepts only 200, too.
     receiver.answer = lambda request: status
-    await failure_of(sent, f"HTTP {status}")
+    await failure_of(client, f"HTTP {status}")
     assert receiver.tries == 1
 
 
 @pytest.mark.parametrize("status", [301, 302, 307, 308])
 async def test_a_redirect_repeats_the_request_at_the_new_path(
-    sent: HttpTransport, receiver: WebhookReceiver, status: int
+    client: HttpTransport, receiver: WebhookReceiver, status: int
 ) -> None:
     receiver.answer = lambda request: 200 if request.path.startswith("/new") else status
     receiver.location = "/new 路径?event=msg.notify"
-    await sent.post("msg.notify", b'["x"]', {"X-Wukong-Signature": "v1=7"})
+    await client.post("msg.notify", b'["x"]', {"X-Wukong-Signature": "v1=7"})
     (request,) = receiver.requests
     assert request.path == "/new%20%E8%B7%AF%E5%BE%84?event=msg.notify"
     assert (request.body, request.headers["x-wukong-signature"]) == (b'["x"]', "v1=7")
 
 
-async def test_redirects_to_another_host_are_not_followed(sent: HttpTransport, receiver: WebhookReceiver) -> None:
+async def test_redirects_to_another_host_are_not_followed(client: HttpTransport, receiver: WebhookReceiver) -> None:
     receiver.answer = lambda request: 307
     with webhook_receiver() as other:
         for location in (other.address, f"http://localhost:{receiver.port}/", "//other/", "http://[", ""):
             receiver.location = location
-            assert await failure_of(sent, "HTTP 307 to another host") is Outcome.REFUSED
+            assert await failure_of(client, "HTTP 307 to another host") is Outcome.REFUSED
         assert not other.tries
     assert receiver.tries == 5
 
 
-async def test_a_redirect_loop_is_a_failure(sent: HttpTransport, receiver: WebhookReceiver) -> None:
+async def test_a_redirect_loop_is_a_failure(client: HttpTransport, receiver: WebhookReceiver) -> None:
     receiver.answer, receiver.location = (lambda request: 308), "/again"
-    await failure_of(sent, "more than 5 redirects")
+    await failure_of(client, "more than 5 redirects")
     assert receiver.tries == 6
 
 
@@ -142,18 +142,18 @@ def test_a_redirect_may_upgrade_to_https_but_not_back(url: str, location: str, f
             transport.redirect_target(URL(url), 308, location)
 
 
-async def test_an_unreachable_back_end_is_a_failure(sent: HttpTransport, receiver: WebhookReceiver) -> None:
+async def test_an_unreachable_back_end_is_a_failure(client: HttpTransport, receiver: WebhookReceiver) -> None:
     receiver.close()
-    assert await failure_of(sent) is Outcome.UNREACHABLE
+    assert await failure_of(client) is Outcome.UNREACHABLE
 
 
 async def test_a_request_is_repeated_if_its_idle_connection_was_closed(
-    sent: HttpTransport, receiver: WebhookReceiver
+    client: HttpTransport, receiver: WebhookReceiver
 ) -> None:
-    await sent.post("msg.notify", b"[]", {})
+    await client.post("msg.notify", b"[]", {})
     receiver.close()
     receiver.open()
-    await sent.post("msg.notify", b"[]", {})
+    await client.post("msg.notify", b"[]", {})
     assert len(receiver.requests) == 2
 
 
@@ -167,33 +167,33 @@ async def test_a_missing_response_is_a_failure(receiver: WebhookReceiver, monkey
         return 200
 
     receiver.answer = late
-    sent = HttpTransport(receiver.address, connections=4)
-    assert await failure_of(sent, "no answer in time") is Outcome.UNANSWERED
+    client = HttpTransport(receiver.address, connections=4)
+    assert await failure_of(client, "no answer in time") is Outcome.UNANSWERED
     has_failed.set()
-    await sent.close()
+    await client.close()
 
 
-@pytest.mark.parametrize("stays_away", [True, False])
-async def test_a_crash_differs_from_an_unreachable_back_end(stays_away: bool) -> None:
+@pytest.mark.parametrize("stays_down", [True, False])
+async def test_a_crash_differs_from_an_unreachable_back_end(stays_down: bool) -> None:
     async def crash(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"[]")
-        if stays_away:
+        if stays_down:
             backend.close()
         writer.close()
 
-    async with transport_to(crash) as (sent, backend):
-        assert await failure_of(sent) is Outcome.CONNECTION_LOST
+    async with transport_to(crash) as (client, backend):
+        assert await failure_of(client) is Outcome.CONNECTION_LOST
 
 
 @pytest.mark.parametrize("resets", [False, True])
 async def test_a_back_end_may_close_the_connection_after_each_response(resets: bool) -> None:
     """uWSGI does so, and gunicorn after two seconds."""
     taken: list[bytes] = []
-    last_ones = 0
+    close_requests = 0
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        nonlocal last_ones
-        last_ones += b"onnection: close" in await reader.readuntil(b"\r\n\r\n")
+        nonlocal close_requests
+        close_requests += b"onnection: close" in await reader.readuntil(b"\r\n\r\n")
         taken.append(await reader.readexactly(3))
         writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
         await writer.drain()
@@ -202,39 +202,39 @@ async def test_a_back_end_may_close_the_connection_after_each_response(resets: b
             writer.transport.abort()
         writer.close()
 
-    async with transport_to(answer, connections=8) as (sent, _):
+    async with transport_to(answer, connections=8) as (client, _):
         for number in range(20):
-            await asyncio.gather(*(sent.post("msg.notify", b"%03d" % (number * 8 + each), {}) for each in range(8)))
+            await asyncio.gather(*(client.post("msg.notify", b"%03d" % (number * 8 + each), {}) for each in range(8)))
         assert sorted(taken) == [b"%03d" % number for number in range(160)]
-        assert last_ones <= 80, "connections are meant to be used again"
+        assert close_requests <= 80, "connections are meant to be used again"
 
 
 async def test_a_crashing_request_is_sent_only_twice() -> None:
     """Also if several idle connections are open."""
     crashed = 0
-    all_here = asyncio.Barrier(8)
+    all_connected = asyncio.Barrier(8)
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         nonlocal crashed
         is_first = True
         while (await reader.readuntil(b"\r\n\r\n")) and (body := await reader.readexactly(3)) != b"bad":
             if is_first:
-                await all_here.wait()
+                await all_connected.wait()
             is_first = False
             writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
         crashed += body == b"bad"
         writer.close()
 
-    async with transport_to(answer, connections=8) as (sent, _):
-        await asyncio.gather(*(sent.post("msg.notify", b"[1]", {}) for _ in range(8)))
-        assert (await failure_of(sent, body=b"bad"), crashed) == (Outcome.CONNECTION_LOST, 2)
+    async with transport_to(answer, connections=8) as (client, _):
+        await asyncio.gather(*(client.post("msg.notify", b"[1]", {}) for _ in range(8)))
+        assert (await failure_of(client, body=b"bad"), crashed) == (Outcome.CONNECTION_LOST, 2)
 
 
 async def test_an_untrusted_certificate_is_reported_with_the_reason(tmp_path: Path) -> None:
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(*write_certificate(tmp_path))
-    async with transport_to(lambda reader, writer: writer.close(), tls=tls) as (sent, _):
-        assert await failure_of(sent, "certificate is not trusted: self") is Outcome.UNREACHABLE
+    async with transport_to(lambda reader, writer: writer.close(), tls=tls) as (client, _):
+        assert await failure_of(client, "certificate is not trusted: self") is Outcome.UNREACHABLE
 
 
 async def test_an_endless_response_is_not_read_completely() -> None:
@@ -251,13 +251,10 @@ async def test_an_endless_response_is_not_read_completely() -> None:
             writer.transport.abort()
             gone.set()
 
-    server = await asyncio.start_server(answer, "127.0.0.1", 0)
-    sent = HttpTransport(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/", connections=1)
-    async with asyncio.timeout(60):
-        await sent.post("msg.notify", b"[]", {})
-        await sent.close()
+    async with transport_to(answer, connections=1) as (client, _), asyncio.timeout(60):
+        await client.post("msg.notify", b"[]", {})
+        await client.close()
         await gone.wait()
-    server.close()
 
 
 OK = b"HTTP/1.1 200 OK\r\n"
@@ -291,19 +288,19 @@ async def test_a_response_may_have_any_framing_and_arrive_in_pieces(
                 if not is_kept:
                     return
 
-    async with transport_to(answer) as (sent, _):
-        await sent.post("msg.notify", b"[]", {})
+    async with transport_to(answer) as (client, _):
+        await client.post("msg.notify", b"[]", {})
         if body is None:
             with pytest.raises(DeliveryFailed, match="no whole answer"):
-                await sent.request(b"[]", {}, follow_redirects=False)
+                await client.request(b"[]", {}, follow_redirects=False)
         else:
-            assert await sent.request(b"[]", {}, follow_redirects=False) == body
+            assert await client.request(b"[]", {}, follow_redirects=False) == body
     assert len(connections) == (1 if is_kept else 2)
     await asyncio.gather(*filter(None, connections))
 
 
 @pytest.mark.parametrize("stray", [OK + b"Content-Length: 0\r\n\r\n", b"HT"])
-async def test_what_arrives_on_an_idle_connection_is_no_response_to_the_next_request(stray: bytes) -> None:
+async def test_data_on_an_idle_connection_is_no_response_to_the_next_request(stray: bytes) -> None:
     writers: list[asyncio.StreamWriter] = []
     connections: list[asyncio.Task[Any] | None] = []
 
@@ -314,12 +311,12 @@ async def test_what_arrives_on_an_idle_connection_is_no_response_to_the_next_req
             while request := await reader.readuntil(b"]"):
                 writer.write(OK + b"Content-Length: 3\r\n\r\n" + request[-3:])
 
-    async with transport_to(answer) as (sent, _):
-        assert await sent.request(b"[1]", {}, follow_redirects=False) == b"[1]"
+    async with transport_to(answer) as (client, _):
+        assert await client.request(b"[1]", {}, follow_redirects=False) == b"[1]"
         writers[0].write(stray)
         for _turn in range(3):  # the client reads it
             await asyncio.sleep(0.001)
-        assert await sent.request(b"[2]", {}, follow_redirects=False) == b"[2]"
+        assert await client.request(b"[2]", {}, follow_redirects=False) == b"[2]"
     await asyncio.gather(*filter(None, connections))
 
 
@@ -346,8 +343,8 @@ async def test_a_large_request_fails_by_an_early_response_or_without_one(
             await reader.read()
         is_closed.set()
 
-    async with transport_to(answer) as (sent, _):
-        await failure_of(sent, text, body=bytes(16 << 20))
+    async with transport_to(answer) as (client, _):
+        await failure_of(client, text, body=bytes(16 << 20))
         may_read.set()
         await is_closed.wait()
 
@@ -365,21 +362,21 @@ async def test_a_request_to_an_ipv6_address_without_a_path_is_valid() -> None:
         host = f"[::1]:{server.sockets[0].getsockname()[1]}"
     except (OSError, IndexError):
         pytest.skip("this machine has no IPv6")
-    sent = HttpTransport(f"http://u:p@{host}", connections=1)
-    await sent.post("msg.notify", b"[]", {})
-    await sent.close()
+    client = HttpTransport(f"http://u:p@{host}", connections=1)
+    await client.post("msg.notify", b"[]", {})
+    await client.close()
     server.close()
     assert head.result().startswith(f"POST /?event=msg.notify HTTP/1.1\r\nHost: {host}\r\n".encode())
 
 
 async def test_credentials_in_the_url_may_have_any_characters(receiver: WebhookReceiver) -> None:
-    sent = HttpTransport(receiver.address.replace("//", "//张%20三:p%40ß@"), connections=1)
-    await sent.post("msg.notify", b"[]", {})
+    client = HttpTransport(receiver.address.replace("//", "//张%20三:p%40ß@"), connections=1)
+    await client.post("msg.notify", b"[]", {})
     assert b64decode(receiver.requests[0].headers["authorization"].removeprefix("Basic ")).decode() == "张 三:p@ß"
-    await sent.close()
+    await client.close()
 
 
 async def test_the_name_contains_no_path_and_no_credentials() -> None:
-    sent = HttpTransport("http://user:password@h:80/token?key=secret", connections=1)
-    assert sent.name == "http://h:80"
-    await sent.close()
+    client = HttpTransport("http://user:password@h:80/token?key=secret", connections=1)
+    assert client.name == "http://h:80"
+    await client.close()
