@@ -43,12 +43,12 @@ def with_bots(*uids: str, webhook_on: bool = False, log_format: int = 3) -> Slot
     return slot
 
 
-def asked(slot: Slot) -> list[str]:
-    """Of the effects since the last look."""
+def notified_bots(slot: Slot) -> list[str]:
+    """The bots that got a question since the last call."""
     return [effect.uid for effect in slot.effects() if isinstance(effect, QuestionAdded)]
 
 
-def told(slot: Slot) -> list[bytes]:
+def webhook_payloads(slot: Slot) -> list[bytes]:
     """Payloads queued for webhooks: msg.notify and msg.offline must agree."""
     found = [
         [each.message.payload for each in webhooks.pending_records(slot.state, kind, limit=9) if each.message]
@@ -61,11 +61,11 @@ def told(slot: Slot) -> list[bytes]:
 def test_every_bot_of_a_group_and_the_bot_of_a_person_chat_get_the_question() -> None:
     slot = with_bots("helper", "parrot")
     slot.do(Append(LUNCH, False, "alice", b"noon?"))
-    assert asked(slot) == ["helper", "parrot"] == bots_with_questions(slot.state)
+    assert notified_bots(slot) == ["helper", "parrot"] == bots_with_questions(slot.state)
     slot.do(Append(CHAT, False, "alice", b"hi"))
-    assert asked(slot) == ["helper"]
+    assert notified_bots(slot) == ["helper"]
     slot.do(Append(ChannelId(PERSON, person_id("alice", "bob")), False, "alice", b"hi"))
-    assert asked(slot) == []
+    assert notified_bots(slot) == []
 
 
 def test_questions_go_to_the_bots_that_are_members_at_the_messages_position() -> None:
@@ -93,7 +93,7 @@ def test_commands_system_messages_and_streamed_answers_are_no_questions() -> Non
     slot.do(Append(LUNCH, False, "alice", b"", "n", setting=SETTING_STREAM))
     slot.do(Append(ChannelId(AGENT, "alice@helper"), False, "alice", b"of an agent"))
     slot.do(Append(LUNCH, False, "helper", b"its own"))
-    assert asked(slot) == []
+    assert notified_bots(slot) == []
 
 
 def test_a_question_that_is_not_stored_keeps_its_payload() -> None:
@@ -106,24 +106,24 @@ def test_a_question_that_is_not_stored_keeps_its_payload() -> None:
 def test_a_conversation_between_bots_ends() -> None:
     slot = with_bots("helper", "parrot")
 
-    def talk(payload: bytes) -> int:
-        """How often they are asked after somebody has said this, if each answers everything at once."""
+    def count_questions(payload: bytes) -> int:
+        """Count the questions that follow a user's message if each bot answers at once."""
         slot.do(Append(LUNCH, False, "alice", payload))
         count = 0
-        while uids := asked(slot):
+        while uids := notified_bots(slot):
             for uid in uids:
                 ((number, _),) = list_questions(slot.state, uid, after_id=0, limit=1)
                 slot.do(AnswerQuestion(uid, number, b"so?", f"{uid} {number}"))
                 count += 1
         return count
 
-    assert talk(b"1") == 2 + MAX_CONSECUTIVE_BOT_MESSAGES
-    assert talk(b"2") == 2 + MAX_CONSECUTIVE_BOT_MESSAGES, "somebody else has written"
+    assert count_questions(b"1") == 2 + MAX_CONSECUTIVE_BOT_MESSAGES
+    assert count_questions(b"2") == 2 + MAX_CONSECUTIVE_BOT_MESSAGES, "a user's message resets the count"
     slot.do(Append(LUNCH, False, "helper", b"good morning"))
-    assert asked(slot) == []
+    assert notified_bots(slot) == []
     slot.now_ms += CONSECUTIVE_BOT_RESET_MS
     slot.do(Append(LUNCH, False, "helper", b"good morning"))
-    assert asked(slot) == ["parrot"]
+    assert notified_bots(slot) == ["parrot"]
 
 
 def test_a_repeated_answer_is_stored_once() -> None:
@@ -152,9 +152,9 @@ def test_webhooks_report_a_streamed_answer_when_it_is_complete() -> None:
     slot = with_bots("helper", webhook_on=True)
     number = slot.do(Append(LUNCH, False, "alice", b"noon?")).message_id
     slot.do(AnswerQuestion("helper", number, b"", "n", True))
-    assert told(slot) == [b"noon?"]
+    assert webhook_payloads(slot) == [b"noon?"]
     slot.do(AnswerQuestion("helper", number, b"yes, noon", "n"))
-    assert told(slot) == [b"noon?", b"yes, noon"]
+    assert webhook_payloads(slot) == [b"noon?", b"yes, noon"]
 
 
 def test_a_question_whose_answer_has_begun_is_not_discarded() -> None:
@@ -163,7 +163,7 @@ def test_a_question_whose_answer_has_begun_is_not_discarded() -> None:
     slot.do(AnswerQuestion("helper", first, b"", "n", True))
     assert slot.do(DiscardQuestions("helper", second)).message_seq == 1
     slot.do(AnswerQuestion("helper", first, b"yes", "n"))
-    assert told(slot) == [b"noon?", b"where?", b"yes"]
+    assert webhook_payloads(slot) == [b"noon?", b"where?", b"yes"]
 
 
 def test_an_answer_that_is_deleted_while_it_is_written_stays_deleted() -> None:
@@ -173,7 +173,7 @@ def test_an_answer_that_is_deleted_while_it_is_written_stays_deleted() -> None:
     slot.do(EraseMessages(LUNCH, False, "helper", [seq]))
     slot.do(AnswerQuestion("helper", number, b"yes, noon", "n"))
     assert slot.texts(LUNCH) == ["noon?", '{"type":0}'] and find_question(slot.state, "helper", number) is None
-    assert told(slot) == [b"noon?"]
+    assert webhook_payloads(slot) == [b"noon?"]
 
 
 def test_a_bot_that_was_removed_meanwhile_does_not_answer() -> None:

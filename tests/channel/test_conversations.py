@@ -111,6 +111,6 @@ def test_adding_a_member_whom_an_import_left_without_a_conversation_creates_it()
     slot.do(ImportMembers(GROUP, ["alice"]))
     slot.effects()
     slot.do(PutChannel(GROUP, None, ["alice"]))
-    assert slot.effects() == [], "nobody joined"
+    assert slot.effects() == [], "no user joined"
     slot.do(Append(GROUP, False, "bob", b"new", trusted=True))
     assert unread_counts(slot, GROUP, "alice") == [1]

@@ -54,9 +54,9 @@ def test_events_of_an_unstored_message_get_its_sender(version: int, uid: str) ->
 # -- reading stored lanes --
 
 
-def page(slot: Slot, **asked: Any) -> tuple[list[tuple[int, str]], bool]:
-    asked = {"after_seq": 0, "include_private": False, "limit": 200} | asked
-    views, more = stored_lanes(slot.state, PART, NO, **asked)
+def page(slot: Slot, **options: Any) -> tuple[list[tuple[int, str]], bool]:
+    options = {"after_seq": 0, "include_private": False, "limit": 200} | options
+    views, more = stored_lanes(slot.state, PART, NO, **options)
     return [(view.lane.seq, view.key) for view in views], more
 
 

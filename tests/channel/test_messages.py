@@ -60,7 +60,7 @@ def test_a_resent_message_is_recognised_if_a_hook_changed_its_payload_each_time(
     assert not first.duplicate
     again = changed("hi", "hi, checked at 2")
     assert (again.duplicate, again.message_id) == (True, first.message_id)
-    assert send(slot, "hi", "n1", flags=flags).duplicate, "nor does it count whether somebody changes it at all"
+    assert send(slot, "hi", "n1", flags=flags).duplicate, "nor does it count whether a hook changes it at all"
     assert not changed("ho", "hi, checked at 1").duplicate, "another message under the same number"
 
 

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from tests.channel.slot import Slot
-from tests.channel.test_retention import ALL, GROUP, PART, chat, fill, say
+from tests.channel.test_retention import ALL, GROUP, PART, append, chat, fill
 from wukong.backup.channel_backup import event_batches
 from wukong.channel.commands import (
     Append,
@@ -52,17 +52,17 @@ def test_deleted_messages_are_restored_with_all_their_rows(slot: Slot, upto: int
     # In any order, some of them twice.
     for some in (before[5:], before[:7], before):
         slot.do(RestoreMessages(GROUP, some))
-    assert slot.effects() == [], "nobody is told"
+    assert slot.effects() == [], "no client is notified"
     assert without_stream(slot) == was
     assert [chat(slot, uid) for uid in ("alice", "bob")] == chats
-    assert say(slot, "next").message_seq == 10
+    assert append(slot, "next").message_seq == 10
 
 
 def test_erased_messages_are_restored_and_newer_ones_stay(slot: Slot) -> None:
     fill(slot, 4)
     before = log(slot)
     slot.do(EraseMessages(GROUP, False, "alice", [1, 2, 3, 4]))
-    say(slot, "m5", "n1")
+    append(slot, "m5", "n1")
     assert slot.do(RestoreMessages(GROUP, before)).message_seq == 2
     assert [message.payload for message in log(slot)] == [b"m1", b"m2", b"m3", b"m4", b"m5"]
     found = message_by_client_number(slot.state, PART, "n1")
@@ -110,7 +110,7 @@ def as_restored(slot: Slot) -> RestoreEvents:
 
 
 def test_a_message_stream_is_restored_with_its_text(slot: Slot) -> None:
-    say(slot, "question", "n")
+    append(slot, "question", "n")
     for n in range(40):
         slot.do(delta(f"{n} "))
     slot.do(delta("beside", "thought"))
@@ -129,7 +129,7 @@ def test_a_message_stream_is_restored_with_its_text(slot: Slot) -> None:
 
 
 def test_present_events_are_not_replaced(slot: Slot) -> None:
-    say(slot, "question", "n")
+    append(slot, "question", "n")
     slot.do(delta("old"))
     events = as_restored(slot)
     slot.do(TrimMessages(GROUP, False, ALL))

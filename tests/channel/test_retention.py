@@ -34,14 +34,14 @@ def slot() -> Slot:
     return slot
 
 
-def say(slot: Slot, text: str, number: str = "", *, uid: str = "alice", **more: object) -> Reply:
+def append(slot: Slot, text: str, number: str = "", *, uid: str = "alice", **more: object) -> Reply:
     reply = slot.do(Append(GROUP, more.pop("is_cmd", False), uid, text.encode(), number, trusted=True, **more))  # type: ignore[arg-type]
     assert reply.reason == 1
     return reply
 
 
 def fill(slot: Slot, count: int) -> list[Reply]:
-    return [say(slot, f"m{n}", f"n{n}", uid=("bob", "alice")[n % 2]) for n in range(1, count + 1)]
+    return [append(slot, f"m{n}", f"n{n}", uid=("bob", "alice")[n % 2]) for n in range(1, count + 1)]
 
 
 def rows_with(slot: Slot, letters: bytes) -> list[bytes]:
@@ -73,7 +73,7 @@ def test_one_command_deletes_a_limited_number_of_rows_but_always_a_message(
     monkeypatch.setattr(retention, "ROWS_PER_COMMAND", 100)
     slot = Slot(format=version)
     for n in range(6):
-        say(slot, f"{n}", is_cmd=True, recipients=[f"u{at}" for at in range(named)])
+        append(slot, f"{n}", is_cmd=True, recipients=[f"u{at}" for at in range(named)])
     assert [slot.do(TrimMessages(GROUP, True, ALL)).message_seq for _ in done] == done
     assert rows_with(slot, b"er") == []
 
@@ -96,11 +96,11 @@ def test_readers_do_not_scan_deleted_messages(slot: Slot) -> None:
 
 
 def test_trimming_deletes_numbers_that_the_expiry_scan_has_passed(slot: Slot) -> None:
-    say(slot, "stored", "n")
-    say(slot, "passing", "n", flags=1)
+    append(slot, "stored", "n")
+    append(slot, "passing", "n", flags=1)
     slot.now_ms += 20 * 60_000
     for n in range(2):
-        say(slot, "another", f"x{n}", flags=1)
+        append(slot, "another", f"x{n}", flags=1)
     slot.do(TrimMessages(GROUP, False, 1))
     assert not [key for key in rows_with(slot, b"i") if key.endswith(b"\x00\x01nalice")]
 
@@ -109,7 +109,7 @@ def test_trimming_deletes_numbers_that_the_expiry_scan_has_passed(slot: Slot) ->
 
 
 def test_an_erased_message_loses_its_content_and_keeps_its_seq(slot: Slot) -> None:
-    reply = say(slot, "secret", "n", setting=0x88, topic="topic", expire=60, flags=2)
+    reply = append(slot, "secret", "n", setting=0x88, topic="topic", expire=60, flags=2)
     slot.do(PostEvent(GROUP, "n", "main", "e", "stream.delta", 2, "g", text="secret too"))
     assert slot.do(EraseMessages(GROUP, False, "alice", [1])).message_seq == 1
     found = stored_message(slot.state, PART, False, 1)

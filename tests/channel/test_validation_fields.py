@@ -1,6 +1,6 @@
 """Checks that every field of a command or row has a range, is drawn by random steps and is compared with the model.
 
-A failure tells what a new field still needs (docs/design/state.md, "Add a field"). Exceptions are listed below with
+A failure shows what a new field still needs (docs/design/state.md, "Add a field"). Exceptions are listed below with
 their reasons.
 """
 
@@ -147,8 +147,8 @@ def test_the_model_sees_every_field_of_a_channel_and_of_a_user_in_it() -> None:
     )
     # Random steps rarely let a member return who has unread messages from before they left.
     channel = ChannelId(4, "field")
-    join, say = PutChannel(channel, None, ["a"]), Append(channel, False, "b", b"hi", trusted=True)
-    for command in (join, say, RemoveMembers(channel, ["a"]), say, join, MarkConversation(channel, "a", MARK_UNREAD)):
+    join, send = PutChannel(channel, None, ["a"]), Append(channel, False, "b", b"hi", trusted=True)
+    for command in (join, send, RemoveMembers(channel, ["a"]), send, join, MarkConversation(channel, "a", MARK_UNREAD)):
         world.propose(1, command)
     comparison = Comparison(world.state, world.model, world.audience)
     comparison.everything(Random(1))

@@ -18,9 +18,9 @@ def session(clock: FakeClock, number: int, uid: str = "alice", device: str = "ph
     return make_session(number, uid, device_id=device, opened_ms=clock.now_ms())
 
 
-def told(visits: list[LoginRecord]) -> list[tuple[int, int, str]]:
+def summarize(records: list[LoginRecord]) -> list[tuple[int, int, str]]:
     """Shorten records to session, duration in ms, and reason of the end."""
-    return [(each.session, each.ended_ms - each.at_ms if each.ended_ms else 0, each.why) for each in visits]
+    return [(each.session, each.ended_ms - each.at_ms if each.ended_ms else 0, each.why) for each in records]
 
 
 async def test_sessions_and_refusals_are_found_by_user_and_time(tmp_path: Path) -> None:
@@ -34,9 +34,9 @@ async def test_sessions_and_refusals_are_found_by_user_and_time(tmp_path: Path) 
     record.record_refusal(session(clock, 3), "banned")
     clock.ms += 1_000
     record.record_login(session(clock, 4))
-    assert told(await record.find("alice", 0, EVER)) == [(1, 1_000, "idle"), (3, 0, "banned"), (4, 0, "")]
-    assert told(await record.find("alice", START_MS + 1_001, EVER)) == [(4, 0, "")]
-    assert told(await record.find("alice", START_MS + 500, START_MS + 999)) == [(1, 1_000, "idle")]
+    assert summarize(await record.find("alice", 0, EVER)) == [(1, 1_000, "idle"), (3, 0, "banned"), (4, 0, "")]
+    assert summarize(await record.find("alice", START_MS + 1_001, EVER)) == [(4, 0, "")]
+    assert summarize(await record.find("alice", START_MS + 500, START_MS + 999)) == [(1, 1_000, "idle")]
     (found, *_) = await record.find("alice", 0, EVER)
     assert (found.device_flag, found.device_id, found.address) == (1, "phone", "198.51.100.4")
     assert await record.find("ali", 0, EVER) == []
@@ -56,7 +56,7 @@ async def test_sessions_of_a_previous_process_end_with_it(tmp_path: Path) -> Non
     record.record_login(session(clock, 1))
     record.record_all_ended("fenced")
     record.record_login(session(clock, 2))
-    assert told(await record.find("alice", 0, EVER)) == [(1, 5_000, "node_ended"), (1, 0, "fenced"), (2, 0, "")]
+    assert summarize(await record.find("alice", 0, EVER)) == [(1, 5_000, "node_ended"), (1, 0, "fenced"), (2, 0, "")]
 
 
 async def test_the_oldest_files_over_the_limits_are_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ from wukong.dispatch.login_queue import LoginQueue
 
 
 class Logins:
-    """Logins that end when the test says so."""
+    """Logins that the test ends."""
 
     def __init__(self, limit_count: int) -> None:
         self.failed: list[tuple[int, str]] = []
@@ -20,7 +20,7 @@ class Logins:
         self.started: list[int] = []
         self.ended: list[int] = []
 
-    def ask(self, *numbers: int) -> None:
+    def enqueue(self, *numbers: int) -> None:
         for number in numbers:
             self.admission.add(number, partial(self._take, number, self.started))
 
@@ -45,7 +45,7 @@ class Logins:
 
 async def test_logins_beyond_the_limit_start_in_order_as_others_end() -> None:
     logins = Logins(2)
-    logins.ask(0, 1, 2, 3, 4)
+    logins.enqueue(0, 1, 2, 3, 4)
     await run_pending()
     assert (logins.started, logins.counts) == ([0, 1], (2, 3))
     logins.admission.cancel(2)
@@ -61,10 +61,10 @@ async def test_logins_beyond_the_limit_start_in_order_as_others_end() -> None:
 
 async def test_no_login_starts_while_the_queue_is_paused() -> None:
     logins = Logins(2)
-    logins.ask(0)
+    logins.enqueue(0)
     await run_pending()
     logins.admission.set_paused(True)
-    logins.ask(1, 2)
+    logins.enqueue(1, 2)
     await logins.end(0)
     assert (logins.started, logins.ended, logins.counts) == ([0], [0], (0, 2))
     logins.admission.set_paused(False)
@@ -98,7 +98,7 @@ async def test_an_exception_in_a_step_ends_only_that_login() -> None:
     async def waits() -> None:
         await asyncio.sleep(0)
 
-    logins.ask(0, 1, 2)
+    logins.enqueue(0, 1, 2)
     await run_pending()
     logins.admission.schedule_step(0, partial(int, "x"))
     logins.admission.schedule_step_after(1, breaks(), partial(logins.started.append, 10))
@@ -123,7 +123,7 @@ async def test_an_exception_in_on_error_blocks_no_other_login(caplog: pytest.Log
 
 async def test_no_step_runs_after_a_stop() -> None:
     logins = Logins(2)
-    logins.ask(0, 1, 2)
+    logins.enqueue(0, 1, 2)
     await run_pending()
     logins.admission.schedule_step_after(1, asyncio.sleep(60), partial(logins.started.append, 10))
     await logins.admission.stop()

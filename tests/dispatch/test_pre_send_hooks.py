@@ -22,12 +22,12 @@ from wukong.protocol.packets import Send
 class HookStack(SessionStack):
     """A node with members in GROUP, and a hook whose results the test chooses."""
 
-    def __init__(self, asker: FakeHookClient, *, refuses: bool = False) -> None:
-        self.chain = PreSendHooks(FakeClock())
-        super().__init__(hooks=self.chain)
-        self.asker = asker
-        self.entry = PreSendHook("a", asker, FakeClock(), refuses_on_failure=refuses)
-        self.chain.add(self.entry)
+    def __init__(self, hook_client: FakeHookClient, *, refuses: bool = False) -> None:
+        self.pipeline = PreSendHooks(FakeClock())
+        super().__init__(hooks=self.pipeline)
+        self.hook_client = hook_client
+        self.hook = PreSendHook("a", hook_client, FakeClock(), refuses_on_failure=refuses)
+        self.pipeline.add(self.hook)
         self.dropped: list[int] = []
         self.gateway.disconnect = self.dropped.append  # type: ignore[method-assign]
 
@@ -36,10 +36,9 @@ class HookStack(SessionStack):
         await self.execute(GROUP.id, PutChannel(GROUP, None, ["alice", "bob"]))
         return await self.log_in("alice")
 
-    def say(self, number: int, text: str, *, seq: int = 1, channel_type: int = 2) -> None:
-        self.sessions.send(
-            number, Send(0, 0, seq, text, GROUP.id, channel_type, payload=text.encode()), received_at=0.0
-        )
+    def send_text(self, number: int, text: str, *, seq: int = 1, channel_type: int = 2) -> None:
+        packet = Send(0, 0, seq, text, GROUP.id, channel_type, payload=text.encode())
+        self.sessions.send(number, packet, received_at=0.0)
 
     @property
     def stored(self) -> list[str]:
@@ -52,7 +51,7 @@ class HookStack(SessionStack):
 def held_until(answer: asyncio.Event) -> FakeHookClient:
     """A hook that accepts every message once the event is set."""
 
-    async def check(question: HookRequest) -> HookResult:
+    async def check(request: HookRequest) -> HookResult:
         await answer.wait()
         return STORE
 
@@ -60,16 +59,16 @@ def held_until(answer: asyncio.Event) -> FakeHookClient:
 
 
 async def test_messages_of_a_session_are_checked_concurrently_and_stored_in_order() -> None:
-    async def change_some(question: HookRequest) -> HookResult:
+    async def change_some(request: HookRequest) -> HookResult:
         await asyncio.sleep(random.random() / 50)
-        return HookResult(question.payload + b"!") if random.random() < 0.5 else STORE
+        return HookResult(request.payload + b"!") if random.random() < 0.5 else STORE
 
     stack = HookStack(FakeHookClient(change_some))
     number = await stack.begin()
     for n in range(100):
-        stack.say(number, str(n), seq=n)
+        stack.send_text(number, str(n), seq=n)
     await asyncio.sleep(0)
-    assert len(stack.asker.requests) == 100
+    assert len(stack.hook_client.requests) == 100
     await stack.until_answered(100)
     assert [int(text.strip("!")) for text in stack.stored] == list(range(100))
     assert [ack.client_seq for ack in stack.gateway.acks] == list(range(100))
@@ -77,27 +76,27 @@ async def test_messages_of_a_session_are_checked_concurrently_and_stored_in_orde
 
 async def test_an_unchecked_message_waits_for_earlier_ones() -> None:
     stack = HookStack(held_until(answer := asyncio.Event()))
-    stack.entry.channel_types = frozenset((2,))
+    stack.hook.channel_types = frozenset((2,))
     number = await stack.begin()
-    stack.say(number, "first", seq=1)
-    stack.say(number, "to bob", seq=2, channel_type=1)
+    stack.send_text(number, "first", seq=1)
+    stack.send_text(number, "to bob", seq=2, channel_type=1)
     await asyncio.sleep(0)
-    stack.chain.remove(stack.entry)
-    stack.say(number, "third", seq=3)
+    stack.pipeline.remove(stack.hook)
+    stack.send_text(number, "third", seq=3)
     await asyncio.sleep(0.01)
     assert stack.gateway.acks == []
     answer.set()
     await stack.until_answered(3)
     assert stack.stored == ["first", "third"]
     assert sorted(ack.client_seq for ack in stack.gateway.acks) == [1, 2, 3]
-    assert not stack.sessions.pre_send_queue.is_active, "and then nobody is asked any more"
+    assert not stack.sessions.pre_send_queue.is_active, "the queue is bypassed afterwards"
 
 
 async def test_a_refused_message_is_answered_with_the_reason_and_not_stored() -> None:
     stack = HookStack(FakeHookClient(HookResult(None, 13)))
     number = await stack.begin()
-    stack.say(number, "one", seq=1)
-    stack.say(number, "two", seq=2)
+    stack.send_text(number, "one", seq=1)
+    stack.send_text(number, "two", seq=2)
     await stack.until_answered(2)
     assert [(ack.client_seq, ack.reason_code, ack.message_seq) for ack in stack.gateway.acks] == [
         (1, 13, 0),
@@ -110,23 +109,23 @@ async def test_a_refused_message_is_answered_with_the_reason_and_not_stored() ->
 async def test_a_stored_message_is_not_checked_again() -> None:
     counts = iter(range(100))
 
-    async def date(question: HookRequest) -> HookResult:
-        return HookResult(question.payload + b" %d" % next(counts))
+    async def append_counter(request: HookRequest) -> HookResult:
+        return HookResult(request.payload + b" %d" % next(counts))
 
-    stack = HookStack(FakeHookClient(date))
+    stack = HookStack(FakeHookClient(append_counter))
     number = await stack.begin()
-    stack.say(number, "hi")
+    stack.send_text(number, "hi")
     await stack.until_answered(1)
-    stack.say(number, "hi")
+    stack.send_text(number, "hi")
     await stack.until_answered(2)
-    assert len(stack.asker.requests) == 1
+    assert len(stack.hook_client.requests) == 1
     first, second = stack.gateway.acks
     assert first.message_seq == second.message_seq == 1
 
-    stack.say(number, "ho")
-    stack.say(number, "ho")
+    stack.send_text(number, "ho")
+    stack.send_text(number, "ho")
     await stack.until_answered(4)
-    assert len(stack.asker.requests) == 3, "both came before one was stored"
+    assert len(stack.hook_client.requests) == 3, "both came before one was stored"
     assert stack.stored == ["hi 0", "ho 1"]
 
 
@@ -134,43 +133,41 @@ async def test_after_a_failed_check_later_messages_wait_until_it_is_sent_again()
     stack = HookStack(FakeHookClient(), refuses=True)
     number = await stack.begin()
 
-    async def not_for_two(question: HookRequest) -> HookResult:
-        return await fail(question) if question.payload == b"two" else STORE
+    async def not_for_two(request: HookRequest) -> HookResult:
+        return await fail(request) if request.payload == b"two" else STORE
 
-    stack.asker.result = not_for_two
+    stack.hook_client.result = not_for_two
     for seq, text in enumerate(("one", "two", "three")):
-        stack.say(number, text, seq=seq)
+        stack.send_text(number, text, seq=seq)
     await stack.until_answered(1)
-    async with asyncio.timeout(60):
-        while not stack.dropped:
-            await asyncio.sleep(0)
-    stack.say(number, "four")
+    await until(lambda: stack.dropped)
+    stack.send_text(number, "four")
     await asyncio.sleep(0.01)
     assert stack.dropped == [number]
     assert stack.stored == ["one"]
     stack.sessions.logout(number, CLIENT_CLOSED)
 
-    stack.asker.result = STORE
+    stack.hook_client.result = STORE
     again = await stack.log_in("alice")
     for seq, text in enumerate(("two", "three", "four")):
-        stack.say(again, text, seq=seq)
+        stack.send_text(again, text, seq=seq)
     await stack.until_answered(4)
     assert stack.stored == ["one", "two", "three", "four"]
 
 
 async def test_messages_of_many_users_are_stored_once_and_in_order_despite_failures() -> None:
-    async def moody(question: HookRequest) -> HookResult:
+    async def fail_sometimes(request: HookRequest) -> HookResult:
         await asyncio.sleep(random.random() / 100)
         if random.random() < 0.02:
-            return await fail(question)
-        return HookResult(question.payload + b" %d" % random.getrandbits(30)) if random.random() < 0.5 else STORE
+            return await fail(request)
+        return HookResult(request.payload + b" %d" % random.getrandbits(30)) if random.random() < 0.5 else STORE
 
-    stack = HookStack(FakeHookClient(moody), refuses=True)
+    stack = HookStack(FakeHookClient(fail_sometimes), refuses=True)
     await stack.begin()
     people = [f"u{n}" for n in range(20)]
     await stack.execute(GROUP.id, PutChannel(GROUP, None, people))
 
-    async def talk(uid: str) -> None:
+    async def send_all(uid: str) -> None:
         """Send messages like a client: after a disconnect, send unanswered ones again in order."""
         waiting = [f"{uid} {n}" for n in range(20)]
         while waiting:
@@ -186,19 +183,19 @@ async def test_messages_of_many_users_are_stored_once_and_in_order_despite_failu
             stack.sessions.logout(number, CLIENT_CLOSED)
 
     async with asyncio.timeout(60):
-        await asyncio.gather(*map(talk, people))
-    said = [" ".join(text.split()[:2]) for text in stack.stored]
-    assert sorted(said) == sorted(f"{uid} {n}" for uid in people for n in range(20))
+        await asyncio.gather(*map(send_all, people))
+    texts = [" ".join(text.split()[:2]) for text in stack.stored]
+    assert sorted(texts) == sorted(f"{uid} {n}" for uid in people for n in range(20))
     for uid in people:
-        own = [text for text in said if text.startswith(f"{uid} ")]
+        own = [text for text in texts if text.startswith(f"{uid} ")]
         assert own == [f"{uid} {n}" for n in range(20)]
-    assert stack.dropped, "nobody was cut off, so nothing was tried"
+    assert stack.dropped, "no client was disconnected, so the test checked no failure"
 
 
 async def test_a_message_is_stored_after_its_sender_has_disconnected() -> None:
     stack = HookStack(held_until(answer := asyncio.Event()))
     number = await stack.begin()
-    stack.say(number, "bye")
+    stack.send_text(number, "bye")
     await asyncio.sleep(0)
     stack.sessions.logout(number, CLIENT_CLOSED)
     answer.set()
@@ -212,13 +209,12 @@ async def test_over_the_limit_of_pending_messages_the_queue_is_full(monkeypatch:
     number = await stack.begin()
     for seq in range(3):
         assert not stack.sessions.congested
-        stack.say(number, str(seq), seq=seq)
+        stack.send_text(number, str(seq), seq=seq)
     assert stack.sessions.congested
     relieved = asyncio.Event()
     stack.sessions.call_when_uncongested(relieved.set)
     await asyncio.sleep(0)
     assert not relieved.is_set()
     answer.set()
-    async with asyncio.timeout(60):
-        await relieved.wait()
+    await until(relieved.is_set)
     assert not stack.sessions.congested

@@ -12,12 +12,12 @@ from wukong.protocol.packets import Send
 PER_SECOND = 200
 
 
-class World:
+class Environment:
     """A rate limiter, and clients that number their messages."""
 
     def __init__(self) -> None:
-        self.slowing = SendRateLimiter(SystemClock(), self._take)
-        self.slowing.set_limit(PER_SECOND)
+        self.limiter = SendRateLimiter(SystemClock(), self._take)
+        self.limiter.set_limit(PER_SECOND)
         self.passed: list[tuple[int, str, int]] = []
         self._came = asyncio.Event()
 
@@ -27,7 +27,7 @@ class World:
 
     def send(self, number: int, uid: str, seq: int) -> None:
         packet = Send(0, 0, seq, "", "g", 2)
-        if not self.slowing.delay_if_over_limit(number, uid, packet):
+        if not self.limiter.delay_if_over_limit(number, uid, packet):
             self._take(number, uid, packet)
 
     async def until(self, count: int) -> None:
@@ -44,12 +44,12 @@ def short_burst(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("idle_time")
 async def test_excess_messages_are_delayed_in_order_and_other_users_are_not_affected() -> None:
-    env, loop = World(), asyncio.get_running_loop()
+    env, loop = Environment(), asyncio.get_running_loop()
     began_s = loop.time()
     for seq in range(60):
         env.send(1 + seq % 2, "troll", seq)
     at_once = len(env.passed)
-    assert 10 <= at_once < 15 and env.slowing.delayed_count == 60 - at_once
+    assert 10 <= at_once < 15 and env.limiter.delayed_count == 60 - at_once
     env.send(3, "alice", 0)
     assert env.passed[-1] == (3, "alice", 0)
     await env.until(61)
@@ -58,20 +58,20 @@ async def test_excess_messages_are_delayed_in_order_and_other_users_are_not_affe
 
 
 async def test_delayed_messages_are_discarded_with_their_session_only() -> None:
-    env = World()
+    env = Environment()
     for seq in range(40):
         env.send(1 + seq % 2, "troll", seq)
     before = len(env.passed)
-    env.slowing.discard_session(1, "troll")
+    env.limiter.discard_session(1, "troll")
     left = [seq for seq in range(before, 40) if seq % 2]
     await env.until(before + len(left))
     assert [seq for _, _, seq in env.passed[before:]] == left
-    assert not env.slowing._queues
+    assert not env.limiter._queues
 
 
 async def test_removing_the_limit_forwards_all_delayed_messages() -> None:
-    env = World()
+    env = Environment()
     for seq in range(40):
         env.send(1, "troll", seq)
-    env.slowing.set_limit(0)
+    env.limiter.set_limit(0)
     assert [seq for _, _, seq in env.passed] == list(range(40))
