@@ -10,6 +10,7 @@ import uvloop
 from tests.gateway.fakes import FakeSessions
 from tests.support.connection import Connection
 from tests.support.ports import free_port
+from tests.support.waiting import until
 from wukong.clock import SystemClock
 from wukong.clock import cancel_and_wait as cancel_tasks
 from wukong.cluster.links.links import Links
@@ -31,13 +32,6 @@ def pytest_asyncio_loop_factories(
     config: pytest.Config, item: pytest.Item
 ) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
     return {"uvloop": uvloop.new_event_loop}
-
-
-async def wait_until(holds: Callable[[], object]) -> None:
-    """Poll until a condition is true."""
-    async with asyncio.timeout(60):
-        while not holds():
-            await asyncio.sleep(0.002)
 
 
 class Node:
@@ -64,7 +58,7 @@ class Node:
         await self.gateway.listen_tcp(HOST, 0)
         self.links.accept_front = self.fronts.accept
         self.port = await self.links.listen(HOST, port or free_port())
-        await wait_until(lambda: self.gateway.is_open)
+        await until(lambda: self.gateway.is_open)
 
     @property
     def seed(self) -> NodeAddress:
@@ -82,20 +76,20 @@ class RunningFront:
         self.ports: dict[str, int] = {}
 
     async def start(self) -> None:
-        for kind, door in (("tcp", TCP), ("ws", WEBSOCKET)):
-            self.ports[kind] = await self.front.bind(door, Address(HOST, 0))
+        for kind, listener in (("tcp", TCP), ("ws", WEBSOCKET)):
+            self.ports[kind] = await self.front.bind(listener, Address(HOST, 0))
         self.task = asyncio.create_task(self.front.run())
 
-    async def serves(self) -> None:
-        await wait_until(lambda: not self.front.problem and self.front.is_open)
+    async def until_serving(self) -> None:
+        await until(lambda: not self.front.problem and self.front.is_open)
 
     async def kill(self) -> None:
         """End the front like a killed process: without any message."""
         self.task.cancel()
-        home = self.front.node_link
-        assert home is not None and home.worker is not None
-        home.link.abort()
-        for endpoint in home.worker.gateway.timer_wheel.entries():
+        node_link = self.front.node_link
+        assert node_link is not None and node_link.worker is not None
+        node_link.link.abort()
+        for endpoint in node_link.worker.gateway.timer_wheel.entries():
             endpoint.abort()  # type: ignore[attr-defined]
 
     async def stop(self) -> None:
@@ -119,6 +113,11 @@ class Environment:
         front = RunningFront(number, seeds, secret)
         self.fronts.append(front)
         await front.start()
+        return front
+
+    async def serving_front(self, *seeds: NodeAddress, **options: Any) -> RunningFront:
+        front = await self.front(*seeds, **options)
+        await front.until_serving()
         return front
 
     async def connect(self, front: RunningFront, uid: str, kind: str = "tcp") -> Connection:

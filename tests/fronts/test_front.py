@@ -6,10 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.fronts.conftest import SECRET, Environment, wait_until
+from tests.fronts.conftest import SECRET, Environment
 from tests.gateway.fakes import group_view
 from tests.support.connection import Closed, Connection
 from tests.support.proxy import PASS, STALL, Flow, Way
+from tests.support.waiting import until
 from wukong.channel.ids import ChannelId
 from wukong.cluster.links.handshake import front_secret
 from wukong.cluster.links.links import Links
@@ -25,8 +26,6 @@ from wukong.protocol.edit_hints import ENABLE, ready_event
 from wukong.protocol.event_frame import SharedEvent
 from wukong.protocol.packets import Event, Recv, Recvack, Send, Sendack
 
-DISCONNECTED = (Closed, ConnectionError)
-
 
 def session_of(sessions: object, uid: str) -> int:
     return next(number for number, login in reversed(sessions.logins.items()) if login.uid == uid)  # type: ignore[attr-defined]
@@ -35,8 +34,7 @@ def session_of(sessions: object, uid: str) -> int:
 @pytest.mark.parametrize("secret", [SECRET, front_secret(SECRET.encode()).decode()])
 async def test_clients_of_a_front_exchange_messages(env: Environment, secret: str) -> None:
     node = await env.node(1)
-    front = await env.front(node.seed, secret=secret)
-    await front.serves()
+    front = await env.serving_front(node.seed, secret=secret)
     clients = [await env.connect(front, kind, kind) for kind in ("tcp", "ws")]
     numbers = [session_of(node.sessions, kind) for kind in ("tcp", "ws")]
     for client in clients:
@@ -52,7 +50,7 @@ async def test_clients_of_a_front_exchange_messages(env: Environment, secret: st
             assert (recv.message_seq, recv.payload) == (seq, b"to all")
             client.send_packet(Recvack(recv.flags, recv.message_id, seq))
     await node.sessions.until(lambda: len(node.sessions.confirmations) == 2)
-    await wait_until(lambda: node.gateway.totals == Totals(tracked=4, in_time=4))
+    await until(lambda: node.gateway.totals == Totals(tracked=4, in_time=4))
     (page,) = node.deliveries.pages()
     now_ms = int(node.gateway._monotonic() * 1000)
     marks = page.acknowledged.find(5001)
@@ -60,44 +58,36 @@ async def test_clients_of_a_front_exchange_messages(env: Environment, secret: st
     assert all(now_ms - 60_000 < mark.at_ms <= now_ms for mark in marks)
     infos = await node.gateway.session_infos(numbers)
     assert [info and (info.in_messages, info.out_messages) for info in infos] == [(1, 2)] * 2
-    assert front.front.node_link is not None and front.front.node_link.worker is not None
-    assert front.front.node_link.worker.gateway.options.idle_timeout_ms == 77_000, (
-        "the node's value overrides the front's"
-    )
+    link = front.front.node_link
+    assert link is not None and link.worker is not None
+    assert link.worker.gateway.options.idle_timeout_ms == 77_000, "the node's value overrides the front's"
 
 
-async def expect_disconnect(*clients: Connection) -> None:
-    for client in clients:
-        with pytest.raises(DISCONNECTED):
-            while True:
-                await client.packet()
+async def expect_disconnect(client: Connection) -> None:
+    with pytest.raises((Closed, ConnectionError)):
+        while True:
+            await client.packet()
 
 
 async def test_a_lost_front_only_disconnects_its_own_clients(env: Environment) -> None:
     node = await env.node(1)
-    one, two = await env.front(node.seed), await env.front(node.seed, number=901)
-    await one.serves()
-    await two.serves()
+    one, two = await env.serving_front(node.seed), await env.serving_front(node.seed, number=901)
     alice, bob = await env.connect(one, "alice"), await env.connect(two, "bob")
     first = session_of(node.sessions, "alice")
     await one.kill()
     await node.sessions.until(lambda: node.sessions.logouts == [(first, "alice")])
     alice.abort()
     await bob.ping()
-    three = await env.front(node.seed)
-    await three.serves()
+    three = await env.serving_front(node.seed)
     await env.connect(three, "alice")
     second = session_of(node.sessions, "alice")
-    assert second % SESSION_NUMBER_STEP == first % SESSION_NUMBER_STEP, (
-        "the new front reuses the range of session numbers"
-    )
+    assert second % SESSION_NUMBER_STEP == first % SESSION_NUMBER_STEP, "the new front reuses the range of numbers"
     assert second != first, "session numbers are never reused"
 
 
 async def test_a_front_reconnects_to_a_restarted_node_without_its_old_clients(env: Environment) -> None:
     node = await env.node(1)
-    front = await env.front(node.seed)
-    await front.serves()
+    front = await env.serving_front(node.seed)
     alice = await env.connect(front, "alice")
     await node.stop()
     await expect_disconnect(alice)
@@ -105,25 +95,24 @@ async def test_a_front_reconnects_to_a_restarted_node_without_its_old_clients(en
         await Connection.open("tcp", front.ports["tcp"])
     assert "cannot be reached" in front.front.problem or "ended" in front.front.problem
     again = await env.node(1, node.port)
-    await front.serves()
+    await front.until_serving()
     await env.connect(front, "alice")
     assert len(again.sessions.logins) == 1
 
 
 async def test_a_front_moves_to_the_next_node_when_its_own_closes_its_listeners(env: Environment) -> None:
     nodes = [await env.node(1), await env.node(2)]
-    front = await env.front(*[node.seed for node in nodes])
-    await front.serves()
+    front = await env.serving_front(*[node.seed for node in nodes])
     alice = await env.connect(front, "alice")
     assert [len(node.gateway.fronts) for node in nodes] == [1, 0]
     nodes[0].gateway.close_listeners()
     await expect_disconnect(alice)
     await nodes[0].sessions.until(lambda: bool(nodes[0].sessions.logouts))
-    await wait_until(lambda: nodes[1].gateway.fronts)
-    await front.serves()
+    await until(lambda: nodes[1].gateway.fronts)
+    await front.until_serving()
     await env.connect(front, "alice")
     nodes[1].gateway.close_listeners()
-    await wait_until(lambda: "accepts no clients now" in front.front.problem)
+    await until(lambda: "accepts no clients now" in front.front.problem)
 
 
 async def test_a_rolling_restart_does_not_gather_all_fronts_at_one_node(env: Environment) -> None:
@@ -135,10 +124,10 @@ async def test_a_rolling_restart_does_not_gather_all_fronts_at_one_node(env: Env
             front.node_link and front.node_link.link.node != number and front.node_link.is_serving for front in fronts
         )
 
-    await wait_until(lambda: all(node.gateway.fronts for node in nodes))
+    await until(lambda: all(node.gateway.fronts for node in nodes))
     for at, node in enumerate(nodes):
         await node.stop()
-        await wait_until(partial(have_moved, node.number))
+        await until(partial(have_moved, node.number))
         nodes[at] = await env.node(node.number, node.port)
     assert sorted(len(node.gateway.fronts) for node in nodes) == [0, 1, 2]
 
@@ -150,29 +139,29 @@ async def test_a_short_link_outage_is_harmless_and_a_long_one_disconnects_all_cl
     node = await env.node(1)
     flows = {(900, 1): Flow(), (1, 900): Flow()}
     proxy = Way(900, 1, node.port, flows)
+
+    def set_flows(mode: str) -> None:
+        for flow in flows.values():
+            flow.set(mode, 0.0)
+
     async with await asyncio.start_server(proxy.accept, "127.0.0.1", 0) as server:
         port = server.sockets[0].getsockname()[1]
-        front = await env.front(node.seed._replace(port=port))
-        await front.serves()
+        front = await env.serving_front(node.seed._replace(port=port))
         alice = await env.connect(front, "alice")
         number = session_of(node.sessions, "alice")
-        for flow in flows.values():
-            flow.set(STALL, 0.0)
+        set_flows(STALL)
         node.gateway.deliver(group_view(1), [number], None)
         alice.send_bytes(alice.message(1))
         await asyncio.sleep(1.0)
         assert not node.sessions.sends
-        for flow in flows.values():
-            flow.set(PASS, 0.0)
+        set_flows(PASS)
         assert {type(await alice.packet()) for _ in range(2)} == {Recv, Sendack}
-        for flow in flows.values():
-            flow.set(STALL, 0.0)
+        set_flows(STALL)
         node.gateway.deliver(group_view(2), [number], None)
         await expect_disconnect(alice)
         await node.sessions.until(lambda: bool(node.sessions.logouts))
-        for flow in flows.values():
-            flow.set(PASS, 0.0)
-        await front.serves()
+        set_flows(PASS)
+        await front.until_serving()
         alice = await env.connect(front, "alice")
         node.gateway.deliver(group_view(3), [session_of(node.sessions, "alice")], None)
         assert (await alice.recv()).message_seq == 3, "older messages are fetched, not pushed"
@@ -182,20 +171,19 @@ async def test_a_short_link_outage_is_harmless_and_a_long_one_disconnects_all_cl
 async def test_a_front_with_a_wrong_secret_is_refused_with_the_reason(env: Environment) -> None:
     node = await env.node(1)
     front = await env.front(node.seed, secret="another secret altogether")
-    await wait_until(lambda: "another cluster.secret" in front.front.problem)
+    await until(lambda: "another cluster.secret" in front.front.problem)
     assert not front.front.is_open
 
 
 async def test_a_front_is_disconnected_when_its_secret_is_removed(env: Environment) -> None:
     node = await env.node(1)
-    front = await env.front(node.seed)
-    await front.serves()
+    front = await env.serving_front(node.seed)
     alice = await env.connect(front, "alice")
     node.links.set_secrets(["a newer secret of the cluster", SECRET])
     await alice.ping()
     node.links.set_secrets(["a newer secret of the cluster"])
     await expect_disconnect(alice)
-    await wait_until(lambda: "another cluster.secret" in front.front.problem)
+    await until(lambda: "another cluster.secret" in front.front.problem)
 
 
 async def test_a_node_cannot_join_with_the_secret_of_fronts(env: Environment) -> None:
@@ -205,16 +193,14 @@ async def test_a_node_cannot_join_with_the_secret_of_fronts(env: Environment) ->
     )
     links = Links(node_id=2, secret=front_secret(SECRET.encode()).decode(), handler=handler)  # type: ignore[arg-type]
     links.set_peers({1: ("127.0.0.1", node.port)})
-    await wait_until(lambda: links.counters.refused_by_peer)
+    await until(lambda: links.counters.refused_by_peer)
     assert not node.links.counters.incoming_up
     await links.stop()
 
 
 async def test_a_front_can_only_act_for_its_own_sessions(env: Environment) -> None:
     node = await env.node(1)
-    one, two = await env.front(node.seed), await env.front(node.seed, number=901)
-    await one.serves()
-    await two.serves()
+    one, two = await env.serving_front(node.seed), await env.serving_front(node.seed, number=901)
     alice, mallory = await env.connect(one, "alice"), await env.connect(two, "mallory")
     assert two.front.node_link is not None and two.front.node_link._stream is not None
     number, send = session_of(node.sessions, "alice"), two.front.node_link._stream.send
@@ -233,9 +219,7 @@ async def test_the_slowest_front_is_disconnected_when_too_much_data_is_queued(
 ) -> None:
     monkeypatch.setattr(fronts, "QUEUED_LIMIT_BYTES", 2 * MIB)
     node = await env.node(1)
-    one, two = await env.front(node.seed), await env.front(node.seed, number=901)
-    await one.serves()
-    await two.serves()
+    one, two = await env.serving_front(node.seed), await env.serving_front(node.seed, number=901)
     alice, bob = await env.connect(one, "alice"), await env.connect(two, "bob")
     numbers = [session_of(node.sessions, uid) for uid in ("alice", "bob")]
     view = group_view(1)
@@ -258,8 +242,7 @@ async def test_a_request_for_hints_reaches_the_node_or_the_front_refuses_it_for_
     node.sessions.set_hints = lambda number, enabled: node.gateway.deliver_event(
         SharedEvent(ready_event(enabled=enabled)), [number]
     )
-    front = await env.front(node.seed)
-    await front.serves()
+    front = await env.serving_front(node.seed)
     client = await env.connect(front, "alice")
     client.send_packet(Event("", ENABLE, 0, b'{"enabled":true}'))
     assert await client.packet() == ready_event(enabled=node_has_hints)

@@ -21,13 +21,13 @@ class Left(msgspec.Struct, array_like=True, tag=3):
     why: str
 
 
-class LeftWithMore(msgspec.Struct, array_like=True, tag=3):
+class LeftWithOptionalField(msgspec.Struct, array_like=True, tag=3):
     session: int
     why: str
     at: float = 0.0
 
 
-class LeftThatMustSayMore(msgspec.Struct, array_like=True, tag=3):
+class LeftWithRequiredField(msgspec.Struct, array_like=True, tag=3):
     session: int
     why: str
     at: float
@@ -42,29 +42,29 @@ class Gone(msgspec.Struct, array_like=True, tag=4):
     session: int
 
 
-def form(kind: type) -> dict[str, object]:
+def schema(kind: type) -> dict[str, object]:
     """Schema of a struct, as if it were another version of `Left`."""
     (found,) = message_schemas(kind).values()
     return {"Left": found}
 
 
 @pytest.mark.parametrize(
-    ("other", "is_heard", "is_read"),
+    ("other", "we_decode", "they_decode"),
     [
         (Left, True, True),
-        (LeftWithMore, True, True),
-        (LeftThatMustSayMore, True, False),
+        (LeftWithOptionalField, True, True),
+        (LeftWithRequiredField, True, False),
         (LeftInAnotherOrder, False, False),
         (Gone, False, False),
     ],
 )
-def test_an_additional_field_is_compatible_if_it_has_a_default(other: type, is_heard: bool, is_read: bool) -> None:
-    """is_heard: this version can decode the other one's messages; is_read: the other way round."""
-    assert (not incompatible_messages(form(other), form(Left))) is is_heard
-    assert (not incompatible_messages(form(Left), form(other))) is is_read
-    if is_heard:
-        said = msgspec.msgpack.encode(other(*(1, "x", 2.0)[: len(other.__struct_fields__)]))
-        assert msgspec.msgpack.decode(said, type=Left) == Left(1, "x")
+def test_an_additional_field_is_compatible_if_it_has_a_default(other: type, we_decode: bool, they_decode: bool) -> None:
+    """we_decode: this version can decode the other one's messages; they_decode: the other way round."""
+    assert (not incompatible_messages(schema(other), schema(Left))) is we_decode
+    assert (not incompatible_messages(schema(Left), schema(other))) is they_decode
+    if we_decode:
+        encoded = msgspec.msgpack.encode(other(*(1, "x", 2.0)[: len(other.__struct_fields__)]))
+        assert msgspec.msgpack.decode(encoded, type=Left) == Left(1, "x")
 
 
 def test_a_version_is_compatible_with_itself_and_names_incompatible_messages() -> None:

@@ -46,10 +46,10 @@ class FakeSessions:
         self._answered = 0
         self.congestion_callbacks: list[Callable[[], None]] = []
 
-    async def until(self, holds: Callable[[], bool], timeout_s: float = 60.0) -> None:
+    async def until(self, condition: Callable[[], bool], timeout_s: float = 60.0) -> None:
         """Wait until a condition on the recorded calls is true."""
         async with asyncio.timeout(timeout_s):
-            while not holds():
+            while not condition():
                 self.changed.clear()
                 await self.changed.wait()
 
@@ -101,8 +101,8 @@ class FakeSessions:
 
     def end_congestion(self) -> None:
         self.congested = False
-        relief, self.congestion_callbacks = self.congestion_callbacks, []
-        for callback in relief:
+        callbacks, self.congestion_callbacks = self.congestion_callbacks, []
+        for callback in callbacks:
             callback()
 
 

@@ -2,12 +2,13 @@
 
 import asyncio
 import socket
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sized
 from itertools import pairwise
 
 import pytest
 
 from tests.gateway.conftest import Environment
+from tests.support.waiting import until
 from wukong.limits import KIB
 from wukong.protocol.codec import encode
 from wukong.protocol.crypto import ClientHandshake
@@ -26,9 +27,7 @@ def kind() -> str:
 async def sockets(env: Environment) -> AsyncIterator[list[socket.socket]]:
     """Open connections without a login. Whatever they do between two awaits reaches the gateway in one iteration."""
     sockets = [socket.create_connection(("127.0.0.1", env.ports["tcp"])) for _ in range(CLIENTS_COUNT)]
-    async with asyncio.timeout(60):
-        while env.gateway.unauthenticated_count < CLIENTS_COUNT:
-            await asyncio.sleep(0)
+    await until(lambda: env.gateway.unauthenticated_count >= CLIENTS_COUNT)
     yield sockets
     for client_socket in sockets:
         client_socket.close()
@@ -40,13 +39,13 @@ def log_in(sockets: list[socket.socket]) -> None:
         client_socket.sendall(encode(Connect(5, f"u{number}", "", "d", 0, 0, key), 5))
 
 
-async def logins_per_iteration(env: Environment, count: int) -> list[int]:
-    """Total number of login requests after each iteration of the event loop."""
+async def lengths_per_iteration(calls: Sized, count: int) -> list[int]:
+    """Return the number of recorded calls after each iteration of the event loop, until it reaches `count`."""
     seen = [0]
     async with asyncio.timeout(60):
         while seen[-1] < count:
             await asyncio.sleep(0)
-            seen.append(len(env.sessions.logins))
+            seen.append(len(calls))
     return seen
 
 
@@ -59,7 +58,7 @@ async def test_connected_clients_do_not_wait_for_hundreds_of_logins(
     answered_after = asyncio.ensure_future(alice.packet())
     answered_after.add_done_callback(lambda _: answered.append(len(env.sessions.logins)))
     answered: list[int] = []
-    seen = await logins_per_iteration(env, 1 + CLIENTS_COUNT)
+    seen = await lengths_per_iteration(env.sessions.logins, 1 + CLIENTS_COUNT)
     assert max(now - before for before, now in pairwise(seen[1:])) <= MAX_PER_ITERATION
     assert await answered_after == Pong()
     assert answered[0] < CLIENTS_COUNT
@@ -75,7 +74,7 @@ async def test_clients_that_disconnect_before_their_login_is_processed_cause_non
     log_in(sockets)
     for client_socket in sockets[CLIENTS_COUNT // 2 :]:
         client_socket.close()
-    await logins_per_iteration(env, CLIENTS_COUNT // 2)
+    await lengths_per_iteration(env.sessions.logins, CLIENTS_COUNT // 2)
     await env.gateway.work_queue.join()
     assert len(env.sessions.logins) == CLIENTS_COUNT // 2
 
@@ -84,14 +83,10 @@ async def test_hundreds_of_simultaneous_disconnects_are_processed_in_slices(
     env: Environment, sockets: list[socket.socket]
 ) -> None:
     log_in(sockets)
-    await logins_per_iteration(env, CLIENTS_COUNT)
+    await lengths_per_iteration(env.sessions.logins, CLIENTS_COUNT)
     for client_socket in sockets:
         client_socket.shutdown(socket.SHUT_WR)  # a close with the CONNACK unread would be a reset
-    seen = [0]
-    async with asyncio.timeout(60):
-        while seen[-1] < CLIENTS_COUNT:
-            await asyncio.sleep(0)
-            seen.append(len(env.sessions.logouts))
+    seen = await lengths_per_iteration(env.sessions.logouts, CLIENTS_COUNT)
     assert max(now - before for before, now in pairwise(seen)) <= MAX_PER_ITERATION
     assert {reason for _, reason in env.sessions.ends} == {"client_closed"}
 

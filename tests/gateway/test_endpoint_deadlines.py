@@ -4,15 +4,8 @@ import asyncio
 
 from tests.gateway.conftest import Environment, MakeEnvironment
 from tests.support.connection import Connection
+from tests.support.waiting import until
 from wukong.protocol.packets import Sendack
-
-
-async def open_socket(env: Environment) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connect without sending anything."""
-    streams = await asyncio.open_connection("127.0.0.1", env.ports[env.kind])
-    while env.gateway.connection_count == 0:
-        await asyncio.sleep(0)
-    return streams
 
 
 async def wait_for_ticks() -> None:
@@ -20,18 +13,19 @@ async def wait_for_ticks() -> None:
 
 
 async def test_a_silent_connection_is_closed_after_ten_seconds(env: Environment) -> None:
-    reader, writer = await open_socket(env)
+    reader, _ = await env.open_socket()
+    await until(lambda: env.gateway.connection_count)
     env.clock.advance(9.8)
     await wait_for_ticks()
     assert env.gateway.connection_count == 1
     env.clock.advance(0.3)
     assert await asyncio.wait_for(reader.read(), 60) == b""
     assert env.gateway.counters.timeouts == 1
-    writer.close()
 
 
 async def test_an_incomplete_connect_is_closed_after_ten_seconds(env: Environment) -> None:
-    reader, writer = await open_socket(env)
+    reader, writer = await env.open_socket()
+    await until(lambda: env.gateway.connection_count)
     writer.write(b"\x10" if env.kind == "tcp" else b"GET / HTTP")
     await wait_for_ticks()
     env.clock.advance(9.7)
@@ -43,7 +37,6 @@ async def test_an_incomplete_connect_is_closed_after_ten_seconds(env: Environmen
     env.clock.advance(0.4)
     assert await asyncio.wait_for(reader.read(), 60) == b""
     assert env.gateway.counters.timeouts == 1
-    writer.close()
 
 
 async def test_a_login_timeout_makes_the_client_reconnect(env: Environment) -> None:
@@ -136,8 +129,7 @@ async def test_a_closing_client_that_does_not_read_is_aborted_after_the_linger_t
     await wait_for_ticks()
     assert env.gateway.connection_count == 1
     env.clock.advance(2.1)
-    while env.gateway.connection_count:
-        await asyncio.sleep(0.001)
+    await until(lambda: not env.gateway.connection_count)
 
 
 async def test_many_clients_that_time_out_together_are_all_closed(env: Environment) -> None:

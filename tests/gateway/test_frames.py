@@ -82,7 +82,7 @@ BAD = [
     pytest.param(frame(b"\xc3", 0x01) + frame(b"x", 0x80), 1007, id="fragmented text that is not UTF-8"),
     pytest.param(frame(b"\x03", 0x88), 1002, id="close with half a code"),
     pytest.param(frame((999).to_bytes(2, "big"), 0x88), 1002, id="close code below 1000"),
-    pytest.param(frame((1005).to_bytes(2, "big"), 0x88), 1002, id="close code that may not travel"),
+    pytest.param(frame((1005).to_bytes(2, "big"), 0x88), 1002, id="reserved close code"),
     pytest.param(frame((1016).to_bytes(2, "big"), 0x88), 1002, id="close code without a meaning"),
     pytest.param(frame(b"\x03\xe8\xff", 0x88), 1007, id="close reason that is not UTF-8"),
 ]
@@ -92,8 +92,7 @@ BAD = [
 def test_bad_frames_give_a_close_code_after_the_valid_data_before_them(bad: bytes, code: int) -> None:
     data = frame(b"good") + frame(b"p", 0x89) + bad + frame(b"never seen")
     for sizes in ((), (1,), (7, 11)):
-        stream, replies, is_closed, fault = read(data, *sizes)
-        assert (stream, replies, is_closed, fault) == (b"good", b"\x8a\x01p", True, code)
+        assert read(data, *sizes) == (b"good", b"\x8a\x01p", True, code)
 
 
 @pytest.mark.parametrize(

@@ -44,18 +44,18 @@ async def test_stop_ends_pending_logins(env: Environment) -> None:
     assert env.sessions.logouts == [(1, "alice")]
 
 
-@pytest.mark.parametrize("turns", range(8))
-async def test_stop_closes_sockets_that_have_just_been_accepted(turns: int) -> None:
-    """turns: event loop iterations between the connect and the stop."""
+@pytest.mark.parametrize("iterations", range(8))
+async def test_stop_closes_sockets_that_have_just_been_accepted(iterations: int) -> None:
+    """iterations: of the event loop, between the connect and the stop."""
     env = Environment("tcp")
     await env.start()
     env.sessions.gate.clear()
-    with socket.create_server(("127.0.0.1", 0)) as door:
-        clients = [socket.create_connection(door.getsockname()) for _ in range(3)]
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        clients = [socket.create_connection(listener.getsockname()) for _ in range(3)]
         for client in clients:
             client.sendall(encode(connect_packet(), 5))
-            env.gateway.accept_socket(door.accept()[0], in_websocket=False, tls=None)
-    for _ in range(turns):
+            env.gateway.accept_socket(listener.accept()[0], in_websocket=False, tls=None)
+    for _ in range(iterations):
         await asyncio.sleep(0)
     begin = asyncio.get_running_loop().time()
     await env.gateway.stop(timeout_s=30)
@@ -69,10 +69,9 @@ async def test_stop_closes_sockets_that_have_just_been_accepted(turns: int) -> N
 async def test_sockets_over_the_limit_are_closed_when_accepted(make_env: MakeEnvironment) -> None:
     env = await make_env(connections_limit=2)
     first, second = await env.logged_in("a"), await env.logged_in("b")
-    reader, writer = await asyncio.open_connection("127.0.0.1", env.ports[env.kind])
+    reader, _ = await env.open_socket()
     with pytest.raises((ConnectionError, asyncio.IncompleteReadError)):
         await asyncio.wait_for(reader.readexactly(1), 60)
-    writer.close()
     assert env.gateway.counters.rejected == 1
     for client in (first, second):
         await client.ping()

@@ -13,14 +13,12 @@ from wukong.gateway.tcp import TcpWriter
 from wukong.gateway.websocket import WebSocket
 
 
-async def read_until_close(client: Connection) -> list[bytes]:
-    """Return all messages up to the close."""
-    got = []
-    with suppress(Closed):
-        while True:
-            got.append((await client.next_message())[1])
-    client.close()
-    return got
+async def read_until_close(*clients: Connection) -> None:
+    for client in clients:
+        with suppress(Closed):
+            while True:
+                await client.next_message()
+        client.close()
 
 
 async def test_disconnect_all_closes_clients_without_a_disconnect_packet(env: Environment) -> None:
@@ -57,8 +55,7 @@ async def test_many_sockets_are_closed_in_slices_and_logged_out_once(env: Enviro
     assert len(env.gateway.endpoints) == 0
     env.gateway.disconnect_all()
     newcomer = await env.logged_in("new")
-    for client in clients:
-        await read_until_close(client)
+    await read_until_close(*clients)
     await env.sessions.until(lambda: len(env.sessions.logouts) == 9)
     assert sorted(number for number, _ in env.sessions.logouts) == list(range(1, 10))
     assert env.gateway.counters.dropped == 9
@@ -77,9 +74,8 @@ async def test_fenced_clients_get_no_more_data(env: Environment, monkeypatch: py
     env.gateway.deliver(make_view(2), numbers)
     for number in numbers:
         env.gateway.end_session(number, reason=12, text="", close_after_ms=0)
-    for client in clients:
-        await read_until_close(client)
-    assert writes == {}, "what was queued before was written after"
+    await read_until_close(*clients)
+    assert writes == {}, "queued frames were written after the disconnect"
     assert env.gateway.counters.dropped == 12
 
 
@@ -87,10 +83,9 @@ async def test_fenced_clients_get_no_more_data(env: Environment, monkeypatch: py
 async def test_data_of_fenced_clients_is_ignored(env: Environment) -> None:
     clients = [await env.logged_in(f"u{index}") for index in range(12)]
     for client in clients:
-        client.send_bytes(client.message(1))  # is in the socket when they are let go
+        client.send_bytes(client.message(1))  # still unread when the gateway disconnects the client
     env.gateway.disconnect_all()
-    for client in clients:
-        await read_until_close(client)
+    await read_until_close(*clients)
     assert env.sessions.sends == []
     assert env.gateway.counters.dropped == 12
 
@@ -111,8 +106,7 @@ async def test_disconnecting_slows_down_while_the_log_is_congested(env: Environm
     clients = [await env.logged_in(f"u{index}") for index in range(6)]
     env.sessions.congested = True
     env.gateway.disconnect_all()
-    for client in clients:
-        await read_until_close(client)
+    await read_until_close(*clients)
     await env.sessions.until(lambda: len(env.sessions.logouts) == 6)
 
 
@@ -121,9 +115,9 @@ async def test_a_closing_socket_is_not_disconnected_again(
 ) -> None:
     env: Environment = await make_env(linger_ms=60_000)
     clients = [await env.logged_in(f"u{index}") for index in range(6)]
-    for carrier in (TcpWriter, WebSocket):
+    for writer_class in (TcpWriter, WebSocket):
         # As if the network were down: the close is neither received nor answered.
-        monkeypatch.setattr(carrier, "close", lambda self, code: False)
+        monkeypatch.setattr(writer_class, "close", lambda self, code: False)
     assert [env.gateway.disconnect_some(2) for _ in range(4)] == [2, 2, 2, 0]
     assert len(env.gateway.endpoints) == 0
     assert env.gateway.counters.dropped == 6
@@ -138,5 +132,4 @@ async def test_disconnect_some_waits_for_the_previous_call(env: Environment) -> 
     assert env.gateway.disconnect_some(7) == 0
     await env.sessions.until(lambda: len(env.sessions.logouts) == 7)
     assert env.gateway.disconnect_some(7) == 3
-    for client in clients:
-        await read_until_close(client)
+    await read_until_close(*clients)

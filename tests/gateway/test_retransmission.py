@@ -14,9 +14,9 @@ class Environment:
 
     def __init__(self, window_limit: int = 3) -> None:
         self.clock = FakeClock()
-        self.notes = AckBuffer(lambda: None)
+        self.acks = AckBuffer(lambda: None)
         self.began_ms = self.clock.ms
-        self.windows = Retransmission(RetryPolicy(60_000, 5, window_limit), self.clock, self.notes)
+        self.windows = Retransmission(RetryPolicy(60_000, 5, window_limit), self.clock, self.acks)
 
     def push(self, message_id: int, at_ms: int = 0, size: int = 0) -> None:
         shared = SharedRecv(message_id=message_id, message_seq=1, client_msg_no="", timestamp=0, payload=bytes(size))
@@ -85,7 +85,7 @@ def test_recvacks_and_retransmissions_are_recorded() -> None:
     for message_id in (77, 77, 78):
         env.windows.acknowledge(SESSION, message_id)
     deliveries = DeliveryHistory(MIB)
-    deliveries.record_acks(*env.notes.drain(), 0)
+    deliveries.record_acks(*env.acks.drain(), 0)
     (page,) = deliveries.pages()
     began_ms = int(env.clock.monotonic() * 1000) - 120_000
     assert page.repeated.find(77) == [(SESSION, began_ms + 60_000), (SESSION, began_ms + 120_000)]

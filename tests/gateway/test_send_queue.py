@@ -8,6 +8,7 @@ import pytest
 from tests.gateway.conftest import Environment, MakeEnvironment, log_in, watch_writes
 from tests.gateway.fakes import make_view
 from tests.support.connection import Closed
+from tests.support.waiting import until
 from wukong.constants import RED_DOT
 from wukong.dispatch.login import KICKED
 from wukong.protocol.codec import encode
@@ -36,7 +37,7 @@ async def test_a_single_message_is_written_immediately(env: Environment, monkeyp
     assert (await client.recv()).message_seq == 1
 
 
-async def test_the_first_sendack_of_a_turn_is_written_immediately(
+async def test_the_first_sendack_of_an_iteration_is_written_immediately(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await log_in(env)
@@ -86,12 +87,8 @@ async def test_frames_keep_their_order_whether_written_directly_or_queued(make_e
             env.gateway.sendack(1, Sendack(0, 1, 1, number, 1))
         if number % 7 == 0:
             await asyncio.sleep(0)
-    seqs = []
-    for _ in range(1000):
-        packet = await client.packet()
-        assert isinstance(packet, Recv | Sendack)
-        seqs.append(packet.message_seq)
-    assert seqs == list(range(1, 1001))
+    packets = [await client.packet() for _ in range(1000)]
+    assert [packet.message_seq for packet in packets if isinstance(packet, Recv | Sendack)] == list(range(1, 1001))
 
 
 async def test_a_fan_out_reaches_all_receivers(make_env: MakeEnvironment) -> None:
@@ -181,18 +178,16 @@ async def test_a_slow_reader_is_closed_and_others_lose_nothing(
     env = await make_env(outbound_limit_bytes=300_000)
     slow, fast = await log_in(env, "slow"), await log_in(env, "fast")
     slow.stop_reading()
-    got = 0
     for number in range(1, 2000):
         env.gateway.deliver(make_view(number, bytes(10_000)), [1, 2])
         assert (await fast.recv()).message_seq == number
-        got = number
         if env.gateway.counters.slow_closed:
             break
     assert env.gateway.counters.slow_closed == 1
     assert "of slow: the client does not read" in caplog.text
     await env.until_logged_out("slow")
-    env.gateway.deliver(make_view(got + 1), [1, 2])
-    assert (await fast.recv()).message_seq == got + 1
+    env.gateway.deliver(make_view(number + 1), [1, 2])
+    assert (await fast.recv()).message_seq == number + 1
     # Data in the socket's buffer still arrives, in order, and then the close.
     slow.resume_reading()
     seqs = []
@@ -200,7 +195,7 @@ async def test_a_slow_reader_is_closed_and_others_lose_nothing(
         while True:
             seqs.append((await slow.recv()).message_seq)
     assert seqs == list(range(1, len(seqs) + 1))
-    assert len(seqs) < got
+    assert len(seqs) < number
     assert closed.value.code == (1013 if env.kind == "ws" else None)
 
 
@@ -222,17 +217,14 @@ async def test_pongs_for_a_client_that_does_not_read_are_limited_too(make_env: M
     env = await make_env(outbound_limit_bytes=200_000, protocol={"encryption": False})
     client = await env.logged_in("slow")
     client.stop_reading()
-
-    async def fill() -> None:
-        number = 0
+    number = 0
+    async with asyncio.timeout(60):
         while not env.gateway.counters.slow_closed:
             number += 1
             client.send_bytes(encode(Ping(), 5) * 100)
             env.gateway.sendack(1, Sendack(0, 1, 1, number, 1))
             env.gateway.deliver(SharedEvent(Event("e", "t", 1, bytes(1000))), [1])
             await asyncio.sleep(0)
-
-    await asyncio.wait_for(fill(), 60)
     await env.until_logged_out("slow")
 
 
@@ -290,15 +282,13 @@ async def test_a_kicked_client_over_its_outbound_limit_is_closed_without_the_del
     endpoint = env.gateway.endpoints[1]
     # More than the kernel buffers for a client that does not read.
     endpoint._transport.write(bytes(20_000_000))
-    while not endpoint.send_queue.is_paused:
-        await asyncio.sleep(0)
+    await until(lambda: endpoint.send_queue.is_paused)
     env.gateway.deliver(make_view(1, bytes(100_000)), [1])
     env.gateway.end_session(1, reason=12, text="", close_after_ms=60_000)
     await env.sessions.until(lambda: env.sessions.ends == [(1, KICKED)])
     env.clock.advance(2.1)
     async with asyncio.timeout(10):
-        while env.gateway.connection_count:
-            await asyncio.sleep(0.001)
+        await until(lambda: not env.gateway.connection_count)
 
 
 async def test_a_kicked_client_may_close_first_even_if_reading_was_paused(make_env: MakeEnvironment) -> None:
@@ -307,8 +297,7 @@ async def test_a_kicked_client_may_close_first_even_if_reading_was_paused(make_e
     client = await env.logged_in()
     client.send_messages(11)
     async with asyncio.timeout(10):
-        while not env.gateway.counters.paused:
-            await asyncio.sleep(0)
+        await until(lambda: env.gateway.counters.paused)
     env.gateway.end_session(1, reason=12, text="", close_after_ms=60_000)
     client.close()
     await env.sessions.until(lambda: env.sessions.logouts == [(1, "alice")], timeout_s=10)
@@ -364,6 +353,7 @@ async def test_a_login_replaced_by_the_same_device_still_gets_its_connack(env: E
 async def test_disconnected_sessions_get_no_frame_so_that_clients_reconnect(env: Environment) -> None:
     client = await log_in(env)
     env.gateway.disconnect(1)
+    assert env.sessions.logouts == [], "a logout is never reported during a call of the core"
     env.gateway.disconnect(1)
     await client.expect_close(1013)
     await env.until_logged_out()
@@ -376,10 +366,3 @@ async def test_unknown_sessions_are_ignored(env: Environment) -> None:
     env.gateway.end_session(77, reason=12, text="", close_after_ms=0)
     env.gateway.disconnect(77)
     assert (await env.gateway.session_infos([77]))[0] is None
-
-
-async def test_logouts_are_never_reported_during_a_call_of_the_core(env: Environment) -> None:
-    await log_in(env)
-    env.gateway.disconnect(1)
-    assert env.sessions.logouts == []
-    await env.until_logged_out()

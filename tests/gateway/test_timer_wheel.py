@@ -8,7 +8,7 @@ from wukong.gateway.timer_wheel import TimerWheel
 
 
 class Timer:
-    """Due at `due`; `seen` is when it was acted on. `again`: what it says then."""
+    """A timer with the deadline `due`. seen: the times at which it fired. again: its next deadline after that."""
 
     def __init__(self, due: float, again: float | None = None) -> None:
         self.wheel_bucket = 0

@@ -35,7 +35,7 @@ PROXY: Peer = ("10.0.0.1", 5555)
         (("192.0.2.1", 1), {"x-forwarded-for": "203.0.113.7", "x-real-ip": "203.0.113.8"}, ("192.0.2.1", 1)),
     ],
 )
-def test_headers_are_believed_from_trusted_proxies_only(peer: Peer, headers: dict[str, str], client: Peer) -> None:
+def test_headers_are_accepted_from_trusted_proxies_only(peer: Peer, headers: dict[str, str], client: Peer) -> None:
     assert PROXIES.client_address(peer, headers) == client
 
 
@@ -92,10 +92,10 @@ async def test_headers_of_an_unlisted_load_balancer_are_ignored_and_logged(
         client = await env.open(before=header, cut=cut)
         await client.login(uid)
     assert [login.peer[0] for login in env.sessions.logins.values()] == ["127.0.0.1", "127.0.0.1"]
-    told = [record.getMessage() for record in caplog.records if "wukong.trustedProxies" in record.getMessage()]
+    lines = [record.getMessage() for record in caplog.records if "wukong.trustedProxies" in record.getMessage()]
     # Ignoring a header without an address is not logged.
-    assert len(told) == (header != PROXY_V2_LOCAL)
-    assert all("127.0.0.1" in line and "203.0.113.9" not in line for line in told)
+    assert len(lines) == (header != PROXY_V2_LOCAL)
+    assert all("127.0.0.1" in line and "203.0.113.9" not in line for line in lines)
 
 
 @pytest.mark.parametrize(
@@ -106,11 +106,8 @@ async def test_an_invalid_proxy_header_is_logged(
 ) -> None:
     env = await make_env(trusted=trusted)
     for _ in range(2):
-        reader, writer = await asyncio.open_connection("127.0.0.1", env.ports[env.kind])
-        writer.write(header)
-        while await asyncio.wait_for(reader.read(100), 60):
-            pass
-        writer.close()
+        reader, _ = await env.open_socket(header)
+        await asyncio.wait_for(reader.read(), 60)
     (line,) = [record.getMessage() for record in caplog.records if record.levelname == "WARNING"]
     assert "127.0.0.1" in line
     assert "PROXY header" in line
@@ -119,15 +116,12 @@ async def test_an_invalid_proxy_header_is_logged(
 @pytest.mark.parametrize("cut", [0, len(PROXY_V1), len(PROXY_V1) + 1])
 async def test_a_second_proxy_header_closes_the_connection(make_env: MakeEnvironment, cut: int) -> None:
     env = await make_env(trusted=["127.0.0.1"])
-    reader, writer = await asyncio.open_connection("127.0.0.1", env.ports[env.kind])
     data = PROXY_V1 + PROXY_V2
-    writer.write(data[:cut])
+    reader, writer = await env.open_socket(data[:cut])
     await asyncio.sleep(0.02)
     writer.write(data[cut:])
-    while await asyncio.wait_for(reader.read(100), 60):
-        pass
+    await asyncio.wait_for(reader.read(), 60)
     assert env.gateway.counters.protocol_errors == 1
-    writer.close()
 
 
 @pytest.mark.parametrize("kind", ["tcp"])

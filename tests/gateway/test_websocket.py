@@ -8,6 +8,7 @@ import pytest
 
 from tests.gateway.conftest import Environment
 from tests.support.connection import Closed, Connection, upgrade_request, websocket_frame
+from tests.support.waiting import until
 from wukong.protocol.codec import encode
 from wukong.protocol.packets import Connect, Ping, Pong
 
@@ -18,12 +19,6 @@ async def env() -> AsyncIterator[Environment]:
     await env.start(trusted=["127.0.0.1"], protocol={"encryption": False})
     yield env
     await env.stop()
-
-
-async def request_upgrade(env: Environment, request: bytes) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    reader, writer = await asyncio.open_connection("127.0.0.1", env.ports["ws"])
-    writer.write(request)
-    return reader, writer
 
 
 async def test_fragments_and_text_messages_form_one_stream(env: Environment) -> None:
@@ -40,30 +35,24 @@ async def test_fragments_and_text_messages_form_one_stream(env: Environment) -> 
 
 async def test_the_upgrade_and_the_connect_may_arrive_together(env: Environment) -> None:
     connect = encode(Connect(5, "alice", "", "d1"), 5)
-    reader, writer = await request_upgrade(
-        env, upgrade_request() + websocket_frame(connect) + websocket_frame(b"\x70")[:3]
-    )
+    reader, writer = await env.open_socket(upgrade_request() + websocket_frame(connect) + websocket_frame(b"\x70")[:3])
     await reader.readuntil(b"\r\n\r\n")
-    client = Connection("ws", reader, writer)
-    env.clients.append(client)
-    await client.packet()
+    await Connection("ws", reader, writer).packet()
 
 
 async def test_the_upgrade_may_arrive_byte_by_byte(env: Environment) -> None:
-    reader, writer = await asyncio.open_connection("127.0.0.1", env.ports["ws"])
+    reader, writer = await env.open_socket()
     for byte in upgrade_request():
         writer.write(bytes((byte,)))
         await asyncio.sleep(0)
     head = await reader.readuntil(b"\r\n\r\n")
     assert head.startswith(b"HTTP/1.1 101 ")
-    writer.close()
 
 
 async def test_a_plain_http_request_gets_a_hint_about_the_port(env: Environment) -> None:
-    reader, writer = await request_upgrade(env, b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+    reader, _ = await env.open_socket(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
     answer = await asyncio.wait_for(reader.read(), 60)
     assert answer.startswith(b"HTTP/1.1 426 ")
-    writer.close()
 
 
 async def test_json_in_a_binary_message_is_answered_in_text_messages(env: Environment) -> None:
@@ -131,11 +120,10 @@ async def test_a_clients_close_is_noticed_while_its_reading_is_paused(env: Envir
     env.sessions.congested = True
     client = await env.logged_in()
     client.send_messages(19)
-    while not env.gateway.counters.paused:
-        await asyncio.sleep(0)
+    await until(lambda: env.gateway.counters.paused)
     env.gateway.disconnect(1)
     await client.expect_close()
-    client.writer.write(websocket_frame((1013).to_bytes(2, "big"), 0x88))
+    client.send_close(1013)
     assert await asyncio.wait_for(client.reader.read(), 60) == b""
 
 

@@ -38,19 +38,18 @@ from wukong.pipe import Pipe
 from wukong.protocol.packets import Disconnect, Recvack, Sendack
 
 COUNT = 2
-STRANGERS = 5
+UNAUTHENTICATED_LIMIT = 5
 
 
 class Environment:
     def __init__(self, count: int, cert_file: Path, key_file: Path) -> None:
         config = Config(
-            wukong=WukongConfig(workers=count, unauthenticated_connections=STRANGERS),
+            wukong=WukongConfig(workers=count, unauthenticated_connections=UNAUTHENTICATED_LIMIT),
             wss_addr=Address("127.0.0.1", 0),
             wss_config=WssConfig(cert_file=str(cert_file), key_file=str(key_file)),
         )
         self.certificate = read_certificate(str(cert_file), str(key_file))
         self.sessions = FakeSessions()
-        self.ends = self.sessions.ends
         self.deliveries = DeliveryHistory(MIB)
         self.gateway = WorkerPool(config, clock=SystemClock(), deliveries=self.deliveries)
         self.sessions.gateway = self.gateway  # type: ignore[assignment]
@@ -65,9 +64,9 @@ class Environment:
             "wss": await self.gateway.listen_websocket("127.0.0.1", 0, certificate=self.certificate),
         }
 
-        await self.all_serve()
+        await self.until_all_serving()
 
-    async def all_serve(self) -> None:
+    async def until_all_serving(self) -> None:
         await until(lambda: all(each is not None and each.is_serving for each in self.gateway._workers))
 
     async def connect(self, uid: str, kind: str = "tcp") -> tuple[int, Connection]:
@@ -114,9 +113,7 @@ async def test_clients_of_every_listener_exchange_messages(env: Environment, cou
     gateway, sessions = env.gateway, env.sessions
     clients = [await env.connect(kind, kind) for kind in ("tcp", "ws", "wss")]
     numbers = [number for number, _ in clients]
-    assert len({number % SESSION_NUMBER_STEP for number in numbers}) == max(count, 1), (
-        "clients are spread over the workers"
-    )
+    assert len({number % SESSION_NUMBER_STEP for number in numbers}) == max(count, 1), "every worker has clients"
     for number, client in clients:
         assert sessions.logins[number].peer == client.writer.get_extra_info("sockname")
         client.send_bytes(client.message(7, b"hello"))
@@ -144,9 +141,9 @@ async def test_clients_of_every_listener_exchange_messages(env: Environment, cou
     assert sorted(mark.session for mark in page.acknowledged.find(5001)) == sorted(numbers)
     await until(lambda: gateway.counters.in_messages == 3 and gateway.connection_count == 3)
     assert gateway.counters.out_messages == 6
-    figures: dict[str, Any] = {figure.name: figure.read() for figure in gateway.metrics()}
-    assert figures["process_resident_memory_bytes"] > process.resident_bytes() + count * 10 * MIB - MIB
-    assert figures["process_cpu_seconds"] > gateway.worker_cpu_s
+    metrics: dict[str, Any] = {metric.name: metric.read() for metric in gateway.metrics()}
+    assert metrics["process_resident_memory_bytes"] > process.resident_bytes() + count * 10 * MIB - MIB
+    assert metrics["process_cpu_seconds"] > gateway.worker_cpu_s
     assert (gateway.worker_cpu_s > 0) is (count > 0)
     infos = await gateway.session_infos([*numbers, 1 + 99 * SESSION_NUMBER_STEP])
     assert [info and (info.in_messages, info.out_messages) for info in infos] == [(1, 2)] * 3 + [None]
@@ -157,7 +154,7 @@ async def test_clients_of_every_listener_exchange_messages(env: Environment, cou
         await clients[1][1].packet()
     assert closed.value.code == 1013
     await sessions.until(lambda: len(sessions.logouts) == 2)
-    assert {number for number, _ in env.ends} == set(numbers[:2])
+    assert {number for number, _ in env.sessions.ends} == set(numbers[:2])
 
 
 async def test_a_worker_that_dies_or_hangs_only_disconnects_its_own_clients(
@@ -171,11 +168,11 @@ async def test_a_worker_that_dies_or_hangs_only_disconnects_its_own_clients(
             await alice.packet()
         await env.sessions.until(lambda number=first: (number, "alice") in env.sessions.logouts)  # type: ignore[misc]
         await bob.ping()
-        await env.all_serve()
+        await env.until_all_serving()
         first, alice = await env.connect("alice")
-        assert first not in dict(env.ends), "session numbers are never reused"
+        assert first not in dict(env.sessions.ends), "session numbers are never reused"
     assert env.gateway.workers_ended == 2
-    assert dict(env.sessions.logouts).keys() == dict(env.ends).keys()
+    assert dict(env.sessions.logouts).keys() == dict(env.sessions.ends).keys()
     assert second not in dict(env.sessions.logouts)
 
 
@@ -193,7 +190,7 @@ async def test_broadcasts_while_a_worker_starts_do_no_harm(env: Environment, cap
             if gateway.workers_ended:
                 gateway.call_when_written(lambda: written.append(serving()))
             await asyncio.sleep(0)
-    assert written[0] == 1, "it only waits for workers that have started"
+    assert written[0] == 1, "the pool only waits for workers that have started"
     assert "could not be handled" not in capfd.readouterr().err
 
 
@@ -203,7 +200,7 @@ async def test_a_replaced_worker_gets_the_certificate(env: Environment, tmp_path
     for index in range(COUNT):
         os.kill(env.worker_of(index + 1), signal.SIGKILL)
     await until(lambda: env.gateway.workers_ended == COUNT)
-    await env.all_serve()
+    await env.until_all_serving()
     await env.connect("alice", "wss")
 
 
@@ -217,7 +214,7 @@ async def test_other_workers_serve_clients_while_one_cannot_start(
         assert (await env.connect(uid))[0] % SESSION_NUMBER_STEP == 2
     assert "set `wukong.workers: 0`" in caplog.text
     monkeypatch.undo()
-    await env.all_serve()
+    await env.until_all_serving()
     assert (await env.connect("carol"))[0] % SESSION_NUMBER_STEP == 1
 
 
@@ -226,7 +223,7 @@ async def test_an_in_process_worker_can_be_replaced(env: Environment) -> None:
     first, alice = await env.connect("alice")
     (worker,) = env.gateway._workers
     assert worker is not None
-    worker.set_ended("a test wants it")
+    worker.set_ended("ended by a test")
     with pytest.raises((Closed, ConnectionError)):
         await alice.packet()
     assert (await env.connect("alice"))[0] == first + SESSION_NUMBER_STEP
@@ -237,9 +234,8 @@ async def test_an_in_process_worker_can_be_replaced(env: Environment) -> None:
 async def test_the_limit_on_unauthenticated_connections_covers_all_workers(env: Environment) -> None:
     gateway = env.gateway
     await env.connect("alice")
-    strangers = [await Connection.open("tcp", env.ports["tcp"]) for _ in range(STRANGERS + 2)]
-    env.clients += strangers
-    await until(lambda: gateway.connection_count == 1 + STRANGERS)
+    env.clients += [await Connection.open("tcp", env.ports["tcp"]) for _ in range(UNAUTHENTICATED_LIMIT + 2)]
+    await until(lambda: gateway.connection_count == 1 + UNAUTHENTICATED_LIMIT)
     assert gateway.counters.rejected == 2
 
 
@@ -302,22 +298,19 @@ async def test_sends_wait_in_order_while_the_log_is_congested(env: Environment) 
 
 async def test_a_pipe_keeps_the_order_and_reports_when_it_is_full() -> None:
     got: list[int] = []
-    done = asyncio.Event()
-    turns: list[bool] = []
+    full_states: list[bool] = []
 
     def on_message(message: messages.Drop) -> None:
         if message.session == 1:
-            raise ValueError("one bad message costs itself")
+            raise ValueError("only this message is lost")
         got.append(message.session)
-        if message.session == 999:
-            done.set()
 
     def make_pipe() -> Pipe[messages.Drop]:
         return Pipe(
             messages.Drop,
             on_message,
             on_closed=lambda: None,
-            on_full_changed=lambda: turns.append(sender.is_full),
+            on_full_changed=lambda: full_states.append(sender.is_full),
             limit_bytes=100_000,
         )
 
@@ -327,17 +320,16 @@ async def test_a_pipe_keeps_the_order_and_reports_when_it_is_full() -> None:
     for number in range(1_000):
         sender.send(messages.Drop(number))
     await asyncio.get_running_loop().create_unix_connection(lambda: receiver, sock=theirs)
-    await asyncio.wait_for(done.wait(), 60)
+    await until(lambda: 999 in got)
     assert got == [0, *range(2, 1_000)]
     receiver._transport.pause_reading()  # type: ignore[union-attr]
-    while not turns:
+    while not full_states:
         for number in range(10_000):
             sender.send(messages.Drop(number))
         await asyncio.sleep(0)
     receiver._transport.resume_reading()  # type: ignore[union-attr]
-    while len(turns) < 2:
-        await asyncio.sleep(0)
-    assert turns == [True, False]
+    await until(lambda: len(full_states) >= 2)
+    assert full_states == [True, False]
     sender.abort()
     receiver.abort()
 
