@@ -22,17 +22,12 @@ def transport(request: pytest.FixtureRequest) -> str:
 QUICK = Backoff(base_s=0.001, cap_s=0.01)
 
 
-def place(server: SmallNode, transport: str) -> str:
+def address_of(server: SmallNode, transport: str) -> str:
     return server.tcp if transport == "tcp" else server.ws
 
 
 async def texts(client: Client, count: int) -> list[str]:
     return [(await anext(client)).payload.decode() for _ in range(count)]
-
-
-async def group(server: SmallNode, *members: str) -> str:
-    server.channel("g", GROUP).members.update(members)
-    return "g"
 
 
 async def publish(server: SmallNode, *texts: object) -> None:

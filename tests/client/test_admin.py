@@ -67,7 +67,7 @@ CHAT = Conversation(**CONVERSATION, recents=[])  # type: ignore[arg-type]
 ROUTE = Route("h:5100", "ws://h:5200")
 
 
-async def ask(answers: dict[str, tuple[int, Any]], call: Call, *, token: str | None = None) -> tuple[Any, Request]:
+async def call_api(answers: dict[str, tuple[int, Any]], call: Call, *, token: str | None = None) -> tuple[Any, Request]:
     """Call a method against a fake API. Returns its result and the last request."""
     async with SmallNode(answers) as api, AdminClient(api.url + "/", token) as admin:
         result = await call(admin)
@@ -101,17 +101,9 @@ CHANGES: list[tuple[str, Any, Call]] = [
         {**GROUP, "reset": 0, "subscribers": ["a"]},
         lambda admin: admin.add_subscribers("g", 2, ["a"]),
     ),
-    (
-        "/channel/subscriber_remove",
-        {**GROUP, "subscribers": ["a"]},
-        lambda admin: admin.remove_subscribers("g", 2, ["a"]),
-    ),
+    ("/channel/subscriber_remove", {**GROUP, "subscribers": ["a"]}, lambda a: a.remove_subscribers("g", 2, ["a"])),
     ("/channel/subscriber_remove_all", GROUP, lambda admin: admin.remove_all_subscribers("g", 2)),
-    (
-        "/tmpchannel/subscriber_set",
-        {"channel_id": "t", "uids": ["a"]},
-        lambda admin: admin.set_temp_subscribers("t", ["a"]),
-    ),
+    ("/tmpchannel/subscriber_set", {"channel_id": "t", "uids": ["a"]}, lambda a: a.set_temp_subscribers("t", ["a"])),
     ("/channel/blacklist_add", {**GROUP, "uids": ["a"]}, lambda admin: admin.add_blacklist("g", 2, ["a"])),
     ("/channel/blacklist_set", {**GROUP, "uids": []}, lambda admin: admin.set_blacklist("g", 2, [])),
     ("/channel/blacklist_remove", {**GROUP, "uids": ["a"]}, lambda admin: admin.remove_blacklist("g", 2, ["a"])),
@@ -141,12 +133,12 @@ CHANGES: list[tuple[str, Any, Call]] = [
 
 @pytest.mark.parametrize(("path", "body", "call"), CHANGES, ids=[row[0] for row in CHANGES])
 async def test_changes_post_the_expected_body(path: str, body: object, call: Call) -> None:
-    result, request = await ask({path: OK}, call)
+    result, request = await call_api({path: OK}, call)
     assert result is None
     assert (request.method, request.path, request.body) == ("POST", path, body)
 
 
-PLACE = {"tcp_addr": "h:5100", "ws_addr": "ws://h:5200", "wss_addr": ""}
+ADDRESSES = {"tcp_addr": "h:5100", "ws_addr": "ws://h:5200", "wss_addr": ""}
 SENT = {"data": {"client_msg_no": "n", "message_id": 5}, "status": 200}
 MEMBER = {"id": 6, "uid": "a", "created_at": "2026-04-22T10:00:00.1+08:00"}
 LAST = "GET /channel/last_message?channel_id=g&channel_type=2&login_uid="
@@ -155,8 +147,8 @@ MAX = "GET /channel/max_message_seq?channel_id=b&channel_type=1&login_uid=a"
 # Expected request, response, the call, and its expected result.
 QUERIES: list[tuple[str, Any, Call, Any]] = [
     ("GET /health", {"status": "ok"}, lambda admin: admin.health(), None),
-    ("GET /route?uid=u&intranet=1", PLACE, lambda admin: admin.route("u", intranet=True), ROUTE),
-    ("POST /route/batch?intranet=0", [PLACE], lambda admin: admin.route_batch(["a"]), [ROUTE]),
+    ("GET /route?uid=u&intranet=1", ADDRESSES, lambda admin: admin.route("u", intranet=True), ROUTE),
+    ("POST /route/batch?intranet=0", [ADDRESSES], lambda admin: admin.route_batch(["a"]), [ROUTE]),
     ("POST /user/onlinestatus", [{"uid": "a", "device_flag": 1}], lambda a: a.online_status(["a"]), [Online("a", 1)]),
     ("GET /user/systemuids", None, lambda admin: admin.system_uids(), []),
     ("GET /channel/whitelist?channel_id=g&channel_type=2", [MEMBER], lambda admin: admin.allowlist("g"), ["a"]),
@@ -188,7 +180,7 @@ QUERIES: list[tuple[str, Any, Call, Any]] = [
     ("expected_request", "answer", "call", "result"), QUERIES, ids=[f"{row[0]} {row[3]!s:.9}" for row in QUERIES]
 )
 async def test_queries_return_typed_values(expected_request: str, answer: object, call: Call, result: object) -> None:
-    returned, request = await ask({expected_request.partition(" ")[2].partition("?")[0]: (200, answer)}, call)
+    returned, request = await call_api({expected_request.partition(" ")[2].partition("?")[0]: (200, answer)}, call)
     assert returned == result
     query = "?" + "&".join(f"{name}={value}" for name, value in request.query.items()) if request.query else ""
     assert f"{request.method} {request.path}{query}" == expected_request
@@ -219,7 +211,7 @@ async def test_forget_user_follows_the_cursor_and_keeps_the_pending_nodes_of_the
 
 async def test_subscribers_of_a_wukongim_server() -> None:
     answers = {"/cluster/channels/a/b@c/2/subscribers": (200, ["x"])}
-    found, request = await ask(answers, lambda admin: admin.subscribers("a/b@c"))
+    found, request = await call_api(answers, lambda admin: admin.subscribers("a/b@c"))
     assert found == ["x"]
     assert request.path == "/cluster/channels/a%2Fb@c/2/subscribers"
 
@@ -236,7 +228,7 @@ async def test_a_string_instead_of_a_list_is_refused() -> None:
 
 
 async def test_requests_contain_the_manager_token() -> None:
-    _, request = await ask({"/health": (200, {"status": "ok"})}, lambda admin: admin.health(), token="secret")
+    _, request = await call_api({"/health": (200, {"status": "ok"})}, lambda admin: admin.health(), token="secret")
     assert request.token == "secret"
 
 
@@ -283,7 +275,7 @@ async def test_a_refusal_has_the_status_of_the_response_and_of_its_body(
     path: str, http_status: int, body: Any, status: int, text: str
 ) -> None:
     with pytest.raises(ApiRefused, match=text) as caught:
-        await ask({path: (http_status, body)}, CALLS[path])
+        await call_api({path: (http_status, body)}, CALLS[path])
     assert (caught.value.path, caught.value.http_status, caught.value.status) == (path, http_status, status)
     assert "msg" not in body or caught.value.msg == body["msg"]
 
@@ -302,7 +294,7 @@ async def test_a_refusal_has_the_status_of_the_response_and_of_its_body(
 )
 async def test_a_server_error_or_an_invalid_response_raises_api_unavailable(path: str, answer: Any, text: str) -> None:
     with pytest.raises(ApiUnavailable, match=text):
-        await ask({path: answer}, CALLS[path])
+        await call_api({path: answer}, CALLS[path])
 
 
 async def test_refused_connection_names_the_address(unused_address: str) -> None:
@@ -339,7 +331,7 @@ def test_one_admin_client_in_several_event_loops() -> None:
         try:
             asyncio.run(admin.health())
             asyncio.run(in_two_threads())
-            assert not admin._sessions  # else aiohttp complains at the end
+            assert not admin._sessions  # otherwise aiohttp warns about unclosed sessions
             by_hand = asyncio.new_event_loop()
             by_hand.run_until_complete(admin.health())
             by_hand.close()

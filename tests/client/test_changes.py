@@ -56,10 +56,7 @@ class Chat:
         self.ann, self.ben, self.group = (f"{name}-{uuid4().hex[:8]}" for name in ("ann", "ben", "group"))
         self.may_reconnect = asyncio.Event()
 
-    async def create(self) -> None:
-        await self.admin.create_channel(self.group, subscribers=[self.ann, self.ben])
-
-    async def say(self, text: str) -> int:
+    async def send(self, text: str) -> int:
         return (await self.admin.send_message(self.group, GROUP, text, from_uid=self.ann)).message_id
 
     async def edit(self, message_id: int, text: str, **options: Any) -> int:
@@ -84,15 +81,21 @@ class Chat:
         await client.wait_for(State.SYNCED)
 
 
-@pytest.fixture
-async def chat(node: ServerProcess) -> AsyncIterator[Chat]:
+@contextlib.asynccontextmanager
+async def chat_on(node: ServerProcess) -> AsyncIterator[Chat]:
     async with AdminClient(node.http_url) as admin:
         chat = Chat(node, admin)
-        await chat.create()
+        await admin.create_channel(chat.group, subscribers=[chat.ann, chat.ben])
         yield chat
 
 
-async def take(client: Client, count: int = 1) -> list[tuple[str, int, bool]]:
+@pytest.fixture
+async def chat(node: ServerProcess) -> AsyncIterator[Chat]:
+    async with chat_on(node) as chat:
+        yield chat
+
+
+async def receive(client: Client, count: int = 1) -> list[tuple[str, int, bool]]:
     """Text, version and `is_change` of the client's next messages."""
     async with asyncio.timeout(30):
         messages = [await anext(client) for _ in range(count)]
@@ -106,7 +109,7 @@ async def test_history_feed_and_conversations_have_edits_and_recalls(chat: Chat)
     admin, where = chat.admin, (chat.ben, chat.group, GROUP)
     first = await admin.changes(*where)
     assert (first.messages, first.reset_required) == ([], True)
-    _, slip, noon = [await chat.say(text) for text in ("hello", "secret", "noon?")]
+    _, slip, noon = [await chat.send(text) for text in ("hello", "secret", "noon?")]
     edited = await admin.edit_message(chat.ann, chat.group, GROUP, noon, {"content": "one?"})
     recalled = await admin.recall_message(*where, slip)
     assert (edited.message_id, edited.message_seq, edited.version) == (noon, 3, 1)
@@ -132,7 +135,7 @@ async def test_history_feed_and_conversations_have_edits_and_recalls(chat: Chat)
 
 
 async def test_refusals_have_the_code_of_the_server(chat: Chat) -> None:
-    noon = await chat.say("noon?")
+    noon = await chat.send("noon?")
 
     async def code_of(message_id: int, **options: int) -> str:
         with pytest.raises(ApiRefused) as refusal:
@@ -155,13 +158,13 @@ def test_a_code_that_is_no_text_is_ignored() -> None:
 
 
 async def test_concurrent_edits_without_a_version_are_all_applied(chat: Chat) -> None:
-    noon = await chat.say("noon?")
+    noon = await chat.send("noon?")
     assert sorted(await asyncio.gather(*(chat.edit(noon, text) for text in "abcd"))) == [1, 2, 3, 4]
 
 
 async def test_an_edit_whose_responses_are_lost_is_applied_once(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admin_edits, "RETRY_DELAYS_S", (0, 0, 0))
-    noon, exchange, losses_left = await chat.say("noon?"), chat.admin.exchange, 3
+    noon, exchange, losses_left = await chat.send("noon?"), chat.admin.exchange, 3
 
     async def lose_responses(method: str, path: str, **request: Any) -> HttpResponse:
         nonlocal losses_left
@@ -184,10 +187,10 @@ async def test_an_edit_whose_responses_are_lost_is_applied_once(chat: Chat, monk
 async def test_a_client_without_changes_gets_neither_changes_nor_events(chat: Chat) -> None:
     events: list[Event] = []
     async with chat.connect(chat.ben, changes=None, on_event=events.append) as ben:
-        noon = await chat.say("noon?")
+        noon = await chat.send("noon?")
         await chat.edit(noon, "one?")
-        await chat.say("end")
-        assert (await take(ben, 2), events) == ([("noon?", 0, False), ("end", 0, False)], [])
+        await chat.send("end")
+        assert (await receive(ben, 2), events) == ([("noon?", 0, False), ("end", 0, False)], [])
         with pytest.raises(RuntimeError, match="changes="):
             await ben.recall(chat.group, GROUP, noon)
     with pytest.raises(ValueError, match="needs sync="):
@@ -198,8 +201,8 @@ async def test_both_users_of_a_new_chat_get_its_edits_and_recalls(chat: Chat) ->
     async with chat.connect(chat.ann) as ann, chat.connect(chat.ben) as ben:
         noon = (await ann.send(chat.ben, PERSON, "noon?")).message_id
         await ann.edit(chat.ben, PERSON, noon, "one?", expected_version=0)
-        assert await take(ben, 2) == [("noon?", 0, False), ("one?", 1, True)]
-        assert await take(ann) == [("one?", 1, True)]
+        assert await receive(ben, 2) == [("noon?", 0, False), ("one?", 1, True)]
+        assert await receive(ann) == [("one?", 1, True)]
         for change in (ben.recall(chat.ann, PERSON, noon), ben.edit(chat.ann, PERSON, noon, "mine")):
             with pytest.raises(ApiRefused) as refusal:
                 await change
@@ -212,62 +215,62 @@ async def test_both_users_of_a_new_chat_get_its_edits_and_recalls(chat: Chat) ->
 
 
 async def test_changes_while_offline_arrive_once_and_earlier_ones_never(chat: Chat) -> None:
-    old, noon = await chat.say("old"), await chat.say("noon?")
+    old, noon = await chat.send("old"), await chat.send("noon?")
     await chat.edit(old, "older")
     async with chat.connect(chat.ben) as ben:
         async with chat.offline(ben):
-            await chat.edit(await chat.say("tea?"), "coffee?")
+            await chat.edit(await chat.send("tea?"), "coffee?")
             await chat.edit(noon, "one?")
             await chat.edit(noon, "two?")
-        assert await take(ben, 2) == [("coffee?", 1, False), ("two?", 2, True)]
+        assert await receive(ben, 2) == [("coffee?", 1, False), ("two?", 2, True)]
         async with chat.offline(ben):
             pass
         await chat.edit(old, "end")
-        assert await take(ben) == [("end", 2, True)]
+        assert await receive(ben) == [("end", 2, True)]
         assert ben.positions[chat.group, GROUP] == 3
 
 
 async def test_more_changes_than_a_page_arrive(chat: Chat) -> None:
-    ids = await asyncio.gather(*(chat.say("noon?") for _ in range(120)))
+    ids = await asyncio.gather(*(chat.send("noon?") for _ in range(120)))
     async with chat.connect(chat.ben) as ben:
         async with chat.offline(ben):
             await asyncio.gather(*(chat.edit(each, str(each)) for each in ids))
-        assert sorted(await take(ben, len(ids))) == sorted((str(each), 1, True) for each in ids)
+        assert sorted(await receive(ben, len(ids))) == sorted((str(each), 1, True) for each in ids)
 
 
 async def test_the_next_hint_brings_the_change_of_a_lost_one(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> None:
-    noon, tea = await chat.say("noon?"), await chat.say("tea?")
+    noon, tea = await chat.send("noon?"), await chat.send("tea?")
     events: list[Event] = []
     async with chat.connect(chat.ben, on_event=events.append) as ben:
         await chat.edit(tea, "milk?")
-        await take(ben)
+        await receive(ben)
         with monkeypatch.context() as patch:
             patch.setattr(ChangeFollower, "handle_event", lambda *_: None)
             await chat.edit(noon, "one?")
             await until(lambda: any(event.id == f"{noon}.1" for event in events))
         await chat.edit(tea, "coffee?")
-        assert await take(ben, 2) == [("one?", 1, True), ("coffee?", 2, True)]
+        assert await receive(ben, 2) == [("one?", 1, True), ("coffee?", 2, True)]
 
 
-async def test_a_change_in_a_new_channel_arrives_although_its_message_was_not_taken(chat: Chat) -> None:
+async def test_a_change_in_a_new_channel_arrives_although_its_message_was_not_consumed(chat: Chat) -> None:
     async with chat.connect(chat.ben) as ben:
         await ben.wait_for(State.SYNCED)
-        noon = await chat.say("noon?")
+        noon = await chat.send("noon?")
         await until(lambda: (chat.group, GROUP) in ben.positions)
         async with chat.offline(ben):
             await chat.edit(noon, "one?")
         await until(lambda: ben._received.channels[chat.group, GROUP, False].change_cursor)
-        assert await take(ben, 2) == [("noon?", 0, False), ("one?", 1, True)]
+        assert await receive(ben, 2) == [("noon?", 0, False), ("one?", 1, True)]
 
 
 async def test_a_removed_member_gets_no_changes_of_later_messages(chat: Chat) -> None:
-    noon = await chat.say("noon?")
+    noon = await chat.send("noon?")
     async with chat.connect(chat.ben) as ben:
         async with chat.offline(ben):
             await chat.admin.remove_subscribers(chat.group, GROUP, [chat.ben])
-            await chat.edit(await chat.say("secret"), "more secret")
+            await chat.edit(await chat.send("secret"), "more secret")
             await chat.edit(noon, "one?")
-        assert await take(ben) == [("one?", 1, True)]
+        assert await receive(ben) == [("one?", 1, True)]
 
 
 async def test_a_hint_from_an_unlisted_channel_does_not_fetch_its_history(chat: Chat) -> None:
@@ -275,22 +278,22 @@ async def test_a_hint_from_an_unlisted_channel_does_not_fetch_its_history(chat: 
         async def channels(self) -> list[Any]:
             return []
 
-    noon = await chat.say("noon?")
+    noon = await chat.send("noon?")
     async with chat.connect(chat.ben, WithoutList(chat.admin, chat.ben)) as ben:
         await ben.wait_for(State.SYNCED)
         await ben.send(chat.ann, PERSON, "the server has read the request for hints")
         await chat.edit(noon, "one?")
-        assert await take(ben) == [("one?", 1, True)]
+        assert await receive(ben) == [("one?", 1, True)]
         async with chat.offline(ben):
             pass
-        await chat.say("end")
-        assert await take(ben) == [("end", 0, False)]
+        await chat.send("end")
+        assert await receive(ben) == [("end", 0, False)]
 
 
 async def test_changes_of_the_system_account_have_its_empty_channel_id(chat: Chat) -> None:
     async with chat.connect(chat.ben) as ben:
         news = await chat.admin.send_message(chat.ben, PERSON, "news")
-        assert await take(ben) == [("news", 0, False)]
+        assert await receive(ben) == [("news", 0, False)]
         await chat.admin.edit_message(chat.ben, "____system", PERSON, news.message_id, "better news")
         message = await anext(ben)
         assert (message.channel_id, message.text, message.is_change) == ("", "better news", True)
@@ -306,10 +309,10 @@ async def test_a_failing_provider_is_called_again(chat: Chat) -> None:
                 raise ConnectionResetError
             return await super().changes(channel_id, channel_type, cursor)
 
-    noon = await chat.say("noon?")
+    noon = await chat.send("noon?")
     async with chat.connect(chat.ben, Flaky(chat.admin, chat.ben)) as ben:
         await chat.edit(noon, "one?")
-        assert await take(ben) == [("one?", 1, True)]
+        assert await receive(ben) == [("one?", 1, True)]
 
 
 async def test_versions_are_used_again_after_a_restore(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -327,19 +330,17 @@ async def test_versions_are_used_again_after_a_restore(tmp_path: Path, caplog: p
 
     await asyncio.to_thread(node.start)
     try:
-        async with AdminClient(node.http_url) as admin:
-            chat = Chat(node, admin)
-            await chat.create()
-            noon = await chat.say("noon?")
+        async with chat_on(node) as chat:
+            noon = await chat.send("noon?")
             await asyncio.to_thread(wukong, "backup", tmp_path / "backups", "--api", node.http_url)
             async with chat.connect(chat.ben) as ben:
                 await chat.edit(noon, "lost")
-                assert await take(ben) == [("lost", 1, True)]
+                assert await receive(ben) == [("lost", 1, True)]
                 await asyncio.to_thread(restore)
                 chat.may_reconnect.set()
                 await until(lambda: f"restored: earlier messages of channel {chat.group}" in caplog.text)
                 await chat.edit(noon, "one?")
-                assert await take(ben) == [("one?", 1, True)]
+                assert await receive(ben) == [("one?", 1, True)]
     finally:
         node.kill()
 
@@ -357,15 +358,12 @@ async def test_a_client_with_changes_works_with_a_server_without_editing(release
     node.program = released
     await asyncio.to_thread(node.start)
     try:
-        async with AdminClient(node.http_url) as admin:
-            chat = Chat(node, admin)
-            await chat.create()
-            async with chat.connect(chat.ann) as ann, chat.connect(chat.ben) as ben:
-                sent = await ann.send(chat.group, GROUP, "noon?")
-                assert await take(ben) == [("noon?", 0, False)]
-                with pytest.raises(ApiRefused) as refusal:
-                    await ann.edit(chat.group, GROUP, sent.message_id, "one?")
-                assert (refusal.value.http_status, refusal.value.code) == (404, "")
+        async with chat_on(node) as chat, chat.connect(chat.ann) as ann, chat.connect(chat.ben) as ben:
+            sent = await ann.send(chat.group, GROUP, "noon?")
+            assert await receive(ben) == [("noon?", 0, False)]
+            with pytest.raises(ApiRefused) as refusal:
+                await ann.edit(chat.group, GROUP, sent.message_id, "one?")
+            assert (refusal.value.http_status, refusal.value.code) == (404, "")
     finally:
         node.kill()
 
@@ -384,9 +382,9 @@ def test_pickles_of_the_released_version_get_the_new_fields(released: Path) -> N
 # -- reactions, pins, read receipts and marks --
 
 
-async def test_reactions_are_in_the_history_and_those_taken_back_only_in_their_feed(chat: Chat) -> None:
+async def test_reactions_are_in_the_history_and_removed_ones_only_in_their_feed(chat: Chat) -> None:
     admin, ann, ben = chat.admin, (chat.ann, chat.group, GROUP), (chat.ben, chat.group, GROUP)
-    noon = await chat.say("noon?")
+    noon = await chat.send("noon?")
     for where, emoji in ((ann, "a"), (ben, "👍"), (ann, "")):
         await admin.react(*where, noon, emoji)
     [message] = (await admin.sync_messages(*ann)).messages
@@ -401,7 +399,7 @@ async def test_reactions_are_in_the_history_and_those_taken_back_only_in_their_f
 
 async def test_a_pinned_message_is_listed_and_does_not_look_edited(chat: Chat) -> None:
     admin, where = chat.admin, (chat.ben, chat.group, GROUP)
-    first, second = await chat.say("one"), await chat.say("two")
+    first, second = await chat.send("one"), await chat.send("two")
     for message_id in (second, first):
         await admin.pin_message(*where, message_id)
     assert [pin.message.text for pin in await admin.pins(*where)] == ["two", "one"]
@@ -417,7 +415,7 @@ async def test_read_counts_come_with_extras_and_readers_are_fetched_in_pages(
 ) -> None:
     admin, where = chat.admin, (chat.ben, chat.group, GROUP)
     await admin.add_subscribers(chat.group, GROUP, ["cat"])
-    first, _ = await chat.say("one"), await chat.say("two")
+    first, _ = await chat.send("one"), await chat.send("two")
     await admin.set_unread(*where, 1)
     await admin.clear_unread("cat", chat.group, GROUP)
     history = (await admin.sync_messages(*where, extras=True)).messages
@@ -430,17 +428,17 @@ async def test_read_counts_come_with_extras_and_readers_are_fetched_in_pages(
 
 async def test_conversations_have_the_newest_mention_and_the_unread_mark(chat: Chat) -> None:
     admin, where = chat.admin, (chat.ben, chat.group, GROUP)
-    await chat.say('{"mention": {"all": 1}}')
+    await chat.send('{"mention": {"all": 1}}')
     await admin.mark_unread(*where)
     found = [*await admin.conversations(chat.ben), *await admin.conversations(chat.ann)]
     assert [(each.mention_seq, each.marked_unread) for each in found] == [(1, True), (0, False)]
 
 
-async def test_a_client_with_on_hint_learns_of_reactions_pins_and_reads_also_after_a_reconnect(chat: Chat) -> None:
+async def test_a_client_with_on_hint_receives_reactions_pins_and_reads_also_after_a_reconnect(chat: Chat) -> None:
     admin, where = chat.admin, (chat.ben, chat.group, GROUP)
     hints: list[Hint] = []
     events: list[Event] = []
-    noon, _ = await chat.say("noon?"), await chat.say("or one?")
+    noon, _ = await chat.send("noon?"), await chat.send("or one?")
     async with chat.connect(chat.ann, changes=None, on_hint=hints.append, on_event=events.append) as client:
         await until(lambda: len(events) == 1)
         async with chat.offline(client):

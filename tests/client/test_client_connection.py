@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.client.conftest import QUICK, miss, place, publish, texts
+from tests.client.conftest import QUICK, address_of, miss, publish, texts
 from tests.support.small_node import GROUP, PERSON, Session, SmallNode
 from wukong.client import (
     Backoff,
@@ -30,7 +30,7 @@ from wukong.protocol.packets import Send
 
 async def test_reconnect_recovers_missed_messages(server: SmallNode, transport: str) -> None:
     sync = server.provider("b")
-    async with connect(place(server, transport), "b", sync=sync, backoff=QUICK) as b:
+    async with connect(address_of(server, transport), "b", sync=sync, backoff=QUICK) as b:
         await publish(server, 1)
         assert await texts(b, 1) == ["1"]
         session = await server.until_logged_in("b")
@@ -110,7 +110,7 @@ async def test_positions_include_only_received_messages(server: SmallNode) -> No
 
 async def test_unanswered_send_is_repeated_after_a_reconnect(server: SmallNode, transport: str) -> None:
     server.cut_before_sendack = 1
-    async with connect(place(server, transport), "a", backoff=QUICK, sync=server.provider("a")) as a:
+    async with connect(address_of(server, transport), "a", backoff=QUICK, sync=server.provider("a")) as a:
         sent = await a.send("g", GROUP, "x", client_msg_no="n")
         assert sent.message_seq == 1
         assert (await a.send("g", GROUP, "y")).message_seq == 2
@@ -216,7 +216,7 @@ async def test_client_pings_at_once_after_the_machine_was_suspended(
 
 @pytest.mark.usefixtures("idle_time")
 async def test_pings_keep_an_idle_connection(server: SmallNode, transport: str) -> None:
-    async with connect(place(server, transport), "a", ping_interval_s=0.1):
+    async with connect(address_of(server, transport), "a", ping_interval_s=0.1):
         await server.until(lambda: server.pings_count >= 6)
     assert len(server.connects) == 1
 
@@ -251,19 +251,19 @@ async def test_retry_first_repeats_the_first_attempt(server: SmallNode) -> None:
 
 @pytest.mark.parametrize("reason", [2, 19])
 async def test_refused_login_is_fatal(server: SmallNode, transport: str, reason: int) -> None:
-    async with connect(place(server, transport), "a", backoff=QUICK) as a:
+    async with connect(address_of(server, transport), "a", backoff=QUICK) as a:
         server.login_reason = reason
         (await server.until_logged_in("a")).cut()
         with pytest.raises(LoginRefused) as caught:
             await anext(a)
     assert caught.value.reason == reason
     with pytest.raises(LoginRefused):
-        await connect(place(server, transport), "a", retry_first=True)
+        await connect(address_of(server, transport), "a", retry_first=True)
     assert len(server.connects) == 3
 
 
 async def test_kick_is_fatal_and_raised_after_the_last_message(server: SmallNode, transport: str) -> None:
-    async with connect(place(server, transport), "a", backoff=QUICK) as a:
+    async with connect(address_of(server, transport), "a", backoff=QUICK) as a:
         session = await server.until_logged_in("a")
         server.on_send = lambda session, packet: None
         call = asyncio.create_task(a.send("g", GROUP, "x"))
@@ -281,7 +281,7 @@ async def test_kick_is_fatal_and_raised_after_the_last_message(server: SmallNode
             with pytest.raises(Kicked) as again:
                 await a.send("g", GROUP, "x")
             traces.add(len(again.traceback))
-        assert len(traces) == 1, "the error keeps what each caller had"
+        assert len(traces) == 1, "the traceback must not grow with each call"
         assert a.state is State.CLOSED
     assert len(server.connects) == 1
 
@@ -317,10 +317,10 @@ async def test_close_ends_the_iteration_and_waiting_sends(server: SmallNode) -> 
 
 
 async def test_connection_lost_during_close(server: SmallNode) -> None:
-    for turns in range(15):
-        async with connect(server.tcp, f"a{turns}", backoff=QUICK) as a:
+    for iterations in range(15):
+        async with connect(server.tcp, f"a{iterations}", backoff=QUICK) as a:
             (await server.until_logged_in(a.uid)).cut()
-            for _ in range(turns):
+            for _ in range(iterations):
                 await asyncio.sleep(0)
         assert a.state is State.CLOSED
 

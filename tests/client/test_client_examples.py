@@ -21,11 +21,10 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from tests.support.server import ServerProcess, free_ports
+from tests.support.server import ROOT, ServerProcess, free_ports
 from tests.support.webhooks import Request, webhook_receiver
 from wukong.client import AdminClient, Client, SendRefused, connect, text_payload
 
-ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 60
 # Settings of a server that other machines can reach.
 SETTINGS: dict[str, Any] = {"managerToken": "a-back-end-s-token", "tokenAuthOn": True}
@@ -57,6 +56,29 @@ def client_alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 
 def program(name: str, *options: str) -> list[str]:
     return [sys.executable, "-u", "-c", WITHOUT_THE_SERVERS_PACKAGE, f"examples/{name}.py", *options]
+
+
+@asynccontextmanager
+async def running(name: str, *options: str) -> AsyncIterator[asyncio.StreamReader]:
+    """Run an example in the background. Yields its output."""
+    process = await asyncio.create_subprocess_exec(*program(name, *options), cwd=ROOT, stdout=subprocess.PIPE)
+    try:
+        assert process.stdout is not None
+        yield process.stdout
+    finally:
+        process.terminate()
+        await process.communicate()
+
+
+@asynccontextmanager
+async def serving(directory: Path, settings: dict[str, Any]) -> AsyncIterator[str]:
+    """Run a server. Yields its address for clients."""
+    server = ServerProcess(directory, settings)
+    try:
+        await asyncio.to_thread(server.start)
+        yield f"127.0.0.1:{server.tcp_port}"
+    finally:
+        await asyncio.to_thread(server.stop)
 
 
 def addresses(node: ServerProcess) -> list[str]:
@@ -125,38 +147,26 @@ def test_picture_check_by_address_and_size(content: dict[str, object], is_refuse
 
 async def test_word_filter_changes_messages_before_they_are_stored(tmp_path: Path) -> None:
     (port,) = free_ports(1)
-    server = ServerProcess(
-        tmp_path, {"wukong": {"beforeSend": [{"url": f"http://127.0.0.1:{port}/", "onFailure": "refuse"}]}}
-    )
-    check = await asyncio.create_subprocess_exec(
-        *program("check", "--words", "darn", "--port", str(port)), cwd=ROOT, stdout=subprocess.PIPE
-    )
-    try:
-        assert check.stdout is not None
-        await check.stdout.readline()
-        await asyncio.to_thread(server.start)
-        at = f"127.0.0.1:{server.tcp_port}"
-        async with connect(at, "alice") as alice, connect(at, "bob") as bob:
+    settings = {"wukong": {"beforeSend": [{"url": f"http://127.0.0.1:{port}/", "onFailure": "refuse"}]}}
+    async with running("check", "--words", "darn", "--port", str(port)) as output:
+        await output.readline()
+        async with serving(tmp_path, settings) as at, connect(at, "alice") as alice, connect(at, "bob") as bob:
             await alice.send("bob", 1, text_payload("Darn it"))
             assert json.loads((await anext(bob)).payload) == {"type": 1, "content": "**** it"}
             with pytest.raises(SendRefused):
                 await alice.send("bob", 1, {"type": 2, "url": "https://files.example.com/a.exe"})
-    finally:
-        check.terminate()
-        await check.wait()
-        await asyncio.to_thread(server.stop)
 
 
 async def test_push_notifications_are_retried(tmp_path: Path) -> None:
     devices = tmp_path / "devices.json"
     devices.write_text(json.dumps({"bob": {"apns": ["iphone", "sold"], "fcm": ["pixel"]}}))
     (port,) = free_ports(1)
-    server = ServerProcess(tmp_path / "server", {"webhook": {"httpAddr": f"http://127.0.0.1:{port}/"}})
+    settings = {"webhook": {"httpAddr": f"http://127.0.0.1:{port}/"}}
     with webhook_receiver() as phones:
         tries: list[str] = []
 
         def answer(request: Request) -> int:
-            """One token is of no use any more, and one service is out of order once."""
+            """One device token is invalid, and one service is unavailable once."""
             tries.append(request.path)
             if request.path.endswith("sold"):
                 return 400
@@ -165,18 +175,12 @@ async def test_push_notifications_are_retried(tmp_path: Path) -> None:
         phones.answer = answer
         urls = ["--apns", f"{phones.address}/3/device", "--fcm", f"{phones.address}/v1/projects/p/messages:send"]
         options = ["--devices", str(devices), "--port", str(port), *urls]
-        push = await asyncio.create_subprocess_exec(*program("push", *options), cwd=ROOT, stdout=subprocess.DEVNULL)
-        try:
-            await asyncio.to_thread(server.start)
-            async with connect(f"127.0.0.1:{server.tcp_port}", "alice") as alice:
+        async with running("push", *options), serving(tmp_path / "server", settings) as at:
+            async with connect(at, "alice") as alice:
                 sent = await alice.send("bob", 1, text_payload("noon?"))
             assert await asyncio.to_thread(phones.wait, lambda: len({each.path for each in phones.requests}) == 2)
-        finally:
-            push.terminate()
-            await push.wait()
-            await asyncio.to_thread(server.stop)
     by_path = {each.path: each for each in phones.requests}
-    # Only who was not told is told again.
+    # Only the failed notification is retried.
     assert sorted(tries.count(path) for path in set(tries)) == [1, 1, 2]
     apns, fcm = by_path["/hook/3/device/iphone"], by_path["/hook/v1/projects/p/messages:send"]
     chat = {"channel_id": "alice", "channel_type": "1"}
@@ -191,10 +195,10 @@ async def test_push_notifications_are_retried(tmp_path: Path) -> None:
 
 
 class Bot:
-    """The echo bot as a process that can be restarted. Its memory is a file."""
+    """The echo bot as a process that can be restarted. It stores its positions in a file."""
 
-    def __init__(self, node: ServerProcess, uid: str, memory: Path) -> None:
-        options = ["--uid", uid, "--positions", str(memory), *addresses(node)]
+    def __init__(self, node: ServerProcess, uid: str, positions: Path) -> None:
+        options = ["--uid", uid, "--positions", str(positions), *addresses(node)]
         self.process = subprocess.Popen(program("echo_bot", *options), cwd=ROOT, stdout=subprocess.PIPE, text=True)
         assert self.process.stdout is not None
         while "synced" not in self.process.stdout.readline():
@@ -206,7 +210,7 @@ class Bot:
         return self.process.returncode
 
 
-async def talk(client: Client, bot_uid: str, *texts: str) -> None:
+async def send_texts(client: Client, bot_uid: str, *texts: str) -> None:
     for text in texts:
         await client.send(bot_uid, 1, text_payload(text))
 
@@ -217,23 +221,23 @@ async def answers(client: Client, count: int) -> list[str]:
 
 
 async def test_bot_answers_once_across_restarts_and_crashes(node: ServerProcess, tmp_path: Path) -> None:
-    uid, memory = f"echo-{uuid4().hex[:8]}", tmp_path / "positions.json"
+    uid, positions = f"echo-{uuid4().hex[:8]}", tmp_path / "positions.json"
     async with AdminClient(node.http_url, SETTINGS["managerToken"]) as admin:
         token = await admin.new_token("ann")
     async with connect(f"127.0.0.1:{node.tcp_port}", "ann", token=token) as ann:
-        bot = await asyncio.to_thread(Bot, node, uid, memory)
-        await talk(ann, uid, "one", "two")
+        bot = await asyncio.to_thread(Bot, node, uid, positions)
+        await send_texts(ann, uid, "one", "two")
         assert await answers(ann, 2) == ["you said: one", "you said: two"]
         assert bot.end(signal.SIGTERM) == 0
         # Sent while the bot was not running.
-        await talk(ann, uid, "three", "four")
-        bot = await asyncio.to_thread(Bot, node, uid, memory)
+        await send_texts(ann, uid, "three", "four")
+        bot = await asyncio.to_thread(Bot, node, uid, positions)
         assert await answers(ann, 2) == ["you said: three", "you said: four"]
         bot.end(signal.SIGKILL)
-        await talk(ann, uid, "five")
-        bot = await asyncio.to_thread(Bot, node, uid, memory)
+        await send_texts(ann, uid, "five")
+        bot = await asyncio.to_thread(Bot, node, uid, positions)
         assert await answers(ann, 1) == ["you said: five"]
-        await talk(ann, uid, "six")
+        await send_texts(ann, uid, "six")
         assert await answers(ann, 1) == ["you said: six"]
         assert bot.end(signal.SIGTERM) == 0
 
@@ -254,23 +258,14 @@ async def ai_bot(
     (port,) = free_ports(1)
     async with TestServer(app) as model, AdminClient(node.http_url, SETTINGS["managerToken"]) as admin:
         options = ["--model", "tiny", "--url", str(model.make_url("/v1/")), "--key", "k", "--port", str(port)]
-        bot = await asyncio.create_subprocess_exec(
-            *program("ai_bot", *options, "--api", node.http_url, "--token", SETTINGS["managerToken"]),
-            cwd=ROOT,
-            stdout=subprocess.PIPE,
-        )
-        try:
-            assert bot.stdout is not None
-            assert await bot.stdout.readline() == f"ready: http://127.0.0.1:{port}/answer\n".encode()
+        async with running("ai_bot", *options, "--api", node.http_url, "--token", SETTINGS["managerToken"]) as output:
+            assert await output.readline() == f"ready: http://127.0.0.1:{port}/answer\n".encode()
             await admin.set_bot("helper", f"http://127.0.0.1:{port}/answer")
             yield admin
-        finally:
-            bot.terminate()
-            await bot.wait()
 
 
 async def stream_words(request: web.Request, *words: str) -> web.StreamResponse:
-    """As servers with OpenAI's interface stream."""
+    """Stream a response in the format of OpenAI's API."""
     response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
     await response.prepare(request)
     for word in words:
@@ -294,16 +289,13 @@ async def test_ai_bot_streams_answers_and_remembers_the_conversation(node: Serve
                 await admin.send_message(*channel, text_payload(f"question {number}"), from_uid="ann")
                 await until_written(admin, channel, 2 * number)
     assert {key for _, key in requests} == {"Bearer k"}
-    assert [each["content"] for each in requests[2][0]["messages"][1:]] == ["question 1", "answer 1", "question 2"]
-    assert [each["content"] for each in requests[3][0]["messages"][1:]] == [
-        "ann: question 1",
-        "answer 2",
-        "ann: question 2",
-    ]
+    direct, group = ([each["content"] for each in body["messages"][1:]] for body, _ in requests[2:4])
+    assert direct == ["question 1", "answer 1", "question 2"]
+    assert group == ["ann: question 1", "answer 2", "ann: question 2"]
 
 
 async def test_ai_bot_alternates_roles_and_survives_refusals(node: ServerProcess) -> None:
-    """As models with Mistral's template want it."""
+    """Models with Mistral's template require alternating roles."""
     has_asked_twice = asyncio.Event()
     refused: list[str] = []
 

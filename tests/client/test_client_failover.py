@@ -28,16 +28,16 @@ async def test_failover_to_another_node_misses_nothing(tmp_path: Path) -> None:
                 async with connect(admin.route, "ann") as watcher, connect(others, "ann", device_id="phone") as ann:
                     assert watcher.address == ben.address
 
-                    async def talk() -> None:
+                    async def send_all() -> None:
                         for number in range(MESSAGES_COUNT):
                             await ann.send("g", GROUP, str(number), timeout=4 * WITHIN_S)
                             if number == MESSAGES_COUNT // 3:
                                 killed.kill()
 
-                    talking = asyncio.create_task(talk())
+                    sending = asyncio.create_task(send_all())
                     async with asyncio.timeout(4 * WITHIN_S):
                         received = [(await anext(ben)).text for _ in range(MESSAGES_COUNT)]
-                    await talking
+                    await sending
                     async with asyncio.timeout(WITHIN_S):
                         await watcher.wait_for(State.SYNCED)
                 assert received == [str(number) for number in range(MESSAGES_COUNT)]
@@ -46,7 +46,7 @@ async def test_failover_to_another_node_misses_nothing(tmp_path: Path) -> None:
 
 
 async def test_one_reachable_address_is_enough(server: SmallNode, unused_address: str) -> None:
-    for _ in range(4):  # each begins anywhere
+    for _ in range(4):  # the client starts at a random address
         async with connect(f"{unused_address}, {server.tcp}", "a") as client:
             assert client.address == server.tcp
     async with AdminClient(["http://" + unused_address, server.url]) as admin:
@@ -61,14 +61,14 @@ async def test_error_names_all_unreachable_addresses(unused_address: str) -> Non
 
 
 async def test_address_function_is_called_before_each_attempt(server: SmallNode, unused_address: str) -> None:
-    answers = [server.tcp, unused_address]
+    addresses = [server.tcp, unused_address]
 
-    async def ask() -> str:
-        return answers.pop()
+    async def next_address() -> str:
+        return addresses.pop()
 
-    async with connect(ask, "a", retry_first=True) as client:
+    async with connect(next_address, "a", retry_first=True) as client:
         assert client.address == server.tcp
-    assert answers == []
+    assert addresses == []
 
 
 @pytest.mark.usefixtures("idle_time")

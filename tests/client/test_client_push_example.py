@@ -1,4 +1,4 @@
-"""examples/push.py beside services that answer as APNs and FCM do."""
+"""examples/push.py with fakes of APNs and FCM."""
 
 import base64
 import json
@@ -64,7 +64,7 @@ async def test_a_long_text_is_shortened_to_what_both_services_accept(services: S
 
 
 @pytest.mark.parametrize(
-    ("service", "status", "answer", "is_forgotten"),
+    ("service", "status", "answer", "is_removed"),
     [
         ("apns", 410, {"reason": "Unregistered"}, True),
         ("apns", 400, {"reason": "BadDeviceToken"}, False),
@@ -74,13 +74,13 @@ async def test_a_long_text_is_shortened_to_what_both_services_accept(services: S
         ("fcm", 400, {"error": {"status": "INVALID_ARGUMENT"}}, False),
     ],
 )
-async def test_only_a_device_that_the_service_calls_unregistered_is_forgotten(
-    services: Services, service: str, status: int, answer: dict[str, Any], is_forgotten: bool
+async def test_only_a_device_reported_as_unregistered_is_removed(
+    services: Services, service: str, status: int, answer: dict[str, Any], is_removed: bool
 ) -> None:
     services.responses["phone"] = status, answer
     devices = {"bob": {service: ["phone", "tablet"]}}
     assert await notify(services, devices) == 200
-    assert devices["bob"][service] == (["tablet"] if is_forgotten else ["phone", "tablet"])
+    assert devices["bob"][service] == (["tablet"] if is_removed else ["phone", "tablet"])
 
 
 async def test_an_access_token_that_was_renewed_is_used_at_once(

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.server import ServerProcess
+from tests.support.waiting import until
 from wukong.client import AdminClient, Backoff, ChannelType, Client, HttpSyncProvider, State, connect
 
 GROUP = ChannelType.GROUP
@@ -24,7 +25,7 @@ def node(tmp_path: Path) -> Iterator[ServerProcess]:
     assert process.complaints() == []
 
 
-def kill_and_come_back(node: ServerProcess) -> None:
+def crash_and_restart(node: ServerProcess) -> None:
     node.kill()
     node.run_with(node.directory / "wk.yaml")
     node.wait_ready()
@@ -46,16 +47,14 @@ async def test_messages_survive_server_crashes_once_and_in_order(node: ServerPro
             receiving = asyncio.create_task(_receive(ben, received))
             sending = [asyncio.create_task(_send(ann, f"{number}", stop, sent)) for number in range(SENDERS_COUNT)]
             for _ in range(KILLS_COUNT):
-                before_count = len(sent)
-                while len(sent) < before_count + 200:
-                    await asyncio.sleep(0.01)
-                await asyncio.to_thread(kill_and_come_back, node)
+                count = len(sent) + 200
+                await until(lambda count=count: len(sent) >= count)
+                await asyncio.to_thread(crash_and_restart, node)
             stop.set()
             async with asyncio.timeout(TIMEOUT_S):
                 await asyncio.gather(*sending)
                 await ben.wait_for(State.SYNCED)
-                while len(received) < len(sent):
-                    await asyncio.sleep(0.01)
+                await until(lambda: len(received) >= len(sent))
             receiving.cancel()
             last_seq = await admin.max_message_seq("g", GROUP)
     # Every acknowledged message is stored once, and the receiver gets all of them in order.
@@ -84,21 +83,21 @@ async def _receive(client: Client, received: list[tuple[int, str]]) -> None:
 
 async def test_offline_device_gets_a_new_conversation_from_its_start(node: ServerProcess) -> None:
     tcp = f"127.0.0.1:{node.tcp_port}"
-    is_home = asyncio.Event()
-    is_home.set()
+    is_online = asyncio.Event()
+    is_online.set()
 
-    async def when_home() -> str:
-        await is_home.wait()
+    async def address_when_online() -> str:
+        await is_online.wait()
         return tcp
 
     chats = {"new": GROUP, "old": GROUP, "ann": ChannelType.PERSON}
     async with AdminClient(node.http_url) as admin:
         await admin.create_channel("known", subscribers=["ann", "ben"])
         await admin.send_message("known", GROUP, "hello", from_uid="ann")
-        async with connect(when_home, "ben", device_id="pad", sync=HttpSyncProvider(admin, "ben")) as pad:
+        async with connect(address_when_online, "ben", device_id="pad", sync=HttpSyncProvider(admin, "ben")) as pad:
             await pad.wait_for(State.SYNCED)
-            is_home.clear()
-            await asyncio.to_thread(kill_and_come_back, node)
+            is_online.clear()
+            await asyncio.to_thread(crash_and_restart, node)
             await admin.create_channel("old", subscribers=["ann"])
             await admin.send_message("old", GROUP, "before ben", from_uid="ann")
             for chat in ("new", "old"):
@@ -109,7 +108,7 @@ async def test_offline_device_gets_a_new_conversation_from_its_start(node: Serve
                     await ann.send(to_ben, kind, "one")
                     await phone.send(chat, kind, "two")
                     await ann.send(to_ben, kind, "three")
-            is_home.set()
+            is_online.set()
             received: dict[str, list[str]] = {chat: [] for chat in chats}
             async with asyncio.timeout(TIMEOUT_S):
                 for _ in range(3 * len(chats)):

@@ -84,18 +84,13 @@ async def test_other_packet_instead_of_connack_is_a_protocol_error() -> None:
 
 
 async def test_events_received_with_the_connack_are_kept(server: SmallNode) -> None:
-    arrived = asyncio.Event()
-
     async def push_at_login() -> None:
-        session = await server.until_logged_in("a")
-        await session.write_raw(b"\x80\x80")
-        arrived.set()
+        await (await server.until_logged_in("a")).write_raw(b"\x80\x80")
 
     pushing = asyncio.create_task(push_at_login())
     wire = ClientProtocol(handshake=ClientHandshake())
     connection = Connection(await open_transport(server.tcp, "tcp"), wire, 1)
     await connection.log_in(wire.connect_frame(uid="a", token="", device_id="d", device_flag=0, now_ms=0))
-    await arrived.wait()
     await pushing
     events = await connection.next_events()
     while len(events) < 2:

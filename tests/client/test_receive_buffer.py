@@ -133,7 +133,7 @@ async def test_positions_can_be_read_by_another_thread() -> None:
         is_over.set()
         sys.setswitchinterval(interval)
         reading.result()
-    assert set(seen) == {0}, "nothing was taken"
+    assert set(seen) == {0}, "the application has consumed no message"
 
 
 async def test_positions_survive_a_thread_switch_during_garbage_collection() -> None:

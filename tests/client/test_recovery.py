@@ -42,7 +42,7 @@ async def fill(server: SmallNode, count: int, *, channel_type: int = GROUP, flag
         await server.store("g", channel_type, "x", b"m", flags=flags)
 
 
-async def away(server: SmallNode, client: Client) -> None:
+async def go_offline(server: SmallNode, client: Client) -> None:
     """Cut the client's connection and stop live deliveries."""
     server.silent_for = {client.uid}
     (await server.until_logged_in(client.uid)).cut()
@@ -77,7 +77,7 @@ async def test_transient_provider_errors_are_retried(server: SmallNode) -> None:
     async with connect(server.tcp, "b", sync=sync, backoff=QUICK, random=Random(1)) as b:
         await fill(server, 1)
         await seqs(b, 1)
-        await away(server, b)
+        await go_offline(server, b)
         await fill(server, 3)
         sync.fail = [ApiUnavailable("http://x", "/y", "down"), OSError("down"), TimeoutError()]
         assert await seqs(b, 3) == [2, 3, 4]
@@ -100,7 +100,7 @@ async def test_live_messages_without_a_channel_list(server: SmallNode) -> None:
     sync = server.provider("b")
     async with connect(server.tcp, "b", sync=sync, backoff=QUICK, gap_wait_s=0) as b:
         await b.wait_for(State.SYNCED)
-        await away(server, b)
+        await go_offline(server, b)
         sync.fail = [SyncRefused("no")]
         await server.until_logged_in("b", 2)
         await b.wait_for(State.SYNCED)
@@ -126,7 +126,7 @@ async def test_unlisted_channel_types_are_recovered(server: SmallNode, channel_t
         await b.wait_for(State.SYNCED)
         await fill(server, 2, channel_type=channel_type)
         assert await seqs(b, 2) == [1, 2]
-        await away(server, b)
+        await go_offline(server, b)
         await fill(server, 3, channel_type=channel_type)
         assert await seqs(b, 3) == [3, 4, 5]
 
@@ -134,7 +134,7 @@ async def test_unlisted_channel_types_are_recovered(server: SmallNode, channel_t
 async def test_channels_recover_concurrently(server: SmallNode) -> None:
     async with connect(server.tcp, "b", sync=server.provider("b"), backoff=QUICK) as b:
         await b.wait_for(State.SYNCED)
-        await away(server, b)
+        await go_offline(server, b)
         for each in range(60):
             server.channel(f"g{each}", GROUP).members.add("b")
             for _ in range(3):
@@ -149,7 +149,7 @@ async def test_missed_commands_are_delivered_and_confirmed(server: SmallNode) ->
     async with connect(server.tcp, "b", commands=commands, backoff=QUICK) as b:
         await fill(server, 2, flags=4)
         assert await seqs(b, 2) == [1, 2]
-        await away(server, b)
+        await go_offline(server, b)
         await fill(server, 3, flags=4)
         received = [await anext(b) for _ in range(2)]
         assert [message.message_seq for message in received] == [3, 4]
@@ -173,7 +173,7 @@ async def test_live_command_waits_for_missed_ones(server: SmallNode) -> None:
             return await give(limit)
 
         commands.commands = held_back  # type: ignore[method-assign]
-        await away(server, b)
+        await go_offline(server, b)
         await fill(server, 2, flags=4)
         await server.until_logged_in("b", 2)
         await b.wait_for(State.SYNCED)
@@ -199,7 +199,7 @@ async def test_unconfirmed_commands_depend_on_the_start_option(
 async def test_gap_is_fetched_once(server: SmallNode) -> None:
     await fill(server, 9)
     sync = server.provider("b")
-    box = ReceiveBuffer(limit_count=100, channels_limit_count=100, on_gap=lambda key: recovery.fetch_gap(key))  # noqa: PLW0108 -- made below
+    box = ReceiveBuffer(limit_count=100, channels_limit_count=100, on_gap=lambda key: recovery.fetch_gap(key))  # noqa: PLW0108 -- defined below
     recovery = Recovery(
         box, provider=sync, commands=None, start="now", gap_wait_s=0, is_own=lambda message: False, random=Random(1)
     )

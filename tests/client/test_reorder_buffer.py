@@ -10,9 +10,9 @@ from wukong.client.reorder_buffer import SKIPPED_LIMIT_COUNT, ReorderBuffer
 LARGE = SKIPPED_LIMIT_COUNT + 1
 
 # Start position; method calls with the messages that each releases; final position, and end of the first gap.
-STORIES: dict[str, tuple[int | None, list[tuple[str, int | None, list[int] | None]], int | None, int | None]] = {
-    "messages in order come out at once": (0, [("add", 1, [1]), ("add", 2, [2])], 2, None),
-    "a repetition is told from a message that has to wait": (
+CASES: dict[str, tuple[int | None, list[tuple[str, int | None, list[int] | None]], int | None, int | None]] = {
+    "messages in order are released immediately": (0, [("add", 1, [1]), ("add", 2, [2])], 2, None),
+    "a duplicate differs from a held message": (
         0,
         [("add", 1, [1]), ("add", 3, []), ("add", 3, None), ("add", 1, None)],
         1,
@@ -25,14 +25,14 @@ STORIES: dict[str, tuple[int | None, list[tuple[str, int | None, list[int] | Non
         2,
         None,
     ),
-    "what is skipped does not block what follows": (
+    "a skipped gap does not block later messages": (
         0,
         [("add", 3, []), ("add", 4, []), ("add", 7, []), ("skip", 2, [3, 4])],
         4,
         6,
     ),
-    "skipping releases what is there": (0, [("add", 2, []), ("add", 4, []), ("skip", 5, [2, 4])], 5, None),
-    "a skipped message that comes after all is released once": (
+    "skipping releases held messages": (0, [("add", 2, []), ("add", 4, []), ("skip", 5, [2, 4])], 5, None),
+    "a skipped message that arrives late is released once": (
         0,
         [("add", 3, []), ("skip", 2, [3]), ("add", 1, [1]), ("add", 1, None)],
         3,
@@ -45,13 +45,13 @@ STORIES: dict[str, tuple[int | None, list[tuple[str, int | None, list[int] | Non
         8,
         None,
     ),
-    "a start does not jump over what has arrived": (None, [("add", 7, []), ("start", 9, [7])], 7, None),
-    "a start behind a gap leaves the gap to be healed": (None, [("add", 7, []), ("start", 4, [])], 4, 6),
+    "a start does not skip received messages": (None, [("add", 7, []), ("start", 9, [7])], 7, None),
+    "a start behind a gap leaves the gap to be fetched": (None, [("add", 7, []), ("start", 4, [])], 4, 6),
     "a second start changes nothing": (5, [("start", 9, [])], 5, None),
 }
 
 
-@pytest.mark.parametrize(("begin", "calls", "position", "gap_end"), STORIES.values(), ids=STORIES)
+@pytest.mark.parametrize(("begin", "calls", "position", "gap_end"), CASES.values(), ids=CASES)
 def test_released_messages(begin: int | None, calls: Any, position: int, gap_end: int | None) -> None:
     channel: ReorderBuffer[int] = ReorderBuffer(begin)
     for name, seq, released in calls:

@@ -3,6 +3,7 @@ import contextlib
 
 import pytest
 
+from tests.client.conftest import address_of
 from tests.support.small_node import SmallNode
 from wukong.client.errors import ConnectionLost
 from wukong.client.transport import host_and_port, open_transport, split_address
@@ -51,7 +52,7 @@ async def test_wrong_websocket_path_is_explained(server: SmallNode) -> None:
 
 
 async def test_close_may_be_called_twice(server: SmallNode, transport: str) -> None:
-    opened = await open_transport(server.tcp if transport == "tcp" else server.ws, transport)
+    opened = await open_transport(address_of(server, transport), transport)
     await opened.close()
     await opened.close()
 
@@ -67,11 +68,8 @@ async def test_connect_to_an_unresponsive_address_times_out() -> None:
             await writer.wait_closed()
         gone.set()
 
-    listener = await asyncio.start_server(mute, "127.0.0.1", 0)
-    port = listener.sockets[0].getsockname()[1]
-    with pytest.raises(TimeoutError):
-        async with asyncio.timeout(0.05):
-            await open_transport(f"ws://127.0.0.1:{port}", "ws")
-    await gone.wait()
-    listener.close()
-    await listener.wait_closed()
+    async with await asyncio.start_server(mute, "127.0.0.1", 0) as listener:
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.05):
+                await open_transport(f"ws://127.0.0.1:{listener.sockets[0].getsockname()[1]}", "ws")
+        await gone.wait()
