@@ -3,14 +3,12 @@
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 import pytest
 import yaml
 
-from wukong.config import load_config
+from tests.config.loading import BARE, errors_of, load
 from wukong.config.documents import read_yaml
-from wukong.errors import ConfigError
 
 ALIASES = "".join(f"a{n}: &a{n} {{{', '.join(f'k{item}: *a{n - 1}' for item in range(8))}}}\n" for n in range(1, 9))
 LARGE = {
@@ -29,9 +27,8 @@ def test_yaml_values_stay_as_typed() -> None:
     tree = {"a": "on", "b": ["0123", None, "~"], "c": {"d": "1:30"}, "e": {"d": "1:30"}, "f": {"d": "1:30", "g": "1"}}
     document = read_yaml(text)
     assert (document.tree, document.second_document_line) == (tree, 8)
-    assert {key: document.lines[key] for key in ("a", "b", "c", "c.d", "e", "f.g")} == {
-        "a": 1, "b": 2, "c": 4, "c.d": 4, "e": 5, "f.g": 6,
-    }  # fmt: skip
+    lines = {"a": 1, "b": 2, "c": 4, "c.d": 4, "e": 5, "f.g": 6}
+    assert {key: document.lines[key] for key in lines} == lines
 
 
 @pytest.mark.parametrize("text", ["a: 1\na: 2", "a: !!python/name:os.system x", "a: !secret x", "? [a]\n: b"])
@@ -40,31 +37,23 @@ def test_invalid_yaml_is_an_error(text: str) -> None:
         read_yaml(text)
 
 
-def test_many_unknown_keys_are_counted(tmp_path: Path) -> None:
-    path = tmp_path / "wk.yaml"
-    path.write_text("httpAddr: 127.0.0.1:5001\n" + "".join(f"initNodes{n}: a\n" for n in range(4_000)))
-    warnings = load_config(path, {"HOME": "/home/op"}, local_defaults=False, detect_ip=str)[1]
+def test_many_unknown_keys_are_counted() -> None:
+    _, warnings = load("httpAddr: 127.0.0.1:5001\n" + "".join(f"initNodes{n}: a\n" for n in range(4_000)), BARE)
     assert "3,950 more unknown keys, ignored" in warnings
     assert len(warnings) < 60
 
 
 @pytest.mark.parametrize("name", LARGE)
-def test_oversized_file_is_refused_quickly(tmp_path: Path, name: str) -> None:
+def test_oversized_file_is_refused_quickly(name: str) -> None:
     suffix, text, error = LARGE[name]
-    path = tmp_path / f"wk.{suffix}"
-    path.write_text(text)
     started_s = time.process_time()
-    with pytest.raises(ConfigError) as caught:
-        load_config(path, {"HOME": "/home/op"}, local_defaults=False, detect_ip=str)
+    assert error in "\n".join(errors_of(text, BARE, f"wk.{suffix}"))
     assert time.process_time() - started_s < 5
-    assert error in str(caught.value)
 
 
-def test_list_of_addresses_is_not_a_long_toml_key(tmp_path: Path) -> None:
-    path = tmp_path / "wk.toml"
+def test_list_of_addresses_is_not_a_long_toml_key() -> None:
     proxies = ", ".join(f'"10.0.{n}.0/24"' for n in range(100))
-    path.write_text(f"[wukong] # {'.' * 100}\ntrustedProxies = [{proxies}]\n")
-    config, _ = load_config(path, {"HOME": "/home/op"}, local_defaults=False, detect_ip=str)
+    config, _ = load(f"[wukong] # {'.' * 100}\ntrustedProxies = [{proxies}]\n", BARE, "wk.toml")
     assert len(config.wukong.trusted_proxies) == 100
 
 

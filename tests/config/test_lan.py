@@ -16,7 +16,7 @@ def detected(network: str) -> str:
     try:
         subprocess.run([*inside, CLOSED_NET], check=True, capture_output=True, timeout=60)
     except (OSError, subprocess.CalledProcessError):
-        pytest.skip("this machine lets nobody make a network")
+        pytest.skip("network namespaces are not available")
     return subprocess.run([*inside, network + DETECT], check=True, capture_output=True, text=True).stdout.strip()
 
 

@@ -1,6 +1,5 @@
 """Error messages for unusable TLS certificates and keys name the configuration key and a solution."""
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -13,19 +12,12 @@ from wukong.errors import ConfigError
 PEM, DER = Encoding.PEM, Encoding.DER
 
 
-Write = Callable[[str, bytes], str]
+def write(name: str, content: bytes) -> str:
+    Path(name).write_bytes(content)
+    return str(Path(name).resolve())
 
 
-@pytest.fixture
-def write(tmp_path: Path) -> Write:
-    def put(name: str, content: bytes) -> str:
-        (tmp_path / name).write_bytes(content)
-        return str(tmp_path / name)
-
-    return put
-
-
-def test_errors_of_certificates_and_keys_have_advice(write: Write) -> None:
+def test_errors_of_certificates_and_keys_have_advice() -> None:
     (certificate, key), (issuer, _) = create_certificate("im.example", 9), create_certificate("issuer", 9)
     own, issuers = certificate.public_bytes(PEM), issuer.public_bytes(PEM)
     plain = key.private_bytes(PEM, PrivateFormat.PKCS8, NoEncryption())
@@ -33,14 +25,11 @@ def test_errors_of_certificates_and_keys_have_advice(write: Write) -> None:
     load_tls_context(good, good_key)
     load_tls_context(write("both.pem", plain + own), write("both.pem", plain + own))
     locked = key.private_bytes(PEM, PrivateFormat.PKCS8, BestAvailableEncryption(b"x"))
-    faults = [
+    der_key = key.private_bytes(DER, PrivateFormat.PKCS8, NoEncryption())
+    cases = [
         (write("order.pem", issuers + own), good_key, "put the server's certificate before"),
         (write("im.der", certificate.public_bytes(DER)), good_key, "openssl x509 -inform DER"),
-        (
-            good,
-            write("der.key", key.private_bytes(DER, PrivateFormat.PKCS8, NoEncryption())),
-            "openssl pkey -inform DER",
-        ),
+        (good, write("der.key", der_key), "openssl pkey -inform DER"),
         (good, write("locked.key", locked), "the server cannot ask for its pass phrase; openssl pkey -in"),
         (good_key, good, "has no certificate"),
         (write("bom.pem", b"\xef\xbb\xbf" + own), good_key, "save it as ASCII"),
@@ -49,11 +38,11 @@ def test_errors_of_certificates_and_keys_have_advice(write: Write) -> None:
         (write("cut.pem", own[:200]), good_key, "set a PEM certificate and its key"),
         ("missing.pem", good_key, "there is no file 'missing.pem'"),
     ]
-    for cert_file, key_file, advice in faults:
+    for cert_file, key_file, advice in cases:
         with pytest.raises(ConfigError) as caught:
             load_tls_context(cert_file, key_file)
-        fault = caught.value.errors[0]
+        error = caught.value.errors[0]
         wrong = ("certFile", cert_file) if key_file == good_key or cert_file == good_key else ("keyFile", key_file)
-        assert fault.startswith(f"wssConfig.{wrong[0]}: ")
-        assert wrong[1] in fault
-        assert advice in fault
+        assert error.startswith(f"wssConfig.{wrong[0]}: ")
+        assert wrong[1] in error
+        assert advice in error

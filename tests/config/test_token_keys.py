@@ -6,11 +6,12 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
-from wukong.config import load_config
+from tests.config.loading import errors_of, load
 from wukong.config.token_keys import load_token_keys
-from wukong.errors import ConfigError
 
 SPKI = PublicFormat.SubjectPublicKeyInfo
+P256 = ec.generate_private_key(ec.SECP256R1())
+UNSUPPORTED = ec.generate_private_key(ec.SECP256K1()), rsa.generate_private_key(65_537, 1_024)
 
 
 def test_short_secrets_and_pem_keys_as_secrets_are_errors() -> None:
@@ -24,39 +25,25 @@ def test_short_secrets_and_pem_keys_as_secrets_are_errors() -> None:
     [
         (b"no key", "has no public key in PEM format"),
         (b"-----BEGIN PUBLIC KEY-----\nbm8=\n-----END PUBLIC KEY-----\n", "has no public key in PEM format"),
-        (
-            ec.generate_private_key(ec.SECP256R1()).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
-            "has a private key",
-        ),
-        (
-            ec.generate_private_key(ec.SECP256K1()).public_key().public_bytes(Encoding.PEM, SPKI),
-            "an unsupported type of key",
-        ),
-        (
-            rsa.generate_private_key(65_537, 1_024).public_key().public_bytes(Encoding.PEM, SPKI),
-            "an unsupported type of key",
-        ),
+        (P256.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()), "has a private key"),
+        *((key.public_key().public_bytes(Encoding.PEM, SPKI), "an unsupported type of key") for key in UNSUPPORTED),
     ],
 )
 def test_file_without_a_supported_key_is_an_error(content: bytes, message: str, tmp_path: Path) -> None:
     file = tmp_path / "public.pem"
     file.write_bytes(content)
-    keys, (fault,) = load_token_keys([], [str(file)])
-    assert not keys and message in fault and str(file) in fault
+    keys, (error,) = load_token_keys([], [str(file)])
+    assert not keys and message in error and str(file) in error
 
 
 def test_unreadable_key_is_a_configuration_error(tmp_path: Path) -> None:
-    path = tmp_path / "wk.yaml"
-    path.write_text(f"rootDir: {tmp_path}\ntokenAuthOn: true\nwukong: {{tokenPublicKey: {tmp_path}/missing.pem}}\n")
-    with pytest.raises(ConfigError) as refused:
-        load_config(path, {}, local_defaults=False)
-    (fault,) = refused.value.errors
-    assert "wukong.tokenPublicKey" in fault and "missing.pem cannot be read: No such file" in fault
+    (error,) = errors_of(
+        f"rootDir: {tmp_path}\ntokenAuthOn: true\nwukong: {{tokenPublicKey: {tmp_path}/missing.pem}}\n", {}
+    )
+    assert "wukong.tokenPublicKey" in error and "missing.pem cannot be read: No such file" in error
 
 
 def test_token_key_without_token_checks_causes_a_warning(tmp_path: Path) -> None:
-    path = tmp_path / "wk.yaml"
-    path.write_text(f"rootDir: {tmp_path}\nwukong: {{tokenSecret: {'s' * 32}}}\n")
-    config, warnings = load_config(path, {}, local_defaults=False)
+    config, warnings = load(f"rootDir: {tmp_path}\nwukong: {{tokenSecret: {'s' * 32}}}\n", {})
     assert config.wukong.token_secrets == ("s" * 32,)
     assert any("tokenAuthOn is off" in each and "wukong.tokenSecret" in each for each in warnings)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.protocol.cases import JSON_CONNECT, NOW_MS, SEALED, broken, logged_in_json
+from tests.protocol.cases import ENCRYPTED, JSON_CONNECT, NOW_MS, logged_in_json, violation
 from wukong.errors import FrameTooLarge
 from wukong.protocol.connection import (
     Connection,
@@ -21,7 +21,7 @@ from wukong.protocol.recv_frame import RecvView, SharedRecv
 
 
 def test_a_json_login_is_answered_with_a_result_without_encryption() -> None:
-    connection = Connection(SEALED)
+    connection = Connection(ENCRYPTED)
     text = {"method": "connect", "params": {"uid": "alice", "clientTimestamp": NOW_MS, "version": 9}, "id": "x"}
     (event,) = connection.receive_data(json.dumps(text).encode())
     assert isinstance(event, ConnectReceived)
@@ -65,7 +65,7 @@ def test_an_invalid_json_rpc_message_gets_an_error_response(text: bytes, answer:
 
 
 def test_before_login_invalid_messages_get_an_error_and_other_methods_close_the_connection() -> None:
-    connection = Connection(SEALED)
+    connection = Connection(ENCRYPTED)
     (first,) = connection.receive_data(b'{"method":"connect","params":{"uid":"u"},"id":1}')
     assert isinstance(first, ReplyReady)
     first, second = connection.receive_data(b'{"method":"connect","id":"2"}' + JSON_CONNECT)
@@ -73,7 +73,7 @@ def test_before_login_invalid_messages_get_an_error_and_other_methods_close_the_
     assert isinstance(second, ConnectReceived)
 
     for text in (b'{"method":"ping","id":"1"}', b'{"method":"recvack","params":{"messageId":"1"}}'):
-        assert "not CONNECT" in str(broken(Connection(SEALED).receive_data(text)).error)
+        assert "not CONNECT" in str(violation(Connection(ENCRYPTED).receive_data(text)).error)
 
 
 def test_error_responses_before_login_are_limited_per_call() -> None:
@@ -86,27 +86,27 @@ def test_error_responses_before_login_are_limited_per_call() -> None:
     assert not connection.has_more
 
 
-@pytest.mark.parametrize("login", [logged_in_json, lambda: Connection(SEALED)])
+@pytest.mark.parametrize("login", [logged_in_json, lambda: Connection(ENCRYPTED)])
 @pytest.mark.parametrize("text", [b"{not json}", b"{not jso"])
 def test_invalid_json_closes_the_connection(login: Callable[[], Connection], text: bytes) -> None:
     connection = login()
-    broken(connection.receive_data(text))
+    violation(connection.receive_data(text))
     assert connection.state is State.CLOSED
 
 
 def test_json_messages_over_the_limit_close_the_connection() -> None:
     connection = logged_in_json(ConnectionOptions(frame_limit_bytes=1000))
-    assert isinstance(broken(connection.receive_data(b'{"method":"' + b"x" * 1000)).error, FrameTooLarge)
+    assert isinstance(violation(connection.receive_data(b'{"method":"' + b"x" * 1000)).error, FrameTooLarge)
 
 
 def test_json_messages_behind_connect_wait_for_the_login() -> None:
-    connection = Connection(SEALED)
+    connection = Connection(ENCRYPTED)
     events = connection.receive_data(JSON_CONNECT + b'{"method":"ping",')
     assert len(events) == 1
     assert connection.receive_data(b'"id":"p"}') == []
     connection.accept_login(node_id=1, now_ms=NOW_MS)
     assert connection.resume() == [PingReceived(b'{"jsonrpc":"2.0","id":"p","result":{}}')]
-    broken(connection.receive_data(b"\x70"))
+    violation(connection.receive_data(b"\x70"))
 
 
 def test_a_json_client_gets_payloads_in_the_form_of_its_last_send() -> None:

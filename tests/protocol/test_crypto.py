@@ -51,7 +51,7 @@ def test_payloads_are_encrypted_as_in_the_sdks(row: dict[str, str]) -> None:
     cipher = Cipher(row["aes_key_ascii"].encode(), row["aes_iv_ascii"].encode())
     plain = row["plaintext"].encode()
     wire = row["ciphertext_base64"].encode()
-    for _ in range(3):  # the running context comes back to the fixed IV each time
+    for _ in range(3):  # the reused cipher context restarts from the fixed IV
         assert cipher.encrypt(plain) == wire
         assert cipher.decrypt(wire) == plain
 
@@ -73,16 +73,16 @@ def test_signatures_match_those_of_the_sdks(row: dict[str, Any]) -> None:
     assert cipher.encrypt(row["fields"]["plaintext"].encode()) == packet.payload
 
 
-@given(st.lists(st.tuples(st.sampled_from(["seal", "sign", "unseal"]), st.binary(max_size=100)), max_size=12))
+@given(st.lists(st.tuples(st.sampled_from(["encrypt", "sign", "decrypt"]), st.binary(max_size=100)), max_size=12))
 @settings(max_examples=80)
 def test_every_message_is_encrypted_from_the_same_iv_whatever_came_before(work: list[tuple[str, bytes]]) -> None:
     cipher = Cipher(KEY, IV)
     for action, plain in work:
-        sealed = b64encode(raw_cbc(KEY, IV, plain + pkcs7_padding(len(plain))))
-        if action == "seal":
-            assert cipher.encrypt(plain) == sealed
-        elif action == "unseal":
-            assert cipher.decrypt(sealed) == plain
+        encrypted = b64encode(raw_cbc(KEY, IV, plain + pkcs7_padding(len(plain))))
+        if action == "encrypt":
+            assert cipher.encrypt(plain) == encrypted
+        elif action == "decrypt":
+            assert cipher.decrypt(encrypted) == plain
         else:
             assert cipher.sign(plain) == Cipher(KEY, IV).sign(plain)
 
@@ -256,8 +256,8 @@ def test_a_client_accepts_a_server_without_encryption_and_refuses_invalid_keys()
 
 
 def test_a_salt_has_16_letters_and_digits() -> None:
-    chance = random.Random(7)
-    salts = {make_salt(chance.randbytes(16)) for _ in range(200)}
+    rng = random.Random(7)
+    salts = {make_salt(rng.randbytes(16)) for _ in range(200)}
     assert len(salts) == 200
     assert all(len(salt) == 16 and salt.isascii() and salt.isalnum() for salt in salts)
     assert make_salt(b"\xff" * 16) == make_salt(b"\xff" * 16)

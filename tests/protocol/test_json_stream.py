@@ -13,8 +13,7 @@ def texts_of(*reads: bytes, limit_bytes: int = 1 << 20) -> list[bytes]:
     texts = []
     for data in reads:
         splitter.receive_data(data)
-        while (text := splitter.next_text()) is not None:
-            texts.append(text)
+        texts += iter(splitter.next_text, None)
     return texts
 
 
@@ -114,8 +113,7 @@ def test_whitespace_between_values_is_not_buffered() -> None:
 def test_an_incomplete_value_does_not_keep_the_received_buffer() -> None:
     splitter = JsonSplitter(limit_bytes=1000)
     splitter.receive_data(b'{"a":1}' * 100 + b'{"b"')
-    while splitter.next_text() is not None:
-        pass
+    list(iter(splitter.next_text, None))
     assert splitter.buffered_bytes == 4
     assert bytes(splitter._data) == b'{"b"'
     splitter.receive_data(b":2}")

@@ -140,7 +140,7 @@ def test_every_field_is_decoded_up_to_its_limit(method: str, params: dict[str, A
 
 
 @pytest.mark.parametrize(
-    ("text", "fault"),
+    ("text", "error"),
     [
         ('{"method":"ping","id":"1","params":[]}', "not an object"),
         ('{"method":"connect","id":"1","params":{"uid":1}}', "uid is not a string"),
@@ -158,8 +158,8 @@ def test_every_field_is_decoded_up_to_its_limit(method: str, params: dict[str, A
         ("{}", "missing id or method"),
     ],
 )
-def test_an_invalid_message_is_refused_with_its_id(text: str, fault: str) -> None:
-    with pytest.raises(JsonRpcError, match=fault) as caught:
+def test_an_invalid_message_is_refused_with_its_id(text: str, error: str) -> None:
+    with pytest.raises(JsonRpcError, match=error) as caught:
         decode_client_message(text.encode())
     assert caught.value.request_id == json.loads(text).get("id")
 
