@@ -62,6 +62,7 @@ async def open_websocket(url: str, tls: ssl.SSLContext | None, *, close_timeout_
     except BaseException as fault:
         await session.close()
         if isinstance(fault, aiohttp.ClientError) and not isinstance(fault, OSError):
-            raise ConnectionLost(f"no WebSocket at {url}: {describe_error(fault)}; {DEFAULT_PORTS}") from fault
+            reason = describe_error(fault).removesuffix(f"; {DEFAULT_PORTS}")
+            raise ConnectionLost(f"no WebSocket at {url}: {reason}; {DEFAULT_PORTS}") from fault
         raise
     return WebSocketTransport(session, socket, close_timeout_s)
