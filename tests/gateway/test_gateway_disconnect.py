@@ -1,5 +1,6 @@
 """Disconnecting all or some clients, so that they reconnect to other nodes."""
 
+import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -105,7 +106,11 @@ async def test_pending_logins_of_fenced_clients_are_not_completed(env: Environme
 async def test_disconnecting_slows_down_while_the_log_is_congested(env: Environment) -> None:
     clients = [await env.logged_in(f"u{index}") for index in range(6)]
     env.sessions.congested = True
+    began_s = asyncio.get_running_loop().time()
     env.gateway.disconnect_all()
+    while env.gateway.counters.dropped < 6:  # noqa: ASYNC110 - a longer pause would hide the delay
+        await asyncio.sleep(0)
+    assert asyncio.get_running_loop().time() - began_s > 0.015, "two pauses of 10 ms between three slices"
     await read_until_close(*clients)
     await env.sessions.until(lambda: len(env.sessions.logouts) == 6)
 

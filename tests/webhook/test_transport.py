@@ -110,7 +110,13 @@ async def test_a_redirect_repeats_the_request_at_the_new_path(
 async def test_redirects_to_another_host_are_not_followed(client: HttpTransport, receiver: WebhookReceiver) -> None:
     receiver.answer = lambda request: 307
     with webhook_receiver() as other:
-        for location in (other.address, f"http://localhost:{receiver.port}/", "//other/", "http://[", ""):
+        for location in (
+            other.address,
+            f"http://localhost:{receiver.port}/",
+            f"//localhost:{other.port}/",
+            "http://[",
+            "",
+        ):
             receiver.location = location
             assert await failure_of(client, "HTTP 307 to another host") is Outcome.REFUSED
         assert not other.tries

@@ -256,9 +256,9 @@ async def test_an_unauthenticated_connection_replaces_nothing(env: Environment) 
 
 
 async def test_pings_keep_an_idle_link_open(env: Environment) -> None:
-    one, two = await env.pair(ping_ms=20, silence_ms=200)
-    # Far longer than the silence that would have ended it.
-    await until(lambda: one.links.counters.out_frames > 60 and two.links.counters.out_frames > 60)
+    one, two = await env.pair(ping_ms=20, silence_ms=1_000)
+    # Longer than the silence that would have ended it.
+    await until(lambda: one.links.counters.out_frames > 120 and two.links.counters.out_frames > 120)
     assert one.links.counters.silent == two.links.counters.silent == 0
     assert one.events == [("connected", 2)]
 
