@@ -114,20 +114,20 @@ class FakeAdmin(ClusterAdmin):
         return 39
 
     async def add_node(self, body: AddNodeBody) -> Ok:
-        return self._note("add", body.node)
+        return self._record("add", body.node)
 
     async def remove_node(self, body: RemoveNodeBody) -> Ok:
-        return self._note("remove", body.node)
+        return self._record("remove", body.node)
 
     async def replace_node(self, body: ReplaceNodeBody) -> Ok:
-        return self._note("replace", body.node, body.by)
+        return self._record("replace", body.node, body.by)
 
     async def transfer_leadership(self, body: TransferBody) -> Ok | TransferRequested:
-        return self._note("transfer", body.slot, body.node)
+        return self._record("transfer", body.slot, body.node)
 
     async def adopt_settings(self) -> Ok:
-        return self._note("adopt")
+        return self._record("adopt")
 
-    def _note(self, *wish: Any) -> Ok:
-        self.requests.append(wish)
+    def _record(self, *request: Any) -> Ok:
+        self.requests.append(request)
         return OK

@@ -43,8 +43,8 @@ async def test_changes_of_operators_are_recorded_and_requests_of_back_ends_are_n
         assert await call(TOKEN, "/retention/set", {**LUNCH, "days": -1}) == 400
         assert await call("wrong", "/retention/set", {**LUNCH, "days": 9}) == 401
         assert await call(OWN_TOKEN, "/message/send", {**LUNCH, "from_uid": "u1", "payload": "aGk="}) == 200
-        complaint = {**LUNCH, "message_seq": 1, "uid": "u2"}
-        assert await call(TOKEN, "/message/report", complaint) == 200
+        report = {**LUNCH, "message_seq": 1, "uid": "u2"}
+        assert await call(TOKEN, "/message/report", report) == 200
         assert await call(TOKEN, "/message/erase", {**LUNCH, "message_seq": 1}) == 200
         assert await call(OWN_TOKEN, "/message/erase", {**LUNCH, "message_seq": 1}) == 200
         shown = (await api.call("GET", "/manager/changes", headers={"token": TOKEN})).body
@@ -70,9 +70,9 @@ async def test_changes_of_operators_are_recorded_and_requests_of_back_ends_are_n
 async def test_read_requests_are_not_recorded(stack: Stack) -> None:
     """A backup sends many requests per slot, which would displace all other entries."""
     changes = AuditLog(NODE_ID, None, stack.clock)
-    asking = routes_of(BackupRoutes(cast("Backups", None)))
-    async with Api(stack, ApiOptions(audit_log=changes), more_routes=asking) as api:
-        for path in (*(route.path for route in asking), "/channel/messagesync", "/import/compare"):
+    routes = routes_of(BackupRoutes(cast("Backups", None)))
+    async with Api(stack, ApiOptions(audit_log=changes), more_routes=routes) as api:
+        for path in (*(route.path for route in routes), "/channel/messagesync", "/import/compare"):
             assert (await api.call("POST", path, [])).status == 400
     assert changes.newest(9) == []
 

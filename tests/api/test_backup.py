@@ -39,12 +39,12 @@ class BackupEnvironment:
 
 
 @pytest.fixture
-async def environment(stack: Stack) -> AsyncIterator[BackupEnvironment]:
+async def env(stack: Stack) -> AsyncIterator[BackupEnvironment]:
     await stack.use_cases.slots.put_members(GROUP_OF_ALL, ["alice", "bob"])
-    environment = BackupEnvironment(stack, slice_rows=3, frame_bytes=200)
-    await environment.send(10)
-    yield environment
-    environment.backups.stop()
+    env = BackupEnvironment(stack, slice_rows=3, frame_bytes=200)
+    await env.send(10)
+    yield env
+    env.backups.stop()
 
 
 async def read(frames: AsyncIterator[bytes]) -> list[Pair]:
@@ -58,36 +58,36 @@ async def read(frames: AsyncIterator[bytes]) -> list[Pair]:
     return found
 
 
-async def test_a_backup_contains_the_rows_of_its_start_despite_later_writes(environment: BackupEnvironment) -> None:
-    slots = range(environment.stack.node.slot_count)
-    before = [environment.rows(slot) for slot in slots]
-    begun = await environment.backups.begin()
+async def test_a_backup_contains_the_rows_of_its_start_despite_later_writes(env: BackupEnvironment) -> None:
+    slots = range(env.stack.node.slot_count)
+    before = [env.rows(slot) for slot in slots]
+    begun = await env.backups.begin()
     for slot in slots:
-        await environment.send(3)
-        assert await read(environment.backups.rows(begun.id, slot, b"")) == before[slot]
-    assert [environment.rows(slot) for slot in slots] != before
+        await env.send(3)
+        assert await read(env.backups.rows(begun.id, slot, b"")) == before[slot]
+    assert [env.rows(slot) for slot in slots] != before
     assert (begun.node, begun.cluster) == (NODE_ID, "c1")
     for head, rows in zip(begun.slots, before, strict=True):
         assert dict(rows)[APPLIED_KEY] == head.index.to_bytes(8, "big") + head.term.to_bytes(8, "big")
 
 
-async def test_a_second_backup_is_refused_while_the_first_is_running(environment: BackupEnvironment) -> None:
-    first = await environment.backups.begin()
+async def test_a_second_backup_is_refused_while_the_first_is_running(env: BackupEnvironment) -> None:
+    first = await env.backups.begin()
     with pytest.raises(RequestRefused, match="is running"):
-        await environment.backups.begin()
-    environment.backups.end("another")
+        await env.backups.begin()
+    env.backups.end("another")
     with pytest.raises(RequestRefused, match="is running"):
-        await environment.backups.begin()
-    environment.backups.end(first.id)
-    second = await environment.backups.begin()
+        await env.backups.begin()
+    env.backups.end(first.id)
+    second = await env.backups.begin()
     with pytest.raises(RequestRefused, match="has ended"):
-        environment.backups.rows(first.id, 0, b"")
+        env.backups.rows(first.id, 0, b"")
     with pytest.raises(RequestRefused, match="no slot"):
-        environment.backups.rows(second.id, 99, b"")
+        env.backups.rows(second.id, 99, b"")
 
 
-async def test_only_one_of_two_concurrent_backups_starts(environment: BackupEnvironment) -> None:
-    outcomes = await asyncio.gather(environment.backups.begin(), environment.backups.begin(), return_exceptions=True)
+async def test_only_one_of_two_concurrent_backups_starts(env: BackupEnvironment) -> None:
+    outcomes = await asyncio.gather(env.backups.begin(), env.backups.begin(), return_exceptions=True)
     assert sum(isinstance(each, RequestRefused) for each in outcomes) == 1
 
 
@@ -95,22 +95,22 @@ async def test_only_one_of_two_concurrent_backups_starts(environment: BackupEnvi
     ("limits", "passed_ms"), [({"idle_timeout_ms": 40}, 50), ({"idle_timeout_ms": 40, "max_age_ms": 20}, 30)]
 )
 async def test_an_idle_or_too_old_backup_is_cancelled(stack: Stack, limits: dict[str, int], passed_ms: int) -> None:
-    environment = BackupEnvironment(stack, **limits)
-    begun = await environment.backups.begin()
+    env = BackupEnvironment(stack, **limits)
+    begun = await env.backups.begin()
     stack.clock.ms += passed_ms
-    await until(lambda: environment.backups._session is None)
+    await until(lambda: env.backups._session is None)
     with pytest.raises(RequestRefused, match="has ended"):
-        environment.backups.rows(begun.id, 0, b"")
-    await environment.backups.begin()
-    environment.backups.stop()
+        env.backups.rows(begun.id, 0, b"")
+    await env.backups.begin()
+    env.backups.stop()
 
 
-async def test_a_retry_replaces_the_abandoned_response(environment: BackupEnvironment) -> None:
-    begun = await environment.backups.begin()
-    slot = environment.stack.node.slot("g")
-    left = environment.backups.rows(begun.id, slot, b"")
+async def test_a_retry_replaces_the_abandoned_response(env: BackupEnvironment) -> None:
+    begun = await env.backups.begin()
+    slot = env.stack.node.slot("g")
+    left = env.backups.rows(begun.id, slot, b"")
     first = await anext(left)
-    whole = await read(environment.backups.rows(begun.id, slot, b""))
+    whole = await read(env.backups.rows(begun.id, slot, b""))
     decoder = FrameDecoder()
     decoder.receive(first)
     async for frame in left:
@@ -118,32 +118,32 @@ async def test_a_retry_replaces_the_abandoned_response(environment: BackupEnviro
     while decoder.next_frame() is not None:
         pass
     assert not decoder.done
-    assert whole == environment.rows(slot)
+    assert whole == env.rows(slot)
 
 
-async def test_a_response_ends_early_when_the_backup_ends(environment: BackupEnvironment) -> None:
-    begun = await environment.backups.begin()
-    frames = environment.backups.rows(begun.id, environment.stack.node.slot("g"), b"")
+async def test_a_response_ends_early_when_the_backup_ends(env: BackupEnvironment) -> None:
+    begun = await env.backups.begin()
+    frames = env.backups.rows(begun.id, env.stack.node.slot("g"), b"")
     await anext(frames)
-    environment.backups.stop()
+    env.backups.stop()
     assert [frame async for frame in frames if not any(frame[:4])] == []
 
 
 async def test_a_response_is_empty_if_the_backup_ended_before_it(
-    environment: BackupEnvironment, caplog: pytest.LogCaptureFixture
+    env: BackupEnvironment, caplog: pytest.LogCaptureFixture
 ) -> None:
-    begun = await environment.backups.begin()
-    frames = environment.backups.rows(begun.id, environment.stack.node.slot("g"), b"")
-    environment.backups.end(begun.id)
+    begun = await env.backups.begin()
+    frames = env.backups.rows(begun.id, env.stack.node.slot("g"), b"")
+    env.backups.end(begun.id)
     assert [frame async for frame in frames] == []
     assert [each for each in caplog.records if each.levelname == "ERROR"] == []
 
 
 async def test_the_event_loop_gets_a_turn_after_each_slice(
-    environment: BackupEnvironment, monkeypatch: pytest.MonkeyPatch
+    env: BackupEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begun = await environment.backups.begin()
-    session = environment.backups._session
+    begun = await env.backups.begin()
+    session = env.backups._session
     assert session is not None
     scan, turn, seen = session.view.scan, 0, []
 
@@ -153,7 +153,7 @@ async def test_the_event_loop_gets_a_turn_after_each_slice(
         return found
 
     monkeypatch.setattr(session.view, "scan", counted)
-    reading = asyncio.create_task(read(environment.backups.rows(begun.id, environment.stack.node.slot("g"), b"")))
+    reading = asyncio.create_task(read(env.backups.rows(begun.id, env.stack.node.slot("g"), b"")))
     while not reading.done():
         turn += 1
         await asyncio.sleep(0)
@@ -163,62 +163,62 @@ async def test_the_event_loop_gets_a_turn_after_each_slice(
 
 
 async def test_the_rate_limit_is_respected(stack: Stack) -> None:
-    environment = BackupEnvironment(stack, bytes_per_s=50_000, frame_bytes=1_000)
+    env = BackupEnvironment(stack, bytes_per_s=50_000, frame_bytes=1_000)
     await stack.use_cases.slots.put_members(GROUP_OF_ALL, ["alice"])
     for number in range(10):
         await stack.client_sends(GROUP_OF_ALL, "alice", bytes(1_000), str(number))
-    begun = await environment.backups.begin()
+    begun = await env.backups.begin()
     began = asyncio.get_running_loop().time()
-    found = await read(environment.backups.rows(begun.id, stack.node.slot("g"), b""))
+    found = await read(env.backups.rows(begun.id, stack.node.slot("g"), b""))
     size = sum(len(key) + len(value) for key, value in found)
     assert size > 10_000
     assert asyncio.get_running_loop().time() - began > 0.8 * size / 50_000
-    environment.backups.stop()
+    env.backups.stop()
 
 
 # -- incremental --
 
 
-async def test_a_slot_with_a_trimmed_or_different_log_is_read_in_full(environment: BackupEnvironment) -> None:
-    environment.write_logs()
-    first = await environment.backups.begin()
-    environment.backups.end(first.id)
+async def test_a_slot_with_a_trimmed_or_different_log_is_read_in_full(env: BackupEnvironment) -> None:
+    env.write_logs()
+    first = await env.backups.begin()
+    env.backups.end(first.id)
     base = [(head.index, head.term) for head in first.slots]
-    slot = environment.stack.node.slot("g")
-    await environment.send(3)
-    environment.write_logs()
-    environment.logs[slot].trim(base[slot][0] + 1)
+    slot = env.stack.node.slot("g")
+    await env.send(3)
+    env.write_logs()
+    env.logs[slot].trim(base[slot][0] + 1)
     base[0] = base[0][0], 9
-    second = await environment.backups.begin(base, "c1")
+    second = await env.backups.begin(base, "c1")
     assert [at for at, head in enumerate(second.slots) if not head.from_log] == sorted({slot, 0})
     with pytest.raises(RequestRefused, match="no longer reaches") as caught:
-        environment.backups.entries(second.id, slot, 0)
+        env.backups.entries(second.id, slot, 0)
     assert caught.value.status == 410
-    assert await read(environment.backups.rows(second.id, slot, b"")) == environment.rows(slot)
+    assert await read(env.backups.rows(second.id, slot, b"")) == env.rows(slot)
 
 
-async def test_trimming_the_log_during_a_backup_ends_the_response(environment: BackupEnvironment) -> None:
-    environment.write_logs()
-    first = await environment.backups.begin()
-    environment.backups.end(first.id)
-    slot = environment.stack.node.slot("g")
-    await environment.send(20)
-    environment.write_logs()
-    second = await environment.backups.begin([(head.index, head.term) for head in first.slots], "c1")
-    frames = environment.backups.entries(second.id, slot, 0)
+async def test_trimming_the_log_during_a_backup_ends_the_response(env: BackupEnvironment) -> None:
+    env.write_logs()
+    first = await env.backups.begin()
+    env.backups.end(first.id)
+    slot = env.stack.node.slot("g")
+    await env.send(20)
+    env.write_logs()
+    second = await env.backups.begin([(head.index, head.term) for head in first.slots], "c1")
+    frames = env.backups.entries(second.id, slot, 0)
     await anext(frames)
-    environment.logs[slot].trim(environment.logs[slot].last_index)
+    env.logs[slot].trim(env.logs[slot].last_index)
     with pytest.raises(LogTrimmed):
         async for _ in frames:
             pass
     with pytest.raises(RequestRefused, match="no longer reaches"):
-        environment.backups.entries(second.id, slot, 0)
+        env.backups.entries(second.id, slot, 0)
 
 
-async def test_a_base_of_another_cluster_is_refused(environment: BackupEnvironment) -> None:
+async def test_a_base_of_another_cluster_is_refused(env: BackupEnvironment) -> None:
     for base, cluster in (([(1, 1)], "c1"), ([(1, 1)] * 16, "c2")):
         with pytest.raises(RequestRefused, match="another cluster"):
-            await environment.backups.begin(base, cluster)
-    full = await environment.backups.begin()
+            await env.backups.begin(base, cluster)
+    full = await env.backups.begin()
     with pytest.raises(RequestRefused, match="no longer reaches"):
-        environment.backups.entries(full.id, 0, 0)
+        env.backups.entries(full.id, 0, 0)

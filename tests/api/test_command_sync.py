@@ -35,7 +35,7 @@ async def send(api: Api, channel_id: str, payload: str, **header: int) -> None:
     api.stack.clock.ms += 1
 
 
-async def commands(api: Api, count: int = 3, *groups: str) -> None:
+async def send_commands(api: Api, count: int = 3, *groups: str) -> None:
     """Send `count` commands to each group, whose members are a and b."""
     for channel_id in groups or GROUPS:
         await api.post("/channel", {"channel_id": channel_id, "channel_type": 2, "subscribers": ["a", "b"]})
@@ -49,44 +49,44 @@ async def sync(api: Api, uid: str = "b", limit: int = 0) -> list[str]:
     return [b64decode(each["payload"]).decode() for each in found]
 
 
-async def confirm(api: Api) -> None:
+async def acknowledge(api: Api) -> None:
     assert await api.post("/message/syncack", {"uid": "b", "last_message_seq": 77}) == OK
 
 
 async def test_commands_come_in_order_and_again_until_acknowledged(api: Api) -> None:
-    await commands(api)
+    await send_commands(api)
     for group in GROUPS:
         await send(api, group, f"{group}4")
     first = await sync(api)
     assert first == [*ALL, "g4", "h4", "i4"]
     assert await sync(api) == first
-    await confirm(api)
+    await acknowledge(api)
     assert await sync(api) == []
     assert len(await sync(api, "a")) == 12
 
 
 async def test_an_acknowledgement_covers_only_the_last_sync(api: Api) -> None:
-    await commands(api)
-    await confirm(api)
+    await send_commands(api)
+    await acknowledge(api)
     assert len(await sync(api)) == 9, "there was no sync before"
     for payload in ("g4", "g5"):
         await send(api, "g", payload)
-        await confirm(api)
+        await acknowledge(api)
         assert await sync(api) == [payload]
-    await confirm(api)
+    await acknowledge(api)
     await send(api, "g", "new")
-    await confirm(api)
-    assert await sync(api) == ["new"], "a second confirmation does nothing"
+    await acknowledge(api)
+    assert await sync(api) == ["new"], "a second acknowledgement does nothing"
 
 
 @pytest.mark.parametrize("limit", range(1, 10))
 async def test_repeated_syncs_return_every_command_once_with_any_limit(api: Api, limit: int) -> None:
-    await commands(api)
+    await send_commands(api)
     found: list[str] = []
     while page := await sync(api, limit=limit):
         assert len(page) <= limit
         found += page
-        await confirm(api)
+        await acknowledge(api)
     assert sorted(found) == ALL
 
 
@@ -94,7 +94,7 @@ async def test_an_empty_sync_clears_the_positions_of_the_previous_one(api: Api) 
     before = len(api.stack.log.entries)
     assert await sync(api) == []
     assert len(api.stack.log.entries) == before, "nothing to forget"
-    await commands(api, 1, "g")
+    await send_commands(api, 1, "g")
     await sync(api)
     # The effect of a RECVACK from the user's main device.
     await api.stack.execute("g", AcknowledgeCommands(ChannelId(2, "g"), "b", 1))
@@ -103,7 +103,7 @@ async def test_an_empty_sync_clears_the_positions_of_the_previous_one(api: Api) 
 
 
 async def test_a_user_gets_the_commands_sent_while_they_were_a_member(api: Api) -> None:
-    await commands(api, 2, "g")
+    await send_commands(api, 2, "g")
     group = {"channel_id": "g", "channel_type": 2}
     await api.post("/channel/subscriber_add", {**group, "subscribers": ["c"]})
     await api.post("/channel/subscriber_remove", {**group, "subscribers": ["b"]})
@@ -114,7 +114,7 @@ async def test_a_user_gets_the_commands_sent_while_they_were_a_member(api: Api) 
 
 
 async def test_the_default_limit_is_200(api: Api) -> None:
-    await commands(api, 210, "g")
+    await send_commands(api, 210, "g")
     assert len(await sync(api)) == 200
 
 
@@ -122,11 +122,11 @@ async def test_a_response_ends_at_its_size_limit_and_the_next_one_continues(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("wukong.api.command_sync.RESPONSE_PAYLOAD_BYTES", 1)
-    await commands(api, 1, *(f"g{n}" for n in range(20)))
+    await send_commands(api, 1, *(f"g{n}" for n in range(20)))
     found: list[str] = []
     while page := await sync(api):
         found += page
-        await confirm(api)
+        await acknowledge(api)
     assert len(found) == len(set(found)) == 20
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import time
 from itertools import pairwise
 
 import pytest
@@ -37,11 +38,11 @@ async def test_requests_of_other_nodes_get_the_same_answer() -> None:
     async with Api(nodes=nodes) as api:
         for number, uid in enumerate(("u1", "u2", "v"), start=1):
             await api.stack.connect(uid, number)
-        question = {"uid": "u", "offset": 0, "limit": 1, "sort": "idDesc"}
-        expected_call = json.loads(await nodes.call(NODE_ID, "connz", question))
+        query = {"uid": "u", "offset": 0, "limit": 1, "sort": "idDesc"}
+        expected = json.loads(await nodes.call(NODE_ID, "connz", query))
         here = await api.get("/connz?uid=u&limit=1&sort=idDesc")
-        assert expected_call == {**here, "now": expected_call["now"]}
-        assert [row["uid"] for row in expected_call["connections"]] == ["u2"]
+        assert expected == {**here, "now": expected["now"]}
+        assert [row["uid"] for row in expected["connections"]] == ["u2"]
         await nodes.call(NODE_ID, "kick", {"uid": "u1", "conn_id": 1})
         await nodes.call(NODE_ID, "remove", {"uid": "u2", "conn_id": 2})
         await nodes.call(NODE_ID, "remove", {"uid": "somebody", "conn_id": 3})
@@ -53,7 +54,7 @@ async def test_requests_of_other_nodes_get_the_same_answer() -> None:
 
 @pytest.mark.parametrize("path", ["/conn/kick", "/conn/remove"])
 @pytest.mark.parametrize(
-    ("place", "asked"),
+    ("fields", "called_node"),
     [
         ({}, None),
         ({"node_id": NODE_ID}, None),
@@ -65,15 +66,15 @@ async def test_requests_of_other_nodes_get_the_same_answer() -> None:
     ],
 )
 async def test_a_connection_is_closed_by_the_node_that_has_its_socket(
-    path: str, place: dict[str, int], asked: int | None
+    path: str, fields: dict[str, int], called_node: int | None
 ) -> None:
     nodes = others()
     async with Api(nodes=nodes) as api:
         await api.stack.connect("u", 1)
-        assert await api.post(path, {"uid": "u", "conn_id": 1, **place}) == OK
-        assert (len(api.stack.connections.calls) == 1) == (asked is None)
-        if asked is not None:
-            assert nodes.calls == [(asked, path.rpartition("/")[2], {"uid": "u", "conn_id": 1})]
+        assert await api.post(path, {"uid": "u", "conn_id": 1, **fields}) == OK
+        assert (len(api.stack.connections.calls) == 1) == (called_node is None)
+        if called_node is not None:
+            assert nodes.calls == [(called_node, path.rpartition("/")[2], {"uid": "u", "conn_id": 1})]
 
 
 async def test_an_unknown_op_node_id_is_refused_and_an_unknown_node_id_is_not() -> None:
@@ -89,7 +90,7 @@ async def test_an_unknown_op_node_id_is_refused_and_an_unknown_node_id_is_not() 
 
 
 @pytest.mark.parametrize(
-    ("error", "status"), [(Unavailable("node 7 cannot be asked now"), 503), (RequestRefused("no"), 400)]
+    ("error", "status"), [(Unavailable("node 7 cannot be called_node now"), 503), (RequestRefused("no"), 400)]
 )
 async def test_an_unreachable_node_is_reported(error: Exception, status: int) -> None:
     async with Api(nodes=others(error)) as api:
@@ -182,9 +183,9 @@ async def test_listing_many_connections_does_not_block_the_event_loop(
     described: list[int] = []
     monkeypatch.setattr(connections, "format_age", lambda age_ms: described.append(age_ms) or "")
     monkeypatch.setattr(connections, "TimeSlice", lambda: TimeSlice(slice_s=-1.0))
-    asked = asyncio.create_task(api.stack.use_cases.local_connections.page(connections.ConnectionsQuery(limit=30)))
+    listing = asyncio.create_task(api.stack.use_cases.local_connections.page(connections.ConnectionsQuery(limit=30)))
     at_each_turn = [0]
-    while not asked.done():
+    while not listing.done():
         await asyncio.sleep(0)
         at_each_turn.append(len(described))
     assert at_each_turn[-1] == 60
@@ -192,18 +193,16 @@ async def test_listing_many_connections_does_not_block_the_event_loop(
 
 
 @pytest.mark.parametrize(
-    ("path", "expected_call"),
+    ("path", "expected"),
     [("/conn/kick", ("end_session", 1, 12, "server kick", 2_000)), ("/conn/remove", ("disconnect", 1))],
 )
-async def test_closing_a_connection_leaves_the_others_open(
-    api: Api, path: str, expected_call: tuple[object, ...]
-) -> None:
+async def test_closing_a_connection_leaves_the_others_open(api: Api, path: str, expected: tuple[object, ...]) -> None:
     await connected(api)
     for uid, number, node in (("alice", 1, 7), ("alice", 2, 0), ("alice", 99, 0), ("", 1, 0)):
         assert await api.post(path, {"uid": uid, "conn_id": number, "node_id": node}) == OK
     assert api.stack.connections.calls == []
     assert await api.post(path, {"uid": "alice", "conn_id": 1, "node_id": NODE_ID, "op_node_id": NODE_ID}) == OK
-    assert api.stack.connections.calls == [expected_call]
+    assert api.stack.connections.calls == [expected]
 
 
 @pytest.mark.parametrize(
@@ -224,8 +223,6 @@ def test_ages_leave_out_leading_zeros(age_ms: int, text: str) -> None:
 
 
 def test_times_are_rfc_3339_with_milliseconds(monkeypatch: pytest.MonkeyPatch) -> None:
-    import time
-
     monkeypatch.setenv("TZ", "UTC")
     time.tzset()
     assert format_time(START_MS + 5) == "2023-11-14T22:13:20.005Z"

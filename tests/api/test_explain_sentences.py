@@ -110,7 +110,7 @@ DETAILS: list[tuple[dict[str, Any], list[str]]] = [
 
 
 @pytest.mark.parametrize(("facts", "level", "template"), RESULTS)
-def test_the_result_says_what_became_of_the_message(facts: dict[str, Any], level: str, template: str) -> None:
+def test_the_result_describes_the_outcome_of_the_delivery(facts: dict[str, Any], level: str, template: str) -> None:
     result = explain(**facts).result
     assert (result.level, result.template) == (level, template)
 

@@ -146,7 +146,7 @@ async def test_a_wrong_request_is_refused(api: Api, path: str, body: dict[str, A
     assert text in await api.refused(f"/channel/{path}", body)
 
 
-async def test_the_online_status_says_on_request_when_each_user_was_last_online(api: Api) -> None:
+async def test_the_online_status_includes_on_request_when_each_user_was_last_online(api: Api) -> None:
     stack, start_s = api.stack, START_MS // 1_000
     for number, uid in enumerate(("left", "crashed", "here")):
         await stack.connect(uid, number, flag=1)

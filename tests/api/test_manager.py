@@ -82,9 +82,9 @@ async def test_a_read_only_login_cannot_change_anything(api: Api) -> None:
     for headers in (WITH_TOKEN, login_headers("boss"), login_headers("clerk")):
         assert (await api.call("POST", "/conn/kick", KICK, headers=headers)).body == OK
     assert len(api.stack.connections.calls) == 3
-    # It only asks.
-    asked = await api.call("POST", "/cluster/channel/status", {"channels": []}, headers=login_headers("guest"))
-    assert asked.body == []
+    # This POST only reads.
+    status = await api.call("POST", "/cluster/channel/status", {"channels": []}, headers=login_headers("guest"))
+    assert status.body == []
 
 
 @pytest.mark.parametrize(
@@ -100,8 +100,8 @@ async def test_a_read_only_login_cannot_change_anything(api: Api) -> None:
 async def test_a_page_of_another_origin_changes_nothing_with_a_login(api: Api, more: dict[str, str]) -> None:
     await api.stack.connect("u", 1)
     answer = await api.call("POST", "/conn/kick", KICK, headers={**login_headers("boss"), **more})
-    told = "proxy_set_header Host $http_host;" if "Origin" in more else FOREIGN_PAGE
-    assert (answer.status, answer.body["msg"].endswith(told)) == (403, True)
+    ending = "proxy_set_header Host $http_host;" if "Origin" in more else FOREIGN_PAGE
+    assert (answer.status, answer.body["msg"].endswith(ending)) == (403, True)
     assert api.stack.connections.calls == []
     own = {"Host": "console.example:5300", "Origin": "http://console.example:5300"}
     assert (await api.call("POST", "/conn/kick", KICK, headers={**login_headers("boss"), **own})).body == OK

@@ -36,9 +36,9 @@ async def test_a_ban_is_in_force_when_it_is_answered_and_lists_operator_and_reas
     assert (await send_as("troll"), await send_as("alice")) == (SEND_BAN, SUCCESS)
     assert await api.post("/user/onlinestatus", ["troll"]) == []
     assert await api.post("/user/token", {"uid": "troll", "token": "t"}) == {"status": BAN}
-    said = {"since": START_S, "until": START_S + 60, "why": "spam", "by": "carol"}
+    details = {"since": START_S, "until": START_S + 60, "why": "spam", "by": "carol"}
     assert await api.get("/user/restricted") == [
-        {"uid": "troll", "kind": "ban", **said, "channel_id": "", "channel_type": 0}
+        {"uid": "troll", "kind": "ban", **details, "channel_id": "", "channel_type": 0}
     ]
     assert len(await api.get("/user/restricted?uid=troll")) == 1
     assert await api.get("/user/restricted?uid=alice") == []

@@ -31,15 +31,15 @@ async def send_random_messages(stack: Stack, rng: random.Random) -> list[tuple[i
     """Send 300 messages, often several per second. Returns second, channel, seq, sender and client_msg_no of each."""
     for group, members in MEMBERS.items():
         await stack.execute(group, PutChannel(ChannelId(GROUP, group), ChannelInfo(), members))
-    said: list[tuple[int, str, int, str, str]] = []
+    sent: list[tuple[int, str, int, str, str]] = []
     for _ in range(300):
         stack.clock.ms += rng.choice((1, 1, 1, 400, 9_000))
         channel = rng.choice([*(ChannelId(GROUP, group) for group in MEMBERS), ChannelId(PERSON, "alice@bob")])
         sender = rng.choice(MEMBERS.get(channel.id, ["alice", "bob"]))
-        number = f"no-{sum(each[1] == channel.id for each in said)}"
+        number = f"no-{sum(each[1] == channel.id for each in sent)}"
         reply = await stack.client_sends(channel, sender, number=number)
-        said.append((stack.clock.ms // 1000, channel.id, reply.message_seq, sender, number))
-    return said
+        sent.append((stack.clock.ms // 1000, channel.id, reply.message_seq, sender, number))
+    return sent
 
 
 def matches(query: dict[str, Any], second: int, channel_id: str, seq: int, sender: str, number: str) -> bool:
@@ -57,14 +57,14 @@ async def test_every_match_is_found_once_newest_first_over_any_number_of_pages(
 ) -> None:
     monkeypatch.setattr(search, "READ_LIMIT_COUNT", read_limit)
     rng = random.Random(random.random())
-    said = await send_random_messages(stack, rng)
-    middle, end = said[150][0], said[-1][0]
+    sent = await send_random_messages(stack, rng)
+    middle, end = sent[150][0], sent[-1][0]
     queries = [{"channel_id": "g2"}, {"uid": "alice"}, {"from_uid": "bob"}, {"client_msg_no": "no-3"}]
     queries += [{"uid": "alice", "from_uid": "bob"}, {"uid": "alice", "channel_type": PERSON}]
     queries += [{"from_uid": "bob", "channel_type": GROUP}, {"from_uid": "bob", "until": middle}]
     for query in (*queries, {"uid": "alice", "since": middle, "until": end - 9}):
         found, _ = await search_all(api, limit=rng.choice((1, 20, 100)), **query)
-        assert found == [(each[1], each[2]) for each in reversed(said) if matches(query, *each)], query
+        assert found == [(each[1], each[2]) for each in reversed(sent) if matches(query, *each)], query
 
 
 async def test_a_search_stops_at_its_read_limit_and_continues_with_the_cursor(

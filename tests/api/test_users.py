@@ -100,7 +100,7 @@ async def test_a_user_with_hundreds_of_sessions_is_logged_out_of_all_in_slices()
         assert api.stack.node.applied_commands - commands == 3
 
 
-async def test_each_connection_is_listed_in_the_order_asked(api: Api) -> None:
+async def test_each_connection_is_listed_in_the_order_of_the_request(api: Api) -> None:
     await api.stack.connect("u", 1)
     await api.stack.connect("v", 2, flag=2)
     await api.stack.connect("u", 3, flag=1)
@@ -131,7 +131,7 @@ async def test_system_accounts_are_listed_as_added_without_the_built_in_one(api:
     assert await api.get("/user/systemuids") is None
     assert await change(api, "add", ["b", "a", "____system", "", "b"]) == ["b", "a"]
     assert await change(api, "add", ["c", "a"]) == ["b", "a", "c"]
-    # What WuKongIM's nodes tell each other.
+    # WuKongIM's nodes call these routes on each other.
     for call in ("add_to_cache", "remove_from_cache"):
         assert await change(api, call, ["a", "x"]) == ["b", "a", "c"]
     assert await change(api, "remove", ["a", "unknown", ""]) == ["b", "c"]

@@ -114,9 +114,9 @@ async def test_users_and_devices_are_paged_by_uid_each_once(stack: Stack) -> Non
 async def test_reading_a_whole_list_does_not_need_a_scan_per_page(
     stack: Stack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    browse, looked = stack.use_cases.full_scan, []
-    walk = browse.scan_rows
-    monkeypatch.setattr(browse, "scan_rows", lambda rows: looked.append(rows) or walk(rows))
+    scan, scans = stack.use_cases.full_scan, []
+    walk = scan.scan_rows
+    monkeypatch.setattr(scan, "scan_rows", lambda rows: scans.append(rows) or walk(rows))
     wanted = [f"u{number:03}" for number in range(200)]
     for uid in wanted:
         await stack.execute(uid, SetToken(uid, 0, b"h", 1))
@@ -126,19 +126,19 @@ async def test_reading_a_whole_list_does_not_need_a_scan_per_page(
 
     users, devices, more = [""], [""], True
     while more:
-        page, more = await browse.find_users(limit=10, after_uid=users[-1])
+        page, more = await scan.find_users(limit=10, after_uid=users[-1])
         users += [entry.uid for entry in page]
-        found, _ = await browse.find_devices(limit=10, after_uid=devices[-1])
+        found, _ = await scan.find_devices(limit=10, after_uid=devices[-1])
         devices += [entry.device.uid for entry in found]
     chats = [
-        entry.uid for number in range(1, 22) for entry in (await browse.find_conversations(limit=10, page=number))[0]
+        entry.uid for number in range(1, 22) for entry in (await scan.find_conversations(limit=10, page=number))[0]
     ]
     channels, _ = await all_names(stack, limit=10)
     assert (users[1:], devices[1:], sorted(chats), channels[::-1]) == (wanted, wanted, wanted, wanted)
-    # Users stand in two places; and each first page is looked up anew.
-    assert len(looked) == 2 + 1 + 1 + 1
-    await browse.find_users(limit=10)
-    assert len(looked) == 7
+    # Users are in two tables, and a first page always needs a new scan.
+    assert len(scans) == 2 + 1 + 1 + 1
+    await scan.find_users(limit=10)
+    assert len(scans) == 7
 
 
 async def test_pages_beyond_the_cached_ones_are_scanned(stack: Stack, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -254,9 +254,9 @@ async def test_one_scan_runs_at_a_time_with_a_timeout(stack: Stack) -> None:
 async def test_the_number_of_waiting_scans_is_limited(stack: Stack) -> None:
     patient = FullScan(stack.use_cases.slots)
     async with patient._lock:
-        asking = [asyncio.create_task(patient.find_channels()) for _ in range(full_scan.SCANS_LIMIT_COUNT)]
+        waiting = [asyncio.create_task(patient.find_channels()) for _ in range(full_scan.SCANS_LIMIT_COUNT)]
         await asyncio.sleep(0)
         with pytest.raises(Unavailable, match="too many"):
             await patient.find_channels()
-    assert await asyncio.gather(*asking) == [([], False)] * full_scan.SCANS_LIMIT_COUNT
+    assert await asyncio.gather(*waiting) == [([], False)] * full_scan.SCANS_LIMIT_COUNT
     assert await patient.find_channels() == ([], False)

@@ -14,17 +14,17 @@ SLOT = "/cluster/slots/0"
 
 
 @pytest.fixture
-def world() -> ClusterEnvironment:
+def env() -> ClusterEnvironment:
     """Node 2 answers, node 3 is gone."""
-    world = ClusterEnvironment()
-    world.set_report(2, {**REPORT, "uptime_s": 3_723})
-    world.controller.disconnected(3)
-    return world
+    env = ClusterEnvironment()
+    env.set_report(2, {**REPORT, "uptime_s": 3_723})
+    env.controller.disconnected(3)
+    return env
 
 
 @pytest.fixture
-async def api(world: ClusterEnvironment) -> AsyncIterator[Api]:
-    async with Api(cluster=world.admin, logins=logins(BOSS, CLERK)) as api:
+async def api(env: ClusterEnvironment) -> AsyncIterator[Api]:
+    async with Api(cluster=env.admin, logins=logins(BOSS, CLERK)) as api:
         yield api
 
 
@@ -49,23 +49,23 @@ async def test_nodes_are_listed_without_zero_values(api: Api) -> None:
     assert three == {**joined, "id": 3, "cluster_addr": three["cluster_addr"]}
     assert await api.get("/cluster/node") == one
     simple = await api.get("/cluster/simpleNodes")
-    unsaid = {"term", "uptime", "app_version", "config_version"}
+    omitted = {"term", "uptime", "app_version", "config_version"}
     assert simple == {
         "total": 3,
-        "data": [{name: value for name, value in node.items() if name not in unsaid} for node in found["data"]],
+        "data": [{name: value for name, value in node.items() if name not in omitted} for node in found["data"]],
     }
 
 
-async def test_a_joining_node_is_no_voter_yet(api: Api, world: ClusterEnvironment) -> None:
-    world.groups[1].members = tuple(Member(node, 10 * node, node != 2) for node in (1, 2, 3))
-    world.groups[2].members = tuple(Member(node, 10 * node, True) for node in (1, 2))
+async def test_a_joining_node_is_no_voter_yet(api: Api, env: ClusterEnvironment) -> None:
+    env.groups[1].members = tuple(Member(node, 10 * node, node != 2) for node in (1, 2, 3))
+    env.groups[2].members = tuple(Member(node, 10 * node, True) for node in (1, 2))
     _, learner, joining = (await api.get("/cluster/nodes"))["data"]
     assert (learner["allow_vote"], learner["status"]) == (0, 3)
     assert (joining["allow_vote"], joining["status"], joining["slot_count"]) == (0, 2, 2)
 
 
-async def test_slots_are_listed(api: Api, world: ClusterEnvironment) -> None:
-    world.groups[2].leader = None
+async def test_slots_are_listed(api: Api, env: ClusterEnvironment) -> None:
+    env.groups[2].leader = None
     found = await api.get("/cluster/allslot")
     assert found["total"] == 3
     assert found["data"][1] == {
