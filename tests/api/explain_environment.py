@@ -9,7 +9,7 @@ from tests.api.calls import Api, FakeNodes
 from tests.support.stack import NODE_ID, Stack
 from wukong.api.delivery_facts import DeliveryFacts
 from wukong.api.explain import Explanation, MessageExplainer
-from wukong.channel.commands import NodeRow, PutNode
+from wukong.channel.commands import Append, NodeRow, PutNode
 from wukong.channel.ids import ChannelId
 from wukong.constants import GROUP
 from wukong.dispatch.delivery_history import DeliveryHistory
@@ -62,6 +62,11 @@ class ExplainEnvironment:
             self.deliveries.record_push(reply.message_id, channel, list(to), self.monotonic_ms)
         return reply.message_seq, reply.message_id
 
+    async def send_command(self, number: str = "n1", recipients: list[str] | None = None) -> int:
+        """Store a command message of alice in ROOM. Returns its seq."""
+        command = Append(ROOM, True, "alice", b"c", number, 4, trusted=True, recipients=recipients)
+        return (await self.stack.execute(ROOM.id, command)).message_seq
+
     async def add_nodes(self, *nodes: int) -> None:
         for node in (NODE_ID, *nodes):
             await self.stack.node.execute(0, PutNode(node, NodeRow(f"10.0.0.{node % 250}:11110", node, "")))
@@ -82,3 +87,8 @@ class ExplainEnvironment:
         """Request the UserFacts of one user."""
         (user,) = (await self.explain(seq, uid=uid, **options)).users
         return user
+
+    async def verdict(self, uid: str, seq: int, **options: Any) -> tuple[bool | None, str]:
+        """Whether a user was a recipient (None: unknown), and why."""
+        user = await self.explain_user(uid, seq, **options)
+        return user.recipient, user.why

@@ -21,6 +21,7 @@ from tests.api.calls import Api
 from tests.api.fake_cluster import FakeAdmin
 from tests.compat.routes import ROUTES
 from tests.support.clock import FakeClock
+from tests.support.http import ApiResponse
 from wukong.api import auth
 from wukong.api.auth import (
     SECRET_FILE_NAME,
@@ -38,8 +39,6 @@ from wukong.clock import SystemClock
 from wukong.config import Account
 from wukong.config.keys import GUEST_ACCOUNT, JwtConfig
 
-BIND = "/plugin/bind"
-
 
 @pytest.fixture
 async def api() -> AsyncIterator[Api]:
@@ -51,10 +50,18 @@ async def login(api: Api, username: str, password: str) -> Any:
     return await api.post("/manager/login", {"username": username, "password": password})
 
 
+async def bind(api: Api, headers: dict[str, str], query: str = "") -> ApiResponse:
+    """Send a request that needs write permission."""
+    return await api.call("POST", f"/plugin/bind{query}", {"plugin_no": "p", "uid": "u"}, headers=headers)
+
+
+def account_of(known: AccountLogins, authorization: str) -> Account | None:
+    return known.account_of(cast("web.Request", SimpleNamespace(headers={"Authorization": authorization}, query={})))
+
+
 async def may_bind(api: Api, token: str) -> bool:
     """Whether a login has write permission."""
-    headers = {"Authorization": f"Bearer {token}", "token": ""}
-    answer = await api.call("POST", BIND, {"plugin_no": "p", "uid": "u"}, headers=headers)
+    answer = await bind(api, {"Authorization": f"Bearer {token}", "token": ""})
     assert answer.status == 200 or (answer.body["msg"], answer.body["status"]) == ("没有权限", 403)
     return answer.status == 200
 
@@ -112,15 +119,11 @@ async def test_only_a_valid_and_unexpired_token_belongs_to_an_account(api: Api) 
 
 async def test_a_token_with_invalid_utf_8_is_refused() -> None:
     # The request as a server decodes it: test clients cannot send such bytes.
-    request = SimpleNamespace(headers={"Authorization": "Bearer a.b.\udcff"}, query={})
-    assert logins().account_of(cast("web.Request", request)) is None
+    assert account_of(logins(), "Bearer a.b.\udcff") is None
 
 
 async def test_a_token_may_be_in_the_query_as_in_wukongim(api: Api) -> None:
-    answer = await api.call(
-        "POST", f"{BIND}?Authorization={signed()}", {"plugin_no": "p", "uid": "u"}, headers={"token": ""}
-    )
-    assert answer.status == 200
+    assert (await bind(api, {"token": ""}, f"?Authorization={signed()}")).status == 200
 
 
 async def test_permissions_are_read_from_the_configuration_at_each_request() -> None:
@@ -130,10 +133,8 @@ async def test_permissions_are_read_from_the_configuration_at_each_request() -> 
 
 async def test_the_manager_token_has_all_permissions_and_a_login_does_not_replace_it() -> None:
     async with Api(options=ApiOptions(operators=OperatorTokens("s3cret")), logins=logins()) as api:
-        answer = await api.call("POST", BIND, {"plugin_no": "p", "uid": "u"}, headers={"token": "s3cret"})
-        assert answer.status == 200
-        headers = {"Authorization": f"Bearer {signed()}"}
-        assert (await api.call("POST", BIND, {"plugin_no": "p", "uid": "u"}, headers=headers)).status == 401
+        assert (await bind(api, {"token": "s3cret"})).status == 200
+        assert (await bind(api, {"Authorization": f"Bearer {signed()}"})).status == 401
         assert (await api.call("POST", "/manager/login", {})).status == 401
 
 
@@ -175,14 +176,8 @@ async def test_our_own_searches_and_changes_are_for_operators() -> None:
     # Routes of WuKongIM's search plugin.
     known |= {f"/plugins/wk.plugin.search/{name}" for name in ("usersearch", "search")}
     # SDKs of WuKongIM v3 and apps of TangSengDaoDao call these through their back end, like /channel/messagesync.
-    known |= {
-        "/channel/messageupdates",
-        "/conversation/list",
-        "/message/update",
-        "/message/revoke",
-        "/message/extra/sync",
-    }
-    known |= {f"/message/{name}" for name in ("react", "pin", "unpin", "pinned", "readers")}
+    known |= {f"/message/{name}" for name in ("update", "revoke", "extra/sync", "react", "pin", "unpin", "pinned")}
+    known |= {"/message/readers", "/channel/messageupdates", "/conversation/list"}
     known |= {"/reaction/sync", "/conversations/markUnread", "/conversations/activate"}
     # Back ends written for WuKongIM v3 call these.
     known |= {"/channel/messagesyncbatch", "/channel/send_ban", "/user/send_ban"}
@@ -249,8 +244,7 @@ async def test_the_default_guest_can_log_in_but_has_no_permissions() -> None:
         found = await login(api, "guest", "guest")
         assert found["permissions"] == "*:r"
         assert await api.refused("/manager/login", {"username": "guest", "password": "x"}) == "用户名或密码错误"
-    request = SimpleNamespace(headers={"Authorization": f"Bearer {found['token']}"}, query={})
-    assert known.account_of(cast("web.Request", request)) is None
+    assert account_of(known, f"Bearer {found['token']}") is None
 
 
 def test_a_configured_secret_is_the_signing_key() -> None:
@@ -309,10 +303,10 @@ async def test_an_old_token_is_valid_while_it_is_configured() -> None:
 
 def test_a_login_is_valid_while_its_signing_key_is_configured() -> None:
     known = logins(key=b"old")
-    request = SimpleNamespace(headers={"Authorization": known.issue_token(BOSS).token}, query={})
+    token = known.issue_token(BOSS).token
     for keys, user in (([b"new", b"old"], BOSS), ([b"new"], None)):
         known.set_accounts([BOSS], keys)
-        assert known.account_of(cast("web.Request", request)) == user
+        assert account_of(known, token) == user
 
 
 def test_old_secrets_still_verify_logins(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from wukong.channel.nodes import MAX_NODES
 from wukong.channel.state import Settings
 from wukong.raft.log import Member
 
-ASKED = {"msg": "asked", "status": 200}
+REQUESTED = {"msg": "asked", "status": 200}
 
 
 @pytest.fixture
@@ -31,12 +31,12 @@ async def api(env: ClusterEnvironment) -> AsyncIterator[Api]:
         yield api
 
 
-async def wants(api: Api, what: str, **body: Any) -> Any:
-    return await api.post(f"/cluster/{what}", body)
+async def request_change(api: Api, route: str, **body: Any) -> Any:
+    return await api.post(f"/cluster/{route}", body)
 
 
-async def refuses(api: Api, what: str, **body: Any) -> str:
-    return await api.refused(f"/cluster/{what}", body)
+async def refusal(api: Api, route: str, **body: Any) -> str:
+    return await api.refused(f"/cluster/{route}", body)
 
 
 # -- status
@@ -46,8 +46,7 @@ async def test_the_status_shows_nodes_and_slots(api: Api, env: ClusterEnvironmen
     env.set_report(2, REPORT)
     env.controller.disconnected(3)
     shown = await api.get("/cluster/status")
-    assert shown["cluster"] == "c0ffee"
-    assert shown["node"] == 1
+    assert (shown["cluster"], shown["node"]) == ("c0ffee", 1)
     assert [node["id"] for node in shown["nodes"]] == [1, 2, 3]
     one, two, three = shown["nodes"]
     assert (one["state"], one["connected"], one["leads"], one["lag_entries"]) == ("voter", True, 2, 1)
@@ -65,14 +64,7 @@ async def test_the_status_shows_nodes_and_slots(api: Api, env: ClusterEnvironmen
 
 
 @pytest.mark.parametrize(
-    "report",
-    [
-        {},
-        {**REPORT, "slots": []},
-        {**REPORT, "slots": [[1, 2]] * 3},
-        {**REPORT, "slots": "x"},
-        {**REPORT, "differ": [[]]},
-    ],
+    "report", [{}, {**REPORT, "differ": [[]]}, *({**REPORT, "slots": slots} for slots in ([], [[1, 2]] * 3, "x"))]
 )
 async def test_an_unreadable_report_is_left_out(api: Api, env: ClusterEnvironment, report: dict[str, Any]) -> None:
     env.set_report(2, report)
@@ -92,10 +84,8 @@ async def test_the_status_contains_each_nodes_state(api: Api, env: ClusterEnviro
     env.controller.handle_node_info(9, FakeNodeInfo(90))
     shown = await api.get("/cluster/status")
     states = {node["id"]: node["state"] for node in shown["nodes"]}
-    assert states[4] == "learner"
-    assert states[5] == "joining"
-    assert states[6] == "joining", "what is there has another disk"
-    assert states[9] == "unknown"
+    assert (states[4], states[5], states[9]) == ("learner", "joining", "unknown")
+    assert states[6] == "joining", "the member with this id has another disk"
     env.clock.advance(61)
     assert 9 not in [node["id"] for node in (await api.get("/cluster/status"))["nodes"]]
     assert "node 5 is joining" in shown["job"]
@@ -123,9 +113,9 @@ async def test_concurrent_status_requests_share_one_round_of_reports(
     shown = await asyncio.gather(*others)
     assert {each["nodes"][1]["version"] for each in shown} == {"0.9"}
     assert rounds == 1
-    await wants(api, "member/add", node=4, addr="10.0.0.4:11110")
+    await request_change(api, "member/add", node=4, addr="10.0.0.4:11110")
     assert [node["id"] for node in (await api.get("/cluster/status"))["nodes"]] == [1, 2, 3, 4]
-    assert rounds == 2, "whoever changes something asks anew"
+    assert rounds == 2, "a change invalidates the reports"
     monkeypatch.setattr("wukong.api.cluster.REPORTS_MAX_AGE_S", -1.0)
     await api.get("/cluster/status")
     assert rounds == 3, "reports expire"
@@ -135,23 +125,23 @@ async def test_concurrent_status_requests_share_one_round_of_reports(
 
 
 async def test_a_node_can_be_added_before_it_starts(api: Api, env: ClusterEnvironment) -> None:
-    wish = {"node": 4, "addr": "10.0.0.4:11110", "api_url": "http://four"}
-    assert await wants(api, "member/add", **wish) == OK
+    body = {"node": 4, "addr": "10.0.0.4:11110", "api_url": "http://four"}
+    assert await request_change(api, "member/add", **body) == OK
     added = env.replica.table[4]
     assert (added.addr, added.disk, added.api_url, added.leaving) == ("10.0.0.4:11110", 0, "http://four", False)
     assert env.slots.caught_up == [0]
     proposed = len(env.replica.proposed)
-    assert await wants(api, "member/add", **wish) == OK
+    assert await request_change(api, "member/add", **body) == OK
     assert len(env.replica.proposed) == proposed, "nothing is left to do"
 
 
 async def test_adding_a_member_again_keeps_its_disk_and_cancels_its_removal(api: Api, env: ClusterEnvironment) -> None:
-    await wants(api, "member/add", node=3, addr="10.9.9.9:1")
+    await request_change(api, "member/add", node=3, addr="10.9.9.9:1")
     assert env.replica.table[3].disk == 30
-    assert await wants(api, "member/remove", node=3) == OK
+    assert await request_change(api, "member/remove", node=3) == OK
     assert env.replica.table[3].leaving
     assert "node 3 is leaving: still in 3 of 3 slots" in env.controller.pending_changes()
-    await wants(api, "member/add", node=3, addr="10.0.0.3:11110")
+    await request_change(api, "member/add", node=3, addr="10.0.0.3:11110")
     assert not env.replica.table[3].leaving
 
 
@@ -165,8 +155,8 @@ REFUSED: list[tuple[str, dict[str, Any], str]] = [
     ("transfer", {"node": 1}, "slot is missing"),
     *[("member/add", {"node": node, "addr": ADDR}, "node ids are") for node in (1_024, 1 << 40)],
     *[
-        (f"member/{what}", {"node": 3, "by": 4, "addr": addr}, "host:port")
-        for what in ("add", "replace")
+        (f"member/{route}", {"node": 3, "by": 4, "addr": addr}, "host:port")
+        for route in ("add", "replace")
         for addr in ("", "host", ":1", "host:", "host:0", "host:65536", "host:x", "h" * 300 + ":1")
     ],
     ("member/add", {"node": 4, "addr": ADDR, "api_url": "h" * 1_025}, "api_url is longer"),
@@ -179,45 +169,45 @@ REFUSED: list[tuple[str, dict[str, Any], str]] = [
 ]
 
 
-@pytest.mark.parametrize(("what", "body", "text"), REFUSED)
+@pytest.mark.parametrize(("route", "body", "text"), REFUSED)
 async def test_invalid_requests_are_refused_with_a_reason(
-    api: Api, env: ClusterEnvironment, what: str, body: dict[str, Any], text: str
+    api: Api, env: ClusterEnvironment, route: str, body: dict[str, Any], text: str
 ) -> None:
     env.groups[0].members = (*voters(1, 2, 3), Member(4, 40, False))
-    assert text in await refuses(api, what, **body)
+    assert text in await refusal(api, route, **body)
     assert env.replica.proposed == env.links.sent == []
 
 
 async def test_nodes_beyond_the_limit_are_refused(api: Api, env: ClusterEnvironment) -> None:
     for node in range(100, 100 + MAX_NODES - 3):
         env.replica.put_row(node, row(node))
-    assert "remove one first" in await refuses(api, "member/add", node=4, addr=ADDR)
+    assert "remove one first" in await refusal(api, "member/add", node=4, addr=ADDR)
 
 
 async def test_the_last_node_is_not_removed(api: Api, env: ClusterEnvironment) -> None:
     for node in (1, 2):
-        await wants(api, "member/remove", node=node)
-    assert "the last one" in await refuses(api, "member/remove", node=3)
+        await request_change(api, "member/remove", node=node)
+    assert "the last one" in await refusal(api, "member/remove", node=3)
     assert not env.replica.table[3].leaving
 
 
 async def test_a_member_without_a_row_can_be_removed(api: Api, env: ClusterEnvironment) -> None:
     for group in env.groups.groups:
         group.members = voters(1, 2, 3, 8)
-    await wants(api, "member/remove", node=8)
+    await request_change(api, "member/remove", node=8)
     assert (env.replica.table[8].leaving, env.replica.table[8].disk) == (True, 80)
 
 
 async def test_a_replacement_joins_before_the_old_node_leaves(api: Api, env: ClusterEnvironment) -> None:
-    assert await wants(api, "member/replace", node=3, by=4, addr=ADDR) == OK
+    assert await request_change(api, "member/replace", node=3, by=4, addr=ADDR) == OK
     kinds = [type(command).__name__ for _, command in env.replica.proposed]
     assert kinds == ["PutNode", "StartNodeRemoval"]
     assert env.replica.table[4].addr == ADDR
     assert env.replica.table[3].leaving
 
 
-async def unavailable(api: Api, what: str, **body: Any) -> str:
-    answer = await api.call("POST", f"/cluster/{what}", body)
+async def unavailable(api: Api, route: str, **body: Any) -> str:
+    answer = await api.call("POST", f"/cluster/{route}", body)
     assert (answer.status, answer.body["status"]) == (503, 503)
     return answer.body["msg"]
 
@@ -232,23 +222,23 @@ async def test_without_a_majority_nothing_is_changed(api: Api, env: ClusterEnvir
 
 
 async def test_this_node_transfers_a_slot_that_it_leads(api: Api, env: ClusterEnvironment) -> None:
-    assert await wants(api, "transfer", slot=2, node=3) == ASKED
+    assert await request_change(api, "transfer", slot=2, node=3) == REQUESTED
     await env.controller.stop()
     assert env.links.of("pin") == [(3, {"op": "pin", "slot": 2})]
 
 
-async def test_other_leaders_are_asked_to_transfer_unless_the_node_leads_already(
+async def test_other_leaders_get_a_transfer_request_unless_the_node_leads_already(
     api: Api, env: ClusterEnvironment
 ) -> None:
-    assert await wants(api, "transfer", slot=1, node=2) == OK
+    assert await request_change(api, "transfer", slot=1, node=2) == OK
     assert env.links.sent == []
-    assert await wants(api, "transfer", slot=1, node=3) == ASKED
+    assert await request_change(api, "transfer", slot=1, node=3) == REQUESTED
     assert env.links.of("transfer") == [(2, {"op": "transfer", "slot": 1, "to": 3})]
 
 
 async def test_all_slots_can_be_transferred_at_once(api: Api, env: ClusterEnvironment) -> None:
     env.groups[0].leader = 3
-    assert await wants(api, "transfer", slot=-1, node=1) == ASKED
+    assert await request_change(api, "transfer", slot=-1, node=1) == REQUESTED
     assert sorted((node, body["slot"]) for node, body in env.links.of("transfer")) == [(2, 1), (3, 0)]
 
 
@@ -264,7 +254,7 @@ async def test_an_impossible_transfer_is_unavailable_with_a_reason(api: Api, env
 async def test_the_newest_log_format_is_used_if_every_node_supports_it(api: Api, env: ClusterEnvironment) -> None:
     env.controller.handle_node_info(2, FakeNodeInfo(20, format=NEWEST_FORMAT))
     env.controller.handle_node_info(3, FakeNodeInfo(30, format=NEWEST_FORMAT - 1))
-    assert (await refuses(api, "upgrade")).endswith("away or of an older version: node 3")
+    assert (await refusal(api, "upgrade")).endswith("away or of an older version: node 3")
     assert env.replica.proposed == []
     env.controller.handle_node_info(3, FakeNodeInfo(30, format=NEWEST_FORMAT))
     assert await api.post("/cluster/upgrade") == OK
@@ -283,7 +273,7 @@ async def test_the_settings_of_this_node_s_file_are_adopted(api: Api, env: Clust
 # -- permissions
 
 
-STRANGERS = [
+UNAUTHORIZED_HEADERS = [
     {},
     {"Host": "localhost:5001"},
     {"Content-Type": "application/json"},
@@ -301,7 +291,7 @@ REMOVE = "/cluster/member/remove", {"node": 3}
 async def test_no_address_or_header_replaces_an_operators_secret(remote_address: str) -> None:
     admin = FakeAdmin()
     async with Api(cluster=admin, remote_address=remote_address) as api:
-        for headers in STRANGERS:
+        for headers in UNAUTHORIZED_HEADERS:
             for token in ("", "wrong", OWN_TOKEN[:-1], "é"):
                 answer = await api.call("POST", *REMOVE, headers={**headers, "token": token})
                 assert (answer.status, answer.body) == (403, {"msg": OPERATORS_ONLY, "status": 403})
@@ -328,5 +318,4 @@ async def test_pages_of_other_origins_have_no_access() -> None:
 
 async def test_a_node_without_a_cluster_has_no_cluster_routes() -> None:
     async with Api() as api:
-        answer = await api.call("GET", "/cluster/status")
-        assert answer.status == 404
+        assert (await api.call("GET", "/cluster/status")).status == 404

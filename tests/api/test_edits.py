@@ -22,10 +22,8 @@ from wukong.limits import MIB
 async def test_an_edit_changes_only_payload_and_version_in_every_read(api: Api, where: dict[str, Any]) -> None:
     await api.post("/channel", {**GROUP, "subscribers": ["a", "b"]})
     message = await send_text(api, where, client_msg_no="n1")
-    [before], [chat] = (
-        await read_messages(api, where),
-        await api.post("/conversation/sync", {"uid": "b", "msg_count": 1}),
-    )
+    [before] = await read_messages(api, where)
+    [chat] = await api.post("/conversation/sync", {"uid": "b", "msg_count": 1})
     api.stack.clock.ms += 5_000
     now_ms = api.stack.clock.ms
     answer = await api.post("/message/update", edit(message))
@@ -60,7 +58,7 @@ async def test_an_edit_changes_only_payload_and_version_in_every_read(api: Api, 
     ],
     ids=lambda value: str(value)[:60],
 )
-async def test_an_edit_is_checked_as_the_contract_says(
+async def test_an_edit_is_validated_as_documented(
     api: Api, fields: dict[str, Any], status: int, code: str | None
 ) -> None:
     assert await outcome(api, "/message/update", edit(await send_text(api)) | fields) == (status, code)
@@ -92,7 +90,7 @@ async def test_an_edit_cannot_get_around_a_lower_payload_limit(api: Api) -> None
         await Edits(slots, AppCommands(slots, is_enabled=False), None, 100).update(body)
 
 
-async def test_a_recall_removes_the_content_and_keeps_who_recalled_it_and_when(api: Api) -> None:
+async def test_a_recall_removes_the_content_and_records_the_user_and_time(api: Api) -> None:
     message = await send_text(api, is_stream=1, client_msg_no="n1")
     delta = {"event_id": "e", "event_type": "stream.snapshot", "payload": {"kind": "text", "text": "secret"}}
     await api.post("/message/event", {**GROUP, "client_msg_no": "n1", **delta})

@@ -23,8 +23,8 @@ from wukong.channel.effects import EventPush
 from wukong.channel.ids import ChannelId, person_id
 from wukong.limits import MAX_EVENT_LANE_BYTES, MAX_EVENT_LANES, MAX_EVENT_PAYLOAD_BYTES
 
-EVENT = {"channel_id": "g", "channel_type": 2, "client_msg_no": "m", "event_id": "e", "event_type": "stream.delta"}
-WHICH = {"channel_id": "g", "channel_type": 2, "client_msg_no": "m"}
+MESSAGE = {**GROUP, "client_msg_no": "m"}
+EVENT = {**MESSAGE, "event_id": "e", "event_type": "stream.delta"}
 
 
 async def post(api: Api, event_type: str = "stream.delta", payload: Any = None, **more: Any) -> Any:
@@ -33,12 +33,12 @@ async def post(api: Api, event_type: str = "stream.delta", payload: Any = None, 
     return body["data"]
 
 
-async def say(api: Api, text: str, **more: Any) -> None:
+async def post_text(api: Api, text: str, **more: Any) -> None:
     await post(api, payload={"kind": "text", "delta": text}, **more)
 
 
 async def sync(api: Api, **more: Any) -> Any:
-    body = await api.post("/message/eventsync", WHICH | more)
+    body = await api.post("/message/eventsync", MESSAGE | more)
     assert body.keys() == {"data", "status"} and body["status"] == 200
     return body["data"]
 
@@ -113,7 +113,7 @@ async def test_headers_have_no_effect(api: Api) -> None:
 
 
 async def test_an_event_is_answered_with_the_state_of_its_lane(api: Api) -> None:
-    expected = WHICH | {"event_key": "main", "event_id": "e", "msg_event_seq": 0, "stream_status": "open"}
+    expected = MESSAGE | {"event_key": "main", "event_id": "e", "msg_event_seq": 0, "stream_status": "open"}
     expected["from_uid"] = "____system"
     assert await post(api) == expected
     answer = await post(api, "stream.error", event_id="f", from_uid="bot", event_key="k")
@@ -127,8 +127,8 @@ async def entries(api: Api, **more: Any) -> list[tuple[int, str, str, Any]]:
 
 
 async def test_delta_delta_close_is_one_text_and_a_repeat_is_harmless(api: Api) -> None:
-    await say(api, "Hel", event_id="e1")
-    await say(api, "lo", event_id="e2")
+    await post_text(api, "Hel", event_id="e1")
+    await post_text(api, "lo", event_id="e2")
     assert await entries(api) == []
     for _ in range(2):
         closed = await post(api, "stream.close", event_id="e3")
@@ -143,7 +143,7 @@ async def test_texts_are_returned_unchanged(api: Api) -> None:
     chooser = random.Random(random.random())
     parts = ["".join(chooser.choices('aé用🙂"\\\n\x00 ', k=chooser.randint(0, 30))) for _ in range(200)]
     for part in parts:
-        await say(api, part)
+        await post_text(api, part)
     await post(api, "stream.close")
     assert await entries(api) == [(1, "main", "stream.close", {"kind": "text", "text": "".join(parts)})]
 
@@ -167,7 +167,7 @@ async def test_snapshots_are_returned_unchanged(api: Api) -> None:
     sent = {"lang": "en", "kind": "text", "text": "whole"}
     await post(api, "stream.snapshot", sent)
     assert await entries(api) == [(1, "main", "stream.snapshot", sent)]
-    await say(api, "!")
+    await post_text(api, "!")
     assert await entries(api) == [(1, "main", "stream.snapshot", sent | {"text": "whole!"})]
 
 
@@ -178,10 +178,10 @@ async def test_exceeded_limits_are_refused_with_a_reason(api: Api) -> None:
     assert f"the limit is {MAX_EVENT_PAYLOAD_BYTES}" in await refusal("x" * MAX_EVENT_PAYLOAD_BYTES)
     piece = "x" * (MAX_EVENT_PAYLOAD_BYTES - 100)
     for _ in range(MAX_EVENT_LANE_BYTES // len(piece)):
-        await say(api, piece)
+        await post_text(api, piece)
     assert f"{MAX_EVENT_LANE_BYTES} bytes at most" in await refusal(piece)
     for number in range(MAX_EVENT_LANES - 1):
-        await say(api, "x", event_key=f"k{number}")
+        await post_text(api, "x", event_key=f"k{number}")
     assert f"{MAX_EVENT_LANES} streams at most" in await refusal("x", event_key="one more")
     for name in ("channel_id", "client_msg_no", "event_id", "event_key", "from_uid", "visibility"):
         assert "an id of" in await refusal("x", **{name: "y" * 40_000})
@@ -189,10 +189,8 @@ async def test_exceeded_limits_are_refused_with_a_reason(api: Api) -> None:
 
 async def test_a_channel_id_with_the_command_suffix_names_the_channel(api: Api) -> None:
     await post(api, "stream.close", channel_id="g____cmd")
-    assert (api.stack.effects_of(EventPush)[0].channel, api.stack.effects_of(EventPush)[0].shown_id) == (
-        ChannelId(2, "g"),
-        "g____cmd",
-    )
+    push = api.stack.effects_of(EventPush)[0]
+    assert (push.channel, push.shown_id) == (ChannelId(2, "g"), "g____cmd")
 
 
 # -- channel of an event --
@@ -209,7 +207,7 @@ async def test_without_from_uid_the_messages_sender_names_the_chat(api: Api) -> 
     message_id = await send_stream(api, "bot")
     await send_stream(api, "stranger", "another number")
     for number in (1, 2, 3):
-        await say(api, "x", **U)
+        await post_text(api, "x", **U)
         assert api.stack.commands(PostEvent) == number
     expected = {(push.channel, push.from_uid, push.message_id) for push in api.stack.effects_of(EventPush)}
     assert expected == {(ChannelId(1, person_id("bot", "u")), "bot", message_id)}
@@ -220,16 +218,16 @@ async def test_without_from_uid_the_messages_sender_names_the_chat(api: Api) -> 
     # The result depends on the log only, not on a node's memory.
     api.stack.clock.ms += 1_000
     await send_stream(api, "carol")
-    await say(api, "x", **U)
+    await post_text(api, "x", **U)
     assert api.stack.effects_of(EventPush)[-1].from_uid == "carol"
 
 
 async def test_without_from_uid_and_message_the_system_account_names_the_chat(api: Api) -> None:
-    await say(api, "x", **U)
+    await post_text(api, "x", **U)
     (push,) = api.stack.effects_of(EventPush)
     assert (push.channel, push.from_uid) == (ChannelId(1, person_id("____system", "u")), "____system")
     message_id = await send_stream(api, "____system")
-    await say(api, "x", **U)
+    await post_text(api, "x", **U)
     assert api.stack.effects_of(EventPush)[-1].message_id == message_id
 
 
@@ -271,7 +269,7 @@ async def test_every_field_of_an_event_has_its_effect(api: Api) -> None:
 async def test_missing_fields_of_a_sync_are_reported_in_order(api: Api) -> None:
     assert await api.refused("/message/eventsync", {"limit": -1}) == "channel_id不能为空！"
     assert await api.refused("/message/eventsync", {"channel_id": "g", "limit": -1}) == "client_msg_no不能为空！"
-    assert await api.refused("/message/eventsync", WHICH | {"limit": -1}) == "limit不能为负数！"
+    assert await api.refused("/message/eventsync", MESSAGE | {"limit": -1}) == "limit不能为负数！"
 
 
 async def test_a_message_without_events_has_an_empty_page(api: Api) -> None:
@@ -291,7 +289,7 @@ async def test_pages_have_a_limit_a_filter_and_a_cursor(api: Api) -> None:
 
 
 @pytest.mark.parametrize(("flag", "shown"), [(1, 3), (0, 1), (2, 1)])
-async def test_private_and_restricted_lanes_are_shown_only_when_asked_for(api: Api, flag: int, shown: int) -> None:
+async def test_private_and_restricted_lanes_are_shown_only_on_request(api: Api, flag: int, shown: int) -> None:
     for key in ("public", "private", "restricted"):
         await post(api, "stream.close", event_key=key, visibility=key)
     assert len((await sync(api, include_private=flag))["events"]) == shown
@@ -331,7 +329,7 @@ async def read_lanes(api: Api) -> dict[str, Any]:
 
 async def test_only_streams_have_lanes(api: Api) -> None:
     await start_stream(api, is_stream=0)
-    await say(api, "x")
+    await post_text(api, "x")
     assert await read_lanes(api) == {}
 
 
@@ -343,8 +341,8 @@ async def test_a_stream_without_events_is_marked(api: Api) -> None:
 
 async def test_an_open_stream_shows_its_current_text(api: Api) -> None:
     await start_stream(api)
-    await say(api, "Hel")
-    await say(api, "lo")
+    await post_text(api, "Hel")
+    await post_text(api, "lo")
     message = await read_lanes(api)
     assert message["event_meta"] == {
         "has_events": True,
@@ -369,8 +367,8 @@ async def test_an_open_stream_without_text_shows_its_snapshot(api: Api, payload:
 
 async def test_a_finished_stream_shows_everything(api: Api) -> None:
     await start_stream(api)
-    await say(api, "Hello")
-    await say(api, "think", event_key="thoughts")
+    await post_text(api, "Hello")
+    await post_text(api, "think", event_key="thoughts")
     await post(api, "stream.error", {"end_reason": 4, "error": "boom"})
     await post(api, "stream.snapshot", {"n": 1}, event_key="tool")
     await post(api, "stream.finish")
@@ -402,7 +400,7 @@ async def test_a_finished_stream_shows_everything(api: Api) -> None:
 @pytest.mark.parametrize("path", ["/channel/messagesync", "/conversation/sync"])
 async def test_basic_mode_leaves_out_the_snapshots_of_lanes(api: Api, path: str) -> None:
     await start_stream(api)
-    await say(api, "Hello")
+    await post_text(api, "Hello")
     await post(api, "stream.close")
     lane = {"event_key": "main", "status": "closed", "last_msg_event_seq": 1}
     for mode in ("basic", " Basic", "anything"):
@@ -416,9 +414,9 @@ async def test_basic_mode_leaves_out_the_snapshots_of_lanes(api: Api, path: str)
 
 async def test_other_queries_show_no_lanes(api: Api) -> None:
     await start_stream(api)
-    await say(api, "x")
+    await post_text(api, "x")
     found = await api.post("/messages", {"channel_id": "g", "channel_type": 2, "message_seqs": [1]})
-    one = await api.post("/message", {"channel_id": "g", "channel_type": 2, "client_msg_no": "m"})
+    one = await api.post("/message", MESSAGE)
     last = await api.get("/channel/last_message?channel_id=g&channel_type=2")
     for message in (*found["messages"], one, last):
         assert message["client_msg_no"] == "m"
@@ -429,7 +427,7 @@ async def test_contents_in_a_response_are_limited_but_lanes_are_not(api: Api, mo
     monkeypatch.setattr(events, "RESPONSE_CONTENT_BYTES", 250)
     for number in ("n1", "n2", "n3"):
         await start_stream(api, number)
-        await say(api, "x" * 100, client_msg_no=number)
+        await post_text(api, "x" * 100, client_msg_no=number)
     metas = [message["event_meta"] for message in await read_messages(api, "/conversation/sync")]
     assert [len(meta["events"]) for meta in metas] == [1, 1, 1]
     assert ["snapshot" in meta["events"][0] for meta in metas] == [True, True, False]

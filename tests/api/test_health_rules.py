@@ -3,6 +3,7 @@
 import inspect
 import re
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -14,7 +15,7 @@ from wukong.api.health_rules import check_cluster, check_node
 from wukong.api.pre_send_hook_log import HookStatus
 from wukong.api.problem import MAX_LISTED_SLOTS, error, format_value, merge_problems, warning
 from wukong.api.resource_usage import ResourceUsage
-from wukong.api.status import ClusterStatus, FrontStatus
+from wukong.api.status import ClusterStatus, FrontStatus, NodeStatus
 from wukong.bots.service import FailingProgram
 from wukong.limits import GIB
 
@@ -25,6 +26,11 @@ FIVE = slot_status(0, 1, range(1, 6))
 
 def front(number: int, address: str) -> FrontStatus:
     return FrontStatus(number, 1, "1", 5, address, "", "", "")
+
+
+def three_nodes(*others: NodeStatus, **third: Any) -> ClusterStatus:
+    """A cluster with one slot, led by node 1. third: fields of node 3."""
+    return cluster_status(node_status(1), node_status(2), node_status(3, **third), *others, slots=[LED])
 
 
 CASES = {
@@ -45,17 +51,17 @@ CASES = {
             "no leader: slot 0; requests for them get status 503",
         ],
     ),
-    "one lost disk comes back by itself": (cluster_status(*map(node_status, ALL), slots=[LED], new_disks=[3]), []),
+    "one lost disk needs no operator": (cluster_status(*map(node_status, ALL), slots=[LED], new_disks=[3]), []),
     "a node that waits for others": (
         cluster_status(node_status(1), slots=[], awaits="waiting for nodes: 2"),
         ["node 1001 does not serve yet: waiting for nodes: 2"],
     ),
-    "a voter that does not answer, and one more is too many": (
-        cluster_status(node_status(1), node_status(2), node_status(3, connected=False), slots=[LED]),
+    "a missing voter, so that another failure would stop the slot": (
+        three_nodes(connected=False),
         ["missing peer: node 3 (host3:11110) does not answer", "losing one more node would stop: slot 0"],
     ),
     "a node that the others cannot connect to": (
-        cluster_status(node_status(1), node_status(2), node_status(3, connected=False, one_way="in"), slots=[LED]),
+        three_nodes(connected=False, one_way="in"),
         [
             "node 3 runs, but other nodes cannot connect to it at host3:11110",
             "losing one more node would stop: slot 0",
@@ -70,25 +76,22 @@ CASES = {
             "losing one more node would stop: slot 0",
         ],
     ),
-    "a node that still runs after its removal may connect": (
-        cluster_status(*map(node_status, ALL), node_status(4, state="unknown", one_way="in"), slots=[LED]),
-        [],
-    ),
+    "a removed node that still connects": (three_nodes(node_status(4, state="unknown", one_way="in")), []),
     "for how long a node has been silent": (
         cluster_status(
             *[node_status(each, connected=each != 5, silent_s=200 * (each == 5)) for each in range(1, 6)], slots=[FIVE]
         ),
         ["missing peer: node 5 (host5:11110) has not answered for 3 min"],
     ),
-    "of five one may be away and another one still may fail": (
+    "five nodes with one down tolerate another failure": (
         cluster_status(*[node_status(each, connected=each != 5) for each in range(1, 6)], slots=[FIVE]),
         ["missing peer: node 5 (host5:11110) does not answer"],
     ),
-    "a cluster of two is not blamed for what it cannot do": (
+    "two nodes get no warning about fault tolerance": (
         cluster_status(node_status(1), node_status(2), slots=[slot_status(0, 1, (1, 2))]),
         [],
     ),
-    "who was removed sees no leader and nobody else, and that is why": (
+    "a removed node reports only its removal": (
         cluster_status(
             node_status(1),
             node_status(2, connected=False),
@@ -97,17 +100,9 @@ CASES = {
         ),
         ["node 1001 was removed from the cluster on 2026-12-21 at 05:28 UTC"],
     ),
-    "a node that was removed may be away": (
-        cluster_status(
-            *map(node_status, ALL), node_status(4, connected=False, state="leaving", health="no leader"), slots=[LED]
-        ),
-        [],
-    ),
-    "a member that sends its clients away says why": (
-        cluster_status(node_status(1), node_status(2), node_status(3, health="lags"), slots=[LED]),
-        ["node 3 serves no clients: lags"],
-    ),
-    "a long way behind is a trouble and a short one is not": (
+    "a leaving node is down": (three_nodes(node_status(4, connected=False, state="leaving", health="no leader")), []),
+    "a member that rejects clients": (three_nodes(health="lags"), ["node 3 serves no clients: lags"]),
+    "only a large lag is a problem": (
         cluster_status(node_status(1), node_status(2, lag_entries=5), node_status(3, lag_entries=12_345), slots=[LED]),
         ["node 3 is 12,345 entries behind"],
     ),
@@ -138,7 +133,7 @@ def test_problems_of_a_cluster_are_reported_with_advice(status: ClusterStatus, t
     assert all(each.advice and each.of for each in found)
 
 
-def entry(name: str, failing: bool = False, refuses: bool = False) -> HookStatus:
+def hook(name: str, failing: bool = False, refuses: bool = False) -> HookStatus:
     return HookStatus(name=name, counts={}, answer_ms=5, error="HTTP 500", failing=failing, refuses=refuses)
 
 
@@ -180,7 +175,7 @@ NODE_CASES = {
         ["warning webhook events have waited for 1 min", "warning the back end refuses webhook events: 1,200"],
     ),
     "a back end that does not check messages": (
-        NodeMetrics(asked=[entry("http://a/", True), entry("http://b/"), entry("http://c/", True, True)]),
+        NodeMetrics(asked=[hook("http://a/", True), hook("http://b/"), hook("http://c/", True, True)]),
         [
             "error the pre-send hook http://a/ does not answer: HTTP 500; messages are stored unchecked",
             "error the pre-send hook http://c/ does not answer: HTTP 500; senders are disconnected",
@@ -188,7 +183,7 @@ NODE_CASES = {
     ),
     "a plugin that does not check messages, beside a back end that is down": (
         NodeMetrics(
-            asked=[entry("words", True, True), entry("http://b/", True)],
+            asked=[hook("words", True, True), hook("http://b/", True)],
             unreached=[UnreachableBackend("beforeSend", "wukong.beforeSend", "b:80", "x")],
         ),
         [
@@ -200,11 +195,11 @@ NODE_CASES = {
         NodeMetrics(plugins_failing={"a.wkp": "it ended with status 3"}),
         ["warning the plugin a.wkp does not run on node 7: it ended with status 3"],
     ),
-    "programs that do not answer for their users": (
+    "a bot that does not respond": (
         NodeMetrics(bots_failing=[FailingProgram("helper\n", "HTTP 503", 700)]),
         ["warning the bot helper\\n has not answered for 11 min: HTTP 503"],
     ),
-    "nobody needs a token": (
+    "authentication is off": (
         NodeMetrics(open_to_clients="0.0.0.0:5100", open_api="0.0.0.0:5001"),
         [
             "warning clients that can reach 0.0.0.0:5100 can log in as any user: tokenAuthOn is off",
@@ -218,15 +213,15 @@ NODE_CASES = {
             "which apply"
         ],
     ),
-    "a certificate that ends soon": (
+    "a certificate that expires soon": (
         NodeMetrics(certificate_left_s=5 * 86_400 + 9),
         ["warning node 7: the TLS certificate for clients expires in 5 d"],
     ),
-    "a certificate that has ended": (
+    "an expired certificate": (
         NodeMetrics(certificate_left_s=0),
         ["error node 7: the TLS certificate for clients has expired, so they refuse it"],
     ),
-    "a certificate that lasts": (NodeMetrics(certificate_left_s=90 * 86_400), []),
+    "a valid certificate": (NodeMetrics(certificate_left_s=90 * 86_400), []),
     "back ends that are down": (
         NodeMetrics(
             unreached=[
@@ -245,20 +240,20 @@ NODE_CASES = {
             "warning node 7 does not find all messages yet: its search index is 40 % complete",
         ],
     ),
-    "a node that is well": (NodeMetrics(), []),
+    "a healthy node": (NodeMetrics(), []),
 }
 
 
-@pytest.mark.parametrize(("figures", "texts"), NODE_CASES.values(), ids=NODE_CASES)
-def test_problems_of_a_node_are_reported(figures: NodeMetrics, texts: list[str]) -> None:
-    found = check_node(7, figures)
+@pytest.mark.parametrize(("metrics", "texts"), NODE_CASES.values(), ids=NODE_CASES)
+def test_problems_of_a_node_are_reported(metrics: NodeMetrics, texts: list[str]) -> None:
+    found = check_node(7, metrics)
     assert [f"{each.level} {each.text}" for each in found] == texts
     assert all(each.advice and each.of for each in found)
 
 
 def test_every_rule_is_tested_and_translated() -> None:
     found = [each for status, _ in CASES.values() for each in check_cluster(status)]
-    found += [each for figures, _ in NODE_CASES.values() for each in check_node(7, figures)]
+    found += [each for metrics, _ in NODE_CASES.values() for each in check_node(7, metrics)]
     assert {each.name for each in found} == set(re.findall(r"@\w+_rule\ndef (\w+)", inspect.getsource(health_rules)))
     folder = Path(health_rules.__file__).parent / "console/static"
     known = set(re.findall(r'^  "(.*?)": "', (folder / "zh.js").read_text(), re.MULTILINE))

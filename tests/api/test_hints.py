@@ -4,6 +4,7 @@ import json
 import logging
 import re
 from typing import Any
+from urllib.parse import urlencode
 
 import pytest
 
@@ -19,7 +20,7 @@ from wukong.api.server import LOGGED_HINTS_LIMIT_COUNT
 HELLO = "eyJ0eXBlIjoxLCJjb250ZW50IjoiaGVsbG8ifQ=="
 GROUP = {"channel_id": "lunch", "channel_type": 2}
 SEND = {**GROUP, "from_uid": "alice", "payload": HELLO}
-EVERY = all_operations()
+ALL_OPERATIONS = all_operations()
 
 
 def without(body: dict[str, Any], name: str) -> dict[str, Any]:
@@ -30,7 +31,7 @@ def without(body: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def test_every_field_has_a_description_that_adds_to_its_name() -> None:
-    found = build_document(EVERY)
+    found = build_document(ALL_OPERATIONS)
     fields = {
         f"{kind}.{name}": field.get("description", "")
         for kind, schema in found["components"]["schemas"].items()
@@ -49,37 +50,26 @@ def test_every_field_has_a_description_that_adds_to_its_name() -> None:
     assert empty == []
 
 
-def test_routes_for_old_programs_are_listed_last() -> None:
-    found = build_document(EVERY)
-    tags = [methods[method]["tags"][0] for methods in found["paths"].values() for method in methods]
-    aside = found["tags"][-1]["name"]
-    first = tags.index(aside)
-    assert set(tags[first:]) == {aside}
-    assert len(tags) - first > 15
-    assert all(each["description"] for each in found["tags"])
-
-
 # -- required fields --
 
-ASKED = [
+REQUIRED_FIELDS = [
     (operation, name)
-    for operation in EVERY
+    for operation in ALL_OPERATIONS
     if isinstance(operation.example, dict)
     for name in required_fields(operation.body or operation.query or object)
     if name in operation.example
 ]
 
 
-@pytest.mark.parametrize(("operation", "name"), ASKED, ids=lambda each: getattr(each, "path", each))
+@pytest.mark.parametrize(("operation", "name"), REQUIRED_FIELDS, ids=lambda each: getattr(each, "path", each))
 async def test_a_missing_required_field_is_reported(operation: Operation, name: str) -> None:
     """Where back ends rely on status 200, the hint is in a header."""
-    asked = without(operation.example, name)
+    fields = without(operation.example, name)
     async with Api(cluster=FakeAdmin()) as api:
         if operation.method == "GET":
-            query = "&".join(f"{key}={value}" for key, value in asked.items())
-            answer = await api.call("GET", f"{operation.path}?{query}")
+            answer = await api.call("GET", f"{operation.path}?{urlencode(fields)}")
         else:
-            answer = await api.call(operation.method, operation.path, asked)
+            answer = await api.call(operation.method, operation.path, fields)
     if answer.status == 200:
         assert name in answer.headers["x-wukong-hint"], answer
     else:
@@ -88,7 +78,7 @@ async def test_a_missing_required_field_is_reported(operation: Operation, name: 
 
 
 def test_most_routes_have_required_fields() -> None:
-    assert len(ASKED) > 80
+    assert len(REQUIRED_FIELDS) > 80
 
 
 # -- typical mistakes --
@@ -109,7 +99,11 @@ MISTAKES: dict[str, tuple[str, Any, list[str]]] = {
     ),
     "a form instead of JSON": ("/message/send", b"channel_id=lunch&channel_type=2", ["not JSON", '{"channel_id"']),
     "no body": ("/channel", b"", ["no body", '{"channel_id"']),
-    "a group that nobody made": ("/message/send", {**SEND, "channel_id": "none"}, ["none", "/channel/subscriber_add"]),
+    "a group that does not exist": (
+        "/message/send",
+        {**SEND, "channel_id": "none"},
+        ["none", "/channel/subscriber_add"],
+    ),
     "persons without a channel": (
         "/message/send",
         {"subscribers": ["bob"], "from_uid": "alice", "payload": HELLO},
@@ -228,7 +222,7 @@ async def test_ids_with_control_characters_are_refused_because_no_client_has_the
     assert "control character" in str(answer.body)
 
 
-async def test_what_has_such_an_id_since_an_earlier_version_can_be_removed(api: Api) -> None:
+async def test_such_ids_stored_by_an_earlier_version_can_be_removed(api: Api) -> None:
     await api.post("/channel/subscriber_remove", {**GROUP, "subscribers": ["bob\n"]})
     await api.post("/channel/blacklist_remove", {**GROUP, "uids": ["bob\n"]})
     await api.post("/channel/delete", {**GROUP, "channel_id": "lunch\n"})

@@ -29,7 +29,7 @@ HOST = b"Host: im\r\n"
 SEND = {"channel_id": GROUP, "channel_type": 2, "from_uid": "张三", "payload": "aGk="}
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     status: int
     headers: dict[str, str]
     body: Any
@@ -41,27 +41,27 @@ async def port() -> AsyncIterator[int]:
         yield port
 
 
-async def ask(port: int, *parts: bytes) -> Answer:
+async def exchange(port: int, *parts: bytes) -> Response:
     """Write bytes to a server in parts, and read one response."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     for part in parts:
         writer.write(part)
         await writer.drain()
         if len(parts) > 1:
-            await asyncio.sleep(0.01)  # or the system joins them
-    answer = await read_answer(reader)
+            await asyncio.sleep(0.01)  # otherwise the kernel joins the parts
+    answer = await read_response(reader)
     writer.close()
     return answer
 
 
-async def read_answer(reader: asyncio.StreamReader) -> Answer:
+async def read_response(reader: asyncio.StreamReader) -> Response:
     head = (await reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")
     headers = {name.lower(): value for name, _, value in (line.partition(": ") for line in head[1:] if line)}
     if head[0].endswith(" 100 Continue"):
-        return await read_answer(reader)
+        return await read_response(reader)
     body = await reader.readexactly(int(headers.get("content-length", 0)))
     is_json = headers.get("content-type", "").startswith("application/json")
-    return Answer(int(head[0].split()[1]), headers, json.loads(body) if is_json else body.decode())
+    return Response(int(head[0].split()[1]), headers, json.loads(body) if is_json else body.decode())
 
 
 def get(address: str, headers: bytes = b"") -> bytes:
@@ -70,30 +70,25 @@ def get(address: str, headers: bytes = b"") -> bytes:
 
 def post(address: str, body: Any, headers: bytes = b"") -> bytes:
     content = json.dumps(body).encode()
-    return b"POST %b HTTP/1.1\r\n%b%bContent-Length: %d\r\n\r\n%b" % (
-        address.encode(),
-        HOST,
-        headers,
-        len(content),
-        content,
-    )
+    head = b"POST %b HTTP/1.1\r\n%b%b" % (address.encode(), HOST, headers)
+    return head + b"Content-Length: %d\r\n\r\n%b" % (len(content), content)
 
 
 SEQ = f"/channel/max_message_seq?channel_id={GROUP}&channel_type=2"
 
 
 async def test_urls_may_contain_unescaped_non_ascii_characters(port: int) -> None:
-    assert (await ask(port, post("/message/send", SEND))).status == 200
-    assert (await ask(port, get(SEQ))).body == {"message_seq": 1}
-    assert (await ask(port, get(f"/cluster/channels/{GROUP}/2/subscribers"))).body == []
+    assert (await exchange(port, post("/message/send", SEND))).status == 200
+    assert (await exchange(port, get(SEQ))).body == {"message_seq": 1}
+    assert (await exchange(port, get(f"/cluster/channels/{GROUP}/2/subscribers"))).body == []
 
 
 async def test_a_request_may_be_cut_at_any_byte(port: int) -> None:
-    await ask(port, post("/message/send", SEND))
+    await exchange(port, post("/message/send", SEND))
     request = get(SEQ, b"User-Agent: a\r\nUser-Agent: b\r\n")
     cuts = [(request[:at], request[at:]) for at in range(1, len(request))]
     for pieces in (*cuts, (request[:2], request[2:42], request[42:-3], request[-3:])):
-        assert (await ask(port, *pieces)).body == {"message_seq": 1}, pieces
+        assert (await exchange(port, *pieces)).body == {"message_seq": 1}, pieces
 
 
 async def test_a_connection_accepts_several_non_ascii_urls(port: int) -> None:
@@ -103,9 +98,9 @@ async def test_a_connection_accepts_several_non_ascii_urls(port: int) -> None:
         writer.write(request[:-5])
         await asyncio.sleep(0.01)
         writer.write(request[-5:])
-        assert (await read_answer(reader)).status == 200
+        assert (await read_response(reader)).status == 200
         writer.write(get(SEQ))
-        assert (await read_answer(reader)).body == {"message_seq": seq}
+        assert (await read_response(reader)).body == {"message_seq": seq}
     writer.close()
 
 
@@ -126,17 +121,17 @@ ORDINARY = {
 
 @pytest.mark.parametrize("request_", ORDINARY.values(), ids=ORDINARY)
 async def test_ordinary_requests_are_answered(port: int, request_: bytes) -> None:
-    assert (await ask(port, request_)).body == {"status": "ok"}
+    assert (await exchange(port, request_)).body == {"status": "ok"}
 
 
 CHUNKED = json.dumps(SEND).encode()
 
 
 SENDS = {
-    "asks first": post("/message/send", SEND, b"Expect: 100-continue\r\n"),
+    "expects 100 Continue": post("/message/send", SEND, b"Expect: 100-continue\r\n"),
     "as a form": post("/message/send", SEND, b"Content-Type: application/x-www-form-urlencoded\r\n"),
     "another charset": post("/message/send", SEND, b"Content-Type: application/json; charset=gbk\r\n"),
-    "would like HTTP/2": post(
+    "offers HTTP/2": post(
         "/message/send",
         SEND,
         b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AA\r\n",
@@ -145,7 +140,7 @@ SENDS = {
     "with a query": post(f"/message/send?from={GROUP}#top", SEND),
     "whole address": post("http://im:5001/message/send", SEND),
     "blank line first": b"\r\n" + post("/message/send", SEND),
-    "longer than it says": post("/message/send", SEND) + b" }\r\n",
+    "longer than its Content-Length": post("/message/send", SEND) + b" }\r\n",
     "in chunks": b"POST /message/send HTTP/1.1\r\n%bTransfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n0\r\n\r\n"
     % (HOST, len(CHUNKED), CHUNKED),
 }
@@ -153,11 +148,11 @@ SENDS = {
 
 @pytest.mark.parametrize("request_", SENDS.values(), ids=SENDS)
 async def test_messages_of_simple_http_clients_are_accepted(port: int, request_: bytes) -> None:
-    assert (await ask(port, request_)).status == 200
-    assert (await ask(port, get(SEQ))).body == {"message_seq": 1}
+    assert (await exchange(port, request_)).status == 200
+    assert (await exchange(port, get(SEQ))).body == {"message_seq": 1}
 
 
-NO_REQUESTS = {
+INVALID = {
     "words": (b"hello\r\n\r\n", 400, "no HTTP request"),
     "TLS": (b"\x16\x03\x01\x00\xa5\x01\x00", 400, "HTTPS"),
     "no host": (b"GET /health HTTP/1.1\r\n\r\n", 400, "Host"),
@@ -171,15 +166,15 @@ NO_REQUESTS = {
 }
 
 
-@pytest.mark.parametrize(("request_", "status", "says"), NO_REQUESTS.values(), ids=NO_REQUESTS)
+@pytest.mark.parametrize(("request_", "status", "text"), INVALID.values(), ids=INVALID)
 async def test_invalid_requests_get_a_json_error_and_are_counted(
-    port: int, request_: bytes, status: int, says: str, caplog: pytest.LogCaptureFixture
+    port: int, request_: bytes, status: int, text: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    answer = await ask(port, request_)
+    answer = await exchange(port, request_)
     assert (answer.status, answer.body["status"]) == (status, status)
-    assert says in answer.body["msg"]
+    assert text in answer.body["msg"]
     assert "access-control-allow-origin" not in answer.headers
-    counted = (await ask(port, get("/metrics"))).body
+    counted = (await exchange(port, get("/metrics"))).body
     assert f'wukong_http_requests_total{{route="other",status="{status}"}} 1.0' in counted
     assert [record for record in caplog.records if record.levelname != "DEBUG"] == []
 
@@ -197,7 +192,7 @@ async def test_invalid_requests_get_a_json_error_and_are_counted(
     ],
 )
 async def test_a_trailing_slash_is_redirected(port: int, request_: bytes, status: int, location: str | None) -> None:
-    answer = await ask(port, request_)
+    answer = await exchange(port, request_)
     assert (answer.status, answer.headers.get("location")) == (status, location)
 
 
@@ -207,9 +202,9 @@ async def test_requests_can_be_pipelined(port: int, cut: int) -> None:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     second = post("/message/send", SEND)
     writer.write(post("/message/send", SEND) + b"\r\n" + second[:cut])
-    assert (await read_answer(reader)).status == 200
+    assert (await read_response(reader)).status == 200
     writer.write(second[cut:] + get("/health"))
-    assert [(await read_answer(reader)).status for _ in range(2)] == [200, 200]
+    assert [(await read_response(reader)).status for _ in range(2)] == [200, 200]
     writer.close()
 
 
@@ -220,7 +215,7 @@ async def test_a_client_that_closes_its_sending_side_gets_the_response(port: int
         writer.write(request)
         writer.write_eof()
         if request.endswith((b"}", b"\r\n\r\n")):
-            assert (await read_answer(reader)).status == 200
+            assert (await read_response(reader)).status == 200
         async with asyncio.timeout(60):
             assert await reader.read() == b"", "the connection ends"
         writer.close()
@@ -241,7 +236,7 @@ async def test_compressed_bodies_are_refused_without_decompression(port: int, mo
     head = b"POST /user/onlinestatus HTTP/1.1\r\n%bContent-Encoding: gzip\r\nContent-Length: %d\r\n\r\n"
     decompress = Mock(return_value=False)
     monkeypatch.setattr(DeflateBuffer, "feed_data", decompress)
-    answer = await ask(port, head % (HOST, len(packed)) + packed)
+    answer = await exchange(port, head % (HOST, len(packed)) + packed)
     decompress.assert_not_called()
     assert answer.status == 400
     assert "without Content-Encoding" in answer.body["msg"]
@@ -249,13 +244,13 @@ async def test_compressed_bodies_are_refused_without_decompression(port: int, mo
 
 async def test_an_uncompressed_body_is_accepted_despite_its_content_encoding(port: int) -> None:
     for name in (b"gzip", b"utf-8", b"identity"):
-        assert (await ask(port, post("/message/send", SEND, b"Content-Encoding: %b\r\n" % name))).status == 200
+        assert (await exchange(port, post("/message/send", SEND, b"Content-Encoding: %b\r\n" % name))).status == 200
 
 
 HALF = b"Content-Length: 300001\r\n\r\n" + b"x" * 300_000
 
 
-LEFT = {
+ABANDONED = {
     "body": b"POST /user/onlinestatus HTTP/1.1\r\n%b%b" % (HOST, HALF),
     "broken chunk": b"POST /user/onlinestatus HTTP/1.1\r\n%bTransfer-Encoding: chunked\r\n\r\n400\r\n%bno"
     % (HOST, 1024 * b"x"),
@@ -270,17 +265,17 @@ LEFT = {
 
 async def test_data_of_closed_connections_is_freed(port: int) -> None:
     for _ in range(30):
-        await ask(port, post("/message/send", {**SEND, "payload": "aGkh" * 200_000}))
+        await exchange(port, post("/message/send", {**SEND, "payload": "aGkh" * 200_000}))
 
     def kept() -> list[object]:
         return [each for each in gc.get_objects() if isinstance(each, HttpConnection | web.BaseRequest | StreamReader)]
 
     gc.collect()
     gc.disable()
-    gc.freeze()  # what there was is not listed any more
+    gc.freeze()  # get_objects omits frozen objects
     try:
-        writers = [(await asyncio.open_connection("127.0.0.1", port))[1] for _ in LEFT]
-        for writer, request in zip(writers, LEFT.values(), strict=True):
+        writers = [(await asyncio.open_connection("127.0.0.1", port))[1] for _ in ABANDONED]
+        for writer, request in zip(writers, ABANDONED.values(), strict=True):
             writer.write(request)
             await writer.drain()
         await asyncio.sleep(0.1)

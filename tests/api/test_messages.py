@@ -23,6 +23,7 @@ from wukong.pre_send_hooks.pipeline import PreSendHooks
 
 CANNOT_SEND = "无法处理发送消息请求！"
 NO_PAYLOAD = "payload不能为空！"
+INVALID_ID = "频道ID不合法！"
 COMMAND = {"sync_once": 1}
 G = ChannelId(2, "g")
 
@@ -38,12 +39,8 @@ REFUSED = [
     ("/message/send", {"payload": PAYLOAD, "subscribers": ["a"]}, CANNOT_SEND),
     ("/message/send", {"payload": PAYLOAD, "subscribers": ["a"], "header": {"sync_once": 2}}, CANNOT_SEND),
     ("/message/send", {"payload": PAYLOAD, "subscribers": [], "header": COMMAND}, CANNOT_SEND),
-    *(("/message/send", {"payload": PAYLOAD, "channel_id": f"x{sign}y"}, "频道ID不合法！") for sign in "@#&"),
-    (
-        "/message/send",
-        {"payload": PAYLOAD, "channel_id": "b", "channel_type": 1, "from_uid": "x@y"},
-        "频道ID不合法！",
-    ),
+    *(("/message/send", {"payload": PAYLOAD, "channel_id": f"x{sign}y"}, INVALID_ID) for sign in "@#&"),
+    ("/message/send", {"payload": PAYLOAD, "channel_id": "b", "channel_type": 1, "from_uid": "x@y"}, INVALID_ID),
     ("/message/sendbatch", {}, "from_uid不能为空！"),
     ("/message/sendbatch", {"from_uid": " "}, "from_uid不能为空！"),
     ("/message/sendbatch", {"from_uid": "a"}, "subscribers不能为空！"),
@@ -83,7 +80,7 @@ async def test_queries_check_in_the_documented_order(api: Api, query: str, text:
     assert await api.refused(query, method="GET") == text
 
 
-async def test_what_is_too_long_or_too_large_is_refused(api: Api) -> None:
+async def test_ids_and_payloads_over_their_limits_are_refused(api: Api) -> None:
     for field in ("channel_id", "from_uid", "client_msg_no"):
         assert "32767" in await api.refused("/message/send", {**GROUP, "payload": PAYLOAD, field: "x" * 40_000})
     for path, to in (("/message/send", GROUP), ("/message/sendbatch", {"from_uid": "a", "subscribers": ["b"]})):
@@ -214,7 +211,7 @@ async def test_a_command_to_more_users_than_a_command_holds_reaches_each_once() 
 
 async def test_a_batch_reaches_all_valid_uids_and_returns_the_others_with_a_reason(api: Api) -> None:
     body = {"from_uid": "a", "subscribers": ["b", "x@y", "c", " ", "b"], "payload": PAYLOAD}
-    assert await api.post("/message/sendbatch", body) == {"fail_uids": ["x@y"], "reason": ["频道ID不合法！"]}
+    assert await api.post("/message/sendbatch", body) == {"fail_uids": ["x@y"], "reason": [INVALID_ID]}
     path = "/channel/max_message_seq?channel_type=1&login_uid=a&channel_id="
     assert [(await api.get(path + uid))["message_seq"] for uid in ("b", "c")] == [2, 1]
 
@@ -236,7 +233,7 @@ async def test_pre_send_hooks_check_messages_except_answers_to_a_hook_or_webhook
     assert ([each.payload for each in stack.messages(G)], messages.sent_count) == ([b"***", b"hi"], 2)
 
 
-# -- the way of one message --
+# -- traces --
 
 
 @pytest.mark.parametrize("banned", [False, True])
@@ -253,7 +250,7 @@ async def test_a_trace_contains_the_times_of_proposal_and_reply(stack: Stack, ba
         with pytest.raises(RequestRefused, match="banned"):
             await messages.send(channel_id="g", channel_type=2, from_uid="a", payload=b"x", flags=0, with_trace=True)
     else:
-        # There is no dispatcher here: nobody runs its effect.
+        # The stack has no dispatcher, so the effect does not run.
         trace = data["trace"]
         assert (trace["received_ms"], trace["applied_ms"], trace["written_ms"]) == (0.0, None, None)
         assert trace["answered_ms"] >= trace["proposed_ms"]

@@ -2,6 +2,7 @@
 
 import asyncio
 from typing import cast
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -20,12 +21,12 @@ class Pair:
         self.cut = False
         """True: the link drops all messages."""
         self.sent: list[dict[str, object]] = []
-        for number, world in self.environments.items():
-            world.controller.node_id = number
-            world.controller.control._send = self._link_of(number)
+        for number, env in self.environments.items():
+            env.controller.node_id = number
+            env.controller.control._send = self._link_of(number)
         self.one, self.two = (
-            ClusterRpc(world.controller, cast("Slots", world.slots), timeout_s=timeout_s)
-            for world in self.environments.values()
+            ClusterRpc(env.controller, cast("Slots", env.slots), timeout_s=timeout_s)
+            for env in self.environments.values()
         )
         self.echo_calls: list[Body] = []
         self.two.register("echo", self.echo)
@@ -47,42 +48,32 @@ class Pair:
         return str(args["text"]).encode()
 
 
-async def test_a_call_returns_the_other_nodes_response() -> None:
-    pair = Pair()
+@pytest.fixture
+def pair() -> Pair:
+    return Pair()
+
+
+async def test_a_call_returns_the_other_nodes_response(pair: Pair) -> None:
     assert await pair.one.call(2, "echo", {"text": "hello"}) == b"hello"
     answers = await asyncio.gather(*(pair.one.call(2, "echo", {"text": number}) for number in range(20)))
     assert answers == [str(number).encode() for number in range(20)]
     assert pair.one._pending == {}
 
 
-async def test_a_refusal_is_raised_by_the_caller() -> None:
-    pair = Pair()
-
-    async def refuse(args: Body) -> bytes:
-        raise RequestRefused("conn_id is 0")
-
-    async def not_now(args: Body) -> bytes:
-        raise Unavailable("no quorum")
-
-    pair.two.register("refuse", refuse)
-    pair.two.register("not now", not_now)
-    with pytest.raises(Unavailable, match="no quorum"):
-        await pair.one.call(2, "not now", {})
-    with pytest.raises(RequestRefused, match="conn_id is 0"):
+@pytest.mark.parametrize("error", [Unavailable("no quorum"), RequestRefused("conn_id is 0")])
+async def test_a_refusal_is_raised_by_the_caller(pair: Pair, error: Exception) -> None:
+    pair.two.register("refuse", AsyncMock(side_effect=error))
+    with pytest.raises(type(error), match=str(error)):
         await pair.one.call(2, "refuse", {})
     with pytest.raises(RequestRefused, match="does not know"):
         await pair.one.call(2, "nothing", {})
 
 
 async def test_an_internal_error_of_the_other_node_is_logged_there_and_refused_here(
+    pair: Pair,
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    pair = Pair()
-
-    async def fail(args: Body) -> bytes:
-        raise KeyError("secret")
-
-    pair.two.register("fail", fail)
+    pair.two.register("fail", AsyncMock(side_effect=KeyError("secret")))
     with pytest.raises(RequestRefused) as caught:
         await pair.one.call(2, "fail", {})
     assert "secret" not in caught.value.text
@@ -95,7 +86,7 @@ async def test_a_lost_call_times_out() -> None:
     with pytest.raises(Unavailable, match="node 2 cannot be reached"):
         await pair.one.call(2, "echo", {"text": "x"})
     assert pair.one._pending == {}
-    # What comes late, or from somebody else, is nobody's answer.
+    # The caller ignores a late response.
     late = {"op": "called", "id": pair.sent[-1]["id"], "body": b"x"}
     pair.environments[1].controller.handle_control_message(2, late)
 
@@ -103,13 +94,13 @@ async def test_a_lost_call_times_out() -> None:
 async def test_a_response_of_a_third_node_is_ignored() -> None:
     pair = Pair(timeout_s=0.1)
     pair.cut = True
-    asking = asyncio.create_task(pair.one.call(2, "echo", {"text": "x"}))
+    pending = asyncio.create_task(pair.one.call(2, "echo", {"text": "x"}))
     await asyncio.sleep(0)
     pair.environments[1].controller.handle_control_message(
         3, {"op": "called", "id": pair.sent[-1]["id"], "body": b"forged"}
     )
     with pytest.raises(Unavailable):
-        await asking
+        await pending
 
 
 async def test_a_call_without_a_link_fails_immediately() -> None:
@@ -118,8 +109,7 @@ async def test_a_call_without_a_link_fails_immediately() -> None:
         await asyncio.wait_for(pair.one.call(3, "echo", {"text": "x"}), 60)
 
 
-async def test_calls_are_limited_on_both_sides() -> None:
-    pair = Pair(timeout_s=5)
+async def test_calls_are_limited_on_both_sides(pair: Pair) -> None:
     gate = asyncio.Event()
 
     async def wait(args: Body) -> bytes:
@@ -127,12 +117,12 @@ async def test_calls_are_limited_on_both_sides() -> None:
         return b"done"
 
     pair.two.register("wait", wait)
-    asking = [asyncio.create_task(pair.one.call(2, "wait", {})) for _ in range(SERVED_CALLS_LIMIT_COUNT)]
+    pending = [asyncio.create_task(pair.one.call(2, "wait", {})) for _ in range(SERVED_CALLS_LIMIT_COUNT)]
     await asyncio.sleep(0)
     with pytest.raises(RequestRefused, match="other node has too many"):
         await pair.one.call(2, "wait", {})
     gate.set()
-    assert await asyncio.gather(*asking) == [b"done"] * SERVED_CALLS_LIMIT_COUNT
+    assert await asyncio.gather(*pending) == [b"done"] * SERVED_CALLS_LIMIT_COUNT
     pair.cut = True
     waiting = [asyncio.create_task(pair.one.call(2, "wait", {})) for _ in range(PENDING_CALLS_LIMIT_COUNT)]
     await asyncio.sleep(0)
@@ -156,8 +146,7 @@ async def test_calls_are_limited_on_both_sides() -> None:
         {"op": "called", "id": 1},
     ],
 )
-async def test_a_malformed_message_changes_nothing(body: dict[str, object]) -> None:
-    pair = Pair()
+async def test_a_malformed_message_changes_nothing(pair: Pair, body: dict[str, object]) -> None:
     pair.environments[2].controller.handle_control_message(1, body)
     await asyncio.sleep(0)
     assert pair.echo_calls == []
@@ -174,17 +163,16 @@ async def test_stop_cancels_the_calls_being_answered() -> None:
         return b""
 
     pair.two.register("wait", wait)
-    asking = asyncio.create_task(pair.one.call(2, "wait", {}))
+    pending = asyncio.create_task(pair.one.call(2, "wait", {}))
     await started.wait()
     await pair.two.stop()
     assert pair.two._served == set()
     with pytest.raises(Unavailable):
-        await asking
+        await pending
 
 
-def test_known_nodes_are_those_of_the_node_table() -> None:
-    nodes = Pair().one
-    assert nodes.known_nodes == [1, 2, 3]
+def test_known_nodes_are_those_of_the_node_table(pair: Pair) -> None:
+    assert pair.one.known_nodes == [1, 2, 3]
 
 
 async def test_a_node_without_a_cluster_knows_itself_only() -> None:

@@ -31,10 +31,10 @@ def payloads(api: Api, channel: ChannelId = G, *, is_cmd: bool = False) -> list[
     return [message.payload for message in api.stack.messages(channel, is_cmd=is_cmd)]
 
 
-# -- what is beyond a policy --
+# -- limits of a policy --
 
 
-async def test_each_log_keeps_its_newest_up_to_a_number(api: Api) -> None:
+async def test_each_log_keeps_its_newest_messages_up_to_a_count(api: Api) -> None:
     await write(api, 10)
     await write(api, 5, flags=4)
     await keep(api, count=3)
@@ -43,7 +43,7 @@ async def test_each_log_keeps_its_newest_up_to_a_number(api: Api) -> None:
 
 
 @pytest.mark.parametrize(("spare", "kept"), [(0, [4, 5, 6]), (-1, [5, 6]), (1, [4, 5, 6])])
-async def test_the_newest_stay_up_to_a_size(api: Api, spare: int, kept: list[int]) -> None:
+async def test_the_newest_messages_are_kept_up_to_a_size(api: Api, spare: int, kept: list[int]) -> None:
     await write(api, 6)
     await keep(api, bytes=3 * message_size_bytes(api.stack.messages(G)[0]) + spare)
     await run(api, G)
@@ -95,7 +95,7 @@ async def test_long_logs_take_several_commands(api: Api) -> None:
     assert api.stack.commands(TrimMessages) == 3 + 4
 
 
-# -- which policy counts --
+# -- precedence of policies --
 
 
 async def test_a_channels_own_policy_replaces_the_default_of_its_type(api: Api) -> None:
@@ -122,20 +122,20 @@ async def test_the_uids_of_a_chat_of_two_may_be_in_any_order(api: Api) -> None:
     assert (await api.get(f"/retention?channel_id={stored}&channel_type=1"))["own"]
 
 
-async def test_a_channel_is_shown_with_its_policy_and_where_its_logs_are(api: Api) -> None:
+async def test_a_channel_is_shown_with_its_policy_and_the_seq_ranges_of_its_logs(api: Api) -> None:
     path = "/retention?channel_id=g&channel_type=2"
-    standing = {**GROUP, "policy": None, "own": False, "first_seq": 1, "last_seq": 0}
-    standing |= {"first_command_seq": 1, "last_command_seq": 0}
-    assert await api.get(path) == standing
+    expected = {**GROUP, "policy": None, "own": False, "first_seq": 1, "last_seq": 0}
+    expected |= {"first_command_seq": 1, "last_command_seq": 0}
+    assert await api.get(path) == expected
     await write(api, 3)
     await write(api, 1, flags=4)
     await keep_type(api, 2, count=1)
     await run(api, G)
     policy = {"days": 0, "count": 1, "bytes": 0}
-    standing |= {"policy": policy, "first_seq": 3, "last_seq": 3, "last_command_seq": 1}
-    assert await api.get(path) == standing
+    expected |= {"policy": policy, "first_seq": 3, "last_seq": 3, "last_command_seq": 1}
+    assert await api.get(path) == expected
     await keep(api, days=9)
-    assert await api.get(path) == standing | {"policy": {"days": 9, "count": 0, "bytes": 0}, "own": True}
+    assert await api.get(path) == expected | {"policy": {"days": 9, "count": 0, "bytes": 0}, "own": True}
 
 
 async def test_all_policies_are_listed(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -145,10 +145,8 @@ async def test_all_policies_are_listed(api: Api, monkeypatch: pytest.MonkeyPatch
     await keep_type(api, 9, days=2)
     found = await api.get("/retention")
     assert found["policies"][0] == {"channel_id": "", "channel_type": 9, "days": 2, "count": 0, "bytes": 0}
-    assert ({each["channel_id"] for each in found["policies"][1:]}, found["more"]) == (
-        {f"g{n}" for n in range(150)},
-        False,
-    )
+    assert {each["channel_id"] for each in found["policies"][1:]} == {f"g{n}" for n in range(150)}
+    assert found["more"] is False
     monkeypatch.setattr(retention, "LISTED_LIMIT_COUNT", 3)
     found = await api.get("/retention")
     assert (len(found["policies"]), found["more"]) == (3, True)
@@ -226,8 +224,8 @@ async def test_a_run_without_time_still_makes_progress(api: Api, monkeypatch: py
 
 
 def test_a_run_position_survives_its_cursor() -> None:
-    for place in (RunPosition(), RunPosition(3, b"\x02\x00\x01g", True, 77)):
-        assert parse_cursor(str(place)) == place
+    for position in (RunPosition(), RunPosition(3, b"\x02\x00\x01g", True, 77)):
+        assert parse_cursor(str(position)) == position
 
 
 async def test_only_the_leader_of_a_slot_applies_policies(api: Api) -> None:
@@ -259,12 +257,12 @@ async def test_an_error_in_one_slot_does_not_stop_the_background_job(
     whole = work._run_in_slot
     broken = (stack.node.slot("g") - 1) % stack.node.slot_count
 
-    async def sometimes(place: RunPosition, *rest: object) -> object:
-        if place.slot == broken:
+    async def fail_in_one_slot(position: RunPosition, *rest: object) -> object:
+        if position.slot == broken:
             raise RuntimeError("boom")
-        return await whole(place, *rest)  # type: ignore[arg-type]
+        return await whole(position, *rest)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(work, "_run_in_slot", sometimes)
+    monkeypatch.setattr(work, "_run_in_slot", fail_in_one_slot)
     running = asyncio.create_task(work.run_periodically(0.01))
     try:
         await until(lambda: stack.commands(TrimMessages) > 0 and "boom" in caplog.text)
@@ -282,7 +280,7 @@ async def test_a_users_messages_in_a_channel_can_be_erased(api: Api) -> None:
     await write(api, 3, channel=OTHER)
     assert await api.post("/erase", {"uid": "alice", **GROUP}) == {"erased": 5, "cursor": ""}
     assert await api.post("/erase", {"uid": "alice", **GROUP}) == {"erased": 0, "cursor": ""}
-    assert api.stack.commands(EraseMessages) == 2, "what is erased already is not asked for again"
+    assert api.stack.commands(EraseMessages) == 2, "erased messages need no further command"
     assert payloads(api) == [ERASED] * 3 + [b"000", b"001", b"002"]
     assert payloads(api, is_cmd=True) == [ERASED] * 2
     assert payloads(api, OTHER) == [b"000", b"001", b"002"]
@@ -356,19 +354,19 @@ async def test_a_run_does_not_evict_heads_from_the_cache_of_apply(api: Api) -> N
 async def test_deleted_messages_are_in_no_list(api: Api) -> None:
     await api.stack.use_cases.slots.put_members(G, ["alice", "bob"])
     await write(api, 5)
-    browse, sync = api.stack.use_cases.full_scan, {"uid": "bob", "msg_count": 9}
+    scan, sync = api.stack.use_cases.full_scan, {"uid": "bob", "msg_count": 9}
     await keep(api, count=2)
     await run(api, G)
     [chat] = await api.post("/conversation/sync", sync)
     assert (chat["unread"], [message["message_seq"] for message in chat["recents"]]) == (2, [5, 4])
     for query in (MessageQuery(channel=G), MessageQuery()):
-        found, total = await browse.find_messages(query)
+        found, total = await scan.find_messages(query)
         assert ([each.message_seq for each in found], total) == ([5, 4], 2)
     await keep(api, bytes=1)
     await run(api, G)
     assert await api.post("/conversation/sync", sync) == []
     assert await api.post("/conversation/channels", {"uid": "bob"}) == [GROUP]
-    assert await browse.find_messages(MessageQuery()) == ([], 0)
+    assert await scan.find_messages(MessageQuery()) == ([], 0)
     await write(api, 1)
     [chat] = await api.post("/conversation/sync", sync)
     assert (chat["unread"], chat["last_msg_seq"]) == (1, 6)

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -55,10 +56,7 @@ async def test_few_of_many_waiting_reads_resume_per_iteration_of_the_event_loop(
 async def test_abandoned_copies_make_a_command_unavailable_not_cancelled(
     stack: Stack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def given_up(slot: int, version: int) -> None:
-        raise Unavailable("given up")
-
-    monkeypatch.setattr(stack.node, "wait_until_copied", given_up)
+    monkeypatch.setattr(stack.node, "wait_until_copied", AsyncMock(side_effect=Unavailable("given up")))
     with pytest.raises(Unavailable):
         await stack.use_cases.slots.execute("u", UpdateList(ChannelId(1, "u"), LIST_DENY, OP_ADD, ["v"]))
 
@@ -93,7 +91,7 @@ async def test_after_a_timeout_further_commands_of_the_slot_are_refused_at_once(
     slots._timeout_s = 60.0
     stack.log.release()
     await stack.node.execute(stack.node.slot("g"), StartIncarnation())
-    await asyncio.sleep(0)  # who waits is told in the next turn
+    await asyncio.sleep(0)  # waiting callers resume in the next iteration
     await slots.put_members(GROUP, ["b"])
     assert (await slots.members(GROUP))[0] == ["a", "b"]
 
@@ -101,11 +99,11 @@ async def test_after_a_timeout_further_commands_of_the_slot_are_refused_at_once(
 async def test_members_after_many_former_members_are_read_in_pages(
     stack: Stack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    slots, looked = stack.use_cases.slots, []
+    slots, pages = stack.use_cases.slots, []
 
     def page(state: State, part: bytes, *, cursor: str, limit: int) -> tuple[list[str], str]:
         found = member_page(state, part, cursor=cursor, limit=limit)
-        looked.append(found)
+        pages.append(found)
         return found
 
     monkeypatch.setattr("wukong.api.slots.member_page", page)
@@ -113,7 +111,7 @@ async def test_members_after_many_former_members_are_read_in_pages(
     await slots.execute("g", RemoveAllMembers(GROUP))
     await slots.put_members(GROUP, ["b", "c", "d"])
     assert await slots.members(GROUP, limit=2) == (["b", "c"], "c")
-    assert looked == [([], f"a{number:03}") for number in range(99, 950, 100)] + [(["b", "c"], "c")]
+    assert pages == [([], f"a{number:03}") for number in range(99, 950, 100)] + [(["b", "c"], "c")]
     assert await slots.members(GROUP, cursor="c", limit=2) == (["d"], "")
 
 
@@ -122,15 +120,11 @@ async def test_a_command_with_a_value_out_of_range_is_refused(stack: Stack) -> N
         await stack.use_cases.slots.execute("g", PutChannel(ChannelId(2, "x" * 70_000)))
 
 
-@pytest.mark.parametrize("text", ["x" * 32_767, "é" * 16_383, "😀" * 8_191])
-def test_an_id_up_to_the_limit_passes(text: str) -> None:
-    assert check_id(text) == text
-
-
-@pytest.mark.parametrize("text", ["x" * 32_768, "é" * 16_384, "😀" * 8_192])
-def test_an_id_over_the_limit_is_refused(text: str) -> None:
+@pytest.mark.parametrize(("letter", "count"), [("x", 32_767), ("é", 16_383), ("😀", 8_191)])
+def test_the_limit_of_an_id_is_in_bytes(letter: str, count: int) -> None:
+    assert check_id(letter * count) == letter * count
     with pytest.raises(RequestRefused, match="32767"):
-        check_id(text)
+        check_id(letter * (count + 1))
 
 
 @pytest.mark.parametrize(
@@ -159,22 +153,22 @@ def test_a_list_of_long_uids_is_split_by_bytes(letter: str) -> None:
 async def test_a_long_list_leaves_half_of_the_time_for_other_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     stack = await Stack().start(Settings(format=2))
     slots, loop = Slots(stack.node), asyncio.get_running_loop()
-    rests: list[float] = []
-    monkeypatch.setattr(Pacer, "pause_s", lambda self, due=Pacer.pause_s: rests.append(due(self)) or rests[-1])
+    pauses: list[float] = []
+    monkeypatch.setattr(Pacer, "pause_s", lambda self, due=Pacer.pause_s: pauses.append(due(self)) or pauses[-1])
     while stack.node.in_flight:
         await asyncio.sleep(0)
     await slots.put_members(GROUP, OLD)
     await slots.put_members(GROUP, NEW, reset=True)
-    assert not any(rests)
-    assert len(rests) > 2 * len(OLD) // 250
-    rests.clear()
+    assert not any(pauses)
+    assert len(pauses) > 2 * len(OLD) // 250
+    pauses.clear()
 
     def again(reply: object) -> None:
         loop.call_soon(stack.node.propose_unchecked, 0, StartIncarnation(), again)
 
     again(None)
     await slots.put_members(GROUP, OLD, reset=True)
-    assert rests.count(0.0) < len(rests) / 2
+    assert pauses.count(0.0) < len(pauses) / 2
 
 
 OLD, NEW = ([f"{side}{number:04}" for number in range(900)] for side in ("a", "b"))
@@ -188,33 +182,33 @@ async def test_a_replacement_interrupted_by_a_crash_continues_after_the_restart(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     stack = await Stack().start(Settings(format=2))
-    replica = Slots(stack.node)
-    await replica.put_members(GROUP, OLD)
-    with monkeypatch.context() as away:
-        away.setattr(LeaderTasks, "replace_next_slice", never)
-        asked = asyncio.create_task(replica.put_members(GROUP, NEW, reset=True))
+    slots = Slots(stack.node)
+    await slots.put_members(GROUP, OLD)
+    with monkeypatch.context() as patch:
+        patch.setattr(LeaderTasks, "replace_next_slice", never)
+        replacement = asyncio.create_task(slots.put_members(GROUP, NEW, reset=True))
         while not stack.node.state_of("g").replacements:
             await asyncio.sleep(0)
-        asked.cancel()
+        replacement.cancel()
     again = await Stack(store=stack.store.reopen()).start()
     assert (await Slots(again.node).members(GROUP))[0] == NEW
 
 
 async def test_a_stalled_replacement_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
     stack = await Stack().start(Settings(format=2))
-    replica = Slots(stack.node, timeout_ms=50)
-    await replica.put_members(GROUP, OLD)
+    slots = Slots(stack.node, timeout_ms=50)
+    await slots.put_members(GROUP, OLD)
     monkeypatch.setattr(LeaderTasks, "replace_next_slice", never)
     with pytest.raises(Unavailable, match="still being replaced"):
-        await replica.put_members(GROUP, NEW, reset=True)
+        await slots.put_members(GROUP, NEW, reset=True)
 
 
 async def test_a_users_long_denylist_applies_to_all_chats_when_it_is_answered() -> None:
     stack = await Stack().start(Settings(format=2))
-    replica = Slots(stack.node)
+    slots = Slots(stack.node)
     owner = ChannelId(1, "owner")
     for op, uids, reason in ((OP_SET, OLD, 4), (OP_SET, NEW, 1), (OP_SET, OLD, 4), (OP_CLEAR, [], 1)):
-        await replica.update_list(owner, LIST_DENY, op, uids)
+        await slots.update_list(owner, LIST_DENY, op, uids)
         for uid in (OLD[0], OLD[-1]):
             sent = await stack.client_sends(ChannelId(1, person_id("owner", uid)), uid)
             assert sent.reason == reason, (op, uid)
@@ -223,12 +217,8 @@ async def test_a_users_long_denylist_applies_to_all_chats_when_it_is_answered() 
 async def test_commands_stay_behind_a_removal_that_waits_for_other_nodes(stack: Stack) -> None:
     slots = stack.use_cases.slots
     await slots.put_members(GROUP, ["a", "b"])
-    gone_first = asyncio.Event()
-
-    async def others_go_first() -> None:
-        await gone_first.wait()
-
-    slots.flush_other_nodes = others_go_first
+    flushed = asyncio.Event()
+    slots.flush_other_nodes = flushed.wait
     changes = [
         asyncio.create_task(change)
         for change in (
@@ -240,7 +230,7 @@ async def test_commands_stay_behind_a_removal_that_waits_for_other_nodes(stack: 
     ]
     await slots.put_members(ChannelId(2, "other"), ["a"])
     assert not any(change.done() for change in changes)
-    gone_first.set()
+    flushed.set()
     await asyncio.gather(*changes)
     slots.flush_other_nodes = None
     assert await slots.members(GROUP) == (["a"], "")

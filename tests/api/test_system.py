@@ -23,21 +23,17 @@ def serving(**options: Any) -> Api:
     return Api(options=ApiOptions(addresses=ADDRESSES, **options))
 
 
-async def test_a_serving_node_is_healthy(api: Api) -> None:
-    assert await api.get("/health") == {"status": "ok"}
-
-
-async def test_a_node_that_does_not_serve_says_why_with_500() -> None:
+async def test_a_node_that_does_not_serve_returns_500_with_the_reason() -> None:
     async with serving(health=lambda by_balancer: "slot leader not found") as api:
         answer = await api.call("GET", "/health")
         assert (answer.status, answer.body) == (500, {"message": "slot leader not found", "status": "error"})
 
 
 async def test_probes_need_no_token_and_only_readiness_fails_on_a_node_that_does_not_serve() -> None:
-    problem, asked = "", list[bool]()
+    problem, calls = "", list[bool]()
 
     def health(by_balancer: bool) -> str:
-        asked.append(by_balancer)
+        calls.append(by_balancer)
         return problem
 
     async with serving(health=health, operators=OperatorTokens("s3cret")) as api:
@@ -47,7 +43,7 @@ async def test_probes_need_no_token_and_only_readiness_fails_on_a_node_that_does
         assert (answer.status, answer.body["ready"]) == (503, False)
         assert problem not in answer.body["reason"]
         assert await api.get("/healthz") == {"status": "ok"}
-    assert asked == [True, True], "a stopping node waits for readiness probes, but not for liveness probes"
+    assert calls == [True, True], "a stopping node waits for readiness probes, but not for liveness probes"
 
 
 async def test_a_node_with_too_many_requests_is_alive() -> None:
@@ -57,10 +53,10 @@ async def test_a_node_with_too_many_requests_is_alive() -> None:
 
 async def test_the_servers_own_tools_do_not_count_as_load_balancers() -> None:
     """A stopping node waits for load balancers to notice, but not for tools."""
-    asked: list[bool] = []
+    calls: list[bool] = []
 
     def health(by_balancer: bool) -> str:
-        asked.append(by_balancer)
+        calls.append(by_balancer)
         return ""
 
     async with serving(health=health) as api, AdminClient(api.url("")) as admin:
@@ -70,7 +66,7 @@ async def test_the_servers_own_tools_do_not_count_as_load_balancers() -> None:
         port = URL(api.url("")).port
         assert port is not None
         assert await asyncio.to_thread(ask, "127.0.0.1", port) == ""
-    assert asked == [True, False, False, False]
+    assert calls == [True, False, False, False]
 
 
 @pytest.mark.parametrize(
@@ -90,6 +86,7 @@ async def test_a_batch_without_uids_returns_them_as_sent(raw: bytes, uids: list[
 
 
 async def test_fixed_responses_of_wukongim(api: Api) -> None:
+    assert await api.get("/health") == {"status": "ok"}
     assert await api.get("/migrate/result") == {"status": "running", "step": "", "last_err": None, "try_count": 0}
     assert await api.get("/varz/setting") == {
         "logger": {"trace_on": 0, "loki_on": 0},

@@ -34,6 +34,7 @@ from wukong.api.reactions import ReactBody
 READONLY = "l00k"
 OURS = {ACTION_HEADER: ACTION}
 NEW_CHANNEL = {"channel_id": "lunch", "channel_type": 2, "subscribers": ["a"]}
+PRIVATE_PATHS = ("/connz", "/cluster/status", "/web/events", "/web/history")
 
 
 class ConsoleVisit(ManagerApi):
@@ -165,47 +166,40 @@ async def test_a_login_ends_by_logout_and_by_time(visit: ConsoleVisit) -> None:
     assert await visit.status("GET", "/connz") == 401
 
 
-async def test_failed_passwords_do_not_block_tokens_and_links(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_passwords_do_not_block_tokens_and_links(
+    visit: ConsoleVisit, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(auth, "DELAYED_LIMIT_COUNT", 0)  # no delays in this test
-    async with ConsoleVisit() as visit:
-        for _ in range(2 * UNDELAYED_FAILURES_COUNT + 5):
-            await visit.login(username="boss", password="wrong")
-        assert await visit.login(username="boss", password="b-password") == 429
-        assert await visit.login(token="wrong") == 401
-        assert await visit.login(token=TOKEN) == 200
-        assert await visit.login(code=visit.console.new_login_path().partition("=")[2]) == 200
-        visit.stack.clock.ms += 2_000
-        assert await visit.login(username="boss", password="b-password") == 200
-        assert await visit.login(token="x" * 5_000) == 413
-        assert b"4096 bytes" in visit.body
+    for _ in range(2 * UNDELAYED_FAILURES_COUNT + 5):
+        await visit.login(username="boss", password="wrong")
+    assert await visit.login(username="boss", password="b-password") == 429
+    assert await visit.login(token="wrong") == 401
+    assert await visit.login(token=TOKEN) == 200
+    assert await visit.login(code=visit.console.new_login_path().partition("=")[2]) == 200
+    visit.stack.clock.ms += 2_000
+    assert await visit.login(username="boss", password="b-password") == 200
+    assert await visit.login(token="x" * 5_000) == 413
+    assert b"4096 bytes" in visit.body
 
 
-async def test_a_chunked_login_has_the_same_size_limit() -> None:
+async def test_a_chunked_login_has_the_same_size_limit(visit: ConsoleVisit) -> None:
     async def chunks(count: int) -> AsyncIterator[bytes]:
         yield json.dumps({"token": TOKEN}).encode()
         for _ in range(count):
             yield b" " * 1_000
 
-    async with ConsoleVisit() as visit:
-        found = []
-        for count in (0, 3, 5, 200):
-            async with visit.client.post("/web/login", data=chunks(count), headers=OURS) as response:
-                found.append(response.status)
-        assert found == [200, 200, 413, 413]
+    found = []
+    for count in (0, 3, 5, 200):
+        async with visit.client.post("/web/login", data=chunks(count), headers=OURS) as response:
+            found.append(response.status)
+    assert found == [200, 200, 413, 413]
 
 
 # -- permissions of a login --
 
 
 async def test_without_a_login_only_the_login_route_is_available(visit: ConsoleVisit) -> None:
-    for path in (
-        "/connz",
-        "/cluster/status",
-        "/web/events",
-        "/web/history",
-        "/web/activity",
-        "/web/members?channel_id=a&channel_type=2",
-    ):
+    for path in (*PRIVATE_PATHS, "/web/activity", "/web/members?channel_id=a&channel_type=2"):
         assert await visit.status("GET", path) == 401
     assert await visit.status("POST", "/channel", NEW_CHANNEL, **OURS) == 401
 
@@ -242,29 +236,29 @@ async def test_only_admins_pin_and_remove_reactions_also_in_a_chat_of_two() -> N
         await use_cases.messages.send(channel_id="b", channel_type=1, from_uid="a", payload=b"hello", flags=0)
         key = {"channel_id": "a@b", "channel_type": 1, "message_seq": 1}
 
-        async def ask(route: str, **fields: Any) -> Any:
+        async def post(route: str, **fields: Any) -> Any:
             await visit.status("POST", f"/web/message/{route}", key | fields, **OURS)
             return json.loads(visit.body)
 
         for route in ("summaries", "details", "pin", "unpin", "unreact"):
-            assert (await ask(route))["status"] == 401
+            assert (await post(route))["status"] == 401
         await visit.login(username="boss", password="b-password")
         await visit.status("GET", "/cluster/messages")
         message_id = json.loads(visit.body)["data"][0]["message_id"]
         await use_cases.reactions.react(ReactBody("a", 1, login_uid="b", message_id=message_id, emoji="+1"))
-        assert await ask("pin") == {"status": 200}
-        assert (await ask("pin", message_seq=2))["status"] == 404
-        assert (await ask("unreact"))["status"] == (await ask("summaries", messages=[key] * 201))["status"] == 400
+        assert await post("pin") == {"status": 200}
+        assert (await post("pin", message_seq=2))["status"] == 404
+        assert (await post("unreact"))["status"] == (await post("summaries", messages=[key] * 201))["status"] == 400
 
         await visit.login(token=READONLY)
         for route in ("pin", "unpin", "unreact"):
-            assert (await ask(route, uid="b"))["status"] == 403
+            assert (await post(route, uid="b"))["status"] == 403
         summaries = [{"is_pinned": True, "emojis": [["+1", 1]]}, {"is_pinned": False, "emojis": []}]
-        assert await ask("summaries", messages=[key, {}]) == summaries
+        assert await post("summaries", messages=[key, {}]) == summaries
 
         await visit.login(token=TOKEN)
-        assert await ask("unreact", uid="b") == await ask("unpin") == {"status": 200}
-        assert await ask("details") == {"is_pinned": False, "can_pin": True, "reactions": [], "readers": []}
+        assert await post("unreact", uid="b") == await post("unpin") == {"status": 200}
+        assert await post("details") == {"is_pinned": False, "can_pin": True, "reactions": [], "readers": []}
 
 
 async def test_a_reader_cannot_change_anything(visit: ConsoleVisit) -> None:
@@ -292,8 +286,8 @@ async def test_pages_of_other_origins_cannot_use_the_cookie(visit: ConsoleVisit)
             assert await visit.status("POST", path, body, **headers) == 403
     assert await visit.status("POST", "/web/login", {"token": TOKEN}, **OURS, **elsewhere) == 403
     assert visit.admin.requests == []
-    asks = {**elsewhere, "Access-Control-Request-Method": "POST", "Cookie": ""}
-    await visit.status("OPTIONS", "/channel", **asks)
+    preflight = {**elsewhere, "Access-Control-Request-Method": "POST", "Cookie": ""}
+    await visit.status("OPTIONS", "/channel", **preflight)
     assert not [name for name in visit.headers if name.startswith("Access-Control")]
 
 
@@ -321,11 +315,11 @@ async def test_accounts_with_some_permissions_cannot_change_channels(visit: Cons
 async def test_without_a_manager_token_no_address_makes_an_admin(remote_address: str) -> None:
     async with ConsoleVisit(token="", remote_address=remote_address) as visit:
         for headers in ({}, {"Host": "localhost"}, {"X-Forwarded-For": "127.0.0.1"}):
-            assert await visit.status("GET", "/web/", **headers) == 200, "the page itself is for everybody"
+            assert await visit.status("GET", "/web/", **headers) == 200, "the page itself is public"
             assert json.loads(await visit.session())["has_token"] is False
             for body in ({}, {"token": ""}, {"code": ""}, {"code": "x"}, {"username": "", "password": ""}):
                 assert await visit.status("POST", "/web/login", body, **OURS, **headers) in (401, 403)
-        for path in ("/connz", "/cluster/status", "/web/events", "/web/history"):
+        for path in PRIVATE_PATHS:
             assert await visit.status("GET", path) == 401
 
 
@@ -374,13 +368,8 @@ async def test_the_page_and_all_its_files_are_served(visit: ConsoleVisit) -> Non
 
 
 async def test_no_other_files_are_served(visit: ConsoleVisit) -> None:
-    for path in (
-        "/web/static/../server.py",
-        "/web/static/%2e%2e/server.py",
-        "/web/static//etc/passwd",
-        "/web/server.py",
-        "/web/nope",
-    ):
+    outside = [f"/web/static/{name}" for name in ("../server.py", "%2e%2e/server.py", "/etc/passwd")]
+    for path in (*outside, "/web/server.py", "/web/nope"):
         assert await visit.status("GET", path) in (401, 404), path
 
 
@@ -403,14 +392,8 @@ def test_every_text_is_translated_to_chinese() -> None:
 def test_every_recorded_change_has_a_name() -> None:
     page = (STATIC_DIRECTORY / "pages/changes.js").read_text()
     named = tuple(re.findall(r'^  "(/.*?)": "', page, re.MULTILINE))
-    listed = {
-        each.path
-        for each in all_operations()
-        if each.for_operators
-        and each.is_change
-        and each.method == "POST"
-        and not each.path.startswith(ROUTINE_PREFIXES)
-    }
+    changes = [each for each in all_operations() if each.for_operators and each.is_change and each.method == "POST"]
+    listed = {each.path for each in changes if not each.path.startswith(ROUTINE_PREFIXES)}
     assert "/erase" in listed
     assert {path for path in listed if not path.startswith(named)} == set()
 
@@ -418,25 +401,25 @@ def test_every_recorded_change_has_a_name() -> None:
 # -- live data --
 
 
-async def test_live_data_ends_with_the_login(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_live_data_ends_with_the_login(visit: ConsoleVisit, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "INTERVAL_S", 0.01)
-    async with ConsoleVisit() as visit:
-        await visit.login(token=READONLY)
-        async with visit.client.get("/web/events") as stream:
-            assert stream.headers["Content-Type"].startswith("text/event-stream")
-            lines = [await stream.content.readline() for _ in range(4)]
-            assert lines[2] == b"event: overview\n"
-            assert json.loads(lines[3].removeprefix(b"data: "))["node"] == NODE_ID
-            await visit.status("POST", "/web/logout", {}, **OURS)
-            await stream.content.read()  # comes to its end
+    await visit.login(token=READONLY)
+    async with visit.client.get("/web/events") as stream:
+        assert stream.headers["Content-Type"].startswith("text/event-stream")
+        lines = [await stream.content.readline() for _ in range(4)]
+        assert lines[2] == b"event: overview\n"
+        assert json.loads(lines[3].removeprefix(b"data: "))["node"] == NODE_ID
+        await visit.status("POST", "/web/logout", {}, **OURS)
+        await stream.content.read()  # returns when the stream ends
 
 
-async def test_streams_have_a_limit_and_end_when_the_server_stops(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_streams_have_a_limit_and_end_when_the_server_stops(
+    visit: ConsoleVisit, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(server_module, "STREAMS_LIMIT_COUNT", 1)
-    async with ConsoleVisit() as visit:
-        await visit.login(token=TOKEN)
-        async with visit.client.get("/web/events") as stream:
-            await stream.content.readline()
-            assert await visit.status("GET", "/web/events") == 503
-            await visit.console.on_shutdown(visit.client.app)
-            await stream.content.read()
+    await visit.login(token=TOKEN)
+    async with visit.client.get("/web/events") as stream:
+        await stream.content.readline()
+        assert await visit.status("GET", "/web/events") == 503
+        await visit.console.on_shutdown(visit.client.app)
+        await stream.content.read()

@@ -19,6 +19,7 @@ from wukong.channel.commands import PutChannel
 from wukong.plugins import service
 
 UNKNOWN = {"msg": "plugin not found", "status": 404}
+TO_LUNCH = {"channel_id": "lunch", "channel_type": 2}
 FIELDS = (("name", "string"), ("count", "number"), ("password", "secret"))
 
 
@@ -48,26 +49,26 @@ class Served(PluginEnvironment):
 
 
 @pytest.fixture
-async def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Served]:
+async def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Served]:
     """With a plugin that runs."""
     monkeypatch.setattr(service, "POLL_INTERVAL_S", 0.05)
-    world = Served(tmp_path / "plugins")
-    await world.stack.start()
-    await world.stack.execute(LUNCH.id, PutChannel(LUNCH, None, ["alice"]))
+    env = Served(tmp_path / "plugins")
+    await env.stack.start()
+    await env.stack.execute(LUNCH.id, PutChannel(LUNCH, None, ["alice"]))
     nothing: Any = None
-    PluginCalls(world.stack.use_cases, world.stack.node, nothing, PluginAdmin(world.plugins, NodeRpc(NODE_ID)))
-    await world.start()
-    install_fake_plugin(world.folder, fields=FIELDS)
-    await until(world.plugins.known_plugins)
+    PluginCalls(env.stack.use_cases, env.stack.node, nothing, PluginAdmin(env.plugins, NodeRpc(NODE_ID)))
+    await env.start()
+    install_fake_plugin(env.folder, fields=FIELDS)
+    await until(env.plugins.known_plugins)
     # A plugin gets a changed configuration only once it is ready.
-    await until(world.plugins.running["probe"].is_ready.is_set)
-    async with Api(world.stack) as world.api:
-        yield world
-    await world.stop()
+    await until(env.plugins.running["probe"].is_ready.is_set)
+    async with Api(env.stack) as env.api:
+        yield env
+    await env.stop()
 
 
-async def test_a_plugin_is_listed_configured_and_removed(world: Served) -> None:
-    api = world.api
+async def test_a_plugin_is_listed_configured_and_removed(env: Served) -> None:
+    api = env.api
     (plugin,) = await api.get("/plugins")
     assert {**plugin, "created_at": "", "updated_at": ""} == {
         "node_id": NODE_ID,
@@ -90,18 +91,18 @@ async def test_a_plugin_is_listed_configured_and_removed(world: Served) -> None:
     # As a form sends it: a secret that was not touched, a field left empty.
     form = {**shown, "name": "Bea", "count": "", "more": None}
     assert await api.post(path, {"node_id": NODE_ID, "config": form}) == OK
-    assert json.loads(recorded_lines(world.folder)[-1].removeprefix("config ")) == {"name": "Bea", "password": "secret"}
+    assert json.loads(recorded_lines(env.folder)[-1].removeprefix("config ")) == {"name": "Bea", "password": "secret"}
     assert await api.refused(path, {"node_id": NODE_ID, "config": {"count": "3"}}) == "count: a number is needed"
     assert await api.refused(path, {"node_id": NODE_ID, "config": [1]}) == "config must be an object"
     assert await api.refused("/plugin/uninstall", {"plugin_no": "other"}) == "plugin not found"
     assert await api.post("/plugin/uninstall", {"plugin_no": "probe", "node_id": NODE_ID}) == OK
     assert await api.get("/plugins") == []
-    assert not (world.folder / "probe.wkp").exists()
+    assert not (env.folder / "probe.wkp").exists()
 
 
-async def test_a_request_is_forwarded_to_a_plugin_without_credentials(world: Served) -> None:
+async def test_a_request_is_forwarded_to_a_plugin_without_credentials(env: Served) -> None:
     headers = {"Authorization": "Bearer x", "Cookie": "c=1", "content-type": "text/x"}
-    answer = await world.api.call("PUT", "/plugins/probe/a/b?x=1&x=2&y=%20", raw=b"body", headers=headers)
+    answer = await env.api.call("PUT", "/plugins/probe/a/b?x=1&x=2&y=%20", raw=b"body", headers=headers)
     method, path, given, query, body = answer.body if isinstance(answer.body, list) else json.loads(answer.body)
     assert (answer.status, answer.headers["x-probe"]) == (201, "yes")
     assert (method, path, query, body) == ("PUT", "/a/b", {"x": "1", "y": " "}, "body")
@@ -109,47 +110,39 @@ async def test_a_request_is_forwarded_to_a_plugin_without_credentials(world: Ser
     assert not {"authorization", "token", "cookie"} & {name.lower() for name in given}
 
 
-async def test_a_plugin_that_does_not_respond_is_an_error(world: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_plugin_that_does_not_respond_is_an_error(env: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "ROUTE_TIMEOUT_S", 0.2)
-    answer = await world.api.call("GET", "/plugins/probe/hang")
+    answer = await env.api.call("GET", "/plugins/probe/hang")
     assert (answer.status, answer.body) == (500, "no answer within 0.2 s")
 
 
-async def call_from_plugin(world: Served, path: str, **request: object) -> str:
+async def plugin_call(env: Served, path: str, **request: object) -> str:
     """Let the plugin call the server, and return the response that it received."""
-    answer = await world.api.call("POST", f"/plugins/probe/call?path={path}", request)
+    answer = await env.api.call("POST", f"/plugins/probe/call?path={path}", request)
     return str(answer.body)
 
 
-async def test_a_plugin_sends_and_reads_messages(world: Served) -> None:
-    sent = await call_from_plugin(
-        world, "/message/send", channel_id="lunch", channel_type=2, from_uid="robot", payload="hi"
-    )
+async def test_a_plugin_sends_and_reads_messages(env: Served) -> None:
+    sent = await plugin_call(env, "/message/send", **TO_LUNCH, from_uid="robot", payload="hi")
     assert sent.startswith("0 Sent(message_id=")
-    read = await call_from_plugin(world, "/channel/messages")
+    read = await plugin_call(env, "/channel/messages")
     assert read == "0 ChannelRanges(channels=[])"
-    channels = await call_from_plugin(world, "/conversation/channels", uid="alice")
+    channels = await plugin_call(env, "/conversation/channels", uid="alice")
     assert channels == "0 Channels(channels=[Channel(channel_id='lunch', channel_type=2)])"
-    assert (
-        await call_from_plugin(world, "/message/send", channel_id="lunch", channel_type=2) == "1 the payload is empty"
-    )
-    assert await call_from_plugin(world, "/nowhere") == "2 /nowhere: this server does not know that"
+    assert await plugin_call(env, "/message/send", **TO_LUNCH) == "1 the payload is empty"
+    assert await plugin_call(env, "/nowhere") == "2 /nowhere: this server does not know that"
 
 
-async def test_a_stream_of_a_plugin_is_a_message_with_events(world: Served) -> None:
-    to = {"channel_id": "lunch", "channel_type": 2, "from_uid": "robot"}
-    opened = await call_from_plugin(world, "/stream/open", **to, payload='{"type":1,"content":"..."}')
+async def test_a_stream_of_a_plugin_is_a_message_with_events(env: Served) -> None:
+    to = {**TO_LUNCH, "from_uid": "robot"}
+    opened = await plugin_call(env, "/stream/open", **to, payload='{"type":1,"content":"..."}')
     number = opened.partition("stream_no='")[2].partition("'")[0]
     for text in ("good ", "morning"):
         payload = json.dumps({"type": 1, "content": text})
-        assert (await call_from_plugin(world, "/stream/write", stream_no=number, payload=payload)).startswith("0 Sent(")
-    assert await call_from_plugin(world, "/stream/close", stream_no=number) == "0 Empty()"
-    assert (await call_from_plugin(world, "/stream/write", stream_no=number, payload="late")).startswith(
-        "1 no such stream"
-    )
-    (message,) = world.stack.messages(LUNCH)
-    synced = await world.api.post(
-        "/message/eventsync", {"channel_id": "lunch", "channel_type": 2, "client_msg_no": message.client_msg_no}
-    )
+        assert (await plugin_call(env, "/stream/write", stream_no=number, payload=payload)).startswith("0 Sent(")
+    assert await plugin_call(env, "/stream/close", stream_no=number) == "0 Empty()"
+    assert (await plugin_call(env, "/stream/write", stream_no=number, payload="late")).startswith("1 no such stream")
+    (message,) = env.stack.messages(LUNCH)
+    synced = await env.api.post("/message/eventsync", {**TO_LUNCH, "client_msg_no": message.client_msg_no})
     (lane,) = synced["data"]["events"]
     assert (lane["event_type"], lane["payload"]["text"]) == ("stream.close", "good morning")

@@ -9,13 +9,12 @@ from urllib.parse import urlencode
 
 import pytest
 
-from tests.api.calls import OK, Api
+from tests.api.calls import GROUP, OK, Api
 from tests.api.fake_cluster import FakeAdmin
 from tests.support.stack import NODE_ID
 from wukong.api.v2_console.stored_data import MASK
 from wukong.channel.ids import person_id
 
-GROUP = {"channel_id": "g", "channel_type": 2}
 PAYLOAD = base64.b64encode(b"hello?").decode()
 
 CHANNEL_FIELDS = {
@@ -167,7 +166,7 @@ async def test_conversations_are_listed(api: Api) -> None:
     (chat,) = found["data"]
     assert chat.keys() == CHAT_FIELDS
     assert (chat["channel_id"], chat["unread_count"], chat["last_msg_seq"]) == ("g", 1, 1)
-    # In seconds, as WuKongIM tells them.
+    # In seconds, as in WuKongIM.
     assert chat["updated_at_format"] == time.strftime("%Y-%m-%d %H:%M", time.localtime(chat["updated_at"]))
     everybody = (await api.get("/cluster/conversations"))["data"]
     assert sorted(chat["uid"] for chat in everybody) == ["a", "b"]
