@@ -74,10 +74,9 @@ async def test_channels_are_listed(api: Api) -> None:
     assert channel.keys() == CHANNEL_FIELDS
     counts = [channel[f"{name}_count"] for name in ("subscriber", "denylist", "allowlist")]
     assert (counts, channel["last_msg_seq"], channel["ban"]) == ([2, 1, 2], 1, 0)
+    api.stack.clock.advance(1)
     await api.post("/channel/info", {"channel_id": "h", "channel_type": 2, "ban": 1})
-    newest, oldest = (await api.get("/cluster/channels"))["data"]
-    if newest["created_at"] // 10**6 != oldest["created_at"] // 10**6:
-        assert newest["channel_id"] == "h"
+    assert [each["channel_id"] for each in (await api.get("/cluster/channels"))["data"]] == ["h", "g"]
     page = await api.get("/cluster/channels?limit=1")
     assert page["more"] == 1
     offset = page["data"][0]["created_at"]
