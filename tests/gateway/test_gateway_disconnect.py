@@ -108,7 +108,7 @@ async def test_disconnecting_slows_down_while_the_log_is_congested(env: Environm
     env.sessions.congested = True
     began_s = asyncio.get_running_loop().time()
     env.gateway.disconnect_all()
-    while env.gateway.counters.dropped < 6:  # noqa: ASYNC110 - a longer pause would hide the delay
+    while env.gateway.counters.dropped < 6:
         await asyncio.sleep(0)
     assert asyncio.get_running_loop().time() - began_s > 0.015, "two pauses of 10 ms between three slices"
     await read_until_close(*clients)
