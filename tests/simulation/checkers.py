@@ -1,7 +1,7 @@
-"""What must hold, whatever happened: one class for each property, and the list of violations they share.
+"""Invariant checkers: one class per property, and their shared list of violations.
 
-They are told what was seen, on nodes and by clients, and know nothing of how the server works inside; what a client may
-expect follows from the times of calls and answers alone, as in tests/scenarios/judge.py.
+The checkers receive observations from nodes and clients, and do not depend on server internals. A client's guarantees
+follow only from the times of requests and responses, as in tests/scenarios/judge.py.
 """
 
 from collections import defaultdict
@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from tests.scenarios.judge import Change, History, Sent, Verdict
+from tests.scenarios.judge import History
 from tests.scenarios.judge import _possible as possible_memberships
 
 _KEPT = 200
@@ -22,7 +22,7 @@ class Violation(NamedTuple):
 
 
 class Violations:
-    """now: the world's time, for the record. stop: called with each violation."""
+    """now: returns the simulated time. stop: called after each violation."""
 
     def __init__(self, now: Callable[[], float] = lambda: 0.0, stop: Callable[[], None] = lambda: None) -> None:
         self.found: list[Violation] = []
@@ -30,7 +30,7 @@ class Violations:
         self._stop = stop
         self._seen: set[tuple[str, str]] = set()
 
-    def blame(self, rule: str, text: str) -> None:
+    def report(self, rule: str, text: str) -> None:
         if (rule, text) not in self._seen and len(self.found) < _KEPT:
             self._seen.add((rule, text))
             self.found.append(Violation(rule, text, self._now()))
@@ -47,8 +47,8 @@ class Checker:
     def __init__(self, violations: Violations) -> None:
         self._violations = violations
 
-    def blame(self, text: str) -> None:
-        self._violations.blame(self.rule, text)
+    def report(self, text: str) -> None:
+        self._violations.report(self.rule, text)
 
 
 # -- the logs
@@ -64,15 +64,14 @@ class LogMatching(Checker):
         super().__init__(violations)
         self.committed: dict[tuple[int, int], tuple[int, bytes]] = {}
         self.newest: dict[int, int] = {}
-        self.newest_in: dict[
-            int, dict[int, int]
-        ] = {}  # group -> term that its node was in -> newest applied first then
+        self.newest_in: dict[int, dict[int, int]] = {}  # group -> node's term -> last index first applied in it
 
     def applied(self, node: int, group: int, index: int, term: int, data: bytes, now_term: int = 0) -> bool:
-        """True when nobody had applied it before. now_term: of the node; it was committed in that term or before."""
+        """Return whether this node is the first to apply the entry. now_term: the node's term, an upper bound for the
+        term of the commit."""
         first = self.committed.setdefault((group, index), (term, data))
         if first != (term, data):
-            self.blame(
+            self.report(
                 f"node {node} applies another entry at index {index} of group {group} (terms {first[0]}, {term})"
             )
         fresh = index > self.newest.get(group, 0)
@@ -82,7 +81,7 @@ class LogMatching(Checker):
         return fresh
 
     def logs(self, group: int, logs: Mapping[int, Sequence[tuple[bytes, int, int]]]) -> None:
-        """node -> its entries (command, index, term) behind its base."""
+        """logs: maps each node to its entries (command, index, term) after the base index."""
         seen: dict[tuple[int, int], tuple[int, bytes, int]] = {}  # (index, term) -> term before, command, node
         for node, entries in sorted(logs.items()):
             for at in range(1, len(entries)):
@@ -90,7 +89,7 @@ class LogMatching(Checker):
                 before = entries[at - 1][2]
                 first = seen.setdefault((index, term), (before, command, node))
                 if first[:2] != (before, command):
-                    self.blame(
+                    self.report(
                         f"logs of nodes {first[2]} and {node} differ at index {index}, term {term}, group {group}"
                     )
 
@@ -109,41 +108,41 @@ class LeaderCompleteness(Checker):
     def leads(self, node: int, group: int, term: int, term_at: Callable[[int], int | None], base: int) -> None:
         first = self._leaders.setdefault((group, term), node)
         if first != node:
-            self.blame(f"nodes {first} and {node} both lead group {group} in term {term}")
+            self.report(f"nodes {first} and {node} both lead group {group} in term {term}")
             return
         self.changes += 1
-        # What was committed in terms before its own: it may hear late that it leads, when others lead already.
+        # Only earlier terms count: a node may be notified of its leadership after a newer leader was elected.
         before = self._matching.newest_in.get(group, {})
         newest = max((index for at, index in before.items() if at < term), default=0)
         if newest <= base:
             return
         expected = self._matching.committed[group, newest][0]
         if term_at(newest) != expected:
-            self.blame(
+            self.report(
                 f"node {node} leads group {group} in term {term} without the committed entry {newest}, term {expected}"
             )
 
 
 class CommitRule(Checker):
-    """What is committed is on the disks of a majority of the voters, as its log names them at the entry or now."""
+    """A committed entry is durable on a majority of the voters, by the membership at that entry or the current one."""
 
     rule = "commit rule"
 
     def check(
         self, group: int, index: int, term: int, voters: Sequence[Sequence[int]], holds: Callable[[int], bool | None]
     ) -> None:
-        """voters: one list of nodes for each view of the members that may count. holds: None when it cannot be told."""
+        """voters: the nodes of each membership that may apply. holds: returns None if unknown."""
         for nodes in voters:
             if 2 * sum(holds(node) is not False for node in nodes) > len(nodes):
                 return
-        self.blame(
+        self.report(
             f"entry {index} of term {term} of group {group} is committed without a majority of {list(voters[0])}"
         )
 
 
-class Promises(Checker):
-    """What a disk's node has told others survives its restart: terms, votes, and entries acknowledged in a term that is
-    still its newest. Disks are told apart by any key."""
+class Durability(Checker):
+    """Terms, votes and acknowledgements that a node has sent survive its restart. Acknowledgements count only in the
+    node's latest term. State is tracked per disk."""
 
     rule = "kept promises"
 
@@ -153,8 +152,8 @@ class Promises(Checker):
         self._votes: dict[tuple[int, int], tuple[int, int]] = {}  # (term, for whom)
         self._entries: dict[tuple[int, int], tuple[int, int]] = {}  # (term, index)
 
-    def says(self, disk: int, group: int, to: int, message: Mapping[str, object]) -> None:
-        """A message leaves."""
+    def message_sent(self, disk: int, group: int, to: int, message: Mapping[str, object]) -> None:
+        """Record an outgoing Raft message."""
         term = message.get("term")
         if type(term) is not int:
             return
@@ -169,22 +168,22 @@ class Promises(Checker):
             self._entries[key] = max((term, index - 1), self._entries.get(key, (0, 0)))
 
     def restarts(self, disk: int, group: int, term: int, vote: int, last_index: int) -> None:
-        """What is read back."""
+        """Check the state that a node has loaded from disk."""
         key = disk, group
         if term < self._terms.get(key, 0):
-            self.blame(f"group {group}: term {self._terms[key]} was told, after the restart it is {term}")
+            self.report(f"group {group}: term {self._terms[key]} was sent, after the restart it is {term}")
         voted_term, voted_for = self._votes.get(key, (0, 0))
         if voted_term == term and vote != voted_for:
-            self.blame(
+            self.report(
                 f"group {group}: in term {term} node {voted_for} got the vote, after the restart {vote or 'nobody'}"
             )
         acknowledged_term, index = self._entries.get(key, (0, 0))
         if acknowledged_term == term and last_index < index:
-            self.blame(f"group {group}: entry {index} was acknowledged in term {term}, the log ends at {last_index}")
+            self.report(f"group {group}: entry {index} was acknowledged in term {term}, the log ends at {last_index}")
 
 
 class ApplyOrder(Checker):
-    """A node applies index after index; only a snapshot leaps, and only forward."""
+    """A node applies consecutive indexes. Only a snapshot skips indexes, and only forward."""
 
     rule = "apply order"
 
@@ -198,18 +197,18 @@ class ApplyOrder(Checker):
     def applied(self, node: int, group: int, index: int) -> None:
         before = self._at.get((node, group), 0)
         if index != before + 1:
-            self.blame(f"node {node} applies index {index} of group {group} after {before}")
+            self.report(f"node {node} applies index {index} of group {group} after {before}")
         self._at[node, group] = index
 
     def installed(self, node: int, group: int, index: int) -> None:
         before = self._at.get((node, group), 0)
         if index <= before:
-            self.blame(f"node {node} installs a snapshot of index {index} of group {group} over index {before}")
+            self.report(f"node {node} installs a snapshot of index {index} of group {group} over index {before}")
         self._at[node, group] = index
 
 
 class EqualRows(Checker):
-    """Equal applied index, equal rows, byte for byte."""
+    """Replicas at the same applied index have byte-identical rows."""
 
     rule = "equal rows"
 
@@ -218,11 +217,11 @@ class EqualRows(Checker):
         self._digests: dict[tuple[int, int], tuple[bytes, int]] = {}
         self.compared = 0
 
-    def digest(self, node: int, slot: int, index: int, digest: bytes, told: Callable[[], str] = lambda: "") -> None:
+    def digest(self, node: int, slot: int, index: int, digest: bytes, details: Callable[[], str] = lambda: "") -> None:
         first = self._digests.setdefault((slot, index), (digest, node))
         self.compared += first[1] != node
         if first[0] != digest:
-            self.blame(f"rows of slot {slot} at index {index} differ on nodes {first[1]} and {node}{told()}")
+            self.report(f"rows of slot {slot} at index {index} differ on nodes {first[1]} and {node}{details()}")
 
 
 # -- messages
@@ -230,8 +229,8 @@ class EqualRows(Checker):
 
 @dataclass
 class Post:
-    """A message that somebody sent. sent: before the first attempt; acked: when success was answered; seq and
-    message_id as answered. refused: the reason, when it was refused."""
+    """A sent message. sent: the time before the first attempt. acked: the time of the successful response, which
+    contains seq and message_id. refused: the reason code of a refusal."""
 
     channel: str
     is_cmd: bool
@@ -257,7 +256,7 @@ class Stored(NamedTuple):
 
 
 class NoLoss(Checker):
-    """What was acknowledged is there, with the payload and the seq that were told."""
+    """Every acknowledged message is stored with its payload and the acknowledged seq."""
 
     rule = "acknowledged loss"
 
@@ -267,16 +266,16 @@ class NoLoss(Checker):
                 continue
             found = stored(post.channel, post.is_cmd).get(post.seq)
             if found is None:
-                self.blame(f"node {node} lost seq {post.seq} of {post.channel} (cmd {post.is_cmd}), acknowledged")
+                self.report(f"node {node} lost seq {post.seq} of {post.channel} (cmd {post.is_cmd}), acknowledged")
             elif (found.payload, found.message_id) != (post.payload, post.message_id):
-                self.blame(
+                self.report(
                     f"node {node} has {found.payload!r} under seq {post.seq} of {post.channel}, "
                     f"{post.payload!r} was acknowledged"
                 )
 
 
-class Sequence_(Checker):
-    """Seqs of a channel go 1, 2, 3, ids rise, and each number of a sender was stored once."""
+class SeqOrder(Checker):
+    """A channel's seqs are consecutive from 1, its IDs increase, and each client_msg_no is stored once."""
 
     rule = "sequence"
 
@@ -285,14 +284,14 @@ class Sequence_(Checker):
         last_id = 0
         for expected, message in enumerate(messages, start=1):
             if message.seq != expected:
-                self.blame(f"node {node}: seq {message.seq} follows {expected - 1} in {channel}")
+                self.report(f"node {node}: seq {message.seq} follows {expected - 1} in {channel}")
                 return
             if message.message_id <= last_id:
-                self.blame(f"node {node}: the id of seq {message.seq} in {channel} does not rise")
+                self.report(f"node {node}: the id of seq {message.seq} in {channel} does not rise")
             last_id = message.message_id
             twice = numbers.setdefault(message.client_msg_no, message.seq)
             if twice != message.seq:
-                self.blame(
+                self.report(
                     f"node {node}: {message.client_msg_no} is stored as seq {twice} and {message.seq} of {channel}"
                 )
 
@@ -308,8 +307,8 @@ class Push(NamedTuple):
 
 @dataclass
 class Connected:
-    """One connection as its client saw it. opened: when the CONNACK came; closed: when it ended, None while it lives.
-    first_send: own posts that went out on it are not pushed to it: their payloads."""
+    """A connection as its client saw it. opened: the time of the CONNACK. closed: None while it is open. own: the
+    payloads sent on it, which are not pushed back to it."""
 
     uid: str
     node: int
@@ -322,13 +321,13 @@ class Connected:
     acknowledged: dict[int, float] = field(default_factory=dict)
 
     @property
-    def told(self) -> str:
+    def label(self) -> str:
         return f"{self.uid} on node {self.node}, session {self.number}"
 
 
 class ConnectionOrder(Checker):
-    """On one connection a message comes once, and the messages of a channel come in the order of their seqs. Only what
-    was not confirmed in time may come again, unchanged."""
+    """A connection receives each message once, in seq order per channel. Only a message that was not acknowledged in
+    time may be redelivered, unchanged."""
 
     rule = "order"
 
@@ -344,26 +343,26 @@ class ConnectionOrder(Checker):
             if first is not push:
                 confirmed = connection.acknowledged.get(push.message_id)
                 if push._replace(at=0.0) != first._replace(at=0.0):
-                    self.blame(f"{connection.told} got {push.message_id} again, changed")
+                    self.report(f"{connection.label} got {push.message_id} again, changed")
                 elif push.at - first.at < self._repeat_after_s or (
                     confirmed is not None and push.at - confirmed > self._repeat_after_s
                 ):
-                    self.blame(f"{connection.told} got seq {push.seq} of {push.channel} twice")
+                    self.report(f"{connection.label} got seq {push.seq} of {push.channel} twice")
                 continue
             key = push.channel, push.is_cmd
             if push.seq and push.seq <= newest.get(key, 0):
-                self.blame(f"{connection.told} got seq {push.seq} of {push.channel} after {newest[key]}")
+                self.report(f"{connection.label} got seq {push.seq} of {push.channel} after {newest[key]}")
             newest[key] = max(newest.get(key, 0), push.seq)
 
 
-class Promise(Checker):
-    """Who was a member for certain when a message was sent gets it, pushed on each connection that stood and was
-    not closed, or by sync; who was none for certain is not pushed it."""
+class Delivery(Checker):
+    """Delivery guarantee. A user who was certainly a member at send time receives the message, by push on each open
+    connection or by sync. A certain non-member is not pushed the message."""
 
     rule = "promise"
 
     def connection(self, connection: Connected, histories: Mapping[tuple[str, bool], History], *, alive: bool) -> None:
-        """Judge what one connection was pushed. alive: it stands, and everything has had the time to come."""
+        """Check the pushes of a connection. alive: it is still open, and all pushes have had time to arrive."""
         if connection.opened is None:
             return
         got: dict[tuple[str, bool], dict[int, bytes]] = defaultdict(dict)
@@ -379,24 +378,24 @@ class Promise(Checker):
                 if message is None:
                     continue  # of an earlier episode, pushed again
                 if payload != message.payload:
-                    self.blame(f"{connection.told} got {payload!r} as seq {seq} of {key}, it is {message.payload!r}")
+                    self.report(f"{connection.label} got {payload!r} as seq {seq} of {key}, it is {message.payload!r}")
                 if possible_memberships(concerning, message.sent, message.acked) == {False}:
-                    self.blame(f"{connection.told} got seq {seq} of {key} as a stranger")
+                    self.report(f"{connection.label} got seq {seq} of {key} as a stranger")
             for message in history.messages:
                 if message.seq in seqs or message.sent < connection.opened or message.payload in connection.own:
                     continue
                 if (alive or message.seq < newest) and possible_memberships(
                     concerning, message.sent, message.acked
                 ) == {True}:
-                    self.blame(
-                        f"{connection.told} MISSED seq {message.seq} of {key}, sent by {message.sender} at "
+                    self.report(
+                        f"{connection.label} MISSED seq {message.seq} of {key}, sent by {message.sender} at "
                         f"{message.sent:.3f}, acknowledged at {message.acked:.3f}; connected at {connection.opened:.3f}"
                     )
 
     def user(
         self, uid: str, got: Mapping[tuple[str, bool], set[int]], histories: Mapping[tuple[str, bool], History]
     ) -> None:
-        """Judge what a user has: messages from the last sync, after everything, and commands from pushes and syncs."""
+        """Check that a user has all messages (from the final sync) and all commands (from pushes and syncs)."""
         for key, history in histories.items():
             seqs = got.get(key, set())
             concerning = history.changes_of(uid)
@@ -405,26 +404,27 @@ class Promise(Checker):
                     continue
                 if possible_memberships(concerning, message.sent, message.acked) != {True}:
                     continue
-                # Who left since finds no conversation any more: only who was connected got it.
+                # A user who has left since cannot sync the conversation, so only a push could have delivered the
+                # message.
                 if any(not joins and change.ok >= message.sent for joins, change in concerning):
                     continue
-                self.blame(
+                self.report(
                     f"{uid} has not got seq {message.seq} of {key}, sent by {message.sender} at {message.sent:.3f}, "
                     f"acknowledged at {message.acked:.3f}, {'neither pushed nor ' if key[1] else ''}by sync"
                 )
 
     def commands(self, uid: str, channel: str, seqs: Iterable[int], history: History) -> None:
-        """Commands that a sync handed out: never one of a time when they were no member."""
+        """Check that a sync returned no command from a time when the user was not a member."""
         sent = {message.seq: message for message in history.messages}
         concerning = history.changes_of(uid)
         for seq in seqs:
             message = sent.get(seq)
             if message and possible_memberships(concerning, message.sent, message.acked) == {False}:
-                self.blame(f"{uid} got command {seq} of {channel} by sync as a stranger")
+                self.report(f"{uid} got command {seq} of {channel} by sync as a stranger")
 
 
 class Refusals(Checker):
-    """Who is a member for certain and not banned for certain may send; who is none, or is banned, may not."""
+    """A user who is certainly an unbanned member may send. A non-member or a banned user may not."""
 
     rule = "permission"
 
@@ -435,20 +435,20 @@ class Refusals(Checker):
         banned = possible_memberships(bans.changes_of(post.sender), post.sent, post.answered_at)
         if post.refused == ban_reason:
             if True not in banned:
-                self.blame(f"{post.sender} was refused in {post.channel} as banned, and is not")
+                self.report(f"{post.sender} was refused in {post.channel} as banned, and is not")
         elif post.refused and False not in member:
-            self.blame(f"{post.sender} was refused in {post.channel} with reason {post.refused}, being a member")
+            self.report(f"{post.sender} was refused in {post.channel} with reason {post.refused}, being a member")
         if post.acked is not None and True not in member:
-            self.blame(f"{post.sender} sent to {post.channel} as a stranger")
+            self.report(f"{post.sender} sent to {post.channel} as a stranger")
         if post.acked is not None and False not in banned:
-            self.blame(f"{post.sender} sent to {post.channel} while banned")
+            self.report(f"{post.sender} sent to {post.channel} while banned")
 
 
 # -- reads
 
 
 class Reads(Checker):
-    """A read shows what was answered before it began."""
+    """A read reflects every write that was acknowledged before the read began."""
 
     rule = "linearizable reads"
 
@@ -456,18 +456,18 @@ class Reads(Checker):
         for uid in uids:
             possible = possible_memberships(history.changes_of(uid), began, ended)
             if possible == {True} and uid not in seen:
-                self.blame(f"a read of members begun at {began:.3f} misses {uid}")
+                self.report(f"a read of members begun at {began:.3f} misses {uid}")
             if possible == {False} and uid in seen:
-                self.blame(f"a read of members begun at {began:.3f} shows {uid}, who is none")
+                self.report(f"a read of members begun at {began:.3f} shows {uid}, who is none")
 
     def newest(self, channel: str, must: int, seen: int, began: float) -> None:
         """must: the highest seq acknowledged before the read began."""
         if seen < must:
-            self.blame(f"a read of {channel} begun at {began:.3f} shows seq {seen}, {must} was acknowledged before")
+            self.report(f"a read of {channel} begun at {began:.3f} shows seq {seen}, {must} was acknowledged before")
 
 
 class Membership(Checker):
-    """In a quiet moment the rows say what the answers said."""
+    """In a quiescent cluster, the stored members match the API responses."""
 
     rule = "membership"
 
@@ -477,82 +477,81 @@ class Membership(Checker):
         for uid in uids:
             possible = possible_memberships(history.changes_of(uid), now, float("inf"))
             if (uid in members) not in possible:
-                self.blame(
-                    f"node {node}: {uid} is{'' if uid in members else ' not'} a member of {channel}, unlike the answers"
+                self.report(
+                    f"node {node}: {uid} is{'' if uid in members else ' not'} a member of {channel}, unexpectedly"
                 )
 
 
 class Copies(Checker):
-    """In a quiet moment every slot has the same copy of a fact whose home is elsewhere, as the home has it."""
+    """In a quiescent cluster, every slot's copy of a value equals the value in the owning slot."""
 
     rule = "copies"
 
     def check(self, node: int, what: str, home: object, copied: Sequence[object]) -> None:
         for slot, copy in enumerate(copied):
             if copy != home:
-                self.blame(f"node {node}, slot {slot}: {what} is {copy!r}, at home it is {home!r}")
+                self.report(f"node {node}, slot {slot}: {what} is {copy!r}, but the owning slot has {home!r}")
 
 
 class Unread(Checker):
-    """What a conversation counts as unread is what a plain look at the log gives."""
+    """A conversation's unread count equals the count computed from the message log."""
 
     rule = "unread"
 
     def check(
-        self, uid: str, channel: str, told: int, read: int, last: int, own: Iterable[int], newest_own: bool
+        self, uid: str, channel: str, reported: int, read: int, last: int, own: Iterable[int], newest_own: bool
     ) -> None:
         """own: seqs that the user sent; newest_own: the newest message is theirs."""
         mine = max((seq for seq in own if seq <= last), default=0)
         expected = 0 if newest_own else max(0, last - max(read, mine))
-        if told != expected:
-            self.blame(f"{uid} has {told} unread in {channel}, {expected} are (read {read}, own {mine}, last {last})")
+        if reported != expected:
+            self.report(
+                f"{uid} has {reported} unread in {channel}, {expected} are (read {read}, own {mine}, last {last})"
+            )
 
 
 # -- sessions
 
 
 class Presence(Checker):
-    """In a quiet moment the log's sessions are the sessions that clients hold."""
+    """In a quiescent cluster, the sessions in the log are those of the connected clients."""
 
     rule = "presence"
 
     def check(self, node: int, in_log: set[tuple[str, int, int]], held: set[tuple[str, int, int]]) -> None:
         """Each (uid, node, session number), of live incarnations."""
         for ghost in sorted(in_log - held):
-            self.blame(f"node {node} takes {ghost} for connected, nobody is there")
+            self.report(f"node {node} has the session {ghost}, whose client is not connected")
         for lost in sorted(held - in_log):
-            self.blame(f"node {node} does not know the session {lost}, whose client is connected")
+            self.report(f"node {node} does not know the session {lost}, whose client is connected")
 
 
 class AudienceFits(Checker):
-    """On each node the audience is its sessions' users in their channels' members."""
+    """A node's audience of a channel consists of the members who are connected to that node."""
 
     rule = "audience"
 
     def check(self, node: int, uid: str, audience: set[str], members_of: set[str]) -> None:
         for channel in sorted(audience - members_of):
-            self.blame(f"node {node} would push {channel} to {uid}, who is no member")
+            self.report(f"node {node} would push {channel} to {uid}, who is no member")
         for channel in sorted(members_of - audience):
-            self.blame(f"node {node} would not push {channel} to {uid}, a member who is connected there")
+            self.report(f"node {node} would not push {channel} to {uid}, a member who is connected there")
 
 
-class Deaf(Checker):
-    """A node that has heard nobody for long holds no client any more."""
+class IsolatedNode(Checker):
+    """A node that has been isolated for long has disconnected all its clients."""
 
     rule = "deaf"
 
     def check(self, node: int, alone_s: float, connected: Sequence[str]) -> None:
         for who in connected:
-            self.blame(f"{who} is still connected to node {node}, which was alone for {alone_s:.0f} s")
+            self.report(f"{who} is still connected to node {node}, which was alone for {alone_s:.0f} s")
 
 
 class Liveness(Checker):
-    """When everything is healed, everything goes on within a bound."""
+    """After all faults are healed, the cluster makes progress within a time limit."""
 
     rule = "liveness"
 
     def waited(self, what: str, seconds: float) -> None:
-        self.blame(f"{what} not within {seconds:.0f} s after healing")
-
-
-__all__ = ["Change", "History", "Sent", "Verdict"]
+        self.report(f"{what} not within {seconds:.0f} s after healing")

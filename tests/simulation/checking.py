@@ -1,4 +1,4 @@
-"""A back end that is asked before messages are stored: it changes half of them, each time otherwise, and fails."""
+"""A simulated pre-send hook that randomly rewrites half of the messages, and sometimes fails or times out."""
 
 import asyncio
 import random
@@ -13,38 +13,38 @@ _TIMEOUT_MS = 300
 _FAILURE = 0.02
 
 
-def wrote(payload: bytes) -> bytes:
-    """What the sender wrote, of what is stored."""
+def original_payload(payload: bytes) -> bytes:
+    """Return a stored payload without the hook's suffix."""
     return payload.partition(MARK)[0]
 
 
-class Checking:
+class RandomHook:
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
 
-    async def call(self, question: HookRequest) -> HookResult:
+    async def call(self, request: HookRequest) -> HookResult:
         rng = self._rng
         await asyncio.sleep(rng.uniform(0.0005, 0.05))
         if rng.random() < _FAILURE:
             if rng.random() < 0.5:
                 raise HookFailed("HTTP 500")
             await asyncio.sleep(_TIMEOUT_MS)
-        return HookResult(question.payload + MARK + b"%d" % rng.getrandbits(32)) if rng.random() < 0.5 else STORE
+        return HookResult(request.payload + MARK + b"%d" % rng.getrandbits(32)) if rng.random() < 0.5 else STORE
 
 
-def chain(clock: Clock, rng: random.Random | None) -> PreSendHooks:
-    """rng None: nobody is asked."""
-    made = PreSendHooks(clock)
+def make_hooks(clock: Clock, rng: random.Random | None) -> PreSendHooks:
+    """Build the hook pipeline, which is empty if rng is None."""
+    hooks = PreSendHooks(clock)
     if rng is not None:
-        # Nothing is refused for good, so whatever is acknowledged has to be there.
-        made.add(
+        # The hook never refuses permanently, so every acknowledged message must be stored.
+        hooks.add(
             PreSendHook(
                 "checking",
-                Checking(rng),
+                RandomHook(rng),
                 clock,
                 timeout_ms=_TIMEOUT_MS,
                 refuses_on_failure=rng.random() < 0.7,
                 includes_api=True,
             )
         )
-    return made
+    return hooks

@@ -1,4 +1,4 @@
-"""One node of the fuzzer: what the runtime does around RawNode, with the disk as events, and the judge of them all."""
+"""The Raft fuzzer's replicas and invariant checks."""
 
 import random
 import shutil
@@ -19,16 +19,15 @@ TICK_SECONDS = 0.03
 
 
 class Violated(AssertionError):
-    """Something that must hold does not."""
+    """An invariant was violated."""
 
 
-class Judge:
-    """What must hold, whatever happened."""
+class Invariants:
+    """The Raft invariants, checked as events occur."""
 
     def __init__(self) -> None:
         self.acknowledged: dict[tuple[int, int], float] = {}  # (group, value) -> time
         self.acknowledged_index: dict[int, int] = {}
-        self.reads_asked = 0
         self.reads_served = 0
         self._entries: dict[tuple[int, int], tuple[int, bytes]] = {}
         self._leaders: dict[tuple[int, int], int] = {}
@@ -39,17 +38,17 @@ class Judge:
         self._members: dict[tuple[int, int], object] = {}  # what was compared last
         self._named: set[tuple[int, int, int]] = set()  # (group, node, disk): its own log has named it
 
-    def sees_entry(self, entry: Committed) -> None:
+    def check_entry(self, entry: Committed) -> None:
         first = self._entries.setdefault((entry.group, entry.index), (entry.term, entry.data))
         if first != (entry.term, entry.data):
             raise Violated(f"two entries at index {entry.index} of group {entry.group}")
 
-    def sees_leader(self, group: int, term: int, node: int) -> None:
+    def check_leader(self, group: int, term: int, node: int) -> None:
         first = self._leaders.setdefault((group, term), node)
         if first != node:
             raise Violated(f"two leaders in term {term} of group {group}")
 
-    def sees_members(self, raw: RawNode) -> None:
+    def check_members(self, raw: RawNode) -> None:
         core, members = raw._core, raw.members
         key = (raw.group, raw.node_id)
         seen = (members, raw.disk, list(core.peers), list(core.learners))
@@ -64,23 +63,22 @@ class Judge:
         if any(member[:2] == (raw.node_id, raw.disk) for member in members):
             self._named.add((raw.group, raw.node_id, raw.disk))
 
-    def sees_durable(self, raw: RawNode, *, started: bool = False) -> None:
-        """Remember who had which entry on disk."""
+    def record_durable(self, raw: RawNode, *, started: bool = False) -> None:
+        """Record which entries are durable on this node's disk."""
         log, key = raw.log, (raw.group, raw.node_id)
         known = 0 if started else min(self._durable.get(key, 0), log.durable_index)
         for index in range(max(known, log.base_index) + 1, log.durable_index + 1):
             term = log.term_at(index)
             self._holders.setdefault((raw.group, index, term or 0), set()).add((raw.node_id, raw.disk))
-        # What is behind this may be truncated and replaced: only what is committed is not looked at again.
+        # Uncommitted entries may be replaced, so they are scanned again next time.
         self._durable[key] = min(log.durable_index, raw._core.commit_index)
 
-    def sees_snapshot(self, raw: RawNode) -> None:
+    def record_snapshot(self, raw: RawNode) -> None:
         key = (raw.group, raw.node_id, raw.disk)
         self._installed[key] = max(self._installed.get(key, 0), raw.log.base_index)
 
-    def sees_commit(self, raw: RawNode) -> None:
-        """What a leader takes for committed, a majority of the voters has on the disks they are voters with, or had
-        before they lost them."""
+    def check_commit(self, raw: RawNode) -> None:
+        """Check that a committed entry is or was durable on the registered disks of a majority of voters."""
         index = raw.commit_index
         if raw.log.term_at(index) != raw.term or index <= self._commits.get((raw.group, raw.term), 0):
             return  # known from an earlier leadership, or seen
@@ -96,7 +94,7 @@ class Judge:
                 f"index {index} of group {raw.group} is committed; of voters {raw.voters} only {having} have it"
             )
 
-    def sees_promises(self, raw: RawNode, records: list[Record], messages: list[tuple[int, dict[str, Any]]]) -> None:
+    def check_votes(self, raw: RawNode, records: list[Record], messages: list[tuple[int, dict[str, Any]]]) -> None:
         """A disk that the log on it has never named neither votes nor stands for election."""
         if (raw.group, raw.node_id, raw.disk) in self._named:
             return
@@ -109,7 +107,7 @@ class Judge:
         self.acknowledged[group, value] = now
         self.acknowledged_index[group] = max(self.acknowledged_index.get(group, 0), index)
 
-    def sees_read(self, group: int, must: int, applied: int) -> None:
+    def check_read(self, group: int, must: int, applied: int) -> None:
         self.reads_served += 1
         if applied < must:
             raise Violated(f"a read of group {group} at index {applied} misses index {must}, acknowledged before")
@@ -135,7 +133,7 @@ class Judge:
 
 
 class Store:
-    """The machine's state: for each group everything applied, in order. `durable` tells what a power loss leaves."""
+    """The state machine: each group's applied entries, in order. durable_rows: how many survive a power loss."""
 
     def __init__(self, groups: int) -> None:
         self.rows: list[list[tuple[int, int, tuple[int, ...]]]] = [[] for _ in range(groups)]
@@ -156,14 +154,14 @@ class Store:
         self.applied[group] = self.floor[group] = (snapshot.index, snapshot.term)
 
     def lose_power(self, rng: random.Random) -> None:
-        """Some prefix of the batches is there, at least what was flushed."""
+        """Keep a random prefix of the rows, including all flushed ones."""
         for group, rows in enumerate(self.rows):
             del rows[rng.randint(self.durable_rows[group], len(rows)) :]
             self.applied[group] = max(self.floor[group], rows[-1][:2] if rows else (0, 0))
 
 
 class Replica:
-    """One node: what the runtime does around RawNode, with the disk as events instead of a thread."""
+    """A node: drives RawNode like the runtime does, with scheduled events instead of a disk thread."""
 
     def __init__(self, world: "World", node_id: int, directory: Path) -> None:
         self.world = world
@@ -200,7 +198,7 @@ class Replica:
                 )
             )
         for raw in self.raws:
-            world.judge.sees_durable(raw, started=True)
+            world.invariants.record_durable(raw, started=True)
         self.positions = [raw.log.base_index for raw in self.raws]
         for group, (index, _) in enumerate(self.store.applied):
             self.positions[group] = max(self.positions[group], index)
@@ -219,7 +217,7 @@ class Replica:
             world.after(world.rng.uniform(0, world.options.trim_every), self.trim, self.life)
 
     def crash(self, power_loss: bool) -> None:
-        """Stop in the middle of whatever it does, a write to the log included."""
+        """Stop immediately, possibly in the middle of a write to the log."""
         rng = self.world.rng
         self.alive = False
         if self.batch is not None:
@@ -235,7 +233,7 @@ class Replica:
         self.wal.close()
 
     def lose_disk(self) -> None:
-        """What is left is the number. Not while it runs."""
+        """Replace the disk with an empty one. The node must be down."""
         shutil.rmtree(self.directory, ignore_errors=True)
         self.store = Store(self.world.options.groups)
         self.disk += 1
@@ -262,11 +260,11 @@ class Replica:
         for group, raw in enumerate(self.raws):
             raw.tick(world.now)
             ready = raw.ready()
-            world.judge.sees_members(raw)
-            world.judge.sees_promises(raw, ready.records, ready.messages)
+            world.invariants.check_members(raw)
+            world.invariants.check_votes(raw, ready.records, ready.messages)
             if raw.is_leader:
-                world.judge.sees_leader(group, raw.term, self.node_id)
-                world.judge.sees_commit(raw)
+                world.invariants.check_leader(group, raw.term, self.node_id)
+                world.invariants.check_commit(raw)
             for node, message in ready.messages:
                 world.send(self.node_id, node, group, message)
             if ready.records:
@@ -292,7 +290,7 @@ class Replica:
         self.batch = None
         for group, seq in self.syncing.items():
             self.raws[group].log.mark_durable(seq)
-            self.world.judge.sees_durable(self.raws[group])
+            self.world.invariants.record_durable(self.raws[group])
             self.raws[group].persisted(seq)
         self.syncing = {}
         for group in [g for g, item in self.installing.items() if item[3] <= self.raws[g].log.durable_seq]:
@@ -307,16 +305,16 @@ class Replica:
         for entry in queue:
             if entry.index != self.positions[entry.group] + 1:
                 raise Violated(f"node {self.node_id} applies {entry.index} after {self.positions[entry.group]}")
-            world.judge.sees_entry(entry)
+            world.invariants.check_entry(entry)
             self.positions[entry.group] = entry.index
             if entry.data:
                 self.store.apply(entry)
             for value in self.proposed.pop((entry.group, entry.index, entry.term), ()):
-                world.judge.acknowledge(entry.group, value, entry.index, world.now)
+                world.invariants.acknowledge(entry.group, value, entry.index, world.now)
         waiting, self.reads = self.reads, []
         for group, index, must in waiting:
             if index <= self.positions[group]:
-                world.judge.sees_read(group, must, self.positions[group])
+                world.invariants.check_read(group, must, self.positions[group])
             else:
                 self.reads.append((group, index, must))
 
@@ -356,11 +354,11 @@ class Replica:
         self.store.install(group, snapshot, rows)
         self.positions[group] = snapshot.index
         if self.world.rng.random() < 0.2:
-            # The power goes just after the state was replaced, before the log knows.
+            # The power fails after the state was replaced, but before the log records that.
             self.world.crash(self.node_id)
             return
         self.raws[group].finish_install(from_node, snapshot)
-        self.world.judge.sees_snapshot(self.raws[group])
+        self.world.invariants.record_snapshot(self.raws[group])
 
     def values(self, group: int) -> list[int]:
         return [value for _, _, values in self.store.rows[group] for value in values]

@@ -1,5 +1,5 @@
-"""Whole nodes in simulated time: a few seeds, each of which is another run after a change of the product, and the
-planted bugs. More of them, and longer ones:
+"""Cluster simulation with a few seeds and the planted bugs. A change to the product changes the run of each seed. For
+more and longer runs:
 
 python -m tests.simulation.cluster_sim --first 1000 --count 500 --episodes 10
 """
@@ -13,21 +13,21 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.bugs import BUGS
-from tests.simulation.cluster_sim import MOST_TRIES, hunt, run_seed
+from tests.simulation.cluster_sim import MAX_SEEDS, find_bug, run_seed
 
 
 @pytest.mark.parametrize(
     ("seed", "nodes"), [(1, 3), (2, 3), (3, 3), (9, 3), (10, 3), (6, 5), (1, 1), (2, 1), (3, 1), (7, 1)]
 )
-def test_a_cluster_keeps_its_promises_whatever_fails(seed: int, nodes: int) -> None:
+def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
     result = run_seed(seed, nodes)
     print(result)
     assert result.violations == []
-    # Where nothing happens, nothing is found.
+    # An idle run would prove nothing.
     assert result.counts["commands"] > 400 and result.faults > 5
 
 
-def test_gateway_workers_that_die_keep_a_clusters_promises() -> None:
+def test_invariants_hold_when_gateway_workers_die() -> None:
     result = run_seed(4, 3, episodes=1, workers=2)
     print(result)
     assert result.violations == []
@@ -35,7 +35,7 @@ def test_gateway_workers_that_die_keep_a_clusters_promises() -> None:
 
 
 @pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (4, 3), (5, 1)])
-def test_so_does_one_whose_back_end_is_asked_before_messages_are_stored(seed: int, nodes: int) -> None:
+def test_invariants_hold_with_a_pre_send_hook(seed: int, nodes: int) -> None:
     result = run_seed(seed, nodes, checked=True)
     print(result)
     assert result.violations == []
@@ -44,17 +44,19 @@ def test_so_does_one_whose_back_end_is_asked_before_messages_are_stored(seed: in
 
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_found(bug: str) -> None:
-    result = hunt(bug)
-    assert result.violations, f"not found with {MOST_TRIES} seeds; --score --bug {bug} says how rare it is"
-    told = result.violations[0].text
-    assert not re.search("(Type|Attribute|Name)Error", told), f"the bug does not fit the product any more: {told}"
+    result = find_bug(bug)
+    assert result.violations, f"not found with {MAX_SEEDS} seeds; --score --bug {bug} says how rare it is"
+    violation = result.violations[0].text
+    assert not re.search("(Type|Attribute|Name)Error", violation), (
+        f"the bug does not fit the product any more: {violation}"
+    )
 
 
-def test_a_seed_is_one_run_whatever_the_hashes_of_strings() -> None:
+def test_a_run_does_not_depend_on_the_hash_seed() -> None:
     script = "from tests.simulation.cluster_sim import run_seed as run; found = run(5, 3, episodes=1)"
     script += "; print(found.trace_hash, found.counts)"
     hash_seed = "1" if os.environ.get("PYTHONHASHSEED") != "1" else "2"
-    elsewhere = subprocess.run(
+    other_process = subprocess.run(
         [sys.executable, "-c", script],
         cwd=Path(__file__).parents[2],
         env={**os.environ, "PYTHONHASHSEED": hash_seed},
@@ -63,4 +65,4 @@ def test_a_seed_is_one_run_whatever_the_hashes_of_strings() -> None:
         text=True,
     ).stdout
     here = run_seed(5, 3, episodes=1)
-    assert elsewhere == f"{here.trace_hash} {here.counts}\n"
+    assert other_process == f"{here.trace_hash} {here.counts}\n"

@@ -1,5 +1,5 @@
-"""Random schedules of the log alone without a violation, which are others after a change of the product, and proof that
-the fuzzer would see one. More of them: python -m tests.simulation.raft_fuzz --schedules 500
+"""Raft fuzzing, and proof that the fuzzer detects violations. A change to the product changes the schedule of each
+seed. For more schedules: python -m tests.simulation.raft_fuzz --schedules 500
 """
 
 import os
@@ -13,7 +13,7 @@ import pytest
 from tests.raft.ablations import without
 from tests.simulation.raft_fuzz import run_schedule
 
-NOTICED = {
+DETECTED = {
     "hold-answers": (False, 0),
     "own-durability": (False, 0),
     "log-matching": (False, 6),
@@ -24,8 +24,8 @@ NOTICED = {
     "disk-check": (True, 2),
     "answer-disk": (True, 12),
 }
-"""Measures that random schedules miss soon (the rarest in one of five), whether it takes membership changes, and the
-seed that showed it soon the last time. For the others there are the schedules made by hand."""
+"""Safeguard -> (whether it needs membership changes, the seed to try first). Random schedules detect the absence of
+these quickly, the rarest in one of five. Scripted schedules cover the other safeguards."""
 
 
 @pytest.mark.parametrize(("nodes", "first", "count"), [(3, 0, 13), (3, 13, 13), (5, 0, 6), (5, 6, 6)])
@@ -40,14 +40,14 @@ def test_random_schedules_violate_nothing(nodes: int, first: int, count: int) ->
     assert made.keys() >= {"learn", "add", "rem", "disk"}
 
 
-@pytest.mark.parametrize("measure", NOTICED)
-def test_the_fuzzer_notices_a_missing_measure(measure: str) -> None:
-    members, first = NOTICED[measure]
-    with without(measure):
+@pytest.mark.parametrize("safeguard", DETECTED)
+def test_the_fuzzer_detects_a_missing_safeguard(safeguard: str) -> None:
+    members, first = DETECTED[safeguard]
+    with without(safeguard):
         assert any(run_schedule(seed, 3, members=members or None).violation for seed in (first, *range(100)))
 
 
-def test_a_seed_is_one_run_whatever_the_hash_seed() -> None:
+def test_a_run_does_not_depend_on_the_hash_seed() -> None:
     script = "from tests.simulation.raft_fuzz import run_schedule as r; print(r(3, 3), r(3, 5))"
     outputs = {
         subprocess.run(

@@ -1,5 +1,5 @@
-"""Gateway workers of a simulated node: the product's, but for processes and sockets. Without `workers` there is the one
-in the core. Pipes take their time, and now and then a worker dies with all that is in its pipe."""
+"""The product's gateway workers, without processes and sockets. Without `workers`, one runs in the core. Pipes have
+latency, and workers die at random, losing the data in their pipes."""
 
 import asyncio
 from collections.abc import Iterator
@@ -27,13 +27,12 @@ DEATH_EVERY_S = 8.0
 
 
 class SimTransport:
-    """One direction of a pipe: bytes come in order, a little later; what comes while nobody reads waits."""
+    """One direction of a pipe: delivers bytes in order, after a random delay."""
 
     def __init__(self, server: "Server", to: Pipe[Any]) -> None:
         self._server = server
         self._to = to
         self._at = 0.0
-        self._held: list[bytes] | None = None
         self.other: SimTransport
         self._is_closed = False
 
@@ -60,9 +59,9 @@ class SimTransport:
     def set_write_buffer_limits(self, high: int) -> None: ...
 
 
-class SimWorkerHere(InProcessWorker):
-    def __init__(self, server: "Server", number: int, take: MessageHandler) -> None:
-        super().__init__(number, take, server.clock, self._make_gateway)
+class SimInProcessWorker(InProcessWorker):
+    def __init__(self, server: "Server", number: int, on_message: MessageHandler) -> None:
+        super().__init__(number, on_message, server.clock, self._make_gateway)
         self._server = server
         self.gateway: SimGateway | None = None
 
@@ -74,8 +73,8 @@ class SimWorkerHere(InProcessWorker):
 
 
 class SimWorker(WorkerProcess):
-    def __init__(self, server: "Server", number: int, take: MessageHandler) -> None:
-        super().__init__(number, take)
+    def __init__(self, server: "Server", number: int, on_message: MessageHandler) -> None:
+        super().__init__(number, on_message)
         self._server = server
         self._remote: Worker | None = None
         self.gateway: SimGateway | None = None
@@ -83,7 +82,7 @@ class SimWorker(WorkerProcess):
     async def start(self, begin: Begin) -> None:
         await asyncio.sleep(self._server.rng.uniform(0.0, 0.3))
         other: Pipe[ToWorker] = Pipe(
-            ToWorker, self._told, on_closed=self.die, on_full_changed=lambda: None, limit_bytes=MIB
+            ToWorker, self._handle_message, on_closed=self.die, on_full_changed=lambda: None, limit_bytes=MIB
         )
         here, there = SimTransport(self._server, other), SimTransport(self._server, self.pipe)
         here.other, there.other = there, here
@@ -92,16 +91,16 @@ class SimWorker(WorkerProcess):
         other.connection_made(there)  # type: ignore[arg-type]
         self._send_config(begin)
 
-    def _told(self, message: ToWorker) -> None:
+    def _handle_message(self, message: ToWorker) -> None:
         if isinstance(message, Begin):
             self._remote = Worker(message, self._other, self._server.clock, make_gateway=self._make_gateway)
         elif self._remote is not None:
             self._remote.handle_message(message)
 
-    _make_gateway = SimWorkerHere._make_gateway
+    _make_gateway = SimInProcessWorker._make_gateway
 
     def die(self) -> None:
-        """Its clients hear of it at once, the core a little later."""
+        """Kill the worker. Its clients are disconnected immediately; the core detects it later."""
         gateway, self.gateway = self.gateway, None
         if gateway is not None:
             gateway.disconnect_all()
@@ -125,7 +124,7 @@ class SimWorkers(WorkerPool):
             replace(config, message_retry=retrying),
             clock=server.clock,
             deliveries=None,
-            make_worker=partial(SimWorker if server.world.workers else SimWorkerHere, server),
+            make_worker=partial(SimWorker if server.world.workers else SimInProcessWorker, server),
         )
 
     @property
@@ -146,11 +145,11 @@ class SimWorkers(WorkerPool):
         while True:
             await asyncio.sleep(server.rng.expovariate(1 / DEATH_EVERY_S))
             worker = server.rng.choice(self._workers)
-            if isinstance(worker, SimWorker) and worker.gateway is not None and not server.world.gate_closed:
+            if isinstance(worker, SimWorker) and worker.gateway is not None and not server.world.load_paused:
                 server.world.counts["worker died"] += 1
                 worker.die()
 
-    # -- the client's side speaks
+    # -- called by clients
 
     def accept(self, wire: "Wire", login: "Login") -> None:
         gateways = self.gateways
@@ -167,7 +166,7 @@ class SimWorkers(WorkerPool):
         for gateway in self.gateways:
             gateway.client_closed(wire)
 
-    # -- the node speaks
+    # -- called by the node
 
     def break_all(self, why: str) -> None:
         self._server.world.counts["sessions broken off"] += len(self.by_number)
