@@ -1,5 +1,5 @@
-"""An application's own back end, as far as its clients need one: it registers their tokens, and hands their questions
-on to our HTTP API under the name that the token proves. Clients never call our API themselves.
+"""A minimal application back end. It registers tokens, and forwards client requests to the HTTP API as the user that
+the token identifies. Clients never call the API directly.
 """
 
 import base64
@@ -19,7 +19,7 @@ _TIMEOUT_S = 20
 
 
 class Refused(Exception):
-    """The API's answer was no success. status: of HTTP."""
+    """The API returned an error. status: the HTTP status."""
 
     def __init__(self, path: str, status: int, body: str) -> None:
         super().__init__(f"{path}: {status} {body[:300]}")
@@ -27,8 +27,8 @@ class Refused(Exception):
 
 
 class BackEnd:
-    """Serves on loopback inside a `with`. api_urls: the nodes as of now, the preferred one of a user first; the first
-    that answers serves."""
+    """Serves on loopback inside a `with` block. api_urls: returns the current nodes for a user, in the order to try
+    them."""
 
     def __init__(self, api_urls: Callable[[str], Iterable[str]]) -> None:
         self._api_urls = api_urls
@@ -51,10 +51,10 @@ class BackEnd:
     def url(self) -> str:
         return f"http://127.0.0.1:{self._server.server_address[1]}"
 
-    # What the application's own code calls ---------------------------------------------------------------------------
+    # Methods for application code ------------------------------------------------------------------------------------
 
     def login(self, uid: str, *, device_flag: int = WEB, level: int = SLAVE) -> str:
-        """The token for a device, a new one each time. As a master it takes the place of the user's others there."""
+        """Register and return a new token. A master device replaces the user's other sessions of its kind."""
         token = uuid4().hex
         body = {"uid": uid, "token": token, "device_flag": device_flag, "device_level": level}
         self.call(uid, "/user/token", body)
@@ -67,7 +67,7 @@ class BackEnd:
         return group
 
     def stream(self, channel_id: str, channel_type: int, from_uid: str, deltas: list[str]) -> str:
-        """A text message that comes bit by bit, from its beginning to its end. Returns its client_msg_no."""
+        """Stream a text message from start to close. Return its client_msg_no."""
         number = uuid4().hex
         body = {"channel_id": channel_id, "channel_type": channel_type, "from_uid": from_uid, "client_msg_no": number}
         content = base64.b64encode(b'{"type":1,"content":""}').decode()
@@ -80,7 +80,7 @@ class BackEnd:
         return number
 
     def call(self, uid: str, path: str, body: object = None) -> Any:
-        """POST, or GET without a body, on the first node that answers. Raises Refused; OSError when none answers."""
+        """POST, or GET without a body, to the first reachable node. Raises Refused, or OSError if there is none."""
         last: OSError | None = None
         for url in self._api_urls(uid):
             data = None if body is None else json.dumps(body).encode()
@@ -94,7 +94,7 @@ class BackEnd:
                 last = error
         raise last or OSError("there is no node")
 
-    # What its clients ask --------------------------------------------------------------------------------------------
+    # Requests from clients -------------------------------------------------------------------------------------------
 
     def answer(self, path: str, uid: str, body: dict[str, Any]) -> Any:
         match path:
@@ -103,11 +103,11 @@ class BackEnd:
             case "/conversations":
                 rows = self.call(uid, "/conversation/sync", {"uid": uid, "version": 0, "last_msg_seqs": "", **body})
                 for row in rows:
-                    _open(row["recents"])
+                    _decode_payloads(row["recents"])
                 return rows
             case "/messages":
                 page = self.call(uid, "/channel/messagesync", {"login_uid": uid, **body})
-                _open(page["messages"])
+                _decode_payloads(page["messages"])
                 return page
         raise Refused(path, 404, "no such question")
 
@@ -136,7 +136,7 @@ class BackEnd:
         return Handler
 
 
-def _open(rows: list[dict[str, Any]]) -> None:
-    """Payloads as what they say, instead of base64."""
+def _decode_payloads(rows: list[dict[str, Any]]) -> None:
+    """Replace base64 payloads with their JSON values."""
     for row in rows:
         row["payload"] = json.loads(base64.b64decode(row["payload"]))

@@ -1,4 +1,4 @@
-"""The published JavaScript SDK in Node: installed from npm by its lock file, and users of it."""
+"""Clients of the published JavaScript SDK, installed from the npm lock file and run in Node."""
 
 import fcntl
 import hashlib
@@ -23,7 +23,7 @@ _SHOWN_LINES = 40
 
 
 def install() -> None:
-    """Exactly what the lock file names, into node_modules, once for all test processes."""
+    """Install the locked packages into node_modules, once for all test processes."""
     assert shutil.which("npm"), "the JavaScript SDK needs Node with npm"
     with (HERE / "package-lock.json").open("rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -40,7 +40,7 @@ def install() -> None:
 
 
 class Node:
-    """The process in which all users live: it takes a second to start. output: what the SDKs have written."""
+    """One Node process for all users, because starting one takes a second. output: its latest lines."""
 
     def __init__(self) -> None:
         self.output: deque[str] = deque(maxlen=_SHOWN_LINES)
@@ -57,7 +57,7 @@ class Node:
         self._reader.start()
 
     def add_user(self) -> tuple[int, queue.Queue[dict[str, Any]]]:
-        """Their number, and where their events come."""
+        """Return the new user's number and event queue."""
         self._events.append(queue.Queue())
         return len(self._events) - 1, self._events[-1]
 
@@ -69,7 +69,7 @@ class Node:
                 event = json.loads(line[2:])
                 self._events[event.pop("user")].put(event)
 
-    def tell(self, user: int, verb: str, **arguments: object) -> None:
+    def send_command(self, user: int, verb: str, **arguments: object) -> None:
         assert self._process.stdin is not None
         self._process.stdin.write(json.dumps({"user": user, "do": verb, **arguments}) + "\n")
         self._process.stdin.flush()
@@ -84,8 +84,8 @@ class Node:
 
 
 class JsClient:
-    """One user, registered by the back end and connected to the address it gives. `expect` waits for events, in the
-    order in which they came. token: of an earlier login."""
+    """A user, registered by the back end and connected to the address it returns. `expect` consumes events in order.
+    token: reuses an earlier login."""
 
     def __init__(
         self,
@@ -108,7 +108,7 @@ class JsClient:
         self.expect(event="status", status=expected_status)
 
     def do(self, verb: str, **arguments: object) -> None:
-        self._node.tell(self._number, verb, **arguments)
+        self._node.send_command(self._number, verb, **arguments)
 
     def connect(self, token: str, *, heartbeat_ms: int = HEARTBEAT_MS) -> None:
         self.token = token
@@ -118,7 +118,7 @@ class JsClient:
         self.do("send", channel=channel, type=kind, text=text)
 
     def expect(self, **wanted: object) -> dict[str, Any]:
-        """The next event with these values; those before it are passed over, and are in `seen`."""
+        """Return the next event with these values. Skipped events remain in `seen`."""
         deadline = time.monotonic() + EVENT_TIMEOUT_S
         while True:
             try:
@@ -131,7 +131,7 @@ class JsClient:
                 return event
 
     def state(self) -> dict[str, Any]:
-        """Of its connection: status, whether it comes again by itself, whether it waits to do so."""
+        """Return the connection state: its status, and whether a reconnect is enabled or pending."""
         self.do("state")
         return self.expect(event="state")
 

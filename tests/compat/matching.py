@@ -17,11 +17,11 @@ from typing import Any
 # Any, here and below: JSON values.
 Json = Any
 Scope = dict[str, Any]
-"""What a case knows: run, i, tcp (the address), began_s (its time), vars (bound by `$var`)."""
+"""A case's values: run, i, tcp (the address), began_s (its start time), vars (bound by `$var`)."""
 
 
 class Mismatch(Exception):
-    """The server did not do what the case expects; lines say what."""
+    """The server's behaviour differs from the case. lines: the differences."""
 
     def __init__(self, lines: list[str]) -> None:
         super().__init__("\n".join(lines))
@@ -84,7 +84,7 @@ def fill_text(text: str, scope: Scope) -> str:
 
 
 def fill(value: Json, scope: Scope) -> Json:
-    """Placeholders everywhere, and the operators that make values in requests."""
+    """Expand placeholders and value operators recursively."""
     if isinstance(value, str):
         return fill_text(value, scope)
     if isinstance(value, list):
@@ -117,7 +117,7 @@ def short(value: Json) -> str:
 
 
 def match(expected: Json, got: Json, scope: Scope, path: str = "$") -> list[str]:
-    """Differences as readable lines; none when it matches. Binds variables in scope["vars"] at first sight."""
+    """Return the differences as readable lines. The first use of a variable binds it in scope["vars"]."""
     if isinstance(expected, dict):
         operators = [key for key in expected if key.startswith("$") and key != "$open"]
         if operators:
@@ -132,12 +132,12 @@ def match(expected: Json, got: Json, scope: Scope, path: str = "$") -> list[str]
     return []
 
 
-OURS = {"$.body.hint", *(f"$.body.data.{name}" for name in ("message_idstr", "message_seq", "recipients"))}
-"""Fields of HTTP answers that stand beside those of WuKongIM."""
+EXTRA_FIELDS = {"$.body.hint", *(f"$.body.data.{name}" for name in ("message_idstr", "message_seq", "recipients"))}
+"""Response fields that Wukong adds to those of WuKongIM."""
 
 
 def _is_same(expected: Json, got: Json) -> bool:
-    """1 and true are not."""
+    """Compare value and type, so that 1 differs from true."""
     return type(expected) is type(got) and bool(expected == got)
 
 
@@ -154,13 +154,13 @@ def _match_object(expected: dict[str, Json], got: Json, scope: Scope, path: str)
         optional = isinstance(value, dict) and "$optional" in value
         if key not in got and (optional or (isinstance(value, dict) and value.get("$absent"))):
             continue
-        wish = value["$optional"] if optional else value
-        differences += match(wish, got.get(key, MISSING), scope, f"{path}.{key}")
+        operand = value["$optional"] if optional else value
+        differences += match(operand, got.get(key, MISSING), scope, f"{path}.{key}")
     if not expected.get("$open"):
         differences += [
             f"{path}.{key}: unexpected, got {short(v)}"
             for key, v in got.items()
-            if key not in seen and f"{path}.{key}" not in OURS
+            if key not in seen and f"{path}.{key}" not in EXTRA_FIELDS
         ]
     return differences
 
@@ -171,11 +171,11 @@ def _match_list(expected: list[Json], got: Json, scope: Scope, path: str) -> lis
     if len(expected) != len(got):
         return [f"{path}: expected {len(expected)} elements, got {len(got)}: {short(got)}"]
     pairs = enumerate(zip(expected, got, strict=True))
-    return [line for n, (wish, item) in pairs for line in match(wish, item, scope, f"{path}[{n}]")]
+    return [line for n, (operand, item) in pairs for line in match(operand, item, scope, f"{path}[{n}]")]
 
 
 def match_any_order(expected: list[Json], got: Json, scope: Scope, path: str = "$", *, exact: bool = True) -> list[str]:
-    """Every expected element has its own partner in `got`; exact: none is left over."""
+    """Match each expected element with a distinct element of `got`. exact: allow no extra elements."""
     if not isinstance(got, list):
         return [f"{path}: expected an array, got {short(got)}"]
     if exact and len(expected) != len(got):
@@ -211,29 +211,29 @@ def _match_operator(name: str, argument: Json, got: Json, scope: Scope, path: st
     return [f"{path}: expected {name} {short(argument)}{value}, got {short(got)}"]
 
 
-def _is_of_the_case(at_s: float, tolerance_s: float, scope: Scope) -> bool:
-    """Between its beginning and now: how long the server took for it does not matter here."""
+def _is_during_case(at_s: float, tolerance_s: float, scope: Scope) -> bool:
+    """Whether the time lies between the start of the case and now, so server latency does not matter."""
     return bool(scope["began_s"] - tolerance_s <= at_s <= time.time() + tolerance_s)
 
 
 _HOLDS: dict[str, Callable[[Any, Json, Scope], bool]] = {
-    "$any": lambda wish, got, scope: True,
-    "$type": lambda wish, got, scope: _TYPES[wish](got),
-    "$var": lambda wish, got, scope: _is_same(scope["vars"].setdefault(wish, got), got),
-    "$times": lambda wish, got, scope: bool(got == scope["vars"][wish[0]] * wish[1]),
-    "$not": lambda wish, got, scope: bool(match(wish, got, scope)),
-    "$oneof": lambda wish, got, scope: any(not match(each, got, scope) for each in wish),
-    "$re": lambda wish, got, scope: (
-        isinstance(got, str) and re.fullmatch(fill_text(wish, scope), got, re.DOTALL) is not None
+    "$any": lambda operand, got, scope: True,
+    "$type": lambda operand, got, scope: _TYPES[operand](got),
+    "$var": lambda operand, got, scope: _is_same(scope["vars"].setdefault(operand, got), got),
+    "$times": lambda operand, got, scope: bool(got == scope["vars"][operand[0]] * operand[1]),
+    "$not": lambda operand, got, scope: bool(match(operand, got, scope)),
+    "$oneof": lambda operand, got, scope: any(not match(each, got, scope) for each in operand),
+    "$re": lambda operand, got, scope: (
+        isinstance(got, str) and re.fullmatch(fill_text(operand, scope), got, re.DOTALL) is not None
     ),
-    "$range": lambda wish, got, scope: _TYPES["number"](got) and wish[0] <= got <= wish[1],
-    "$len": lambda wish, got, scope: hasattr(got, "__len__") and len(got) == wish,
-    "$approx_now_s": lambda wish, got, scope: type(got) is int and _is_of_the_case(got, wish, scope),
-    "$approx_now_ns": lambda wish, got, scope: type(got) is int and _is_of_the_case(got / 1e9, wish / 1e9, scope),
+    "$range": lambda operand, got, scope: _TYPES["number"](got) and operand[0] <= got <= operand[1],
+    "$len": lambda operand, got, scope: hasattr(got, "__len__") and len(got) == operand,
+    "$approx_now_s": lambda operand, got, scope: type(got) is int and _is_during_case(got, operand, scope),
+    "$approx_now_ns": lambda operand, got, scope: type(got) is int and _is_during_case(got / 1e9, operand / 1e9, scope),
 }
 
 
-# Matchers that look into a value.
+# Matchers for nested values.
 
 
 def _each(argument: Json, got: Json, scope: Scope, path: str) -> list[str]:

@@ -1,6 +1,7 @@
-"""A client of the wire protocol that shares no code with the server: it would not repeat a mistake of ours.
+"""A wire protocol client that shares no code with the server, so it cannot share the server's bugs.
 
-Blocking sockets with deadlines; one thread per case. Frames arrive as dictionaries in the words of the recorded cases.
+It uses blocking sockets with deadlines, one thread per case. Frames are dictionaries with the field names of the
+recorded cases.
 """
 
 import base64
@@ -54,7 +55,7 @@ class Tcp:
             self.closed = True
 
     def read(self, seconds: float) -> bytes:
-        """Bytes, or none when nothing came in time or the connection is closed."""
+        """Return the received bytes, which are empty after a timeout or close."""
         if self.closed:
             return b""
         self.socket.settimeout(max(seconds, 0.001))
@@ -162,7 +163,7 @@ def _flag_names(bits: int) -> list[str]:
 
 
 class _Fields:
-    """Takes the fields off a frame's body, in order."""
+    """Reads the fields of a frame's body in order."""
 
     def __init__(self, data: bytes) -> None:
         self.data = data
@@ -348,8 +349,8 @@ class Client:
             frame["topic"] = fields.text()
         payload = fields.rest()
         signed = ("message_id", "message_seq", "client_msg_no", "timestamp", "from_uid", "channel_id", "channel_type")
-        wish = self._sealer.key(*(frame[name] for name in signed), payload)
-        frame["msg_key"] = "wrong" if msg_key != wish else "valid" if msg_key else "empty"
+        expected_key = self._sealer.key(*(frame[name] for name in signed), payload)
+        frame["msg_key"] = "wrong" if msg_key != expected_key else "valid" if msg_key else "empty"
         try:
             frame["payload"] = self._sealer.open(payload).decode()
         except ValueError:

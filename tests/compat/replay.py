@@ -1,4 +1,4 @@
-"""Runs recorded cases against a server: what a client and a back end see, step by step.
+"""Replays recorded cases against a server, acting as clients and back end.
 
 A case is a list of steps, each with what is expected beside it; `http/README.md` describes them. A case owns its ids,
 so many cases run against one server at the same time.
@@ -28,7 +28,7 @@ from tests.compat.reference_client import (
 )
 from tests.support.webhooks import WebhookReceiver
 
-# For what has to come, on a machine that does other things too; and beyond the time that a close may take.
+# The timeout for expected events on a busy machine, and the tolerance for a late close.
 PATIENCE_S = 60.0
 SLACK_S = 5.0
 _HTTP_TIMEOUT_S = 30
@@ -44,7 +44,7 @@ _AWAITED = {
 
 # Any: cases are JSON.
 Case = dict[str, Any]
-Wish = Any
+Expected = Any
 
 
 class Target(NamedTuple):
@@ -57,18 +57,18 @@ class Target(NamedTuple):
 
 
 class Run:
-    """One case against a server, or the nodes of a cluster: each request and each connection goes to the next of them.
-    seed makes its ids and draws who is first, for a run that can be repeated."""
+    """One run of a case. Requests and connections go to the targets round-robin. seed: determines the IDs and the first
+    target, so a run can be repeated."""
 
     def __init__(
         self, case: Case, targets: Sequence[Target], seed: int, webhooks: WebhookReceiver | None = None
     ) -> None:
         self.case = case
         self._webhooks = webhooks
-        self.chance = random.Random(seed)
-        run = self.chance.choice(_LETTERS) + "".join(self.chance.choices(_LETTERS + "23456789", k=7))
+        self.rng = random.Random(seed)
+        run = self.rng.choice(_LETTERS) + "".join(self.rng.choices(_LETTERS + "23456789", k=7))
         self.scope: Scope = {"run": run, "i": "", "vars": {}}
-        first = self.chance.randrange(len(targets))
+        first = self.rng.randrange(len(targets))
         self._has_one_node = len(targets) == 1
         self._targets = itertools.cycle([*targets[first:], *targets[:first]])
         self._next_target()
@@ -76,7 +76,7 @@ class Run:
         self.place = "start"
 
     def run(self) -> list[str]:
-        """Lines that say why the case failed; none when it passed."""
+        """Run the case and return its failure lines, if any."""
         self.scope["began_s"] = time.time()
         try:
             self._steps(self.case["steps"], "step ")
@@ -103,19 +103,19 @@ class Run:
                 if kind in _AWAITED:
                     self._frame(options, _AWAITED[kind], step.get("expect"))
                 else:
-                    act: Callable[[Any, Wish], None] = getattr(self, f"do_{kind}")
+                    act: Callable[[Any, Expected], None] = getattr(self, f"do_{kind}")
                     act(options, step.get("expect"))
             except Mismatch as mismatch:
                 head = f"{self.place} {kind} {short(options)}"
                 raise Mismatch([head, *("    " + line for line in mismatch.lines)]) from None
 
-    def _check(self, expected: Wish, got: Any) -> None:
+    def _check(self, expected: Expected, got: Any) -> None:
         differences = match(expected, got, self.scope)
         if differences:
             raise Mismatch(differences)
 
     def _next_target(self) -> Target:
-        """Whom the next request or connection goes to. What is expected of it may name this node's addresses."""
+        """Select the next target, whose address expectations may refer to."""
         target = next(self._targets)
         self.scope["tcp"] = target.tcp
         return target
@@ -151,27 +151,27 @@ class Run:
             return got
         return got
 
-    def _check_http(self, wish: Wish, got: dict[str, Any]) -> None:
-        wish = {"status": 200, **(wish or {})}
-        if "body" in wish and "body" not in got:
+    def _check_http(self, expect: Expected, got: dict[str, Any]) -> None:
+        expect = {"status": 200, **(expect or {})}
+        if "body" in expect and "body" not in got:
             raise Mismatch([f"$.body: expected JSON, got status {got['status']} {short(got['text'])}"])
         differences: list[str] = []
-        for key, value in wish.items():
+        for key, value in expect.items():
             expected = {"$open": True, **value} if key == "headers" else value
             differences += match(expected, got[key], self.scope, "$." + key)
         if differences:
             raise Mismatch([*differences, f"(answer: {got['status']} {got['text'][:600]})"])
 
-    def do_http(self, options: Options, wish: Wish) -> None:
-        self._check_http(wish, self._request(options))
+    def do_http(self, options: Options, expect: Expected) -> None:
+        self._check_http(expect, self._request(options))
 
-    def do_http_until(self, options: Options, wish: Wish) -> None:
+    def do_http_until(self, options: Options, expect: Expected) -> None:
         """Repeats the request until the answer is as expected."""
         deadline = time.monotonic() + PATIENCE_S
         while True:
             got, bound = self._request(options), dict(self.scope["vars"])
             try:
-                self._check_http(wish, got)
+                self._check_http(expect, got)
             except Mismatch:
                 if time.monotonic() >= deadline:
                     raise
@@ -198,13 +198,13 @@ class Run:
         client = self.clients[options["as"]] = kind(transport, f"{options['as']}-{self.scope['run']}")
         return client
 
-    def do_connect(self, options: Options, wish: Wish) -> None:
+    def do_connect(self, options: Options, expect: Expected) -> None:
         options = {"device_id": f"dev-{options['as']}-{self.scope['run']}", **options}
-        wish = _LOGGED_IN if wish is None else wish
-        is_unanswered = wish.get("connack") is None
+        expect = _LOGGED_IN if expect is None else expect
+        is_unanswered = expect.get("connack") is None
         client = self._open(options)
         client.connect(options)
-        wait_s = wish.get("closed_within_ms", 1_000) / 1000 if is_unanswered else PATIENCE_S
+        wait_s = expect.get("closed_within_ms", 1_000) / 1000 if is_unanswered else PATIENCE_S
         frame = client.take("connack", wait_s)
         if is_unanswered:
             if frame is not None:
@@ -212,33 +212,33 @@ class Run:
         elif frame is None:
             raise Mismatch(["no CONNACK" + (", closed" if client.transport.closed else "")])
         else:
-            self._check(wish["connack"], frame)
-        if "closed_within_ms" in wish:
-            self._wait_closed(client, wish["closed_within_ms"])
+            self._check(expect["connack"], frame)
+        if "closed_within_ms" in expect:
+            self._wait_closed(client, expect["closed_within_ms"])
 
-    def do_open(self, options: Options, wish: Wish) -> None:
+    def do_open(self, options: Options, expect: Expected) -> None:
         """Connects the socket and sends nothing yet; "json": true for a JSON-RPC connection."""
         self._open(options, JsonClient if options.get("json") else Client)
 
-    def do_bytes(self, options: Options, wish: Wish) -> None:
+    def do_bytes(self, options: Options, expect: Expected) -> None:
         data = bytes.fromhex(options["hex"]) if "hex" in options else options["text"].encode()
         self._client(options).transport.write(data * options.get("times", 1))
 
-    def do_send(self, options: Options, wish: Wish) -> None:
+    def do_send(self, options: Options, expect: Expected) -> None:
         client = self._client(options)
         seq, number = client.send(options)
         self.scope["vars"]["last_client_msg_no"] = number
         if "bind_client_msg_no" in options:
             self.scope["vars"][options["bind_client_msg_no"]] = number
-        if wish is not None and wish.get("sendack", "") is None:
+        if expect is not None and expect.get("sendack", "") is None:
             return
         ack = client.take("sendack", PATIENCE_S)
         if ack is None:
             raise Mismatch(["no SENDACK" + (", closed" if client.transport.closed else "")])
         self._check(seq, ack.pop("client_seq"))
-        self._check({"$open": True, "reason_code": 1} if wish is None else wish["sendack"], ack)
+        self._check({"$open": True, "reason_code": 1} if expect is None else expect["sendack"], ack)
 
-    def do_burst(self, options: Options, wish: Wish) -> None:
+    def do_burst(self, options: Options, expect: Expected) -> None:
         """Every client of "as" writes `count` SENDs without waiting; then all answers are collected, and what each
         client of "to" received."""
         senders = [self.clients[name] for name in options["as"]]
@@ -269,39 +269,39 @@ class Run:
             frames = collect(self.clients[name], "recv", options["count"] * len(senders))
             seen = [frame["message_seq"] for frame in frames]
             got["received"][name] = {"count": len(seen), "distinct": len(set(seen)), "ascending": _ascend(seen)}
-        self._check(wish, got)
+        self._check(expect, got)
 
-    def _frame(self, options: Options, kind: str, wish: Wish) -> Frame:
+    def _frame(self, options: Options, kind: str, expect: Expected) -> Frame:
         client = self._client(options)
         got = client.take(kind, PATIENCE_S)
         if got is None:
             waiting = [name for name, _ in client.inbox]
             closed = ", closed" if client.transport.closed else ""
             raise Mismatch([f"no {kind.upper()} arrived at {options['as']}{closed}; waiting there: {waiting}"])
-        if wish is not None:
-            self._check(wish, got)
+        if expect is not None:
+            self._check(expect, got)
         return got
 
-    def do_recv(self, options: Options, wish: Wish) -> None:
-        got = self._frame(options, "recv", wish)
+    def do_recv(self, options: Options, expect: Expected) -> None:
+        got = self._frame(options, "recv", expect)
         if options.get("ack"):
             self._client(options).recvack({**dict.fromkeys(got["flags"], True), **got})
 
-    def do_ping(self, options: Options, wish: Wish) -> None:
+    def do_ping(self, options: Options, expect: Expected) -> None:
         self._client(options).transport.write(bytes([PING << 4]))
         self._frame(options, "pong", None)
 
-    def do_recvack(self, options: Options, wish: Wish) -> None:
+    def do_recvack(self, options: Options, expect: Expected) -> None:
         self._client(options).recvack(options)
 
-    def do_disconnect(self, options: Options, wish: Wish) -> None:
+    def do_disconnect(self, options: Options, expect: Expected) -> None:
         body = bytes([options.get("reason_code", 0)]) + put_text(options.get("reason", ""))
         self._client(options).transport.write(put_frame(DISCONNECT, 0, body))
 
-    def do_close(self, options: Options, wish: Wish) -> None:
+    def do_close(self, options: Options, expect: Expected) -> None:
         self._client(options).transport.close()
 
-    def do_expect_nothing(self, options: Options, wish: Wish) -> None:
+    def do_expect_nothing(self, options: Options, expect: Expected) -> None:
         """No frame comes, none was waiting, and the connection stays."""
         client = self._client(options)
         deadline = time.monotonic() + options.get("within_ms", 700) / 1000
@@ -312,7 +312,7 @@ class Run:
         if client.transport.closed and not options.get("may_close"):
             raise Mismatch(["the connection was closed"])
 
-    def do_expect_closed(self, options: Options, wish: Wish) -> None:
+    def do_expect_closed(self, options: Options, expect: Expected) -> None:
         self._wait_closed(self._client(options), options.get("within_ms", 3_000), options.get("not_before_ms", 0))
 
     def _wait_closed(self, client: Client, within_ms: float, not_before_ms: float = 0) -> None:
@@ -328,7 +328,7 @@ class Run:
 
     # -- JSON-RPC --
 
-    def do_json_connect(self, options: Options, wish: Wish) -> None:
+    def do_json_connect(self, options: Options, expect: Expected) -> None:
         """Logs in by JSON-RPC with the given params; expects the whole response object."""
         params = {"deviceId": f"dev-{options['as']}-{self.scope['run']}", "deviceFlag": 0, "token": ""}
         message = {
@@ -342,31 +342,31 @@ class Run:
         got = client.take("json", PATIENCE_S)
         if got is None:
             raise Mismatch(["no answer to connect" + (", closed" if client.transport.closed else "")])
-        self._check({"$open": True, "result": {"$open": True, "reasonCode": 1}} if wish is None else wish, got)
+        self._check({"$open": True, "result": {"$open": True, "reasonCode": 1}} if expect is None else expect, got)
 
-    def do_json_send(self, options: Options, wish: Wish) -> None:
+    def do_json_send(self, options: Options, expect: Expected) -> None:
         text = options["text"] if "text" in options else json.dumps(options["message"], ensure_ascii=False)
         self._client(options).transport.write(text.encode(), text=not options.get("binary"))
 
-    def do_ws_kind(self, options: Options, wish: Wish) -> None:
+    def do_ws_kind(self, options: Options, expect: Expected) -> None:
         """Whether the last WebSocket message from the server was "text" or "binary"."""
-        self._check(wish, self._client(options).transport.kinds[-1])
+        self._check(expect, self._client(options).transport.kinds[-1])
 
     # -- webhooks --
 
-    def do_webhook(self, options: Options, wish: Wish) -> None:
-        """As many items of this event that match as are wanted, and after a pause no more."""
+    def do_webhook(self, options: Options, expect: Expected) -> None:
+        """Wait until `count` webhook items of this event match."""
         assert self._webhooks is not None
         wanted, before = options.get("count", 1), dict(self.scope["vars"])
         deadline = time.monotonic() + PATIENCE_S
-        # Only where leaders may change something may come again.
+        # Duplicates are allowed only in a cluster, where leaders may change.
         items = self._webhooks.items if self._has_one_node else self._webhooks.first_items
         while True:
             found, closest = 0, ["nothing arrived"]
             for item in items(options["event"]):
                 if found < wanted:
                     self.scope["vars"] = dict(before)
-                differences = match(wish, item, self.scope)
+                differences = match(expect, item, self.scope)
                 found += not differences
                 if differences and (closest == ["nothing arrived"] or len(differences) < len(closest)):
                     closest = differences
@@ -376,16 +376,16 @@ class Run:
         if found != wanted:
             raise Mismatch([f"{found} matching {options['event']}, expected {wanted}; closest:", *closest])
 
-    def do_no_webhook(self, options: Options, wish: Wish) -> None:
+    def do_no_webhook(self, options: Options, expect: Expected) -> None:
         assert self._webhooks is not None
         time.sleep(options.get("within_ms", 1_500) / 1000)
         for item in self._webhooks.items(options["event"]):
-            if not match(wish, item, {**self.scope, "vars": dict(self.scope["vars"])}):
+            if not match(expect, item, {**self.scope, "vars": dict(self.scope["vars"])}):
                 raise Mismatch([f"unexpected {options['event']}: {short(item)}"])
 
     # -- time --
 
-    def do_sleep_ms(self, milliseconds: int, wish: Wish) -> None:
+    def do_sleep_ms(self, milliseconds: int, expect: Expected) -> None:
         time.sleep(milliseconds / 1000)
 
 

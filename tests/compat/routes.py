@@ -2,7 +2,7 @@
 
 
 def routes(text: str) -> list[str]:
-    """From lines of a method and its paths."""
+    """Parse lines that consist of a method and its paths."""
     return [f"{method} {path}" for method, *paths in map(str.split, text.strip().splitlines()) for path in paths]
 
 

@@ -29,7 +29,7 @@ EVENT_TIMEOUT_S = 60
 
 
 class User:
-    """One client of the SDK and the events it told, in order. `expect` takes them out; kinds: of all so far."""
+    """An SDK client and its events, which `expect` consumes in order. kinds: the kinds of all events so far."""
 
     def __init__(self, uid: str, url: str, token: str, *, options: WKIMOptions | None = None) -> None:
         self.uid = uid
@@ -38,14 +38,14 @@ class User:
         self.kinds: list[WKIMEvent] = []
         self._events: asyncio.Queue[tuple[WKIMEvent, Any]] = asyncio.Queue()
         for event in WKIMEvent:
-            self.sdk.on(event, partial(self._note, event))
+            self.sdk.on(event, partial(self._record, event))
 
-    def _note(self, event: WKIMEvent, value: Any) -> None:
+    def _record(self, event: WKIMEvent, value: Any) -> None:
         self.kinds.append(event)
         self._events.put_nowait((event, value))
 
     async def expect(self, event: WKIMEvent) -> Any:
-        """What the next event of this kind carries; those before it are passed over."""
+        """Return the value of the next event of this kind, skipping other events."""
         async with asyncio.timeout(EVENT_TIMEOUT_S):
             while True:
                 kind, value = await self._events.get()
@@ -53,16 +53,16 @@ class User:
                     return value
 
     async def pongs(self, count: int) -> None:
-        """Until so many PINGs were answered from here on."""
-        ask, answered = self.sdk._request, asyncio.Semaphore(0)
+        """Wait until `count` more PINGs are answered."""
+        request, answered = self.sdk._request, asyncio.Semaphore(0)
 
-        async def ask_and_count(session: Any, method: str, *rest: Any) -> Any:
-            answer = await ask(session, method, *rest)
+        async def request_and_count(session: Any, method: str, *rest: Any) -> Any:
+            answer = await request(session, method, *rest)
             if method == "ping":
                 answered.release()
             return answer
 
-        self.sdk._request = ask_and_count
+        self.sdk._request = request_and_count
         async with asyncio.timeout(EVENT_TIMEOUT_S):
             for _ in range(count):
                 await answered.acquire()
@@ -104,7 +104,7 @@ async def join(server: ServerProcess, backend: BackEnd) -> AsyncIterator[Join]:
         yield join
 
 
-async def test_a_login_says_which_node_and_protocol_it_met(join: Join) -> None:
+async def test_a_login_reports_the_node_and_protocol_version(join: Join) -> None:
     result = await (await join("a")).expect(WKIMEvent.CONNECT)
     assert (result["serverVersion"], result["nodeId"]) == (5, 1001)
     assert abs(result["timeDiff"]) < 60_000
@@ -140,7 +140,7 @@ async def test_a_group_message_reaches_a_member_added_a_moment_before(join: Join
     assert [(row["messageSeq"], row["payload"]["n"]) for row in got] == [(n + 1, n) for n in range(100)]
 
 
-async def test_flags_topic_and_setting_travel(join: Join) -> None:
+async def test_flags_topic_and_setting_reach_the_recipient(join: Join) -> None:
     a, b = await join("a"), await join("b")
     await a.sdk.send(
         b.uid,
@@ -168,9 +168,7 @@ async def test_a_streamed_message_comes_in_events(join: Join, backend: BackEnd) 
     assert {event["data"]["client_msg_no"] for event in events} == {number}
 
 
-async def test_a_refused_message_is_an_error_with_its_reason_and_the_connection_lives_on(
-    join: Join, backend: BackEnd
-) -> None:
+async def test_a_refused_message_raises_its_reason_and_keeps_the_connection(join: Join, backend: BackEnd) -> None:
     a, b = await join("a"), await join("b")
     group = await asyncio.to_thread(backend.create_group, b.uid)
     with pytest.raises(WKIMError) as refused:
@@ -186,7 +184,7 @@ async def test_a_wrong_token_is_final(join: Join) -> None:
     assert refused.value.code == ReasonCode.AUTH_FAIL
 
 
-async def test_a_kick_is_final_and_says_so(join: Join, backend: BackEnd) -> None:
+async def test_a_kick_is_final_and_reports_its_reason(join: Join, backend: BackEnd) -> None:
     a = await join("a")
     body = {"uid": a.uid, "device_flag": DEVICE}
     await asyncio.to_thread(backend.call, "", "/user/device_quit", body)
@@ -198,7 +196,7 @@ async def test_a_kick_is_final_and_says_so(join: Join, backend: BackEnd) -> None
     assert error.value.code == ErrorCode.NOT_CONNECTED
 
 
-async def test_a_new_master_device_takes_the_place_of_the_old_one(join: Join) -> None:
+async def test_a_new_master_device_replaces_the_old_one(join: Join) -> None:
     old, peer = await join("a", level=MASTER), await join("b")
     new = await join("a", token=old.token)
     assert (await old.expect(WKIMEvent.DISCONNECT))["reasonCode"] == ReasonCode.CONNECT_KICK
@@ -206,8 +204,8 @@ async def test_a_new_master_device_takes_the_place_of_the_old_one(join: Join) ->
     assert (await new.expect(WKIMEvent.MESSAGE))["payload"] == {"content": "for the new one"}
 
 
-async def test_a_connection_lives_through_its_heartbeats(join: Join) -> None:
-    """A pong that the SDK does not take for an answer ends the connection."""
+async def test_heartbeats_keep_a_connection_open(join: Join) -> None:
+    """The SDK closes the connection if it does not recognise the pong."""
     a, b = await join("a", ping_interval=0.1), await join("b", ping_interval=0.1)
     for user in (a, b):
         await user.pongs(5)
@@ -228,13 +226,13 @@ async def test_many_quick_heartbeats_between_messages_are_answered(join: Join) -
     assert a.sdk.is_connected
 
 
-async def test_it_comes_back_by_itself_after_a_crash(join: Join, server: ServerProcess) -> None:
+async def test_the_sdk_reconnects_after_a_server_crash(join: Join, server: ServerProcess) -> None:
     a, b = await join("a", reconnect_delay=0.2, max_reconnect_attempts=50), await join("b", max_reconnect_attempts=50)
     await a.sdk.send(b.uid, PERSON, {"n": 1})
     await asyncio.to_thread(server.kill)
     for user in (a, b):
         assert (await user.expect(WKIMEvent.DISCONNECT))["reasonCode"] == ErrorCode.CONNECTION_LOST
-    # Where its clients look for it.
+    # Restart on the same ports.
     server.run_with(server.directory / "wk.yaml")
     await asyncio.to_thread(server.wait_ready)
     for user in (a, b):

@@ -86,13 +86,13 @@ def test_a_person_message_is_acknowledged_and_arrives(start: Start) -> None:
     assert (got["seq"], got["id"], got["text"], got["reddot"]) == (1, ack["id"], "hello 你好 🌍", True)
 
 
-def test_the_senders_other_device_sees_his_message_under_the_peers_name(start: Start) -> None:
+def test_the_senders_other_device_gets_the_message_under_the_peers_uid(start: Start) -> None:
     a, b = start("a"), start("b")
     other = start("a")
     a.send(b.uid, PERSON, "from my phone")
     got = other.expect(event="message")
     assert (got["from"], got["channel"], got["reddot"]) == (a.uid, b.uid, False)
-    # What the peer answers comes to both, and nothing had come to the one that sent.
+    # Both devices receive the reply, and the sending device has received no copy of its own message.
     b.send(a.uid, PERSON, "seen")
     for device in (a, other):
         assert device.expect(event="message")["text"] == "seen"
@@ -129,7 +129,7 @@ def test_a_refused_message_is_reported_with_its_reason(backend: BackEnd, start: 
     assert ack["id"] != "0"
 
 
-def test_a_command_comes_as_one_under_the_channels_own_name(backend: BackEnd, start: Start) -> None:
+def test_a_command_arrives_as_a_command_with_the_plain_channel_id(backend: BackEnd, start: Start) -> None:
     a, b = start("a"), start("b")
     group = backend.create_group(a.uid, b.uid)
     command = {
@@ -143,12 +143,12 @@ def test_a_command_comes_as_one_under_the_channels_own_name(backend: BackEnd, st
     got = b.expect(event="cmd")
     assert (got["channel"], got["cmd"]) == (group, "refresh")
     a.send(group, GROUP, "after it")
-    # A command has no place in the channel's own order.
+    # A command does not use a seq of the channel.
     assert b.expect(event="message")["seq"] == 1
 
 
-def test_a_message_that_is_streamed_is_one_message_to_it(backend: BackEnd, start: Start) -> None:
-    """The events behind it are of a newer protocol: this SDK would throw, and connect again."""
+def test_a_streamed_message_arrives_without_its_events(backend: BackEnd, start: Start) -> None:
+    """Stream events belong to a newer protocol: this SDK would throw and reconnect."""
     a, b = start("a"), start("b")
     group = backend.create_group(a.uid, b.uid)
     backend.stream(group, GROUP, a.uid, ["to", "gether"])
@@ -175,7 +175,7 @@ def test_a_wrong_token_is_final(start: Start, backend: BackEnd) -> None:
     assert stranger.state()["comesAgain"] is False
 
 
-def test_a_new_master_device_kicks_the_old_one_which_stays_away(
+def test_a_new_master_device_kicks_the_old_one_which_does_not_reconnect(
     server: ServerProcess, backend: BackEnd, start: Start
 ) -> None:
     old = start("a", level=MASTER)
@@ -203,7 +203,7 @@ def test_a_kicked_user_may_log_in_again(backend: BackEnd, start: Start) -> None:
     assert b.expect(event="message")["text"] == "welcome back"
 
 
-def test_a_connection_lost_without_a_frame_comes_back_by_itself(
+def test_the_sdk_reconnects_after_a_close_without_a_frame(
     server: ServerProcess, backend: BackEnd, start: Start
 ) -> None:
     a, b = start("a"), start("b")
@@ -251,22 +251,24 @@ def test_conversations_and_history_are_synchronised_through_the_back_end(backend
     assert [row["unread"] for row in late.expect(event="conversations")["rows"]] == [0, 0]
 
 
-def test_what_a_client_is_told_live_is_what_history_says(backend: BackEnd, start: Start) -> None:
+def test_pushed_messages_equal_the_history(backend: BackEnd, start: Start) -> None:
     a, b = start("a"), start("b")
     group = backend.create_group(a.uid, b.uid)
     for number in range(10):
         a.send(group, GROUP, f"m{number}")
     live = [b.expect(event="message") for _ in range(10)]
     b.do("history", channel=group, type=GROUP, start=0, end=0, limit=20, newer=False)
-    told = b.expect(event="history")["rows"]
+    stored = b.expect(event="history")["rows"]
     fields = ("from", "channel", "seq", "id", "number", "text")
-    assert [[row[name] for name in fields] for row in told] == [[event[name] for name in fields] for event in live]
+    assert [[row[name] for name in fields] for row in stored] == [[event[name] for name in fields] for event in live]
 
 
-# Servers that die ----------------------------------------------------------------------------------------------------
+# Server crashes ------------------------------------------------------------------------------------------------------
 
 
-def test_after_a_crash_what_was_under_way_is_there_once(backend: BackEnd, start: Start, server: ServerProcess) -> None:
+def test_messages_in_flight_during_a_crash_are_stored_once(
+    backend: BackEnd, start: Start, server: ServerProcess
+) -> None:
     a, b = start("a"), start("b")
     group = backend.create_group(a.uid, b.uid)
     for number in range(50):
@@ -296,9 +298,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcess
         assert nodes.complaints() == []
 
 
-def test_the_death_of_a_node_costs_its_clients_nothing_but_time(node: Node, cluster: ClusterProcesses) -> None:
+def test_clients_of_a_killed_node_lose_no_messages(node: Node, cluster: ClusterProcesses) -> None:
     def api_urls(uid: str) -> list[str]:
-        """Everybody's preferred node is the first, but b's and the back end's own."""
+        """User a prefers node 1. User b and the back end prefer node 2."""
         first = 1 if uid.startswith("a-") else 2
         order = [first, *(number for number in cluster.nodes if number != first)]
         return [cluster[number].http_url for number in order if cluster[number] in cluster.running]
@@ -315,7 +317,7 @@ def test_the_death_of_a_node_costs_its_clients_nothing_but_time(node: Node, clus
             a.send(group, GROUP, f"m{number}")
         a.expect(event="status", status=CONNECTED)
 
-        # b has stayed connected: to them nothing happened.
+        # b stayed connected and is unaffected.
         got = [b.expect(event="message") for _ in range(30)]
         assert [event["seq"] for event in got] == list(range(1, 31))
         assert {event["text"] for event in got} == {f"m{number}" for number in range(30)}

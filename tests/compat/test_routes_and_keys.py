@@ -58,14 +58,14 @@ intranet: {{tcpAddr: 127.0.0.1:{tcp}}}
 manager: {{on: true, addr: 127.0.0.1:{manager}}}
 demo: {{on: true, addr: 127.0.0.1:{demo}}}
 webhook:
-  httpAddr: http://127.0.0.1:{nobody}/v2/webhook
+  httpAddr: http://127.0.0.1:{unused}/v2/webhook
   grpcAddr: ""
   msgNotifyEventPushInterval: 500ms
   msgNotifyEventCountPerPush: 100
   msgNotifyEventRetryMaxCount: 5
   focusEvents: [msg.offline, msg.notify, user.onlinestatus]
 agent: {{webhook: {{httpAddr: "", maxPushCount: 50}}}}
-datasource: {{addr: "http://127.0.0.1:{nobody}/v1/datasource", channelInfoOn: false}}
+datasource: {{addr: "http://127.0.0.1:{unused}/v1/datasource", channelInfoOn: false}}
 channel: {{subscriberCompressOfCount: 0, cacheCount: 1000, createIfNoExist: true, onlineCmdChannelId: systemcmdonline}}
 tmpChannel: {{suffix: "@tmp", cacheCount: 500}}
 conversation:
@@ -139,7 +139,7 @@ KEYS = sorted(
     flat(
         yaml.safe_load(
             EVERY_KEY.format_map(
-                dict.fromkeys(("root", "http", "tcp", "ws", "manager", "demo", "cluster", "nobody"), 0)
+                dict.fromkeys(("root", "http", "tcp", "ws", "manager", "demo", "cluster", "unused"), 0)
             )
         )
     )
@@ -150,7 +150,7 @@ KEYS = sorted(
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     """A process with the file above, as it is."""
     found = ServerProcess(tmp_path_factory.mktemp("every-key"))
-    found.http_port, found.tcp_port, found.ws_port, manager, demo, cluster, nobody = free_ports(7)
+    found.http_port, found.tcp_port, found.ws_port, manager, demo, cluster, unused = free_ports(7)
     config = found.directory / "wk.yaml"
     config.write_text(
         EVERY_KEY.format(
@@ -161,7 +161,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
             manager=manager,
             demo=demo,
             cluster=cluster,
-            nobody=nobody,
+            unused=unused,
         )
     )
     found.run_with(config)
@@ -170,7 +170,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     assert found.stop() == 0, found.log_tail()
 
 
-def ask(server: ServerProcess, method: str, path: str) -> tuple[int, str]:
+def fetch(server: ServerProcess, method: str, path: str) -> tuple[int, str]:
     data = b"{}" if method == "POST" else None
     headers = {"Content-Type": "application/json"}
     request = urllib.request.Request(server.http_url + path, data=data, method=method, headers=headers)
@@ -182,52 +182,52 @@ def ask(server: ServerProcess, method: str, path: str) -> tuple[int, str]:
 
 
 def sample(path: str) -> str:
-    """A path in which every part has a value."""
+    """Fill each parameter of a path with a sample value."""
     values = {"channel_type": "2", "id": "1", "channel_id": "g", "plugin": "wk.plugin.x"}
     return re.sub(r"[:*](\w+)", lambda part: values.get(part[1], "x"), path)
 
 
-def asked(server: ServerProcess, route: str) -> tuple[int, str]:
+def fetch_route(server: ServerProcess, route: str) -> tuple[int, str]:
     method, path = route.split()
-    return ask(server, "GET" if method == "ANY" else method, sample(path))
+    return fetch(server, "GET" if method == "ANY" else method, sample(path))
 
 
 @pytest.mark.parametrize("route", SERVED)
 def test_a_route_of_wukongim_is_served(server: ServerProcess, route: str) -> None:
-    status, body = asked(server, route)
+    status, body = fetch_route(server, route)
     assert status != 500 and (status, body) != (404, PLAIN_404), (status, body[:200])
 
 
 @pytest.mark.parametrize("route", ABSENT)
 def test_a_route_that_is_left_out_is_not_found(server: ServerProcess, route: str) -> None:
-    assert asked(server, route) == (404, PLAIN_404)
+    assert fetch_route(server, route) == (404, PLAIN_404)
 
 
 def test_the_misspelt_field_is_there(server: ServerProcess) -> None:
     request = urllib.request.Request(f"{server.http_url}/channel", b'{"channel_id":"misspelt","channel_type":2}')
     urllib.request.urlopen(request, timeout=20).close()
     path = "/cluster/channels/misspelt/2/config?node_id=1001"
-    assert "learder_id" in json.loads(ask(server, "GET", path)[1])
+    assert "learder_id" in json.loads(fetch(server, "GET", path)[1])
 
 
-def test_the_document_of_a_running_server_has_every_route(server: ServerProcess) -> None:
-    paths = json.loads(ask(server, "GET", "/docs/openapi.json")[1])["paths"]
+def test_the_openapi_document_has_every_route(server: ServerProcess) -> None:
+    paths = json.loads(fetch(server, "GET", "/docs/openapi.json")[1])["paths"]
     plain = {re.sub(r"\{[^}]*\}", "{}", path) for path in paths}
     assert {re.sub(r"[:*]\w+", "{}", route.split()[1]) for route in SERVED} - plain == set()
 
 
-def test_a_file_in_which_every_key_is_set_starts_without_a_word_about_any_of_them(server: ServerProcess) -> None:
+def test_a_file_with_every_key_causes_only_expected_warnings(server: ServerProcess) -> None:
     log = server.log_path.read_text()
     assert "unknown key" not in log
-    told = [
+    logged = [
         key
         for key in KEYS
         if key not in UNSERVED_KEYS and f"{key}: " in log and f"{key}: nothing listens there" not in log
     ]
-    assert set(told) <= SAID, log
+    assert set(logged) <= SAFETY_WARNINGS, log
     assert [each for each in server.complaints() if "webhook" not in each] == []
 
 
 UNSERVED_KEYS = {each.partition(":")[0] for each in UNSUPPORTED_KEYS.values()}
-# What is said of a key for safety's sake, whatever server it was written for.
-SAID = {"managerToken", "auth.users", "jwt.secret", "webhook.msgNotifyEventRetryMaxCount"}
+# Keys that get a safety warning, whichever server the file was written for.
+SAFETY_WARNINGS = {"managerToken", "auth.users", "jwt.secret", "webhook.msgNotifyEventRetryMaxCount"}

@@ -1,7 +1,7 @@
-"""What a real WuKongIM v2.2.5 answered, replayed against our server (http/*.json; deviations are named in the cases).
+"""Recorded responses of WuKongIM v2.2.5, replayed against Wukong (http/*.json; the cases name deviations).
 
-One server per mode, and in it all its cases at once: they share nothing. A test per case shows its outcome. The same
-cases then run on three nodes, every request and every client on the next of them, with one test per mode.
+Each mode has one server, which runs its independent cases concurrently. One test per case reports the outcome. The same
+cases then run round-robin on three nodes, with one test per mode.
 """
 
 import json
@@ -22,8 +22,7 @@ from tests.support.webhooks import WebhookReceiver, webhook_receiver
 CASES_AT_ONCE = 12
 RUN_TIMEOUT_S = 300
 
-# What cases need from the configuration, and the servers that have it. Everywhere there are a WebSocket listener and a
-# back end that is told of events.
+# A case's configuration need -> the mode that provides it. All modes have a WebSocket listener and webhooks.
 NEEDS: dict[str, str] = {
     "token_auth": "tokens",
     "short_times": "short times",
@@ -48,8 +47,8 @@ MODES: dict[str, dict[str, Any]] = {
     "no encryption": {"disableEncryption": True},
     "manager's token": {"managerToken": "secret-manager-token"},
 }
-# What the last two change is between a caller and their node.
-OF_SEVERAL_NODES = [*MODES][:4]
+# The last two modes affect only the connection between a caller and one node.
+CLUSTER_MODES = [*MODES][:4]
 
 FILES = sorted((Path(__file__).parent / "http").glob("*.json"))
 CASES: list[Case] = [case for path in FILES for case in json.loads(path.read_text())["cases"]]
@@ -62,7 +61,7 @@ def mode_of(case: Case) -> str:
 
 @pytest.fixture(scope="module")
 def outcomes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Outcomes]:
-    """Of a mode: case name -> why it failed. A mode is run when its first case is asked for, with the selected ones."""
+    """Return a function from a mode to its failures by case name. The first call runs the mode's selected cases."""
     selected = {
         item.callspec.params["case"]["name"]
         for item in request.session.items
@@ -97,14 +96,15 @@ def run_cases(
     seed = random.randrange(2**32)
     print(f"{mode}, {len(targets)} nodes, seed {seed}")
     runs = [
-        Run(case, targets[:1] if is_of_one_node(case) else targets, seed + n, webhooks) for n, case in enumerate(chosen)
+        Run(case, targets[:1] if needs_single_node(case) else targets, seed + n, webhooks)
+        for n, case in enumerate(chosen)
     ]
     with ThreadPoolExecutor(CASES_AT_ONCE) as pool:
         return dict(zip((case["name"] for case in chosen), pool.map(Run.run, runs), strict=True))
 
 
-def is_of_one_node(case: Case) -> bool:
-    """Whether it asks a node for its own connections, so that all of it has to be there."""
+def needs_single_node(case: Case) -> bool:
+    """Whether the case lists a node's local connections, and so must use only that node."""
     return '"/connz"' in json.dumps(case["steps"])
 
 
@@ -116,7 +116,7 @@ def test_the_server_answers_as_recorded(case: Case, outcomes: Callable[[str], Ou
 
 
 @pytest.mark.timeout(RUN_TIMEOUT_S)
-@pytest.mark.parametrize("mode", OF_SEVERAL_NODES)
+@pytest.mark.parametrize("mode", CLUSTER_MODES)
 def test_three_nodes_answer_like_one(mode: str, tmp_path: Path) -> None:
     with (
         webhook_receiver() as webhooks,

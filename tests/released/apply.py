@@ -1,6 +1,6 @@
-"""Run by a program `wukong`, of whatever version: applies the entries that come on stdin and tells what became of them.
+"""Applies log entries from stdin with any version of the package `wukong`, and prints the results.
 
-In and out is msgpack: entries of the log; then for each entry its outcomes and effects, and the rows in the end.
+Input and output are msgpack. The output has each entry's outcomes and effects, then the final rows.
 """
 
 import sys
@@ -20,7 +20,7 @@ except ImportError:
 
 
 def plain(value: Any) -> Any:
-    """Structs by the places of their fields: later versions add fields behind these, and may rename them."""
+    """Key struct fields by position, because later versions may append and rename fields."""
     if isinstance(value, msgspec.Struct):
         fields = {str(place): plain(getattr(value, name)) for place, name in enumerate(value.__struct_fields__)}
         return {"struct": type(value).__name__, **fields}
@@ -29,12 +29,12 @@ def plain(value: Any) -> Any:
 
 def main() -> None:
     state = State(5, Overlay(MemoryStore()).view(b"slot"))
-    told = []
+    results = []
     for index, entry in enumerate(msgspec.msgpack.decode(sys.stdin.buffer.read()), 1):
         outcomes = [apply_pack(state, index, pack) for pack in decode_entry(entry)]
-        told.append(plain([outcomes, state.effects]))
+        results.append(plain([outcomes, state.effects]))
         state.effects.clear()
-    sys.stdout.buffer.write(msgspec.msgpack.encode([told, state.view.scan()]))
+    sys.stdout.buffer.write(msgspec.msgpack.encode([results, state.view.scan()]))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What programs, scripts and dashboards may rely on, as plain data: the same or more must be there in every version.
+"""The public interfaces as plain data. Every later version must keep them.
 
     python -m tests.released.interfaces
 
@@ -25,7 +25,7 @@ INTERFACES = HERE / "interfaces.json"
 TOKEN = "manager-0123456789-secret"
 
 Tree = dict[str, Any]
-"""What is offered -> what may be relied on of it."""
+"""Interface name -> its guaranteed properties."""
 
 
 def of_server(program: Path | None, directory: Path) -> Tree:
@@ -43,7 +43,7 @@ def of_server(program: Path | None, directory: Path) -> Tree:
     try:
         with server.open("/docs/openapi.json", 5) as answer:
             document = json.load(answer)
-        asyncio.run(_be_refused(server))
+        asyncio.run(_cause_refusals(server))
         request = urllib.request.Request(f"http://127.0.0.1:{manager_port}/metrics", headers={"token": TOKEN})
         with urllib.request.urlopen(request, timeout=5) as answer:
             metrics = answer.read().decode()
@@ -52,8 +52,8 @@ def of_server(program: Path | None, directory: Path) -> Tree:
     return {"routes": _routes(document), "metrics": _metrics(metrics)}
 
 
-async def _be_refused(server: ServerProcess) -> None:
-    """Some figures have labels only when there is something to count."""
+async def _cause_refusals(server: ServerProcess) -> None:
+    """Cause refusals, because some metrics have labels only after their first event."""
     for uid, token in (("ann", "wrong"), ("____manager", TOKEN)):
         client = Client(uid, Kind.TCP, token=token)
         try:
@@ -79,7 +79,7 @@ def _routes(document: Tree) -> Tree:
     found: Tree = {}
     for path, methods in document["paths"].items():
         if path.startswith("/docs/") and path.endswith((".js", ".css")):
-            # Files of the page that shows the document: no program relies on them.
+            # Assets of the documentation page are not an interface.
             continue
         for method, operation in methods.items():
             takes = {f"{each['in']} {each['name']}": {} for each in operation.get("parameters", [])}
@@ -101,7 +101,7 @@ def _schema(content: Tree) -> Tree:
 
 
 def _fields(schema: Tree, schemas: Tree, path: str = "", within: tuple[str, ...] = ()) -> Tree:
-    """Every field, however deep, with its type: `messages[].header.red_dot`."""
+    """Return all nested fields with their types, by paths like `messages[].header.red_dot`."""
     if "$ref" in schema:
         name = schema["$ref"].rsplit("/", 1)[-1]
         return {} if name in within else _fields(schemas[name], schemas, path, (*within, name))

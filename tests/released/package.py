@@ -1,4 +1,4 @@
-"""What the package offers to programs and scripts: the SDK, the commands, the configuration. See interfaces.py.
+"""The package's public interfaces: SDK, commands and configuration keys. See interfaces.py.
 
 Run as a script it describes the package `wukong` that it finds, which may be an older one.
 """
@@ -43,17 +43,14 @@ def _of_value(value: Any) -> Tree:
     return found
 
 
-_ANY_NUMBER = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
+_VARIADIC = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 
 
 def _parameters(function: Any) -> Tree:
     found: Tree = {}
     for place, (name, parameter) in enumerate(inspect.signature(function).parameters.items()):
         found[name] = {} if parameter.kind is parameter.KEYWORD_ONLY else {"place": place}
-        if parameter.default is parameter.empty and parameter.kind not in (
-            parameter.VAR_POSITIONAL,
-            parameter.VAR_KEYWORD,
-        ):
+        if parameter.default is parameter.empty and parameter.kind not in _VARIADIC:
             found[name]["must be given"] = True
     return found
 

@@ -1,4 +1,4 @@
-"""Going back to a released program: a node can until the log's format rises, and afterwards is told that it cannot."""
+"""Downgrades to a released version: possible until the log format is raised, and refused afterwards."""
 
 import json
 import shutil
@@ -26,8 +26,8 @@ print(json.dumps([[(command.hex(), index, term) for command, index, term in log]
 
 
 @pytest.mark.parametrize("version", FORMATS)
-def test_a_released_program_reads_the_log_of_todays(tmp_path: Path, version: str) -> None:
-    # Small segments: some of them begin in between.
+def test_a_released_version_reads_the_current_log(tmp_path: Path, version: str) -> None:
+    # Small segments make the log span several files.
     wal = Wal.open(tmp_path / "wal", node_id=1, group_count=2, segment_bytes=2_000)
     for index in range(2, 60):
         for log in wal.logs:
@@ -47,7 +47,7 @@ def test_a_released_program_reads_the_log_of_todays(tmp_path: Path, version: str
 
 
 @pytest.mark.parametrize("version", FORMATS)
-async def test_a_node_goes_back_with_all_it_has_until_the_format_rises(tmp_path: Path, version: str) -> None:
+async def test_a_downgrade_keeps_all_data_until_the_format_is_raised(tmp_path: Path, version: str) -> None:
     shutil.copytree(DATA[version], tmp_path / "data")
     today, released = ServerProcess(tmp_path, SETTINGS), ServerProcess(tmp_path, SETTINGS)
     released.program = released_program(version)
@@ -69,14 +69,14 @@ async def test_a_node_goes_back_with_all_it_has_until_the_format_rises(tmp_path:
     assert f"has format {FORMAT}; this program knows format" in released.log_path.read_text().splitlines()[-1]
 
 
-def test_the_time_in_which_a_node_can_go_back_outlives_its_restarts_and_ends(tmp_path: Path) -> None:
+def test_the_downgrade_window_survives_restarts_and_expires(tmp_path: Path) -> None:
     shutil.copytree(DATA["0.2"], tmp_path / "data")
     server = ServerProcess(tmp_path, SETTINGS)
 
     def status() -> dict[str, int]:
         with server.open("/cluster/status", 5) as answer:
-            told: dict[str, int] = json.load(answer)
-            return told
+            body: dict[str, int] = json.load(answer)
+            return body
 
     ends = []
     for _ in range(2):
@@ -85,9 +85,9 @@ def test_the_time_in_which_a_node_can_go_back_outlives_its_restarts_and_ends(tmp
         assert server.stop() == 0
     assert ends[0] == ends[1] > time.time() * 1000 + DAY_MS / 2
     name = tmp_path / "data/node.json"
-    facts = json.loads(name.read_text())
-    facts["known"][1] -= DAY_MS
-    name.write_text(json.dumps(facts))
+    node_info = json.loads(name.read_text())
+    node_info["known"][1] -= DAY_MS
+    name.write_text(json.dumps(node_info))
     server.start()
     deadline = time.monotonic() + 30
     while status()["format"] != FORMAT:
@@ -96,12 +96,12 @@ def test_the_time_in_which_a_node_can_go_back_outlives_its_restarts_and_ends(tmp
     assert server.stop() == 0
 
 
-def test_a_new_node_is_told_by_the_released_program_that_its_data_are_newer(tmp_path: Path) -> None:
+def test_a_released_version_refuses_newer_data(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path / "node")
     server.start()
     assert server.stop() == 0
     server.program = released_program()
     server.launch()
     assert server.wait() == 1
-    told = f"has format {FORMAT}; this program knows format 1. Upgrade wukong"
-    assert told in server.log_path.read_text().splitlines()[-1]
+    message = f"has format {FORMAT}; this program knows format 1. Upgrade wukong"
+    assert message in server.log_path.read_text().splitlines()[-1]

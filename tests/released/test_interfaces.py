@@ -1,4 +1,4 @@
-"""Whoever wrote a program, a script or a dashboard for the released version finds everything there that they use."""
+"""Backward compatibility of the interfaces that programs, scripts and dashboards use."""
 
 import json
 from typing import Any
@@ -15,7 +15,7 @@ MUST = "must be given"
 CORRECTED = {
     "routes/POST /conversation/syncMessages/answers/200/[].messages/null": "no messages are [], as WuKongIM says it",
 }
-"""What is different on purpose, with the reason."""
+"""Intentional differences, with their reasons."""
 
 
 @pytest.fixture(scope="module")
@@ -23,8 +23,8 @@ def today(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     return of_package() | of_server(None, tmp_path_factory.mktemp("node"))
 
 
-def broken(then: Any, now: Any, path: str = "") -> list[str]:
-    """What is not there any more, or is now asked for."""
+def breaking_changes(then: Any, now: Any, path: str = "") -> list[str]:
+    """Return the entries that were removed or changed, or have become required."""
     if not (isinstance(then, dict) and isinstance(now, dict)):
         return [] if then == now else [f"{path}: {now}, was {then}"]
     faults = [f"{path}/{name}" for name in then if name not in now and name != MUST]
@@ -32,9 +32,11 @@ def broken(then: Any, now: Any, path: str = "") -> list[str]:
     faults += [
         f"{path}/{name}: new" for name, each in new.items() if name == MUST or (isinstance(each, dict) and MUST in each)
     ]
-    return faults + [fault for name in then if name in now for fault in broken(then[name], now[name], f"{path}/{name}")]
+    return faults + [
+        fault for name in then if name in now for fault in breaking_changes(then[name], now[name], f"{path}/{name}")
+    ]
 
 
 @pytest.mark.parametrize("part", RELEASED)
 def test_everything_that_was_released_is_still_there(today: dict[str, Any], part: str) -> None:
-    assert [fault for fault in broken(RELEASED[part], today[part], part) if fault not in CORRECTED] == []
+    assert [fault for fault in breaking_changes(RELEASED[part], today[part], part) if fault not in CORRECTED] == []

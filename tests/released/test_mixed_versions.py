@@ -1,4 +1,4 @@
-"""While versions are mixed, a released program and today's make the same of every entry of the log."""
+"""Mixed-version clusters: released and current code must apply every log entry identically."""
 
 import os
 import subprocess
@@ -29,7 +29,7 @@ from wukong.channel.commands import (
 from wukong.channel.state import _decode_settings, encode
 
 NEWEST_TAG = {"0.1": 36, "0.2": 43, "0.3": 55}
-LATER: dict[str, tuple[type[Command], ...]] = {
+NEWER_COMMANDS: dict[str, tuple[type[Command], ...]] = {
     version: tuple(each for each in Command.__subclasses__() if int(each.__struct_config__.tag or 0) > newest)
     for version, newest in NEWEST_TAG.items()
 }
@@ -37,7 +37,7 @@ LATER: dict[str, tuple[type[Command], ...]] = {
 
 
 class Recorder(World):
-    """entries: what was committed."""
+    """Records the committed log entries."""
 
     def __init__(self, version: str) -> None:
         super().__init__(head_limit=4096)
@@ -53,22 +53,22 @@ class Recorder(World):
         return super()._commit(*packs)
 
     def propose(self, node: int, command: Command) -> Reply:
-        return Reply() if isinstance(command, LATER[self.version]) else super().propose(node, command)
+        return Reply() if isinstance(command, NEWER_COMMANDS[self.version]) else super().propose(node, command)
 
 
-def as_before(command: Command, version: str) -> Command:
+def downgrade_command(command: Command, version: str) -> Command:
     if isinstance(command, PutSettings):
         settings = _decode_settings(command.settings)
         settings = msgspec.structs.replace(settings, format=min(settings.format, FORMATS[version]))
         return PutSettings(encode(settings), command.initial)
-    if isinstance(command, LATER[version]):
+    if isinstance(command, NEWER_COMMANDS[version]):
         return StartIncarnation()
     return RaiseFormat(min(command.format, FORMATS[version])) if isinstance(command, RaiseFormat) else command
 
 
-def step_as_before(step: Step, version: str) -> Step:
-    packs = tuple((node, tuple(as_before(each, version) for each in commands)) for node, commands in step.packs)
-    return step._replace(command=step.command and as_before(step.command, version), packs=packs)
+def downgrade_step(step: Step, version: str) -> Step:
+    packs = tuple((node, tuple(downgrade_command(each, version) for each in commands)) for node, commands in step.packs)
+    return step._replace(command=step.command and downgrade_command(step.command, version), packs=packs)
 
 
 def outcome(program: Path, entries: list[bytes]) -> Any:
@@ -85,7 +85,7 @@ def outcome(program: Path, entries: list[bytes]) -> Any:
 
 
 def as_released(now: Any, then: Any, renamed: dict[str, str]) -> Any:
-    """Without later fields, and with the released names of structs: each has one, whatever it is called today."""
+    """Drop newer fields, and map each struct's current name to one released name."""
     if isinstance(now, dict) and isinstance(then, dict):
         fields = {name: as_released(value, then[name], renamed) for name, value in now.items() if name in then}
         return fields | {"struct": renamed.setdefault(now["struct"], then["struct"])}
@@ -96,9 +96,9 @@ def as_released(now: Any, then: Any, renamed: dict[str, str]) -> Any:
 
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("version", FORMATS)
-def test_both_programs_make_the_same_rows_replies_and_pushes(version: str, seed: int) -> None:
+def test_both_versions_produce_the_same_rows_replies_and_pushes(version: str, seed: int) -> None:
     world = Recorder(version)
-    world.run([step_as_before(step, version) for step in random_steps(Random(seed), 800)])
+    world.run([downgrade_step(step, version) for step in random_steps(Random(seed), 800)])
     (then, old_rows), (now, new_rows) = (
         outcome(program, world.entries) for program in (released_program(version), ROOT)
     )
