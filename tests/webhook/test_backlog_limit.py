@@ -68,6 +68,7 @@ async def test_over_the_limit_the_oldest_dead_letters_are_dropped(make: Make) ->
     await until(lambda: env.sender.totals.dropped[NOTIFY] > 0 and env.sender.totals.refused == {NOTIFY: 30})
     await asyncio.sleep(0.05)
     assert 0 < env.sender.dead_letter_counts()[NOTIFY] == 30 - env.sender.totals.dropped[NOTIFY]
+    assert (env.waiting, env.sender.totals.refused) == (0, {NOTIFY: 30}), "dropped events were queued again"
     assert main.seqs()
 
 
