@@ -43,13 +43,13 @@ class Moody:
         return response
 
 
-async def change_leaders(world: BotEnvironment, random: Random) -> None:
+async def change_leaders(env: BotEnvironment, random: Random) -> None:
     while True:
         await asyncio.sleep(random.random() / 30)
-        slot = random.randrange(world.node.slot_count)
-        world.bots.leadership_changed(slot, False)
+        slot = random.randrange(env.node.slot_count)
+        env.bots.leadership_changed(slot, False)
         await asyncio.sleep(random.choice((0, 0, 0.01)))
-        world.bots.leadership_changed(slot, True)
+        env.bots.leadership_changed(slot, True)
 
 
 @pytest.mark.parametrize("seed", range(8))
@@ -58,19 +58,19 @@ async def test_every_question_is_answered_once_and_in_order(seed: int, monkeypat
     monkeypatch.setattr(service, "ATTEMPTS_LIMIT_COUNT", 1_000)
     random = Random(seed)
     moody = Moody(random)
-    async with bot_environment(FakeProgram(moody.answer)) as world:
-        changing = asyncio.create_task(change_leaders(world, random))
+    async with bot_environment(FakeProgram(moody.answer)) as env:
+        changing = asyncio.create_task(change_leaders(env, random))
         for number in range(QUESTIONS):
             for chat in CHATS:
                 uid = "alice" if chat.type == GROUP else next(uid for uid in chat.id.split("@") if uid != "helper")
-                await world.say(chat, str(number), uid)
+                await env.say(chat, str(number), uid)
             await asyncio.sleep(random.random() / 20)
         moody.is_calm = True
         changing.cancel()
-        for slot in range(world.node.slot_count):
-            world.bots.leadership_changed(slot, True)
-        await until(lambda: not any(bots_with_questions(state) for state in world.node.states))
+        for slot in range(env.node.slot_count):
+            env.bots.leadership_changed(slot, True)
+        await until(lambda: not any(bots_with_questions(state) for state in env.node.states))
         for chat in CHATS:
-            answers = [words for words in world.texts(chat) if words.startswith("helper")]
+            answers = [words for words in env.texts(chat) if words.startswith("helper")]
             assert answers == [f"helper: so you say {number}" for number in range(QUESTIONS)]
-        await until(lambda: not world.bots._bots)
+        await until(lambda: not env.bots._bots)

@@ -18,8 +18,8 @@ from random import Random
 import msgspec
 import pytest
 
+from tests.channel.environment import SLOT, ChannelEnvironment
 from tests.channel.steps import random_steps
-from tests.channel.world import SLOT, World
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import EndIncarnation, Pack, decode_entry, encode_command, encode_entry, encode_pack
 from wukong.channel.effects import Effect, IncarnationEnded, WebhookAdded
@@ -44,16 +44,16 @@ def a_log(random: Random, count: int) -> list[Pack]:
         if random.random() < 0.2:
             node = random.choice((1, 2, 600))
         steps[at] = step._replace(node=node)
-    world = World(head_limit=4096)
+    env = ChannelEnvironment(head_limit=4096)
     packs: list[Pack] = []
-    commit = world._commit
+    commit = env._commit
 
     def recorded(*some: Pack) -> object:
         packs.extend(some)
         return commit(*some)
 
-    world._commit = recorded  # type: ignore[method-assign, assignment]
-    world.run([step for step in steps if step.kind not in ("check", "restart")])
+    env._commit = recorded  # type: ignore[method-assign, assignment]
+    env.run([step for step in steps if step.kind not in ("check", "restart")])
     log: list[Pack] = []
     for pack in packs:
         last = log[-1] if log else None

@@ -14,8 +14,8 @@ import msgspec
 import pytest
 
 from tests.channel.checks import Comparison
+from tests.channel.environment import ChannelEnvironment
 from tests.channel.steps import Step, random_command, random_steps
-from tests.channel.world import World
 from wukong.channel.commands import (
     MARK_UNREAD,
     NEWEST_FORMAT,
@@ -61,7 +61,7 @@ UNSEEN |= {("Head", "last_ts"), ("Head", "cmd_ts"), ("Head", "flags_version"), (
 pytestmark = pytest.mark.usefixtures("small_limits")
 
 
-class Recorder(World):
+class Recorder(ChannelEnvironment):
     """Records the committed commands, and compares nothing at the end."""
 
     def __init__(self) -> None:
@@ -78,12 +78,12 @@ class Recorder(World):
 
 @cache
 def drawn() -> list[Command]:
-    """Commands drawn by random steps, and those that the world derives from them."""
+    """Commands drawn by random steps, and those that the environment derives from them."""
     found = []
     for seed in (3, 6, 10, 13):
-        random, world = Random(seed), Recorder()
-        world.run(random_steps(random, 1_000))
-        found += world.commands + [random_command(random) for _ in range(2_000)]
+        random, env = Random(seed), Recorder()
+        env.run(random_steps(random, 1_000))
+        found += env.commands + [random_command(random) for _ in range(2_000)]
     return found
 
 
@@ -141,37 +141,35 @@ def test_every_field_of_every_command_has_bounds() -> None:
 
 def test_the_model_sees_every_field_of_a_channel_and_of_a_user_in_it() -> None:
     """A comparison fails if any field is changed behind the machine's back."""
-    world = Recorder()
-    world.run(
-        [*random_steps(Random(3), 400), Step("do", command=RaiseFormat(NEWEST_FORMAT)), Step("deliver", number=-1)]
-    )
+    env = Recorder()
+    env.run([*random_steps(Random(3), 400), Step("do", command=RaiseFormat(NEWEST_FORMAT)), Step("deliver", number=-1)])
     # Random steps rarely let a member return who has unread messages from before they left.
     channel = ChannelId(4, "field")
     join, send = PutChannel(channel, None, ["a"]), Append(channel, False, "b", b"hi", trusted=True)
     for command in (join, send, RemoveMembers(channel, ["a"]), send, join, MarkConversation(channel, "a", MARK_UNREAD)):
-        world.propose(1, command)
-    comparison = Comparison(world.state, world.model, world.audience)
+        env.propose(1, command)
+    comparison = Comparison(env.state, env.model, env.audience)
     comparison.everything(Random(1))
     unseen = set()
     for kind, letter in ((Head, b"h"), (UserRow, b"m")):
-        rows = world.state.scan(letter, bytes((letter[0] + 1,)))
+        rows = env.state.scan(letter, bytes((letter[0] + 1,)))
         for name in kind.__struct_fields__:
-            if all(is_right_with(world, comparison, kind, rows, name, value) for value in (0, 1)):
+            if all(is_right_with(env, comparison, kind, rows, name, value) for value in (0, 1)):
                 unseen.add((kind.__name__, name))
     assert unseen == UNSEEN
 
 
-def is_right_with(world: World, comparison: Comparison, kind: Any, rows: Any, name: str, value: int) -> bool:
+def is_right_with(env: ChannelEnvironment, comparison: Comparison, kind: Any, rows: Any, name: str, value: int) -> bool:
     for key, row in rows:
         changed = msgspec.msgpack.decode(row, type=kind)
         before = getattr(changed, name)
         setattr(changed, name, None if name == "marks" else [] if isinstance(before, list) else type(before)(value))
-        world.state.put(key, encode(changed))
+        env.state.put(key, encode(changed))
     try:
         comparison.everything(Random(1))
     except (AssertionError, IndexError):
         return False
     finally:
         for key, row in rows:
-            world.state.put(key, row)
+            env.state.put(key, row)
     return True

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.small_node import SmallNode
+from tests.support.fake_server import FakeServer
 from wukong.cli import api_clients
 from wukong.cli.api_clients import FailoverClient, LocalAdminClient, client_addresses
 from wukong.client import ApiRefused, ApiUnavailable, admin
@@ -20,7 +20,7 @@ def calls(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> It
 
 async def test_request_and_response(calls: None) -> None:
     answers = {"/some/群": (200, {"text": "grüße" * 50_000})}
-    async with SmallNode(answers) as node, LocalAdminClient(node.url, "secret") as admin:
+    async with FakeServer(answers) as node, LocalAdminClient(node.url, "secret") as admin:
         answer = await admin.ask(dict[str, str], "POST", "/some/%E7%BE%A4", body={"a": 1}, query={"b": "x &y"})
     assert answer == {"text": "grüße" * 50_000}
     (request,) = node.requests
@@ -40,13 +40,13 @@ async def test_errors_are_the_same_with_and_without_aiohttp(
     calls: None, monkeypatch: pytest.MonkeyPatch, answer: tuple[int, object], error: type[Exception], words: str
 ) -> None:
     monkeypatch.setattr(admin, "ANSWER_LIMIT_BYTES", 1_000)
-    async with SmallNode({"/x": answer}) as node, LocalAdminClient(node.url) as client:
+    async with FakeServer({"/x": answer}) as node, LocalAdminClient(node.url) as client:
         with pytest.raises(error, match=words):
             await client.call("GET", "/x")
 
 
 async def test_timeout_and_refused_connection_differ(calls: None, unused_address: str) -> None:
-    async with SmallNode() as node, LocalAdminClient(node.url, timeout_s=0.05) as admin:
+    async with FakeServer() as node, LocalAdminClient(node.url, timeout_s=0.05) as admin:
         node.delay_s = 5
         with pytest.raises(ApiUnavailable, match=r"no answer in 0\.05 s"):
             await admin.health()
@@ -62,7 +62,7 @@ async def test_redirects_and_http_1_1_are_left_to_aiohttp(calls: None, to_old_ht
         writer.write(f"HTTP/1.1 {status}\r\nLocation: {node.url}/health\r\nContent-Length: 0\r\n\r\n".encode())
         writer.close()
 
-    async with SmallNode() as node, await asyncio.start_server(point_there, "127.0.0.1", 0) as server:
+    async with FakeServer() as node, await asyncio.start_server(point_there, "127.0.0.1", 0) as server:
         port = server.sockets[0].getsockname()[1]
         async with LocalAdminClient(f"http://127.0.0.1:{port}") as admin:
             await admin.health()
@@ -70,7 +70,7 @@ async def test_redirects_and_http_1_1_are_left_to_aiohttp(calls: None, to_old_ht
 
 
 async def test_next_node_is_used_when_one_fails(calls: None, unused_address: str) -> None:
-    async with SmallNode({"/health": (503, {"msg": "electing", "status": 503})}) as electing, SmallNode() as node:
+    async with FakeServer({"/health": (503, {"msg": "electing", "status": 503})}) as electing, FakeServer() as node:
         for other in (f"http://{unused_address}", electing.url):
             async with FailoverClient([other, node.url], "") as admin:
                 await admin.health()
@@ -80,7 +80,7 @@ async def test_next_node_is_used_when_one_fails(calls: None, unused_address: str
 
 async def test_client_address_is_not_guessed_without_the_api(unused_address: str) -> None:
     route = {"tcp_addr": "10.0.0.1:5100", "ws_addr": "", "wss_addr": ""}
-    async with SmallNode({"/route": (200, route)}) as node, SmallNode({"/route": (400, {"msg": "no"})}) as old:
+    async with FakeServer({"/route": (200, route)}) as node, FakeServer({"/route": (400, {"msg": "no"})}) as old:
         addresses = await client_addresses([LocalAdminClient(node.url), LocalAdminClient(old.url)], "")
     assert addresses == ["10.0.0.1:5100", "127.0.0.1:5100"]
     with pytest.raises(ApiUnavailable, match=unused_address):

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
-from tests.support.forker import run_wukong
+from tests.support.forkserver import run_wukong
 from tests.support.server import ServerProcess
 from wukong.cli import contexts
 from wukong.cli.contexts import apply_current_context

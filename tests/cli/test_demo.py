@@ -4,8 +4,8 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
+from tests.support.fake_server import Answer, Channel, FakeServer, Request, Session, Stored, in_thread
 from tests.support.server import ServerProcess
-from tests.support.small_node import Answer, Channel, Request, Session, SmallNode, Stored, in_thread
 from wukong.cli import demo_variants
 from wukong.cli.demo_variants import Recipient, VariantResult
 
@@ -19,7 +19,7 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(demo_variants, "STREAM_TAIL_S", 0.1)
 
 
-class SkippingServer(SmallNode):
+class SkippingServer(FakeServer):
     """Server with WuKongIM's bug: a new member gets no messages until the next one after the add was delivered."""
 
     def __init__(self) -> None:
@@ -35,7 +35,7 @@ class SkippingServer(SmallNode):
         channel.members |= self._late.pop(channel.channel_id, set())
 
 
-class DuplicatingServer(SmallNode):
+class DuplicatingServer(FakeServer):
     async def fan_out(self, channel: Channel, stored: Stored, origin: Session | None = None) -> None:
         await super().fan_out(channel, stored, origin)
         await super().fan_out(channel, stored, origin)
@@ -81,7 +81,7 @@ def test_duplicates_are_found(wukong: RunWukong) -> None:
 
 
 def test_demo_continues_without_unreachable_nodes(wukong: RunWukong, unused_address: str) -> None:
-    with in_thread(SmallNode()) as node:
+    with in_thread(FakeServer()) as node:
         where = ("--api", f"{unused_address},{node.url}", "--tcp", f"{unused_address},{node.tcp}")
         result = wukong("demo", "--count", "2", "--wait", "1", *where)
     assert result.exit_code == 0, result.stderr

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
-from tests.support.forker import run_wukong
+from tests.support.forkserver import run_wukong
 from tests.support.ports import free_port
 from wukong import __version__
 from wukong.cli.main import COMMAND_GROUPS

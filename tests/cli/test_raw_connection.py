@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.support.small_node import GROUP, PERSON, SmallNode
+from tests.support.fake_server import GROUP, PERSON, FakeServer
 from wukong.cli.raw_connection import RawConnection
 from wukong.client.errors import ConnectFailed, LoginRefused
 from wukong.client.transport import host_and_port
@@ -12,7 +12,7 @@ from wukong.constants import NO_PERSIST, RED_DOT
 from wukong.protocol.packets import Recv, Sendack
 
 
-async def opened(server: SmallNode, uid: str) -> tuple[RawConnection, list[Recv], list[Sendack]]:
+async def opened(server: FakeServer, uid: str) -> tuple[RawConnection, list[Recv], list[Sendack]]:
     received: list[Recv] = []
     answers: list[Sendack] = []
     connection = await RawConnection.open(
@@ -26,7 +26,7 @@ async def opened(server: SmallNode, uid: str) -> tuple[RawConnection, list[Recv]
 
 @pytest.mark.parametrize("encryption", [True, False])
 async def test_send_sendack_recv_and_recvack(encryption: bool) -> None:
-    async with SmallNode(encryption=encryption) as server:
+    async with FakeServer(encryption=encryption) as server:
         alice, _, answers = await opened(server, "alice")
         bob, received, _ = await opened(server, "bob")
         for number in ("n1", "n2"):
@@ -43,7 +43,7 @@ async def test_send_sendack_recv_and_recvack(encryption: bool) -> None:
 
 
 async def test_duplicates_are_reported_and_unstored_messages_not_acknowledged() -> None:
-    async with SmallNode() as server:
+    async with FakeServer() as server:
         bob, received, _ = await opened(server, "bob")
         channel = server.channel("g", GROUP)
         channel.members.add("bob")
@@ -60,7 +60,7 @@ async def test_duplicates_are_reported_and_unstored_messages_not_acknowledged() 
 
 
 async def test_failed_login_raises_an_error(unused_address: str) -> None:
-    async with SmallNode() as server:
+    async with FakeServer() as server:
         server.login_reason = 2
         with pytest.raises(LoginRefused, match="ReasonAuthFail"):
             await opened(server, "bob")

@@ -4,7 +4,7 @@ from uuid import uuid4
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
-from tests.support.small_node import SmallNode, in_thread
+from tests.support.fake_server import FakeServer, in_thread
 from wukong.cli import retention
 from wukong.client import ApiUnavailable
 
@@ -124,7 +124,7 @@ def test_forget_says_how_far_it_got(
 ) -> None:
     remaining = iter(answers)
     routes = {"/user/forget": lambda request: next(remaining)}
-    with in_thread(SmallNode({**routes, "/erase": (200, {"erased": 2, "cursor": ""})})) as api:
+    with in_thread(FakeServer({**routes, "/erase": (200, {"erased": 2, "cursor": ""})})) as api:
         result = wukong("erase", "ann", "--forget", "--yes", "--api", api.url)
     assert (result.exit_code, said in result.output) == (status, True)
     assert any(request.path == "/erase" for request in api.requests) == (len(answers) > 1)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.forker import run_wukong
+from tests.support.forkserver import run_wukong
 from tests.support.server import ServerProcess
 from wukong.cli.wukongim_args import is_wukongim_option, translate_arguments
 

@@ -7,7 +7,7 @@ from typing import Any, get_type_hints
 
 import pytest
 
-from tests.support.small_node import Request, SmallNode
+from tests.support.fake_server import FakeServer, Request
 from wukong.client import (
     Accepted,
     AdminClient,
@@ -69,7 +69,7 @@ ROUTE = Route("h:5100", "ws://h:5200")
 
 async def call_api(answers: dict[str, tuple[int, Any]], call: Call, *, token: str | None = None) -> tuple[Any, Request]:
     """Call a method against a fake API. Returns its result and the last request."""
-    async with SmallNode(answers) as api, AdminClient(api.url + "/", token) as admin:
+    async with FakeServer(answers) as api, AdminClient(api.url + "/", token) as admin:
         result = await call(admin)
     return result, api.requests[-1]
 
@@ -187,7 +187,7 @@ async def test_queries_return_typed_values(expected_request: str, answer: object
 
 
 async def test_an_empty_list_sends_no_request() -> None:
-    async with SmallNode({}) as api, AdminClient(api.url) as admin:
+    async with FakeServer({}) as api, AdminClient(api.url) as admin:
         assert await admin.online_status(uid for uid in ()) == []
     assert api.requests == []
 
@@ -195,7 +195,7 @@ async def test_an_empty_list_sends_no_request() -> None:
 async def test_subscribers_fetches_all_pages() -> None:
     pages = iter([{"subscribers": ["a", "b"], "next": "b"}, {"subscribers": ["c"], "next": ""}])
     answers = {"/channel/subscribers": lambda request: (200, next(pages))}
-    async with SmallNode(answers) as api, AdminClient(api.url) as admin:
+    async with FakeServer(answers) as api, AdminClient(api.url) as admin:
         assert await admin.subscribers("g") == ["a", "b", "c"]
     assert [request.query["cursor"] for request in api.requests] == ["", "b"]
 
@@ -203,7 +203,7 @@ async def test_subscribers_fetches_all_pages() -> None:
 async def test_forget_user_follows_the_cursor_and_keeps_the_pending_nodes_of_the_first_response() -> None:
     pages = iter([{"cursor": "3", "pending_nodes": [2]}, {"cursor": "9"}, {"cursor": ""}])
     answers = {"/user/forget": lambda request: (200, {"kept": ["bans"], "pending_nodes": [], **next(pages)})}
-    async with SmallNode(answers) as api, AdminClient(api.url) as admin:
+    async with FakeServer(answers) as api, AdminClient(api.url) as admin:
         assert await admin.forget_user("u") == Forgotten(["bans"], [2])
     bodies = [request.body for request in api.requests]
     assert bodies == [{"uid": "u"}, {"uid": "u", "cursor": "3"}, {"uid": "u", "cursor": "9"}]
@@ -304,7 +304,7 @@ async def test_refused_connection_names_the_address(unused_address: str) -> None
 
 
 async def test_slow_response_times_out() -> None:
-    async with SmallNode({}) as api, AdminClient(api.url, timeout_s=0.05) as admin:
+    async with FakeServer({}) as api, AdminClient(api.url, timeout_s=0.05) as admin:
         api.delay_s = 5
         with pytest.raises(ApiUnavailable, match=r"no answer in 0\.05 s"):
             await admin.health()

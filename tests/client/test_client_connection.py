@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.client.conftest import QUICK, address_of, miss, publish, texts
-from tests.support.small_node import GROUP, PERSON, Session, SmallNode
+from tests.support.fake_server import GROUP, PERSON, FakeServer, Session
 from wukong.client import (
     Backoff,
     ClientClosed,
@@ -28,7 +28,7 @@ from wukong.protocol.packets import Send
 # -- reconnecting --
 
 
-async def test_reconnect_recovers_missed_messages(server: SmallNode, transport: str) -> None:
+async def test_reconnect_recovers_missed_messages(server: FakeServer, transport: str) -> None:
     sync = server.provider("b")
     async with connect(address_of(server, transport), "b", sync=sync, backoff=QUICK) as b:
         await publish(server, 1)
@@ -40,7 +40,7 @@ async def test_reconnect_recovers_missed_messages(server: SmallNode, transport: 
     assert len(server.connects) == 2
 
 
-async def test_new_channel_starts_at_its_read_position(server: SmallNode) -> None:
+async def test_new_channel_starts_at_its_read_position(server: FakeServer) -> None:
     sync = server.provider("b")
     async with connect(server.tcp, "b", sync=sync, backoff=QUICK) as b:
         session = await server.until_logged_in("b")
@@ -52,7 +52,7 @@ async def test_new_channel_starts_at_its_read_position(server: SmallNode) -> Non
         assert await texts(b, 2) == ["6", "7"]
 
 
-async def test_live_message_of_a_new_channel_waits_for_missed_ones(server: SmallNode) -> None:
+async def test_live_message_of_a_new_channel_waits_for_missed_ones(server: FakeServer) -> None:
     sync = server.provider("b")
     async with connect(server.tcp, "b", sync=sync, backoff=QUICK, gap_wait_s=0) as b:
         session = await server.until_logged_in("b")
@@ -71,7 +71,7 @@ async def test_live_message_of_a_new_channel_waits_for_missed_ones(server: Small
 @pytest.mark.parametrize(
     ("options", "first"), [({}, 5), ({"start": "unread"}, 3), ({"positions": {("g", GROUP): 1}}, 2)]
 )
-async def test_start_option_and_positions(server: SmallNode, options: dict[str, Any], first: int) -> None:
+async def test_start_option_and_positions(server: FakeServer, options: dict[str, Any], first: int) -> None:
     await publish(server, *range(1, 5))
     sync = server.provider("b")
     sync.read_seqs["g", GROUP] = 2
@@ -82,7 +82,7 @@ async def test_start_option_and_positions(server: SmallNode, options: dict[str, 
         assert b.positions == {("g", GROUP): 5}
 
 
-async def test_messages_stored_during_the_login_are_delivered(server: SmallNode) -> None:
+async def test_messages_stored_during_the_login_are_delivered(server: FakeServer) -> None:
     await server.store("g", GROUP, "x", b"old")
     sync = server.provider("b")
     channels = sync.channels
@@ -98,7 +98,7 @@ async def test_messages_stored_during_the_login_are_delivered(server: SmallNode)
         assert await texts(b, 1) == ["in between"]
 
 
-async def test_positions_include_only_received_messages(server: SmallNode) -> None:
+async def test_positions_include_only_received_messages(server: FakeServer) -> None:
     async with connect(server.tcp, "b", ack="received") as b:
         await publish(server, *range(1, 4))
         await server.until(lambda: len(server.recvacks) == 3)
@@ -108,7 +108,7 @@ async def test_positions_include_only_received_messages(server: SmallNode) -> No
     assert b.positions == {("g", GROUP): 1}
 
 
-async def test_unanswered_send_is_repeated_after_a_reconnect(server: SmallNode, transport: str) -> None:
+async def test_unanswered_send_is_repeated_after_a_reconnect(server: FakeServer, transport: str) -> None:
     server.cut_before_sendack = 1
     async with connect(address_of(server, transport), "a", backoff=QUICK, sync=server.provider("a")) as a:
         sent = await a.send("g", GROUP, "x", client_msg_no="n")
@@ -120,7 +120,7 @@ async def test_unanswered_send_is_repeated_after_a_reconnect(server: SmallNode, 
     assert len(server.connects) == 2
 
 
-async def test_pipelined_sends_keep_their_order_across_reconnects(server: SmallNode) -> None:
+async def test_pipelined_sends_keep_their_order_across_reconnects(server: FakeServer) -> None:
     server.cut_before_sendack = 5
     async with connect(server.tcp, "a", backoff=QUICK) as a:
         await asyncio.gather(*(a.send("g", GROUP, str(each)) for each in range(40)))
@@ -128,7 +128,7 @@ async def test_pipelined_sends_keep_their_order_across_reconnects(server: SmallN
     assert stored == [str(each).encode() for each in range(40)]
 
 
-async def test_own_message_is_not_delivered_after_a_reconnect(server: SmallNode) -> None:
+async def test_own_message_is_not_delivered_after_a_reconnect(server: FakeServer) -> None:
 
     def store_and_cut(session: Session, packet: Send) -> None:
         server.on_send = None
@@ -146,7 +146,7 @@ async def test_own_message_is_not_delivered_after_a_reconnect(server: SmallNode)
 
 
 async def test_short_connections_back_off_and_log_a_warning(
-    server: SmallNode, caplog: pytest.LogCaptureFixture
+    server: FakeServer, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.WARNING, "wukong.client")
     waits: list[float] = []
@@ -171,7 +171,7 @@ async def test_short_connections_back_off_and_log_a_warning(
     assert caplog.text.count("does another client use device_id") == 1
 
 
-async def test_client_gives_up_at_the_attempts_limit(server: SmallNode) -> None:
+async def test_client_gives_up_at_the_attempts_limit(server: FakeServer) -> None:
     async with connect(server.tcp, "a", backoff=Backoff(base_s=0.001, attempts_limit=3)) as a:
         server.refuse_connections = True
         (await server.until_logged_in("a")).cut()
@@ -180,7 +180,7 @@ async def test_client_gives_up_at_the_attempts_limit(server: SmallNode) -> None:
 
 
 @pytest.mark.usefixtures("idle_time")
-async def test_client_reconnects_when_the_server_is_silent(server: SmallNode) -> None:
+async def test_client_reconnects_when_the_server_is_silent(server: FakeServer) -> None:
     server.mute = True
     async with connect(server.tcp, "a", ping_interval_s=0.05, backoff=QUICK):
         await server.until_logged_in("a", 2)
@@ -188,7 +188,7 @@ async def test_client_reconnects_when_the_server_is_silent(server: SmallNode) ->
 
 
 @pytest.mark.usefixtures("idle_time")
-async def test_silence_is_detected_after_a_paused_connection(server: SmallNode) -> None:
+async def test_silence_is_detected_after_a_paused_connection(server: FakeServer) -> None:
     limits = ClientLimits(receive_count=1)
     async with connect(server.tcp, "a", ping_interval_s=0.05, backoff=QUICK, limits=limits) as a:
         await publish(server, 1)
@@ -203,7 +203,7 @@ async def test_silence_is_detected_after_a_paused_connection(server: SmallNode) 
 
 @pytest.mark.usefixtures("idle_time")
 async def test_client_pings_at_once_after_the_machine_was_suspended(
-    server: SmallNode, monkeypatch: pytest.MonkeyPatch
+    server: FakeServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("wukong.client.client.ANSWER_S", 0.02)
     clock = time.time
@@ -215,7 +215,7 @@ async def test_client_pings_at_once_after_the_machine_was_suspended(
 
 
 @pytest.mark.usefixtures("idle_time")
-async def test_pings_keep_an_idle_connection(server: SmallNode, transport: str) -> None:
+async def test_pings_keep_an_idle_connection(server: FakeServer, transport: str) -> None:
     async with connect(address_of(server, transport), "a", ping_interval_s=0.1):
         await server.until(lambda: server.pings_count >= 6)
     assert len(server.connects) == 1
@@ -229,13 +229,13 @@ async def test_refused_connection_raises_at_once(unused_address: str) -> None:
         await connect(unused_address, "a")
 
 
-async def test_connection_closed_without_an_answer(server: SmallNode) -> None:
+async def test_connection_closed_without_an_answer(server: FakeServer) -> None:
     server.refuse_connections = True
     with pytest.raises(ConnectFailed):
         await connect(server.tcp, "a")
 
 
-async def test_retry_first_repeats_the_first_attempt(server: SmallNode) -> None:
+async def test_retry_first_repeats_the_first_attempt(server: FakeServer) -> None:
     server.refuse_connections = True
     changes: list[StateChange] = []
 
@@ -250,7 +250,7 @@ async def test_retry_first_repeats_the_first_attempt(server: SmallNode) -> None:
 
 
 @pytest.mark.parametrize("reason", [2, 19])
-async def test_refused_login_is_fatal(server: SmallNode, transport: str, reason: int) -> None:
+async def test_refused_login_is_fatal(server: FakeServer, transport: str, reason: int) -> None:
     async with connect(address_of(server, transport), "a", backoff=QUICK) as a:
         server.login_reason = reason
         (await server.until_logged_in("a")).cut()
@@ -262,7 +262,7 @@ async def test_refused_login_is_fatal(server: SmallNode, transport: str, reason:
     assert len(server.connects) == 3
 
 
-async def test_kick_is_fatal_and_raised_after_the_last_message(server: SmallNode, transport: str) -> None:
+async def test_kick_is_fatal_and_raised_after_the_last_message(server: FakeServer, transport: str) -> None:
     async with connect(address_of(server, transport), "a", backoff=QUICK) as a:
         session = await server.until_logged_in("a")
         server.on_send = lambda session, packet: None
@@ -286,7 +286,7 @@ async def test_kick_is_fatal_and_raised_after_the_last_message(server: SmallNode
     assert len(server.connects) == 1
 
 
-async def test_unexpected_error_of_the_provider_ends_the_client(server: SmallNode) -> None:
+async def test_unexpected_error_of_the_provider_ends_the_client(server: FakeServer) -> None:
     sync = server.provider("a")
     async with connect(server.tcp, "a", sync=sync, backoff=QUICK) as a:
         await a.wait_for(State.SYNCED)
@@ -299,7 +299,7 @@ async def test_unexpected_error_of_the_provider_ends_the_client(server: SmallNod
 # -- closing --
 
 
-async def test_close_ends_the_iteration_and_waiting_sends(server: SmallNode) -> None:
+async def test_close_ends_the_iteration_and_waiting_sends(server: FakeServer) -> None:
     server.on_send = lambda session, packet: None
     a = await connect(server.tcp, "a")
     call = asyncio.create_task(a.send("b", PERSON, "x"))
@@ -316,7 +316,7 @@ async def test_close_ends_the_iteration_and_waiting_sends(server: SmallNode) -> 
     await a.close()
 
 
-async def test_connection_lost_during_close(server: SmallNode) -> None:
+async def test_connection_lost_during_close(server: FakeServer) -> None:
     for iterations in range(15):
         async with connect(server.tcp, f"a{iterations}", backoff=QUICK) as a:
             (await server.until_logged_in(a.uid)).cut()
@@ -325,14 +325,14 @@ async def test_connection_lost_during_close(server: SmallNode) -> None:
         assert a.state is State.CLOSED
 
 
-async def test_wait_for_connected_accepts_synced(server: SmallNode) -> None:
+async def test_wait_for_connected_accepts_synced(server: FakeServer) -> None:
     async with connect(server.tcp, "a") as a:
         assert await a.wait_for(State.CONNECTED) in {State.CONNECTED, State.SYNCED}
         await a.wait_for(State.SYNCED)
         assert await a.wait_for(State.CONNECTED) is State.SYNCED
 
 
-async def test_close_interrupts_the_reconnect_delay(server: SmallNode) -> None:
+async def test_close_interrupts_the_reconnect_delay(server: FakeServer) -> None:
     """A SEND during the delay is sent after the login, and `close` does not wait for it."""
     waiting = asyncio.Event()
     async with connect(server.tcp, "a", sleep=lambda seconds: waiting.wait()) as a:  # type: ignore[arg-type, return-value]
@@ -347,7 +347,7 @@ async def test_close_interrupts_the_reconnect_delay(server: SmallNode) -> None:
     assert a.state is State.CLOSED
 
 
-async def test_client_must_be_opened_exactly_once(server: SmallNode, caplog: pytest.LogCaptureFixture) -> None:
+async def test_client_must_be_opened_exactly_once(server: FakeServer, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.WARNING, "wukong.client")  # `wukong chat` silences it
     a = connect(server.tcp, "a")
     with pytest.raises(RuntimeError, match="not open"):
@@ -360,14 +360,14 @@ async def test_client_must_be_opened_exactly_once(server: SmallNode, caplog: pyt
             await a.open()
 
 
-async def test_use_from_another_thread_is_explained(server: SmallNode) -> None:
+async def test_use_from_another_thread_is_explained(server: FakeServer) -> None:
     async with connect(server.tcp, "a") as a:
         for use in (lambda: a.send("b", PERSON, "x"), lambda: anext(a), lambda: a.wait_for(State.WAITING), a.close):
             with pytest.raises(RuntimeError, match="run_coroutine_threadsafe"):
                 await asyncio.to_thread(asyncio.run, use())  # type: ignore[arg-type]
 
 
-async def test_use_after_its_event_loop_has_ended(server: SmallNode) -> None:
+async def test_use_after_its_event_loop_has_ended(server: FakeServer) -> None:
     a = connect(server.tcp, "a")
     await asyncio.to_thread(asyncio.run, a.open())
     for use in (lambda: a.send("b", PERSON, "x"), lambda: anext(a)):
@@ -376,7 +376,7 @@ async def test_use_after_its_event_loop_has_ended(server: SmallNode) -> None:
     await a.close()
 
 
-async def test_async_with_await(server: SmallNode) -> None:
+async def test_async_with_await(server: FakeServer) -> None:
     async with await connect(server.tcp, "a") as a:
         assert a.state is not State.CLOSED
 
@@ -400,7 +400,7 @@ def test_invalid_options_are_refused(options: dict[str, Any], message: str) -> N
         connect(**{"address": "127.0.0.1:5100", "uid": "a", **options})
 
 
-async def test_http_port_is_explained(server: SmallNode) -> None:
+async def test_http_port_is_explained(server: FakeServer) -> None:
     with pytest.raises(ConnectFailed, match="an HTTP server answers there"):
         await connect(server.ws.removeprefix("ws://"), "a")
 

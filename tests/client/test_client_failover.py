@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import running_cluster
-from tests.support.small_node import SmallNode
+from tests.support.fake_server import FakeServer
 from wukong.client import AdminClient, ChannelType, ConnectFailed, HttpSyncProvider, State, client, connect
 
 GROUP = ChannelType.GROUP
@@ -45,7 +45,7 @@ async def test_failover_to_another_node_misses_nothing(tmp_path: Path) -> None:
                 assert watcher.address in others
 
 
-async def test_one_reachable_address_is_enough(server: SmallNode, unused_address: str) -> None:
+async def test_one_reachable_address_is_enough(server: FakeServer, unused_address: str) -> None:
     for _ in range(4):  # the client starts at a random address
         async with connect(f"{unused_address}, {server.tcp}", "a") as client:
             assert client.address == server.tcp
@@ -60,7 +60,7 @@ async def test_error_names_all_unreachable_addresses(unused_address: str) -> Non
         connect(" , ", "a")
 
 
-async def test_address_function_is_called_before_each_attempt(server: SmallNode, unused_address: str) -> None:
+async def test_address_function_is_called_before_each_attempt(server: FakeServer, unused_address: str) -> None:
     addresses = [server.tcp, unused_address]
 
     async def next_address() -> str:
@@ -72,7 +72,7 @@ async def test_address_function_is_called_before_each_attempt(server: SmallNode,
 
 
 @pytest.mark.usefixtures("idle_time")
-async def test_unanswered_send_detects_a_dead_node_quickly(server: SmallNode, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unanswered_send_detects_a_dead_node_quickly(server: FakeServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Such a node does not close the connection, and the next PING of an idle client may be far away."""
     monkeypatch.setattr(client, "ANSWER_S", 0.05)
     server.channel("g", GROUP).members.add("a")

@@ -3,7 +3,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from tests.support.small_node import SmallNode
+from tests.support.fake_server import FakeServer
 from wukong.client.connection import Connection
 from wukong.client.errors import Kicked
 from wukong.client.transport import open_transport
@@ -83,7 +83,7 @@ async def test_other_packet_instead_of_connack_is_a_protocol_error() -> None:
         await connection._await_connack()
 
 
-async def test_events_received_with_the_connack_are_kept(server: SmallNode) -> None:
+async def test_events_received_with_the_connack_are_kept(server: FakeServer) -> None:
     async def push_at_login() -> None:
         await (await server.until_logged_in("a")).write_raw(b"\x80\x80")
 

@@ -1,6 +1,6 @@
 import pytest
 
-from tests.support.small_node import Stored, as_message
+from tests.support.fake_server import Stored, as_message
 from wukong.client.message import Message, json_payload, payload_bytes, text_payload
 
 

@@ -4,7 +4,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.support.small_node import Stored, as_message
+from tests.support.fake_server import Stored, as_message
 from wukong.client import connect
 from wukong.client.message import Message
 from wukong.client.receive_buffer import BufferKey, ReceiveBuffer

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from tests.client.conftest import QUICK
-from tests.support.small_node import GROUP, SmallNode, SmallProvider, as_message
+from tests.support.fake_server import GROUP, FakeServer, FakeSyncProvider, as_message
 from wukong.client import ApiUnavailable, Client, Message, State, SyncRefused, connect
 from wukong.client.receive_buffer import ReceiveBuffer
 from wukong.client.recovery import PAGE_COUNT, Recovery, Start
@@ -15,7 +15,7 @@ from wukong.constants import ChannelType
 class Commands:
     """A command provider with the unconfirmed command messages of one user."""
 
-    def __init__(self, server: SmallNode) -> None:
+    def __init__(self, server: FakeServer) -> None:
         self.server = server
         self.read_seq = 0
         self.taken: list[int] = []
@@ -36,26 +36,26 @@ async def seqs(client: Client, count: int) -> list[int]:
     return [(await anext(client)).message_seq for _ in range(count)]
 
 
-async def fill(server: SmallNode, count: int, *, channel_type: int = GROUP, flags: int = 2) -> None:
+async def fill(server: FakeServer, count: int, *, channel_type: int = GROUP, flags: int = 2) -> None:
     server.channel("g", channel_type).members.add("b")
     for _ in range(count):
         await server.store("g", channel_type, "x", b"m", flags=flags)
 
 
-async def go_offline(server: SmallNode, client: Client) -> None:
+async def go_offline(server: FakeServer, client: Client) -> None:
     """Cut the client's connection and stop live deliveries."""
     server.silent_for = {client.uid}
     (await server.until_logged_in(client.uid)).cut()
 
 
-async def test_recovery_fetches_all_pages(server: SmallNode) -> None:
+async def test_recovery_fetches_all_pages(server: FakeServer) -> None:
     await fill(server, 2 * PAGE_COUNT + 7)
     async with connect(server.tcp, "b", sync=server.provider("b"), positions={("g", GROUP): 0}) as b:
         assert await seqs(b, 2 * PAGE_COUNT + 7) == list(range(1, 2 * PAGE_COUNT + 8))
     assert [pull[2] for pull in server.pulls] == [0, PAGE_COUNT, 2 * PAGE_COUNT]
 
 
-async def test_recovery_with_a_full_last_page(server: SmallNode) -> None:
+async def test_recovery_with_a_full_last_page(server: FakeServer) -> None:
     await fill(server, PAGE_COUNT)
     async with connect(server.tcp, "b", sync=server.provider("b"), positions={("g", GROUP): 0}) as b:
         await seqs(b, PAGE_COUNT)
@@ -63,7 +63,7 @@ async def test_recovery_with_a_full_last_page(server: SmallNode) -> None:
     assert len(server.pulls) == 1
 
 
-async def test_messages_missing_in_the_history_are_skipped(server: SmallNode) -> None:
+async def test_messages_missing_in_the_history_are_skipped(server: FakeServer) -> None:
     await fill(server, 2 * PAGE_COUNT)
     rows = server.channel("g", GROUP).messages
     rows[:] = [row for row in rows if row.seq % 7]
@@ -72,7 +72,7 @@ async def test_messages_missing_in_the_history_are_skipped(server: SmallNode) ->
         assert await seqs(b, len(expected)) == expected
 
 
-async def test_transient_provider_errors_are_retried(server: SmallNode) -> None:
+async def test_transient_provider_errors_are_retried(server: FakeServer) -> None:
     sync = server.provider("b")
     async with connect(server.tcp, "b", sync=sync, backoff=QUICK, random=Random(1)) as b:
         await fill(server, 1)
@@ -84,7 +84,7 @@ async def test_transient_provider_errors_are_retried(server: SmallNode) -> None:
     assert sync.fail == []
 
 
-async def test_messages_refused_by_the_provider_are_skipped(server: SmallNode) -> None:
+async def test_messages_refused_by_the_provider_are_skipped(server: FakeServer) -> None:
     sync = server.provider("b")
     async with connect(server.tcp, "b", sync=sync, positions={("g", GROUP): 0}, gap_wait_s=0) as b:
         await b.wait_for(State.SYNCED)
@@ -96,7 +96,7 @@ async def test_messages_refused_by_the_provider_are_skipped(server: SmallNode) -
         assert await seqs(b, 1) == [3]
 
 
-async def test_live_messages_without_a_channel_list(server: SmallNode) -> None:
+async def test_live_messages_without_a_channel_list(server: FakeServer) -> None:
     sync = server.provider("b")
     async with connect(server.tcp, "b", sync=sync, backoff=QUICK, gap_wait_s=0) as b:
         await b.wait_for(State.SYNCED)
@@ -109,7 +109,7 @@ async def test_live_messages_without_a_channel_list(server: SmallNode) -> None:
         assert await seqs(b, 1) == [1]
 
 
-async def test_open_raises_if_loading_positions_is_refused(server: SmallNode) -> None:
+async def test_open_raises_if_loading_positions_is_refused(server: FakeServer) -> None:
     sync = server.provider("b")
     sync.fail = [SyncRefused("a manager token is needed")]
     with pytest.raises(SyncRefused):
@@ -117,8 +117,8 @@ async def test_open_raises_if_loading_positions_is_refused(server: SmallNode) ->
 
 
 @pytest.mark.parametrize("channel_type", [ChannelType.DATA, ChannelType.LIVE])
-async def test_unlisted_channel_types_are_recovered(server: SmallNode, channel_type: int) -> None:
-    class Listed(SmallProvider):
+async def test_unlisted_channel_types_are_recovered(server: FakeServer, channel_type: int) -> None:
+    class Listed(FakeSyncProvider):
         async def channels(self) -> list[object]:  # type: ignore[override]
             return []
 
@@ -131,7 +131,7 @@ async def test_unlisted_channel_types_are_recovered(server: SmallNode, channel_t
         assert await seqs(b, 3) == [3, 4, 5]
 
 
-async def test_channels_recover_concurrently(server: SmallNode) -> None:
+async def test_channels_recover_concurrently(server: FakeServer) -> None:
     async with connect(server.tcp, "b", sync=server.provider("b"), backoff=QUICK) as b:
         await b.wait_for(State.SYNCED)
         await go_offline(server, b)
@@ -144,7 +144,7 @@ async def test_channels_recover_concurrently(server: SmallNode) -> None:
         assert [message.message_seq for message in received if message.channel_id == f"g{each}"] == [1, 2, 3]
 
 
-async def test_missed_commands_are_delivered_and_confirmed(server: SmallNode) -> None:
+async def test_missed_commands_are_delivered_and_confirmed(server: FakeServer) -> None:
     commands = Commands(server)
     async with connect(server.tcp, "b", commands=commands, backoff=QUICK) as b:
         await fill(server, 2, flags=4)
@@ -159,7 +159,7 @@ async def test_missed_commands_are_delivered_and_confirmed(server: SmallNode) ->
         await server.until(lambda: commands.taken == [5])
 
 
-async def test_live_command_waits_for_missed_ones(server: SmallNode) -> None:
+async def test_live_command_waits_for_missed_ones(server: FakeServer) -> None:
     commands = Commands(server)
     async with connect(server.tcp, "b", commands=commands, backoff=QUICK, gap_wait_s=0, ack="received") as b:
         await fill(server, 1, flags=4)
@@ -187,7 +187,7 @@ async def test_live_command_waits_for_missed_ones(server: SmallNode) -> None:
 
 @pytest.mark.parametrize(("start", "expected"), [("now", [4]), ("unread", [1, 2, 3, 4])])
 async def test_unconfirmed_commands_depend_on_the_start_option(
-    server: SmallNode, start: Start, expected: list[int]
+    server: FakeServer, start: Start, expected: list[int]
 ) -> None:
     await fill(server, 3, flags=4)
     async with connect(server.tcp, "b", commands=Commands(server), start=start) as b:
@@ -196,7 +196,7 @@ async def test_unconfirmed_commands_depend_on_the_start_option(
         assert await seqs(b, len(expected)) == expected
 
 
-async def test_gap_is_fetched_once(server: SmallNode) -> None:
+async def test_gap_is_fetched_once(server: FakeServer) -> None:
     await fill(server, 9)
     sync = server.provider("b")
     box = ReceiveBuffer(limit_count=100, channels_limit_count=100, on_gap=lambda key: recovery.fetch_gap(key))  # noqa: PLW0108 -- defined below

@@ -4,7 +4,7 @@ import contextlib
 import pytest
 
 from tests.client.conftest import address_of
-from tests.support.small_node import SmallNode
+from tests.support.fake_server import FakeServer
 from wukong.client.errors import ConnectionLost
 from wukong.client.transport import host_and_port, open_transport, split_address
 
@@ -40,18 +40,18 @@ def test_ipv6_address() -> None:
 
 
 @pytest.mark.usefixtures("idle_time")
-async def test_websocket_to_another_server_is_explained(server: SmallNode) -> None:
+async def test_websocket_to_another_server_is_explained(server: FakeServer) -> None:
     with pytest.raises(ConnectionLost, match=r"this is another port; by default [^;]*5200[^;]*$"):
         async with asyncio.timeout(2):
             await open_transport(f"ws://{server.tcp}", "ws")
 
 
-async def test_wrong_websocket_path_is_explained(server: SmallNode) -> None:
+async def test_wrong_websocket_path_is_explained(server: FakeServer) -> None:
     with pytest.raises(ConnectionLost, match="404"):
         await open_transport(server.ws + "/nothing", "ws")
 
 
-async def test_close_may_be_called_twice(server: SmallNode, transport: str) -> None:
+async def test_close_may_be_called_twice(server: FakeServer, transport: str) -> None:
     opened = await open_transport(address_of(server, transport), transport)
     await opened.close()
     await opened.close()

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 def _next_front(nemesis: "Nemesis") -> NodeProcess:
     """Fronts take turns."""
-    return nemesis.cluster.doors[nemesis.totals["cycles"] % len(nemesis.cluster.doors)]
+    return nemesis.cluster.gateways[nemesis.totals["cycles"] % len(nemesis.cluster.gateways)]
 
 
 async def _kill(nemesis: "Nemesis") -> str:
@@ -42,7 +42,7 @@ async def _cut(nemesis: "Nemesis", cut_s: float) -> str:
 
 async def _reset(nemesis: "Nemesis") -> str:
     links = nemesis.cluster.links
-    for front in nemesis.cluster.doors:
+    for front in nemesis.cluster.gateways:
         links.reset(links.around(front.node_id))
     return "of all fronts"
 

@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 import pytest
 
+from tests.channel.environment import ChannelEnvironment
 from tests.channel.steps import Step, random_steps
-from tests.channel.world import World
 from tests.released import apply
 from tests.support.released import FORMATS, released_program
 from tests.support.server import ROOT
@@ -36,7 +36,7 @@ NEWER_COMMANDS: dict[str, tuple[type[Command], ...]] = {
 """Version -> commands of newer formats, which nodes propose only once all understand them. Tags only rise."""
 
 
-class Recorder(World):
+class Recorder(ChannelEnvironment):
     """Records the committed log entries."""
 
     def __init__(self, version: str) -> None:
@@ -97,12 +97,10 @@ def as_released(now: Any, then: Any, renamed: dict[str, str]) -> Any:
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("version", FORMATS)
 def test_both_versions_produce_the_same_rows_replies_and_pushes(version: str, seed: int) -> None:
-    world = Recorder(version)
-    world.run([downgrade_step(step, version) for step in random_steps(Random(seed), 800)])
-    (then, old_rows), (now, new_rows) = (
-        outcome(program, world.entries) for program in (released_program(version), ROOT)
-    )
-    assert len(then) == len(world.entries) > 700
+    env = Recorder(version)
+    env.run([downgrade_step(step, version) for step in random_steps(Random(seed), 800)])
+    (then, old_rows), (now, new_rows) = (outcome(program, env.entries) for program in (released_program(version), ROOT))
+    assert len(then) == len(env.entries) > 700
     renamed: dict[str, str] = {}
     for number, (old, new) in enumerate(zip(then, now, strict=True)):
         assert as_released(new, old, renamed) == old, f"entry {number}"

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
 from tests.scenarios.conftest import open_clients
-from tests.support.forker import run_wukong
+from tests.support.forkserver import run_wukong
 from tests.support.http import Api
 from tests.support.server import ServerProcess
 from tests.support.traffic import ticks

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.support.cluster import ClusterProcesses, running_cluster
-from tests.support.forker import run_wukong
+from tests.support.forkserver import run_wukong
 from tests.support.ports import free_port
 from tests.support.server import ServerProcess, free_ports
 

@@ -13,7 +13,7 @@ from tests.scenarios import demo_page as demo
 from tests.scenarios import web_chat_page as example
 from tests.scenarios.demo_page import button, chat, line, operator, say, window, write_to_lunch
 from tests.support.browser import AWAY, PHONE, visiting
-from tests.support.checker import Answered, Asked, checker
+from tests.support.hook_endpoint import HookRequest, HookResponse, hook_endpoint
 from wukong.client import AdminClient, ChannelType, text_payload
 
 pytestmark = pytest.mark.timeout(180)
@@ -87,20 +87,20 @@ async def test_the_demo_shows_edits_and_recalls_everywhere_also_after_a_reconnec
 
 
 async def test_the_demo_explains_why_an_edit_failed_and_keeps_its_text(tmp_path: Path, browser: Browser) -> None:
-    async def judge(asked: Asked) -> Answered:
-        return Answered({"reason": 11}) if b"rude" in asked.payload else Answered()
+    async def filter_words(request: HookRequest) -> HookResponse:
+        return HookResponse({"reason": 11}) if b"rude" in request.payload else HookResponse()
 
     async def lose_answer(route: Route) -> None:
         await route.fetch()
         await route.abort()
 
     async with (
-        checker() as hook,
+        hook_endpoint() as hook,
         demo.running(tmp_path, beforeSend=[{"url": hook.url, "timeout": "30s"}]) as (server, url),
         operator(server) as admin,
         visiting(browser, forgiven=["40[39]|422|ERR_FAILED"]) as visit,
     ):
-        hook.answer = judge
+        hook.answer = filter_words
         await admin.create_channel("demo-lunch", subscribers=["demo-alice"])
         await write_to_lunch(admin, "demo-alice", "noon?", group="demo-lunch")
         await visit.page.goto(f"{url}?users=alice")

@@ -13,7 +13,7 @@ import pytest
 from tests.scenarios.backups import started, wukong
 from tests.scenarios.conftest import Clients, open_clients
 from tests.scenarios.hints import data_of, switch_hints
-from tests.support.checker import checker, judge
+from tests.support.hook_endpoint import filter_words, hook_endpoint
 from tests.support.http import Api, ApiError, open_api, payload_of
 from tests.support.released import released_program
 from tests.support.server import ROOT, ServerProcess
@@ -59,8 +59,8 @@ async def test_hints_reach_exactly_the_subscribed_sessions_of_members(api: Api, 
 
 
 async def test_hooks_check_edits_and_older_apps_get_their_commands(own_server: Servers) -> None:
-    async with checker() as back_end:
-        back_end.answer = judge
+    async with hook_endpoint() as back_end:
+        back_end.answer = filter_words
         server = own_server(wukong={"beforeSend": [{"url": back_end.url}], "appCommands": True, "workers": 1})
         await asyncio.to_thread(server.start)
         async with open_api(server.http_url) as api, open_clients(server) as clients:
@@ -74,8 +74,10 @@ async def test_hooks_check_edits_and_older_apps_get_their_commands(own_server: S
             assert payload_of((await api.history("bob", "alice", kind=PERSON))[0]) == b"***".ljust(
                 MAX_PAYLOAD_BYTES + 1
             )
-            asked = [[each.body[name] for name in ("from_uid", "channel_id", "edited")] for each in back_end.asked]
-            assert asked == [["alice", "bob", True]] * 2, "the repeated edit is not checked again"
+            requests = [
+                [each.body[name] for name in ("from_uid", "channel_id", "edited")] for each in back_end.requests
+            ]
+            assert requests == [["alice", "bob", True]] * 2, "the repeated edit is not checked again"
             for _ in range(2):
                 await api.post("/message/revoke", message)
             await api.post("/erase", {"uid": "alice"})

@@ -10,7 +10,14 @@ from typing import Any
 import pytest
 
 from tests.scenarios.conftest import Clients, open_clients
-from tests.support.checker import Answered, Asked, Checker, checker, judge, stored_instead
+from tests.support.hook_endpoint import (
+    HookEndpoint,
+    HookRequest,
+    HookResponse,
+    filter_words,
+    hook_endpoint,
+    stored_instead,
+)
 from tests.support.http import open_api, payload_of
 from tests.support.server import ServerProcess, changed
 from tests.support.wire import PERSON, SUCCESS, Kind, Unanswered, unique
@@ -23,8 +30,8 @@ SOON = changed("wukong.pre_send_hooks.hook.PAUSE_S", 0.2)
 
 
 @pytest.fixture
-async def back_end() -> AsyncIterator[Checker]:
-    async with checker() as opened:
+async def back_end() -> AsyncIterator[HookEndpoint]:
+    async with hook_endpoint() as opened:
         yield opened
 
 
@@ -37,9 +44,9 @@ async def started(own_server: Servers, *entries: dict[str, Any], before: str = "
 
 @pytest.mark.parametrize("workers", [0, 1])
 async def test_messages_of_every_kind_of_client_are_checked(
-    own_server: Servers, back_end: Checker, workers: int
+    own_server: Servers, back_end: HookEndpoint, workers: int
 ) -> None:
-    back_end.answer = judge
+    back_end.answer = filter_words
     server = await started(own_server, {"url": back_end.url}, workers=workers)
     async with open_api(server.http_url) as api, open_clients(server, kinds=[*Kind]) as clients:
         room = unique("g")
@@ -53,13 +60,15 @@ async def test_messages_of_every_kind_of_client_are_checked(
             assert private.reason_code == SUCCESS
         await reader.until_received(3 * len(members))
         assert [message.payload for message in reader.of(room)] == [b"good", b"***"] * len(members)
-        assert {asked.body["channel_id"] for asked in back_end.asked} == {room, "reader"}, "as the sender wrote it"
+        assert {request.body["channel_id"] for request in back_end.requests} == {room, "reader"}, (
+            "as the sender wrote it"
+        )
         await api.send("u0", room, b"worse")
-        assert len(back_end.asked) == 4 * len(members), "messages of the API skip the hook"
+        assert len(back_end.requests) == 4 * len(members), "messages of the API skip the hook"
 
 
-async def test_messages_of_the_api_are_checked_if_configured(own_server: Servers, back_end: Checker) -> None:
-    back_end.answer = judge
+async def test_messages_of_the_api_are_checked_if_configured(own_server: Servers, back_end: HookEndpoint) -> None:
+    back_end.answer = filter_words
     server = await started(own_server, {"url": back_end.url, "from": "all"})
     async with open_api(server.http_url) as api:
         room = unique("g")
@@ -70,7 +79,7 @@ async def test_messages_of_the_api_are_checked_if_configured(own_server: Servers
         await api.post("/message/send", {**sending, "payload": "YmFk"})
         found = await api.post("/channel/messagesync", {**sending, "login_uid": "alice", "limit": 10})
         assert list(map(payload_of, found["messages"])) == [b"***"]
-        assert {asked.body["device_flag"] for asked in back_end.asked} == {99}
+        assert {request.body["device_flag"] for request in back_end.requests} == {99}
 
         batch = await api.post(
             "/message/sendbatch", {"from_uid": "a", "subscribers": ["b", "c"], "payload": "d29yc2U="}
@@ -81,28 +90,28 @@ async def test_messages_of_the_api_are_checked_if_configured(own_server: Servers
 
 
 async def test_the_hook_is_not_called_for_messages_that_its_back_end_sends(
-    own_server: Servers, back_end: Checker
+    own_server: Servers, back_end: HookEndpoint
 ) -> None:
     server = await started(own_server, {"url": back_end.url, "from": "all", "timeout": "20s"})
     async with open_api(server.http_url) as api, open_clients(server) as clients:
         await api.create("room", ["alice"])
 
-        async def warn(asked: Asked) -> Answered:
+        async def warn(request: HookRequest) -> HookResponse:
             body = {"channel_id": "alice", "channel_type": 1, "from_uid": "guard", "payload": "aGk="}
-            headers = {"X-Wukong-Id": asked.headers["x-wukong-id"]}
+            headers = {"X-Wukong-Id": request.headers["x-wukong-id"]}
             async with api._session.post(f"{server.http_url}/message/send", json=body, headers=headers) as answer:
                 assert answer.status == 200
-            return Answered({"reason": 13})
+            return HookResponse({"reason": 13})
 
         back_end.answer = warn
         alice = await clients.connect("alice")
         assert (await alice.send("room", b"hi")).reason_code == 13
         await alice.until_received(1)
-        assert len(back_end.asked) == 1
+        assert len(back_end.requests) == 1
 
 
 async def test_a_hanging_hook_delays_messages_by_its_timeout_and_is_then_skipped(
-    own_server: Servers, back_end: Checker
+    own_server: Servers, back_end: HookEndpoint
 ) -> None:
     back_end.answer = back_end.hang
     server = await started(own_server, {"url": back_end.url, "timeout": "300ms"})
@@ -110,15 +119,15 @@ async def test_a_hanging_hook_delays_messages_by_its_timeout_and_is_then_skipped
         await api.create("room", ["alice"])
         alice = await clients.connect("alice")
         first = await asyncio.gather(*(alice.send("room", b"%d" % n) for n in range(20)))
-        asked = len(back_end.asked)
-        assert asked > FAILURES_LIMIT_COUNT, "the hook requests are concurrent"
+        request_count = len(back_end.requests)
+        assert request_count > FAILURES_LIMIT_COUNT, "the hook requests are concurrent"
         then = [await alice.send("room", b"%d" % n) for n in range(20)]
         assert {ack.reason_code for ack in (*first, *then)} == {SUCCESS}
-        assert len(back_end.asked) == asked
+        assert len(back_end.requests) == request_count
 
 
 async def test_a_message_that_requires_a_check_is_retried_until_it_is_checked(
-    own_server: Servers, back_end: Checker
+    own_server: Servers, back_end: HookEndpoint
 ) -> None:
     server = await started(own_server, {"url": back_end.url, "timeout": "5s", "onFailure": "refuse"})
     async with open_api(server.http_url) as api, open_clients(server) as clients:
@@ -133,13 +142,13 @@ async def test_a_message_that_requires_a_check_is_retried_until_it_is_checked(
         assert (await again.send("room", b"1", client_msg_no="n1")).message_seq == 1
 
 
-async def test_a_running_server_switches_to_another_hook(own_server: Servers, back_end: Checker) -> None:
+async def test_a_running_server_switches_to_another_hook(own_server: Servers, back_end: HookEndpoint) -> None:
     server = await started(own_server)
     async with open_api(server.http_url) as api, open_clients(server) as clients:
         await api.create("room", ["alice"])
         alice = await clients.connect("alice")
         assert (await alice.send("room", b"worse")).reason_code == SUCCESS
-        back_end.answer = judge
+        back_end.answer = filter_words
         server.settings["wukong"] = {"beforeSend": [{"url": back_end.url}]}
         server.write_config()
         os.kill(server.pid, signal.SIGHUP)
@@ -187,7 +196,7 @@ class Sender:
 
 @pytest.mark.timeout(900)
 async def test_all_messages_arrive_once_and_in_order_however_the_hook_fails(
-    own_server: Servers, back_end: Checker
+    own_server: Servers, back_end: HookEndpoint
 ) -> None:
     count = CHECKED_MESSAGES
     seed = random.randrange(1 << 32)
@@ -195,15 +204,15 @@ async def test_all_messages_arrive_once_and_in_order_however_the_hook_fails(
     chance = random.Random(seed)
     numbers = iter(range(1 << 40))
 
-    async def change_half(asked: Asked) -> Answered:
+    async def change_half(request: HookRequest) -> HookResponse:
         await asyncio.sleep(chance.uniform(0.005, 0.05))
         # The result differs on each call, as a timestamp would.
-        return stored_instead(asked.payload + b" %d" % next(numbers)) if chance.random() < 0.5 else Answered()
+        return stored_instead(request.payload + b" %d" % next(numbers)) if chance.random() < 0.5 else HookResponse()
 
     async def inject_faults() -> None:
         """Disturb the back end after each tenth of the hook requests."""
         for n in range(1, 10):
-            while len(back_end.asked) < n * count // 10:
+            while len(back_end.requests) < n * count // 10:
                 await asyncio.sleep(0.01)
             if n % 3:
                 await back_end.close()

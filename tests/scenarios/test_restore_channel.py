@@ -9,7 +9,7 @@ import pytest
 from tests.scenarios.backups import wukong
 from tests.scenarios.conftest import open_clients
 from tests.support.cluster import running_cluster
-from tests.support.forker import run_wukong
+from tests.support.forkserver import run_wukong
 from tests.support.http import Api, open_api, payload_of
 from tests.support.webhooks import WebhookReceiver
 from tests.support.wire import GROUP

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import ClusterProcesses, NodeProcess
-from tests.support.forker import run_wukong
+from tests.support.forkserver import run_wukong
 from tests.support.server import free_ports
 
 pytestmark = pytest.mark.timeout(240)

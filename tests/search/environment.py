@@ -18,7 +18,7 @@ from wukong.clock import SystemClock
 from wukong.search.indexer import Indexer
 
 
-class World:
+class SearchEnvironment:
     def __init__(self, folder: Path) -> None:
         self.stack = Stack(slot_count=4)
         self.feed = Indexer(self.stack.node, folder, SystemClock())

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.search.environment import World
+from tests.search.environment import SearchEnvironment
 from tests.support.waiting import until
 from wukong.channel.commands import (
     NEWEST_FORMAT,
@@ -37,17 +37,17 @@ PEOPLE = [f"u{number}" for number in range(9)]
 
 
 @pytest.fixture
-async def world(tmp_path: Path) -> AsyncIterator[World]:
-    world = World(tmp_path / "search")
-    await world.stack.start(Settings(format=NEWEST_FORMAT))
-    world.feed._is_needed.set()
-    yield world
-    await cancel_and_wait([world.life])
+async def env(tmp_path: Path) -> AsyncIterator[SearchEnvironment]:
+    env = SearchEnvironment(tmp_path / "search")
+    await env.stack.start(Settings(format=NEWEST_FORMAT))
+    env.feed._is_needed.set()
+    yield env
+    await cancel_and_wait([env.life])
 
 
 @pytest.mark.timeout(180)
 async def test_searches_find_what_a_plain_scan_finds_after_random_events(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    env: SearchEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Scan the channels in many small steps.
     monkeypatch.setattr(indexer_module, "_CHANNELS_PER_PAGE", 1)
@@ -62,158 +62,158 @@ async def test_searches_find_what_a_plain_scan_finds_after_random_events(
         step, group, uid = random.random(), random.choice(GROUPS), random.choice(PEOPLE)
         is_member = (group.id, uid) in since
         if step < 0.1 and not is_member and (group.id, uid) not in left:
-            await world.stack.execute(group.id, PutChannel(group, None, [uid]))
+            await env.stack.execute(group.id, PutChannel(group, None, [uid]))
             since[group.id, uid] = last[group]
         elif step < 0.14 and is_member:
-            await world.stack.execute(group.id, RemoveMembers(group, [uid]))
+            await env.stack.execute(group.id, RemoveMembers(group, [uid]))
             del since[group.id, uid]
             left.add((group.id, uid))
         elif step < 0.7 and is_member:
             text = " ".join(random.choices(WORDS, k=random.randrange(1, 4)))
-            last[group] = await world.send(group, uid, text)
+            last[group] = await env.send(group, uid, text)
             stored.append((group, last[group], uid, text))
         elif step < 0.72:
             upto = last[group] - random.randrange(20)
             if upto > 0:
-                await world.stack.execute(group.id, TrimMessages(group, False, upto))
+                await env.stack.execute(group.id, TrimMessages(group, False, upto))
                 stored = [each for each in stored if each[0] != group or each[1] > upto]
         elif step < 0.75 and stored:
             group, seq, uid, _ = random.choice(stored)
-            await world.stack.execute(group.id, EraseMessages(group, False, uid, [seq]))
+            await env.stack.execute(group.id, EraseMessages(group, False, uid, [seq]))
             stored = [each for each in stored if each[:2] != (group, seq)]
-        elif step < 0.76 and world.feed._process is not None:
-            os.kill(world.feed._process._starting.result().pid, signal.SIGKILL)  # type: ignore[union-attr]
-            await until(lambda: world.feed._process is None)
+        elif step < 0.76 and env.feed._process is not None:
+            os.kill(env.feed._process._starting.result().pid, signal.SIGKILL)  # type: ignore[union-attr]
+            await until(lambda: env.feed._process is None)
         elif step < 0.77:
-            world.feed.rebuild_slot(random.randrange(4))
+            env.feed.rebuild_slot(random.randrange(4))
         elif step < 0.85:
-            await world.until_complete()
+            await env.until_complete()
             asked = random.choice(WORDS)
             fitting = [each for each in reversed(stored) if parse_query(asked).matches(each[3])]
-            await world.until_found([(each[0].id, each[1]) for each in fitting], asked)
+            await env.until_found([(each[0].id, each[1]) for each in fitting], asked)
             theirs = [each for each in fitting if (each[0].id, uid) in since]
-            assert await world.find(asked, uid) == [(each[0].id, each[1]) for each in theirs]
+            assert await env.find(asked, uid) == [(each[0].id, each[1]) for each in theirs]
         elif stored:
             at = random.randrange(len(stored))
             text = random.choice([*WORDS, None])
-            await world.change(*stored[at][:2], text)
+            await env.change(*stored[at][:2], text)
             stored[at : at + 1] = [(*stored[at][:3], text)] if text else []
 
 
 async def test_edits_of_old_messages_that_the_index_missed_are_found(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    env: SearchEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(indexer_module, "NUMBERS_PER_SCAN", 2)
-    await world.stack.execute("g0", PutChannel(GROUPS[0], None, ["u0"]))
+    await env.stack.execute("g0", PutChannel(GROUPS[0], None, ["u0"]))
     for _ in range(5):
-        await world.send(GROUPS[0], "u0", "noon")
-    await world.change(GROUPS[0], 5, "lunch")
-    await world.until_found([("g0", 5)], "lunch")
-    await cancel_and_wait([world.life])
+        await env.send(GROUPS[0], "u0", "noon")
+    await env.change(GROUPS[0], 5, "lunch")
+    await env.until_found([("g0", 5)], "lunch")
+    await cancel_and_wait([env.life])
     # The index is known to be complete until long after the channel's last message.
-    world.stack.clock.ms += 3_600_000
-    state_file = next(world.feed._directory.glob("**/" + index_module._STATE))
-    since = [world.stack.clock.ms // 1000] * 4
+    env.stack.clock.ms += 3_600_000
+    state_file = next(env.feed._directory.glob("**/" + index_module._STATE))
+    since = [env.stack.clock.ms // 1000] * 4
     state_file.write_text(json.dumps(json.loads(state_file.read_text()) | {"since": since}))
     for seq, text in ((1, "lunch"), (2, None), (3, "北京"), (3, "lunch")):
-        await world.change(GROUPS[0], seq, text)
-    world.life = asyncio.ensure_future(world.feed.run())
-    await world.until_complete()
+        await env.change(GROUPS[0], seq, text)
+    env.life = asyncio.ensure_future(env.feed.run())
+    await env.until_complete()
     for text, seqs in (("lunch", [5, 3, 1]), ("noon", [4])):
-        await world.until_found([("g0", seq) for seq in seqs], text)
+        await env.until_found([("g0", seq) for seq in seqs], text)
 
 
 async def test_a_scan_that_starts_again_does_not_replay_edits_twice(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    env: SearchEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise many edits overload the search process, which restarts the scan, for ever."""
-    await world.stack.execute("g0", PutChannel(GROUPS[0], None, ["u0"]))
+    await env.stack.execute("g0", PutChannel(GROUPS[0], None, ["u0"]))
     for _ in range(3):
-        await world.change(GROUPS[0], await world.send(GROUPS[0], "u0", "noon"), "lunch")
-    await world.until_found([("g0", 3), ("g0", 2), ("g0", 1)], "lunch")
-    await cancel_and_wait([world.life])
-    replayed, replace_message = [], world.feed._replace_message
+        await env.change(GROUPS[0], await env.send(GROUPS[0], "u0", "noon"), "lunch")
+    await env.until_found([("g0", 3), ("g0", 2), ("g0", 1)], "lunch")
+    await cancel_and_wait([env.life])
+    replayed, replace_message = [], env.feed._replace_message
 
     def replace_and_restart(channel: ChannelId, message: Message) -> None:
         replace_message(channel, message)
         replayed.append(message.message_seq)
         if len(replayed) < 10:
-            world.feed._restart_scan(world.feed._slots[world.stack.node.slot("g0")])
+            env.feed._restart_scan(env.feed._slots[env.stack.node.slot("g0")])
 
-    monkeypatch.setattr(world.feed, "_replace_message", replace_and_restart)
-    world.life = asyncio.ensure_future(world.feed.run())
-    await world.until_complete()
+    monkeypatch.setattr(env.feed, "_replace_message", replace_and_restart)
+    env.life = asyncio.ensure_future(env.feed.run())
+    await env.until_complete()
     assert replayed == [1, 2, 3]
 
 
-async def test_a_message_is_found_within_a_second_of_its_answer(world: World) -> None:
-    await world.stack.execute("g0", PutChannel(GROUPS[0], None, ["alice"]))
-    await world.until_complete()
+async def test_a_message_is_found_within_a_second_of_its_answer(env: SearchEnvironment) -> None:
+    await env.stack.execute("g0", PutChannel(GROUPS[0], None, ["alice"]))
+    await env.until_complete()
     took_s = []
     for number in range(3):
-        began, seq = time.monotonic(), await world.send(GROUPS[0], "alice", f"number {number}")
+        began, seq = time.monotonic(), await env.send(GROUPS[0], "alice", f"number {number}")
         async with asyncio.timeout(60):
-            while await world.find(str(number), "alice") != [("g0", seq)]:
+            while await env.find(str(number), "alice") != [("g0", seq)]:
                 await asyncio.sleep(0.02)
         took_s.append(time.monotonic() - began)
     assert min(took_s) < 1, "a busy machine may hold up one of them"
 
 
-async def test_messages_of_one_second_come_newest_first_too(world: World) -> None:
-    await world.stack.execute(GROUPS[0].id, PutChannel(GROUPS[0], None, ["u0"]))
+async def test_messages_of_one_second_come_newest_first_too(env: SearchEnvironment) -> None:
+    await env.stack.execute(GROUPS[0].id, PutChannel(GROUPS[0], None, ["u0"]))
     for _ in range(25):
-        world.stack.clock.ms += 97
-        await world.send(GROUPS[0], "u0", "noon")
-    await world.until_found([("g0", seq) for seq in range(25, 0, -1)], "noon")
+        env.stack.clock.ms += 97
+        await env.send(GROUPS[0], "u0", "noon")
+    await env.until_found([("g0", seq) for seq in range(25, 0, -1)], "noon")
 
 
-async def test_timestamps_far_ahead_do_not_break_the_index(world: World) -> None:
+async def test_timestamps_far_ahead_do_not_break_the_index(env: SearchEnvironment) -> None:
     """From a clock that was wrong, or given in milliseconds by mistake."""
-    await world.until_complete()
-    await world.stack.execute("g0", PutChannel(GROUPS[0], None, ["alice"]))
-    process = world.feed._process
-    now_s = world.stack.clock.ms // 1000
-    await world.send(GROUPS[0], "alice", "noon")
-    world.stack.clock.ms = 3_000_000_000_000
-    await world.send(GROUPS[0], "alice", "noon")
-    await world.until_found([("g0", 2), ("g0", 1)], "noon")
-    assert await world.find("noon", since=now_s * 1000) == []
-    assert await world.find("noon", until=now_s * 1000) == [("g0", 2), ("g0", 1)]
-    assert await world.find("noon", since=-now_s * 1000, until=now_s) == [("g0", 1)]
-    assert await world.find("noon", until=-now_s * 1000) == []
-    assert await world.find("noon", before_order=1 << 63) == [("g0", 2), ("g0", 1)]
-    assert world.feed._process is process
+    await env.until_complete()
+    await env.stack.execute("g0", PutChannel(GROUPS[0], None, ["alice"]))
+    process = env.feed._process
+    now_s = env.stack.clock.ms // 1000
+    await env.send(GROUPS[0], "alice", "noon")
+    env.stack.clock.ms = 3_000_000_000_000
+    await env.send(GROUPS[0], "alice", "noon")
+    await env.until_found([("g0", 2), ("g0", 1)], "noon")
+    assert await env.find("noon", since=now_s * 1000) == []
+    assert await env.find("noon", until=now_s * 1000) == [("g0", 2), ("g0", 1)]
+    assert await env.find("noon", since=-now_s * 1000, until=now_s) == [("g0", 1)]
+    assert await env.find("noon", until=-now_s * 1000) == []
+    assert await env.find("noon", before_order=1 << 63) == [("g0", 2), ("g0", 1)]
+    assert env.feed._process is process
 
 
 async def test_erased_messages_are_removed_from_the_index_without_a_scan(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    env: SearchEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await world.stack.execute("g0", PutChannel(GROUPS[0], None, ["alice"]))
-    await world.until_complete()
+    await env.stack.execute("g0", PutChannel(GROUPS[0], None, ["alice"]))
+    await env.until_complete()
     for _ in range(3):
-        await world.send(GROUPS[0], "alice", "noon")
-    monkeypatch.setattr(world.feed, "_send_range", None)
-    await world.stack.execute("g0", EraseMessages(GROUPS[0], False, "alice", [1, 3]))
-    assert world.feed._process is not None
-    await world.until_found([("g0", 2)], "noon")
-    assert [hit.seq for hit in await world.feed.search(SearchQuery("noon"))] == [2]
+        await env.send(GROUPS[0], "alice", "noon")
+    monkeypatch.setattr(env.feed, "_send_range", None)
+    await env.stack.execute("g0", EraseMessages(GROUPS[0], False, "alice", [1, 3]))
+    assert env.feed._process is not None
+    await env.until_found([("g0", 2)], "noon")
+    assert [hit.seq for hit in await env.feed.search(SearchQuery("noon"))] == [2]
 
 
-async def test_a_streamed_answer_is_found_by_its_text(world: World) -> None:
-    await world.until_complete()
-    await world.stack.use_cases.bots.bind_to_url("helper", "http://10.0.0.5/answer", is_whole=False)
+async def test_a_streamed_answer_is_found_by_its_text(env: SearchEnvironment) -> None:
+    await env.until_complete()
+    await env.stack.use_cases.bots.bind_to_url("helper", "http://10.0.0.5/answer", is_whole=False)
     channel = GROUPS[0]
-    await world.stack.execute(channel.id, PutChannel(channel, None, ["u0", "helper"]))
-    question = (await world.stack.client_sends(channel, "u0", b'{"content":"lunch?"}')).message_id
+    await env.stack.execute(channel.id, PutChannel(channel, None, ["u0", "helper"]))
+    question = (await env.stack.client_sends(channel, "u0", b'{"content":"lunch?"}')).message_id
     for payload, goes_on in ((b'{"content":""}', True), (b'{"content":"noon"}', False)):
-        await world.stack.execute(channel.id, AnswerQuestion("helper", question, payload, "n", goes_on))
-    await world.until_found([(channel.id, 2)], "noon")
+        await env.stack.execute(channel.id, AnswerQuestion("helper", question, payload, "n", goes_on))
+    await env.until_found([(channel.id, 2)], "noon")
 
 
 async def test_a_search_without_the_search_process_says_to_try_again(
-    world: World, monkeypatch: pytest.MonkeyPatch
+    env: SearchEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(indexer_module, "FIRST_SEARCH_TIMEOUT_S", 0.01)
-    await cancel_and_wait([world.life])
+    await cancel_and_wait([env.life])
     with pytest.raises(Unavailable, match="try again"):
-        await world.find("noon")
+        await env.find("noon")

@@ -53,7 +53,7 @@ class ApiError(AssertionError):
         self.body = body
 
 
-async def own_proof(url: str, path: str) -> dict[str, str]:
+async def local_token_headers(url: str, path: str) -> dict[str, str]:
     """Return the headers that authenticate a local operator, as the command line sends them."""
     token = (await asyncio.to_thread(find_local_token, url)).token if path.startswith(FOR_OPERATORS) else ""
     return {"token": token} if token else {}
@@ -140,7 +140,7 @@ class Api(HttpClient):
 
     async def request(self, method: str, path: str, data: Any, headers: dict[str, str]) -> aiohttp.ClientResponse:
         url = self.base_url()
-        headers = {"Content-Type": "application/json"} | await own_proof(url, path) | headers
+        headers = {"Content-Type": "application/json"} | await local_token_headers(url, path) | headers
         return await self._session.request(method, url + path, data=data, headers=headers)
 
     def _is_success(self, answer: ApiResponse) -> bool:

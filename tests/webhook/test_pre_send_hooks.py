@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from tests.pre_send_hooks.fake_hooks import FakeHookClient, make_request
-from tests.support.checker import Answered, Asked, Checker, checker
 from tests.support.clock import FakeClock
+from tests.support.hook_endpoint import HookEndpoint, HookRequest, HookResponse, hook_endpoint
 from wukong.config import load_config
 from wukong.limits import MAX_EDIT_BYTES
 from wukong.pre_send_hooks.hook import FAILED, PreSendHook
@@ -21,21 +21,21 @@ from wukong.webhook.signature import sign
 
 
 @pytest.fixture
-async def back_end() -> AsyncIterator[Checker]:
-    async with checker() as opened:
+async def back_end() -> AsyncIterator[HookEndpoint]:
+    async with hook_endpoint() as opened:
         yield opened
 
 
 @pytest.fixture
-async def client(back_end: Checker) -> AsyncIterator[HttpHookClient]:
+async def client(back_end: HookEndpoint) -> AsyncIterator[HttpHookClient]:
     made = HttpHookClient(back_end.url + "?key=1", FakeClock(), connections=2)
     yield made
     await made.close()
 
 
 def reply(body: Any, status: int = 200, **headers: str) -> Any:  # any: JSON, and a coroutine function
-    async def answer(asked: Asked) -> Answered:
-        return Answered(body, status, headers)
+    async def answer(request: HookRequest) -> HookResponse:
+        return HookResponse(body, status, headers)
 
     return answer
 
@@ -65,7 +65,7 @@ LARGEST = msgspec.to_builtins({"payload": b"x" * MAX_EDIT_BYTES})
     ],
 )
 async def test_a_response_stores_changes_or_refuses_a_message(
-    client: HttpHookClient, back_end: Checker, body: Any, result: HookResult
+    client: HttpHookClient, back_end: HookEndpoint, body: Any, result: HookResult
 ) -> None:
     back_end.answer = reply(body)
     assert await client.call(make_request()) == result
@@ -90,25 +90,25 @@ async def test_a_response_stores_changes_or_refuses_a_message(
     ],
 )
 async def test_any_other_response_is_a_failure(
-    client: HttpHookClient, back_end: Checker, answer: Any, why: str
+    client: HttpHookClient, back_end: HookEndpoint, answer: Any, why: str
 ) -> None:
     back_end.answer = answer
     with pytest.raises(HookFailed, match=why):
         await client.call(make_request())
-    assert len(back_end.asked) == 1
+    assert len(back_end.requests) == 1
 
 
-async def test_a_hook_request_is_signed_like_a_webhook(client: HttpHookClient, back_end: Checker) -> None:
+async def test_a_hook_request_is_signed_like_a_webhook(client: HttpHookClient, back_end: HookEndpoint) -> None:
     client.secret = "0123456789-0123456789"
     await client.call(make_request(b"hi"))
-    (asked,) = back_end.asked
-    stamp, name = asked.headers["x-wukong-timestamp"], asked.headers["x-wukong-id"]
-    assert asked.headers["x-wukong-signature"] == sign(client.secret, int(stamp), name, asked.raw)
-    assert asked.path == "/check?key=1"
-    assert (asked.body["from_uid"], asked.payload) == ("alice", b"hi")
+    (request,) = back_end.requests
+    stamp, name = request.headers["x-wukong-timestamp"], request.headers["x-wukong-id"]
+    assert request.headers["x-wukong-signature"] == sign(client.secret, int(stamp), name, request.raw)
+    assert request.path == "/check?key=1"
+    assert (request.body["from_uid"], request.payload) == ("alice", b"hi")
 
 
-async def test_a_restart_of_the_back_end_fails_no_request(client: HttpHookClient, back_end: Checker) -> None:
+async def test_a_restart_of_the_back_end_fails_no_request(client: HttpHookClient, back_end: HookEndpoint) -> None:
     await client.call(make_request())
     await back_end.close()
     await back_end.open()
@@ -128,12 +128,12 @@ class Pipeline(PreSendHooks):
 
 
 @pytest.fixture
-async def pipeline(back_end: Checker) -> AsyncIterator[Pipeline]:
+async def pipeline(back_end: HookEndpoint) -> AsyncIterator[Pipeline]:
     yield (pipeline := Pipeline())
     await pipeline.configured_hooks.stop()
 
 
-async def test_a_reloaded_configuration_keeps_unchanged_hooks(back_end: Checker, pipeline: Pipeline) -> None:
+async def test_a_reloaded_configuration_keeps_unchanged_hooks(back_end: HookEndpoint, pipeline: Pipeline) -> None:
     first, second = {"url": back_end.url}, {"url": back_end.url, "channelTypes": ["1"]}
     pipeline.set_config(first)
     await pipeline.run(make_request())
@@ -147,7 +147,7 @@ async def test_a_reloaded_configuration_keeps_unchanged_hooks(back_end: Checker,
     assert pipeline.hooks == ()
 
 
-async def test_a_configured_plugin_gets_its_position_and_settings(back_end: Checker, pipeline: Pipeline) -> None:
+async def test_a_configured_plugin_gets_its_position_and_settings(back_end: HookEndpoint, pipeline: Pipeline) -> None:
     plugin = PreSendHook(
         "wk.plugin.words", FakeHookClient(), FakeClock(), timeout_ms=1_500, refuses_on_failure=True, priority=7
     )
@@ -162,13 +162,15 @@ async def test_a_configured_plugin_gets_its_position_and_settings(back_end: Chec
     assert (plugin.refuses_on_failure, plugin.timeout_ms, plugin.channel_types) == (True, 1_500, frozenset())
 
 
-async def test_a_request_in_progress_completes_after_its_hook_is_removed(back_end: Checker, pipeline: Pipeline) -> None:
+async def test_a_request_in_progress_completes_after_its_hook_is_removed(
+    back_end: HookEndpoint, pipeline: Pipeline
+) -> None:
     arrived, answered = asyncio.Event(), asyncio.Event()
 
-    async def slowly(asked: Asked) -> Answered:
+    async def slowly(request: HookRequest) -> HookResponse:
         arrived.set()
         await answered.wait()
-        return Answered({"reason": 13})
+        return HookResponse({"reason": 13})
 
     back_end.answer = slowly
     pipeline.set_config({"url": back_end.url})
@@ -179,7 +181,7 @@ async def test_a_request_in_progress_completes_after_its_hook_is_removed(back_en
     assert (await running).reason == 13
 
 
-async def test_a_hook_follows_its_configuration(back_end: Checker, pipeline: Pipeline) -> None:
+async def test_a_hook_follows_its_configuration(back_end: HookEndpoint, pipeline: Pipeline) -> None:
     pipeline.set_config({"url": back_end.url, "timeout": "10ms", "channelTypes": "1 2", "from": "all"})
     back_end.answer = back_end.hang
     assert pipeline.applies_to(make_request(session=0))

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.api.calls import Api
-from tests.search.environment import World
+from tests.search.environment import SearchEnvironment
 from wukong.api.v2_console.search_plugin import highlight
 from wukong.channel.commands import PutChannel
 from wukong.channel.ids import ChannelId
@@ -19,16 +19,16 @@ GROUP = ChannelId(2, "lunch")
 
 @pytest.fixture
 async def api(tmp_path: Path) -> AsyncIterator[Api]:
-    world = World(tmp_path)
-    await world.stack.start(Settings(format=3))
-    world.stack.use_cases.text_search._indexer = world.feed
-    await world.stack.execute("lunch", PutChannel(GROUP, None, ["alice", "bob"]))
-    await world.send(GROUP, "alice", "first noodles then words")
-    await world.send(ChannelId(1, "bob@alice"), "alice", "first words")
-    await world.until_complete()
-    async with Api(world.stack) as api:
+    env = SearchEnvironment(tmp_path)
+    await env.stack.start(Settings(format=3))
+    env.stack.use_cases.text_search._indexer = env.feed
+    await env.stack.execute("lunch", PutChannel(GROUP, None, ["alice", "bob"]))
+    await env.send(GROUP, "alice", "first noodles then words")
+    await env.send(ChannelId(1, "bob@alice"), "alice", "first words")
+    await env.until_complete()
+    async with Api(env.stack) as api:
         yield api
-    world.life.cancel()
+    env.life.cancel()
 
 
 async def test_a_user_finds_messages_as_the_plugin_would_answer(api: Api) -> None:

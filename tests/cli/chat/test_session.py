@@ -3,7 +3,7 @@ import asyncio
 import pytest
 
 from tests.cli.chat.script import Script
-from tests.support.small_node import GROUP, PERSON, SmallNode
+from tests.support.fake_server import GROUP, PERSON, FakeServer
 from wukong.cli.chat.session import HELP, ChatSession
 from wukong.client import AdminClient, Backoff, ChannelType, Kicked, State, StateChange, connect
 
@@ -13,7 +13,7 @@ def terminal() -> Script:
     return Script()
 
 
-async def talk(server: SmallNode, terminal: Script, *, admin: AdminClient | None = None) -> None:
+async def talk(server: FakeServer, terminal: Script, *, admin: AdminClient | None = None) -> None:
     """Run a chat of ann with ben until she quits."""
     conversation = ChatSession(terminal, "ann", admin)
     conversation.select_channel("ben", ChannelType.PERSON)
@@ -22,7 +22,7 @@ async def talk(server: SmallNode, terminal: Script, *, admin: AdminClient | None
 
 
 async def test_typed_lines_are_sent_in_order_before_the_chat_ends(terminal: Script) -> None:
-    async with SmallNode() as server:
+    async with FakeServer() as server:
         terminal.enter("one", "  ", "two", "//three", "/group tea", "four", "/quit", "never")
         server.channel("tea", GROUP)
         await talk(server, terminal)
@@ -41,7 +41,7 @@ async def test_typed_lines_are_sent_in_order_before_the_chat_ends(terminal: Scri
 
 
 async def test_messages_are_shown_with_sender_and_channel(terminal: Script) -> None:
-    async with SmallNode() as server:
+    async with FakeServer() as server:
         chat = asyncio.create_task(talk(server, terminal))
         await terminal.until_shown("connected")
         await server.store("ann", PERSON, "ben", b'{"type":1,"content":"hi"}')
@@ -61,7 +61,7 @@ async def test_messages_are_shown_with_sender_and_channel(terminal: Script) -> N
 
 
 async def test_refused_message_is_shown_with_advice(terminal: Script) -> None:
-    async with SmallNode() as server:
+    async with FakeServer() as server:
         server.on_send = lambda session, packet: (0, 3)
         terminal.enter("hello", None)
         await talk(server, terminal)
@@ -71,7 +71,7 @@ async def test_refused_message_is_shown_with_advice(terminal: Script) -> None:
 
 
 async def test_kick_ends_the_chat(terminal: Script) -> None:
-    async with SmallNode() as server:
+    async with FakeServer() as server:
         chat = asyncio.create_task(talk(server, terminal))
         session = await server.until_logged_in("ann")
         await session.kick(12, "login in other device")
@@ -93,7 +93,7 @@ async def test_history_and_members_commands(terminal: Script) -> None:
         "/channel/subscribers": (200, {"subscribers": ["ann", "ben"], "next": ""}),
         "/channel/subscriber_add": (200, {"status": 200}),
     }
-    async with SmallNode() as server, SmallNode(answers) as api, AdminClient(api.url) as admin:
+    async with FakeServer() as server, FakeServer(answers) as api, AdminClient(api.url) as admin:
         terminal.enter("/group tea", "/history 5", "/members", "/add cid dan", "/who", "/help", None)
         await talk(server, terminal, admin=admin)
         assert next(request.body.get("limit") for request in api.requests if request.body) == 5
@@ -108,7 +108,7 @@ async def test_history_and_members_commands(terminal: Script) -> None:
 
 async def test_chat_works_without_the_http_api(terminal: Script) -> None:
     refused = {"/channel/messagesync": (400, {"msg": "not today", "status": 400})}
-    async with SmallNode() as server, SmallNode(refused) as api, AdminClient(api.url) as admin:
+    async with FakeServer() as server, FakeServer(refused) as api, AdminClient(api.url) as admin:
         for number, (admin_client, fault) in enumerate(
             ((None, "the HTTP API is not available (--api)"), (admin, "not today")), 1
         ):
@@ -120,7 +120,7 @@ async def test_chat_works_without_the_http_api(terminal: Script) -> None:
 
 async def test_unknown_commands_and_messages_without_recipient_are_not_sent(terminal: Script) -> None:
     lines = ("/nonsense", "/to", "/history x", "/history ²", "/add")
-    async with SmallNode() as server:
+    async with FakeServer() as server:
         conversation = ChatSession(terminal, "ann", None)
         conversation.select_channel("", ChannelType.PERSON)
         terminal.enter(*lines, "hello", None)
@@ -132,7 +132,7 @@ async def test_unknown_commands_and_messages_without_recipient_are_not_sent(term
 
 
 async def test_message_is_sent_after_a_reconnect(terminal: Script) -> None:
-    async with SmallNode() as server:
+    async with FakeServer() as server:
         conversation = ChatSession(terminal, "ann", None)
         conversation.select_channel("ben", ChannelType.PERSON)
         backoff = Backoff(base_s=0.01, cap_s=0.02)
@@ -157,7 +157,7 @@ async def test_unread_conversations_are_listed(terminal: Script) -> None:
         {"channel_id": "ben", "channel_type": 1, "unread": 12},
         {"channel_id": "cid", "channel_type": 1, "unread": 0},
     ]
-    async with SmallNode({"/conversation/sync": (200, rows)}) as api, AdminClient(api.url) as admin:
+    async with FakeServer({"/conversation/sync": (200, rows)}) as api, AdminClient(api.url) as admin:
         await ChatSession(terminal, "ann", admin).show_unread()
         api.answers = {}
         await ChatSession(terminal, "ann", admin).show_unread()

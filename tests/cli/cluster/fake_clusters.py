@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from tests.support.small_node import Answer, Request, SmallNode, in_thread
+from tests.support.fake_server import Answer, FakeServer, Request, in_thread
 from wukong.api.status import ClusterStatus, MemberStatus, NodeStatus, SlotStatus
 
 
@@ -45,7 +45,7 @@ def healthy_cluster(slot_count: int = 4) -> ClusterStatus:
     return cluster_status(*map(node_status, members), slots=slots)
 
 
-class FakeCluster(SmallNode):
+class FakeCluster(FakeServer):
     """HTTP API of a cluster with a given status, which records requested changes."""
 
     def __init__(

@@ -10,7 +10,7 @@ import pytest
 
 from tests.cli.cluster.fake_clusters import cluster_status, fake_cluster, healthy_cluster, node_status, slot_status
 from tests.cli.conftest import RunWukong, json_output
-from tests.support.small_node import SmallNode, in_thread
+from tests.support.fake_server import FakeServer, in_thread
 from wukong.api.problem import warning
 from wukong.api.status import ClusterStatus
 from wukong.cli import output
@@ -106,7 +106,7 @@ def test_wrong_token_and_wrong_server_are_explained(wukong: RunWukong) -> None:
         assert wukong("cluster", "status", "--api", cluster.url, "--token", "open sesame").exit_code == 0
         refused = wukong("cluster", "status", "--api", cluster.url)
     assert (refused.exit_code, "WUKONG_TOKEN" in refused.stderr) == (1, True)
-    with in_thread(SmallNode()) as other:
+    with in_thread(FakeServer()) as other:
         result = wukong("cluster", "status", "--api", other.url)
     assert (result.exit_code, "The address belongs to another server" in result.stderr) == (1, True)
 

@@ -9,7 +9,9 @@ ALL = (*OLD, 1004)
 REPLACED = (1001, 1002, 1004)
 
 
-def world(*slots: tuple[int, ...], nodes: tuple[int, ...] = ALL, learner: int = 0, **facts: object) -> ClusterStatus:
+def status_with(
+    *slots: tuple[int, ...], nodes: tuple[int, ...] = ALL, learner: int = 0, **facts: object
+) -> ClusterStatus:
     """Return a cluster status. `slots`: voters of each slot; `learner`: a learner of the last one."""
     last = len(slots) - 1
     made = [slot_status(at, 1001, voters, (learner,) * (at == last and learner > 0)) for at, voters in enumerate(slots)]
@@ -19,18 +21,18 @@ def world(*slots: tuple[int, ...], nodes: tuple[int, ...] = ALL, learner: int = 
 CASES: list[tuple[Condition, ClusterStatus, tuple[int, int], str]] = [
     (
         has_joined(1004),
-        world(ALL, OLD, learner=1004, lag_entries=6),
+        status_with(ALL, OLD, learner=1004, lag_entries=6),
         (1, 2),
         "node 1004 votes in 1 of 2 slots, learns in 1, 6 entries behind",
     ),
-    (has_joined(1004), world(ALL, ALL), (2, 2), "node 1004 votes in 2 of 2 slots"),
+    (has_joined(1004), status_with(ALL, ALL), (2, 2), "node 1004 votes in 2 of 2 slots"),
     (has_joined(1004), healthy_cluster(), (0, 4), "start it with cluster.seed"),
-    (has_left(1003), world(OLD, (1001, 1002)), (1, 2), "node 1003 is out of 1 of 2 slots"),
-    (has_left(1003), world((1001, 1002), learner=1003), (0, 1), "out of 0"),
-    (has_left(1003), world((1001, 1002), state="leaving"), (1, 1), "out of 1"),
-    (has_replaced(1003, 1004), world(ALL), (1, 2), "node 1003 is out of 0 of 1 slots"),
-    (has_replaced(1003, 1004), world((1001, 1002), nodes=OLD), (1, 2), "node 1004 votes in 0 of 1 slots"),
-    (has_replaced(1003, 1004), world(REPLACED), (2, 2), "out of 1"),
+    (has_left(1003), status_with(OLD, (1001, 1002)), (1, 2), "node 1003 is out of 1 of 2 slots"),
+    (has_left(1003), status_with((1001, 1002), learner=1003), (0, 1), "out of 0"),
+    (has_left(1003), status_with((1001, 1002), state="leaving"), (1, 1), "out of 1"),
+    (has_replaced(1003, 1004), status_with(ALL), (1, 2), "node 1003 is out of 0 of 1 slots"),
+    (has_replaced(1003, 1004), status_with((1001, 1002), nodes=OLD), (1, 2), "node 1004 votes in 0 of 1 slots"),
+    (has_replaced(1003, 1004), status_with(REPLACED), (2, 2), "out of 1"),
     (leads_slots(1002, 0), healthy_cluster(), (0, 1), "slot 0: node 1001 leads"),
     (leads_slots(1002, 1), healthy_cluster(), (1, 1), "slot 1: node 1002 leads"),
     *(

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.small_node import SmallNode, in_thread
+from tests.support.fake_server import FakeServer, in_thread
 from wukong.cli.cluster.probe import ask, from_environment, reason_of
 
 
-def answering(status: int, body: object, host: str = "127.0.0.1") -> AbstractContextManager[SmallNode]:
-    return in_thread(SmallNode({"/health": (status, body)}, host=host))
+def answering(status: int, body: object, host: str = "127.0.0.1") -> AbstractContextManager[FakeServer]:
+    return in_thread(FakeServer({"/health": (status, body)}, host=host))
 
 
 @pytest.mark.parametrize(

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.small_node import SmallNode, in_thread
+from tests.support.fake_server import FakeServer, in_thread
 
 
 @pytest.fixture
 def port() -> Iterator[int]:
-    with in_thread(SmallNode()) as node:
+    with in_thread(FakeServer()) as node:
         yield node.port
 
 

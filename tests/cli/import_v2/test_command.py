@@ -9,8 +9,8 @@ import pytest
 
 from tests.cli.conftest import RunWukong
 from tests.compat.old_server import OldData, OldServer, Talk
+from tests.support.fake_server import in_thread
 from tests.support.server import ServerProcess
-from tests.support.small_node import in_thread
 from tests.support.wire import unique
 from wukong.cli.import_v2 import servers
 

@@ -4,13 +4,13 @@ import msgspec
 import pytest
 
 from tests.cli.cluster.fake_clusters import healthy_cluster, node_status
-from tests.support.small_node import Answer, Request, SmallNode
+from tests.support.fake_server import Answer, FakeServer, Request
 from wukong.api.status import ClusterStatus
 from wukong.cli.top.poller import Poller
 from wukong.client.errors import ApiRefused, ApiUnavailable
 
 
-class SmallApi(SmallNode):
+class FakeMetricsApi(FakeServer):
     """HTTP API of a node that returns metrics if `is_up`, else status 503."""
 
     def __init__(self, number: int) -> None:
@@ -28,8 +28,8 @@ class SmallApi(SmallNode):
 
 
 @pytest.fixture
-async def apis() -> AsyncIterator[list[SmallApi]]:
-    running = [SmallApi(number) for number in (1001, 1002, 1003)]
+async def apis() -> AsyncIterator[list[FakeMetricsApi]]:
+    running = [FakeMetricsApi(number) for number in (1001, 1002, 1003)]
     for api in running:
         await api.start()
     nodes = [node_status(api.number, api_url=f"{api.url}/") for api in running]
@@ -40,14 +40,14 @@ async def apis() -> AsyncIterator[list[SmallApi]]:
         await api.stop()
 
 
-async def test_other_nodes_are_discovered(apis: list[SmallApi]) -> None:
+async def test_other_nodes_are_discovered(apis: list[FakeMetricsApi]) -> None:
     async with Poller([apis[0].url], "") as poller:
         await poller.poll()
         rows, _ = await poller.poll()
     assert [(row.node, row.state, row.version) for row in rows] == [(n, "ok", "1") for n in (1001, 1002, 1003)]
 
 
-async def test_events_of_a_node_that_stops_and_returns(apis: list[SmallApi]) -> None:
+async def test_events_of_a_node_that_stops_and_returns(apis: list[FakeMetricsApi]) -> None:
     async with Poller([api.url for api in apis], "") as poller:
         await poller.poll()
         apis[2].is_up = False
@@ -58,7 +58,7 @@ async def test_events_of_a_node_that_stops_and_returns(apis: list[SmallApi]) -> 
         assert (await poller.poll())[1] == ["node 1003: ok, was down"]
 
 
-async def test_first_node_may_fail_later(apis: list[SmallApi]) -> None:
+async def test_first_node_may_fail_later(apis: list[FakeMetricsApi]) -> None:
     async with Poller([apis[0].url], "") as poller:
         await poller.poll()
         apis[0].is_up = False
@@ -69,7 +69,7 @@ async def test_first_node_may_fail_later(apis: list[SmallApi]) -> None:
         assert [row.state for row in (await poller.poll())[0]] == ["down"] * 3
 
 
-async def test_missing_address_server_or_token_is_an_error(apis: list[SmallApi]) -> None:
+async def test_missing_address_server_or_token_is_an_error(apis: list[FakeMetricsApi]) -> None:
     with pytest.raises(ValueError):
         Poller([], "")
     for api in apis:
@@ -86,7 +86,7 @@ async def test_missing_address_server_or_token_is_an_error(apis: list[SmallApi])
         await poller.poll()
 
 
-async def test_status_with_most_connected_nodes_is_used(apis: list[SmallApi]) -> None:
+async def test_status_with_most_connected_nodes_is_used(apis: list[FakeMetricsApi]) -> None:
     alone = [node_status(1001), node_status(1002, connected=False), node_status(1003, connected=False)]
     apis[0].status = msgspec.structs.replace(healthy_cluster(), node=1001, nodes=alone)
     async with Poller([api.url for api in apis], "") as poller:

@@ -1,7 +1,7 @@
 """Fork server: starts servers and commands from a process that has already imported the program. Imports are nine
 tenths of the startup time.
 
-Each test process has one fork server, `python -m tests.support.forker`, and sends it requests as JSON lines.
+A test process has one fork server per version, `python -m tests.support.forkserver`, and sends it JSON lines.
 """
 
 import atexit
@@ -21,20 +21,21 @@ from typing import Any
 
 from tests.support.clock import SteadyClock
 
+ROOT = Path(__file__).parents[2]
 PRELOADED = ("wukong.cli.main", "wukong.cli.serve", "wukong.app.run")
 
 
 class Forked:
     """A forked process, with the part of subprocess.Popen that ServerProcess uses."""
 
-    def __init__(self, forker: "Forker", pid: int) -> None:
+    def __init__(self, forkserver: "ForkServer", pid: int) -> None:
         self.pid = pid
-        self._forker = forker
+        self._forkserver = forkserver
         self._code: int | None = None
 
     def poll(self) -> int | None:
         if self._code is None:
-            self._code = self._forker.ask("poll", self.pid)
+            self._code = self._forkserver.ask("poll", self.pid)
         return self._code
 
     def wait(self, timeout: float | None = None) -> int:
@@ -56,12 +57,12 @@ class Forked:
         self.send_signal(signal.SIGKILL)
 
 
-class Forker:
-    def __init__(self) -> None:
+class ForkServer:
+    def __init__(self, program: Path) -> None:
         self._lock = threading.Lock()
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "tests.support.forker"],
-            cwd=Path(__file__).parents[2],
+            [sys.executable, "-m", "tests.support.forkserver"],
+            cwd=program,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             env={**os.environ, "PYTHONUNBUFFERED": "1"},
@@ -86,15 +87,16 @@ class Forker:
 
 
 @cache
-def forker() -> Forker:
-    return Forker()
+def forkserver(program: Path) -> ForkServer:
+    """program: the folder with the package `wukong` to run."""
+    return ForkServer(program)
 
 
 def run_wukong(*arguments: object, timeout_s: float = 90.0) -> tuple[int, str, str]:
     """Run a command in a process. Returns its exit status, stdout and stderr."""
     with tempfile.TemporaryDirectory() as folder:
         out, errors = Path(folder, "out"), Path(folder, "errors")
-        code = forker().start([str(each) for each in arguments], out, errors=errors).wait(timeout_s)
+        code = forkserver(ROOT).start([str(each) for each in arguments], out, errors=errors).wait(timeout_s)
         return code, out.read_text(), errors.read_text()
 
 
@@ -131,6 +133,7 @@ def serve_requests() -> list[str]:
 
 if __name__ == "__main__":
     for name in PRELOADED:
-        import_module(name)
+        # Release 0.1 has `run` in the module `wukong.app`.
+        import_module("wukong.app" if name == "wukong.app.run" and Path("wukong/app.py").exists() else name)
     sys.argv[1:] = serve_requests()
     runpy.run_module("wukong", run_name="__main__", alter_sys=True)

@@ -100,7 +100,7 @@ class Observed(State):
         self.choices[self.node, self.incarnation, counter] = None if row is None else copy(row)
 
 
-class World:
+class ChannelEnvironment:
     """The state machine on an in-memory store, with the model beside it. Every method raises AssertionError if they
     differ."""
 
@@ -612,7 +612,7 @@ def compare_effects(seen: list[EffectTuple], expected: list[EffectTuple]) -> Non
 def failure_of(steps: list[Step], *, head_limit: int) -> Exception | None:
     """The error that running the steps causes, or None."""
     try:
-        World(head_limit=head_limit).run(steps)
+        ChannelEnvironment(head_limit=head_limit).run(steps)
     except Exception as error:
         return error
     return None

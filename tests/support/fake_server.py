@@ -90,7 +90,9 @@ class Channel:
 class Session:
     """One connection. write and close belong to its socket."""
 
-    def __init__(self, server: "SmallNode", write: Callable[[bytes], Awaitable[None]], cut: Callable[[], None]) -> None:
+    def __init__(
+        self, server: "FakeServer", write: Callable[[bytes], Awaitable[None]], cut: Callable[[], None]
+    ) -> None:
         self.server = server
         self.protocol = Connection(server.options)
         self.uid = ""
@@ -200,7 +202,7 @@ class Session:
         await self._write(data)
 
 
-class SmallNode:
+class FakeServer:
     """The fake server. answers: API responses by path; other paths get 404. token: required by the API, if set."""
 
     def __init__(
@@ -335,8 +337,8 @@ class SmallNode:
         await self.until(lambda: any(session.uid == uid for session in self.sessions))
         return self.of(uid)
 
-    def provider(self, uid: str) -> "SmallProvider":
-        return SmallProvider(self, uid)
+    def provider(self, uid: str) -> "FakeSyncProvider":
+        return FakeSyncProvider(self, uid)
 
     # -- sockets --
 
@@ -433,10 +435,10 @@ class SmallNode:
         self.changed.set()
 
 
-class SmallProvider:
+class FakeSyncProvider:
     """A sync provider over the server's history, without HTTP. fail: exceptions for the next calls, in order."""
 
-    def __init__(self, server: SmallNode, uid: str) -> None:
+    def __init__(self, server: FakeServer, uid: str) -> None:
         self.server = server
         self.uid = uid
         self.read_seqs: dict[tuple[str, int], int] = {}

@@ -12,7 +12,7 @@ from aiohttp import web
 from tests.support.server import free_ports
 
 
-class Asked(NamedTuple):
+class HookRequest(NamedTuple):
     """A hook request. headers: names in lower case. payload: decoded."""
 
     body: dict[str, Any]
@@ -22,7 +22,7 @@ class Asked(NamedTuple):
     payload: bytes
 
 
-class Answered(NamedTuple):
+class HookResponse(NamedTuple):
     """A hook response. body: JSON, or raw bytes."""
 
     body: Any = {}
@@ -30,37 +30,37 @@ class Answered(NamedTuple):
     headers: dict[str, str] = {}
 
 
-def stored_instead(payload: bytes) -> Answered:
-    return Answered(msgspec.to_builtins({"payload": payload}))
+def stored_instead(payload: bytes) -> HookResponse:
+    return HookResponse(msgspec.to_builtins({"payload": payload}))
 
 
-class Checker:
-    """The endpoint. answer: handles each request, and may wait. asked: the requests so far."""
+class HookEndpoint:
+    """The endpoint. answer: handles each request, and may wait. requests: the requests so far."""
 
     def __init__(self) -> None:
         (self.port,) = free_ports(1)
-        self.answer: Callable[[Asked], Awaitable[Answered]] = self.store
-        self.asked: list[Asked] = []
+        self.answer: Callable[[HookRequest], Awaitable[HookResponse]] = self.store
+        self.requests: list[HookRequest] = []
         self._runner: web.AppRunner | None = None
 
     @property
     def url(self) -> str:
         return f"http://127.0.0.1:{self.port}/check"
 
-    async def store(self, asked: Asked) -> Answered:
-        return Answered()
+    async def store(self, request: HookRequest) -> HookResponse:
+        return HookResponse()
 
-    async def hang(self, asked: Asked) -> Answered:
+    async def hang(self, request: HookRequest) -> HookResponse:
         await asyncio.sleep(60)
-        return Answered()
+        return HookResponse()
 
     async def _handle_request(self, request: web.Request) -> web.Response:
         raw = await request.read()
         headers = {name.lower(): value for name, value in request.headers.items()}
         body = json.loads(raw)
-        asked = Asked(body, raw, headers, request.path_qs, msgspec.convert(body["payload"], bytes))
-        self.asked.append(asked)
-        answer = await self.answer(asked)
+        received = HookRequest(body, raw, headers, request.path_qs, msgspec.convert(body["payload"], bytes))
+        self.requests.append(received)
+        answer = await self.answer(received)
         shown = answer.body if isinstance(answer.body, bytes) else json.dumps(answer.body).encode()
         return web.Response(status=answer.status, body=shown, headers=answer.headers)
 
@@ -79,8 +79,8 @@ class Checker:
 
 
 @asynccontextmanager
-async def checker() -> AsyncIterator[Checker]:
-    made = Checker()
+async def hook_endpoint() -> AsyncIterator[HookEndpoint]:
+    made = HookEndpoint()
     await made.open()
     try:
         yield made
@@ -88,8 +88,8 @@ async def checker() -> AsyncIterator[Checker]:
         await made.close()
 
 
-async def judge(asked: Asked) -> Answered:
+async def filter_words(request: HookRequest) -> HookResponse:
     """Mask mild banned words with asterisks, and refuse messages with severe ones."""
-    if b"worse" in asked.payload:
-        return Answered({"reason": 13})
-    return stored_instead(asked.payload.replace(b"bad", b"***")) if b"bad" in asked.payload else Answered()
+    if b"worse" in request.payload:
+        return HookResponse({"reason": 13})
+    return stored_instead(request.payload.replace(b"bad", b"***")) if b"bad" in request.payload else HookResponse()
