@@ -22,6 +22,8 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any
 
+import uvloop
+
 PASS, STALL, SWALLOW = "pass", "stall", "swallow"
 Pair = tuple[int, int]
 
@@ -309,4 +311,4 @@ class LinkProxy:
 
 
 if __name__ == "__main__":
-    asyncio.run(_serve())
+    uvloop.run(_serve())

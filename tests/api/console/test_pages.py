@@ -4,6 +4,7 @@ import asyncio
 import json
 import re
 from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
 
 import aiohttp
 import pytest
@@ -11,7 +12,7 @@ import pytest_asyncio
 from playwright.async_api import Browser, Page, Route, expect
 
 from tests.plugins.fake_plugin import install_fake_plugin, recorded_lines
-from tests.support.browser import Visit, visiting
+from tests.support.browser import DESKTOP, Visit, visiting
 from tests.support.http import Api
 from tests.support.server import ServerProcess, free_ports
 from wukong.client import connect
@@ -35,9 +36,8 @@ async def api(node: ServerProcess) -> AsyncIterator[Api]:
         yield Api(node.http_url, session)
 
 
-@pytest_asyncio.fixture(loop_scope="session")
-async def visit(node: ServerProcess, browser: Browser) -> AsyncIterator[Visit]:
-    """The console after a login, on the overview."""
+@asynccontextmanager
+async def logged_in(node: ServerProcess, browser: Browser) -> AsyncIterator[Visit]:
     async with visiting(browser) as visit:
         await visit.page.goto(f"http://{node.settings['manager']['addr']}/web/")
         await visit.page.get_by_label("Manager token").fill(TOKEN)
@@ -47,9 +47,29 @@ async def visit(node: ServerProcess, browser: Browser) -> AsyncIterator[Visit]:
         assert visit.complaints == []
 
 
-@pytest.fixture
-def page(visit: Visit) -> Page:
-    return visit.page
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def shared_visit(node: ServerProcess, browser: Browser) -> AsyncIterator[Visit]:
+    async with logged_in(node, browser) as visit:
+        yield visit
+
+
+@pytest_asyncio.fixture(loop_scope="session")
+async def page(shared_visit: Visit) -> AsyncIterator[Page]:
+    """The console on an empty form. Tests share it, because loading it takes longer than most of them."""
+    page = shared_visit.page
+    await page.set_viewport_size({"width": DESKTOP[0], "height": DESKTOP[1]})
+    await open_page(page, "explain")
+    yield page
+    await page.unroute_all(behavior="ignoreErrors")
+    complaints, shared_visit.complaints = shared_visit.complaints, []
+    assert complaints == []
+
+
+@pytest_asyncio.fixture(loop_scope="session")
+async def visit(node: ServerProcess, browser: Browser) -> AsyncIterator[Visit]:
+    """A new console on the overview, for tests that need its first load or leave it changed."""
+    async with logged_in(node, browser) as visit:
+        yield visit
 
 
 async def test_a_login_with_a_wrong_content_encoding_is_accepted(node: ServerProcess) -> None:
@@ -151,7 +171,8 @@ async def test_leaving_a_page_skips_its_remaining_requests(api: Api, page: Page)
     assert sum("uid=emil" in url for url in asked) == 1
 
 
-async def test_failed_requests_can_be_retried(visit: Visit, page: Page) -> None:
+async def test_failed_requests_can_be_retried(visit: Visit) -> None:
+    page = visit.page
     visit.forgive("ERR_FAILED")
     await page.route("**/manager/changes*", lambda route: route.abort())
     await open_page(page, "changes")
@@ -162,7 +183,8 @@ async def test_failed_requests_can_be_retried(visit: Visit, page: Page) -> None:
     await expect(page.get_by_text("The node does not answer")).to_have_count(0)
 
 
-async def test_each_card_reports_its_failed_request(page: Page) -> None:
+async def test_each_card_reports_its_failed_request(visit: Visit) -> None:
+    page = visit.page
     await page.evaluate("() => { Response.prototype.text = () => Promise.reject(new TypeError('gone')) }")
     await open_page(page, "users?uid=alice")
     # Logins, messages, devices, tokens, blocked users and conversations; the sessions name the silent node instead.
@@ -206,7 +228,8 @@ async def test_a_plugin_is_configured_and_uninstalled(node: ServerProcess, page:
     assert not (folder / "words.wkp").exists()
 
 
-async def test_typed_values_survive_rendering(page: Page) -> None:
+async def test_typed_values_survive_rendering(visit: Visit) -> None:
+    page = visit.page
     await open_page(page, "explain")
     await page.get_by_label("Latest time").fill("2026-01-02T03:04")
     await page.clock.set_fixed_time("2030-01-01T00:00:00")
@@ -238,8 +261,8 @@ async def test_invisible_characters_in_a_uid_are_shown(api: Api, page: Page) -> 
         await expect(page.get_by_role("link", name=uid, exact=True)).to_have_text(uid)
 
 
-async def test_hidden_tabs_do_not_block_others(page: Page) -> None:
-    context, url = page.context, page.url
+async def test_hidden_tabs_do_not_block_others(visit: Visit) -> None:
+    context, url = visit.page.context, visit.page.url
     await context.add_init_script("Object.defineProperty(document, 'hidden', { value: true, writable: true })")
     for _ in range(6):
         tab = await context.new_page()
@@ -273,7 +296,8 @@ async def test_a_cancelled_dialog_does_not_reopen(api: Api, page: Page) -> None:
     await expect(page.get_by_role("dialog")).to_have_count(0)
 
 
-async def test_the_token_field_has_the_focus_after_a_logout(page: Page) -> None:
+async def test_the_token_field_has_the_focus_after_a_logout(visit: Visit) -> None:
+    page = visit.page
     await page.get_by_role("button", name="Log out").click()
     await expect(page.get_by_label("Manager token")).to_be_focused()
     await page.get_by_role("button", name="Log in with an account").click()
@@ -307,7 +331,8 @@ async def test_a_found_message_can_be_deleted(api: Api, page: Page) -> None:
     await expect(found).to_contain_text("(erased)")
 
 
-async def test_charts_of_a_hanging_node_do_not_show_other_nodes(page: Page) -> None:
+async def test_charts_of_a_hanging_node_do_not_show_other_nodes(visit: Visit) -> None:
+    page = visit.page
     await expect(page.get_by_text("All is well")).to_be_visible()
     first = "done => new EventSource('/web/events').addEventListener('overview', event => done(JSON.parse(event.data)))"
     overview = await page.evaluate(f"() => new Promise({first})")
@@ -356,7 +381,8 @@ async def test_large_messages_do_not_block_the_page(api: Api, page: Page) -> Non
     await expect(rows.nth(1)).to_have_text(re.compile("图{1000}(?!图)"))
 
 
-async def test_messages_per_day_can_be_read_by_keyboard(api: Api, visit: Visit, page: Page) -> None:
+async def test_messages_per_day_can_be_read_by_keyboard(api: Api, visit: Visit) -> None:
+    page = visit.page
     await api.send("dan", "eve", b"hello", kind=1)
     chart = page.get_by_role("slider", name="Messages per day")
     await chart.focus()
@@ -375,7 +401,8 @@ async def test_an_invalid_day_in_the_url_means_today(page: Page) -> None:
         await expect(page.get_by_label("Day", exact=True)).to_have_value(today)
 
 
-async def test_logins_are_not_shown_under_another_day(node: ServerProcess, visit: Visit, page: Page) -> None:
+async def test_logins_are_not_shown_under_another_day(node: ServerProcess, visit: Visit) -> None:
+    page = visit.page
     async with connect(f"127.0.0.1:{node.tcp_port}", "jane"):
         await open_page(page, "users?uid=jane")
         logins = page.get_by_role("region", name="Logins")
@@ -435,21 +462,24 @@ async def test_healthy_slots_are_collapsed_on_a_phone(page: Page) -> None:
     await expect(slots).to_have_count(16)
 
 
-async def test_messages_today_are_unknown_while_older_nodes_prevent_counting(page: Page) -> None:
+async def test_messages_today_are_unknown_while_older_nodes_prevent_counting(visit: Visit) -> None:
+    page = visit.page
     activity = {"users_online": 1234, "counts_messages": False}
     await page.route("**/web/activity", lambda route: route.fulfill(json=activity))
     await open_page(page, "overview?again")
     await expect(page.locator(".headline .value")).to_have_text(["1,234", "–"])
 
 
-async def test_the_chart_takes_todays_count_from_the_headline_instead_of_loading_all_days(page: Page) -> None:
+async def test_the_chart_takes_todays_count_from_the_headline_instead_of_loading_all_days(visit: Visit) -> None:
+    page = visit.page
     await page.route("**/days?count=30&*", lambda route: route.fulfill(json=[{"day": "2026-03-31", "messages": 5}]))
     await page.route("**/days?count=2&*", lambda route: route.fulfill(json=[{"day": "2026-03-31", "messages": 7}]))
     await page.reload()
     await expect(page.get_by_text("7 in all")).to_be_visible()
 
 
-async def test_the_overview_requests_nothing_while_its_tab_is_hidden(page: Page) -> None:
+async def test_the_overview_requests_nothing_while_its_tab_is_hidden(visit: Visit) -> None:
+    page = visit.page
     hide = """hidden => {
         Object.defineProperty(document, "hidden", { value: hidden, configurable: true });
         document.dispatchEvent(new Event("visibilitychange"));
@@ -466,8 +496,9 @@ async def test_the_overview_requests_nothing_while_its_tab_is_hidden(page: Page)
     await expect(page.locator(".headline .value").first).to_have_text(re.compile(r"\d"))
 
 
-async def test_time_formatters_are_created_once(api: Api, page: Page) -> None:
+async def test_time_formatters_are_created_once(api: Api, visit: Visit) -> None:
     """Creating Intl objects takes longer than the rest of rendering."""
+    page = visit.page
     await api.send("nina", "otto", b"hello", kind=1)
     await page.evaluate(
         """() => {
