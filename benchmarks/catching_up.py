@@ -187,7 +187,7 @@ async def watched(cluster: ClusterProcesses, work: Any) -> tuple[Any, dict[str, 
 
 
 async def measure(directory: Path, options: argparse.Namespace) -> None:
-    cluster = ClusterProcesses(directory, 4, proxied=False)
+    cluster = ClusterProcesses(directory, 4, {"wukong": {"slotCount": 16}}, proxied=False)
     first = [cluster[number] for number in (1, 2, 3)]
     addresses = [f"{node.node_id}@127.0.0.1:{node.cluster_port}" for node in first]
     for node in first:

@@ -16,7 +16,7 @@ WITHIN_S = 15.0
 
 
 async def test_failover_to_another_node_misses_nothing(tmp_path: Path) -> None:
-    with running_cluster(tmp_path, settings={"wukong": {"slotCount": 6}}, proxied=False) as cluster:
+    with running_cluster(tmp_path, proxied=False) as cluster:
         async with AdminClient([node.http_url for node in cluster]) as admin:
             await admin.create_channel("g", subscribers=["ann", "ben"])
             nodes = {f"127.0.0.1:{node.tcp_port}": node for node in cluster}

@@ -37,7 +37,7 @@ from tests.support.wire import Client, fence, unique
 SETTINGS: dict[str, Any] = {
     "cluster": {"reqTimeout": "3s"},
     # Small log segments, so that some kills happen between two of them.
-    "wukong": {"slotCount": 6, "walSegmentBytes": "1MiB"},
+    "wukong": {"walSegmentBytes": "1MiB"},
 }
 WARM_UP_S = (0.4, 1.2)
 COOL_DOWN_S = 0.8

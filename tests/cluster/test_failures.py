@@ -24,7 +24,7 @@ from wukong.store.rocks import RocksStore
 
 SETTINGS: dict[str, Any] = {
     "cluster": {"reqTimeout": "3s"},
-    "wukong": {"membersPerCommand": 100, "logTrimBytes": "2MiB", "logRetainedBytes": "1MiB"},
+    "wukong": {"slotCount": 16, "membersPerCommand": 100, "logTrimBytes": "2MiB", "logRetainedBytes": "1MiB"},
 }
 # A node with a new disk is accepted when the old one has been silent this long. The other limit is what all slots
 # together keep in the log for nodes that have just left.

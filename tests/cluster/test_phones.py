@@ -19,7 +19,7 @@ WITHIN_S = 60.0
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
-    settings = {"tokenAuthOn": True, "wukong": {"slotCount": 6}}
+    settings = {"tokenAuthOn": True}
     with running_cluster(tmp_path_factory.mktemp("phones"), settings=settings, proxied=False) as started:
         yield started
         assert started.complaints() == []

@@ -13,7 +13,7 @@ import pytest
 
 from tests.scenarios.backups import GROUPS, LIMIT_S, UIDS, Load, check_use, fill, started, until, wukong
 from tests.scenarios.conftest import open_clients
-from tests.support.cluster import ClusterProcesses, running_cluster
+from tests.support.cluster import SLOT_COUNT, ClusterProcesses, running_cluster
 from tests.support.http import Api, open_api, payload_of
 from tests.support.server import ROOT, ServerProcess
 from wukong.limits import MIB
@@ -25,6 +25,7 @@ from wukong.store.rocks import RocksStore
 FILTERS = (APPLIED_KEY, b"S", b"N", b"Cn", b"Z")
 """Rows that record current and former nodes, the log position, and restores."""
 
+SAME_SLOTS = {"wukong": {"slotCount": SLOT_COUNT}}
 pytestmark = pytest.mark.timeout(180)
 
 
@@ -66,7 +67,7 @@ async def test_a_backup_under_load_contains_all_writes_acknowledged_before_it(tm
     rng = random.Random(random.random())
     backups = tmp_path / "backups"
     with running_cluster(tmp_path / "old", proxied=False) as old:
-        async with open_api(*(node.http_url for node in old), fence_slots=16) as api:
+        async with open_api(*(node.http_url for node in old), fence_slots=SLOT_COUNT) as api:
             await fill(api, rng, 30)
             load = Load(api, rng)
             async with load.running():
@@ -78,7 +79,7 @@ async def test_a_backup_under_load_contains_all_writes_acknowledged_before_it(tm
             histories = {group: await api.history("sender", group) for group in GROUPS}
     assert made["slots_in_full"] == 0
     assert (await wukong("backup", "verify", backups))["faults"] == []
-    alone = ServerProcess(tmp_path / "alone")
+    alone = ServerProcess(tmp_path / "alone", SAME_SLOTS)
     await wukong("restore", backups, "--data-dir", alone.data_dir)
     with started(alone):
         async with open_api(alone.http_url) as api:
@@ -97,7 +98,7 @@ async def test_three_nodes_are_restored_to_one_and_to_three_others(tmp_path: Pat
     rng = random.Random(random.random())
     backups = tmp_path / "backups"
     with running_cluster(tmp_path / "old", proxied=False) as old:
-        async with open_api(*(node.http_url for node in old), fence_slots=16) as api:
+        async with open_api(*(node.http_url for node in old), fence_slots=SLOT_COUNT) as api:
             await fill(api, rng, 100)
             async with open_clients(*old) as clients:
                 # Sessions that exist during the backup are not restored.
@@ -116,7 +117,7 @@ async def test_three_nodes_are_restored_to_one_and_to_three_others(tmp_path: Pat
     assert [each["base"] for each in listed] == ["", listed[0]["id"]]
     assert len((await wukong("backup", "verify", backups))["backups"]) == 2
     alone, cluster = (
-        ServerProcess(tmp_path / "alone", {"cluster": {"nodeId": 7}}),
+        ServerProcess(tmp_path / "alone", SAME_SLOTS | {"cluster": {"nodeId": 7}}),
         ClusterProcesses(tmp_path / "new", proxied=False),
     )
     await wukong("restore", backups, "--data-dir", alone.data_dir, "--node-id", 7)
@@ -136,7 +137,7 @@ async def test_three_nodes_are_restored_to_one_and_to_three_others(tmp_path: Pat
     assert digests(cluster[2].data_dir) == digests(old[1].data_dir)
     try:
         await asyncio.to_thread(cluster.start)
-        async with open_api(*(node.http_url for node in cluster), fence_slots=16) as api:
+        async with open_api(*(node.http_url for node in cluster), fence_slots=SLOT_COUNT) as api:
             assert await read_state(api) == whole
             assert await api.online(UIDS) == []
             assert (await api.get("/cluster/status"))["cluster"] == "5eed"

@@ -276,7 +276,7 @@ async def test_other_consoles_report_a_dead_node_and_its_own_turns_grey_and_link
         await expect(page.get_by_text(gone)).to_be_visible()
         await expect(page.get_by_text("2/3")).to_be_visible()
         # The other two nodes continue, and every slot gets a leader again.
-        await expect(page.get_by_text("16/16")).to_be_visible()
+        await expect(page.get_by_text("6/6")).to_be_visible()
         await expect(page.get_by_text("losing one more node would stop")).to_be_visible()
         # The charts keep the dead node's earlier metrics. Its current lag is unknown.
         await page.get_by_role("button", name="Node 3").click()
@@ -284,7 +284,7 @@ async def test_other_consoles_report_a_dead_node_and_its_own_turns_grey_and_link
         await expect(row.first.get_by_role("cell").nth(3)).to_have_text("–")
         await open_page(visit, "Nodes and slots")
         await expect(page.get_by_role("region", name="Slots").locator(".badge.bad")).to_have_text(
-            [re.compile("^3")] * 16
+            [re.compile("^3")] * 6
         )
         await open_page(visit, "Overview")
         await asyncio.to_thread(nodes.cluster[3].start)

@@ -17,7 +17,7 @@ from tests.support.http import GROUP, Api, ApiError, open_api
 from wukong.limits import KIB, MIB
 
 DISK_BYTES = 80 * MIB
-SETTINGS = {"wukong": {"walSegmentBytes": "4MiB", "logTrimBytes": "8MiB"}}
+SETTINGS = {"wukong": {"slotCount": 16, "walSegmentBytes": "4MiB", "logTrimBytes": "8MiB"}}
 GROUPS = 4
 CALLERS = 12
 PAYLOAD_BYTES = 100 * KIB

@@ -128,7 +128,7 @@ def a_live_group(data: OldData) -> Key:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ClusterProcesses]:
-    with running_cluster(tmp_path / "cluster") as running:
+    with running_cluster(tmp_path / "cluster", proxied=False) as running:
         yield running
 
 

@@ -93,7 +93,7 @@ async def open_dead_websocket(server: ServerProcess) -> asyncio.StreamWriter:
 async def test_a_stop_transfers_leadership_first_and_waits_for_neither_slow_requests_nor_dead_clients(
     tmp_path: Path,
 ) -> None:
-    with running_cluster(tmp_path, settings={"wukong": {"slotCount": 6}}, proxied=False) as cluster:
+    with running_cluster(tmp_path, proxied=False) as cluster:
         one, two = cluster[1], cluster[2]
         async with open_api(two.http_url) as api:
             for slot in range(6):

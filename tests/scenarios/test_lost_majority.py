@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.scenarios.backups import GROUPS, Load, check_use, fill, until, wukong
-from tests.support.cluster import ClusterProcesses, NodeProcess, running_cluster
+from tests.support.cluster import SLOT_COUNT, ClusterProcesses, NodeProcess, running_cluster
 from tests.support.http import open_api, payload_of
 from tests.support.server import changed
 
@@ -22,7 +22,7 @@ SOON = changed("wukong.cluster.peer_directory.DUPLICATE_ID_SILENCE_S", 2.0)
 async def test_a_new_cluster_of_three_has_all_data_of_the_last_disk(tmp_path: Path) -> None:
     rng = random.Random(random.random())
     with running_cluster(tmp_path / "old", proxied=False, before=SOON) as old:
-        async with open_api(old[1].http_url, old[2].http_url, fence_slots=16) as api:
+        async with open_api(old[1].http_url, old[2].http_url, fence_slots=SLOT_COUNT) as api:
             await fill(api, rng, 30)
             load = Load(api, rng)
             running = asyncio.create_task(under_load(load))
@@ -51,7 +51,7 @@ async def test_a_new_cluster_of_three_has_all_data_of_the_last_disk(tmp_path: Pa
         await asyncio.to_thread(new.start)
         took_s = time.monotonic() - began
         print(f"{took_s:.1f} s from the disk to a cluster that serves, {made['late_entries']} late entries")
-        async with open_api(*(node.http_url for node in new), fence_slots=16) as api:
+        async with open_api(*(node.http_url for node in new), fence_slots=SLOT_COUNT) as api:
             found = {(group, payload_of(each)) for group in GROUPS for each in await api.history("sender", group)}
             lost = sorted(set(acknowledged) - found)
             assert lost == [], f"{len(lost)} of {len(acknowledged)}"

@@ -8,7 +8,7 @@ import pytest
 
 from tests.scenarios.backups import wukong
 from tests.scenarios.conftest import open_clients
-from tests.support.cluster import running_cluster
+from tests.support.cluster import SLOT_COUNT, running_cluster
 from tests.support.forkserver import run_wukong
 from tests.support.http import Api, open_api, payload_of
 from tests.support.webhooks import WebhookReceiver
@@ -37,7 +37,7 @@ async def test_deleted_messages_are_restored_without_new_notifications(tmp_path:
     back_end = WebhookReceiver()
     settings = {"webhook": {"httpAddr": back_end.address}}
     with running_cluster(tmp_path / "cluster", settings=settings, proxied=False) as cluster:
-        async with open_api(*(node.http_url for node in cluster), fence_slots=16) as api:
+        async with open_api(*(node.http_url for node in cluster), fence_slots=SLOT_COUNT) as api:
             await api.create("lunch", list(MEMBERS))
             for number in range(100):
                 await api.send("alice", "lunch", b"%d" % number, client_msg_no=f"no-{number}")

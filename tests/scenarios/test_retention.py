@@ -117,7 +117,7 @@ async def check(api: Api, first: int, retired: dict[str, Any]) -> None:
 
 @pytest.mark.timeout(180)
 async def test_every_node_deletes_and_the_messages_of_a_user_are_unreadable_on_each(tmp_path: Path) -> None:
-    with running_cluster(tmp_path / "cluster", 3) as cluster:
+    with running_cluster(tmp_path / "cluster", proxied=False) as cluster:
         async with open_api(cluster[1].http_url) as api:
             await api.post("/channel", {**GROUP, "subscribers": ["alice", "bob"]})
             await write(api, 1, 600)

@@ -4,12 +4,12 @@ import pytest
 
 SLOW_PATHS = (
     # Files that mostly wait run beside those that only compute.
+    "tests/simulation/",
     "tests/plugins/",
     "tests/test_",
     "tests/compat/",
     "tests/api/console/",
     "tests/cluster/test_",
-    "tests/simulation/",
     "tests/scenarios/",
     "tests/cli/",
     "tests/released/",
