@@ -263,8 +263,8 @@ async def test_other_consoles_report_a_dead_node_and_its_own_turns_grey_and_link
         await log_in(left, nodes.url(3))
         for each in (page, own):
             await expect(each.get_by_text("All is well")).to_be_visible()
-        row = page.get_by_role("region", name="Nodes").get_by_role("row").filter(has=page.get_by_text("3", exact=True))
-        await expect(row.first).to_contain_text("serving")
+        row = page.get_by_role("region", name="Nodes").get_by_role("row").nth(3)
+        await expect(row).to_contain_text(re.compile(r"^\s*3\s*serving"))
         await asyncio.to_thread(nodes.cluster[3].kill)
         lost = own.get_by_role("alert")
         await expect(lost).to_contain_text("No connection to node 3 since")
@@ -280,8 +280,8 @@ async def test_other_consoles_report_a_dead_node_and_its_own_turns_grey_and_link
         await expect(page.get_by_text("losing one more node would stop")).to_be_visible()
         # The charts keep the dead node's earlier metrics. Its current lag is unknown.
         await page.get_by_role("button", name="Node 3").click()
-        await expect(page.get_by_role("figure")).to_have_count(13)
-        await expect(row.first.get_by_role("cell").nth(3)).to_have_text("–")
+        await expect(page.get_by_role("figure").filter(has_not_text="in all")).to_have_count(12)
+        await expect(row.get_by_role("cell").nth(3)).to_have_text("–")
         await open_page(visit, "Nodes and slots")
         await expect(page.get_by_role("region", name="Slots").locator(".badge.bad")).to_have_text(
             [re.compile("^3")] * 6
