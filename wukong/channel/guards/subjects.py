@@ -2,8 +2,9 @@
 
 from collections.abc import Iterable
 from hashlib import blake2b
-from typing import NamedTuple
 from zlib import crc32
+
+import msgspec
 
 from wukong.channel import commands
 from wukong.channel.commands import CONVERSATION_OP_DELETE, OP_ADD, OP_REMOVE, Command
@@ -20,7 +21,7 @@ _LIST_KINDS = commands.LIST_DENY, commands.LIST_ALLOW
 _ADD, _ADD_WITHOUT_CONVERSATION, _ADD_TEMPORARILY, _REMOVE = range(1, 5)
 
 
-class Subject(NamedTuple):
+class Subject(msgspec.Struct, frozen=True, gc=False):
     """A value, such as a pin, or some items of a list, such as members. Ids are hashed, so that its size is bounded."""
 
     scope: int
@@ -60,7 +61,7 @@ def subjects_of(state: State, command: Command) -> list[Subject]:
         case commands.RemoveMembers():
             return [_items(command.uids, "members", command.channel, operation=_REMOVE)]
         case commands.RemoveAllMembers():
-            return [_value("members", command.channel)._replace(operation=_REMOVE)]
+            return [_value("members", command.channel, operation=_REMOVE)]
         case commands.UpdateList(op=op, uids=uids):
             name = "list", command.channel, command.list_kind
             if op == OP_REMOVE:
@@ -79,7 +80,7 @@ def subjects_of(state: State, command: Command) -> list[Subject]:
         case commands.MuteInChannel():
             return [_value("mute", command.channel, command.uid)]
         case commands.UpdateConversation(op=op) if op == CONVERSATION_OP_DELETE:
-            membership = _items([command.uid], "members", command.channel)._replace(is_changed=False)
+            membership = _items([command.uid], "members", command.channel, is_changed=False)
             return [_value("conversation", command.channel, command.uid), membership]
         case commands.UpdateConversation() | commands.MarkConversation():
             return [_value("conversation", command.channel, command.uid), *_known([command.uid])]
@@ -108,16 +109,16 @@ def subjects_of(state: State, command: Command) -> list[Subject]:
         case commands.EraseStream():
             return [_items([command.client_msg_no], "contents", command.channel)]
         case commands.RestoreEvents():
-            return [_value("contents", command.channel)._replace(is_changed=False)]
+            return [_value("contents", command.channel, is_changed=False)]
         case commands.TrimMessages():
-            policy = _value("retention", command.channel)._replace(is_changed=False)
-            return [_value("contents", command.channel)._replace(operation=_REMOVE), policy]
+            policy = _value("retention", command.channel, is_changed=False)
+            return [_value("contents", command.channel, operation=_REMOVE), policy]
         case commands.PutRetention():
             return [_value("retention", command.channel)]
         case commands.ForgetUser(uid=uid):
             channels = state.channels_of(uid, limit=CHANNELS_PER_COMMAND)
             memberships = [_items([uid], "members", channel, operation=_REMOVE) for channel in channels]
-            return [_items([uid], "forgotten"), _value("tokens", uid), *memberships]
+            return [Subject(_FORGOTTEN_SCOPE, _hashes([uid])), _value("tokens", uid), *memberships]
         case commands.ForgetInChannel():
             return [_items([command.uid], "list", command.channel, kind) for kind in _LIST_KINDS]
         case commands.UpdateSystemUids(from_datasource=False):
@@ -137,18 +138,29 @@ def _join(channel: ChannelId, uids: list[str], operation: int) -> list[Subject]:
 
 def _known(uids: list[str]) -> list[Subject]:
     """The subject of a command that gives users rows: they must not have been forgotten meanwhile."""
-    return [_items(uids, "forgotten")._replace(is_changed=False)]
+    return [Subject(_FORGOTTEN_SCOPE, _hashes(uids), is_changed=False)]
 
 
 def _any_known() -> Subject:
     """The same for a command that replaces a list. Most of its uids may have been staged, so it doesn't name them."""
-    return _value("forgotten")._replace(is_changed=False)
+    return Subject(_FORGOTTEN_SCOPE, None, is_changed=False)
 
 
-def _value(*name: object) -> Subject:
-    return Subject(int.from_bytes(blake2b(encode(name), digest_size=7).digest(), "big"), None)
+def _value(*name: object, is_changed: bool = True, operation: int = 0) -> Subject:
+    return Subject(_scope(name), None, is_changed, operation)
 
 
-def _items(items: Iterable[str | int], *name: object, operation: int = 0) -> Subject:
+def _items(items: Iterable[str | int], *name: object, is_changed: bool = True, operation: int = 0) -> Subject:
+    return Subject(_scope(name), _hashes(items), is_changed, operation)
+
+
+def _scope(name: tuple[object, ...]) -> int:
+    return int.from_bytes(blake2b(encode(name), digest_size=7).digest(), "big")
+
+
+def _hashes(items: Iterable[str | int]) -> list[int] | None:
     hashes = [crc32(str(item).encode()) for item in items]
-    return Subject(_value(*name).scope, hashes if len(hashes) <= ITEMS_LIMIT_COUNT else None, operation=operation)
+    return hashes if len(hashes) <= ITEMS_LIMIT_COUNT else None
+
+
+_FORGOTTEN_SCOPE = _scope(("forgotten",))
