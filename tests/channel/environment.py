@@ -59,6 +59,7 @@ from wukong.channel.rows import Replacement
 from wukong.channel.state import KeyValue, State
 from wukong.channel.users.conversations import pending_commands, read_conversation
 from wukong.constants import CUSTOMER_SERVICE, PERSON
+from wukong.limits import CHAT_ROWS_BYTES
 from wukong.store.overlay import Overlay
 
 SLOT = 5
@@ -111,7 +112,7 @@ class ChannelEnvironment:
         self.head_limit = head_limit
         self.store = MemoryStore()
         self.overlay = Overlay(self.store)
-        self.state = Observed(self.overlay.view(PREFIX), head_limit)
+        self.state = Observed(self.overlay.view(PREFIX, kept_limit_bytes=CHAT_ROWS_BYTES), head_limit)
         self.model = Model(SLOT)
         self.markers = Markers(self)
         self.origins: dict[int, Origin] = {}
@@ -542,7 +543,7 @@ class ChannelEnvironment:
         self.overlay.commit()
         self.store = self.store.reopen()
         self.overlay = Overlay(self.store)
-        self.state = Observed(self.overlay.view(PREFIX), self.head_limit)
+        self.state = Observed(self.overlay.view(PREFIX, kept_limit_bytes=CHAT_ROWS_BYTES), self.head_limit)
 
     def _check(self, step: Step) -> None:
         self.check(Random(step.number))

@@ -5,7 +5,7 @@ import pytest
 from tests.support.stack import Stack
 from wukong.channel.commands import PutChannel, RemoveMembers
 from wukong.channel.ids import ChannelId
-from wukong.channel.indexes.chat_lists import BoundedMap
+from wukong.channel.indexes.chat_lists import ChatListIndex
 from wukong.channel.row_keys import channel_part
 from wukong.channel.rows import decode_head
 from wukong.node import chat_lists
@@ -37,7 +37,7 @@ async def test_a_list_is_the_same_with_and_without_the_index(
     for first, chat in enumerate(expected):
         assert listed(stack, chat) == expected[first:]
     assert stack.node.chat_lists.count("ann") == len(GROUPS)
-    assert bool(stack.node.states[0].chat_lists.users.entries) == (indexed_count == len(GROUPS))
+    assert bool(stack.node.states[0].chat_lists.entries) == (indexed_count == len(GROUPS))
     await stack.execute("g0", RemoveMembers(GROUPS[0], ["ann"]))
     await stack.execute("new", PutChannel(ChannelId(2, "new"), None, ["ann"]))
     assert listed(stack) == [(state.slot, part) for state in stack.node.states for part in state.parts_of("ann")]
@@ -46,17 +46,17 @@ async def test_a_list_is_the_same_with_and_without_the_index(
 async def test_a_snapshot_replaces_the_indexed_rows() -> None:
     stack = await start_with_groups()
     chats = listed(stack)
-    assert all(head and decode_head(head).members == 1 for head, _ in stack.node.chat_lists.channel_rows(chats))
+    assert all(head and decode_head(head).members == 1 for head in stack.node.chat_lists.heads(chats))
     prefix = stack.node.generations.prefix(1)
     stack.store.delete_range(prefix, prefix + b"\xff")
     stack.node.close()
     stack.node.installed(1, 100, 1)
     assert listed(stack) == [chat for chat in chats if chat[0] != 1] != chats
-    assert [head is None for head, _ in stack.node.chat_lists.channel_rows(chats)] == [slot == 1 for slot, _ in chats]
+    assert [head is None for head in stack.node.chat_lists.heads(chats)] == [slot == 1 for slot, _ in chats]
 
 
 def test_the_oldest_entries_are_dropped_at_the_limit() -> None:
-    values: BoundedMap[bytes] = BoundedMap(10_000, len)
+    values = ChatListIndex(10_000)
     for key in (b"a", b"b", b"a", b"c"):
         values.put(key, bytes(4_000))
     assert list(values.entries) == [b"a", b"c"]

@@ -111,3 +111,11 @@ def test_a_closed_store_raises_except_on_a_second_close(store: Store) -> None:
     ):
         with pytest.raises(RuntimeError, match="closed"):
             call()
+
+
+@pytest.mark.parametrize(("limit_bytes", "count"), [(1, 1), (10, 1), (11, 2), (30, 3), (31, 3), (0, 3)])
+def test_a_scan_ends_with_the_row_that_reaches_its_size_limit(store: Store, limit_bytes: int, count: int) -> None:
+    rows = [(key, bytes(10)) for key in (b"a", b"b", b"c")]
+    store.write(dict(rows))
+    assert store.scan(b"", END, limit_bytes=limit_bytes) == rows[:count]
+    assert store.scan(b"", END, limit_bytes=limit_bytes, reverse=True) == rows[::-1][:count]

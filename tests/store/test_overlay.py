@@ -1,13 +1,17 @@
 """A step reads its own writes from the overlay, and the division into commits does not matter."""
 
+import asyncio
 import random
 from collections.abc import Mapping
+from concurrent.futures import Future
 
 import pytest
 
 from tests.store.conftest import everything, model_scan
+from tests.support.memory_store import MemoryStore
 from wukong.store.interface import Store
 from wukong.store.overlay import Overlay, prefix_end
+from wukong.util.clock import cancel_and_wait
 
 PREFIX = b"\x00\x01\x00\x00\x00\x07"
 NEIGHBOURS = (b"\x00\x01\x00\x00\x00\x06\xff\xff", b"\x00\x01\x00\x00\x00\x08", b"\x00\x01\x00\x00", b"\xff\xff")
@@ -61,7 +65,7 @@ def test_prefix_end_is_above_all_keys_of_the_prefix() -> None:
 @pytest.mark.parametrize("seed", range(4))
 def test_a_view_agrees_with_a_dict_whenever_its_changes_are_committed_or_discarded(overlay: Overlay, seed: int) -> None:
     chance = random.Random(seed)
-    view, model, committed = overlay.view(PREFIX), dict[bytes, bytes](), dict[bytes, bytes]()
+    view, model, committed = overlay.view(PREFIX, kept_limit_bytes=20_000), dict[bytes, bytes](), dict[bytes, bytes]()
 
     def some_key() -> bytes:
         return bytes(chance.choices(b"\x00abc\xff", k=chance.randint(0, 3)))
@@ -76,6 +80,7 @@ def test_a_view_agrees_with_a_dict_whenever_its_changes_are_committed_or_discard
             view.delete(key)
         elif action < 0.78:
             keys = [some_key() for _ in range(5)]
+            assert overlay.get_and_keep([(view, key) for key in keys[:4]]) == [model.get(key) for key in keys[:4]]
             assert view.get_many(keys) == [view.get(key) for key in keys] == [model.get(key) for key in keys]
         elif action < 0.96:
             end, limit, reverse = chance.choice((None, some_key())), chance.choice((None, 1, 4)), chance.random() < 0.5
@@ -88,6 +93,19 @@ def test_a_view_agrees_with_a_dict_whenever_its_changes_are_committed_or_discard
             committed = dict(model)
     stored = {PREFIX + key: value for key, value in committed.items()}
     assert everything(overlay.store) == stored | dict.fromkeys(NEIGHBOURS, b"neighbour")
+
+
+def test_kept_rows_need_no_store_and_the_oldest_make_room(overlay: Overlay) -> None:
+    view, keys = overlay.view(PREFIX, kept_limit_bytes=1_000_000), [b"%d" % number for number in range(2_000)]
+    overlay.store.write({PREFIX + key: bytes(1_000) for key in keys})
+    overlay.get_and_keep([(view, key) for key in [*keys, b"missing"]])
+    assert 750 < len(view.kept.rows) < 1_000
+    overlay.store.close()
+    assert overlay.get_and_keep([(view, keys[-1]), (view, b"missing")]) == [bytes(1_000), None]
+    assert view.get(keys[-750]) == bytes(1_000)
+    for key in list(view.kept.rows):
+        view.delete(key)
+    assert (view.kept.rows, view.kept.free_bytes) == ({}, 1_000_000)
 
 
 def test_many_views_are_read_at_once_with_and_without_buffered_changes(overlay: Overlay) -> None:
@@ -104,13 +122,38 @@ def test_many_views_are_read_at_once_with_and_without_buffered_changes(overlay: 
         overlay.commit()
 
 
-def test_get_from_each_reads_one_key_from_many_views(store: Store) -> None:
-    overlay = Overlay(store)
-    views = [overlay.view(bytes((number,))) for number in range(5)]
-    for view in views[:3]:
-        view.put(b"k", b"stored")
-    overlay.commit()
-    views[1].delete(b"k")
-    views[2].put(b"k", b"pending")
-    views[3].put(b"k", b"new")
-    assert overlay.get_from_each(views, b"k") == [b"stored", None, b"pending", b"new", None]
+@pytest.mark.parametrize("seed", range(4))
+async def test_a_prefetch_never_keeps_a_row_that_was_written_after_it_began(seed: int) -> None:
+    chance, store = random.Random(seed), MemoryStore()
+    overlay, keys = Overlay(store), [bytes((number,)) for number in range(8)]
+    view, model = overlay.view(PREFIX, kept_limit_bytes=1_000), dict[bytes, bytes]()
+    reads, prefetches, kept_count = [], [], 0
+
+    def read_now_and_end_later(keys):
+        reads.append((Future(), store.get_many(keys)))
+        return reads[-1][0]
+
+    store.get_many_in_thread = read_now_and_end_later
+    for _ in range(2_000):
+        action, key = chance.random(), chance.choice(keys)
+        if action < 0.2:
+            view.put(key, value := chance.randbytes(4))
+            model[key] = value
+        elif action < 0.3:
+            view.delete(key)
+            model.pop(key, None)
+        elif action < 0.5:
+            overlay.commit()
+        elif action < 0.7:
+            rows = [(view, each) for each in chance.sample(keys, 3)]
+            prefetches.append(asyncio.ensure_future(overlay.prefetch(rows, keeps=True)))
+        elif action < 0.72 and prefetches:
+            prefetches[-1].cancel()
+        elif reads and not (read := reads.pop(chance.randrange(len(reads))))[0].cancelled():
+            read[0].set_result(read[1])
+        await asyncio.sleep(0)
+        kept_count += len(view.kept.rows)
+        assert [view.get(key) for key in keys] == [model.get(key) for key in keys]
+    await cancel_and_wait(prefetches)
+    assert kept_count > 0
+    assert view.kept.loading == {}

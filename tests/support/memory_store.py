@@ -6,6 +6,8 @@ Every batch since the last flush keeps what it replaced, so the newest can be un
 
 from bisect import bisect_left
 from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from itertools import accumulate
 
 from wukong.store.keylist import add_keys
 
@@ -50,7 +52,7 @@ class MemoryStore:
         return [self._values.get(key) for key in keys]
 
     def scan(
-        self, start: bytes, end: bytes, *, limit: int | None = None, reverse: bool = False
+        self, start: bytes, end: bytes, *, limit: int | None = None, limit_bytes: int = 0, reverse: bool = False
     ) -> list[tuple[bytes, bytes]]:
         self._check_open()
         first, last = self._range(start, end)
@@ -61,7 +63,17 @@ class MemoryStore:
         if reverse:
             keys.reverse()
         values = self._values
+        if limit_bytes:
+            keys = keys[: bisect_left(list(accumulate(len(values[key]) for key in keys)), limit_bytes) + 1]
         return [(key, values[key]) for key in keys]
+
+    def is_cold(self) -> bool:
+        return False
+
+    def get_many_in_thread(self, keys: list[bytes]) -> Future[list[bytes | None]]:
+        done: Future[list[bytes | None]] = Future()
+        done.set_result(self.get_many(keys))
+        return done
 
     def first_keys(self, runs: list[tuple[bytes, int]]) -> list[list[bytes]]:
         return [[key for key, _ in self.scan(start, b"\xff" * 64, limit=count)] for start, count in runs]

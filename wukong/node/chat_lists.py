@@ -1,22 +1,26 @@
-"""Reads a user's channels and their rows across all slots, in batches and through the index in memory."""
+"""Reads a user's channels and their rows across all slots, in batches and through the index in memory.
+
+The rows stay in memory, so that the other requests of the app, and the details of a list, need not read the store.
+"""
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from typing import Final, cast
+from typing import Final
 
 import msgspec
 
-from wukong.channel.indexes.chat_lists import ChannelRows, ChatListIndex
+from wukong.channel.indexes.chat_lists import ChatListIndex
 from wukong.channel.row_keys import CHANGES, HEAD, MEMBER, USER_CHANNEL, listed_key, text_part
 from wukong.channel.rows import encode
 from wukong.channel.state import State
+from wukong.constants import AGENT, PERSON
 from wukong.store.overlay import Overlay, View
 
 Chat = tuple[int, bytes]
 """The slot and the key part of a channel in which a user has a row."""
 
-BATCH_CHATS: Final = 8
-"""Few, because each row that is not in memory blocks the event loop while the disk reads it."""
+BATCH_CHATS: Final = 64
+_WITHOUT_AUDIENCE: Final = (PERSON, AGENT)
 # The list of a user with more channels is read in pages, and is not indexed.
 _INDEXED_CHATS: Final = 256
 
@@ -33,11 +37,11 @@ class ChatLists:
         """Yield a user's channels from `start` on, in order, up to `limit` at a time.
 
         The caller may pause between batches. Channels that the user gets or loses meanwhile may be missing."""
-        if (encoded := self._index.users.entries.get(uid.encode())) is not None:
+        if (encoded := self._index.entries.get(uid.encode())) is not None:
             chats = _decode_chats(encoded)
         elif sum((counts := self._count_by_slot(uid)).values()) <= _INDEXED_CHATS:
             chats = self._read_chats(uid, counts)
-            self._index.users.put(uid.encode(), encode(chats))
+            self._index.put(uid.encode(), encode(chats))
         else:
             for slot in counts:
                 if slot >= start[0]:
@@ -48,30 +52,31 @@ class ChatLists:
 
     def count(self, uid: str) -> int:
         """Number of the channels in which a user has a row."""
-        encoded = self._index.users.entries.get(uid.encode())
+        encoded = self._index.entries.get(uid.encode())
         return sum(self._count_by_slot(uid).values()) if encoded is None else len(_decode_chats(encoded))
 
-    def channel_rows(self, chats: list[Chat]) -> list[ChannelRows]:
-        """The undecoded head and last change of each of these channels."""
-        channels = self._index.channels
-        found = [channels.entries.get(part) for _, part in chats]
-        if missing := [at for at, rows in enumerate(found) if rows is None]:
-            wanted = [chats[at] for at in missing]
-            for at, head, change in zip(missing, self._read(wanted, HEAD), self._read(wanted, CHANGES), strict=True):
-                found[at] = rows = head, change
-                channels.put(chats[at][1], rows)
-        return cast("list[ChannelRows]", found)
+    def is_indexed(self, uid: str) -> bool:
+        return uid.encode() in self._index.entries
+
+    def heads(self, chats: list[Chat]) -> list[bytes | None]:
+        """The undecoded head of each of these channels."""
+        return self._read(chats, HEAD)
+
+    def last_changes(self, chats: list[Chat]) -> list[bytes | None]:
+        """The undecoded row with the last change of a message in each of these channels."""
+        return self._read(chats, CHANGES)
 
     def user_rows(self, chats: list[Chat], uid: str) -> list[bytes | None]:
         """A user's undecoded row in each of these channels."""
-        return self._read(chats, MEMBER, uid.encode()) if chats else []
+        return self._read(chats, MEMBER, uid.encode())
 
     def _read(self, chats: list[Chat], kind: bytes, suffix: bytes = b"") -> list[bytes | None]:
         views = self._views
-        return self._overlay.get_many([b"".join((views[slot].prefix, kind, part, suffix)) for slot, part in chats])
+        return self._overlay.get_and_keep([(views[slot], kind + part + suffix) for slot, part in chats])
 
     def _count_by_slot(self, uid: str) -> dict[int, int]:
-        rows = self._overlay.get_from_each(self._views, listed_key(uid))
+        key = listed_key(uid)
+        rows = self._overlay.get_and_keep([(view, key) for view in self._views])
         return {slot: int.from_bytes(row, "big") for slot, row in enumerate(rows) if row}
 
     def _read_chats(self, uid: str, counts: dict[int, int]) -> list[Chat]:
@@ -86,3 +91,8 @@ class ChatLists:
             if len(parts) < limit:
                 return
             start = parts[-1] + b"\x00"
+
+
+def with_audience(chats: list[Chat]) -> list[Chat]:
+    """Those of the channels whose members do not follow from the id, and whose audiences a login has to join."""
+    return [chat for chat in chats if chat[1][0] not in _WITHOUT_AUDIENCE]

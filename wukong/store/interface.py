@@ -6,6 +6,7 @@ store contains everything up to some point after the last `flush`.
 """
 
 from collections.abc import Mapping
+from concurrent.futures import Future
 from typing import Protocol
 
 
@@ -39,10 +40,20 @@ class Store(Protocol):
         """Read several keys in one call. Returns their values in the same order, None for missing ones."""
         ...
 
+    def is_cold(self) -> bool:
+        """Whether reads have lately waited for the disk, so that `get_many_in_thread` is worth its cost."""
+        ...
+
+    def get_many_in_thread(self, keys: list[bytes]) -> Future[list[bytes | None]]:
+        """Like `get_many`, without blocking. The result may or may not have the writes that follow this call."""
+        ...
+
     def scan(
-        self, start: bytes, end: bytes, *, limit: int | None = None, reverse: bool = False
+        self, start: bytes, end: bytes, *, limit: int | None = None, limit_bytes: int = 0, reverse: bool = False
     ) -> list[tuple[bytes, bytes]]:
-        """Rows with start <= key < end in byte order, or descending with reverse, up to limit rows."""
+        """Rows with start <= key < end in byte order, or descending with reverse, up to limit rows.
+
+        limit_bytes: unless 0, the last row is the one with which the values reach this size."""
         ...
 
     def first_keys(self, runs: list[tuple[bytes, int]]) -> list[list[bytes]]:

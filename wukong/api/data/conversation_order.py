@@ -66,20 +66,18 @@ async def conversations_by_time(
 
 async def _channels_by_time(slots: Slots, uid: str, seq_filter: SeqFilter | None) -> Iterable[DatedConversation]:
     """Order a user's channels by their newest message, or by the last change of the user's row if they have none."""
-    await slots.read_all()
-    lists, time_slice = slots.chat_lists, TimeSlice()
+    lists, time_slice = await slots.read_chats(uid), TimeSlice()
     runs: list[list[DatedConversation]] = [[]]
     for chats in lists.batches(uid):
-        raw_rows = [None] * len(chats) if seq_filter is None else lists.user_rows(chats, uid)
-        for (slot, part), (raw_head, _), raw_row in zip(chats, lists.channel_rows(chats), raw_rows, strict=True):
-            state, head = slots.local_slot_state(slot), None if raw_head is None else decode_head(raw_head)
-            if seq_filter is not None:
-                row = None if raw_row is None else decode_user(raw_row)
-                seconds = visible_activity_s(state, part, uid, row, head, seq_filter)
-            elif head is not None and head.last_seq:
-                seconds = head.last_ts
+        # Filters and entries read the last changes one by one, which costs less once they are in memory.
+        lists.last_changes(chats)
+        for (slot, part), raw_head, raw_row in zip(chats, lists.heads(chats), lists.user_rows(chats, uid), strict=True):
+            head = None if raw_head is None else decode_head(raw_head)
+            if seq_filter is None and head is not None and head.last_seq:
+                seconds: int | None = head.last_ts
             else:
-                seconds = visible_activity_s(state, part, uid, state.user(part, uid), head, None)
+                row = None if raw_row is None else decode_user(raw_row)
+                seconds = visible_activity_s(slots.local_slot_state(slot), part, uid, row, head, seq_filter)
             if seconds is not None:
                 runs[-1].append(DatedConversation(-seconds, part))
         if len(runs[-1]) >= _RUN_COUNT:
@@ -104,6 +102,7 @@ async def newest_page(
     async def append_same_second() -> None:
         ids = [0] * len(same_second)
         if len(same_second) > 1 and len(channels) + len(same_second) > start:
+            await slots.prefetch.newest_messages(uid, (slots.chat_of(each.channel) for each in same_second))
             for index, conversation in enumerate(same_second):
                 newest = newest_visible_message(slots.local_state(conversation.channel.id), conversation.part, uid)
                 ids[index] = 0 if newest is None else -newest.message_id
@@ -144,13 +143,16 @@ def visible_activity_s(
     state: State, part: bytes, uid: str, row: UserRow | None, head: Head | None, seq_filter: SeqFilter | None
 ) -> int | None:
     """Time of a conversation's newest visible message, or None if it is deleted or has no matching message."""
+    if row is None:
+        return None
     channel = read_channel_part(part, 0)[0]
-    if row is None or not is_conversation_visible(state, channel, part, head, uid, row):
+    # The filter comes first, because it leaves out most chats of an app that has synced before.
+    seq = None if head is None or seq_filter is None else seq_filter(state, channel, part, head, row)
+    if (seq_filter is not None and seq is None) or not is_conversation_visible(state, channel, part, head, uid, row):
         return None
     first, last = visible_range(row, 0 if head is None else head.last_seq)
-    if seq_filter is None:
-        return last_activity_s(state, part, row, head) if first == 1 or first <= last else None
-    seq = None if head is None else seq_filter(state, channel, part, head, row)
     if head is None or seq is None:
-        return None
-    return last_activity_s(state, part, row, head) if max(first, head.first_seq, seq + 1) <= last else None
+        is_shown = first == 1 or first <= last
+    else:
+        is_shown = max(first, head.first_seq, seq + 1) <= last
+    return last_activity_s(state, part, row, head) if is_shown else None

@@ -40,6 +40,7 @@ from wukong.channel.state import State
 from wukong.constants import PERSON
 from wukong.errors import NotProposed, RequestRefused, Unavailable
 from wukong.limits import LIST_SLICE_ROWS, MAX_STRING_BYTES, MIB, SECOND_MS
+from wukong.node.chat_lists import Chat, ChatLists
 from wukong.node.leader_tasks import Pacer
 from wukong.node.node import Node
 from wukong.util.clock import TaskThrottle, TimeSlice
@@ -89,6 +90,7 @@ class Slots:
         self._node = node
         self.guard = node.guard
         self.chat_lists = node.chat_lists
+        self.prefetch = node.prefetch
         self._timeout_s = timeout_ms / 1000
         self._replacements = 0
         self._timed_out: Counter[int] = Counter()  # slot -> commands in flight whose callers timed out
@@ -280,6 +282,12 @@ class Slots:
         await self._catch_up(range(self._node.slot_count))
         return self._node.states
 
+    async def read_chats(self, uid: str) -> ChatLists:
+        """Bring all slots up to date, and prefetch a user's list of chats, which the caller is about to read."""
+        await self.read_all()
+        await self.prefetch.chats(uid)
+        return self.chat_lists
+
     async def _catch_up(self, slots: Iterable[int]) -> None:
         with self.guard.waiting_for_cluster():
             await self._node.barrier(slots, self._timeout_s)
@@ -312,7 +320,9 @@ class Slots:
         """Yield the messages of a channel's log from first to last in pieces, at most `limit` in total."""
         pace = TimeSlice()
         while limit > 0 and first <= last:
-            messages = self.local_messages(channel, first, last, is_cmd=is_cmd, limit=min(limit, _PIECE_MESSAGES))
+            count = min(limit, _PIECE_MESSAGES)
+            await self.prefetch.messages(self.chat_of(channel), first, min(last, first + count - 1), is_cmd=is_cmd)
+            messages = self.local_messages(channel, first, last, is_cmd=is_cmd, limit=count)
             if not messages:
                 break
             yield messages
@@ -323,6 +333,9 @@ class Slots:
     def local_state(self, routing_key: str) -> State:
         """The state of a channel's or user's slot as applied on this node, without a barrier; use it after `read`."""
         return self._node.state_of(routing_key)
+
+    def chat_of(self, channel: ChannelId) -> Chat:
+        return self._node.slot(channel.id), channel_part(channel)
 
     def local_slot_state(self, slot: int) -> State:
         """The state of a slot as applied on this node, without a barrier."""

@@ -78,9 +78,8 @@ class CommandSync:
         remaining = min(page_size(limit, DEFAULT_LIMIT, MAX_LIMIT), POSITIONS_LIMIT_BYTES // len(uid.encode()))
         found: list[tuple[ChannelId, list[Message]]] = []
         payload_bytes = id_bytes = 0
-        await self._slots.read_all()
-        time_slice = TimeSlice()
-        for slot, parts in await self._channels_with_commands(uid):
+        by_slot, time_slice = await self._channels_with_commands(uid), TimeSlice()
+        for slot, parts in by_slot:
             if remaining <= 0 or payload_bytes >= limit_bytes or id_bytes >= POSITIONS_LIMIT_BYTES:
                 break
             state = self._slots.local_slot_state(slot)
@@ -103,13 +102,13 @@ class CommandSync:
 
     async def _channels_with_commands(self, uid: str) -> list[tuple[int, list[bytes]]]:
         """The slots that may have command messages for a user, each with the user's channels that have newer ones."""
-        slots, lists, time_slice = self._slots, self._slots.chat_lists, TimeSlice()
+        slots, lists, time_slice = self._slots, await self._slots.read_chats(uid), TimeSlice()
         found: dict[int, list[bytes]] = {
             slot: [] for slot in range(slots.slot_count) if slots.local_slot_state(slot).has_named_commands
         }
         for chats in lists.batches(uid):
-            heads = zip(chats, lists.channel_rows(chats), strict=True)
-            newest = {chat: seq for chat, (head, _) in heads if head and (seq := decode_head(head).cmd_seq)}
+            heads = zip(chats, lists.heads(chats), strict=True)
+            newest = {chat: seq for chat, head in heads if head and (seq := decode_head(head).cmd_seq)}
             for (slot, part), row in zip(newest, lists.user_rows(list(newest), uid), strict=True):
                 if row is not None and decode_user(row).cmd_read < newest[slot, part]:
                     found.setdefault(slot, []).append(part)

@@ -9,7 +9,7 @@ from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.entries import PREFIX_BYTES, TAG_BYTES, Entries, TaggedRows, activity_s
 from wukong.api.user_calls.fields import OptionalChatFields
 from wukong.channel.messages.access import Access, Action
-from wukong.channel.row_keys import channel_part, read_channel_part
+from wukong.channel.row_keys import read_channel_part
 from wukong.channel.rows import Head, UserRow, decode_head, decode_user
 from wukong.constants import PERSON
 from wukong.node.chat_lists import Chat
@@ -47,7 +47,7 @@ async def sync(call: Call, fields: SyncFields) -> dict[str, Any]:
     refuse_if(len(joined) % TAG_BYTES != 0, "have must consist of whole tags, joined without a separator")
     refuse_if(len(joined) > TAGS_LIMIT_COUNT * TAG_BYTES, f"have has more than {TAGS_LIMIT_COUNT} tags")
     channel = fields.channel(call.uid, slots.settings)
-    await (slots.read_all() if channel is None else slots.catch_up([channel.id, call.uid]))
+    await (slots.read_chats(call.uid) if channel is None else slots.catch_up([channel.id, call.uid]))
     refuse_if_banned(slots, call.uid)
     have = [joined[start : start + TAG_BYTES] for start in range(0, len(joined), TAG_BYTES)]
     entries = Entries(call)
@@ -58,8 +58,10 @@ async def sync(call: Call, fields: SyncFields) -> dict[str, Any]:
             comparison.add_chats(chats)
             await time_slice.yield_if_expired()
     else:
-        comparison.add_chats([(slots.local_state(channel.id).slot, channel_part(channel))])
+        comparison.add_chats([slots.chat_of(channel)])
     changed, kept = await comparison.finish()
+    channels = (read_channel_part(part, 0)[0] for part in changed[:CHATS_LIMIT_COUNT])
+    await slots.prefetch.newest_messages(call.uid, map(slots.chat_of, channels))
     page, has_more = Page(CHATS_LIMIT_COUNT), False
     for part in changed:
         if has_more := page.is_full:

@@ -64,9 +64,9 @@ class Entries:
 
     def tag_rows(self, chats: list[Chat]) -> list[TaggedRows]:
         """Read the three rows of each of these chats, and hash them. Skips chats that the user lacks."""
-        lists, seed, tagged = self._call.slots.chat_lists, self._seed, []
-        rows = zip(chats, lists.channel_rows(chats), lists.user_rows(chats, self._call.uid), strict=True)
-        for (_, part), (head, feed), row in rows:
+        lists, uid, seed, tagged = self._call.slots.chat_lists, self._call.uid, self._seed, []
+        rows = zip(chats, lists.heads(chats), lists.last_changes(chats), lists.user_rows(chats, uid), strict=True)
+        for (_, part), head, feed, row in rows:
             if head is not None and row is not None:
                 facts = b"".join((seed, part, head, row, feed or b""))
                 tagged.append((part, blake2b(facts, digest_size=TAG_BYTES).digest(), head, row))

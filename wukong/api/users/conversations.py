@@ -205,11 +205,11 @@ class _SyncFilter:
             or (self._version > 0 and not _is_new_to_client(state, part, head, row, self._uid, self._new_since))
         ):
             seq = row.read_seq
-        last = last_visible_seq(row, head.last_seq)
-        if seq >= last and (row.is_marked_unread or self._has_changed(state, part, head, row, client_seq)):
-            # A conversation needs a message to be returned.
-            return max(last - 1, 0)
-        return seq
+        if seq < (last := last_visible_seq(row, head.last_seq)):
+            return seq
+        is_due = row.is_marked_unread or self._has_changed(state, part, head, row, client_seq)
+        # A conversation needs a message to be returned.
+        return max(last - 1, 0) if is_due else None
 
     def _has_changed(self, state: State, part: bytes, head: Head, row: UserRow, client_seq: int | None) -> bool:
         if client_seq is None and (self._is_unread_only or self._applies_deletions):
@@ -261,6 +261,7 @@ class Conversations:
         is_selective = body.only_unread == 1 or body.version > 0 or bool(client_seqs)
         conversations = conversations_by_time(self._slots, uid, seq_filter, is_selective=is_selective)
         channels = await newest_page(self._slots, uid, conversations, start=start, count=count)
+        await self._slots.prefetch.newest_messages(uid, map(self._slots.chat_of, channels), body.msg_count)
         enricher = LaneEnricher(uid, full=includes_contents(body.event_summary_mode))
         time_slice = TimeSlice()
         payload_bytes = 0

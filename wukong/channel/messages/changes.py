@@ -107,7 +107,6 @@ def _store(state: State, part: bytes, message: Message, old: Message, change: Ch
     changed = with_change(message, change)
     put_message(state, part, changed)
     state.put(row_keys.CHANGES + part, encode((change.number, state.now_ms)))
-    state.chat_lists.channels.drop(part)
     state.put(_entry_key(part, change.number), encode((message.message_seq, state.now_ms)))
     return changed
 
@@ -170,13 +169,6 @@ def last_change(state: State, part: bytes) -> tuple[int, int]:
     return (0, 0) if row is None else _decode_pair(row)
 
 
-def peek_last_change(state: State, part: bytes) -> tuple[int, int]:
-    """The same as `last_change`, for queries: from the index in memory if it has the channel."""
-    if (rows := state.chat_lists.channels.entries.get(part)) is None:
-        return last_change(state, part)
-    return (0, 0) if rows[1] is None else _decode_pair(rows[1])
-
-
 def feed_entries(state: State, part: bytes, *, after: int, upto: int) -> list[FeedEntry]:
     """Entries of a channel's feed with after < number <= upto, in order. Read NUMBERS_PER_SCAN numbers at a time."""
     rows = state.scan(_entry_key(part, after + 1), _entry_key(part, upto + 1))
@@ -199,7 +191,7 @@ def content_epoch(state: State) -> int:
     """The content epoch in slot 0: a number that rises when a backup is restored, 0 if none ever was.
 
     Versions and feed positions that clients remember are valid only within one epoch."""
-    return int.from_bytes(state.get(row_keys.CONTENT_EPOCH) or b"", "big")
+    return state.content_epoch
 
 
 def mark_restored(state: State) -> None:
@@ -220,6 +212,7 @@ def raise_content_epoch(state: State, command: RaiseContentEpoch) -> Reply:
         return Reply(SYSTEM_ERROR)
     if content_epoch(state) == command.previous:
         # The time, because the backup knows nothing of epochs that began after it was made.
-        state.put(row_keys.CONTENT_EPOCH, seq_part(max(command.previous + 1, state.now_ms)))
+        state.content_epoch = max(command.previous + 1, state.now_ms)
+        state.put(row_keys.CONTENT_EPOCH, seq_part(state.content_epoch))
         state.delete(row_keys.RESTORED_MARK)
     return DONE

@@ -25,12 +25,10 @@ LAST_MS = MESSAGE_ID_BASE_MS + (1 << 41) - (1 << 32)
 # Larger than any log. Requests may contain any number.
 _MAX_SEQ = (1 << 63) - 1
 
-# Messages read first, before their average size is known.
-_FIRST_READ = 4
-# Later ones may be much larger than the average, so only this many are read at once.
-_LARGEST_READ = 32
 # Up to this many messages cost less when they are read by their keys than with a scan.
-_KEYED_READ = 8
+_KEYED_READ = 10
+# Messages of one scan. It may ignore their size while the slot has buffered changes.
+_LARGEST_READ = 32
 
 
 def update_first_named_command(state: State, part: bytes, uid: str, seq: int) -> None:
@@ -127,38 +125,31 @@ def messages_up_to_size(
     if head is None:
         return []
     first, last = max(first, head.ends(is_cmd=is_cmd)[0]), min(last, _MAX_SEQ)
-    size, count = 0, _FIRST_READ
-    while first <= last and limit > len(found) and size < limit_bytes:
-        count = min(count, limit - len(found), last - first + 1)
-        lowest = last - count + 1 if newest else first
-        page = _messages_by_key(state, part, is_cmd, lowest, count) or messages_between(
-            state, part, is_cmd=is_cmd, first=first, last=last, limit=count, newest=newest, head=head
-        )
-        if not page:
+    prefix, size = (row_keys.CMD_MESSAGE if is_cmd else row_keys.MESSAGE) + part, 0
+    while first <= last and len(found) < limit and size < limit_bytes:
+        seqs = range(last, first - 1, -1) if newest else range(first, last + 1)
+        rows = _message_rows(state, prefix, seqs, min(limit - len(found), _LARGEST_READ), limit_bytes - size)
+        if not rows:
             break
-        for taken, message in enumerate(reversed(page) if newest else page, 1):
+        for message in map(decode_message, rows):
+            found.append(message)
             size += message_size_bytes(message)
             if size >= limit_bytes:
-                page = page[-taken:] if newest else page[:taken]
                 break
-        if newest:
-            found[:0] = page
-            last = page[0].message_seq - 1
-        else:
-            found += page
-            first = page[-1].message_seq + 1
-        # As many as fit if they are of average size.
-        count = min(max(1, (limit_bytes - size) * len(found) // (size + 1)), _LARGEST_READ)
-    return found
+        seq = found[-1].message_seq
+        first, last = (first, seq - 1) if newest else (seq + 1, last)
+    return found[::-1] if newest else found
 
 
-def _messages_by_key(state: State, part: bytes, is_cmd: bool, first: int, count: int) -> list[Message]:
-    """Read `count` consecutive messages by their keys. Empty if one is missing, or if a scan costs less."""
-    if count > _KEYED_READ:
-        return []
-    prefix = (row_keys.CMD_MESSAGE if is_cmd else row_keys.MESSAGE) + part
-    rows = state.get_many([prefix + seq_part(seq) for seq in range(first, first + count)])
-    return [] if None in rows else [decode_message(row) for row in rows if row]
+def _message_rows(state: State, prefix: bytes, seqs: range, count: int, limit_bytes: int) -> list[bytes]:
+    """The rows of the first `count` messages that exist among these seqs. Fewer if they are large, but at least one."""
+    if len(wanted := seqs[:count]) <= _KEYED_READ:
+        rows = [row for row in state.get_many([prefix + seq_part(seq) for seq in wanted]) if row is not None]
+        if len(rows) == len(wanted):
+            return rows
+    low, high = sorted((seqs[0], seqs[-1]))
+    start, end = prefix + seq_part(low), prefix + seq_part(high + 1)
+    return [row for _, row in state.scan(start, end, limit=count, limit_bytes=limit_bytes, reverse=seqs.step < 0)]
 
 
 def message_by_id(state: State, part: bytes, message_id: int, *, is_cmd: bool = False) -> Message | None:

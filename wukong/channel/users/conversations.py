@@ -34,7 +34,7 @@ from wukong.channel.integrations.webhooks import add_change_event
 from wukong.channel.members import read_positions
 from wukong.channel.members.members import put_or_delete_user
 from wukong.channel.messages.access import Action, access_of, is_checked
-from wukong.channel.messages.changes import peek_last_change
+from wukong.channel.messages.changes import last_change
 from wukong.channel.messages.forgotten_marks import was_forgotten
 from wukong.channel.messages.messages import (
     ERASED,
@@ -363,7 +363,7 @@ def last_change_ms(state: State, part: bytes, head: Head, row: UserRow, *, after
     That is when they read, unmarked, muted, pinned or deleted it, or when its last message changed. While messages are
     unread, the change of any message counts, because it may begin or end a mention."""
     changed_ms = read_positions.last_update_ms(row)
-    if (feed_ms := peek_last_change(state, part)[1]) > max(changed_ms, after_ms):
+    if (feed_ms := last_change(state, part)[1]) > max(changed_ms, after_ms):
         if row.until_seq < 0 and row.read_seq < head.last_seq:
             return feed_ms
         message = stored_message(state, part, False, read_positions.last_visible_seq(row, head.last_seq))

@@ -1,0 +1,103 @@
+"""Loads the rows of an app start from the disk in threads, so that other users' messages need not wait for the disk.
+
+The request then reads the rows as usual, so its result never depends on a prefetch. While all reads are served from
+memory, nothing is prefetched, because a thread costs more than such reads.
+"""
+
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Final
+
+from wukong.channel.row_keys import (
+    CHANGES,
+    CMD_MESSAGE,
+    HEAD,
+    LAST_SENT_SEQ,
+    MEMBER,
+    MESSAGE,
+    listed_key,
+    seq_part,
+)
+from wukong.channel.rows import decode_head
+from wukong.channel.state import State
+from wukong.node.chat_lists import Chat, ChatLists, with_audience
+from wukong.store.overlay import Overlay, View
+from wukong.util.clock import TimeSlice
+
+_BATCH_CHATS: Final = 256
+# Fewer, because each may have 640 KiB.
+_BATCH_MESSAGES: Final = 32
+# Of one user. More would push the first ones out of memory again.
+_CHATS_LIMIT_COUNT: Final = 10_000
+# About this many short messages share a block of the store's files.
+_MESSAGES_PER_BLOCK: Final = 8
+_SCAN_SLICE_S: Final = 0.0005
+
+Row = tuple[int, bytes]
+"""The slot and the key of a row."""
+
+
+class Prefetcher:
+    """Prefetches rows of this node's applied state. views, states: the node's own lists, by slot."""
+
+    def __init__(self, overlay: Overlay, views: Sequence[View], states: Sequence[State], lists: ChatLists) -> None:
+        self._overlay, self._views, self._states, self._lists = overlay, views, states, lists
+        self.is_cold = overlay.store.is_cold
+
+    async def chats(self, uid: str, *, for_login: bool = False) -> None:
+        """Prefetch a user's list of chats with the rows of each, or only with those that a login reads."""
+        if not self.is_cold():
+            return
+        if not self._lists.is_indexed(uid):
+            await self._list(uid)
+        count, time_slice = 0, TimeSlice()
+        for chats in self._lists.batches(uid, limit=_BATCH_CHATS):
+            rows = [
+                (slot, MEMBER + part + uid.encode()) for slot, part in (with_audience(chats) if for_login else chats)
+            ]
+            if not for_login:
+                rows += [(slot, kind + part) for slot, part in chats for kind in (HEAD, CHANGES)]
+            await self._keep(rows)
+            if (count := count + len(chats)) >= _CHATS_LIMIT_COUNT:
+                return
+            await time_slice.yield_if_expired()
+
+    async def _list(self, uid: str) -> None:
+        await self._keep([(slot, listed_key(uid)) for slot in range(len(self._views))])
+        # A scan holds the GIL, so a thread would not help. Other work runs after each slot that has read the disk.
+        time_slice = TimeSlice(_SCAN_SLICE_S)
+        for slot in range(len(self._states)):
+            self._states[slot].parts_of(uid, limit=_BATCH_CHATS)
+            await time_slice.yield_if_expired()
+
+    async def newest_messages(self, uid: str, chats: Iterable[Chat], count: int = 1) -> None:
+        """Prefetch what the entries of a user's list show: the newest `count` messages, and the user's own last seq."""
+        if not self.is_cold():
+            return
+        remaining = iter(chats)
+        while batch := list(islice(remaining, _BATCH_MESSAGES)):
+            rows = [(slot, LAST_SENT_SEQ + part + uid.encode()) for slot, part in batch]
+            for (slot, part), head in zip(batch, self._lists.heads(batch), strict=True):
+                last = 0 if head is None else decode_head(head).last_seq
+                rows += _sample(slot, MESSAGE + part, last - min(count, _BATCH_MESSAGES) + 1, last)
+            await self._load_messages(rows)
+
+    async def messages(self, chat: Chat, first: int, last: int, *, is_cmd: bool) -> None:
+        """Prefetch a few hundred messages of a channel, from seq first to last."""
+        if self.is_cold():
+            slot, part = chat
+            await self._load_messages(_sample(slot, (CMD_MESSAGE if is_cmd else MESSAGE) + part, first, last))
+
+    async def _keep(self, rows: list[Row]) -> None:
+        await self._overlay.prefetch([(self._views[slot], key) for slot, key in rows], keeps=True)
+
+    async def _load_messages(self, rows: list[Row]) -> None:
+        for start in range(0, len(rows), _BATCH_MESSAGES):
+            batch = rows[start : start + _BATCH_MESSAGES]
+            await self._overlay.prefetch([(self._views[slot], key) for slot, key in batch], keeps=False)
+
+
+def _sample(slot: int, prefix: bytes, first: int, last: int) -> list[Row]:
+    """Rows of a range of messages whose blocks also contain the others, unless those are long."""
+    seqs = range(max(first, 1), last + 1)
+    return [(slot, prefix + seq_part(seq)) for seq in {*seqs[::_MESSAGES_PER_BLOCK], *seqs[-1:]}]
