@@ -95,7 +95,7 @@ class Apps:
 
     def __init__(self, site: Site, clients: Clients) -> None:
         self._site = site
-        self._clients = clients
+        self.clients = clients
         self._rng = random.Random(3)
         self._stored: dict[str, dict[str, Any]] = {}
 
@@ -105,7 +105,7 @@ class Apps:
 
     async def remember(self, uid: str) -> None:
         """Note what an app has stored, so that its next start finds a few chats changed."""
-        chats = json.loads(await self._clients.post("/conversation/sync", uid=uid, msg_count=1))
+        chats = json.loads(await self.clients.post("/conversation/sync", uid=uid, msg_count=1))
         self._check_count(uid, chats)
         seqs = [chat["last_msg_seq"] for chat in chats]
         seqs[:OUTDATED_CHATS_COUNT] = [max(1, seq - 2) for seq in seqs[:OUTDATED_CHATS_COUNT]]
@@ -117,12 +117,12 @@ class Apps:
             raise SystemExit(f"the server lists {len(chats)} of a user's {expected} chats")
 
     async def start(self, uid: str) -> None:
-        with closing(await self._clients.connect(uid)):
-            await self._clients.post("/conversation/sync", uid=uid, msg_count=10, **self._stored[uid])
-            await self._clients.post("/message/sync", uid=uid, limit=200)
+        with closing(await self.clients.connect(uid)):
+            await self.clients.post("/conversation/sync", uid=uid, msg_count=10, **self._stored[uid])
+            await self.clients.post("/message/sync", uid=uid, limit=200)
 
     async def first_sync(self, uid: str) -> None:
-        await self._clients.post("/conversation/sync", uid=uid, msg_count=10)
+        await self.clients.post("/conversation/sync", uid=uid, msg_count=10)
 
     def _draw_chat(self, uid: str) -> dict[str, Any]:
         channel_type, ids = self._rng.choice(((PERSON, self._site.peers), (GROUP, self._site.groups_of)))
@@ -130,11 +130,11 @@ class Apps:
 
     async def history(self) -> None:
         uid = self._rng.choice(self._site.apps[50])
-        await self._clients.post("/channel/messagesync", login_uid=uid, limit=30, **self._draw_chat(uid))
+        await self.clients.post("/channel/messagesync", login_uid=uid, limit=30, **self._draw_chat(uid))
 
     async def clear_unread(self) -> None:
         uid = self._rng.choice(self._site.apps[50])
-        await self._clients.post("/conversations/clearUnread", uid=uid, **self._draw_chat(uid))
+        await self.clients.post("/conversations/clearUnread", uid=uid, **self._draw_chat(uid))
 
 
 class CallingApps(Apps):
@@ -145,13 +145,13 @@ class CallingApps(Apps):
     async def open(self) -> list[CallClient]:
         readers = {}
         for uid in self._site.apps[50][:READERS_COUNT]:
-            await self._clients.set_token(uid, WEB)
+            await self.clients.set_token(uid, WEB)
             readers[uid] = await self._log_in(uid, WEB)
         self._readers = itertools.cycle(readers.items())
         return list(readers.values())
 
     async def _log_in(self, uid: str, device_flag: int = PHONE) -> CallClient:
-        return await CallClient.log_in(next(self._clients.ports), uid, device_flag)
+        return await CallClient.log_in(next(self.clients.ports), uid, device_flag)
 
     async def _list_chats(self, uid: str) -> list[str]:
         tags: list[str] = []

@@ -124,8 +124,8 @@ def compile_codec(tree: Path) -> None:
 
 
 @contextmanager
-def serving(server: Server, count: int, more_config: str = "") -> Iterator[list[str]]:
-    """Fresh nodes. The options that tell the generator where they are."""
+def serving(server: Server, count: int, more_config: str = "", data: Path | None = None) -> Iterator[list[str]]:
+    """Fresh nodes, or one on the data directory `data`. The options that tell the generator where they are."""
     with tempfile.TemporaryDirectory(prefix="wukong-bench-") as base, ExitStack() as stack:
         numbers = free_ports(len(PORTS) * count)
         nodes = [dict(zip(PORTS, numbers[at::count], strict=True), id=1001 + at) for at in range(count)]
@@ -134,6 +134,8 @@ def serving(server: Server, count: int, more_config: str = "") -> Iterator[list[
         for node in nodes:
             home = Path(base, str(node["id"]))
             home.mkdir()
+            if data is not None:
+                (home / "data").symlink_to(data)
             config = home / "wk.yaml"
             others = f", initNodes: [{members}]" if count > 1 else ""
             config.write_text(CONFIG.format(**node, home=home, others=others) + more_config)

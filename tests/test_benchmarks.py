@@ -10,6 +10,7 @@ from tests.support.server import ROOT
 
 SHORT_OPTIONS = {
     "catching_up": "--messages 100 --down-s 0 --rate 50 --pairs 2 --window-s 0.4",
+    "cold_starts": "--scale 0.005 --rounds 1 --copies 1",
     "day": "--scale 0.005 --rounds 1 --only day --calls",
     "edits": "--edits 200 --repeat 1",
     "failover": "--kills 1 --freezes 0 --stops 0 --flaps 0 --slots 2",
