@@ -76,7 +76,7 @@ async def start_with_chats(store):
         ("/conversation/sync", {"msg_count": 2}, LIST_KINDS | ENTRY_KINDS),
         ("/conversation/sync", {"msg_count": 2, "last_msg_seqs": "g1:2:1"}, LIST_KINDS | ENTRY_KINDS),
         ("/conversation/list", {"limit": 200}, LIST_KINDS | ENTRY_KINDS),
-        ("/message/sync", {}, LIST_KINDS),
+        ("/message/sync", {}, {row_keys.USER_CHANNEL_COUNT, row_keys.HEAD}),
     ],
 )
 async def test_a_list_reads_only_prefetched_rows(path, body, kinds, indexed_count, monkeypatch):
@@ -92,6 +92,16 @@ async def test_a_list_reads_only_prefetched_rows(path, body, kinds, indexed_coun
     if path == "/conversation/list":
         answer, warm_answer = answer["conversations"], warm_answer["conversations"]
     assert answer == warm_answer
+
+
+async def test_a_later_page_of_a_list_prefetches_only_its_own_part():
+    store = ColdStore()
+    async with Api(await start_with_chats(store)) as api:
+        first = await api.post("/conversation/list", {"uid": "ann", "limit": 1})
+        store.cool()
+        await api.post("/conversation/list", {"uid": "ann", "limit": 1, "cursor": first["next_cursor"]})
+    assert store.blocking == []
+    assert 0 < sum(kinds_of([key]) == {row_keys.MESSAGE} for key in store.prefetched) <= chat_lists.BATCH_CHATS
 
 
 async def test_a_list_shows_what_has_changed_during_its_prefetch():

@@ -4,20 +4,11 @@ The request then reads the rows as usual, so its result never depends on a prefe
 memory, nothing is prefetched, because a thread costs more than such reads.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import Final
 
-from wukong.channel.row_keys import (
-    CHANGES,
-    CMD_MESSAGE,
-    HEAD,
-    LAST_SENT_SEQ,
-    MEMBER,
-    MESSAGE,
-    listed_key,
-    seq_part,
-)
+from wukong.channel.row_keys import CHANGES, CMD_MESSAGE, HEAD, LAST_SENT_SEQ, MEMBER, MESSAGE, listed_key, seq_part
 from wukong.channel.rows import decode_head
 from wukong.channel.state import State
 from wukong.node.chat_lists import Chat, ChatLists, with_audience
@@ -44,25 +35,37 @@ class Prefetcher:
         self._overlay, self._views, self._states, self._lists = overlay, views, states, lists
         self.is_cold = overlay.store.is_cold
 
-    async def chats(self, uid: str, *, for_login: bool = False) -> None:
-        """Prefetch a user's list of chats with the rows of each, or only with those that a login reads."""
+    async def for_login(self, uid: str) -> None:
+        """Prefetch a user's channels, and their row in those that have an audience."""
+        await self._all_chats(uid, lambda chats: _user_rows(with_audience(chats), uid))
+
+    async def for_commands(self, uid: str) -> None:
+        """Prefetch a user's channels and their heads, which show whether there are command messages."""
+        await self._all_chats(uid, lambda chats: _channel_rows(chats, HEAD))
+
+    async def for_list(self, uid: str) -> None:
+        """Prefetch a user's channels with all rows that select and order a list of chats."""
+        await self._all_chats(uid, lambda chats: _list_rows(chats, uid))
+
+    async def for_page(self, uid: str, chats: list[Chat]) -> None:
+        """Prefetch the same rows for some of a user's channels, and their newest messages."""
+        if self.is_cold():
+            await self._keep(_list_rows(chats, uid))
+            await self.newest_messages(uid, chats)
+
+    async def _all_chats(self, uid: str, rows_of: Callable[[list[Chat]], list[Row]]) -> None:
         if not self.is_cold():
             return
         if not self._lists.is_indexed(uid):
-            await self._list(uid)
+            await self._scan_channels(uid)
         count, time_slice = 0, TimeSlice()
         for chats in self._lists.batches(uid, limit=_BATCH_CHATS):
-            rows = [
-                (slot, MEMBER + part + uid.encode()) for slot, part in (with_audience(chats) if for_login else chats)
-            ]
-            if not for_login:
-                rows += [(slot, kind + part) for slot, part in chats for kind in (HEAD, CHANGES)]
-            await self._keep(rows)
+            await self._keep(rows_of(chats))
             if (count := count + len(chats)) >= _CHATS_LIMIT_COUNT:
                 return
             await time_slice.yield_if_expired()
 
-    async def _list(self, uid: str) -> None:
+    async def _scan_channels(self, uid: str) -> None:
         await self._keep([(slot, listed_key(uid)) for slot in range(len(self._views))])
         # A scan holds the GIL, so a thread would not help. Other work runs after each slot that has read the disk.
         time_slice = TimeSlice(_SCAN_SLICE_S)
@@ -76,7 +79,7 @@ class Prefetcher:
             return
         remaining = iter(chats)
         while batch := list(islice(remaining, _BATCH_MESSAGES)):
-            rows = [(slot, LAST_SENT_SEQ + part + uid.encode()) for slot, part in batch]
+            rows = _channel_rows(batch, LAST_SENT_SEQ, uid.encode())
             for (slot, part), head in zip(batch, self._lists.heads(batch), strict=True):
                 last = 0 if head is None else decode_head(head).last_seq
                 rows += _sample(slot, MESSAGE + part, last - min(count, _BATCH_MESSAGES) + 1, last)
@@ -95,6 +98,18 @@ class Prefetcher:
         for start in range(0, len(rows), _BATCH_MESSAGES):
             batch = rows[start : start + _BATCH_MESSAGES]
             await self._overlay.prefetch([(self._views[slot], key) for slot, key in batch], keeps=False)
+
+
+def _channel_rows(chats: list[Chat], kind: bytes, suffix: bytes = b"") -> list[Row]:
+    return [(slot, kind + part + suffix) for slot, part in chats]
+
+
+def _user_rows(chats: list[Chat], uid: str) -> list[Row]:
+    return _channel_rows(chats, MEMBER, uid.encode())
+
+
+def _list_rows(chats: list[Chat], uid: str) -> list[Row]:
+    return _channel_rows(chats, HEAD) + _channel_rows(chats, CHANGES) + _user_rows(chats, uid)
 
 
 def _sample(slot: int, prefix: bytes, first: int, last: int) -> list[Row]:

@@ -285,7 +285,7 @@ class Slots:
     async def read_chats(self, uid: str) -> ChatLists:
         """Bring all slots up to date, and prefetch a user's list of chats, which the caller is about to read."""
         await self.read_all()
-        await self.prefetch.chats(uid)
+        await self.prefetch.for_list(uid)
         return self.chat_lists
 
     async def _catch_up(self, slots: Iterable[int]) -> None:

@@ -78,8 +78,10 @@ class CommandSync:
         remaining = min(page_size(limit, DEFAULT_LIMIT, MAX_LIMIT), POSITIONS_LIMIT_BYTES // len(uid.encode()))
         found: list[tuple[ChannelId, list[Message]]] = []
         payload_bytes = id_bytes = 0
-        by_slot, time_slice = await self._channels_with_commands(uid), TimeSlice()
-        for slot, parts in by_slot:
+        await self._slots.read_all()
+        await self._slots.prefetch.for_commands(uid)
+        time_slice = TimeSlice()
+        for slot, parts in await self._channels_with_commands(uid):
             if remaining <= 0 or payload_bytes >= limit_bytes or id_bytes >= POSITIONS_LIMIT_BYTES:
                 break
             state = self._slots.local_slot_state(slot)
@@ -102,7 +104,7 @@ class CommandSync:
 
     async def _channels_with_commands(self, uid: str) -> list[tuple[int, list[bytes]]]:
         """The slots that may have command messages for a user, each with the user's channels that have newer ones."""
-        slots, lists, time_slice = self._slots, await self._slots.read_chats(uid), TimeSlice()
+        slots, lists, time_slice = self._slots, self._slots.chat_lists, TimeSlice()
         found: dict[int, list[bytes]] = {
             slot: [] for slot in range(slots.slot_count) if slots.local_slot_state(slot).has_named_commands
         }

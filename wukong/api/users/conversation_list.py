@@ -203,10 +203,11 @@ class ConversationList:
 
     async def _conversations(self, uid: str, cursor: _Cursor) -> AsyncGenerator[_Active, None]:
         """Yield the user's conversations from a cursor on, in the order of their slots and keys."""
-        lists, time_slice = await self._slots.read_chats(uid), TimeSlice()
+        # A later page reads only its own part of the list.
+        await (self._slots.read_all() if cursor.first_page else self._slots.read_chats(uid))
+        lists, time_slice = self._slots.chat_lists, TimeSlice()
         for chats in lists.batches(uid, start=(cursor.slot, cursor.start)):
-            # The order of a first page needs them.
-            await self._slots.prefetch.newest_messages(uid, chats)
+            await self._slots.prefetch.for_page(uid, chats)
             for (slot, part), head, row in zip(chats, lists.heads(chats), lists.user_rows(chats, uid), strict=True):
                 rows = None if row is None else decode_user(row), None if head is None else decode_head(head)
                 if (at_ms := self._active_ms(self._slots.local_slot_state(slot), part, uid, *rows)) is not None:
