@@ -34,6 +34,8 @@ class ProposalQueue:
     """Number -> load, of the commands in flight that have one (wukong.channel.bounds.loads)."""
     packed_load: int = 0
     """Load of the pack that `next_pack` returned last."""
+    packed_at: deque[tuple[int, int]] = field(default_factory=deque)
+    """(last number, time in ms) of the packs in flight as they were first sent, oldest first."""
     applied_count: int = 0
     sent_count: int = 0
     _last_gap: int = 0  # first missing number for which the queue was sent again
@@ -69,6 +71,8 @@ class ProposalQueue:
                 break
             self.packed_load += load
         self.sent_count += len(commands)
+        if not self.packed_at or self.packed_at[-1][0] < self.applied_count + self.sent_count:
+            self.packed_at.append((self.applied_count + self.sent_count, now_ms))
         return encode_pack(node, incarnation, first, self.applied_count, now_ms, commands)
 
     def pop_replies(
@@ -92,6 +96,8 @@ class ProposalQueue:
         for number in range(self.applied_count + 1, self.applied_count + 1 + count) if self.loads else ():
             self.loads.pop(number, None)
         self.applied_count += count
+        while self.packed_at and self.packed_at[0][0] <= self.applied_count:
+            self.packed_at.popleft()
         # A gap may have put commands back although they were on their way.
         self.sent_count = max(0, self.sent_count - count)
         return count, size_bytes
@@ -130,6 +136,7 @@ class ProposalQueue:
         callbacks = [done for _, done in self.in_flight if done is not None]
         self.in_flight.clear()
         self.loads.clear()
+        self.packed_at.clear()
         self.sent_count = self.applied_count = self._last_gap = 0
         self._resend_after_s = RESEND_S
         return callbacks

@@ -8,7 +8,11 @@ import pytest
 
 from tests.api.calls import GROUP, Api, create_group, send
 from tests.api.edit_calls import edit, outcome, send_text
-from tests.support.stack import Stack
+from tests.support.clock import FakeClock
+from tests.support.stack import NODE_ID, InProcessLog, Stack
+from tests.support.waiting import run_pending
+from wukong.channel.commands import PutChannel, SendMessage, SetChat
+from wukong.channel.ids import ChannelId
 from wukong.channel.rows import Settings
 
 OWN = GROUP | {"uid": "b"}
@@ -149,3 +153,39 @@ async def test_a_former_members_other_device_learns_that_they_have_read(api: Api
     phone = await synced_device(api)
     await api.post("/conversations/clearUnread", OWN)
     assert [each["unread"] for each in await phone.sync()] == [0]
+
+
+@pytest.mark.parametrize(
+    ("is_from_other_node", "later_is_message"), [(False, False), (False, True), (True, False)], ids=str
+)
+async def test_a_change_that_is_applied_after_a_later_one_comes_with_the_next_sync(
+    is_from_other_node: bool, later_is_message: bool
+) -> None:
+    log, clock = InProcessLog(), FakeClock()
+    stack = proposer = await Stack(log=log, clock=clock).start()
+    if is_from_other_node:
+        proposer = await Stack(log=log, clock=clock, node_id=NODE_ID + 1).start()
+    early, late = ChannelId(2, "early"), ChannelId(2, "late")
+    assert stack.node.slot(early.id) != stack.node.slot(late.id)
+    for channel in (early, late):
+        await stack.execute(channel.id, PutChannel(channel, None, ["a", "b"]))
+        await stack.client_sends(channel, "a")
+    async with Api(stack) as api:
+        phone = await synced_device(api)
+        clock.ms += 1_900 - clock.ms % 1_000
+        log.paused.add(NODE_ID)
+        proposer.node.propose(stack.node.slot(early.id), SetChat(early, "b", True, None), None)
+        await run_pending()
+        clock.ms += 200
+        command = SendMessage(late, False, "a", b"hi", "", 0) if later_is_message else SetChat(late, "b", True, None)
+        stack.node.propose(stack.node.slot(late.id), command, None)
+        await run_pending()
+        stack.node.apply([log.unapplied[NODE_ID].pop()])
+        assert [each["channel_id"] for each in await phone.sync()] == ["late"]
+        log.release()
+        await run_pending()
+        await phone.sync()
+        assert phone.chats["early"]["muted"] == 1
+        clock.ms += 1_000
+        await phone.sync()
+        assert await phone.sync() == []

@@ -73,6 +73,9 @@ MAX_PAGE_SIZE = 500
 DEFAULT_RECENTS = 15
 MAX_CHANNELS = 10_000
 
+# A node doesn't know what other nodes have proposed. This covers the time until that is applied, and their clocks.
+OTHER_NODES_MARGIN_MS = 1_000
+
 _NO_VERSION = 1 << 63
 NS_PER_S = 10**9
 NS_PER_MS = 10**6
@@ -225,6 +228,22 @@ class _SyncFilter:
         return not is_changed and last.message_seq <= self._client_seqs.get((shape.channel_id, shape.channel_type), 0)
 
 
+class _VersionLimit:
+    """Keeps the versions of a sync below the times of changes that it may lack, so that the next sync has those.
+
+    A change gets its time before it is applied, and a sync reads its chats one by one. Create it before the barrier."""
+
+    def __init__(self, slots: Slots) -> None:
+        self._pending_ms = slots.oldest_pending_ms()
+        self._margin_ms = OTHER_NODES_MARGIN_MS if slots.has_other_nodes else 0
+
+    def __call__(self, message_ms: int, changed_ms: int) -> int:
+        """The version in ms of a conversation, from the times of its newest message and of a later change, or 0."""
+        # Without a margin, because apps of WuKongIM know the version of a new message as its timestamp.
+        message_ms = message_ms if message_ms <= self._pending_ms else self._pending_ms - 1
+        return max(message_ms, min(changed_ms, self._pending_ms - 1 - self._margin_ms))
+
+
 class Conversations:
     """HTTP routes for conversations. user_max_count: conversations in a response without pages."""
 
@@ -251,7 +270,7 @@ class Conversations:
         require(body.uid, _UID_EMPTY)
         if body.msg_count < 1:
             return
-        uid, page, started_ms = check_id(body.uid), body.page, self._slots.now_ms
+        uid, page, limit_version = check_id(body.uid), body.page, _VersionLimit(self._slots)
         client_seqs = await parse_last_seqs(body.last_msg_seqs)
         seq_filter = _SyncFilter(body, client_seqs, None if lists_system_chat else self._slots.settings.system_uid)
         start, count = 0, self._user_max_count
@@ -284,9 +303,8 @@ class Conversations:
             if seq_filter.client_has(shape, conversation.messages[0]):
                 # Some apps would store the message a second time.
                 shape = replace(shape, recents=[])
-            if changed_ms := last_change_ms(state, part, head, row, after_ms=shape.version // NS_PER_MS):
-                # A conversation that was read earlier in this request may have changed since it began.
-                shape = replace(shape, version=max(shape.version, min(changed_ms, started_ms - 1) * NS_PER_MS))
+            changed_ms = last_change_ms(state, part, head, row, after_ms=shape.version // NS_PER_MS)
+            shape = replace(shape, version=limit_version(shape.version // NS_PER_MS, changed_ms) * NS_PER_MS)
             if body.begun_since > 0:
                 shape = replace(shape, begin_msg_seq=_begin_seq(state, part, head, row, body.begun_since))
             if body.include_deleted == 1 and row.deleted_seq:
