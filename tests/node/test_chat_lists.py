@@ -43,6 +43,15 @@ async def test_a_list_is_the_same_with_and_without_the_index(
     assert listed(stack) == [(state.slot, part) for state in stack.node.states for part in state.parts_of("ann")]
 
 
+@pytest.mark.parametrize("indexed_count", [0, 256])
+async def test_batches_of_long_ids_are_short(indexed_count: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(chat_lists, "_INDEXED_CHATS", indexed_count)
+    stack = await Stack(slot_count=1).start()
+    for number in range(20):
+        await stack.execute(0, PutChannel(ChannelId(2, str(number).ljust(32_000, "x")), None, ["ann"]))
+    assert [len(batch) for batch in stack.node.chat_lists.batches("ann")] == [8, 8, 4]
+
+
 async def test_a_snapshot_replaces_the_indexed_rows() -> None:
     stack = await start_with_groups()
     chats = listed(stack)

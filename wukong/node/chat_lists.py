@@ -14,12 +14,15 @@ from wukong.channel.row_keys import CHANGES, HEAD, MEMBER, USER_CHANNEL, listed_
 from wukong.channel.rows import encode
 from wukong.channel.state import State
 from wukong.constants import AGENT, PERSON
+from wukong.limits import KIB
 from wukong.store.overlay import Overlay, View
 
 Chat = tuple[int, bytes]
 """The slot and the key part of a channel in which a user has a row."""
 
 BATCH_CHATS: Final = 64
+# Of the ids in a batch, because each is copied into several keys without a pause.
+_BATCH_BYTES: Final = 256 * KIB
 _WITHOUT_AUDIENCE: Final = (PERSON, AGENT)
 # The list of a user with more channels is read in pages, and is not indexed.
 _INDEXED_CHATS: Final = 256
@@ -47,8 +50,7 @@ class ChatLists:
                 if slot >= start[0]:
                     yield from self._pages(uid, slot, start[1] if slot == start[0] else b"", limit)
             return
-        for first in range(bisect_left(chats, start), len(chats), limit):
-            yield chats[first : first + limit]
+        yield from _split(chats[bisect_left(chats, start) :], uid, limit)
 
     def count(self, uid: str) -> int:
         """Number of the channels in which a user has a row."""
@@ -87,10 +89,18 @@ class ChatLists:
     def _pages(self, uid: str, slot: int, start: bytes, limit: int) -> Iterator[list[Chat]]:
         # Get the state again after each pause: a snapshot may have replaced it.
         while parts := self._states[slot].parts_of(uid, start=start, limit=limit):
-            yield [(slot, part) for part in parts]
+            yield from _split([(slot, part) for part in parts], uid, limit)
             if len(parts) < limit:
                 return
             start = parts[-1] + b"\x00"
+
+
+def _split(chats: list[Chat], uid: str, limit: int) -> Iterator[list[Chat]]:
+    """Yield batches of up to `limit` chats, and fewer if their ids are long."""
+    longest_bytes = len(uid.encode()) + max([len(part) for _, part in chats], default=1)
+    count = min(limit, max(1, _BATCH_BYTES // longest_bytes))
+    for first in range(0, len(chats), count):
+        yield chats[first : first + count]
 
 
 def with_audience(chats: list[Chat]) -> list[Chat]:
