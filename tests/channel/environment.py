@@ -57,7 +57,8 @@ from wukong.channel.queries import channels_with_rows
 from wukong.channel.replies import LIST_BUSY, Reply
 from wukong.channel.rows import Replacement
 from wukong.channel.state import KeyValue, State
-from wukong.channel.users.conversations import pending_commands, read_conversation
+from wukong.channel.users.command_messages import pending_commands
+from wukong.channel.users.conversation_reads import read_conversation
 from wukong.constants import CUSTOMER_SERVICE, PERSON
 from wukong.limits import CHAT_ROWS_BYTES
 from wukong.store.overlay import Overlay

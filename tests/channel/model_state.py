@@ -12,7 +12,7 @@ from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.webhooks import ChangeEvent
 from wukong.channel.replies import Reply
 from wukong.channel.rows import Replacement, Settings
-from wukong.channel.users.conversations import Conversation
+from wukong.channel.users.conversation_reads import Conversation
 
 PERSON, CUSTOMER_SERVICE, INFO, TEMP, LIVE, VISITORS, AGENT = 1, 3, 6, 8, 9, 10, 11
 ADD, REMOVE, SET, CLEAR = 0, 1, 2, 3

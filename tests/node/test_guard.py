@@ -12,7 +12,7 @@ from wukong.channel.formats import GUARDS_FORMAT
 from wukong.channel.ids import ChannelId
 from wukong.channel.row_keys import channel_part
 from wukong.channel.rows import Settings
-from wukong.channel.users.conversations import read_conversation
+from wukong.channel.users.conversation_reads import read_conversation
 from wukong.errors import Unavailable
 from wukong.node.guard import STALL_S
 

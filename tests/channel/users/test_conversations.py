@@ -23,7 +23,8 @@ from wukong.channel.commands import (
 )
 from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.rows import Settings, encode
-from wukong.channel.users.conversations import pending_commands, read_conversation
+from wukong.channel.users.command_messages import pending_commands
+from wukong.channel.users.conversation_reads import read_conversation
 from wukong.constants import CUSTOMER_SERVICE, LIVE, PERSON, TEMP
 
 GROUP = ChannelId(2, "g")

@@ -13,7 +13,7 @@ from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId, shown_id, stored_channel
 from wukong.channel.messages.changes import read_pins
 from wukong.channel.row_keys import channel_part
-from wukong.channel.users.conversations import read_conversation
+from wukong.channel.users.conversation_reads import read_conversation
 from wukong.channel.users.presence import is_online
 from wukong.constants import NO_PERSIST, PERSON, SYNC_ONCE
 from wukong.errors import Unavailable

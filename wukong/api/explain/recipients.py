@@ -11,7 +11,7 @@ from wukong.channel.messages.messages import stored_message
 from wukong.channel.row_keys import named_prefix, seq_part
 from wukong.channel.rows import Interval, UserRow
 from wukong.channel.state import State
-from wukong.channel.users.conversations import is_conversation_visible, visible_range
+from wukong.channel.users.conversation_reads import is_conversation_visible, visible_range
 from wukong.constants import AGENT, PERSON
 
 

@@ -23,7 +23,7 @@ from wukong.channel.ids import ChannelId
 from wukong.channel.messages.messages import message_size_bytes
 from wukong.channel.rows import decode_head, decode_user
 from wukong.channel.shapes import MessageShape, shape_message
-from wukong.channel.users.conversations import has_unacknowledged_sync, pending_commands
+from wukong.channel.users.command_messages import has_unacknowledged_sync, pending_commands
 from wukong.limits import MIB
 from wukong.util.clock import TimeSlice
 

@@ -20,7 +20,7 @@ from wukong.channel.messages.messages import stored_message
 from wukong.channel.row_keys import read_channel_part, text_part
 from wukong.channel.rows import Head, UserRow, decode_head, decode_user
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id, with_events
-from wukong.channel.users.conversations import shown_read_seq
+from wukong.channel.users.conversation_reads import shown_read_seq
 from wukong.node.chat_lists import Chat
 
 LAYOUT_VERSION: Final = 1

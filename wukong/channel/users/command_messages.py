@@ -1,0 +1,221 @@
+"""The command messages that a user has not acknowledged yet, and their acknowledgements."""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from wukong.channel import row_keys
+from wukong.channel.commands import (
+    AcknowledgeCommands,
+    AcknowledgeSync,
+    RememberSync,
+)
+from wukong.channel.effects import Message
+from wukong.channel.ids import ChannelId, implicit_members
+from wukong.channel.members.members import put_or_delete_user
+from wukong.channel.messages.messages import (
+    message_size_bytes,
+    messages_between,
+    messages_up_to_size,
+    stored_message,
+    update_first_named_command,
+)
+from wukong.channel.replies import Reply
+from wukong.channel.row_keys import (
+    channel_part,
+    named_prefix,
+    prefix_end,
+    read_channel_part,
+    seq_part,
+    text_part,
+    waiting_key,
+)
+from wukong.channel.rows import Head, UserRow, encode
+from wukong.channel.state import State
+from wukong.limits import MIB
+
+# A contiguous acknowledgement checks this many earlier command messages. With more of them it does nothing.
+MAX_LOOK_BACK = 64
+# Payload bytes read at once from a user's command messages. The message that exceeds the limit is included.
+READ_BYTES = 2 * MIB
+
+_decode_positions = msgspec.msgpack.Decoder(list[tuple[ChannelId, int]]).decode
+
+
+def acknowledge_commands(state: State, command: AcknowledgeCommands) -> Reply:
+    """Record that a user has received command messages up to a seq."""
+    channel, uid = command.channel, command.uid
+    part = channel_part(channel)
+    head = state.head(part)
+    if head is None:
+        return Reply()
+    row = state.user(part, uid)
+    seq = min(command.seq, head.cmd_seq)
+    waiting = _first_named_command(state, part, uid) if head.named_seq else 0
+    if command.contiguous and (
+        0 < waiting < seq or (row is not None and not _is_next(state, channel, part, head, uid, row, seq))
+    ):
+        return Reply()
+    if row is not None and seq > row.cmd_read:
+        row.cmd_read = seq
+        put_or_delete_user(state, channel, part, uid, row)
+    if 0 < waiting <= seq:
+        _acknowledge_named(state, part, uid, waiting, seq)
+    return Reply()
+
+
+def _is_next(state: State, channel: ChannelId, part: bytes, head: Head, uid: str, row: UserRow, seq: int) -> bool:
+    """Whether a RECVACK may advance the user's position: all earlier command messages to members are acknowledged."""
+    between = []
+    remaining = MAX_LOOK_BACK
+    for previous, last in _memberships(channel, uid, row, head.cmd_seq):
+        first, last = max(row.cmd_read, previous, head.first_cmd - 1) + 1, min(last, seq - 1)
+        if first <= last:
+            remaining -= last - first + 1
+            if last > head.named_seq or remaining < 0:
+                # After the last command message with explicit recipients, all are for all members.
+                return False
+            between.append((first, last))
+    return all(
+        message.recipients is not None
+        for first, last in between
+        for message in messages_between(state, part, is_cmd=True, first=first, last=last, limit=MAX_LOOK_BACK)
+    )
+
+
+def _memberships(channel: ChannelId, uid: str, row: UserRow, newest: int) -> list[tuple[int, int]]:
+    """(seq before, last seq) of the command messages in each period in which the user was a member."""
+    if uid in implicit_members(channel):
+        return [(0, newest)]
+    return [(interval.from_cmd, newest if interval.is_open else interval.until_cmd) for interval in row.intervals]
+
+
+def _first_named_command(state: State, part: bytes, uid: str) -> int:
+    """The lowest unacknowledged command message that was sent to this user explicitly, or 0."""
+    row = state.get(waiting_key(part, uid))
+    return 0 if row is None else int.from_bytes(row, "big")
+
+
+def _acknowledge_named(state: State, part: bytes, uid: str, waiting: int, seq: int) -> None:
+    """Acknowledge command messages up to seq that name the user as a recipient, by deleting their index rows."""
+    prefix = named_prefix(part, uid)
+    for key, _ in state.scan(prefix + seq_part(waiting), prefix + seq_part(seq + 1)):
+        state.delete(key)
+    update_first_named_command(state, part, uid, seq)
+
+
+def remember_sync(state: State, command: RememberSync) -> Reply:
+    """Store the positions that /message/sync returned to a user."""
+    key = row_keys.SYNC_POSITIONS + command.uid.encode()
+    if command.positions:
+        state.put(key, encode(command.positions))
+    else:
+        state.delete(key)
+    return Reply()
+
+
+def acknowledge_sync(state: State, command: AcknowledgeSync) -> Reply:
+    """Return and delete the positions that RememberSync stored."""
+    key = row_keys.SYNC_POSITIONS + command.uid.encode()
+    row = state.get(key)
+    if row is None:
+        return Reply(positions=[])
+    state.delete(key)
+    return Reply(positions=_decode_positions(row))
+
+
+# -- reading --
+
+
+def has_unacknowledged_sync(state: State, uid: str) -> bool:
+    """Whether /message/sync returned messages to the user that are not acknowledged yet."""
+    return state.get(row_keys.SYNC_POSITIONS + uid.encode()) is not None
+
+
+def pending_commands(
+    state: State, uid: str, *, limit: int, parts: list[bytes] | None = None
+) -> list[tuple[ChannelId, list[Message]]]:
+    """Command messages that the user has not acknowledged, by channel and in order.
+
+    At most `limit` messages and READ_BYTES of payload in total. Per channel the lowest seqs come first, so
+    acknowledging the last returned seq never skips a message. parts: the user's channels that may have such messages
+    to all members, in order, if the caller knows them."""
+    by_name = _named_commands(state, uid, limit) if state.has_named_commands else {}
+    channels = [read_channel_part(part, 0)[0] for part in (state.parts_of(uid) if parts is None else parts)]
+    if by_name:
+        channels = sorted({*channels, *by_name}, key=channel_part)
+    found: list[tuple[ChannelId, list[Message]]] = []
+    remaining, size = limit, 0
+    for channel in channels:
+        if remaining <= 0 or size >= READ_BYTES:
+            break
+        part = channel_part(channel)
+        messages = _commands_to_members(state, channel, part, uid, remaining)
+        if channel in by_name:
+            messages += _up_to_size(stored_message(state, part, True, seq) for seq in by_name[channel])
+            messages.sort(key=lambda message: message.message_seq)
+            messages = _up_to_size(messages[:remaining])
+        if messages:
+            found.append((channel, messages))
+            remaining -= len(messages)
+            size += sum(map(message_size_bytes, messages))
+    return found
+
+
+def _up_to_size(messages: Iterable[Message | None]) -> list[Message]:
+    """Take messages until their payloads reach READ_BYTES, skipping None."""
+    found, size = [], 0
+    for message in messages:
+        if message is not None:
+            found.append(message)
+            size += message_size_bytes(message)
+            if size >= READ_BYTES:
+                break
+    return found
+
+
+def _commands_to_members(state: State, channel: ChannelId, part: bytes, uid: str, limit: int) -> list[Message]:
+    """Unacknowledged command messages that went to all members while the user was one, lowest first."""
+    head = state.peek_head(part)
+    if head is None or head.cmd_seq == 0:
+        return []
+    row = state.user(part, uid)
+    if row is None or head.cmd_seq <= row.cmd_read:
+        return []
+    messages: list[Message] = []
+    size = 0
+    for previous, last in _memberships(channel, uid, row, head.cmd_seq):
+        first = max(row.cmd_read, previous, head.first_cmd - 1) + 1
+        while first <= last and len(messages) < limit and size < READ_BYTES:
+            page = messages_up_to_size(
+                state,
+                part,
+                is_cmd=True,
+                first=first,
+                last=last,
+                limit=limit - len(messages),
+                limit_bytes=READ_BYTES - size,
+            )
+            if not page:
+                break
+            messages += [message for message in page if message.recipients is None]
+            size += sum(map(message_size_bytes, page))
+            first = page[-1].message_seq + 1
+    return messages
+
+
+def _named_commands(state: State, uid: str, limit: int) -> dict[ChannelId, list[int]]:
+    """Seqs of unacknowledged command messages that were sent to the user explicitly, at most `limit`."""
+    prefix = row_keys.FIRST_NAMED_CMD + text_part(uid)
+    found: dict[ChannelId, list[int]] = {}
+    for key, waiting in state.scan(prefix, prefix_end(prefix), limit=limit):
+        prefix_of_channel = named_prefix(key[len(prefix) :], uid)
+        seqs = [
+            int.from_bytes(row[-8:], "big")
+            for row, _ in state.scan(prefix_of_channel + waiting, prefix_end(prefix_of_channel), limit=limit)
+        ]
+        found[read_channel_part(key, len(prefix))[0]] = seqs
+        limit -= len(seqs)
+        if limit <= 0:
+            break
+    return found
