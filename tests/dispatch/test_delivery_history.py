@@ -10,8 +10,8 @@ from wukong.dispatch.delivery_history import (
     PAGES,
     AckBuffer,
     DeliveryHistory,
+    DeliveryPage,
     Mark,
-    Page,
     Push,
     session_key,
 )
@@ -31,7 +31,7 @@ def kept(deliveries: DeliveryHistory) -> list[Push]:
     return [push for page in deliveries.pages() for push in pushes(page)]
 
 
-def pushes(page: Page) -> list[Push]:
+def pushes(page: DeliveryPage) -> list[Push]:
     ids = dict.fromkeys(page.pushes[::4])
     return [push for message_id in ids for push in page.pushes_of(message_id)]
 

@@ -7,7 +7,7 @@ from typing import Any
 from wukong.constants import RED_DOT
 from wukong.dispatch.gateway import Place
 from wukong.dispatch.login import Login
-from wukong.protocol.calls import Call
+from wukong.protocol.calls import ClientCall
 from wukong.protocol.packets import Recvack, Send, Sendack
 from wukong.protocol.recv_frame import RecvView, SharedRecv
 
@@ -36,7 +36,7 @@ class FakeSessions:
         self.is_unavailable = False
         self.answers_at_once = True
         self.congested = self.is_full = False
-        self.calls: list[Call] = []
+        self.calls: list[ClientCall] = []
         self.logins: dict[int, Login] = {}
         self.logged_in: list[int] = []
         self.logouts: list[tuple[int, str]] = []
@@ -90,7 +90,7 @@ class FakeSessions:
             ack = Sendack(packet.flags, 1000 + seq, packet.client_seq, seq, 1, packet.client_msg_no)
             self.gateway.sendack(number, ack)
 
-    def call(self, number: int, call: Call) -> None:
+    def call(self, number: int, call: ClientCall) -> None:
         self.calls.append(call)
 
     def recvack(self, number: int, packet: Recvack) -> None:

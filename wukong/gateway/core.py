@@ -8,7 +8,7 @@ from wukong.dispatch.login import Login
 from wukong.gateway import messages
 from wukong.gateway.messages import ToCore
 from wukong.gateway.retransmission import Retransmission
-from wukong.protocol.calls import Call
+from wukong.protocol.calls import ClientCall
 from wukong.protocol.edit_hints import HintsSwitch
 from wukong.protocol.packets import Recvack, Send
 
@@ -46,7 +46,7 @@ class CoreClient:
     def request_hints(self, number: int, request: HintsSwitch) -> None:
         self._transport.send(messages.HintsRequested(number, request.enabled, request.chats))
 
-    def call(self, number: int, call: Call) -> None:
+    def call(self, number: int, call: ClientCall) -> None:
         self._transport.send(messages.CallRequest(number, call.request_id, call.name, call.body))
 
     def recvack(self, number: int, packet: Recvack) -> None:

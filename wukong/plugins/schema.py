@@ -230,7 +230,7 @@ class Empty(ProtobufMessage):
     """Protobuf message without fields, for plugin calls that have no request or no answer data."""
 
 
-class Call(NamedTuple):
+class CallTypes(NamedTuple):
     """The protobuf types of the request and the answer of one call from a plugin to the node."""
 
     request: type[ProtobufMessage]
@@ -238,14 +238,14 @@ class Call(NamedTuple):
 
 
 FROM_PLUGIN: Final = {
-    START: Call(PluginInfo, Started),
-    "/message/send": Call(SendRequest, Sent),
-    "/channel/messages": Call(ChannelRanges, ChannelRanges),
-    "/conversation/channels": Call(User, Channels),
-    "/cluster/channels/belongNode": Call(Channels, ChannelsByNode),
-    "/cluster/config": Call(Empty, Cluster),
-    "/plugin/httpForward": Call(HttpForward, HttpResponse),
-    "/stream/open": Call(SendRequest, StreamNumber),
-    "/stream/write": Call(StreamChunk, Sent),
-    "/stream/close": Call(StreamNumber, Empty),
+    START: CallTypes(PluginInfo, Started),
+    "/message/send": CallTypes(SendRequest, Sent),
+    "/channel/messages": CallTypes(ChannelRanges, ChannelRanges),
+    "/conversation/channels": CallTypes(User, Channels),
+    "/cluster/channels/belongNode": CallTypes(Channels, ChannelsByNode),
+    "/cluster/config": CallTypes(Empty, Cluster),
+    "/plugin/httpForward": CallTypes(HttpForward, HttpResponse),
+    "/stream/open": CallTypes(SendRequest, StreamNumber),
+    "/stream/write": CallTypes(StreamChunk, Sent),
+    "/stream/close": CallTypes(StreamNumber, Empty),
 }

@@ -15,7 +15,7 @@ ID_LIMIT_BYTES: Final = 64
 NAME_LIMIT_CHARACTERS: Final = 64
 
 
-class Call(msgspec.Struct, frozen=True, gc=False):
+class ClientCall(msgspec.Struct, frozen=True, gc=False):
     """A client's call. body: JSON. problem: why the request is invalid, if it is."""
 
     request_id: str
@@ -34,18 +34,18 @@ class CallError(msgspec.Struct, frozen=True, gc=False):
     """Sent only with 429 and 503."""
 
 
-def read_call(request_id: str, params: Raw | None) -> Call:
+def read_call(request_id: str, params: Raw | None) -> ClientCall:
     """Decode a request with the method `call`. An invalid one has a `problem`, so that it is answered like a call."""
     if not 0 < len(request_id.encode()) <= ID_LIMIT_BYTES:
-        return Call(request_id, problem=f"id must have 1 to {ID_LIMIT_BYTES} bytes")
+        return ClientCall(request_id, problem=f"id must have 1 to {ID_LIMIT_BYTES} bytes")
     try:
         fields = Fields(params or b"{}", "params")
         name = fields.text("name")
     except JsonRpcError as error:
-        return Call(request_id, problem=error.text)
+        return ClientCall(request_id, problem=error.text)
     if not 0 < len(name) <= NAME_LIMIT_CHARACTERS:
-        return Call(request_id, problem="params: name must be the name of a call, such as sync")
-    return Call(request_id, name, bytes(fields.raw("body") or b"{}"))
+        return ClientCall(request_id, problem="params: name must be the name of a call, such as sync")
+    return ClientCall(request_id, name, bytes(fields.raw("body") or b"{}"))
 
 
 def encode_call_result(request_id: str, result: bytes) -> bytes:

@@ -1,13 +1,21 @@
 """The call `changes`: the edits, recalls, pins and reactions in a chat since a cursor."""
 
 from contextlib import aclosing
-from typing import Any, Final
+from typing import Annotated, Final
 
+import msgspec
 from msgspec.structs import replace
 
 from wukong.api.messages.change_feed import changed_messages
 from wukong.api.messages.extras import MessageExtras
-from wukong.api.user_calls.answers import MESSAGES_LIMIT_COUNT, Page, shape_for_user, with_text_ids
+from wukong.api.user_calls.answers import (
+    FIRST_SEQ,
+    LAST_SEQ,
+    MESSAGES_LIMIT_COUNT,
+    AnswerList,
+    shape_for_user,
+    with_text_ids,
+)
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.cursors import Cursor, end_cursor, parse_cursor
 from wukong.api.user_calls.fields import ReadFields, Switch
@@ -17,7 +25,7 @@ from wukong.channel.messages.changes import NUMBERS_PER_SCAN
 from wukong.channel.messages.messages import undeleted_message
 from wukong.channel.messages.reactions import changed_reactions
 from wukong.channel.row_keys import channel_part
-from wukong.channel.shapes import shape_message, with_channel_id
+from wukong.channel.shapes import MessageShape, shape_message, with_channel_id
 
 REACTIONS_LIMIT_COUNT: Final = 500
 BACKLOG_LIMIT_COUNT: Final = 10_000
@@ -30,7 +38,29 @@ class ChangesFields(ReadFields, kw_only=True):
     counts: Switch = None
 
 
-async def changes(call: Call, fields: ChangesFields) -> dict[str, Any]:
+class ChangedReaction(msgspec.Struct, gc=False):
+    message_seq: Annotated[int, "Seq of the message"]
+    uid: Annotated[str, "The user whose reaction this replaces"]
+    emoji: Annotated[str, "The reaction; empty if it was taken back"]
+
+
+class ChangesAnswer(msgspec.Struct, kw_only=True):
+    first_seq: Annotated[int, FIRST_SEQ]
+    last_seq: Annotated[int, LAST_SEQ]
+    read_counts: Annotated[
+        list[tuple[int, int, int]] | msgspec.UnsetType | None,
+        "Only with `counts`: steps [seq, read, unread] for the caller's messages from that seq on; null in large chats",
+    ] = msgspec.UNSET
+    reactions: Annotated[list[ChangedReaction] | msgspec.UnsetType, "Only with `extras`: the changed reactions"] = (
+        msgspec.UNSET
+    )
+    updates: Annotated[list[MessageShape], "The changed messages. Without `extras`, their message_seq is text"]
+    next_update_cursor: Annotated[str, "The cursor for the next call"]
+    more: Annotated[bool, "Whether further changes follow"]
+    reset_required: Annotated[bool, "The cursor cannot be continued: drop the messages and read the history again"]
+
+
+async def changes(call: Call, fields: ChangesFields) -> ChangesAnswer:
     """A page of a chat's changes after a cursor."""
     access = await call.open_chat(call.channel_of(fields))
     first, last = call.seq_range(access, fields)
@@ -38,25 +68,27 @@ async def changes(call: Call, fields: ChangesFields) -> dict[str, Any]:
     if not fields.extras:
         end = Cursor(end.changes)
     start = parse_cursor(fields.cursor, end) if fields.cursor else None
-    answer: dict[str, Any] = {"first_seq": first, "last_seq": last}
-    if fields.counts:
-        answer["read_counts"] = read_count_steps(call, access)
+    read_counts = read_count_steps(call, access) if fields.counts else msgspec.UNSET
     is_reset = start is None or not _can_continue(start, end)
     if start is None or is_reset:
         start = end
-    updates = Page(MESSAGES_LIMIT_COUNT)
+    updates = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT)
     after = await _add_updates(call, access.channel, fields, updates, first, start.changes.after, end.changes.after)
     reached = end._replace(changes=end.changes._replace(after=after))
+    reactions = AnswerList[ChangedReaction](REACTIONS_LIMIT_COUNT, updates.room_bytes)
     if start.reaction is not None and end.reaction is not None:
-        reactions = Page(REACTIONS_LIMIT_COUNT, updates.room_bytes)
         after = await _add_reactions(call, access.channel, reactions, first, start.reaction, end.reaction)
-        reached, answer["reactions"] = reached._replace(reaction=after), reactions.items
-    return answer | {
-        "updates": updates.items,
-        "next_update_cursor": reached.text,
-        "more": reached != end,
-        "reset_required": is_reset,
-    }
+        reached = reached._replace(reaction=after)
+    return ChangesAnswer(
+        first_seq=first,
+        last_seq=last,
+        read_counts=read_counts,
+        reactions=reactions.items if fields.extras else msgspec.UNSET,
+        updates=updates.items,
+        next_update_cursor=reached.text,
+        more=reached != end,
+        reset_required=is_reset,
+    )
 
 
 def _can_continue(start: Cursor, end: Cursor) -> bool:
@@ -71,7 +103,13 @@ def _can_continue(start: Cursor, end: Cursor) -> bool:
 
 
 async def _add_updates(
-    call: Call, channel: ChannelId, fields: ChangesFields, page: Page, first_seq: int, after: int, last: int
+    call: Call,
+    channel: ChannelId,
+    fields: ChangesFields,
+    page: AnswerList[MessageShape],
+    first_seq: int,
+    after: int,
+    last: int,
 ) -> int:
     """Fill a page with the messages whose last change is after a number. Returns the number that it has reached."""
     if after == last:
@@ -98,7 +136,9 @@ async def _add_updates(
     return upto
 
 
-async def _add_reactions(call: Call, channel: ChannelId, page: Page, first_seq: int, after: int, last: int) -> int:
+async def _add_reactions(
+    call: Call, channel: ChannelId, page: AnswerList[ChangedReaction], first_seq: int, after: int, last: int
+) -> int:
     """Fill a page with the reactions that changed after a number. Returns the number that it has reached."""
     if after == last or page.is_full:
         return after
@@ -113,5 +153,5 @@ async def _add_reactions(call: Call, channel: ChannelId, page: Page, first_seq: 
             is_shown[seq] = seq >= first_seq and undeleted_message(state, part, seq) is not None
             await page.pause()
         if is_shown[seq]:
-            await page.add({"message_seq": seq, "uid": reaction.uid, "emoji": reaction.emoji})
+            await page.add(ChangedReaction(seq, reaction.uid, reaction.emoji))
     return upto

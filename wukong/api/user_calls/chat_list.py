@@ -1,12 +1,14 @@
 """The call `sync`: the entries of a user's list of chats that differ from the client's (docs/design/calls.md)."""
 
-from typing import Any, Final, NamedTuple
+from typing import Annotated, Final, NamedTuple
+
+import msgspec
 
 from wukong.api.data.user_access import refuse_if_banned
 from wukong.api.http.request import refuse_if
-from wukong.api.user_calls.answers import Page
+from wukong.api.user_calls.answers import EPOCH, AnswerList
 from wukong.api.user_calls.context import Call
-from wukong.api.user_calls.entries import PREFIX_BYTES, TAG_BYTES, Entries, TaggedRows, activity_s
+from wukong.api.user_calls.entries import PREFIX_BYTES, TAG_BYTES, Entries, Entry, TaggedRows, activity_s
 from wukong.api.user_calls.fields import OptionalChatFields
 from wukong.channel.messages.access import Access, Action
 from wukong.channel.row_keys import read_channel_part
@@ -27,6 +29,13 @@ class SyncFields(OptionalChatFields, kw_only=True):
     have: bytes | None = None
 
 
+class SyncAnswer(msgspec.Struct):
+    chats: Annotated[list[Entry], "The chats whose tags the client lacks: pinned ones first, then the newest"]
+    gone: Annotated[list[bytes], "On the last page, the tags of `have` that describe no listed chat"]
+    more: Annotated[bool, "Whether the client lacks further chats"]
+    epoch: Annotated[str, EPOCH]
+
+
 class _Listed(NamedTuple):
     """A listed chat. The first three fields sort the list."""
 
@@ -41,7 +50,7 @@ def _listed(part: bytes, head: Head, row: UserRow, known_tag: bytes = b"") -> _L
     return _Listed(not row.is_pinned, -activity_s(head, row), part, known_tag)
 
 
-async def sync(call: Call, fields: SyncFields) -> dict[str, Any]:
+async def sync(call: Call, fields: SyncFields) -> SyncAnswer:
     """A page of the listed chats whose tags the client lacks, and on the last page the tags that are gone."""
     joined, slots = fields.have or b"", call.slots
     refuse_if(len(joined) % TAG_BYTES != 0, "have must consist of whole tags, joined without a separator")
@@ -62,7 +71,7 @@ async def sync(call: Call, fields: SyncFields) -> dict[str, Any]:
     changed, kept = await comparison.finish()
     channels = (read_channel_part(part, 0)[0] for part in changed[:CHATS_LIMIT_COUNT])
     await slots.prefetch.newest_messages(call.uid, map(slots.chat_of, channels))
-    page, has_more = Page(CHATS_LIMIT_COUNT), False
+    page, has_more = AnswerList[Entry](CHATS_LIMIT_COUNT), False
     for part in changed:
         if has_more := page.is_full:
             break
@@ -72,7 +81,7 @@ async def sync(call: Call, fields: SyncFields) -> dict[str, Any]:
             kept.add(entry.tag)
             await page.add(entry)
     gone = [] if has_more else [tag for tag in have if tag not in kept]
-    return {"chats": page.items, "gone": gone, "more": has_more, "epoch": str(entries.epoch)}
+    return SyncAnswer(chats=page.items, gone=gone, more=has_more, epoch=str(entries.epoch))
 
 
 class _Comparison:

@@ -4,11 +4,11 @@ import math
 
 import msgspec
 
-from wukong.api.user_calls.answers import ANSWER_LIMIT_BYTES, MESSAGES_LIMIT_COUNT, Page, with_text_ids
+from wukong.api.user_calls.answers import ANSWER_LIMIT_BYTES, MESSAGES_LIMIT_COUNT, AnswerList, with_text_ids
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import Fields, Switch
 from wukong.channel.ids import shown_id
-from wukong.channel.shapes import shape_message
+from wukong.channel.shapes import MessageShape, shape_message
 from wukong.constants import PERSON
 
 
@@ -16,7 +16,7 @@ class CommandsFields(Fields, kw_only=True):
     acknowledge: Switch = None
 
 
-async def commands(call: Call, fields: CommandsFields) -> list[msgspec.Raw]:
+async def commands(call: Call, fields: CommandsFields) -> list[MessageShape]:
     """A page of command messages, after acknowledging the previous page on request."""
     await call.check_user()
     command_sync, slots = call.components.command_sync, call.slots
@@ -25,7 +25,7 @@ async def commands(call: Call, fields: CommandsFields) -> list[msgspec.Raw]:
     if fields.acknowledge:
         await command_sync.acknowledge_last_page(call.uid)
     # The page is cut while it is read, because the next acknowledgement covers all that was read.
-    page = Page(MESSAGES_LIMIT_COUNT, math.inf)
+    page = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT, math.inf)
     for message, channel in await command_sync.read_page(call.uid, MESSAGES_LIMIT_COUNT, ANSWER_LIMIT_BYTES):
         name = shown_id(channel, call.uid)
         is_system_chat = channel.type == PERSON and name == slots.settings.system_uid

@@ -3,10 +3,9 @@
 import math
 from collections.abc import AsyncIterator
 
-import msgspec
 from msgspec.structs import replace
 
-from wukong.api.user_calls.answers import Page, shape_for_user
+from wukong.api.user_calls.answers import AnswerList, shape_for_user
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import Fields, Number
 from wukong.api.users.conversations import NS_PER_S, ByChannelsBody, ChannelKey, ConversationSyncBody
@@ -20,10 +19,10 @@ class ConversationsFields(Fields, kw_only=True):
     since: Number | None = None
 
 
-async def conversations(call: Call, fields: ConversationsFields) -> list[msgspec.Raw]:
+async def conversations(call: Call, fields: ConversationsFields) -> list[ConversationShape]:
     """The listed chats that have a message."""
     await call.check_user()
-    page = Page(call.components.list_limit_count, math.inf)
+    page = AnswerList[ConversationShape](call.components.list_limit_count, math.inf)
     async for shape in _read_conversations(call, fields.since or 0):
         channel = stored_channel(shape.channel_id, shape.channel_type, call.uid)
         message = call.slots.local_message(channel, shape.last_msg_seq) if shape.recents else None

@@ -1,15 +1,23 @@
 """An entry of a user's list of chats, and its tag (docs/design/calls.md).
 
-Every field of an entry must follow from what its tag covers. After a change of the fields, raise LAYOUT_VERSION.
+Every field of an entry must follow from what its tag covers.
 """
 
 from hashlib import blake2b
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
 from wukong.api.messages.change_feed import feed_end
-from wukong.api.user_calls.answers import encode, is_streamed, read_stream, shape_for_user, with_text_ids
+from wukong.api.user_calls.answers import (
+    FIRST_SEQ,
+    LAST_SEQ,
+    encode,
+    is_streamed,
+    read_stream,
+    shape_for_user,
+    with_text_ids,
+)
 from wukong.api.user_calls.context import Call
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId, implicit_members, shown_id
@@ -23,7 +31,6 @@ from wukong.channel.shapes import MessageShape, shape_message, with_channel_id, 
 from wukong.channel.users.conversation_reads import shown_read_seq
 from wukong.node.chat_lists import Chat
 
-LAYOUT_VERSION: Final = 1
 TAG_BYTES: Final = 9
 """12 characters in base64 without padding, so that clients can join tags as text."""
 PREFIX_BYTES: Final = 6
@@ -31,24 +38,29 @@ PREFIX_BYTES: Final = 6
 
 
 class Entry(msgspec.Struct, gc=False):
-    tag: bytes
-    channel_id: str
-    channel_type: int
-    message: MessageShape | None
-    timestamp: int
-    first_seq: int
-    last_seq: int
-    begin_seq: int
-    read_seq: int
-    unread: int
-    mention_seq: int
-    marked_unread: bool
-    muted: bool
-    pinned: bool
-    members: int
-    disbanded: bool
-    cursor: str
+    """A chat in a user's list."""
 
+    tag: Annotated[bytes, "Describes this state of the entry, for `have`"]
+    channel_id: Annotated[str, "Id of the group, or the other user's uid"]
+    channel_type: Annotated[int, "1 person, 2 group; the others are listed in docs/concepts.md"]
+    message: Annotated[MessageShape | None, "The last message, without reactions and read counts"]
+    timestamp: Annotated[int, "Time of the last message, or in an empty chat of joining, in unix seconds"]
+    first_seq: Annotated[int, FIRST_SEQ]
+    last_seq: Annotated[int, LAST_SEQ]
+    begin_seq: Annotated[int, "The messages that were sent to this user begin after this seq"]
+    read_seq: Annotated[int, "Seq up to which the user has read"]
+    unread: Annotated[int, "Number of unread messages"]
+    mention_seq: Annotated[int, "The newest message that mentions the user, or 0; unread if above read_seq"]
+    marked_unread: Annotated[bool, "The user has marked the chat as unread"]
+    muted: Annotated[bool, "The user has muted the chat"]
+    pinned: Annotated[bool, "The user has pinned the chat to the top of their list"]
+    members: Annotated[int, "Number of subscribers; 0 in a chat of two"]
+    disbanded: Annotated[bool, "The channel is disbanded"]
+    cursor: Annotated[str, "The cursor of `changes` without `extras` at the time of this entry"]
+
+
+_LAYOUT: Final = blake2b(encode((Entry.__struct_fields__, MessageShape.__struct_fields__)), digest_size=4).digest()
+"""Part of every tag, so that clients replace the entries that lack a new field."""
 
 TaggedRows = tuple[bytes, bytes, bytes, bytes]
 """A chat's key part, the tag of its rows, and its undecoded head and user row."""
@@ -60,7 +72,7 @@ class Entries:
     def __init__(self, call: Call) -> None:
         self._call = call
         self.epoch = call.epoch
-        self._seed = b"%d %d %b" % (LAYOUT_VERSION, self.epoch, text_part(call.uid))
+        self._seed = b"%b %d %b" % (_LAYOUT, self.epoch, text_part(call.uid))
 
     def tag_rows(self, chats: list[Chat]) -> list[TaggedRows]:
         """Read the three rows of each of these chats, and hash them. Skips chats that the user lacks."""

@@ -3,11 +3,21 @@
 import math
 from collections.abc import Iterable
 from itertools import chain, zip_longest
-from typing import Any, Final
+from typing import Annotated, Final
+
+import msgspec
 
 from wukong.api.http.request import refuse_if
 from wukong.api.messages.extras import MessageExtras
-from wukong.api.user_calls.answers import ANSWER_LIMIT_BYTES, MESSAGES_LIMIT_COUNT, Page, shape_for_user
+from wukong.api.user_calls.answers import (
+    ANSWER_LIMIT_BYTES,
+    EPOCH,
+    FIRST_SEQ,
+    LAST_SEQ,
+    MESSAGES_LIMIT_COUNT,
+    AnswerList,
+    shape_for_user,
+)
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.cursors import end_cursor
 from wukong.api.user_calls.fields import Number, ReadFields, Switch
@@ -15,7 +25,7 @@ from wukong.channel.effects import Message
 from wukong.channel.messages.access import Access
 from wukong.channel.messages.changes import read_pins
 from wukong.channel.messages.messages import messages_up_to_size
-from wukong.channel.shapes import with_channel_id
+from wukong.channel.shapes import MessageShape, with_channel_id
 from wukong.limits import MAX_PINS_PER_CHANNEL
 
 DEFAULT_LIMIT_COUNT: Final = 50
@@ -29,11 +39,28 @@ class HistoryFields(ReadFields, kw_only=True):
     counts: Switch = None
 
 
+class HistoryAnswer(msgspec.Struct, kw_only=True):
+    messages: Annotated[list[MessageShape], "By ascending seq"]
+    more: Annotated[bool, "Whether there are older messages, or with `above` newer ones"]
+    more_above: Annotated[bool | msgspec.UnsetType, "Only with `around`: whether there are newer messages"] = (
+        msgspec.UNSET
+    )
+    first_seq: Annotated[int, FIRST_SEQ]
+    last_seq: Annotated[int, LAST_SEQ]
+    cursor: Annotated[str, "The cursor from which `changes` keeps these messages up to date"]
+    epoch: Annotated[str, EPOCH]
+
+
 class PinsFields(ReadFields, kw_only=True):
     above: Number | None = None
 
 
-async def history(call: Call, fields: HistoryFields) -> dict[str, Any]:
+class PinsAnswer(msgspec.Struct):
+    messages: Annotated[list[MessageShape], "By ascending seq; forwarded without `above`, in the order of pinning"]
+    more: Annotated[bool, "Whether further pinned messages follow"]
+
+
+async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     """A page of a chat's messages, with the cursor from which `changes` keeps it up to date."""
     is_around = fields.around is not None
     refuse_if(is_around and (fields.above is not None or bool(fields.below)), "around excludes above and below")
@@ -46,7 +73,7 @@ async def history(call: Call, fields: HistoryFields) -> dict[str, Any]:
     extras = MessageExtras(call.slots, access.channel, fields.channel_id)
     if messages and (fields.counts is None or fields.counts):
         await extras.count_readers(call.uid)
-    page = Page(limit)
+    page = AnswerList[MessageShape](limit)
     for message in messages:
         await page.add(shape_for_user(call.slots, access.channel, message, call.uid, extras))
         if page.is_full:
@@ -54,15 +81,15 @@ async def history(call: Call, fields: HistoryFields) -> dict[str, Any]:
     call.row_count += len(messages) + extras.row_count
     by_seq = dict(zip((message.message_seq for message in messages), page.items, strict=False))
     has_older, has_newer = min(by_seq, default=first) > first, max(by_seq, default=last) < last
-    return {
-        "messages": [by_seq[seq] for seq in sorted(by_seq)],
-        "more": has_older if fields.above is None else has_newer,
-        **({"more_above": has_newer} if is_around else {}),
-        "first_seq": first,
-        "last_seq": last,
-        "cursor": cursor.text,
-        "epoch": str(cursor.changes.epoch),
-    }
+    return HistoryAnswer(
+        messages=[by_seq[seq] for seq in sorted(by_seq)],
+        more=has_older if fields.above is None else has_newer,
+        more_above=has_newer if is_around else msgspec.UNSET,
+        first_seq=first,
+        last_seq=last,
+        cursor=cursor.text,
+        epoch=str(cursor.changes.epoch),
+    )
 
 
 def _read_nearest(access: Access, fields: HistoryFields, first: int, last: int, limit: int) -> list[Message]:
@@ -90,16 +117,16 @@ def _read_nearest(access: Access, fields: HistoryFields, first: int, last: int, 
     return read(first, fields.below - 1 if fields.below else last, newest=True)
 
 
-async def pins(call: Call, fields: PinsFields) -> dict[str, Any]:
+async def pins(call: Call, fields: PinsFields) -> PinsAnswer:
     """A chat's pinned messages."""
     access = await call.open_chat(call.channel_of(fields))
     channel, above = access.channel, max(fields.above or 0, call.seq_range(access, fields)[0] - 1)
     seqs: Iterable[int] = [pin.seq for pin in read_pins(access.state, access.part) if pin.seq > above]
     if fields.above is None and not call.check.is_over_connection:
         # Released clients read only one page.
-        page = Page(MAX_PINS_PER_CHANNEL, math.inf)
+        page = AnswerList[MessageShape](MAX_PINS_PER_CHANNEL, math.inf)
     else:
-        page, seqs = Page(MESSAGES_LIMIT_COUNT), sorted(seqs)
+        page, seqs = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT), sorted(seqs)
     extras, has_more = MessageExtras(call.slots, channel, fields.channel_id), False
     for seq in seqs:
         if has_more := page.is_full:
@@ -110,4 +137,4 @@ async def pins(call: Call, fields: PinsFields) -> dict[str, Any]:
             shape = shape_for_user(call.slots, channel, message, call.uid, extras)
             await page.add(with_channel_id(shape, fields.channel_id))
     call.row_count += len(page.items) + extras.row_count
-    return {"messages": page.items, "more": has_more}
+    return PinsAnswer(messages=page.items, more=has_more)

@@ -1,15 +1,16 @@
 """The call `search`: finds messages by their words, in one chat or in all chats of the user."""
 
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 import msgspec
 
 from wukong.api.data.text_search import TextQuery
-from wukong.api.user_calls.answers import Page, shape_for_user
+from wukong.api.user_calls.answers import NEXT_CURSOR, AnswerList, shape_for_user
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import OptionalChatFields
 from wukong.channel.ids import ChannelId, shown_id
 from wukong.channel.messages.access import Action
+from wukong.channel.shapes import MessageShape
 from wukong.errors import RequestRefused
 
 HITS_LIMIT_COUNT: Final = 20
@@ -22,7 +23,13 @@ class SearchFields(OptionalChatFields, kw_only=True):
     cursor: Annotated[str, msgspec.Meta(pattern=r"^[0-9]{0,19}\Z")] | None = None
 
 
-async def search(call: Call, fields: SearchFields) -> dict[str, Any]:
+class SearchAnswer(msgspec.Struct):
+    messages: Annotated[list[MessageShape], "Newest first, with the channel_id by which the user names their chat"]
+    cursors: Annotated[list[str], "The cursor after each of the messages"]
+    next: Annotated[str, NEXT_CURSOR]
+
+
+async def search(call: Call, fields: SearchFields) -> SearchAnswer:
     """A page of matching messages, newest first."""
     channel = fields.channel(call.uid, call.slots.settings)
     await (call.check_user() if channel is None else call.open_chat(channel))
@@ -39,7 +46,7 @@ async def search(call: Call, fields: SearchFields) -> dict[str, Any]:
     query = TextQuery(fields.text, call.uid, channel, before_order=before, limit=HITS_LIMIT_COUNT, may_read=may_read)
     found = await call.components.text_search.find_page(query)
     call.row_count += found.checked_count
-    page, next_order = Page(HITS_LIMIT_COUNT), found.next_order
+    page, next_order = AnswerList[MessageShape](HITS_LIMIT_COUNT), found.next_order
     for hit in found.hits:
         shape = shape_for_user(call.slots, hit.channel, hit.message, call.uid)
         await page.add(msgspec.structs.replace(shape, channel_id=shown_id(hit.channel, call.uid)))
@@ -47,4 +54,4 @@ async def search(call: Call, fields: SearchFields) -> dict[str, Any]:
             next_order = hit.order
             break
     cursors = [str(hit.order) for hit in found.hits[: len(page.items)]]
-    return {"messages": page.items, "cursors": cursors, "next": str(next_order or "")}
+    return SearchAnswer(messages=page.items, cursors=cursors, next=str(next_order or ""))
