@@ -238,9 +238,11 @@ def generate() -> dict[Path, str]:
         *(generator.interface(*each) for each in sorted(document["components"]["schemas"].items())),
     ]
     manifest = (PACKAGE / "package.json").read_text()
+    # npm does not accept Python's form of a development version.
+    version = document["info"]["version"].replace(".dev", "-dev.")
     return {
         PACKAGE / "src/routes.ts": HEADER + "\n".join(parts),
-        PACKAGE / "package.json": re.sub(r'"version": ".*"', f'"version": "{document["info"]["version"]}"', manifest),
+        PACKAGE / "package.json": re.sub(r'"version": ".*"', f'"version": "{version}"', manifest),
     }
 
 

@@ -153,4 +153,4 @@ def test_a_restored_node_json_has_the_same_fields_as_one_of_a_node(tmp_path: Pat
         other.require_log()
         other.set_formation(FORMATION)
     # Its first start records which programs have used the data.
-    assert facts.keys() | {"known"} == json.loads((tmp_path / "other" / "node.json").read_text()).keys()
+    assert facts.keys() | {"known", "final"} == json.loads((tmp_path / "other" / "node.json").read_text()).keys()

@@ -9,6 +9,7 @@ from tests.channel.slot import Slot
 from tests.support.clock import FakeClock
 from wukong.channel import nodes
 from wukong.channel.commands import Command, NodeRow, PutNode, StartIncarnation
+from wukong.channel.formats import FINAL_FORMAT
 from wukong.channel.replies import Reply
 from wukong.channel.state import State
 from wukong.cluster.controller import Controller
@@ -31,6 +32,7 @@ class FakeNodeInfo(NamedTuple):
     join: bool = False
     format: int = 2
     format_since_ms: int = 0
+    final_format: int = FINAL_FORMAT
 
 
 class Group:

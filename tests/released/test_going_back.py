@@ -6,13 +6,17 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from tempfile import mkdtemp
 
 import pytest
 
-from tests.released.write import DATA, SETTINGS
+from tests.released.write import BACKUPS, DATA, SETTINGS
+from tests.scenarios.backups import started
+from tests.support.forkserver import run_wukong
 from tests.support.http import open_api
 from tests.support.released import FORMATS, released_program
 from tests.support.server import ServerProcess
+from wukong.channel.formats import FINAL_FORMAT
 from wukong.limits import DAY_MS
 from wukong.raft.wal import Wal
 from wukong.store.datadir import FORMAT
@@ -69,6 +73,33 @@ async def test_a_downgrade_keeps_all_data_until_the_format_is_raised(tmp_path: P
     assert f"has format {FORMAT}; this program knows format" in released.log_path.read_text().splitlines()[-1]
 
 
+@pytest.mark.parametrize("version", BACKUPS)
+def test_a_released_version_restores_backups_from_before_the_format_is_raised(tmp_path: Path, version: str) -> None:
+    shutil.copytree(DATA[version], tmp_path / "data")
+    today, released = ServerProcess(tmp_path, SETTINGS), ServerProcess(tmp_path, SETTINGS)
+    released.program = released_program(version)
+
+    def back_up(name: str, *options: str | Path) -> Path:
+        code, _, errors = run_wukong("backup", tmp_path / name, *options)
+        assert code == 0, errors
+        return tmp_path / name
+
+    def restore(backups: Path) -> str:
+        """Return the error, if any."""
+        command = [sys.executable, "-m", "wukong", "restore", str(backups), "--data-dir", mkdtemp(dir=tmp_path)]
+        done = subprocess.run(command, cwd=released.program, capture_output=True, text=True, check=False)
+        return done.stderr if done.returncode else ""
+
+    with started(released):
+        assert restore(back_up("of-released", "--api", released.http_url)) == ""
+    assert restore(back_up("offline", "--data", today.data_dir)) == ""
+    with started(today):
+        assert restore(back_up("online", "--api", today.http_url)) == ""
+        assert run_wukong("cluster", "upgrade", "--yes", "--api", today.http_url)[0] == 0
+        assert "made by a newer program" in restore(back_up("online", "--api", today.http_url, "--incremental"))
+    assert "made by a newer program" in restore(back_up("offline", "--data", today.data_dir))
+
+
 def test_the_downgrade_window_survives_restarts_and_expires(tmp_path: Path) -> None:
     shutil.copytree(DATA["0.2"], tmp_path / "data")
     server = ServerProcess(tmp_path, SETTINGS)
@@ -90,7 +121,7 @@ def test_the_downgrade_window_survives_restarts_and_expires(tmp_path: Path) -> N
     name.write_text(json.dumps(node_info))
     server.start()
     deadline = time.monotonic() + 30
-    while status()["format"] != FORMAT:
+    while status()["format"] != FINAL_FORMAT:
         assert time.monotonic() < deadline
         time.sleep(0.05)
     assert server.stop() == 0

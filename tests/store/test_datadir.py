@@ -154,6 +154,14 @@ def test_a_directory_records_since_when_no_older_program_has_used_it(tmp_path: P
     assert opened(tmp_path, 5_000).format_since_ms == 500
 
 
+def test_the_time_to_go_back_begins_anew_when_a_format_becomes_final(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert opened(tmp_path, 1_000).format_since_ms == 0
+    monkeypatch.setattr("wukong.store.datadir.FINAL_FORMAT", FORMAT + 1)
+    assert [opened(tmp_path, now_ms).format_since_ms for now_ms in (2_000, 3_000)] == [2_000, 2_000]
+
+
 def test_a_directory_that_joins_a_cluster_may_replace_an_older_one(tmp_path: Path) -> None:
     directory = DataDir(tmp_path, node_id=1, slot_count=4, now_ms=1_000)
     directory.set_formation(Formation(7, ((1, directory.disk + 1), (2, 5))))

@@ -54,10 +54,11 @@ function askAdd() {
   });
 }
 
-function askUpgrade() {
+function askUpgrade(isDraft) {
+  const text = t("New features become active. No node can return to the previous version.");
   openDialog({
     title: t("Use the new version permanently?"),
-    text: t("New features become active. No node can return to the previous version."),
+    text: isDraft ? `${text} ${t("This is a development version. Later versions may be unable to read its data.")}` : text,
     confirm: t("Use it"),
     danger: true,
     action: () => post("/cluster/upgrade", {}),
@@ -76,7 +77,7 @@ export function Cluster({ isAdmin }) {
   const slots = canCollapse && !isExpanded ? unhealthy : status.slots;
   return html`
     ${status.job && html`<${Notice} tone="warn">${t("In progress: {text}", { text: status.job })}<//>`}
-    ${status.next_format > 0 && html`<${Notice}>${t("All nodes have the new version, and can go back until {time}.", { time: clock(status.next_format_at_ms) })} ${isAdmin && html`<button class="small" onClick=${askUpgrade}>${t("Use it permanently")}</button>`}<//>`}
+    ${status.next_format > 0 && html`<${Notice}>${t("All nodes have the new version, and can go back until {time}.", { time: clock(status.next_format_at_ms) })} ${isAdmin && html`<button class="small" onClick=${() => askUpgrade(status.draft_format > 0)}>${t("Use it permanently")}</button>`}<//>`}
     ${status.snapshots.map((line) => html`<${Notice}>${t("Sending a snapshot: {text}", { text: line })}<//>`)}
     <${Card} title=${t("Nodes")} flush extra=${isAdmin && html`<button onClick=${askAdd}>${t("Add a node")}</button>${candidates.length > 1 && html`<button onClick=${() => askTransfer(ALL_SLOTS, candidates)}>${t("Transfer all")}</button>`}`}>
       <${Table}
