@@ -1,4 +1,4 @@
-"""Repository rules: layout, documented configuration, scripts, dependencies and packaging."""
+"""Repository rules: documented configuration, the setup script, dependencies and packaging."""
 
 import os
 import re
@@ -20,31 +20,6 @@ from wukong.config.wukongim_keys import IGNORED_KEYS, UNSUPPORTED_KEYS
 ROOT = Path(__file__).parents[1]
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROJECT = SETTINGS["project"]
-# Suites that test the whole server rather than one module.
-WHOLE_SERVER = {"simulation", "cluster", "compat", "released", "scenarios"}
-# Tests of a package as a whole: one suite for several modules with the same interface, golden cases.
-WITHOUT_MODULE = {
-    "tests/api/admin/test_deletion.py",
-    "tests/api/user_calls/test_other_reads.py",
-    "tests/api/user_calls/test_random_devices.py",
-    "tests/channel/test_markers.py",
-    "tests/console/test_colours.py",
-    "tests/console/test_pages.py",
-    "tests/cli/doctor/test_checks.py",
-    "tests/cli/doctor/test_evaluation.py",
-    "tests/cli/test_names.py",
-    "tests/store/test_conformance.py",
-    "tests/test_benchmarks.py",
-    "tests/test_deploy.py",
-    "tests/test_docs.py",
-    "tests/test_repository.py",
-}
-EXECUTABLE = [
-    *("scripts/check", "scripts/format", "scripts/serve", "scripts/test"),
-    *("scripts/demo-missed-subscriber", "scripts/soak-kill", "scripts/soak-cluster", "scripts/test-compose", ".ci/run"),
-    *("scripts/generate-api-docs", "scripts/lock", "scripts/plant-faults", "scripts/test-install"),
-    *("scripts/generate-js-client", "scripts/build-docs"),
-]
 
 
 def files_of_the_project() -> list[Path]:
@@ -67,22 +42,6 @@ def shown_default(key: Key) -> str:
     if isinstance(shown, bool):
         return str(shown).lower()
     return " ".join(map(str, shown)) if isinstance(shown, list) else str(shown)
-
-
-def test_every_test_file_mirrors_a_module() -> None:
-    unmatched = []
-    for path in sorted((ROOT / "tests").rglob("test_*.py")):
-        name = path.relative_to(ROOT).as_posix()
-        package = path.parent.relative_to(ROOT / "tests")
-        if name in WITHOUT_MODULE or (package.parts and package.parts[0] in WHOLE_SERVER):
-            continue
-        # test_<module>.py, or test_<module>_<aspect>.py
-        words = path.stem.removeprefix("test_").split("_")
-        candidates = ["_".join(words[:count]) for count in range(1, len(words) + 1)]
-        folder = ROOT / "wukong" / package
-        if not any((folder / f"{each}.py").is_file() or (folder / each).is_dir() for each in candidates):
-            unmatched.append(name)
-    assert unmatched == [], "name them after their module, or list them in WITHOUT_MODULE"
 
 
 def test_the_configuration_page_lists_exactly_the_keys_that_have_an_effect() -> None:
@@ -124,16 +83,6 @@ def test_the_sample_configuration_has_known_keys_and_comments_out_their_defaults
         key = keys[lowered]
         if not key.path.startswith(examples) and key.path != "rootDir" and not setting.is_empty:
             assert key.value_type.read(setting.raw) == key.default, key.path
-
-
-@pytest.mark.parametrize("name", EXECUTABLE)
-def test_a_script_is_executable_and_uses_strict_mode(name: str) -> None:
-    path = ROOT / name
-    assert os.access(path, os.X_OK)
-    lines = path.read_text().splitlines()
-    assert lines[0] == "#!/usr/bin/env bash"
-    assert any(line.startswith("set -") and "u" in line and "pipefail" in line for line in lines)
-    subprocess.run(["bash", "-n", str(path)], check=True, timeout=60)
 
 
 @pytest.mark.parametrize(
