@@ -1,6 +1,6 @@
 """Runs the programs in examples/ against a real server, with only the client package installed (sdk/).
 
-The tests of docs/ and of the web chat run some of them with the server's package.
+The tests of docs/ run some of them with the server's package.
 """
 
 import asyncio
