@@ -99,13 +99,13 @@ def test_kept_rows_need_no_store_and_the_oldest_make_room(overlay: Overlay) -> N
     view, keys = overlay.view(PREFIX, kept_limit_bytes=1_000_000), [b"%d" % number for number in range(2_000)]
     overlay.store.write({PREFIX + key: bytes(1_000) for key in keys})
     overlay.get_and_keep([(view, key) for key in [*keys, b"missing"]])
-    assert 750 < len(view.kept.rows) < 1_000
+    assert 750 < len(view.kept.entries) < 1_000
     overlay.store.close()
     assert overlay.get_and_keep([(view, keys[-1]), (view, b"missing")]) == [bytes(1_000), None]
     assert view.get(keys[-750]) == bytes(1_000)
-    for key in list(view.kept.rows):
+    for key in list(view.kept.entries):
         view.delete(key)
-    assert (view.kept.rows, view.kept.free_bytes) == ({}, 1_000_000)
+    assert (view.kept.entries, view.kept.size_bytes) == ({}, 0)
 
 
 def test_many_views_are_read_at_once_with_and_without_buffered_changes(overlay: Overlay) -> None:
@@ -152,7 +152,7 @@ async def test_a_prefetch_never_keeps_a_row_that_was_written_after_it_began(seed
         elif reads and not (read := reads.pop(chance.randrange(len(reads))))[0].cancelled():
             read[0].set_result(read[1])
         await asyncio.sleep(0)
-        kept_count += len(view.kept.rows)
+        kept_count += len(view.kept.entries)
         assert [view.get(key) for key in keys] == [model.get(key) for key in keys]
     await cancel_and_wait(prefetches)
     assert kept_count > 0

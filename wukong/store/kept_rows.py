@@ -3,45 +3,31 @@
 Each write through the slot's view drops the row, so a kept row is always what the store would return.
 """
 
-from itertools import islice
 from typing import Final
 
 from wukong.limits import MIB
+from wukong.util.sized_cache import SizedCache
 
 # Memory for the objects of a row, besides the bytes of its key and value.
 _OVERHEAD_BYTES: Final = 150
 # A larger dict would block the event loop for more than a few milliseconds when it grows.
 _LIMIT_BYTES: Final = 8 * MIB
-# Several at once, because finding the first row of a dict passes all rows that were deleted before it.
-_EVICTED_ROWS: Final = 64
 
 
-class KeptRows:
-    """The rows that were read last, up to limit_bytes."""
+class KeptRows(SizedCache[bytes | None]):
+    """The rows that were read last, up to limit_bytes. The value None means that the store has no such row."""
 
-    __slots__ = ("free_bytes", "loading", "rows")
+    __slots__ = ("loading",)
 
     def __init__(self, limit_bytes: int) -> None:
-        self.rows: dict[bytes, bytes | None] = {}
-        """The oldest first. None: the store has no such row."""
+        super().__init__(min(limit_bytes, _LIMIT_BYTES), _size_bytes)
         self.loading: dict[bytes, object] = {}
         """Key -> the last read in a thread that began after the row's last write. Only its result is up to date."""
-        self.free_bytes = min(limit_bytes, _LIMIT_BYTES)
 
-    def keep(self, key: bytes, value: bytes | None) -> None:
-        """Keep a row that was just read from the store. The oldest rows make room for it."""
-        if key not in self.rows:
-            self.rows[key] = value
-            self.free_bytes -= _size_bytes(key, value)
-        while self.free_bytes < 0:
-            for oldest in list(islice(self.rows, _EVICTED_ROWS)):
-                self.drop(oldest)
-
-    def drop(self, key: bytes) -> None:
-        """Forget a row, and the read of it that is in progress."""
+    def invalidate(self, key: bytes) -> None:
+        """Forget a row that is being written, and the read of it that is in progress."""
         self.loading.pop(key, None)
-        if key in self.rows:
-            self.free_bytes += _size_bytes(key, self.rows.pop(key))
+        self.drop(key)
 
     def end_loading(self, key: bytes, read: object) -> bool:
         """Record that a read in a thread has ended. Returns whether its result may be kept."""

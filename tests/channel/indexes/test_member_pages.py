@@ -67,5 +67,5 @@ def test_the_index_keeps_its_limit_and_the_channel_that_was_read_last() -> None:
         other = ChannelId(2, str(number))
         slot.do(PutChannel(other, None, UIDS[:size]))
         assert indexed_members(slot.state, channel_part(other), limit=10)[0] == UIDS[:size]
-        assert index.size_bytes <= 5_000
+        assert index._channels.size_bytes <= 5_000
         assert scanned_rows(slot) == 0

@@ -5,9 +5,8 @@ outdated when one of its users joins, leaves or mutes the chat. So a page always
 """
 
 from bisect import bisect_left
-from collections import OrderedDict
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 import msgspec
@@ -16,6 +15,7 @@ from wukong.channel import row_keys
 from wukong.channel.row_keys import prefix_end
 from wukong.channel.rows import decode_user, encode
 from wukong.limits import MEMBER_INDEX_BYTES
+from wukong.util.sized_cache import SizedCache
 
 PAGE_UIDS = 200
 """Rows of a page, which is read in one step of the event loop."""
@@ -56,27 +56,25 @@ class _Page:
 
 @dataclass(slots=True)
 class _Channel:
-    pages: dict[str, _Page] = field(default_factory=dict)
+    pages: dict[str, _Page]
     """By their start."""
-    size_bytes: int = 0
+    size_bytes: int
 
 
 class MemberPages:
     """The pages of members of the channels that were read last. The slots of a node share it, and so its limit."""
 
     def __init__(self, limit_bytes: int = MEMBER_INDEX_BYTES) -> None:
-        self._limit_bytes = limit_bytes
-        self._channels: OrderedDict[bytes, _Channel] = OrderedDict()
-        self.size_bytes = 0
+        self._channels = SizedCache[_Channel](limit_bytes, lambda _, channel: channel.size_bytes)
 
     def read(self, scan: Scan, part: bytes, position: int, *, start: str, limit: int) -> MemberPage:
         """Page of those who were members at a msg.offline record, or are members `NOW`.
 
         scan: reads the rows of the channel's slot. limit: the rows of a new page. A page may grow to twice that."""
-        channel = self._channels.get(part)
+        channel = self._channels.entries.get(part)
         known = None if channel is None else channel.pages.get(start)
         if known is not None and known.changed_at < position:
-            self._channels.move_to_end(part)
+            self._channels.renew(part)
             return MemberPage(*_decode_lists(known.lists), known.end)
         # An outdated page keeps its end, so that the following pages are still found by their start.
         end = "" if known is None else known.end
@@ -84,7 +82,7 @@ class MemberPages:
         rows = scan(prefix + start.encode(), prefix + end.encode() if end else prefix_end(prefix), limit=limit)
         if len(rows) == limit:
             if end:
-                self._drop(part)
+                self._channels.drop(part)
             end = rows[-1][0][len(prefix) :].decode() + "\x00"
         uids, muted_uids, changed_at = _members_at(rows, len(prefix), position)
         page = _Page(end, encode((uids, muted_uids)), changed_at) if changed_at < position else _Page(end)
@@ -93,7 +91,7 @@ class MemberPages:
 
     def invalidate(self, part: bytes, uids: Iterable[str]) -> None:
         """Mark the pages of these users as outdated. Apply calls it when they join, leave, mute or unmute."""
-        if (channel := self._channels.get(part)) is None:
+        if (channel := self._channels.entries.get(part)) is None:
             return
         ordered = sorted(uids)
         # Pages may overlap after the channel was dropped under a reader, so each is checked.
@@ -105,26 +103,16 @@ class MemberPages:
     def clear(self) -> None:
         """Drop all pages, because a slot's rows were replaced."""
         self._channels.clear()
-        self.size_bytes = 0
 
     def _keep(self, part: bytes, start: str, page: _Page) -> None:
-        growth_bytes = _size_bytes(start, page)
-        if (channel := self._channels.get(part)) is None:
-            channel = self._channels[part] = _Channel()
-            growth_bytes += _OVERHEAD_BYTES + len(part)
-        elif (old := channel.pages.get(start)) is not None:
-            growth_bytes -= _size_bytes(start, old)
-        elif channel.size_bytes + growth_bytes > self._limit_bytes // 2:
+        channel = self._channels.entries.get(part) or _Channel({}, _OVERHEAD_BYTES + len(part))
+        size_bytes = channel.size_bytes + _size_bytes(start, page)
+        if (old := channel.pages.get(start)) is not None:
+            size_bytes -= _size_bytes(start, old)
+        elif channel.pages and size_bytes > self._channels.limit_bytes // 2:
             return  # a huge channel keeps its first pages, and leaves room for others
         channel.pages[start] = page
-        channel.size_bytes += growth_bytes
-        self.size_bytes += growth_bytes
-        self._channels.move_to_end(part)
-        while self.size_bytes > self._limit_bytes:
-            self._drop(next(iter(self._channels)))
-
-    def _drop(self, part: bytes) -> None:
-        self.size_bytes -= self._channels.pop(part).size_bytes
+        self._channels.put(part, _Channel(channel.pages, size_bytes))
 
 
 def _size_bytes(start: str, page: _Page) -> int:
