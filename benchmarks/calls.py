@@ -27,7 +27,8 @@ from typing import Any
 import jwt
 import uvloop
 
-from benchmarks.in_turns import server_of, serving
+from benchmarks.figures import format_figures, format_names, medians
+from benchmarks.servers import Nodes, compared_servers, serving
 from tests.support.connection import Connection
 from tests.support.http import GROUP, Api, open_api
 from wukong.cli.bench.metrics import ServerProcesses
@@ -43,12 +44,11 @@ MESSAGES_PER_S = 50
 
 
 class Node:
-    """A running server. target: from `serving`."""
+    """A running server of one node."""
 
-    def __init__(self, target: list[str]) -> None:
-        options = dict(zip(target[::2], target[1::2], strict=True))
-        self.url, self.port = options["--api"], int(options["--tcp"].rpartition(":")[2])
-        self.processes = ServerProcesses([int(options["--pid"])])
+    def __init__(self, nodes: Nodes) -> None:
+        [self.url], [self.port] = nodes.urls, nodes.ports
+        self.processes = ServerProcesses(nodes.pids)
 
     async def cpu_ms(self, work: Callable[[], Awaitable[object]], count: int) -> float:
         """CPU time of the server for one piece of work, as the mean of `count`."""
@@ -82,8 +82,7 @@ async def call(client: Connection, name: str, **body: Any) -> Any:
 
 def show(name: str, rounds: list[tuple[float, float]]) -> None:
     """rounds: a figure, and the one that it is compared with."""
-    this, other = (statistics.median(each) for each in zip(*rounds, strict=True))
-    print(f"{name:58}{this:>10,.2f}{other:>10,.2f}{this / other:>8.2f}", flush=True)
+    print(f"{name:58}{format_figures(medians(rounds), 2)}", flush=True)
 
 
 async def compare_sync(node: Node, other: Node, apis: list[Api], options: argparse.Namespace) -> None:
@@ -242,13 +241,12 @@ def main() -> None:
     parser.add_argument("--members", type=int, default=10_000, help="of the large group")
     parser.add_argument("--seconds", type=float, default=12, help="of each flood")
     options = parser.parse_args()
-    with ExitStack() as stack:
+    with compared_servers(options.against) as servers, ExitStack() as stack:
         nodes = [
-            Node(stack.enter_context(serving(stack.enter_context(server_of(text)), 1, config)))
-            for text, config in ((".", CONFIG), (options.against, ""))
-            if text
+            Node(stack.enter_context(serving(server, 1, config)))
+            for server, config in zip(servers, (CONFIG, ""), strict=False)
         ]
-        print(f"load of the machine before: {os.getloadavg()[0]:.1f}\n{'':58}{'calls':>10}{'without':>10}{'ratio':>8}")
+        print(f"load of the machine before: {os.getloadavg()[0]:.1f}\n{'':58}{format_names(['calls', 'without'])}")
         uvloop.run(measure(nodes, options))
 
 

@@ -17,16 +17,17 @@ import statistics
 import tempfile
 import time
 from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 
 import aiohttp
 import uvloop
 
-from benchmarks.day import Apps, show, thread_cpu_s
+from benchmarks.day import Apps, thread_cpu_s
 from benchmarks.day_site import Clients, PushBackEnd, Site, run_jobs
-from benchmarks.in_turns import Server, server_of, serving
+from benchmarks.figures import format_figures, format_names, medians
+from benchmarks.servers import Server, compared_servers, serving
 from wukong.channel import row_keys
 from wukong.constants import PERSON
 from wukong.store.generations import META_PREFIX
@@ -120,17 +121,19 @@ async def compare(servers: list[Server], folder: Path, back_end: PushBackEnd, op
         apps = Apps(site, clients)
         await run_jobs(partial(apps.remember, uid) for uid in site.peers)
     multiply_rows(next(filled.rglob("CURRENT")).parent, options.copies)
-    runs: list[list[dict[str, float]]] = [[] for _ in servers]
-    for _ in range(options.rounds):
-        for server, rounds in zip(servers, runs, strict=True):
-            shutil.copytree(filled, used)
-            async with clients_of(server, used, back_end) as apps.clients:
-                drop_from_page_cache(used)
-                rounds.append(await measure(site, apps.clients, apps))
-            shutil.rmtree(used)
-    print(f"{'':28}" + "".join(f"{server.name[:11]:>12}" for server in servers))
-    for name in runs[0][0]:
-        show(name, [[statistics.median(figures[name] for figures in rounds) for rounds in runs]])
+
+    async def measure_copy(server: Server) -> dict[str, float]:
+        shutil.copytree(filled, used)
+        async with clients_of(server, used, back_end) as apps.clients:
+            drop_from_page_cache(used)
+            figures = await measure(site, apps.clients, apps)
+        shutil.rmtree(used)
+        return figures
+
+    rounds = [[await measure_copy(server) for server in servers] for _ in range(options.rounds)]
+    print(f"{'':28}{format_names([server.name for server in servers])}")
+    for name in rounds[0][0]:
+        print(f"{name:28}{format_figures(medians([run[name] for run in runs] for runs in rounds))}")
 
 
 def main() -> None:
@@ -142,11 +145,11 @@ def main() -> None:
     options = parser.parse_args()
     if not 0 < options.scale <= 1:
         parser.error("--scale is above 0, and at most 1")
-    with ExitStack() as stack:
-        servers = [stack.enter_context(server_of(text)) for text in (".", options.against) if text]
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="wukong-cold-"))
-        back_end = stack.enter_context(closing(PushBackEnd()))
-        back_end.start()
+    with (
+        compared_servers(options.against) as servers,
+        tempfile.TemporaryDirectory(prefix="wukong-cold-") as folder,
+        PushBackEnd() as back_end,
+    ):
         uvloop.run(compare(servers, Path(folder), back_end, options))
 
 

@@ -24,7 +24,6 @@ import math
 import os
 import random
 import resource
-import statistics
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -37,7 +36,8 @@ import psutil
 import uvloop
 
 from benchmarks.day_site import PHONE, WEB, CallClient, Clients, Job, PushBackEnd, Site, run_jobs
-from benchmarks.in_turns import server_of, serving
+from benchmarks.figures import format_figures, format_names, medians
+from benchmarks.servers import Nodes, compared_servers, serving
 from wukong.cli.common.raw_connection import RawConnection
 from wukong.constants import GROUP, PERSON
 
@@ -293,14 +293,10 @@ class Day:
 
 def show(name: str, columns: list[list[float]]) -> None:
     """columns: the figures of all processes, then those of the main thread, each by server."""
-    cells = ""
-    for figures in columns:
-        cells += "".join(f"{figure:>12,.0f}" for figure in figures)
-        cells += f"{figures[0] / figures[1] if figures[1] else math.nan:>8.2f}" if len(figures) == 2 else ""
-    print(f"{name:28}{cells}", flush=True)
+    print(f"{name:28}{''.join(map(format_figures, columns))}", flush=True)
 
 
-async def compare(targets: list[tuple[list[str], PushBackEnd]], options: argparse.Namespace) -> None:
+async def compare(targets: list[tuple[Nodes, PushBackEnd]], options: argparse.Namespace) -> None:
     site, days, heartbeats = Site(options.scale), list[Day](), []
     async with aiohttp.ClientSession() as http:
         for target, back_end in targets:
@@ -310,14 +306,13 @@ async def compare(targets: list[tuple[list[str], PushBackEnd]], options: argpars
             heartbeats.append(asyncio.create_task(days[-1].keep_alive()))
         for case in options.only.split(",") if options.only else [*DAY, "day"]:
             rounds = [[await day.measure(case) for day in days] for _ in range(options.rounds)]
-            medians = [
-                [statistics.median(costs[column] for costs in runs) for runs in zip(*rounds, strict=True)]
-                for column in range(len(Cost._fields))
+            columns = [
+                medians([cost[column] for cost in costs] for costs in rounds) for column in range(len(Cost._fields))
             ]
-            show(case, medians)
+            show(case, columns)
             if case == "day":
                 budget_us = USABLE_CORE_SHARE * 3_600e6 / PEAK_HOUR_SHARE
-                show("daily users (calculated)", [[budget_us / cost_us for cost_us in each] for each in medians])
+                show("daily users (calculated)", [[budget_us / cost_us for cost_us in each] for each in columns])
                 print(
                     f"  for each core, and until the busiest main thread is full, if the peak hour has "
                     f"{PEAK_HOUR_SHARE:.0%} of the day and uses {USABLE_CORE_SHARE:.0%} of a core"
@@ -342,16 +337,14 @@ def main() -> None:
         parser.error("--scale is above 0, and at most 1")
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     print(f"{options.nodes} node(s), {options.rounds} rounds; load of the machine before: {os.getloadavg()[0]:.1f}")
-    with ExitStack() as stack:
-        servers = [stack.enter_context(server_of(text)) for text in (".", options.against) if text]
+    with compared_servers(options.against) as servers, ExitStack() as stack:
         targets = []
         for server in servers:
-            back_end = stack.enter_context(closing(PushBackEnd()))
-            back_end.start()
+            back_end = stack.enter_context(PushBackEnd())
             calls = "wukong: {userCalls: [read]}\n" if options.calls and not targets else ""
             config = f"tokenAuthOn: true\n{calls}{back_end.config}"
             targets.append((stack.enter_context(serving(server, options.nodes, config)), back_end))
-        names = "".join(f"{server.name[:11]:>12}" for server in servers) + (f"{'ratio':>8}" if options.against else "")
+        names = format_names([server.name for server in servers])
         print(f"{'µs of CPU':28}{'all processes':>{len(names)}}{' main thread':>{len(names)}}\n{'':28}{names}{names}")
         uvloop.run(compare(targets, options))
 

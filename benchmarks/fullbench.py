@@ -221,7 +221,8 @@ def main() -> None:
     if options.once:
         run_once(options)
         return
-    from benchmarks.in_turns import ROOT, server_of
+    from benchmarks.figures import ratios
+    from benchmarks.servers import ROOT, server_of
 
     if options.against is None:
         for _ in range(options.rounds):
@@ -233,8 +234,8 @@ def main() -> None:
         for _ in range(options.rounds):
             rounds.append((in_process(options, ROOT), in_process(options, other.cwd)))
             print(f"this {rounds[-1][0]:6.1f} µs, {options.against} {rounds[-1][1]:6.1f} µs", flush=True)
-    ratios = sorted(ours / theirs for ours, theirs in rounds)
-    print(f"ratio {statistics.median(ratios):.3f} (median; {ratios[0]:.3f} to {ratios[-1]:.3f})")
+    found = ratios(rounds)
+    print(f"ratio {statistics.median(found):.3f} (median; {found[0]:.3f} to {found[-1]:.3f})")
 
 
 if __name__ == "__main__":

@@ -14,52 +14,16 @@ as online. Their CPU per message is that of all processes of the server, until t
 """
 
 import argparse
-import asyncio
 import json
 import os
-import re
 import shlex
-import shutil
-import signal
-import statistics
 import subprocess
 import sys
-import tempfile
-import threading
-import time
-import urllib.error
-import urllib.request
-from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
-from pathlib import Path
 from typing import NamedTuple
 
-import uvloop
-
-from tests.support.server import free_ports
+from benchmarks.figures import format_figures, format_names, medians, ratios
+from benchmarks.servers import ROOT, BackEnd, Nodes, Server, compared_servers, serving
 from wukong.cli.bench.metrics import ServerProcesses
-from wukong.protocol import native
-
-ROOT = Path(__file__).parents[1]
-START_S, STOP_S = 60.0, 30.0
-# A server that sends no webhook request for this long has lost the remaining ones.
-SILENCE_S = 30.0
-SETTLE_S = {1: 2.0, 3: 20.0}  # WuKongIM's cluster needs that long until it takes messages
-# Both servers read this file.
-CONFIG = """\
-mode: release
-addr: tcp://127.0.0.1:{tcp}
-httpAddr: 127.0.0.1:{http}
-wsAddr: ws://127.0.0.1:{ws}
-rootDir: {home}/data
-external: {{ip: 127.0.0.1, tcpAddr: "127.0.0.1:{tcp}", wsAddr: "ws://127.0.0.1:{ws}"}}
-manager: {{on: false, addr: "127.0.0.1:{manager}"}}
-demo: {{on: false}}
-logger: {{dir: {home}/logs}}
-cluster: {{nodeId: {id}, addr: "tcp://127.0.0.1:{cluster}", serverAddr: "127.0.0.1:{cluster}", \
-apiUrl: "http://127.0.0.1:{http}"{others}}}
-"""
-PORTS = ("http", "tcp", "ws", "manager", "cluster")
 
 
 class Case(NamedTuple):
@@ -87,136 +51,8 @@ CASES = (
 )
 
 
-class Server(NamedTuple):
-    """cwd: a checkout to run, None for the folder of the node."""
-
-    name: str
-    command: list[str]
-    cwd: Path | None
-
-
-@contextmanager
-def server_of(text: str) -> Iterator[Server]:
-    """A program, or a commit of this repository (checked out for as long as it is needed)."""
-    python = [sys.executable, "-m", "wukong", "serve"]
-    if Path(text).is_file():
-        yield Server(Path(text).name, [str(Path(text).resolve())], None)
-    elif text == ".":
-        yield Server("this", python, ROOT)
-    else:
-        with tempfile.TemporaryDirectory(prefix="wukong-commit-") as folder:
-            tree = Path(folder, "tree")
-            subprocess.run(["git", "worktree", "add", "-q", "--detach", tree, text], cwd=ROOT, check=True)
-            try:
-                compile_codec(tree)
-                yield Server(text, python, tree)
-            finally:
-                subprocess.run(["git", "worktree", "remove", "--force", tree], cwd=ROOT, check=True)
-
-
-def compile_codec(tree: Path) -> None:
-    """As this checkout has it: the two would not be alike otherwise."""
-    if native.codec is not None and (tree / "native").is_dir():
-        built = ROOT / "native/target"
-        command = ["cargo", "build", "--quiet", "--release", "--locked", "--target-dir", built]
-        subprocess.run(command, cwd=tree / "native", check=True)
-        shutil.copy(built / "release/lib_native.so", tree / "wukong/_native.abi3.so")
-
-
-@contextmanager
-def serving(server: Server, count: int, more_config: str = "", data: Path | None = None) -> Iterator[list[str]]:
-    """Fresh nodes, or one on the data directory `data`. The options that tell the generator where they are."""
-    with tempfile.TemporaryDirectory(prefix="wukong-bench-") as base, ExitStack() as stack:
-        numbers = free_ports(len(PORTS) * count)
-        nodes = [dict(zip(PORTS, numbers[at::count], strict=True), id=1001 + at) for at in range(count)]
-        members = ", ".join(f'"{node["id"]}@127.0.0.1:{node["cluster"]}"' for node in nodes)
-        pids = []
-        for node in nodes:
-            home = Path(base, str(node["id"]))
-            home.mkdir()
-            if data is not None:
-                (home / "data").symlink_to(data)
-            config = home / "wk.yaml"
-            others = f", initNodes: [{members}]" if count > 1 else ""
-            config.write_text(CONFIG.format(**node, home=home, others=others) + more_config)
-            log = stack.enter_context((home / "out.log").open("wb"))
-            process = subprocess.Popen(
-                [*server.command, f"--config={config}"], cwd=server.cwd or home, stdout=log, stderr=subprocess.STDOUT
-            )
-            stack.callback(stop, process)
-            pids.append(str(process.pid))
-        for node in nodes:
-            wait_healthy(f"http://127.0.0.1:{node['http']}/health", Path(base, str(node["id"]), "out.log"))
-        time.sleep(SETTLE_S.get(count, SETTLE_S[3]))
-        api = ",".join(f"http://127.0.0.1:{node['http']}" for node in nodes)
-        tcp = ",".join(f"127.0.0.1:{node['tcp']}" for node in nodes)
-        yield ["--api", api, "--tcp", tcp, "--pid", ",".join(pids)]
-
-
-def wait_healthy(url: str, log: Path) -> None:
-    end = time.monotonic() + START_S
-    while True:
-        try:
-            with urllib.request.urlopen(url, timeout=2):
-                return
-        except (OSError, urllib.error.URLError):
-            if time.monotonic() > end:
-                raise SystemExit(f"{url} does not answer:\n{log.read_text(errors='replace')[-2000:]}") from None
-            time.sleep(0.2)
-
-
-def stop(process: subprocess.Popen[bytes]) -> None:
-    process.send_signal(signal.SIGTERM)
-    try:
-        process.wait(STOP_S)
-    except subprocess.TimeoutExpired:
-        process.kill()
-        process.wait()
-
-
-class BackEnd(threading.Thread):
-    """Accepts all webhook requests, and counts those of msg.offline."""
-
-    def __init__(self) -> None:
-        super().__init__(daemon=True)
-        self.count = 0
-        self.last_at = 0.0
-        self._loop = uvloop.new_event_loop()
-        self._listener = self._loop.run_until_complete(asyncio.start_server(self._serve, "127.0.0.1", 0, backlog=1024))
-        self.config = f'webhook: {{httpAddr: "http://127.0.0.1:{self._listener.sockets[0].getsockname()[1]}/"}}\n'
-
-    def run(self) -> None:
-        self._loop.run_forever()
-
-    def close(self) -> None:
-        self._loop.call_soon_threadsafe(self._listener.close)
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self.join()
-
-    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with closing(writer), suppress(OSError, asyncio.IncompleteReadError):
-            while True:
-                head = await reader.readuntil(b"\r\n\r\n")
-                length = re.search(rb"(?i)content-length: *(\d+)", head)
-                body = await reader.readexactly(int(length[1]) if length else 0)
-                writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-                if b"event=msg.offline" in head:
-                    self.receive_offline(body)
-
-    def receive_offline(self, body: bytes) -> None:
-        self.count += 1
-        self.last_at = time.monotonic()
-
-    def wait_for(self, count: int) -> None:
-        started = time.monotonic()
-        while self.count < count:
-            if time.monotonic() > max(started, self.last_at) + SILENCE_S:
-                raise SystemExit(f"the back end has got {self.count} of {count} msg.offline requests")
-            time.sleep(0.02)
-
-
-def generate_load(case: Case, server: Server, target: list[str]) -> dict[str, float]:
-    command = [sys.executable, "-m", "wukong", "bench", *shlex.split(case.arguments), "--json", *target]
+def generate_load(case: Case, server: Server, target: Nodes) -> dict[str, float]:
+    command = [sys.executable, "-m", "wukong", "bench", *shlex.split(case.arguments), "--json", *target.bench_options()]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     if done.returncode:
         raise SystemExit(f"the load on {server.name} failed: {shlex.join(command)}\n{done.stderr}")
@@ -225,10 +61,8 @@ def generate_load(case: Case, server: Server, target: list[str]) -> dict[str, fl
 
 def measure_with_webhook(case: Case, server: Server, nodes: int) -> dict[str, float]:
     """The generator's figures, with the CPU time until the back end has got all messages."""
-    back_end = BackEnd()
-    back_end.start()
-    with closing(back_end), serving(server, nodes, back_end.config) as target:
-        processes = ServerProcesses([int(pid) for pid in target[-1].split(",")])
+    with BackEnd() as back_end, serving(server, nodes, back_end.config) as target:
+        processes = ServerProcesses(target.pids)
         before_s = processes.cpu_s()
         found = generate_load(case, server, target)
         # Before it measures, the generator sends one message for each pair.
@@ -247,16 +81,12 @@ def measure(case: Case, server: Server, nodes: int) -> dict[str, float]:
     return {figure: found[figure] for figure in case.figures if found.get(figure) is not None}
 
 
-def show(case: Case, runs: list[list[dict[str, float]]]) -> None:
-    """runs: by server, then by round."""
+def show(case: Case, rounds: list[list[dict[str, float]]]) -> None:
     for figure in case.figures:
-        values = [[run.get(figure, 0.0) for run in rounds] for rounds in runs]
-        medians = [statistics.median(each) for each in values]
-        row = f"{case.name:24} {figure:26}" + "".join(f"{median:>12,.1f}" for median in medians)
-        if len(runs) == 2:
-            ratios = sorted(one / other for one, other in zip(*values, strict=True) if other)
-            if ratios:
-                row += f"{medians[0] / medians[1]:>9.2f}   {ratios[0]:.2f} to {ratios[-1]:.2f}"
+        values = [[run.get(figure, 0.0) for run in runs] for runs in rounds]
+        row = f"{case.name:24} {figure:26}{format_figures(medians(values), 1)}"
+        if len(values[0]) == 2 and (found := ratios(values)):
+            row += f"   {found[0]:.2f} to {found[-1]:.2f}"
         print(row, flush=True)
 
 
@@ -268,18 +98,14 @@ def main() -> None:
     parser.add_argument("--only", default="", help="parts of cases' names, separated by commas")
     options = parser.parse_args()
     words = options.only.split(",")
-    with ExitStack() as stack:
-        servers = [stack.enter_context(server_of(text)) for text in (".", options.against) if text]
+    with compared_servers(options.against) as servers:
         print(f"{options.nodes} node(s), {options.rounds} rounds; load of the machine before: {os.getloadavg()[0]:.1f}")
-        ratio = f"{'ratio':>9}   of the rounds" if len(servers) == 2 else ""
-        print(f"{'':51}" + "".join(f"{server.name[:11]:>12}" for server in servers) + ratio)
+        names = format_names([server.name for server in servers])
+        print(f"{'':51}{names}{'   of the rounds' if options.against else ''}")
         for case in CASES:
             if any(word in case.name for word in words):
-                runs: list[list[dict[str, float]]] = [[] for _ in servers]
-                for _ in range(options.rounds):
-                    for server, found in zip(servers, runs, strict=True):
-                        found.append(measure(case, server, options.nodes))
-                show(case, runs)
+                rounds = [[measure(case, server, options.nodes) for server in servers] for _ in range(options.rounds)]
+                show(case, rounds)
 
 
 if __name__ == "__main__":

@@ -16,11 +16,10 @@ import json
 import os
 import random
 import statistics
-import tempfile
 import time
 from pathlib import Path
 
-from benchmarks.growth import Replica
+from benchmarks.replica import Replica, running_replica
 from wukong.api.data.slots import Slots
 from wukong.api.data.text_search import TextQuery, TextSearch
 from wukong.channel.commands import PutChannel
@@ -58,18 +57,19 @@ def cpu_s(pid: int) -> float:
 
 
 class Bench:
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, replica: Replica) -> None:
         self.rng = random.Random(1)
         self.texts = texts(self.rng)
-        self.payloads = [json.dumps({"type": 1, "content": text}, ensure_ascii=False).encode() for text in self.texts]
+        replica.payloads = [
+            json.dumps({"type": 1, "content": text}, ensure_ascii=False).encode() for text in self.texts
+        ]
         self.groups = [ChannelId(GROUP, f"g{number}") for number in range(CHANNELS)]
-        self.replica = Replica(folder, self.payloads)
-        self.folder = folder / "search"
+        self.replica = replica
+        self.folder = replica.path / "search"
         self.feed = Indexer(self.replica.node, self.folder, SystemClock())
         self.texts_of = TextSearch(Slots(self.replica.node), self.feed)
 
-    async def start(self) -> None:
-        await self.replica.start()
+    async def create_groups(self) -> None:
         for number, group in enumerate(self.groups):
             uids = ["writer", "asker"] if number % (CHANNELS // THEIRS) == 0 else ["writer"]
             await self.replica.node.execute(self.replica.node.slot(group.id), PutChannel(group, None, uids))
@@ -110,9 +110,9 @@ class Bench:
         return took
 
 
-async def measure(folder: Path, messages: int, repeat: int) -> None:
-    bench = Bench(folder)
-    await bench.start()
+async def measure(replica: Replica, messages: int, repeat: int) -> None:
+    bench = Bench(replica)
+    await bench.create_groups()
     without, with_search, beside = [], [], []
     sample = min(SAMPLE, messages)
     life = asyncio.ensure_future(bench.feed.run())
@@ -143,18 +143,16 @@ async def measure(folder: Path, messages: int, repeat: int) -> None:
     median, late = took[len(took) // 2], took[len(took) * 95 // 100]
     print(f"a question over {THEIRS} chats: {median:.1f} ms, 95 % below {late:.1f} ms")
     await cancel_and_wait([coming, life])
-    await bench.replica.runtime.stop()
-    bench.replica.store.close()
 
 
-def main() -> None:
+async def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--messages", type=int, default=1_000_000)
     parser.add_argument("--repeat", type=int, default=3)
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="wukong-search-") as path:
-        asyncio.run(measure(Path(path), options.messages, options.repeat))
+    async with running_replica() as replica:
+        await measure(replica, options.messages, options.repeat)
 
 
 if __name__ == "__main__":
-    main()
+    asyncio.run(main())
