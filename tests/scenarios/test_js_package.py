@@ -98,6 +98,7 @@ def test_a_packed_archive_has_all_that_programs_import_and_no_sources(tmp_path: 
 def test_the_examples_compile_with_the_settings_of_tsc_init_and_wrong_calls_do_not(project: Path) -> None:
     (project / "login.ts").write_text("""
         import type { IncomingMessage, RequestListener } from "node:http";
+        import { getSwitches, setSwitch } from "wukong-im-client";
         import { WukongApi } from "wukong-im-client/backend";
         import { client } from "./client.js";
         import { chat } from "./server.js";
@@ -109,6 +110,9 @@ def test_the_examples_compile_with_the_settings_of_tsc_init_and_wrong_calls_do_n
         export const words: string = client.chat("bob").messages[0]!.content;
         // @ts-expect-error: the client's own parts are not for programs
         client.chat("bob").store;
+        setSwitch(client.chat("bob"), "muted", getSwitches(client.chat("bob")).pinned);
+        // @ts-expect-error: this field of the call is no switch
+        setSwitch(client.chat("bob"), "deleted", true);
     """)
     run(project, "../node_modules/.bin/tsc", "--init")
     run(project, "../node_modules/.bin/tsc", "--noEmit", "--types", "node", "--skipLibCheck", "false")

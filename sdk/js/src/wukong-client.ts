@@ -1,7 +1,9 @@
 /** Chat client of Wukong for browsers and Node. The README of the package wukong-im-client describes it. */
+export type { ChatSwitches } from "./client/answers.js";
 export type { Backend } from "./client/calls.js";
 export { GROUP, PERSON } from "./client/channel.js";
 export type { Chat, MemberPage, Presence } from "./client/chats/chat.js";
+export { getSwitches, setSwitch } from "./client/chats/switches.js";
 export { type SearchPage, WukongClient } from "./client/client.js";
 export type { Login, State } from "./client/connection.js";
 export type { Content, FileContent, ImageContent, RawContent, Reply } from "./client/content.js";

@@ -1,7 +1,8 @@
 /** The client's features, for each way of making calls that WUKONG_WAYS names. */
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
-import { BackendError, GROUP, WukongClient } from "wukong-im-client";
+import { BackendError, GROUP, getSwitches, setSwitch, WukongClient } from "wukong-im-client";
+import { createBackend } from "wukong-im-client/backend";
 import { api, listen, until } from "./setup.mjs";
 import { createClient, cut, group, NODES, numbers, open, person, post, texts, untilSynced } from "./ways.mjs";
 
@@ -244,6 +245,54 @@ describe("the client", { concurrency: 4 }, () => {
     await until(() => !chat.isMuted);
     await laptop.chat(ben).delete();
     await until(() => phone.chats.length === 1);
+  });
+
+  scenario("each switch shows at once and on a second device", WITH_SYNC, async ({ ann, logIn, teamOf }) => {
+    const [phone, laptop] = [await logIn(ann), await logIn(ann)];
+    const [chat, other] = [teamOf(phone), teamOf(laptop)];
+    const allOff = getSwitches(chat);
+    assert.deepEqual([allOff.muted, allOff.pinned], [false, false]);
+    for (const name of Object.keys(allOff)) {
+      for (const isOn of [true, false]) {
+        const expected = { ...allOff, [name]: isOn };
+        const stored = setSwitch(chat, name, isOn);
+        assert.deepEqual(getSwitches(chat), expected);
+        await stored;
+        await until(() => getSwitches(other)[name] === isOn);
+        assert.deepEqual([getSwitches(other), ids(laptop)], [expected, [chat.id]]);
+        assert.deepEqual([other.isMuted, other.isPinned], [expected.muted, expected.pinned]);
+      }
+    }
+    assert.throws(() => setSwitch(chat, "deleted", true), { name: "TypeError", message: /muted, pinned/ });
+  });
+
+  scenario("a switch that an older server lacks is off", ["forwarded"], async ({ ann, team, logIn, teamOf }) => {
+    await api.conversationsSet({ ...team, uid: ann, muted: 1, pinned: 1 });
+    const server = createBackend(api, ann, { wsUrl: NODES });
+    const backend = async (name, body) => {
+      if (name === "set_chat") {
+        throw new BackendError("name muted or deleted", 400);
+      }
+      const answer = await server(name, body);
+      return name === "sync" ? { ...answer, chats: answer.chats.map(({ pinned, ...entry }) => entry) } : answer;
+    };
+    const chat = teamOf(await logIn(ann, { backend }));
+    assert.deepEqual([getSwitches(chat).muted, getSwitches(chat).pinned], [true, false]);
+    const refused = setSwitch(chat, "pinned", true);
+    assert.equal(getSwitches(chat).pinned, true);
+    await assert.rejects(refused, { status: 400 });
+    assert.equal(getSwitches(chat).pinned, false);
+  });
+
+  scenario("a back end without sync shows switches too", ["forwarded"], async ({ ann, ben, team, logIn, teamOf }) => {
+    await post(team, ben, "hello");
+    await api.conversationsSet({ ...team, uid: ann, muted: 1 });
+    const server = createBackend(api, ann, { wsUrl: NODES });
+    const backend = async (name, body) =>
+      name === "session" ? { ...(await server(name, body)), calls: [] } : server(name, body);
+    const client = await logIn(ann, { backend });
+    const { muted, pinned } = getSwitches(teamOf(client));
+    assert.deepEqual([client.supports("sync"), muted, pinned], [false, true, false]);
   });
 
   scenario("an expired login stops the client", WITH_BACKEND, async ({ ann, logIn }) => {

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
-import { BackendError, GROUP, Refused } from "wukong-im-client";
+import { BackendError, GROUP, getSwitches, Refused, setSwitch } from "wukong-im-client";
 import { ApiError } from "wukong-im-client/backend";
 import { api, until } from "./setup.mjs";
 import { createClient, group, NODES, open, post, untilSynced } from "./ways.mjs";
@@ -71,8 +71,7 @@ const ACTIONS = [
   [3, ({ chat, message }) => message && (message.isPinned ? chat.unpin(message) : chat.pin(message))],
   [3, ({ chat, message }) => chat?.markRead(message)],
   [1, ({ chat }) => chat?.markUnread()],
-  [1, ({ chat }) => chat?.setMuted(!chat.isMuted)],
-  [1, ({ chat }) => chat?.setPinned(!chat.isPinned)],
+  [2, ({ chat }) => chat && setSwitch(chat, pick(Object.keys(getSwitches(chat))), pick([true, false]))],
   [1, ({ chat }) => chat?.id !== GROUPS[0] && chat?.delete()],
   [6, ({ device, chat }) => chat && toggleOpen(device, chat)],
   [2, ({ chat }) => chat?.loadOlder()],
@@ -109,8 +108,8 @@ function listChats(client) {
 
 function describeList(client) {
   return listChats(client).map((chat) => {
-    const { id, unread, isMentioned, isMarkedUnread, isMuted, isPinned, lastMessage } = chat;
-    return { id, unread, isMentioned, isMarkedUnread, isMuted, isPinned, last: describeMessage(lastMessage ?? {}) };
+    const { id, unread, isMentioned, isMarkedUnread, lastMessage } = chat;
+    return { id, unread, isMentioned, isMarkedUnread, ...getSwitches(chat), last: describeMessage(lastMessage ?? {}) };
   });
 }
 

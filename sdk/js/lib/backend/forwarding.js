@@ -99,7 +99,7 @@ export class Forwarder {
         const chat = readChatName(body);
         const is_member = await this.#rules.checkMember(chat);
         if (this.#rules.hasAllow) {
-            const checked = await this.#request(call, body, { is_member, dry_run: true });
+            const checked = (await this.#request(call, body, { is_member, dry_run: true }));
             const message = checked.message && convertAnswer(checked.message, ROUTES.message.response, false);
             await this.#rules.checkAllowed({ call, ...chat, ...(message && { message }) });
         }

@@ -1,5 +1,5 @@
 /** Messages as programs see them, and their conversion from the server's rows. */
-import type { MessageRow } from "./answers.js";
+import type { MessageShape } from "./answers.js";
 import { type CheckedContent, checkContent, checkReply, type RawContent, type Reply } from "./content.js";
 import { decode, decodeText } from "./payload.js";
 
@@ -87,7 +87,7 @@ export function createMessage(fields: MessageFields): Message {
 }
 
 /** Converts a row of the chat `channelId`, without its reactions, pin and read counts. */
-export function parseRow(row: MessageRow, channelId: string, channelType: number): MessageFields {
+export function parseRow(row: MessageShape, channelId: string, channelType: number): MessageFields {
   const isRemoved = row.revoke === 1;
   return {
     messageId: row.message_idstr,
@@ -109,11 +109,11 @@ export function parseRow(row: MessageRow, channelId: string, channelType: number
 }
 
 /** Converts the reactions and the pin of a row, and its read counts if it has some. */
-export function parseExtras({ reactions = [], message_extra: extra = {} }: MessageRow): Partial<Message> {
+export function parseExtras({ reactions = [], message_extra: extra }: MessageShape): Partial<Message> {
   return {
     reactions: reactions.map(({ uid, emoji }) => ({ uid, emoji })),
-    isPinned: extra.is_pinned === 1,
-    ...(extra.readed_count !== undefined && { readCount: extra.readed_count }),
-    ...(extra.unread_count !== undefined && { unreadCount: extra.unread_count }),
+    isPinned: extra?.is_pinned === 1,
+    ...(extra?.readed_count != null && { readCount: extra.readed_count }),
+    ...(extra?.unread_count != null && { unreadCount: extra.unread_count }),
   };
 }

@@ -4,7 +4,8 @@
  * The entry itself never changes, because its tag must describe it. Later messages and the user's own changes are kept
  * beside it until a newer entry contains them.
  */
-import type { Entry } from "../answers.js";
+import type { ChatSwitches, Entry } from "../answers.js";
+import type { BodyInChat, CallName } from "../calls.js";
 import type { Context } from "../context.js";
 import { sleep, TaskQueue } from "../util.js";
 import type { Chat } from "./chat.js";
@@ -13,7 +14,7 @@ import type { Chat } from "./chat.js";
 const FAILED_CHANGE_PAUSE_MS = 1_000;
 
 /** The fields that the user can change. */
-type Change = Partial<Pick<Entry, "read_seq" | "marked_unread" | "muted" | "pinned">>;
+type Change = Partial<Pick<Entry, "read_seq" | "marked_unread" | keyof ChatSwitches>>;
 
 export class ChatEntry {
   /** Undefined while the chat is not in the user's list. */
@@ -28,7 +29,7 @@ export class ChatEntry {
   #context: Context;
   #queue = new TaskQueue();
   /** A change whose call has not started, so that later changes of its kind can share it. */
-  #waiting: { name: string; body: object; change: Change; done: Promise<void> } | undefined;
+  #waiting: { name: CallName; body: object; change: Change; done: Promise<void> } | undefined;
   #confirmed: Change | undefined;
   /** The number of the last sync that began before a change was confirmed. */
   #confirmedAfterSync = 0;
@@ -82,7 +83,7 @@ export class ChatEntry {
   }
 
   /** Shows a change at once, and takes it back if its call fails. The calls keep their order. */
-  change(name: string, body: object, change: Change): Promise<void> {
+  change<Name extends CallName>(name: Name, body: BodyInChat<Name>, change: Change): Promise<void> {
     const before = JSON.stringify(this.current);
     if (this.#waiting?.name === name) {
       Object.assign(this.#waiting.body, body);
@@ -98,13 +99,13 @@ export class ChatEntry {
     return this.#waiting.done;
   }
 
-  async #send(name: string, body: object, change: Change): Promise<void> {
+  async #send<Name extends CallName>(name: Name, body: BodyInChat<Name>, change: Change): Promise<void> {
     const { calls, list } = this.#context;
     if (this.#waiting?.change === change) {
       this.#waiting = undefined;
     }
     try {
-      await calls.call(name, { ...this.#chat.fields, ...body });
+      await calls.call(name, this.#chat.toBody(body));
       this.#confirmed = { ...this.#confirmed, ...change };
       this.#confirmedAfterSync = list.syncsCount;
     } catch (error) {

@@ -1,0 +1,49 @@
+"""Generator of the JavaScript client's types for the calls of a user, from the table of calls."""
+
+import json
+import typing
+from collections.abc import Mapping
+
+from scripts.api_docs import Schema
+from scripts.js_types import TypeWriter
+from wukong.api.docs.openapi import Schemas
+from wukong.api.user_calls.table import CallKind
+
+_OLDEST_FIELDS = {
+    "SyncAnswer": "chats gone more",
+    "Entry": "tag channel_id channel_type message timestamp first_seq last_seq begin_seq read_seq unread",
+    "HistoryAnswer": "messages more",
+    "ChangesAnswer": "updates next_update_cursor more reset_required",
+    "PinsAnswer": "messages",
+}
+"""The fields that the client also has with a back end of version 0.4. All others, also new ones, are optional."""
+
+
+def declare_calls(calls: Mapping[str, CallKind]) -> str:
+    """The content of answers.ts."""
+    collector = Schemas()
+    bodies = {name: collector.of(kind.fields) for name, kind in calls.items()}
+    answers = {name: collector.of(typing.get_type_hints(kind.run)["return"]) for name, kind in calls.items()}
+    schemas = collector.components()
+    for name, fields in _OLDEST_FIELDS.items():
+        schemas[name]["required"] = fields.split()
+    writer = TypeWriter(schemas, bodies, is_raw=True)
+    switches = _find_switches(schemas["Entry"], schemas[writer.type_of(bodies["set_chat"])])
+    parts = [
+        writer.interface("Bodies", _object_of(bodies, "The body of each call.")),
+        writer.interface("Answers", _object_of(answers, "The answer of each call.")),
+        writer.interface("ChatSwitches", _object_of(switches, "A user's own settings of a chat.")),
+        f"/** @internal */\nexport const CHAT_SWITCHES = {json.dumps(list(switches))} as const;\n",
+        *writer.interfaces(),
+    ]
+    return "\n".join(parts)
+
+
+def _find_switches(entry: Schema, set_chat: Schema) -> Schema:
+    """The boolean fields of an entry that `set_chat` sets."""
+    fields = entry["properties"].items()
+    return {name: field for name, field in fields if field.get("type") == "boolean" and name in set_chat["properties"]}
+
+
+def _object_of(properties: Schema, description: str) -> Schema:
+    return {"description": description, "properties": properties, "required": list(properties)}

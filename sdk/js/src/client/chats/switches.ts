@@ -1,0 +1,30 @@
+/**
+ * The switches of a chat, such as `muted`. Their names are generated from the server's.
+ *
+ * These functions are not methods of Chat, because a program that builds a Chat for its tests would lack them.
+ */
+import { CHAT_SWITCHES, type ChatSwitches } from "../answers.js";
+import type { Chat } from "./chat.js";
+
+/** Returns all switches of a chat. A switch that the server does not know is off. */
+export function getSwitches(chat: Chat): ChatSwitches {
+  return readSwitches(chat.entry.current);
+}
+
+/** Sets a switch on all devices of the user. It shows at once, and goes back if the call fails. */
+export function setSwitch(chat: Chat, name: keyof ChatSwitches, isOn: boolean): Promise<void> {
+  // The call has other fields too, such as `deleted`.
+  if (!CHAT_SWITCHES.includes(name)) {
+    throw new TypeError(`a chat has the switches ${CHAT_SWITCHES.join(", ")}`);
+  }
+  return chat.entry.change("set_chat", { [name]: isOn }, { [name]: isOn });
+}
+
+/** @internal Reads the switches of an entry, or of a conversation, where they are 1 or absent. */
+export function readSwitches(row: Partial<Record<keyof ChatSwitches, unknown>>): ChatSwitches {
+  const switches = {} as ChatSwitches;
+  for (const name of CHAT_SWITCHES) {
+    switches[name] = Boolean(row[name]);
+  }
+  return switches;
+}

@@ -1,0 +1,47 @@
+"""The JavaScript client's types follow the table of calls."""
+
+import json
+import re
+from typing import Annotated
+
+import msgspec
+
+from scripts.js_calls import declare_calls
+from wukong.api.user_calls import entries
+from wukong.api.user_calls.chat_writes import SetChatFields
+from wukong.api.user_calls.fields import ChatFields, Switch
+from wukong.api.user_calls.table import CALLS, CallKind
+
+
+class Entry(entries.Entry, kw_only=True):
+    starred: Annotated[bool, "It has a star"]
+
+
+class SyncAnswer(msgspec.Struct):
+    chats: list[Entry]
+
+
+class StarFields(SetChatFields, kw_only=True):
+    starred: Switch = None
+
+
+async def sync_with_stars(call: object, fields: object) -> SyncAnswer:
+    return SyncAnswer([])
+
+
+async def count_stars(call: object, fields: object) -> list[int]:
+    return []
+
+
+def test_a_new_call_gets_the_types_of_its_body_and_answer() -> None:
+    text = declare_calls(CALLS | {"count_stars": CallKind("read", count_stars, ChatFields)})
+    assert re.findall(r"count_stars: (.*);", text) == ["ChatFields", "number[]"]
+
+
+def test_a_new_switch_is_listed_and_is_optional_in_entries_because_older_servers_lack_it() -> None:
+    sync, set_chat = CALLS["sync"]._replace(run=sync_with_stars), CALLS["set_chat"]._replace(fields=StarFields)
+    text = declare_calls(CALLS | {"sync": sync, "set_chat": set_chat})
+    assert re.findall(r"/\*\* It has a star \*/\n +(.*);", text) == ["starred: boolean", "starred?: boolean"]
+    [switches] = map(json.loads, re.findall(r"CHAT_SWITCHES = (.*) as const", text))
+    assert {"muted", "pinned", "starred"} <= set(switches)
+    assert {"deleted", "disbanded", "channel_id"}.isdisjoint(switches)
