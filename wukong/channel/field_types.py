@@ -2,7 +2,7 @@
 
 The range is a Python expression for a value `{0}` in the annotation.
 
-msgspec checks the types, and validation.py the ranges. Every message is checked, so the expressions of all fields are
+msgspec checks the types, and apply the ranges. Every message is checked, so the expressions of all fields are
 compiled into one function, as dataclasses do it.
 """
 

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from wukong.channel.bounds.loads import LOAD_LIMIT, exceeds_limit, load_of
 from wukong.channel.commands import Pack, decode_entry, encode_entry
+from wukong.channel.loads import LOAD_LIMIT, exceeds_limit, load_of
 from wukong.channel.rows import encode
+from wukong.channel.rules.validation import is_valid_pack
 from wukong.channel.state import State
-from wukong.channel.validation import is_valid_pack
 from wukong.limits import MIB
 from wukong.node.proposal_queue import PACK_COMMANDS
 

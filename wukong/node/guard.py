@@ -17,8 +17,9 @@ from zlib import crc32
 
 from wukong.channel.commands import Command, Guarded, encode_command
 from wukong.channel.formats import GUARDS_FORMAT
-from wukong.channel.guards.subjects import Subject, subjects_of
+from wukong.channel.guards.subjects import Subject
 from wukong.channel.replies import DEFERRED, OVERTAKEN, Reply
+from wukong.channel.rule_table import subjects_of
 from wukong.channel.state import State
 from wukong.errors import Unavailable
 

@@ -10,8 +10,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import islice
 
-from wukong.channel.bounds.loads import exceeds_limit
 from wukong.channel.commands import encode_pack
+from wukong.channel.loads import exceeds_limit
 from wukong.channel.replies import Reply
 
 PACK_COMMANDS = 256
@@ -31,7 +31,7 @@ class ProposalQueue:
     """(encoded command, callback) of the numbers after applied_count, oldest first. The first sent_count are on their
     way."""
     loads: dict[int, int] = field(default_factory=dict)
-    """Number -> load, of the commands in flight that have one (wukong.channel.bounds.loads)."""
+    """Number -> load, of the commands in flight that have one (wukong.channel.loads)."""
     packed_load: int = 0
     """Load of the pack that `next_pack` returned last."""
     packed_at: deque[tuple[int, int]] = field(default_factory=deque)

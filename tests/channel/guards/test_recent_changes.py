@@ -7,14 +7,15 @@ import pytest
 
 from tests.channel.slot import Slot
 from wukong.channel import commands, row_keys
-from wukong.channel.commands import Command, Guarded, PutChannel, RemoveAllMembers, RemoveMembers, encode_command
+from wukong.channel.commands import Guarded, PutChannel, RemoveAllMembers, RemoveMembers, encode_command
 from wukong.channel.effects import Message
 from wukong.channel.formats import GUARDS_FORMAT
 from wukong.channel.guards import recent_changes
-from wukong.channel.guards.subjects import subjects_of
 from wukong.channel.ids import ChannelId
 from wukong.channel.replies import DEFERRED, OVERTAKEN
 from wukong.channel.row_keys import channel_part
+from wukong.channel.rule_table import RULES, subjects_of
+from wukong.channel.rules.registry import NoSubjects
 from wukong.limits import DAY_MS, KIB
 
 TEAM, OTHER, BOB, ROOM = ChannelId(2, "team"), ChannelId(2, "other"), ChannelId(1, "bob"), ChannelId(9, "room")
@@ -167,19 +168,8 @@ def test_the_rows_stay_small_and_contain_no_ids():
         assert len(row) < 10 * KIB and b"team" not in key + row and b"user" not in row
 
 
-def test_every_command_has_subjects_or_a_reason_for_none():
-    """Add a command that a request proposes to `subjects_of` and OPPOSITES, and any other one here."""
-    without = {
-        # Messages and their changes have ids or versions against repeats.
-        "SendMessage PostEvent EditMessage RecallMessage ImportMessages AnswerQuestion",
-        # Positions only advance, and these changes have no opposite.
-        "AcknowledgeCommands ImportConversations StageMembers RaiseFormat StartNodeRemoval ReleaseDeadLetters",
-        "ForgetLogins",
-        # No request proposes them.
-        "OpenSession CloseSession StartIncarnation EndIncarnation DeleteEndedSessions ContinueReplacement",
-        "ExpireMembers RaiseContentEpoch DiscardQuestions ConfirmForgetting AdvanceWebhooks RecordOnlineRecipients",
-        "AddDeadLetter SetFollowers AdvanceFollower PutCopy DeleteOutboxRecords PutNode FinishNodeRemoval Guarded",
-    }
+def test_every_command_with_subjects_has_an_example():
+    """Add a new one to OPPOSITES."""
     others = (
         commands.ImportToken("bob", 1, b"", 0),
         commands.TrimMessages(TEAM, False, 1),
@@ -189,5 +179,5 @@ def test_every_command_has_subjects_or_a_reason_for_none():
     )
     examples = [command for pair in (*OPPOSITES, others) for command in pair]
     assert all(subjects_of(Slot().state, command) for command in examples)
-    names = {type(command).__name__ for command in examples} | set(" ".join(without).split())
-    assert names == {kind.__name__ for kind in Command.__subclasses__()}
+    guarded_kinds = {kind for kind, rule in RULES.items() if not isinstance(rule.subjects, NoSubjects)}
+    assert {type(command) for command in examples} == guarded_kinds

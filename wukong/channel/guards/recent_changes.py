@@ -9,7 +9,7 @@ import msgspec
 
 from wukong.channel import row_keys
 from wukong.channel.commands import Guarded
-from wukong.channel.guards.subjects import ITEMS_LIMIT_COUNT, Subject, subjects_of
+from wukong.channel.guards.subjects import ITEMS_LIMIT_COUNT, Subject
 from wukong.channel.replies import DEFERRED, OVERTAKEN, Reply
 from wukong.channel.rows import encode
 from wukong.channel.state import State
@@ -108,12 +108,11 @@ class ChangesRow(msgspec.Struct, array_like=True, gc=False):
 _decode_row = msgspec.msgpack.Decoder(ChangesRow).decode
 
 
-def admit(state: State, guarded: Guarded) -> Reply | None:
+def admit(state: State, guarded: Guarded, subjects: list[Subject]) -> Reply | None:
     """Record a guarded command as the newest change of its subjects, or return the reply that hands it back.
 
     It is recorded even if it changes nothing: a failed add must not follow the removal of a user who is no member."""
     request = Request(state.node, state.incarnation, guarded.request)
-    subjects = subjects_of(state, guarded.command)
     rows = {key: _read(state, key) for key in (_key(subject) for subject in subjects)}
     for subject in subjects:
         row = rows[_key(subject)]

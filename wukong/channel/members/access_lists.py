@@ -7,11 +7,14 @@ from wukong.channel.formats import (
     LIST_SLICES_FORMAT,
     READ_POSITIONS_FORMAT,
 )
+from wukong.channel.guards import subjects
+from wukong.channel.guards.subjects import Subject
 from wukong.channel.ids import ChannelId, implicit_members, person_id
 from wukong.channel.list_replacement import (
     is_staging_complete,
     normalize_uids,
     record_change,
+    replacement_bound,
     start_replacement,
 )
 from wukong.channel.members import read_positions
@@ -20,6 +23,9 @@ from wukong.channel.permissions import PAIR_ALLOWED, PAIR_DENIED, SYSTEM_ERROR
 from wukong.channel.replies import Reply
 from wukong.channel.row_keys import channel_part
 from wukong.channel.rows import Head, UserRow, decode_user, encode
+from wukong.channel.rules import bounds
+from wukong.channel.rules.bounds import NOTHING, Bound
+from wukong.channel.rules.registry import rule
 from wukong.channel.state import Rows, State
 from wukong.constants import CUSTOMER_SERVICE, LIVE, PERSON
 
@@ -38,6 +44,23 @@ def _forget_conversations(state: State, channel: ChannelId, part: bytes, uids: l
             put_or_delete_user(state, channel, part, uid, row)
 
 
+def _update_bound(state: State, c: commands.UpdateList) -> Bound:
+    kind = row_keys.DENYLIST if c.list_kind == LIST_DENY else row_keys.ALLOWLIST
+    replaced = replacement_bound(state, kind, c.channel) if c.op in (OP_SET, OP_CLEAR) else NOTHING
+    return bounds.users(c.channel, c.uids) + replaced
+
+
+def _update_subjects(state: State, c: commands.UpdateList) -> list[Subject]:
+    name = "list", c.channel, c.list_kind
+    if c.op == OP_REMOVE:
+        return [subjects.items(c.uids, *name, operation=subjects.REMOVE)]
+    if c.op != OP_ADD:
+        return [subjects.value(*name), subjects.any_known_users()]
+    # With channel type 1, the list belongs to the user with that id.
+    return [subjects.items(c.uids, *name, operation=subjects.ADD), subjects.known_users([c.channel.id, *c.uids])]
+
+
+@rule(commands.UpdateList, bound=_update_bound, subjects=_update_subjects)
 def update_list(state: State, command: commands.UpdateList) -> Reply:
     """Add, remove, replace or clear entries of a denylist or allowlist."""
     channel, which, op = command.channel, command.list_kind, command.op

@@ -11,9 +11,19 @@ from wukong.channel.members.members import replace_members
 from wukong.channel.replies import Reply
 from wukong.channel.row_keys import read_channel_part
 from wukong.channel.rows import Head
+from wukong.channel.rules import bounds
+from wukong.channel.rules.bounds import Bound
+from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.state import State
+from wukong.limits import LIST_SLICE_ROWS
 
 
+def _slice_bound(state: State, c: commands.ContinueReplacement) -> Bound:
+    entries = bounds.stored_slice(state, LIST_SLICE_ROWS) * 2 * bounds.USER_ROWS
+    return entries + bounds.stored_row(state, row_keys.REPLACEMENT + c.key) * 2
+
+
+@rule(commands.ContinueReplacement, bound=_slice_bound, subjects=NoSubjects.NOT_FROM_REQUEST)
 def continue_replacement(state: State, command: commands.ContinueReplacement) -> Reply:
     """Process the next slice of a long list that is being replaced."""
     key = command.key

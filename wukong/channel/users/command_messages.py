@@ -11,6 +11,7 @@ from wukong.channel.commands import (
     RememberSync,
 )
 from wukong.channel.effects import Message
+from wukong.channel.guards import subjects
 from wukong.channel.ids import ChannelId, implicit_members
 from wukong.channel.members.members import put_or_delete_user
 from wukong.channel.messages.messages import (
@@ -31,6 +32,9 @@ from wukong.channel.row_keys import (
     waiting_key,
 )
 from wukong.channel.rows import Head, UserRow, encode
+from wukong.channel.rules import bounds
+from wukong.channel.rules.bounds import Bound
+from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.state import State
 from wukong.limits import MIB
 
@@ -42,6 +46,14 @@ READ_BYTES = 2 * MIB
 _decode_positions = msgspec.msgpack.Decoder(list[tuple[ChannelId, int]]).decode
 
 
+def _acknowledge_bound(state: State, c: AcknowledgeCommands) -> Bound:
+    part = channel_part(c.channel)
+    waiting, head = _first_named_command(state, part, c.uid), state.peek_head(part)
+    count = min(c.seq, head.cmd_seq) + 1 - waiting if waiting and head is not None else 0
+    return bounds.rows(max(0, count), bounds.size_of(c.channel.id, c.uid))
+
+
+@rule(AcknowledgeCommands, bound=_acknowledge_bound, subjects=NoSubjects.CANNOT_UNDO)
 def acknowledge_commands(state: State, command: AcknowledgeCommands) -> Reply:
     """Record that a user has received command messages up to a seq."""
     channel, uid = command.channel, command.uid
@@ -104,6 +116,7 @@ def _acknowledge_named(state: State, part: bytes, uid: str, waiting: int, seq: i
     update_first_named_command(state, part, uid, seq)
 
 
+@rule(RememberSync, bound=bounds.only_own_rows, subjects=lambda state, c: [subjects.value("sync", c.uid)])
 def remember_sync(state: State, command: RememberSync) -> Reply:
     """Store the positions that /message/sync returned to a user."""
     key = row_keys.SYNC_POSITIONS + command.uid.encode()
@@ -114,6 +127,11 @@ def remember_sync(state: State, command: RememberSync) -> Reply:
     return Reply()
 
 
+@rule(
+    AcknowledgeSync,
+    bound=lambda state, c: bounds.stored_row(state, row_keys.SYNC_POSITIONS + c.uid.encode()),
+    subjects=lambda state, c: [subjects.value("sync", c.uid)],
+)
 def acknowledge_sync(state: State, command: AcknowledgeSync) -> Reply:
     """Return and delete the positions that RememberSync stored."""
     key = row_keys.SYNC_POSITIONS + command.uid.encode()

@@ -3,23 +3,22 @@
 from collections.abc import Callable
 from typing import Final
 
-from wukong.channel.bounds.writes import (
-    Bound,
-    bot_questions,
-    bound_of,
-    mention_index,
-    message_insertion,
-    message_removal,
-    message_restoration,
-)
 from wukong.channel.commands import AnswerQuestion, Command, EditMessage, Guarded, RestoreMessages, SendMessage
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.bot_queue import find_question
 from wukong.channel.messages.mentions import MENTION_FIELD
+from wukong.channel.messages.message_bounds import (
+    mention_index,
+    message_insertion,
+    message_removal,
+    message_restoration,
+)
+from wukong.channel.messages.sending import bot_questions_bound
 from wukong.channel.rows import encode
+from wukong.channel.rule_table import bound_of, is_valid
+from wukong.channel.rules.bounds import Bound
 from wukong.channel.state import State
-from wukong.channel.validation import VALIDATORS
 from wukong.constants import NO_PERSIST
 from wukong.errors import TooMuchToWrite
 from wukong.limits import KIB, MAX_BOT_COPIES_BYTES, MAX_MENTION_INDEX_BYTES, MIB
@@ -81,13 +80,13 @@ def _carried(message: Message) -> Bound:
 
 def refuse_if_oversized(state: State, command: Command) -> None:
     """Raise TooMuchToWrite for a message that would be multiplied too much, and that cannot be divided."""
-    if not VALIDATORS[type(command)](command):
+    if not is_valid(command):
         return
     match command:
         case Guarded():
             refuse_if_oversized(state, command.command)
         case SendMessage():
-            if (size := bot_questions(state, command).size_bytes) > MAX_BOT_COPIES_BYTES:
+            if (size := bot_questions_bound(state, command).size_bytes) > MAX_BOT_COPIES_BYTES:
                 raise TooMuchToWrite(
                     f"the copies of this message for the channel's bots would take {size} bytes; the limit is "
                     f"{MAX_BOT_COPIES_BYTES}. Send a smaller payload, or have the message stored"

@@ -9,17 +9,11 @@ from wukong.channel import commands
 from wukong.channel.copies import COPY_PAIR, COPY_SETTINGS, COPY_SYSTEM_UIDS, COPY_USER
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
-from wukong.channel.machine import _HANDLERS
 from wukong.channel.messages.messages import LAST_MS, MESSAGE_ID_BASE_MS
 from wukong.channel.replies import Reply
 from wukong.channel.rows import Settings, encode
-from wukong.channel.validation import VALIDATORS
 
 OUT_OF_BOUNDS = Reply(15)
-
-
-def test_every_command_has_a_handler_and_a_validator() -> None:
-    assert set(_HANDLERS) == set(VALIDATORS) == set(commands.Command.__subclasses__())
 
 
 CHANNEL = ChannelId(2, "g")

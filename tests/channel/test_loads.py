@@ -11,7 +11,7 @@ from tests.dispatch.environment import SessionStack
 from tests.support.memory_store import MemoryStore
 from tests.support.stack import NODE_ID, Stack
 from tests.support.waiting import run_pending, until
-from wukong.channel.bounds import loads
+from wukong.channel import loads
 from wukong.channel.commands import (
     OP_SET,
     BindBot,

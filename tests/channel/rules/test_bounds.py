@@ -13,18 +13,32 @@ from tests.channel.environment import ChannelEnvironment
 from tests.channel.slot import Slot
 from tests.channel.steps import SYSTEM, keep_format, make_limits_small, random_steps
 from wukong.channel import commands, machine, row_keys
-from wukong.channel.bounds import writes
-from wukong.channel.bounds.writes import BOUNDS, NOTHING, TIDYING, bound_of
 from wukong.channel.commands import Command, ContinueReplacement, Guarded, PutChannel, RemoveAllMembers
 from wukong.channel.formats import SLICE_BYTES_FORMAT
 from wukong.channel.ids import ChannelId
+from wukong.channel.messages import edits, message_bounds, retention, sending
 from wukong.channel.queries import member_page
 from wukong.channel.replies import Reply
 from wukong.channel.row_keys import channel_part
+from wukong.channel.rule_table import RULES, bound_of
+from wukong.channel.rules import bounds
+from wukong.channel.rules.bounds import LONGEST_IDS_BYTES, NOTHING
 from wukong.channel.state import State
-from wukong.limits import LIST_SLICE_ROWS, MAX_STRING_BYTES, MIB
+from wukong.limits import LIST_SLICE_ROWS, MAX_EVENT_LANE_BYTES, MAX_STRING_BYTES, MIB
 
 TIDIED = (row_keys.EXPIRY_QUEUE, row_keys.LANE_TEXT, row_keys.OPEN_LANE_QUEUE)
+EXPIRED_ROWS = bounds.rows(8, LONGEST_IDS_BYTES)
+TIDYING = {
+    commands.SendMessage: EXPIRED_ROWS,
+    commands.AnswerQuestion: EXPIRED_ROWS,
+    commands.EditMessage: EXPIRED_ROWS,
+    # A lane has at most 160 pieces.
+    commands.PostEvent: (bounds.rows(164, LONGEST_IDS_BYTES) + bounds.content(2 * MAX_EVENT_LANE_BYTES)) * 4,
+    commands.EraseStream: EXPIRED_ROWS,
+    commands.EraseMessages: EXPIRED_ROWS * retention.MESSAGES_PER_COMMAND,
+    commands.TrimMessages: EXPIRED_ROWS * retention.MESSAGES_PER_COMMAND,
+}
+"""Writes of commands beyond their bound, when they delete expired rows or merge the pieces of lanes."""
 ID_FIELDS = {"id", "uid", "from_uid", "client_msg_no", "event_key", "key", "uids", "add", "recipients", "online"}
 MANY = [f"u{number}" for number in range(LIST_SLICE_ROWS)]
 MENTIONS = json.dumps({name: {"uids": [name + uid for uid in MANY]} for name in ("mention", "a", "b", "c")}).encode()
@@ -58,13 +72,9 @@ def applied(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Command, int]]:
 
         return apply
 
-    for kind, handler in machine._HANDLERS.items():
-        monkeypatch.setitem(machine._HANDLERS, kind, measured(handler))
+    for kind, rule in RULES.items():
+        monkeypatch.setitem(RULES, kind, msgspec.structs.replace(rule, apply=measured(rule.apply)))
     return found
-
-
-def test_every_command_has_a_bound() -> None:
-    assert set(BOUNDS) == set(Command.__subclasses__()), "add the command to BOUNDS in wukong/channel/bounds/writes.py"
 
 
 def test_the_golden_entries_stay_within_their_bounds(applied: list[tuple[Command, int]]) -> None:
@@ -115,11 +125,13 @@ def test_random_commands_stay_within_their_bounds(
     assert max(size for _, size in applied) > MIB
 
 
-@pytest.mark.parametrize("name", ["_users", "mention_index", "message_removal"])
+@pytest.mark.parametrize("name", ["users", "mention_index", "message_removal"])
 def test_the_random_commands_find_a_bound_that_is_too_low(
     applied: list[tuple[Command, int]], monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
-    monkeypatch.setattr(writes, name, lambda *arguments, **options: NOTHING)
+    for module in (bounds, message_bounds, edits, retention, sending):
+        if hasattr(module, name):
+            monkeypatch.setattr(module, name, lambda *arguments, **options: NOTHING)
     with pytest.raises(AssertionError, match="more than"):
         # Long lists are rare, so one run may have none.
         for seed in range(2, 10):

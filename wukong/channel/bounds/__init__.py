@@ -1,1 +1,0 @@
-"""How much each command can write, by which packs, log entries and batches are sized."""

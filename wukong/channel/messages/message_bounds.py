@@ -1,0 +1,66 @@
+"""The bounds of storing, changing and deleting one message, which the rules of several commands share."""
+
+from typing import Final
+
+from wukong.channel import row_keys
+from wukong.channel.effects import Message
+from wukong.channel.ids import ChannelId
+from wukong.channel.messages import mentions, reactions, streams
+from wukong.channel.messages.messages import stored_message
+from wukong.channel.row_keys import channel_part
+from wukong.channel.rules import bounds
+from wukong.channel.rules.bounds import NOTHING, Bound
+from wukong.channel.state import State
+
+# Rows for each message in a list: the message, its indexes, and its change with the feed and the webhook.
+_MESSAGE_ROWS: Final = 10
+# More for one that is deleted: its tombstone, and the end of its pin.
+_DELETION_ROWS: Final = 4
+
+
+def mention_index(state: State, channel: ChannelId, payload: bytes) -> Bound:
+    """Indexing the mentions of a payload."""
+    return Bound(*mentions.index_size(state, channel_part(channel), payload))
+
+
+def message_insertion(channel: ChannelId, message: Message) -> Bound:
+    """Importing a message."""
+    return bounds.rows(_MESSAGE_ROWS, bounds.size_of(channel.id, message.from_uid, message.client_msg_no))
+
+
+def message_restoration(state: State, channel: ChannelId, message: Message) -> Bound:
+    """Restoring a message from a backup."""
+    index = mention_index(state, channel, message.payload)
+    return message_insertion(channel, message) + index + _reactions(state, channel, message.message_seq) * 3
+
+
+def message_change(state: State, channel: ChannelId, seq: int, *, is_cmd: bool = False) -> Bound:
+    """Erasing or replacing the message with this seq, if there is one."""
+    message = stored_message(state, channel_part(channel), is_cmd, seq)
+    return NOTHING if message is None else message_removal(state, channel, message)
+
+
+def message_removal(state: State, channel: ChannelId, message: Message) -> Bound:
+    """Deleting, erasing or replacing a stored message, with all rows that belong to it."""
+    part, number = channel_part(channel), message.client_msg_no
+    keys = mentions.indexed_keys(state, part, message)
+    search = Bound(mentions.indexing_cost(state, message.payload) // 4)
+    bound = bounds.rows(_MESSAGE_ROWS + _DELETION_ROWS, bounds.size_of(channel.id, message.from_uid, number)) + search
+    if keys:
+        bound += Bound(len(keys), sum(map(len, keys)))
+    if message.recipients:
+        bound += bounds.users(channel, message.recipients, rows_each=3)
+    if message.is_pinned:
+        bound += bounds.stored_row(state, row_keys.CHANGES + part + row_keys.PINS)
+    return bound + _reactions(state, channel, message.message_seq) * 2 + stream_removal(state, channel, number)
+
+
+def stream_removal(state: State, channel: ChannelId, client_msg_no: str) -> Bound:
+    """Deleting the lanes of a stream."""
+    return bounds.total(bounds.rows(*lane) for lane in streams.lane_rows(state, channel_part(channel), client_msg_no))
+
+
+def _reactions(state: State, channel: ChannelId, seq: int) -> Bound:
+    """One row for each reaction to a message."""
+    reacted = reactions.reactions_to(state, channel_part(channel), seq)
+    return bounds.users(channel, [reaction.uid for reaction in reacted], rows_each=1)

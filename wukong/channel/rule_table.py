@@ -1,0 +1,74 @@
+"""The rule of every command. Importing this module fails if a command has none.
+
+Each rule is declared with `@rule` in the module of its subject. That of `Guarded` is here: it runs the others.
+"""
+
+from typing import Final
+
+# Importing a module declares its rules.
+# ruff: noqa: F401
+from wukong.channel import copies, list_replacement, nodes
+from wukong.channel.commands import Command, Guarded
+from wukong.channel.guards import recent_changes
+from wukong.channel.guards.subjects import Subject
+from wukong.channel.integrations import bots, dead_letters, plugins, webhooks
+from wukong.channel.members import access_lists, list_slices, members, slow_mode, temporary_members
+from wukong.channel.messages import (
+    bot_answers,
+    changes,
+    edits,
+    imports,
+    pins,
+    reactions,
+    restoring,
+    retention,
+    sending,
+    streams,
+)
+from wukong.channel.permissions import SYSTEM_ERROR
+from wukong.channel.replies import Reply
+from wukong.channel.rules.bounds import NOTHING, Bound, own_rows
+from wukong.channel.rules.registry import NoSubjects, rule, rules_of
+from wukong.channel.state import State
+from wukong.channel.users import command_messages, conversations, forgetting, moderation, preferences, presence
+from wukong.limits import KIB
+
+REFUSED: Final = Reply(SYSTEM_ERROR)
+"""The reply to a command that is invalid, or newer than the slot's format."""
+
+_GUARD_ROW: Final = Bound(1, 10 * KIB)
+
+
+def is_valid(command: Command) -> bool:
+    """Whether a command's values fit into rows, keys and packets."""
+    return RULES[type(command)].is_valid(command)
+
+
+def subjects_of(state: State, command: Command) -> list[Subject]:
+    """The subjects of a command. Empty for messages, and for commands whose order does not matter."""
+    subjects = RULES[type(command)].subjects
+    return [] if isinstance(subjects, NoSubjects) else subjects(state, command)
+
+
+def bound_of(state: State, command: Command) -> Bound:
+    """The most that a command writes if it is applied to this state."""
+    if not is_valid(command):
+        return NOTHING
+    declared = RULES[type(command)].bound(state, command)
+    return declared if isinstance(command, Guarded) else own_rows(command) + declared
+
+
+def _guarded_bound(state: State, guarded: Guarded) -> Bound:
+    bound = bound_of(state, guarded.command)
+    return bound + _GUARD_ROW * len(subjects_of(state, guarded.command)) if bound.rows else bound
+
+
+@rule(Guarded, bound=_guarded_bound, subjects=NoSubjects.NOT_FROM_REQUEST, is_valid=lambda c: is_valid(c.command))
+def _apply_guarded(state: State, guarded: Guarded) -> Reply:
+    command = guarded.command
+    if (handed_back := recent_changes.admit(state, guarded, subjects_of(state, command))) is not None:
+        return handed_back
+    return RULES[type(command)].apply(state, command) if state.settings.format >= command.since_format else REFUSED
+
+
+RULES: Final = rules_of(Command.__subclasses__())
