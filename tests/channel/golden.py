@@ -9,49 +9,30 @@ both before and after a PutCopy of settings that has the new format and a higher
 import json
 from pathlib import Path
 from typing import Any
+from zlib import crc32
 
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import (
     CHECK_NONE,
     CHECK_USER,
-    CHECK_VOUCHED,
-    CONVERSATION_OP_CLEAR,
     CONVERSATION_OP_DELETE,
-    EVENT_CLOSE,
-    EVENT_DELTA,
-    LIST_DENY,
-    MARK_ACTIVE,
-    MARK_UNREAD,
-    OP_ADD,
-    OP_CLEAR,
     Command,
-    EditMessage,
-    ForgetInChannel,
-    ImportMessages,
-    ImportToken,
-    MarkConversation,
-    MuteInChannel,
+    ForgetUser,
+    Guarded,
     Pack,
-    PinMessage,
-    PostEvent,
     PutChannel,
     PutCopy,
-    PutSettings,
-    React,
-    RecallMessage,
-    RemoveAllMembers,
+    RemoveMembers,
     SendMessage,
     SetChat,
-    SetToken,
     UpdateConversation,
-    UpdateList,
     decode_entry,
     encode_command,
     encode_entry,
     encode_pack,
 )
 from wukong.channel.copies import COPY_SETTINGS
-from wukong.channel.effects import ChatChanged, Message
+from wukong.channel.effects import ChatChanged
 from wukong.channel.ids import ChannelId, stored_channel
 from wukong.channel.machine import apply_pack
 from wukong.channel.rows import Settings, encode
@@ -89,80 +70,47 @@ CHAPTERS = (
     "golden_v8_guards.json",
     "golden_v8_deletion.json",
     "golden_v9_calls.json",
+    "golden_v10_switches.json",
 )
-_TEAM, _EMPTY, _AGENT = ChannelId(2, "calls"), ChannelId(2, "empty"), ChannelId(11, "kim@helper")
-_PAIR = stored_channel("kim", 1, "lee")
-# Imported, so that their ids are known.
-_OLD = [Message(200 + seq, seq, 0, 0, "kim", f"n{seq}", 1_700_000_000, b"text %d" % seq) for seq in range(1, 9)]
-_SAY = SendMessage(_TEAM, False, "lee", b"hi", trusted=True)
-_TOKENS = [SetToken("kim", 1, bytes([number]) * 32, 0, keep_earlier=True) for number in range(4)]
+_TEAM, _PAIR = ChannelId(2, "switches"), stored_channel("max", 1, "nia")
 
 
-def _changes(seq: int, uid: str, check: int) -> list[Command]:
-    """Everything that a user can do with their own calls."""
-    target = _TEAM, seq, 200 + seq
-    return [
-        EditMessage(*target, 0, "r", bytes(8), b"new", check, uid),
-        React(*target, uid, "x", check),
-        PinMessage(*target, uid, True, check),
-        React(*target, uid, "", check),
-        RecallMessage(*target, uid, check),
-        UpdateConversation(_TEAM, uid, CONVERSATION_OP_CLEAR, upto=seq, check=check),
-        MarkConversation(_TEAM, uid, MARK_UNREAD, check),
-        SetChat(_TEAM, uid, None, seq % 2 == 0, check),
-    ]
+def _set(uid: str, *switches: tuple[str, bool], muted: bool | None = None, check: int = CHECK_NONE) -> SetChat:
+    return SetChat(_TEAM, uid, muted, None, check, list(switches))
 
 
-def _forgotten_author_and_private_delta(uid: str) -> list[Command]:
-    room = ChannelId(9, "stage")
-    return [
-        SendMessage(room, False, uid, b"hi", trusted=True),
-        ForgetInChannel(room, uid),
-        PostEvent(room, uid, "notes", "e", "stream.delta", EVENT_DELTA, room.id, visibility="private", text="x"),
-        PostEvent(room, uid, "draft", "e", "stream.delta", EVENT_DELTA, room.id, visibility="private", text="x"),
-        PostEvent(room, uid, "draft", "f", "stream.close", EVENT_CLOSE, room.id),
-    ]
+def _guarded(command: Command, request: int) -> Guarded:
+    """The command of a request that has seen no entry. So each request with a higher number overtakes it."""
+    return Guarded(command, 0, request, crc32(encode_command(command)))
 
 
-def _deltas(lane: str) -> list[Command]:
-    return [
-        PostEvent(_TEAM, "n", lane, event_id, "stream.delta", EVENT_DELTA, "team", text=event_id, once=once)
-        for event_id, once in (("a", True), ("b", False), ("a", True), ("a", False), ("b", True))
-    ]
-
-
-_SETTINGS = Settings(format=9, webhook_on=True, api_version=3)
+_ARCHIVE, _UNARCHIVE = ("archived", True), ("archived", False)
+_MANY = [(f"s{number}", True) for number in range(17)]
 NEW: list[list[Command]] = [
-    [ImportMessages(_TEAM, False, _OLD), *(PutChannel(each, None, ["kim", "lee"]) for each in (_TEAM, _EMPTY))],
+    [PutChannel(_TEAM, None, ["max", "nia", "oli", "pia", "quin"]), SendMessage(_TEAM, False, "nia", b"hi")],
+    [_set("max", _ARCHIVE), _set("max", ("", True), muted=True), _guarded(_set("nia", _ARCHIVE, muted=True), 1)],
+    [PutCopy(COPY_SETTINGS, 1 << 58, [], encode(Settings(format=10, webhook_on=True)))],
     [
-        *_changes(1, "stranger", CHECK_USER),
-        *_TOKENS[:2],
-        *_forgotten_author_and_private_delta("early"),
-        *_deltas("early"),
-        MarkConversation(_TEAM, "kim", MARK_ACTIVE),
-        UpdateConversation(_EMPTY, "lee", CONVERSATION_OP_DELETE),
+        _set("max", _ARCHIVE, check=CHECK_USER),
+        _set("max", _ARCHIVE),
+        _set("max", ("z", True), ("星", True), ("a", True)),
     ],
-    [PutCopy(COPY_SETTINGS, 1 << 57, [], encode(_SETTINGS)), PutSettings(encode(Settings(format=8, api_version=3)))],
-    [*_TOKENS[2:], ImportToken("kim", 2, bytes(32), 0), SetToken("kim", 2, b"t" * 32, 0, keep_earlier=True)],
-    [*_changes(2, "kim", CHECK_USER), *_changes(3, "lee", CHECK_USER)],
-    [*_changes(4, "other", CHECK_USER), *_changes(4, "other", CHECK_VOUCHED), *_changes(4, "other", CHECK_NONE)],
-    [MuteInChannel(_TEAM, "kim", True), *_changes(5, "kim", CHECK_USER), MuteInChannel(_TEAM, "kim", False)],
+    [_set("nia", _ARCHIVE), _set("nia", _UNARCHIVE), _set("nia", _ARCHIVE, _UNARCHIVE), _set("nia", ("pinned", True))],
     [
-        UpdateList(_TEAM, LIST_DENY, OP_ADD, ["kim"]),
-        *_changes(6, "kim", CHECK_USER),
-        UpdateList(_TEAM, LIST_DENY, OP_CLEAR),
+        _set("nia", ("", True)),
+        _set("nia", ("x" * 33, True)),
+        _set("nia", *_MANY),
+        _set("eve", _ARCHIVE, check=CHECK_USER),
     ],
-    [command for muted in (True, False, True) for command in (_SAY, SetChat(_TEAM, "kim", muted))],
-    [SetChat(_PAIR, "kim", True, True), SendMessage(_AGENT, False, "helper", b"hi")],
-    [UpdateConversation(channel, "kim", CONVERSATION_OP_DELETE, check=CHECK_USER) for channel in (_EMPTY, _AGENT)],
     [
-        *(MarkConversation(channel, "lee", MARK_ACTIVE) for channel in (_TEAM, _EMPTY)),
-        UpdateConversation(_TEAM, "lee", CONVERSATION_OP_DELETE),
+        _set("oli", *_MANY[:15], ("x" * 32, True)),
+        _set("oli", _ARCHIVE, muted=True),
+        _set("oli", _ARCHIVE, ("s0", False)),
     ],
-    [*_deltas("open"), *_deltas("ended"), PostEvent(_TEAM, "n", "ended", "a", "stream.close", EVENT_CLOSE, "team")],
-    [RemoveAllMembers(_TEAM), *_changes(7, "kim", CHECK_USER)],
-    [*_changes(7, "kim", CHECK_VOUCHED), UpdateConversation(_TEAM, "kim", CONVERSATION_OP_CLEAR)],
-    _forgotten_author_and_private_delta("late"),
+    [_guarded(_set("pia", _ARCHIVE), 9), _guarded(_set("pia", _UNARCHIVE), 8), _guarded(_set("pia", ("a", True)), 7)],
+    [SetChat(_PAIR, "max", switches=[_ARCHIVE]), SendMessage(_PAIR, False, "nia", b"hi")],
+    [UpdateConversation(_TEAM, "max", CONVERSATION_OP_DELETE), RemoveMembers(_TEAM, ["pia"])],
+    [_set("quin", _ARCHIVE), ForgetUser("quin"), _set("nia", muted=False)],
 ]
 
 

@@ -1,4 +1,4 @@
-"""Model: who may send, the permissions of users' own commands, and muted and pinned chats."""
+"""Model: who may send, the permissions of users' own commands, and the switches of chats."""
 
 from tests.channel.model_state import (
     AGENT,
@@ -24,6 +24,7 @@ from tests.channel.model_state import (
 from wukong.channel import commands, replies
 from wukong.channel.replies import NOT_A_MEMBER, NOT_FOUND, NOT_THE_AUTHOR, Reply
 from wukong.channel.row_keys import channel_part
+from wukong.channel.users import preferences
 
 MessageCommand = commands.EditMessage | commands.RecallMessage | commands.React | commands.PinMessage
 ChatCommand = commands.UpdateConversation | commands.MarkConversation | commands.SetChat
@@ -156,6 +157,9 @@ class Calls(ModelState):
     def _on_SetChat(self, command: commands.SetChat) -> Reply:
         if self.settings.format < 9:
             return Reply(REFUSED)
+        named = command.switches if self.settings.format >= 10 else []
+        if len(named) > preferences.MAX_CHAT_SWITCHES or any(not 1 <= len(name.encode()) <= 32 for name, _ in named):
+            return Reply(REFUSED)
         channel, uid = self.channel(command.channel), command.uid
         if self._is_checked(command):
             reason = NOT_A_MEMBER if self._is_stranger(command) else self._list_reason(channel, uid)
@@ -166,13 +170,16 @@ class Calls(ModelState):
         has_chat = (channel.has_member(uid) and not is_forgotten) or (conversation is not None and conversation.exists)
         if not has_chat or channel.id.type in (TEMP, LIVE):
             return Reply(NOT_FOUND)
-        is_muted, is_pinned = channel.was_muted(uid, 1 << 62), uid in channel.pinned_by
-        if command.muted in (None, is_muted) and command.pinned in (None, is_pinned):
+        before = after = channel.switches.get(uid, set())
+        for name, is_on in (("muted", command.muted), ("pinned", command.pinned), *named):
+            after = after if is_on is None else after | {name} if is_on else after - {name}
+        if after == before:
             return Reply(duplicate=True)
-        if command.muted not in (None, is_muted):
-            channel.mute_switches.setdefault(uid, []).append(len(self.events))
-        if command.pinned not in (None, is_pinned):
-            channel.pinned_by ^= {uid}
+        if len(after - {"muted", "pinned"}) > preferences.MAX_CHAT_SWITCHES:
+            return Reply(REFUSED)
+        channel.switches[uid] = after
+        if "muted" in before ^ after:
+            channel.mute_toggles.setdefault(uid, []).append(len(self.events))
         last = len(channel.chat) if uid in channel.forgotten else 0
         channel.conversations.setdefault(uid, ConversationState(last, last, exists=False))
         return Reply()

@@ -74,8 +74,8 @@ class Rooms(Members, Users):
         for channel in sorted(self.channels.values(), key=lambda each: channel_part(each.id)):
             self._on_RemoveMembers(commands.RemoveMembers(channel.id, [uid]))
             old = channel.conversations.pop(uid, None)
-            channel.mute_switches.pop(uid, None)
-            channel.pinned_by.discard(uid)
+            channel.mute_toggles.pop(uid, None)
+            channel.switches.pop(uid, None)
             channel.deleted_empty_by.discard(uid)
             had_row = old is not None and (old.exists or old.visible_until is not None or uid in channel.implicit())
             if had_row and self.settings.format >= 8:

@@ -142,13 +142,14 @@ class Channel:
     # Users who were forgotten under format 8 -> the last seq at that time.
     forgotten_after: dict[str, int] = field(default_factory=dict)
     # uid -> number of the slot's webhook events at each time that they muted or unmuted the chat.
-    mute_switches: dict[str, list[int]] = field(default_factory=dict)
-    pinned_by: set[str] = field(default_factory=set)
+    mute_toggles: dict[str, list[int]] = field(default_factory=dict)
+    # uid -> the switches that are on.
+    switches: dict[str, set[str]] = field(default_factory=dict)
     # Users who deleted the conversation before its first message.
     deleted_empty_by: set[str] = field(default_factory=set)
 
     def was_muted(self, uid: str, event_id: int) -> bool:
-        return sum(count < event_id for count in self.mute_switches.get(uid, ())) % 2 == 1
+        return sum(count < event_id for count in self.mute_toggles.get(uid, ())) % 2 == 1
 
     def has_member(self, uid: str) -> bool:
         """Whether the table of permissions counts a user as a member."""

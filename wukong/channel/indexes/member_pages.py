@@ -133,7 +133,7 @@ def _members_at(rows: list[tuple[bytes, bytes]], uid_offset: int, position: int)
         if is_member:
             uids.append(key[uid_offset:].decode())
             if row.preferences is not None:
-                changes += row.preferences.mute_switches
+                changes += row.preferences.mute_toggles
                 if row.preferences.was_muted_at(position):
                     muted_uids.append(uids[-1])
     return uids, muted_uids, max(changes)
