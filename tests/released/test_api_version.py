@@ -35,7 +35,7 @@ async def test_a_new_cluster_follows_v3_from_its_first_request_but_commands_do_n
 
 
 async def test_a_node_with_older_data_refuses_the_setting_until_its_upgrade(tmp_path: Path) -> None:
-    shutil.copytree(list(DATA.values())[-1], tmp_path / "data")
+    shutil.copytree(DATA["0.4"], tmp_path / "data")
     server = ServerProcess(tmp_path, merged(SETTINGS, VERSION_3))
     server.start()
     try:

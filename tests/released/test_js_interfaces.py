@@ -13,29 +13,26 @@ from scripts.js_client import PACKAGE
 from tests.compat import js_client
 from tests.released.test_interfaces import breaking_changes
 from tests.scenarios.backups import started
+from tests.scenarios.test_js_package import SECRET, TOKEN, addresses
 from tests.support.ports import free_port
 from tests.support.released import COMMITS, NEWEST, files_of, released_program, text_of
 from tests.support.server import ServerProcess
 
 pytestmark = pytest.mark.timeout(300)
-TOKEN = "a-back-end-s-token"
 INSTALLED = "node_modules/wukong-im-client"
+APPS = Path(__file__).with_name("js_apps")
+VERSIONS = list(COMMITS)[list(COMMITS).index("0.4") :]
+"""The releases that have the package."""
+ENTRIES = {"": "wukong-client", "/backend": "backend"}
 
-_WRITTEN_BY_PROGRAMS = re.compile(r"\w*(Body|Options)|Login|Content|Backend")
+_WRITTEN_BY_PROGRAMS = re.compile(
+    r"\w*(Body|Options)|Login|Content|Backend|OutboxStorage|UploadTarget|ProfileLoader|Grant|UserCallName"
+)
 """Types whose values programs pass to the package. Programs receive the values of the other types."""
 
-_CORRECTED_TESTS = (
-    # The badge now follows the read at once, so it never shows the stale count that this test waits for.
-    "unreadClear of the system account lowers the count",
-    # markRead no longer marks messages that the user has not seen.
-    "messages that wait behind a gap are not counted",
-)
-"""Released tests that expect a fault of the released client. tests/scenarios/js has their corrected forms."""
 
-
-@pytest.fixture
-def released() -> Path:
-    return released_program(NEWEST) / "sdk/js"
+def package_of(version: str) -> Path:
+    return released_program(version) / "sdk/js"
 
 
 @pytest.fixture
@@ -47,68 +44,131 @@ def project(tmp_path: Path) -> Path:
     return tmp_path / "project"
 
 
+def install(project: Path, version: str) -> None:
+    shutil.rmtree(project / INSTALLED)
+    shutil.copytree(package_of(version), project / INSTALLED)
+
+
 def run(project: Path, *command: str, **variables: str) -> str:
     done = subprocess.run(command, cwd=project, env=os.environ | variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
 
-def test_every_released_export_and_method_is_still_there(project: Path, released: Path) -> None:
+def compile_types(project: Path, *arguments: str) -> None:
+    options = ["--strict", "--noEmit", "--pretty", "--module", "nodenext", "--types", "node"]
+    run(project, "../node_modules/.bin/tsc", *options, *arguments)
+
+
+def test_every_released_export_and_method_is_still_there(project: Path) -> None:
     shutil.copy(Path(__file__).with_name("js_exports.mjs"), project)
     today = json.loads(run(project, "node", "js_exports.mjs"))
-    shutil.copytree(released, project / INSTALLED, dirs_exist_ok=True)
+    install(project, NEWEST)
     then = json.loads(run(project, "node", "js_exports.mjs"))
     assert "messageSend" in then["./backend"]["WukongApi"]["members"]
     assert breaking_changes(then, today) == []
 
 
-def type_checks(declarations: str) -> list[str]:
-    """Return TypeScript that compiles if the module `Now` can replace `Then`, which has these declarations."""
-    lines = ["null! as typeof Now satisfies typeof Then;"]
-    for name, generic in re.findall(r"^export (?:interface|type) (\w+)(<?)", declarations, re.MULTILINE):
-        then, now = (f"{module}.{name}{'<Request>' if generic else ''}" for module in ("Then", "Now"))
+def exported_types(file: Path) -> list[str]:
+    """Return the types that a file of declarations exports by name."""
+    text = file.read_text()
+    lists = re.findall(r"^export type \{(.*?)\}", text, re.MULTILINE)
+    names = re.findall(r"(?:^export interface|^export type|[{,] type) (\w+)", text, re.MULTILINE)
+    return names + re.findall(r"\w+", " ".join(lists))
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_an_app_for_a_release_compiles_with_it_and_with_todays_package(project: Path, version: str) -> None:
+    app = shutil.copy(APPS / f"app-{version}.mts", project)
+    compile_types(project, app)
+    compile_types(project, app, "--exactOptionalPropertyTypes", "--noUncheckedIndexedAccess")
+    install(project, version)
+    compile_types(project, app, "--exactOptionalPropertyTypes", "--noUncheckedIndexedAccess")
+
+
+def test_the_apps_use_every_released_type_that_is_not_generated() -> None:
+    used = re.findall(r"^  (?:type )?(\w+),$", "".join(each.read_text() for each in APPS.glob("app-*")), re.MULTILINE)
+    exported = {name for file in ENTRIES.values() for name in exported_types(package_of(NEWEST) / f"{file}.d.ts")}
+    assert {"Message", "SearchPage", "Access"} <= exported <= set(used)
+
+
+def type_checks(names: list[str]) -> list[str]:
+    """Return TypeScript that compiles if the module `Now` can replace `Then`, which has these types."""
+    lines = ["null! as typeof Now satisfies typeof Then;", "null! as LostAny<typeof Then, typeof Now> satisfies never;"]
+    for name in names:
+        then, now = (
+            f"{module}.{name}{'<Request>' if name.startswith('Handler') else ''}" for module in ("Then", "Now")
+        )
         # A type without one of its optional fields is still assignable.
         lines.append(f"null! as keyof {then} satisfies keyof {now};")
+        lines.append(f"null! as LostAny<{then}, {now}> satisfies never;")
         if name == "Access":
             # The handler may get new calls.
             lines.append(f"null! as {then}['call'] satisfies {now}['call'];")
             then, now = f"Omit<{then}, 'call'>", f"Omit<{now}, 'call'>"
+        if name == "Routes":
+            # A method is also assignable if it accepts less.
+            accepted = [f"{{ [Name in keyof {then}]: Parameters<{each}[Name]> }}" for each in (then, now)]
+            lines.append(f"null! as {accepted[0]} satisfies {accepted[1]};")
         given, expected = (then, now) if _WRITTEN_BY_PROGRAMS.fullmatch(name) else (now, then)
         lines.append(f"null! as {given} satisfies {expected};")
     return lines
 
 
-@pytest.mark.parametrize(("entry", "files"), [("", ["wukong-client"]), ("/backend", ["backend", "routes"])])
-def test_todays_types_can_replace_the_released_ones(
-    project: Path, released: Path, entry: str, files: list[str]
-) -> None:
-    declarations = Path(shutil.copytree(released, project / "released")) / "backend.d.ts"
+@pytest.mark.parametrize("entry", ENTRIES)
+@pytest.mark.parametrize("version", VERSIONS)
+def test_todays_types_can_replace_the_released_ones(project: Path, version: str, entry: str) -> None:
+    released = Path(shutil.copytree(package_of(version), project / "released"))
     # A program passes the WukongApi of the package that it has installed, which may have more methods.
-    todays_api = f'(api: import("../{INSTALLED}/backend.js").WukongApi'
-    declarations.write_text(declarations.read_text().replace("(api: WukongApi", todays_api))
+    todays_api = f'(api: import("{project / INSTALLED}/backend.js").WukongApi'
+    for file in released.rglob("*.d.ts"):
+        file.write_text(file.read_text().replace("(api: WukongApi", todays_api))
+    names = exported_types(released / f"{ENTRIES[entry]}.d.ts")
+    if entry == "/backend":
+        names += exported_types(next(released.rglob("routes.d.ts")))
     lines = [
-        f'import type * as Then from "./released/{files[0]}.js";',
+        f'import type * as Then from "./released/{ENTRIES[entry]}.js";',
         f'import type * as Now from "wukong-im-client{entry}";',
-        *type_checks("".join((released / f"{name}.d.ts").read_text() for name in files)),
+        'import type { LostAny } from "./any.mjs";',
+        *type_checks(names),
     ]
     assert len(lines) > 20
+    shutil.copy(APPS / "any.mts", project)
     (project / "check.mts").write_text("\n".join(lines))
-    run(project, "../node_modules/.bin/tsc", "--strict", "--noEmit", "--pretty", "--module", "nodenext", "check.mts")
+    compile_types(project, "check.mts")
 
 
 @pytest.mark.parametrize(
-    "released_files", ["", "wukong-client.js", "*.js"], ids=["new package", "old page with new handler", "old package"]
+    ("version", "released_part", "scripts"),
+    [
+        ("0.4", "page", ["package"]),
+        ("0.4", "package", ["package"]),
+        (NEWEST, "nothing", ["package", "backend", "client"]),
+        (NEWEST, "page", ["package"]),
+        (NEWEST, "package", ["backend", "client"]),
+        (NEWEST, "server", ["client"]),
+    ],
 )
-def test_the_tests_of_the_released_package_still_pass(project: Path, released: Path, released_files: str) -> None:
-    """These tests use the options, the events and each call of the handler."""
-    for file in released.glob(released_files) if released_files else ():
-        shutil.copy(file, project / INSTALLED)
-    for name in files_of(COMMITS[NEWEST], "tests/scenarios/js"):
-        (project / Path(name).name).write_text(text_of(COMMITS[NEWEST], name))
-    server = ServerProcess(project / "server", {"tokenAuthOn": True, "managerToken": TOKEN, "wukong": {"slotCount": 3}})
+def test_the_tests_of_a_released_package_still_pass(
+    project: Path, version: str, released_part: str, scripts: list[str]
+) -> None:
+    """These tests use the options, the events and each call. All but the released part is today's."""
+    for name in files_of(COMMITS[version], "tests/scenarios/js"):
+        (project / Path(name).name).write_text(text_of(COMMITS[version], name))
+    own = {
+        "slotCount": 3,
+        "tokenSecret": SECRET,
+        "userCalls": ["read", "write", "pin", "members", "presence", "search"],
+    }
+    server = ServerProcess(project / "server", {"tokenAuthOn": True, "managerToken": TOKEN, "wukong": own})
+    if released_part == "page":
+        shutil.copy(package_of(version) / "wukong-client.js", project / INSTALLED)
+    elif released_part == "package":
+        install(project, version)
+    elif released_part == "server":
+        server.program = released_program(version)
     with started(server):
-        variables = {"WUKONG_API": server.http_url, "WUKONG_TOKEN": TOKEN, "UNUSED_ADDRESS": f"127.0.0.1:{free_port()}"}
-        options = [] if released_files else [f"--test-name-pattern=^(?!<root>|{'|'.join(_CORRECTED_TESTS)})"]
-        output = run(project, "node", "--test-reporter=tap", *options, "package.test.mjs", **variables)
-    count = (project / "package.test.mjs").read_text().count("\ntest(")
-    assert f"# pass {count if released_files else count - len(_CORRECTED_TESTS)}\n" in output
+        variables = addresses([server]) | {"UNUSED_ADDRESS": f"127.0.0.1:{free_port()}", "WUKONG_WAYS": "connection"}
+        for script in scripts:
+            output = run(project, "node", "--test-reporter=tap", f"{script}.test.mjs", **variables)
+            assert re.search(r"^# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0$", output, re.MULTILINE)

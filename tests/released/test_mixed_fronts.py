@@ -10,12 +10,18 @@ from tests.support.http import open_api
 from tests.support.released import NEWEST, released_program
 from tests.support.wire import SUCCESS, CallFailed, Client, Kind, LoginRefused, unique
 
+WITHOUT_CALLS = "0.4"
+
 
 @pytest.mark.parametrize("released", ["front", "node"])
-async def test_a_front_serves_clients_for_a_node_of_another_version(tmp_path: Path, released: str) -> None:
-    cluster = ClusterProcesses(tmp_path, 1, {"tokenAuthOn": True}, secret=unique("a-secret"), fronts=1, proxied=False)
+@pytest.mark.parametrize("version", [WITHOUT_CALLS, NEWEST])
+async def test_a_front_serves_clients_for_a_node_of_another_version(
+    tmp_path: Path, released: str, version: str
+) -> None:
+    settings = {"tokenAuthOn": True, "wukong": {} if version == WITHOUT_CALLS else {"userCalls": ["read"]}}
+    cluster = ClusterProcesses(tmp_path, 1, settings, secret=unique("a-secret"), fronts=1, proxied=False)
     node, front = cluster.all
-    (front if released == "front" else node).program = released_program(NEWEST)
+    (front if released == "front" else node).program = released_program(version)
     try:
         node.start()
         front.launch()
@@ -34,7 +40,7 @@ async def test_a_front_serves_clients_for_a_node_of_another_version(tmp_path: Pa
 
             assert (await ann.send("lunch", b"noon?")).reason_code == SUCCESS
             await ben.until_received(1)
-            # Only a new node tells only a new front about the recall, and the link stays up.
+            # Nodes tell fronts about a recall only if both have version 0.5 or later, and the link stays up.
             recall = {"channel_id": "lunch", "channel_type": 2, "message_id": str(ben.received[0].message_id)}
             await api.post("/message/revoke", recall | {"login_uid": "ann"})
             event = {"client_msg_no": "n", "event_id": "e", "event_type": "stream.open", "from_uid": "ann"}
@@ -47,16 +53,23 @@ async def test_a_front_serves_clients_for_a_node_of_another_version(tmp_path: Pa
             connections = (await api.get("/connz", uid="ann"))["connections"]
             assert [each["in_msgs"] for each in connections] == [1]
 
-            # Calls need both in a new version, and asking for them harms neither.
             page = await Client("ben", Kind.JSON, token="right", device_id=ben.device_id).open(
                 "127.0.0.1", front.ws_port
             )
-            assert await page.enable_hints(chats=True) == {"enabled": True}
-            with pytest.raises(CallFailed, match="unknown method: call"):
-                await page.call("sync")
+            ready = await page.enable_hints(chats=True)
+            if version == WITHOUT_CALLS:
+                # Asking for calls harms neither side.
+                assert ready == {"enabled": True}
+                with pytest.raises(CallFailed, match="unknown method: call"):
+                    await page.call("sync")
+            else:
+                assert "sync" in ready["calls"]
+                assert [each["channel_id"] for each in (await page.call("sync"))["chats"]] == ["lunch"]
             await api.post("/conversations/clearUnread", {"uid": "ben", "channel_id": "lunch", "channel_type": 2})
             assert (await page.send("lunch", b"yes")).reason_code == SUCCESS
-            assert [each.type for each in page.events] == ["message_updates.ready"]
+            hints = [] if version == WITHOUT_CALLS else ["chat_changed"]
+            await page.until(lambda: len(page.events) > len(hints))
+            assert [each.type for each in page.events] == ["message_updates.ready", *hints]
             await page.close()
 
             await api.post("/user/device_quit", {"uid": "ann", "device_flag": -1})

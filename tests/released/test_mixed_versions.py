@@ -13,7 +13,7 @@ import pytest
 from tests.channel.environment import ChannelEnvironment
 from tests.channel.steps import Step, random_steps
 from tests.released import apply
-from tests.support.released import FORMATS, released_program
+from tests.support.released import COMMITS, FORMATS, NEWEST, files_of, released_program, text_of
 from tests.support.server import ROOT
 from wukong.channel.commands import (
     Command,
@@ -28,7 +28,7 @@ from wukong.channel.commands import (
 from wukong.channel.replies import Reply
 from wukong.channel.rows import decode_settings, encode
 
-NEWEST_TAG = {"0.1": 36, "0.2": 43, "0.3": 55, "0.4": 70}
+NEWEST_TAG = {"0.1": 36, "0.2": 43, "0.3": 55, "0.4": 70, "0.5": 73}
 NEWER_COMMANDS: dict[str, tuple[type[Command], ...]] = {
     version: tuple(each for each in Command.__subclasses__() if int(each.__struct_config__.tag or 0) > newest)
     for version, newest in NEWEST_TAG.items()
@@ -92,6 +92,12 @@ def as_released(now: Any, then: Any, renamed: dict[str, str]) -> Any:
     if isinstance(now, list) and isinstance(then, list) and len(now) == len(then):
         return [as_released(*pair, renamed) for pair in zip(now, then, strict=True)]
     return now
+
+
+def test_the_released_golden_files_are_unchanged() -> None:
+    names = files_of(COMMITS[NEWEST], "tests/channel/golden_files")
+    assert names
+    assert [name for name in names if (ROOT / name).read_text() != text_of(COMMITS[NEWEST], name)] == []
 
 
 @pytest.mark.parametrize("seed", range(2))

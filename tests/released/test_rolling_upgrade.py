@@ -26,9 +26,10 @@ def sign(uid: str) -> str:
 
 
 class Device:
-    """Keeps its list of chats with `sync`, and reacts to its own messages, whenever its connection offers calls.
+    """Keeps its list of chats with `sync`, and reacts to its own messages.
 
-    steps: messages that were acknowledged. reacted_seqs: those whose reaction was acknowledged too."""
+    steps: completed rounds of a message, a reaction and a sync. reacted_seqs: messages with an acknowledged reaction.
+    """
 
     def __init__(self, uid: str, front: NodeProcess) -> None:
         self.uid, self.front = uid, front
@@ -65,15 +66,13 @@ class Device:
         sent = await client.send(self.chat["channel_id"], b"note", client_msg_no=unique("note"))
         if sent.reason_code != SUCCESS:
             return
-        has_calls = "calls" in client.events_of("message_updates.ready")[-1]
         try:
             await client.call("react", **self.chat, message_id=str(sent.message_id), emoji="👍")
-            assert has_calls
             self.reacted_seqs.append(sent.message_seq)
             await self.sync(client)
+            self.steps += 1
         except CallFailed as failed:
-            assert failed.status == 503 if has_calls else failed.text == "unknown method: call"
-        self.steps += 1
+            assert failed.status == 503
 
     async def check(self) -> None:
         """Compare this device with a new one, and look for its acknowledged reactions."""
@@ -93,7 +92,8 @@ class Device:
 async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_call(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    settings = merged(SETTINGS, {"tokenAuthOn": True, "wukong": {"tokenSecret": SECRET, "slotCount": 3}})
+    own = {"tokenSecret": SECRET, "slotCount": 3, "userCalls": ["read", "write"]}
+    settings = merged(SETTINGS, {"tokenAuthOn": True, "wukong": own})
     cluster = ClusterProcesses(tmp_path, settings=settings, secret=unique("a-secret-of-the-test"), fronts=2)
     for process in cluster.all:
         process.program = released_program(NEWEST)
@@ -113,20 +113,14 @@ async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_cal
     async def replace(process: NodeProcess) -> None:
         assert await asyncio.to_thread(process.stop) == 0, process.log_tail()
         process.program = ROOT
-        process.settings = merged(process.settings, {"wukong": {"userCalls": ["read", "write"]}})
         await asyncio.to_thread(process.start)
         await asyncio.to_thread(cluster.wait_healthy)
         await wait_for_steps()
 
     async def upgrade(nemesis: Nemesis) -> str:
         # In this order, a new front meets old nodes, and an old front new ones.
-        await replace(early.front)
-        assert not early.reacted_seqs
-        for node in cluster:
-            await replace(node)
-        assert early.reacted_seqs and not late.reacted_seqs
-        await replace(late.front)
-        assert late.reacted_seqs
+        for process in (early.front, *cluster, late.front):
+            await replace(process)
         await nemesis.load.api(cluster[1]).post("/cluster/upgrade", {})
         await asyncio.to_thread(cluster.wait_format)
         await wait_for_steps()

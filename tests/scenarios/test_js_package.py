@@ -18,7 +18,7 @@ from tests.support.browser import AWAY, visiting
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.pages import NPM_OFFLINE, blocks_of
 from tests.support.ports import free_port
-from tests.support.released import NEWEST, released_program
+from tests.support.released import released_program
 from tests.support.server import ServerProcess
 
 pytestmark = pytest.mark.timeout(300)
@@ -146,7 +146,7 @@ def test_the_client_works_over_the_connection_and_forwarded(project: Path, nodes
 
 @pytest.mark.parametrize("is_server_released", [False, True], ids=["today's server", "released server"])
 def test_the_client_works_with_the_released_back_end(project: Path, tmp_path: Path, is_server_released: bool) -> None:
-    program = released_program(NEWEST)
+    program = released_program("0.4")
     shutil.copytree(program / "sdk/js", project / "released", dirs_exist_ok=True)
     server = ServerProcess(tmp_path, {**SETTINGS, "wukong": {"slotCount": 2}})
     if is_server_released:
