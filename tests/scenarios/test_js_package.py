@@ -106,8 +106,6 @@ def test_the_examples_compile_with_the_settings_of_tsc_init_and_wrong_calls_do_n
         export const listener = (): RequestListener => chat;
         // @ts-expect-error: ids are strings
         new WukongApi().messages({ channel_id: "team", channel_type: 2, message_ids: [1] });
-        // @ts-expect-error: another user may have sent anything
-        export const words: string = client.chat("bob").messages[0]!.content;
         // @ts-expect-error: the client's own parts are not for programs
         client.chat("bob").store;
         setSwitch(client.chat("bob"), "muted", getSwitches(client.chat("bob")).pinned);

@@ -22,5 +22,10 @@ export type LostAny<Then, Now, Path extends string = "", Steps extends unknown[]
     : Steps["length"] extends 6
       ? never
       : {
-          [Key in Keys<Child<Then>>]: LostAny<At<Child<Then>, Key>, At<Child<Now>, Key>, `${Path}.${Key}`, [...Steps, 0]>;
+          [Key in Keys<Child<Then>>]: LostAny<
+            At<Child<Then>, Key>,
+            At<Child<Now>, Key>,
+            `${Path}.${Key}`,
+            [...Steps, 0]
+          >;
         }[Keys<Child<Then>>];

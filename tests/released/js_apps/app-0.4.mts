@@ -141,13 +141,14 @@ const listeners: { [Name in keyof Events]: (value: Events[Name]) => void } = {
   update: (row: Row) => show(row),
   command: ({ content }) => show<{ cmd: string }>(content),
   error: (error: Error) => show(error),
-  stream: (event) => show<[string, string, string, string, { delta: string }]>([
-    event.type,
-    event.client_msg_no,
-    event.message_id,
-    event.event_key,
-    event.payload,
-  ]),
+  stream: (event) =>
+    show<[string, string, string, string, { delta: string }]>([
+      event.type,
+      event.client_msg_no,
+      event.message_id,
+      event.event_key,
+      event.payload,
+    ]),
   hints: (hints: { enabled: boolean }) => show(hints),
   change: ({ channelId, channelType, type }) => show([client.chat(channelId, channelType), HINTS[type]]),
 };
@@ -164,8 +165,10 @@ export async function write(chat: Chat, row: Row, content: Content, sendOptions:
     await chat.send("noon?", { clientMsgNo: WukongClient.newNumber(), noPersist: true, syncOnce: false });
     await client.send("team", GROUP, 7, sendOptions);
     await chat.edit(row, row.content);
-    await chat.edit(chat.lastMessage!, "one?");
-    await chat.edit({ ...chat.lastMessage!, text: "noon?" }, "one?");
+    for (const message of chat.messages) {
+      await chat.edit(message, "one?");
+      await chat.edit({ ...message, text: "noon?" }, "one?");
+    }
     await Promise.all([chat.react(sent, "👍"), chat.pin(row), chat.unpin({ messageId: "1" }), chat.recall(sent)]);
   } catch (error) {
     if (error instanceof Refused) {
@@ -187,7 +190,8 @@ export async function notify(callOptions: CallOptions, payload: Payload): Promis
   try {
     await api.channel({ ...team, subscribers: ["ann"] }, callOptions);
     await api.messageSend({ ...team, from_uid: "ann", payload }, { signal: AbortSignal.timeout(1), raw: true });
-    const { messages } = await api.channelMessagesync({ ...team, login_uid: "ann" }, { onHeaders: show<Headers> });
+    const page = { ...team, login_uid: "ann", limit: 10 };
+    const { messages } = await api.channelMessagesync(page, { onHeaders: show<Headers> });
     show<Body[]>(messages.map((each: MessageShape) => each.payload));
   } catch (error) {
     if (error instanceof ApiError) {

@@ -1,6 +1,6 @@
 /** Messages as programs see them, and their conversion from the server's rows. */
 import type { MessageShape } from "./answers.js";
-import { type CheckedContent, checkContent, checkReply, type RawContent, type Reply } from "./content.js";
+import { type CheckedContent, checkContent, checkReply, type Reply } from "./content.js";
 import { decode, decodeText } from "./payload.js";
 
 /** A message never changes: an edit, a reaction or the next part of a stream replaces it by a new object. */
@@ -26,7 +26,8 @@ export interface Message extends CheckedContent {
   /** Unix seconds. */
   readonly timestamp: number;
   /** The payload, unchecked. `text`, `image`, `file` and `reply` are its checked parts. */
-  readonly content: RawContent;
+  // biome-ignore lint/suspicious/noExplicitAny: programs for version 0.4 assign it to types of their own
+  readonly content: any;
   readonly reply: Reply | undefined;
   readonly isSending: boolean;
   /** A bot is still writing it. */

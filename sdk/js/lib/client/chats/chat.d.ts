@@ -23,6 +23,8 @@ interface ReplyOption {
 }
 /** A stored message, of which a method needs only the id. */
 type StoredMessage = Pick<Message, "messageId">;
+/** A program's own copy of a message, with what an edit needs. */
+type SeenMessage = Pick<Message, "messageId" | "version" | "content">;
 /** A channel as the user sees it. Methods that make a call reject with BackendError. */
 export declare class Chat {
     readonly id: string;
@@ -60,7 +62,7 @@ export declare class Chat {
     /** Call it at every key; it sends at most one command in 3 seconds. */
     sendTyping(): void;
     /** Pass the message as the user saw it: if it has changed since, the error has the code "version_conflict". */
-    edit(message: Message, content: Content): Promise<void>;
+    edit(message: Message | SeenMessage, content: Content): Promise<void>;
     recall(message: StoredMessage): Promise<void>;
     /** A user has one reaction per message; "" takes it back. */
     react(message: StoredMessage, emoji: string): Promise<void>;
