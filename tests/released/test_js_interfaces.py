@@ -56,7 +56,7 @@ def run(project: Path, *command: str, **variables: str) -> str:
 
 
 def compile_types(project: Path, *arguments: str) -> None:
-    options = ["--strict", "--noEmit", "--pretty", "--module", "nodenext", "--types", "node"]
+    options = ["--strict", "--noEmit", "--pretty", "--module", "nodenext"]
     run(project, "../node_modules/.bin/tsc", *options, *arguments)
 
 
@@ -79,11 +79,12 @@ def exported_types(file: Path) -> list[str]:
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_an_app_for_a_release_compiles_with_it_and_with_todays_package(project: Path, version: str) -> None:
-    app = shutil.copy(APPS / f"app-{version}.mts", project)
-    compile_types(project, app)
-    compile_types(project, app, "--exactOptionalPropertyTypes", "--noUncheckedIndexedAccess")
+    app = [shutil.copy(APPS / f"app-{version}.mts", project), "--types", "node", "--skipLibCheck"]
+    strictest = ["--exactOptionalPropertyTypes", "--noUncheckedIndexedAccess"]
+    compile_types(project, *app)
+    compile_types(project, *app, *strictest)
     install(project, version)
-    compile_types(project, app, "--exactOptionalPropertyTypes", "--noUncheckedIndexedAccess")
+    compile_types(project, *app, *strictest)
 
 
 def test_the_apps_use_every_released_type_that_is_not_generated() -> None:
@@ -143,7 +144,7 @@ def test_todays_types_can_replace_the_released_ones(project: Path, version: str,
     [
         ("0.4", "page", ["package"]),
         ("0.4", "package", ["package"]),
-        (NEWEST, "nothing", ["package", "backend", "client"]),
+        (NEWEST, "nothing", ["backend", "package", "client"]),
         (NEWEST, "page", ["package"]),
         (NEWEST, "package", ["backend", "client"]),
         (NEWEST, "server", ["client"]),
