@@ -104,7 +104,10 @@ def test_the_released_golden_files_are_unchanged() -> None:
 @pytest.mark.parametrize("version", FORMATS)
 def test_both_versions_produce_the_same_rows_replies_and_pushes(version: str, seed: int) -> None:
     env = Recorder(version)
-    env.run([downgrade_step(step, version) for step in random_steps(Random(seed), 800)])
+    steps = [downgrade_step(step, version) for step in random_steps(Random(seed), 800)]
+    # Most entries should meet the release's own format, whichever formats the seed draws.
+    steps.insert(150, Step("do", 1, 0, RaiseFormat(FORMATS[version])))
+    env.run(steps)
     (then, old_rows), (now, new_rows) = (outcome(program, env.entries) for program in (released_program(version), ROOT))
     assert len(then) == len(env.entries) > 700
     assert env.state.settings.format == FORMATS[version]
