@@ -25,6 +25,7 @@ from tests.channel.steps import (
     random_pair,
     random_uids,
 )
+from tests.support.conversations import read_conversation
 from tests.support.memory_store import MemoryStore
 from wukong.channel import commands
 from wukong.channel.commands import decode_entry, encode_command, encode_entry, encode_pack
@@ -58,7 +59,6 @@ from wukong.channel.replies import LIST_BUSY, Reply
 from wukong.channel.rows import Replacement
 from wukong.channel.state import KeyValue, State
 from wukong.channel.users.command_messages import pending_commands
-from wukong.channel.users.conversation_reads import read_conversation
 from wukong.constants import CUSTOMER_SERVICE, PERSON
 from wukong.limits import CHAT_ROWS_BYTES
 from wukong.store.overlay import Overlay

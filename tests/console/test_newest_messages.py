@@ -10,6 +10,8 @@ import pytest
 from tests.api.accounts import TOKEN
 from tests.console.test_server import OURS, READONLY, ConsoleVisit
 from wukong.api.messages.changed_message import ChangedMessageBody
+from wukong.api.messages.edits import Edits
+from wukong.channel.messages.dialects import V2
 from wukong.console import newest_messages
 from wukong.constants import NO_PERSIST, SYNC_ONCE
 from wukong.node import node
@@ -69,7 +71,7 @@ async def test_recalled_and_erased_messages_have_no_text(visit: ConsoleVisit) ->
     key = {name: erased[name] for name in ("channel_id", "channel_type", "message_seq")}
     assert await visit.status("POST", "/message/erase", key, **OURS) == 200
     body = ChangedMessageBody("bob", 1, login_uid="alice", message_id=recalled["message_idstr"])
-    await visit.stack.use_cases.edits.revoke(body)
+    await Edits(visit.stack.use_cases.chats).revoke(body, V2)
     texts, page = await read_page(visit)
     assert texts[0] == "kept"
     assert not any("erased" in text or "recalled" in text for text in texts)

@@ -4,15 +4,16 @@ import asyncio
 
 import pytest
 
+from tests.support.conversations import read_conversation
 from tests.support.stack import InProcessLog, Stack
 from tests.support.waiting import run_pending
-from wukong.api.users.conversations import ChangeConversationBody
+from wukong.api.users.conversations import ChangeConversationBody, Conversations
 from wukong.channel.commands import PutChannel, RemoveMembers, SendMessage
 from wukong.channel.formats import GUARDS_FORMAT
 from wukong.channel.ids import ChannelId
+from wukong.channel.messages.dialects import V2
 from wukong.channel.row_keys import channel_part
 from wukong.channel.rows import Settings
-from wukong.channel.users.conversation_reads import read_conversation
 from wukong.errors import Unavailable
 from wukong.node.guard import STALL_S
 
@@ -180,7 +181,7 @@ async def test_a_late_read_mark_or_deletion_covers_no_later_message(cluster, mon
 
     async def serve():
         cluster.nodes[2].guard.begin_request(lambda: False, lambda: 0.0)
-        await getattr(cluster.stacks[2].use_cases.conversations, route)(ChangeConversationBody(**names))
+        await getattr(Conversations(cluster.stacks[2].use_cases.chats), route)(ChangeConversationBody(**names), V2)
 
     names, say = (
         {"uid": "bob", "channel_id": "team", "channel_type": 2},

@@ -8,6 +8,10 @@ from wukong.api.admin.restoring import Restoring
 from wukong.api.admin.retention import Retention
 from wukong.api.admin.webhooks import Webhooks
 from wukong.api.channels.channels import Channels
+from wukong.api.chats.command_pages import CommandPages
+from wukong.api.chats.conversation_changes import ConversationChanges
+from wukong.api.chats.message_changes import MessageChanges
+from wukong.api.chats.operations import Chats
 from wukong.api.data.app_commands import AppCommands
 from wukong.api.data.full_scan import FullScan
 from wukong.api.data.members import Members
@@ -15,17 +19,9 @@ from wukong.api.data.slots import DEFAULT_TIMEOUT_MS, Slots
 from wukong.api.data.text_search import TextSearch
 from wukong.api.explain.delivery_facts import DeliveryFacts
 from wukong.api.explain.explain import MessageExplainer
-from wukong.api.messages.change_feed import ChangeFeed
-from wukong.api.messages.command_sync import CommandSync
-from wukong.api.messages.edits import Edits
-from wukong.api.messages.history import History
 from wukong.api.messages.messages import Messages
-from wukong.api.messages.reactions import Reactions
-from wukong.api.messages.receipts import Receipts
 from wukong.api.messages.streams import Events
 from wukong.api.user_calls.calls import UserCalls
-from wukong.api.user_calls.context import Components
-from wukong.api.users.conversations import Conversations
 from wukong.api.users.forgetting import LoginEraser
 from wukong.api.users.moderation import Moderation
 from wukong.api.users.users import Users
@@ -70,13 +66,7 @@ class UseCases:
             self.slots, probes, payload_limit_bytes=payload_limit_bytes, pre_send_hooks=pre_send_hooks
         )
         app_commands = AppCommands(self.slots, is_enabled=sends_app_commands)
-        self.edits = Edits(self.slots, app_commands, pre_send_hooks, payload_limit_bytes)
-        self.reactions = Reactions(self.slots, app_commands)
-        self.receipts = Receipts(self.slots)
-        self.change_feed = ChangeFeed(self.slots)
-        self.history = History(self.slots)
         self.events = Events(self.slots)
-        self.conversations = Conversations(self.slots, app_commands, user_max_count=conversation_max_count)
         self.users = Users(self.slots)
         self.moderation = Moderation(self.slots, app_commands)
         self.bots = Bots(self.slots)
@@ -85,18 +75,15 @@ class UseCases:
         self.retention = Retention(self.slots, app_commands, self.webhooks, self.bots)
         self.full_scan = FullScan(self.slots)
         self.text_search = TextSearch(self.slots, indexer)
-        self.command_sync = CommandSync(self.slots) if is_command_sync_on else None
-        self.user_calls = UserCalls(
-            Components(
-                self.slots,
-                self.conversations,
-                self.edits,
-                self.reactions,
-                self.text_search,
-                self.command_sync,
-                conversation_max_count,
-            )
+        self.chats = Chats(
+            self.slots,
+            MessageChanges(self.slots, app_commands, pre_send_hooks, payload_limit_bytes),
+            ConversationChanges(self.slots, app_commands),
+            CommandPages(self.slots) if is_command_sync_on else None,
+            self.text_search,
+            conversation_max_count,
         )
+        self.user_calls = UserCalls(self.chats)
         self.local_connections = local_connections
         self.login_history = login_history
         pushes = pushes or DeliveryFacts.disabled(local_connections.node_id)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.api.calls import Api
 from tests.api.edit_calls import CHAT, GROUP, edit, read_messages, send_text
-from wukong.api.messages import change_feed
+from wukong.api.chats import reader
 from wukong.channel.commands import RaiseContentEpoch, TrimMessages
 from wukong.channel.ids import ChannelId
 from wukong.limits import MIB
@@ -21,7 +21,7 @@ async def updates(api: Api, cursor: str = "", where: dict[str, Any] = GROUP, **f
 async def test_clients_that_follow_the_feed_end_with_what_the_history_shows(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(change_feed, "NUMBERS_PER_SCAN", 3)
+    monkeypatch.setattr(reader, "NUMBERS_PER_SCAN", 3)
     messages = [await send_text(api) for _ in range(10)]
     cursor, extra_version = (await updates(api))["next_update_cursor"], 0
     shown = {found["message_idstr"]: found for found in await read_messages(api)}

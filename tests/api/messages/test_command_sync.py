@@ -121,7 +121,7 @@ async def test_the_default_limit_is_200(api: Api) -> None:
 async def test_a_response_ends_at_its_size_limit_and_the_next_one_continues(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wukong.api.messages.command_sync.RESPONSE_PAYLOAD_BYTES", 1)
+    monkeypatch.setattr("wukong.api.chats.command_pages.RESPONSE_PAYLOAD_BYTES", 1)
     await send_commands(api, 1, *(f"g{n}" for n in range(20)))
     found: list[str] = []
     while page := await sync(api):

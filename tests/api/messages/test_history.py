@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 
 from tests.api.calls import GROUP, Api, create_group, history, send, seqs
+from wukong.api.chats.pages import V3_DEFAULT_LIMIT
 from wukong.api.data.channel_names import ChannelLog, log_for_user, log_from_stored_id
 from wukong.api.http.responses import PIECE_BYTES
-from wukong.api.messages.history import BATCH_MAX_ITEMS, V3_DEFAULT_LIMIT
+from wukong.api.messages.history import BATCH_MAX_ITEMS
 from wukong.channel.ids import ChannelId
 from wukong.channel.rows import Settings
 

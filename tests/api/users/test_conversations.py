@@ -10,11 +10,19 @@ import pytest
 from tests.api.calls import GROUP, OK, Api, create_group, send
 from tests.support.memory_store import MemoryStore
 from tests.support.stack import Stack, collect
-from wukong.api.data import conversation_order
-from wukong.api.users import conversations
-from wukong.api.users.conversations import ByChannelsBody, ChannelKey, ConversationSyncBody, UidBody, parse_last_seqs
+from wukong.api.data import chat_order
+from wukong.api.users import conversation_sync
+from wukong.api.users.conversation_sync import (
+    ByChannelsBody,
+    ChannelKey,
+    ConversationSync,
+    ConversationSyncBody,
+    UidBody,
+    parse_last_seqs,
+)
 from wukong.channel.commands import CONVERSATION_OP_CLEAR, SendMessage, UpdateConversation
 from wukong.channel.ids import ChannelId, stored_channel
+from wukong.channel.messages.dialects import V2
 from wukong.util.clock import TimeSlice
 
 G = ChannelId(2, "g")
@@ -184,7 +192,7 @@ async def test_every_query_returns_the_documented_list() -> None:
 async def test_conversations_beyond_the_size_limit_have_one_message(
     api: Api, monkeypatch: pytest.MonkeyPatch, path: str, field: str
 ) -> None:
-    monkeypatch.setattr(conversations, "RESPONSE_PAYLOAD_BYTES", 6)
+    monkeypatch.setattr(conversation_sync, "RESPONSE_PAYLOAD_BYTES", 6)
     for channel_id in ("g3", "g2", "g1"):
         await group(api, channel_id)
         await write(api, "aaa", channel_id)
@@ -247,7 +255,7 @@ async def test_a_long_list_does_not_block_the_event_loop(monkeypatch: pytest.Mon
     stack = await Stack(slot_count=1, store=store).start()
     propose_conversations(stack, 1_000)
     await stack.client_sends(G, "a")
-    for module in (conversations, conversation_order):
+    for module in (conversation_sync, chat_order):
         monkeypatch.setattr(module, "TimeSlice", lambda: TimeSlice(slice_s=-1.0))
     most_reads = turns = 0
     done = False
@@ -261,10 +269,10 @@ async def test_a_long_list_does_not_block_the_event_loop(monkeypatch: pytest.Mon
             turns += 1
 
     watching = asyncio.create_task(watch())
-    use_cases = stack.use_cases.conversations
-    assert len(await collect(use_cases.sync(ConversationSyncBody("b", msg_count=10)))) == 1_000
+    use_cases = ConversationSync(stack.use_cases.chats)
+    assert len(await collect(use_cases.sync(ConversationSyncBody("b", msg_count=10), V2))) == 1_000
     assert len(await use_cases.channel_keys(UidBody("b"))) == 1_000
-    assert len(await collect(use_cases.sync(ConversationSyncBody("b", msg_count=10, page=2, page_size=400)))) == 400
+    assert len(await collect(use_cases.sync(ConversationSyncBody("b", msg_count=10, page=2, page_size=400), V2))) == 400
     body = ByChannelsBody("b", [ChannelKey(f"news{n}", 6) for n in range(1_000)], 1)
     assert len(await collect(use_cases.sync_by_channels(body))) == 1_000
     done = True

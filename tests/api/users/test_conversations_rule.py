@@ -6,6 +6,7 @@ For longer runs: `python -m tests.api.users.test_conversations_rule SEED STEPS`.
 import asyncio
 import sys
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -17,18 +18,20 @@ from tests.channel.model_state import ADD, CLEAR, CLEAR_UNREAD, DELETE_CHAT, DEN
 from tests.support.stack import NODE_ID, Stack, collect
 from wukong.api.channels.channels import ChannelBody, CreateBody, ListBody, SubscribersBody
 from wukong.api.messages import extras
-from wukong.api.users.conversations import (
+from wukong.api.users.conversation_sync import (
     ByChannelsBody,
-    ChangeConversationBody,
     ChannelKey,
+    ConversationSync,
     ConversationSyncBody,
     StoredChannelKey,
     SyncMessagesBody,
     UidBody,
 )
+from wukong.api.users.conversations import ChangeConversationBody, Conversations
 from wukong.channel import commands
 from wukong.channel.commands import LIST_ALLOW, ChannelInfo, Command, PutChannel, SendMessage, UpdateList
 from wukong.channel.ids import ChannelId
+from wukong.channel.messages.dialects import V2
 from wukong.channel.replies import Reply
 
 UIDS = ("ann", "ben", "cleo")
@@ -37,30 +40,38 @@ STEPS_PER_GROUP = 60
 
 def random_request(stack: Stack, group: ChannelId, random: Random) -> tuple[Callable[..., Any], Any, Command]:
     """A route's handler, a body, and the command that the request stands for."""
-    channels, conversations = stack.use_cases.channels, stack.use_cases.conversations
+    channels, conversations = stack.use_cases.channels, Conversations(stack.use_cases.chats)
     uid, some = random.choice(UIDS), random.sample(UIDS, random.randint(1, 2))
     unread, ban = random.choice((-1, 0, 1, 2, 3, 100)), random.randrange(2)
     name = group.id, group.type
     change, member = ChangeConversationBody(uid, *name, unread), SubscribersBody(*name, subscribers=[uid])
     listed, reset = ListBody(*name, [uid]), CreateBody(*name, reset=1, ban=ban, subscribers=some)
     frequent = [
-        (conversations.clear_unread, change, commands.UpdateConversation(group, uid, CLEAR_UNREAD)),
-        (conversations.set_unread, change, commands.UpdateConversation(group, uid, SET_UNREAD, abs(unread))),
-        (conversations.delete, change, commands.UpdateConversation(group, uid, DELETE_CHAT)),
+        (
+            partial(conversations.clear_unread, dialect=V2),
+            change,
+            commands.UpdateConversation(group, uid, CLEAR_UNREAD),
+        ),
+        (
+            partial(conversations.set_unread, dialect=V2),
+            change,
+            commands.UpdateConversation(group, uid, SET_UNREAD, abs(unread)),
+        ),
+        (partial(conversations.delete, dialect=V2), change, commands.UpdateConversation(group, uid, DELETE_CHAT)),
         (channels.add_subscribers, member, PutChannel(group, add=[uid])),
         (channels.remove_subscribers, member, commands.RemoveMembers(group, [uid])),
         (channels.add_to_denylist, listed, UpdateList(group, DENY, ADD, [uid])),
         (channels.remove_from_denylist, listed, UpdateList(group, DENY, REMOVE, [uid])),
     ]
     rare = [
-        (channels.create, reset, PutChannel(group, ChannelInfo(ban=bool(ban)), some, reset=True)),
+        (partial(channels.create, dialect=V2), reset, PutChannel(group, ChannelInfo(ban=bool(ban)), some, reset=True)),
         (channels.remove_all_subscribers, ChannelBody(*name), commands.RemoveAllMembers(group)),
         (channels.replace_denylist, listed, UpdateList(group, DENY, SET, [uid])),
         (channels.clear_denylist, ListBody(*name), UpdateList(group, DENY, CLEAR)),
         (channels.add_to_allowlist, listed, UpdateList(group, LIST_ALLOW, ADD, [uid])),
         (channels.remove_from_allowlist, listed, UpdateList(group, LIST_ALLOW, REMOVE, [uid])),
         (channels.delete, ChannelBody(*name), commands.Disband(group)),
-        (channels.set_info, CreateBody(*name), PutChannel(group, ChannelInfo())),
+        (partial(channels.set_info, dialect=V2), CreateBody(*name), PutChannel(group, ChannelInfo())),
     ]
     # Every other group has only readers who come and go, so that absences lie between unread messages.
     return random.choice(
@@ -73,7 +84,7 @@ def seqs(messages: Any) -> list[int]:
 
 
 async def check_lists(stack: Stack, model: Model, group: ChannelId, uid: str, random: Random) -> None:
-    lists, name, channel = stack.use_cases.conversations, group.id, model.channel(group)
+    lists, name, channel = ConversationSync(stack.use_cases.chats), group.id, model.channel(group)
     visible, whole = (
         model.conversation(group, uid, after_seq=0, unread_only=False, count=99, include_hidden=hidden)
         for hidden in (False, True)
@@ -84,7 +95,7 @@ async def check_lists(stack: Stack, model: Model, group: ChannelId, uid: str, ra
         received = [each for each in channel.chat[visible.read_seq :] if uid in each.members]
         assert visible.unread == len(received), "only messages that were sent to the user as a member are unread"
     for fields in ({}, {"version": 1 << 62}, {"only_unread": 1}):
-        synced = await collect(lists.sync(ConversationSyncBody(uid, msg_count=99, **fields)))
+        synced = await collect(lists.sync(ConversationSyncBody(uid, msg_count=99, **fields), V2))
         found = {each.channel_id: (each.unread, each.readed_to_msg_seq, seqs(each.recents)) for each in synced}.get(
             name
         )

@@ -107,7 +107,7 @@ def test_the_history_begins_after_retention_deleting_and_forgetting() -> None:
     ):
         slot.do(command)
         access = access_of(slot.state, PAIR, "bob")
-        assert (access.first_seq(), access.first_seq(includes_deleted=True)) == expected
+        assert (access.first_seq, access.oldest_seq) == expected
 
 
 def test_an_empty_group_is_listed_until_it_is_deleted_and_again_with_its_first_message() -> None:

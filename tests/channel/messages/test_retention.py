@@ -3,6 +3,7 @@
 import pytest
 
 from tests.channel.slot import Slot
+from tests.support.conversations import read_conversation
 from wukong.channel.commands import (
     EraseMessages,
     PostEvent,
@@ -21,7 +22,6 @@ from wukong.channel.messages.retention import MESSAGES_PER_COMMAND, policies, po
 from wukong.channel.messages.streams import read_event_meta
 from wukong.channel.replies import Reply
 from wukong.channel.row_keys import channel_part
-from wukong.channel.users.conversation_reads import read_conversation
 
 GROUP = ChannelId(2, "g")
 PART = channel_part(GROUP)

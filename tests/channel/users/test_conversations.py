@@ -7,6 +7,7 @@ import pytest
 
 from tests.channel.messages.test_imports import message
 from tests.channel.slot import Slot
+from tests.support.conversations import read_conversation
 from wukong.channel.commands import (
     LIST_ALLOW,
     LIST_DENY,
@@ -24,7 +25,6 @@ from wukong.channel.commands import (
 from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.rows import Settings, encode
 from wukong.channel.users.command_messages import pending_commands
-from wukong.channel.users.conversation_reads import read_conversation
 from wukong.constants import CUSTOMER_SERVICE, LIVE, PERSON, TEMP
 
 GROUP = ChannelId(2, "g")

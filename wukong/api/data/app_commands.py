@@ -12,6 +12,8 @@ from wukong.channel.commands import SendMessage
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId, shown_id, stored_channel
 from wukong.channel.messages.changes import read_pins
+from wukong.channel.messages.chat_view import view_of
+from wukong.channel.messages.dialects import STORED
 from wukong.channel.row_keys import channel_part
 from wukong.channel.users.conversation_reads import read_conversation
 from wukong.channel.users.presence import is_online
@@ -68,8 +70,8 @@ class AppCommands:
             if not is_online(await self._slots.read(uid), uid):
                 return
             state, system_uid = self._slots.local_state(channel.id), self._slots.settings.system_uid
-            chat = read_conversation(state, channel, uid, after_seq=0, unread_only=False, count=1)
-            unread = 0 if chat is None else chat.unread
+            view = view_of(state, channel, uid, STORED)
+            unread = read_conversation(view).unread if view.is_listable else 0
             param = {"channel_id": shown_id(channel, uid), "channel_type": channel.type, "unread": unread}
             own_chat = stored_channel(uid, PERSON, system_uid)
             await self._send(own_chat, system_uid, NO_PERSIST, "", {"cmd": "unreadClear", "param": param})

@@ -6,12 +6,13 @@ import msgspec
 
 from wukong.api.http.fields import FROM_UID
 from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, implicit_members, stored_channel
+from wukong.channel.ids import ChannelId, implicit_members
+from wukong.channel.messages.chat_view import view_of
+from wukong.channel.messages.dialects import V2
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.row_keys import named_prefix, seq_part
 from wukong.channel.rows import Interval, UserRow
 from wukong.channel.state import State
-from wukong.channel.users.conversation_reads import is_conversation_visible, visible_range
 from wukong.constants import AGENT, PERSON
 
 
@@ -235,14 +236,8 @@ def _sync_path(state: State, context: MessageContext, uid: str, row: UserRow | N
         return Sync(way="command", from_seq=read + 1, done=read >= seq)
     # Deleted messages do not count as unread.
     read = 0 if row is None else max(row.read_seq, row.deleted_seq)
-    is_listed_now = row is not None and is_conversation_visible(
-        state, context.channel, context.part, state.peek_head(context.part), uid, row
-    )
-    if row is not None and is_listed_now:
-        first, last = visible_range(row, seq)
-        # Lists of conversations leave out the chat with the system account (api/users/conversations.py).
-        is_system_chat = context.channel == stored_channel(state.settings.system_uid, PERSON, uid)
-        is_listed_now = first <= seq <= last and not is_system_chat
+    view = view_of(state, context.channel, uid, V2)
+    is_listed_now = view.is_listable and view.deleted_seq < seq <= view.last_seq
     return Sync(
         way="conversation" if is_listed_now else "history", from_seq=read + 1, done=is_listed_now and read >= seq
     )

@@ -1,38 +1,23 @@
-"""Synchronization of command messages: hands out those that a user has not acknowledged yet.
+"""Routes with which a back end fetches and acknowledges the command messages of a user."""
 
-The positions of each response are stored in the user's slot, so the client can acknowledge it at any node. An
-acknowledgement covers exactly the messages of the last response.
-"""
-
-from collections.abc import Callable, Iterator
-from functools import partial
-from itertools import accumulate
+from collections.abc import Iterator
 from typing import Annotated
 
 import msgspec
+from msgspec.structs import replace
 
 from wukong.api.channels.channels import ChannelBody
+from wukong.api.chats.command_pages import CommandPages
 from wukong.api.data.slots import Slots, check_id
 from wukong.api.http.body import Int, Uint64
 from wukong.api.http.fields import Required
-from wukong.api.http.request import page_size, refuse_if, require
+from wukong.api.http.request import refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, post
-from wukong.channel.commands import AcknowledgeCommands, AcknowledgeSync, RememberSync
 from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.messages import message_size_bytes
-from wukong.channel.rows import decode_head, decode_user
-from wukong.channel.shapes import MessageShape, shape_message
-from wukong.channel.users.command_messages import has_unacknowledged_sync, pending_commands
-from wukong.limits import MIB
-from wukong.util.clock import TimeSlice
-
-DEFAULT_LIMIT = 200
-# The commands of a slot are read without a pause, so this also limits how long the event loop is blocked.
-MAX_LIMIT = 1_000
-# Limits of one response: its payloads, and the channel ids of the stored positions. The next sync has the rest.
-RESPONSE_PAYLOAD_BYTES = 8 * MIB
-POSITIONS_LIMIT_BYTES = MIB
+from wukong.channel.ids import ChannelId, peer_of
+from wukong.channel.messages.dialects import Dialect
+from wukong.channel.shapes import MessageShape, shape_message, with_sender
+from wukong.constants import PERSON
 
 
 class SyncBody(msgspec.Struct):
@@ -54,89 +39,39 @@ class CommandBindingBody(ChannelBody):
 
 
 class CommandSync:
-    def __init__(self, slots: Slots) -> None:
+    def __init__(self, slots: Slots, pages: CommandPages) -> None:
         self._slots = slots
+        self._pages = pages
 
     @post("/message/sync", example={"uid": "bob", "limit": 100}, is_routine=True)
-    async def sync(
-        self, body: SyncBody, *, shape: Callable[[ChannelId, Message], MessageShape] | None = None
-    ) -> Iterator[MessageShape]:
+    async def sync(self, body: SyncBody, dialect: Dialect) -> Iterator[MessageShape]:
         """Command messages that the user has not acknowledged, in the order in which they were sent."""
         require(body.uid, "用户uid不能为空！")
         refuse_if(body.limit < 0, "limit不能为负数！")
-        commands = await self.read_page(check_id(body.uid), body.limit)
-        shape = shape or partial(shape_message, settings=self._slots.settings, is_cmd=True)
-        return (shape(channel, message) for message, channel in commands)
+        commands = await self._pages.read_page(check_id(body.uid), body.limit)
+        return (self._shape(channel, message, body.uid, dialect) for message, channel in commands)
 
-    async def read_page(
-        self, uid: str, limit: int, limit_bytes: int = RESPONSE_PAYLOAD_BYTES
-    ) -> list[tuple[Message, ChannelId]]:
-        """Read a user's unacknowledged command messages in order, and store how far they were read, for the ack.
-
-        The page ends with the message that reaches limit_bytes."""
-        # The acknowledgement deletes a row with the uid for each message.
-        remaining = min(page_size(limit, DEFAULT_LIMIT, MAX_LIMIT), POSITIONS_LIMIT_BYTES // len(uid.encode()))
-        found: list[tuple[ChannelId, list[Message]]] = []
-        payload_bytes = id_bytes = 0
-        await self._slots.read_all()
-        await self._slots.prefetch.for_commands(uid)
-        time_slice = TimeSlice()
-        for slot, parts in await self._channels_with_commands(uid):
-            if remaining <= 0 or payload_bytes >= limit_bytes or id_bytes >= POSITIONS_LIMIT_BYTES:
-                break
-            state = self._slots.local_slot_state(slot)
-            for channel, pending in pending_commands(state, uid, limit=remaining, parts=parts):
-                sizes_before = accumulate(map(message_size_bytes, pending), initial=payload_bytes)
-                messages = [each for each, size in zip(pending, sizes_before, strict=False) if size < limit_bytes]
-                found.append((channel, messages))
-                remaining -= len(messages)
-                payload_bytes += sum(map(message_size_bytes, messages))
-                id_bytes += len(channel.id.encode())
-                if payload_bytes >= limit_bytes or id_bytes >= POSITIONS_LIMIT_BYTES:
-                    # The positions are stored by a single log command; the next sync has the rest.
-                    break
-            await time_slice.yield_if_expired()
-        positions = [(channel, messages[-1].message_seq) for channel, messages in found]
-        if positions or has_unacknowledged_sync(self._slots.local_state(uid), uid):
-            await self._slots.execute(uid, RememberSync(uid, positions))
-        commands = [(message, channel) for channel, messages in found for message in messages]
-        return sorted(commands, key=lambda command: command[0].message_id)
-
-    async def _channels_with_commands(self, uid: str) -> list[tuple[int, list[bytes]]]:
-        """The slots that may have command messages for a user, each with the user's channels that have newer ones."""
-        slots, lists, time_slice = self._slots, self._slots.chat_lists, TimeSlice()
-        found: dict[int, list[bytes]] = {
-            slot: [] for slot in range(slots.slot_count) if slots.local_slot_state(slot).has_named_commands
-        }
-        for chats in lists.batches(uid):
-            heads = zip(chats, lists.heads(chats), strict=True)
-            newest = {chat: seq for chat, head in heads if head and (seq := decode_head(head).cmd_seq)}
-            for (slot, part), row in zip(newest, lists.user_rows(list(newest), uid), strict=True):
-                if row is not None and decode_user(row).cmd_read < newest[slot, part]:
-                    found.setdefault(slot, []).append(part)
-            await time_slice.yield_if_expired()
-        return sorted(found.items())
+    def _shape(self, channel: ChannelId, message: Message, uid: str, dialect: Dialect) -> MessageShape:
+        shape = shape_message(channel, message, self._slots.settings, is_cmd=True)
+        if dialect.names_peer:
+            # Also without the suffix of command messages.
+            shape = replace(shape, channel_id=peer_of(channel.id, uid) if channel.type == PERSON else channel.id)
+        return with_sender(shape, message, dialect)
 
     @post("/message/syncack", example={"uid": "bob", "last_message_seq": 1}, is_routine=True)
     async def acknowledge(self, body: SyncAckBody) -> Ok:
         """Acknowledge the last answer of /message/sync."""
         require(body.uid, "用户UID不能为空！")
         refuse_if(body.last_message_seq == 0, "最后一次messageSeq不能为0！")
-        await self.acknowledge_last_page(check_id(body.uid))
+        await self._pages.acknowledge_last_page(check_id(body.uid))
         return OK
-
-    async def acknowledge_last_page(self, uid: str) -> None:
-        """Acknowledge the command messages that `read_page` has last returned for a user."""
-        reply = await self._slots.execute(uid, AcknowledgeSync(uid))
-        commands = [(channel.id, AcknowledgeCommands(channel, uid, seq)) for channel, seq in reply.positions or []]
-        await self._slots.execute_all(commands)
 
 
 class DisabledCommandSync:
     """Routes of CommandSync on servers where it is switched off: they answer, but do nothing."""
 
     @post("/message/sync", body=SyncBody, example={"uid": "bob"}, is_routine=True)
-    async def sync(self) -> list[MessageShape]:
+    async def sync(self, dialect: Dialect) -> list[MessageShape]:
         """Always an empty list: command synchronization is switched off."""
         return []
 

@@ -6,7 +6,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec.structs import replace
 
-from wukong.api.messages.change_feed import changed_messages
+from wukong.api.chats.reader import ChatReader
 from wukong.api.messages.extras import MessageExtras
 from wukong.api.user_calls.answers import (
     FIRST_SEQ,
@@ -20,11 +20,7 @@ from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.cursors import Cursor, end_cursor, parse_cursor
 from wukong.api.user_calls.fields import ReadFields, Switch
 from wukong.api.user_calls.read_counts import read_count_steps
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.changes import NUMBERS_PER_SCAN
-from wukong.channel.messages.messages import undeleted_message
-from wukong.channel.messages.reactions import changed_reactions
-from wukong.channel.row_keys import channel_part
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id
 
 REACTIONS_LIMIT_COUNT: Final = 500
@@ -62,26 +58,25 @@ class ChangesAnswer(msgspec.Struct, kw_only=True):
 
 async def changes(call: Call, fields: ChangesFields) -> ChangesAnswer:
     """A page of a chat's changes after a cursor."""
-    access = await call.open_chat(call.channel_of(fields))
-    first, last = call.seq_range(access, fields)
-    end = end_cursor(call, access, first)
+    chat = await call.open_chat(fields)
+    end = end_cursor(call, chat)
     if not fields.extras:
         end = Cursor(end.changes)
     start = parse_cursor(fields.cursor, end) if fields.cursor else None
-    read_counts = read_count_steps(call, access) if fields.counts else msgspec.UNSET
+    read_counts = read_count_steps(call, chat.access) if fields.counts else msgspec.UNSET
     is_reset = start is None or not _can_continue(start, end)
     if start is None or is_reset:
         start = end
     updates = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT)
-    after = await _add_updates(call, access.channel, fields, updates, first, start.changes.after, end.changes.after)
+    after = await _add_updates(call, chat, fields, updates, start.changes.after, end.changes.after)
     reached = end._replace(changes=end.changes._replace(after=after))
     reactions = AnswerList[ChangedReaction](REACTIONS_LIMIT_COUNT, updates.room_bytes)
     if start.reaction is not None and end.reaction is not None:
-        after = await _add_reactions(call, access.channel, reactions, first, start.reaction, end.reaction)
+        after = await _add_reactions(call, chat, reactions, start.reaction, end.reaction)
         reached = reached._replace(reaction=after)
     return ChangesAnswer(
-        first_seq=first,
-        last_seq=last,
+        first_seq=chat.first_seq,
+        last_seq=chat.last_seq,
         read_counts=read_counts,
         reactions=reactions.items if fields.extras else msgspec.UNSET,
         updates=updates.items,
@@ -103,21 +98,15 @@ def _can_continue(start: Cursor, end: Cursor) -> bool:
 
 
 async def _add_updates(
-    call: Call,
-    channel: ChannelId,
-    fields: ChangesFields,
-    page: AnswerList[MessageShape],
-    first_seq: int,
-    after: int,
-    last: int,
+    call: Call, chat: ChatReader, fields: ChangesFields, page: AnswerList[MessageShape], after: int, last: int
 ) -> int:
     """Fill a page with the messages whose last change is after a number. Returns the number that it has reached."""
     if after == last:
         return last
     upto = min(last, after + NUMBERS_PER_SCAN)
     call.row_count += upto - after
-    extras = MessageExtras(call.slots, channel, fields.channel_id)
-    async with aclosing(changed_messages(call.slots, channel, first_seq, after, upto)) as changed:
+    channel, extras = chat.channel, MessageExtras(call.slots, chat.channel, fields.channel_id)
+    async with aclosing(chat.changed_messages(after, upto)) as changed:
         async for number, message in changed:
             if page.is_full:
                 upto = number - 1
@@ -136,22 +125,15 @@ async def _add_updates(
     return upto
 
 
-async def _add_reactions(
-    call: Call, channel: ChannelId, page: AnswerList[ChangedReaction], first_seq: int, after: int, last: int
-) -> int:
+async def _add_reactions(call: Call, chat: ChatReader, page: AnswerList[ChangedReaction], after: int, last: int) -> int:
     """Fill a page with the reactions that changed after a number. Returns the number that it has reached."""
     if after == last or page.is_full:
         return after
-    part, upto = channel_part(channel), min(last, after + REACTIONS_LIMIT_COUNT)
+    upto = min(last, after + REACTIONS_LIMIT_COUNT)
     call.row_count += upto - after
-    is_shown: dict[int, bool] = {}
-    for reaction in changed_reactions(call.slots.local_state(channel.id), part, after=after, upto=upto):
-        if page.is_full:
-            return reaction.number - 1
-        if (seq := reaction.seq) not in is_shown:
-            state = call.slots.local_state(channel.id)
-            is_shown[seq] = seq >= first_seq and undeleted_message(state, part, seq) is not None
-            await page.pause()
-        if is_shown[seq]:
-            await page.add(ChangedReaction(seq, reaction.uid, reaction.emoji))
+    async with aclosing(chat.changed_reactions(after, upto)) as changed:
+        async for reaction, _ in changed:
+            if page.is_full:
+                return reaction.number - 1
+            await page.add(ChangedReaction(reaction.seq, reaction.uid, reaction.emoji))
     return upto

@@ -4,15 +4,14 @@ from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
-from wukong.api.data.user_access import refuse_if_banned
+from wukong.api.chats.actor import refuse_if_banned
 from wukong.api.http.request import refuse_if
 from wukong.api.user_calls.answers import EPOCH, AnswerList
 from wukong.api.user_calls.context import Call
-from wukong.api.user_calls.entries import PREFIX_BYTES, TAG_BYTES, Entries, Entry, TaggedRows, activity_s
+from wukong.api.user_calls.entries import PREFIX_BYTES, TAG_BYTES, Entries, Entry, TaggedRows
 from wukong.api.user_calls.fields import OptionalChatFields
-from wukong.channel.messages.access import Access, Action
-from wukong.channel.row_keys import read_channel_part
-from wukong.channel.rows import Head, UserRow, decode_head, decode_user
+from wukong.channel.messages.chat_view import ChatView
+from wukong.channel.rows import decode_head
 from wukong.constants import PERSON
 from wukong.node.chat_lists import Chat
 from wukong.util.clock import TimeSlice
@@ -42,12 +41,13 @@ class _Listed(NamedTuple):
     is_not_pinned: bool
     negated_seconds: int
     part: bytes
+    slot: int
     known_tag: bytes = b""
     """The client's tag, if its entry is up to date."""
 
 
-def _listed(part: bytes, head: Head, row: UserRow, known_tag: bytes = b"") -> _Listed:
-    return _Listed(not row.is_pinned, -activity_s(head, row), part, known_tag)
+def _listed(view: ChatView, known_tag: bytes = b"") -> _Listed:
+    return _Listed(view.row is None or not view.row.is_pinned, -view.activity_s, view.part, view.state.slot, known_tag)
 
 
 async def sync(call: Call, fields: SyncFields) -> SyncAnswer:
@@ -69,15 +69,14 @@ async def sync(call: Call, fields: SyncFields) -> SyncAnswer:
     else:
         comparison.add_chats([slots.chat_of(channel)])
     changed, kept = await comparison.finish()
-    channels = (read_channel_part(part, 0)[0] for part in changed[:CHATS_LIMIT_COUNT])
-    await slots.prefetch.newest_messages(call.uid, map(slots.chat_of, channels))
+    await slots.prefetch.newest_messages(call.uid, changed[:CHATS_LIMIT_COUNT])
     page, has_more = AnswerList[Entry](CHATS_LIMIT_COUNT), False
-    for part in changed:
+    for chat in changed:
         if has_more := page.is_full:
             break
         call.row_count += _ROWS_PER_ENTRY
         # While other tasks ran, the user may have left.
-        if (entry := entries.entry(part)) is not None:
+        if (entry := entries.entry(chat)) is not None:
             kept.add(entry.tag)
             await page.add(entry)
     gone = [] if has_more else [tag for tag in have if tag not in kept]
@@ -90,7 +89,7 @@ class _Comparison:
     def __init__(self, call: Call, entries: Entries, have: list[bytes]) -> None:
         self._call, self._entries = call, entries
         self._have = {tag[:PREFIX_BYTES]: tag for tag in have}
-        self._limit = min(call.components.list_limit_count, LIST_LIMIT_COUNT)
+        self._limit = min(call.chats.list_limit_count, LIST_LIMIT_COUNT)
         self._changed: list[_Listed] = []
         # Their rows are decoded only if the list has to be cut.
         self._unchanged: list[TaggedRows] = []
@@ -110,25 +109,24 @@ class _Comparison:
     def _examine(self, rows: TaggedRows) -> None:
         """Add a chat whose tag alone does not prove that the client's entry is up to date."""
         part, tag, raw_head, raw_row = rows
-        channel, head, row = read_channel_part(part, 0)[0], decode_head(raw_head), decode_user(raw_row)
-        state, known_tag = self._call.slots.local_state(channel.id), self._have.get(tag[:PREFIX_BYTES])
-        if not Access(state, channel, part, head, self._call.uid, row).may(Action.LIST):
+        view, known_tag = self._entries.view(rows), self._have.get(tag[:PREFIX_BYTES])
+        if not view.is_listed:
             return
         if known_tag not in (None, tag):
-            tag = self._entries.tag(channel, tag, self._call.slots.local_message(channel, head.last_seq))
+            tag = self._entries.tag(view.channel, tag, view.last_message)
         if known_tag == tag:
             self._unchanged.append((part, tag, raw_head, raw_row))
         else:
-            self._changed.append(_listed(part, head, row))
+            self._changed.append(_listed(view))
 
-    async def finish(self) -> tuple[list[bytes], set[bytes]]:
-        """The key parts of the chats that the client needs, in the order of the list, and the tags that it keeps."""
+    async def finish(self) -> tuple[list[Chat], set[bytes]]:
+        """The chats that the client needs, in the order of the list, and the tags that it keeps."""
         listed = self._changed
         if len(listed) + len(self._unchanged) <= self._limit:
-            return [each.part for each in sorted(listed)], {tag for _, tag, _, _ in self._unchanged}
+            return [(each.slot, each.part) for each in sorted(listed)], {tag for _, tag, _, _ in self._unchanged}
         time_slice = TimeSlice()
-        for part, tag, raw_head, raw_row in self._unchanged:
-            listed.append(_listed(part, decode_head(raw_head), decode_user(raw_row), tag))
+        for rows in self._unchanged:
+            listed.append(_listed(self._entries.view(rows), known_tag=rows[1]))
             await time_slice.yield_if_expired()
         listed = sorted(listed)[: self._limit]
-        return [each.part for each in listed if not each.known_tag], {each.known_tag for each in listed}
+        return [(each.slot, each.part) for each in listed if not each.known_tag], {each.known_tag for each in listed}

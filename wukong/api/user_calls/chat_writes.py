@@ -5,6 +5,7 @@ from wukong.api.http.route import OK, Ok
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ChatFields, Number, Switch
 from wukong.api.user_calls.read_counts import SMALL_CHAT_COUNT
+from wukong.channel.commands import MARK_UNREAD
 
 
 class MarkFields(ChatFields, kw_only=True):
@@ -24,18 +25,19 @@ async def read(call: Call, fields: MarkFields) -> Ok:
     channel = call.channel_of(fields)
     head = call.slots.local_head(channel)
     is_small = head is None or head.members <= SMALL_CHAT_COUNT
-    await call.components.conversations.read(channel, call.uid, call.check, seq=fields.seq, notify=is_small)
+    await call.chats.conversations.mark_read(channel, call.actor, seq=fields.seq, notify=is_small)
     return OK
 
 
 async def unread(call: Call, fields: ChatFields) -> Ok:
-    await call.components.conversations.set_unread_mark(call.channel_of(fields), call.uid, call.check)
+    await call.chats.conversations.mark(call.channel_of(fields), call.actor, MARK_UNREAD)
     return OK
 
 
 async def set_chat(call: Call, fields: SetChatFields) -> Ok:
-    muted, pinned = (None if switch is None else bool(switch) for switch in (fields.muted, fields.pinned))
-    await call.components.conversations.set_chat(
-        call.channel_of(fields), call.uid, call.check, muted=muted, pinned=pinned, is_deleted=bool(fields.deleted)
-    )
+    channel, conversations = call.channel_of(fields), call.chats.conversations
+    if switches := {name: bool(value) for name in ("muted", "pinned") if (value := getattr(fields, name)) is not None}:
+        await conversations.set_switches(channel, call.actor, switches)
+    if fields.deleted:
+        await conversations.delete(channel, call.actor)
     return OK

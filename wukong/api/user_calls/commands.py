@@ -19,14 +19,14 @@ class CommandsFields(Fields, kw_only=True):
 async def commands(call: Call, fields: CommandsFields) -> list[MessageShape]:
     """A page of command messages, after acknowledging the previous page on request."""
     await call.check_user()
-    command_sync, slots = call.components.command_sync, call.slots
-    if command_sync is None:
+    pages, slots = call.chats.commands, call.slots
+    if pages is None:
         return []
     if fields.acknowledge:
-        await command_sync.acknowledge_last_page(call.uid)
+        await pages.acknowledge_last_page(call.uid)
     # The page is cut while it is read, because the next acknowledgement covers all that was read.
     page = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT, math.inf)
-    for message, channel in await command_sync.read_page(call.uid, MESSAGES_LIMIT_COUNT, ANSWER_LIMIT_BYTES):
+    for message, channel in await pages.read_page(call.uid, MESSAGES_LIMIT_COUNT, ANSWER_LIMIT_BYTES):
         name = shown_id(channel, call.uid)
         is_system_chat = channel.type == PERSON and name == slots.settings.system_uid
         shape = with_text_ids(shape_message(channel, message, slots.settings, is_cmd=True))

@@ -3,9 +3,9 @@
 import re
 from typing import Final, NamedTuple
 
+from wukong.api.chats.reader import ChatReader
 from wukong.api.messages.change_feed import FeedPosition, feed_end, read_cursor
 from wukong.api.user_calls.context import Call
-from wukong.channel.messages.access import Access
 from wukong.channel.messages.reactions import last_reaction
 from wukong.errors import RequestRefused
 
@@ -27,10 +27,10 @@ class Cursor(NamedTuple):
         return self.changes.cursor + suffix
 
 
-def end_cursor(call: Call, access: Access, first_seq: int) -> Cursor:
+def end_cursor(call: Call, chat: ChatReader) -> Cursor:
     """The cursor after all changes and reactions that this node has."""
-    changes = feed_end(call.slots, access.channel, call.uid)
-    return Cursor(changes, last_reaction(access.state, access.part), first_seq)
+    changes = feed_end(call.slots, chat.channel, call.uid)
+    return Cursor(changes, last_reaction(chat.state, chat.part), chat.first_seq)
 
 
 def parse_cursor(text: str, end: Cursor) -> Cursor:

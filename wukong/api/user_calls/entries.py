@@ -21,14 +21,11 @@ from wukong.api.user_calls.answers import (
 from wukong.api.user_calls.context import Call
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId, implicit_members, shown_id
-from wukong.channel.members.read_positions import count_unread
-from wukong.channel.messages.access import Access, Action
-from wukong.channel.messages.mentions import newest_mention
-from wukong.channel.messages.messages import stored_message
+from wukong.channel.messages.chat_view import ChatView
+from wukong.channel.messages.dialects import CALLS
 from wukong.channel.row_keys import read_channel_part, text_part
-from wukong.channel.rows import Head, UserRow, decode_head, decode_user
+from wukong.channel.rows import decode_head, decode_user
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id, with_events
-from wukong.channel.users.conversation_reads import shown_read_seq
 from wukong.node.chat_lists import Chat
 
 TAG_BYTES: Final = 9
@@ -92,21 +89,21 @@ class Entries:
         digest = blake2b(rows_tag + encode(self._without_text(channel, message)), digest_size=TAG_BYTES).digest()
         return rows_tag[:PREFIX_BYTES] + digest[PREFIX_BYTES:]
 
-    def entry(self, part: bytes) -> Entry | None:
-        """Build the entry of a chat; None if it is not listed. It does not pause, so that the tag describes it."""
-        channel, uid = read_channel_part(part, 0)[0], self._call.uid
+    def view(self, rows: TaggedRows) -> ChatView:
+        """Decode the rows of a chat."""
+        part, _, raw_head, raw_row = rows
+        channel = read_channel_part(part, 0)[0]
         state = self._call.slots.local_state(channel.id)
-        if not (tagged := self.tag_rows([(state.slot, part)])):
+        return ChatView(state, channel, part, decode_head(raw_head), self._call.uid, decode_user(raw_row), CALLS)
+
+    def entry(self, chat: Chat) -> Entry | None:
+        """Build the entry of a chat; None if it is not listed. It does not pause, so that the tag describes it."""
+        if not (tagged := self.tag_rows([chat])) or not (view := self.view(tagged[0])).is_listed:
             return None
-        [(_, rows_tag, raw_head, raw_row)] = tagged
-        head, row = decode_head(raw_head), decode_user(raw_row)
-        access = Access(state, channel, part, head, uid, row)
-        if not access.may(Action.LIST):
-            return None
-        first_seq, name = access.first_seq(), shown_id(channel, uid)
-        message = stored_message(state, part, False, head.last_seq) if first_seq <= head.last_seq else None
-        read_seq = shown_read_seq(state, part, uid, row, first_seq - 1, head.last_seq)
-        mention_seq = newest_mention(state, part, uid, row, head.last_seq)
+        channel, uid, head, row, rows_tag = view.channel, view.uid, view.head, view.row, tagged[0][1]
+        assert head is not None and row is not None
+        first_seq, read_seq, name = view.first_seq, view.read_seq, shown_id(channel, uid)
+        message = view.last_message if first_seq <= head.last_seq else None
         # A member who was added again may still have unread messages from their earlier membership.
         joined_seq = 0 if uid in implicit_members(channel) else min(row.intervals[0].from_seq, row.read_seq)
         return Entry(
@@ -114,13 +111,13 @@ class Entries:
             channel_id=name,
             channel_type=channel.type,
             message=None if message is None else with_channel_id(self._preview(channel, message), name),
-            timestamp=activity_s(head, row),
+            timestamp=view.activity_s,
             first_seq=first_seq,
             last_seq=head.last_seq,
             begin_seq=max(joined_seq, first_seq - 1),
             read_seq=read_seq,
-            unread=count_unread(row, read_seq, head.last_seq),
-            mention_seq=mention_seq if mention_seq >= first_seq else 0,
+            unread=view.count_unread(read_seq),
+            mention_seq=view.mention_seq,
             marked_unread=row.is_marked_unread,
             muted=row.is_muted,
             pinned=row.is_pinned,
@@ -143,8 +140,3 @@ class Entries:
         slots = self._call.slots
         meta = read_stream(slots, channel, message, self._call.uid, limit_bytes=-1)
         return with_text_ids(with_events(shape_message(channel, message, slots.settings), meta))
-
-
-def activity_s(head: Head, row: UserRow) -> int:
-    """The time by which a list is sorted: of the last message, or in an empty chat of joining."""
-    return head.last_ts if head.last_seq else row.created_ms // 1000

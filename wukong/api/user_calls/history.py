@@ -1,12 +1,13 @@
 """The calls `history` and `pins`: pages of a chat's messages."""
 
 import math
-from collections.abc import Iterable
 from itertools import chain, zip_longest
 from typing import Annotated, Final
 
 import msgspec
 
+from wukong.api.chats.pages import call_page
+from wukong.api.chats.reader import ChatReader
 from wukong.api.http.request import refuse_if
 from wukong.api.messages.extras import MessageExtras
 from wukong.api.user_calls.answers import (
@@ -22,9 +23,6 @@ from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.cursors import end_cursor
 from wukong.api.user_calls.fields import Number, ReadFields, Switch
 from wukong.channel.effects import Message
-from wukong.channel.messages.access import Access
-from wukong.channel.messages.changes import read_pins
-from wukong.channel.messages.messages import messages_up_to_size
 from wukong.channel.shapes import MessageShape, with_channel_id
 from wukong.limits import MAX_PINS_PER_CHANNEL
 
@@ -64,18 +62,18 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     """A page of a chat's messages, with the cursor from which `changes` keeps it up to date."""
     is_around = fields.around is not None
     refuse_if(is_around and (fields.above is not None or bool(fields.below)), "around excludes above and below")
-    access = await call.open_chat(call.channel_of(fields))
-    first, last = call.seq_range(access, fields)
+    chat = await call.open_chat(fields)
+    first, last = chat.first_seq, chat.last_seq
     # The cursor comes first, so that the feeds have every change that the page lacks.
-    cursor = end_cursor(call, access, first)
+    cursor = end_cursor(call, chat)
     limit = min(max(DEFAULT_LIMIT_COUNT if fields.limit is None else fields.limit, 1), MESSAGES_LIMIT_COUNT)
-    messages = _read_nearest(access, fields, first, last, limit)
-    extras = MessageExtras(call.slots, access.channel, fields.channel_id)
+    messages = _read_nearest(chat, fields, limit)
+    extras = MessageExtras(call.slots, chat.channel, fields.channel_id)
     if messages and (fields.counts is None or fields.counts):
         await extras.count_readers(call.uid)
     page = AnswerList[MessageShape](limit)
     for message in messages:
-        await page.add(shape_for_user(call.slots, access.channel, message, call.uid, extras))
+        await page.add(shape_for_user(call.slots, chat.channel, message, call.uid, extras))
         if page.is_full:
             break
     call.row_count += len(messages) + extras.row_count
@@ -92,49 +90,28 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     )
 
 
-def _read_nearest(access: Access, fields: HistoryFields, first: int, last: int, limit: int) -> list[Message]:
+def _read_nearest(chat: ChatReader, fields: HistoryFields, limit: int) -> list[Message]:
     """Read the candidates for a page, the nearest to the requested seq first. Any prefix of them has no gap."""
-
-    def read(low: int, high: int, *, newest: bool) -> list[Message]:
-        found = messages_up_to_size(
-            access.state,
-            access.part,
-            is_cmd=False,
-            first=max(low, first),
-            last=min(high, last),
-            limit=limit,
-            limit_bytes=ANSWER_LIMIT_BYTES,
-            newest=newest,
-            head=access.head,
-        )
-        return found[::-1] if newest else found
-
-    if fields.around is not None:
-        pairs = zip_longest(read(fields.around, last, newest=False), read(first, fields.around - 1, newest=True))
-        return [message for message in chain.from_iterable(pairs) if message is not None]
-    if fields.above is not None:
-        return read(fields.above + 1, last, newest=False)
-    return read(first, fields.below - 1 if fields.below else last, newest=True)
+    newer, older = call_page(chat.last_seq, below=fields.below, above=fields.above, around=fields.around)
+    pairs = zip_longest(
+        chat.read_piece(newer, limit, ANSWER_LIMIT_BYTES, newest=False),
+        chat.read_piece(older, limit, ANSWER_LIMIT_BYTES, newest=True),
+    )
+    return [message for message in chain.from_iterable(pairs) if message is not None]
 
 
 async def pins(call: Call, fields: PinsFields) -> PinsAnswer:
     """A chat's pinned messages."""
-    access = await call.open_chat(call.channel_of(fields))
-    channel, above = access.channel, max(fields.above or 0, call.seq_range(access, fields)[0] - 1)
-    seqs: Iterable[int] = [pin.seq for pin in read_pins(access.state, access.part) if pin.seq > above]
-    if fields.above is None and not call.check.is_over_connection:
-        # Released clients read only one page.
-        page = AnswerList[MessageShape](MAX_PINS_PER_CHANNEL, math.inf)
-    else:
-        page, seqs = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT), sorted(seqs)
-    extras, has_more = MessageExtras(call.slots, channel, fields.channel_id), False
-    for seq in seqs:
+    chat = await call.open_chat(fields)
+    # Clients of version 0.4 read only one page.
+    has_pages = fields.above is not None or call.actor.is_over_connection
+    limits = (MESSAGES_LIMIT_COUNT, ANSWER_LIMIT_BYTES) if has_pages else (MAX_PINS_PER_CHANNEL, math.inf)
+    page, has_more = AnswerList[MessageShape](*limits), False
+    extras = MessageExtras(call.slots, chat.channel, fields.channel_id)
+    for _, message in chat.pinned_messages(above=fields.above or 0, by_seq=has_pages):
         if has_more := page.is_full:
             break
-        # While other tasks ran, the message may have been deleted, recalled or unpinned.
-        message = call.slots.local_message(channel, seq)
-        if message is not None and message.is_pinned:
-            shape = shape_for_user(call.slots, channel, message, call.uid, extras)
-            await page.add(with_channel_id(shape, fields.channel_id))
+        shape = shape_for_user(call.slots, chat.channel, message, call.uid, extras)
+        await page.add(with_channel_id(shape, fields.channel_id))
     call.row_count += len(page.items) + extras.row_count
     return PinsAnswer(messages=page.items, more=has_more)

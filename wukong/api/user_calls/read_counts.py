@@ -32,7 +32,7 @@ def read_count_steps(call: Call, access: Access) -> list[tuple[int, int, int]] |
         borders.update(seq for ends in (row.marks.read if row.marks is not None else ()) for seq in ends)
     steps: list[tuple[int, int, int]] = []
     # Earlier steps would tell the next holder of a uid what was read in the former holder's chat.
-    start = access.first_seq(includes_deleted=True) - 1
+    start = access.oldest_seq - 1
     for border in sorted({start} | {border for border in borders if border > start}):
         counts = counter.count(border + 1, call.uid)
         if not steps or steps[-1][1:] != counts:

@@ -32,8 +32,8 @@ class SearchAnswer(msgspec.Struct):
 async def search(call: Call, fields: SearchFields) -> SearchAnswer:
     """A page of matching messages, newest first."""
     channel = fields.channel(call.uid, call.slots.settings)
-    await (call.check_user() if channel is None else call.open_chat(channel))
-    if not call.components.text_search.is_on:
+    await (call.check_user() if channel is None else call.open_chat(fields))
+    if not call.chats.search.is_on:
         raise RequestRefused("search is off on this server", status=403, error_code="search_off")
 
     def may_read(each: ChannelId) -> bool:
@@ -44,7 +44,7 @@ async def search(call: Call, fields: SearchFields) -> SearchAnswer:
 
     before = int(fields.cursor or 0)
     query = TextQuery(fields.text, call.uid, channel, before_order=before, limit=HITS_LIMIT_COUNT, may_read=may_read)
-    found = await call.components.text_search.find_page(query)
+    found = await call.chats.search.find_page(query)
     call.row_count += found.checked_count
     page, next_order = AnswerList[MessageShape](HITS_LIMIT_COUNT), found.next_order
     for hit in found.hits:

@@ -31,6 +31,7 @@ from wukong.api.v2_console.nodes import ClusterRoutes, ConsoleSlot, path_int
 from wukong.channel.commands import LIST_ALLOW, LIST_DENY
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
+from wukong.channel.messages.dialects import V2
 from wukong.channel.rows import Head
 from wukong.constants import COMMUNITY, CUSTOMER_SERVICE, DATA, GROUP, INFO, PERSON, SETTING_STREAM
 from wukong.errors import RequestRefused
@@ -164,10 +165,17 @@ class StoredDataRoutes:
 
     # -- messages --
 
-    @post("/cluster/message/eventsync", example=_EXAMPLE_STREAM, is_change=False, is_legacy=True, has_cors=False)
+    @post(
+        "/cluster/message/eventsync",
+        example=_EXAMPLE_STREAM,
+        is_change=False,
+        is_legacy=True,
+        has_cors=False,
+        trusts_caller=True,
+    )
     async def events(self, body: EventSyncBody) -> EventsShape:
         """Events of a message stream, as /message/eventsync returns them."""
-        return await self._events.sync(body)
+        return await self._events.sync(body, V2)
 
     @get("/cluster/messages", answers=(dict[str, Any],), has_cors=False)
     async def messages(self, query: MessagesQuery, request: web.Request) -> web.StreamResponse:

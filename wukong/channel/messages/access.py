@@ -8,19 +8,18 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import Final
 
-import msgspec
-
 from wukong.channel.commands import CHECK_NONE, CHECK_VOUCHED
 from wukong.channel.effects import Message
 from wukong.channel.formats import USER_CALLS_FORMAT
-from wukong.channel.ids import ChannelId, implicit_members, peer_of, split_pair
+from wukong.channel.ids import ChannelId, implicit_members, peer_of
+from wukong.channel.messages.chat_view import ChatView
+from wukong.channel.messages.dialects import CALLS, Dialect
 from wukong.channel.messages.forgotten_marks import forgotten_seqs
 from wukong.channel.messages.messages import last_sent_seq
 from wukong.channel.messages.visibility import visibility_of
 from wukong.channel.permissions import DISBAND, IN_DENYLIST, SUCCESS, check_send_permission, is_denied, is_system
 from wukong.channel.replies import NOT_A_MEMBER, NOT_ALLOWED, NOT_FOUND, NOT_THE_AUTHOR, Reply
 from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Head, UserRow
 from wukong.channel.state import State
 from wukong.constants import AGENT, CUSTOMER_SERVICE, LIVE, PERSON, TEMP, VISITORS
 
@@ -45,27 +44,13 @@ class Action(Enum):
     SEE_PRESENCE = auto()
 
 
-class Access(msgspec.Struct, frozen=True, gc=False):
-    """A user's standing in a channel, valid until the slot's state changes. `access_of` reads it."""
+class Access(ChatView, gc=False, kw_only=True):
+    """A user's view of a chat, and what they may do in it. `access_of` reads it."""
 
-    state: State
-    channel: ChannelId
-    part: bytes
-    head: Head | None
-    uid: str
-    row: UserRow | None
     is_vouched: bool = False
     """The back end vouches for the user's membership. Bans, mutes and lists still apply."""
     now_ms: int = 0
     """The time at which bans and mutes are judged; 0 for the log's time, which stands still in an idle slot."""
-
-    @property
-    def is_stored_member(self) -> bool:
-        """Whether the user is a member by the channel's id or as a subscriber. An agent is no member of its chats."""
-        if self.channel.type == AGENT:
-            return self.uid == split_pair(self.channel.id)[0]
-        is_subscriber = self.channel.type != PERSON and self.row is not None and self.row.is_member
-        return is_subscriber or self.uid in implicit_members(self.channel)
 
     @property
     def is_member(self) -> bool:
@@ -79,19 +64,11 @@ class Access(msgspec.Struct, frozen=True, gc=False):
         """SUCCESS, or the reason for which the user is refused an action. message: the one that it would change."""
         if not self.is_member:
             return NOT_A_MEMBER
-        if message is not None and message.message_seq < self.first_seq(includes_deleted=True):
+        if message is not None and message.message_seq < self.oldest_seq:
             return NOT_FOUND
         if message is not None and action in (Action.EDIT, Action.RECALL) and not self._is_author(message):
             return NOT_THE_AUTHOR
         return _TABLE[action][_COLUMNS.get(self.channel.type, _GROUP_COLUMN)](self)
-
-    def first_seq(self, *, includes_deleted: bool = False) -> int:
-        """The first seq that a member may read, even if they joined later.
-
-        includes_deleted: also the messages from before the user deleted the conversation."""
-        retained = 1 if self.head is None else self.head.first_seq
-        deleted = 0 if includes_deleted or self.row is None else self.row.deleted_seq
-        return max(retained, deleted + 1, visibility_of(self.state, self.channel, self.uid).first_seq)
 
     def may_see_presence_of(self, other: str) -> bool:
         """Whether the user may see if another user is online, on the strength of this channel."""
@@ -103,10 +80,13 @@ class Access(msgspec.Struct, frozen=True, gc=False):
         return message.from_uid == self.uid and (forgotten is None or message.message_seq > forgotten[0])
 
 
-def access_of(state: State, channel: ChannelId, uid: str, *, is_vouched: bool = False, now_ms: int = 0) -> Access:
+def access_of(
+    state: State, channel: ChannelId, uid: str, dialect: Dialect = CALLS, *, is_vouched: bool = False, now_ms: int = 0
+) -> Access:
     """Read a user's standing in a channel. The options are described in Access."""
     part = channel_part(channel)
-    return Access(state, channel, part, state.peek_head(part), uid, state.user(part, uid), is_vouched, now_ms)
+    head, row = state.peek_head(part), state.user(part, uid)
+    return Access(state, channel, part, head, uid, row, dialect, is_vouched=is_vouched, now_ms=now_ms)
 
 
 def check_command(
@@ -164,19 +144,7 @@ def _may_send(access: Access) -> int:
 
 
 def _listed(access: Access) -> int:
-    """The user has the conversation and has not deleted it. A chat without subscribers begins with a message."""
-    channel, head, row = access.channel, access.head, access.row
-    if head is None or row is None or not access.is_stored_member:
-        return NOT_ALLOWED
-    if head.last_seq:
-        is_shown = row.deleted_seq < head.last_seq
-    else:
-        is_shown = row.is_member and not (row.preferences is not None and row.preferences.is_deleted_while_empty)
-    # Messages create no conversations for visitors and the users of agents.
-    has_conversation = row.has_conversation or (channel.type in (VISITORS, AGENT) and not row.is_member)
-    if not is_shown or not has_conversation:
-        return NOT_ALLOWED
-    return SUCCESS if channel.type in (PERSON, AGENT) else _not_denied(access)
+    return SUCCESS if access.is_listed else NOT_ALLOWED
 
 
 def _subscriber(access: Access) -> int:

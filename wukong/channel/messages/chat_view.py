@@ -1,0 +1,186 @@
+"""One user's view of one chat: whether it is in their list, which messages they see, and which of them are unread.
+
+Every list and every history asks this view, and only the dialect makes their answers differ. Nothing but read positions
+is stored: the rest follows from the channel's head and the user's row.
+"""
+
+import msgspec
+
+from wukong.channel.effects import Message
+from wukong.channel.ids import ChannelId, implicit_members, peer_of, split_pair
+from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS, count_unread
+from wukong.channel.messages.dialects import Dialect, EmptyChats, HistoryStart, ListedBy
+from wukong.channel.messages.mentions import newest_mention
+from wukong.channel.messages.messages import imported_seq, last_sent_seq, stored_message
+from wukong.channel.messages.visibility import Visibility, visibility_of
+from wukong.channel.permissions import is_denied
+from wukong.channel.row_keys import channel_part
+from wukong.channel.rows import Head, UserRow
+from wukong.channel.state import State
+from wukong.constants import AGENT, PERSON, VISITORS
+
+
+class ChatView(msgspec.Struct, gc=False):
+    """A chat as a user sees it, valid until the slot's state changes. `view_of` reads it."""
+
+    state: State
+    channel: ChannelId
+    part: bytes
+    head: Head | None
+    uid: str
+    row: UserRow | None
+    dialect: Dialect
+    _visibility: Visibility | None = None
+
+    # -- whose chat it is --
+
+    @property
+    def is_stored_member(self) -> bool:
+        """Whether the user is a member by the channel's id or as a subscriber. An agent is no member of its chats."""
+        if self.channel.type == AGENT:
+            return self.uid == split_pair(self.channel.id)[0]
+        is_subscriber = self.channel.type != PERSON and self.row is not None and self.row.is_member
+        return is_subscriber or self.uid in implicit_members(self.channel)
+
+    @property
+    def is_listable(self) -> bool:
+        """Whether the chat is in the user's list once it has a message that they have not deleted."""
+        channel, head, row, dialect = self.channel, self.head, self.row, self.dialect
+        if row is None or channel.type in TYPES_WITHOUT_CONVERSATIONS:
+            return False
+        has_chat, may_be_denied = row.has_conversation, channel.type != PERSON
+        if dialect.listed_by is ListedBy.MEMBERSHIP:
+            # Messages create no conversations for visitors and the users of agents.
+            is_guest = channel.type in (VISITORS, AGENT) and not row.is_member
+            has_chat = (has_chat or is_guest) and head is not None and self.is_stored_member
+            may_be_denied = channel.type not in (PERSON, AGENT)
+        if may_be_denied and head is not None and head.denied and is_denied(self.state, channel, self.uid):
+            return False
+        return has_chat and (dialect.lists_system_chat or not self._is_system_chat)
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether the chat is in the user's list."""
+        is_opened = self.dialect.lists_opened_chats and self.row is not None and self.row.is_opened
+        return self.is_listable and (is_opened or self._has_content)
+
+    def lists_message_after(self, seq: int) -> bool:
+        """Whether the user's list has the chat with a stored message after this seq."""
+        deleted_seq = max(self.deleted_seq, 0 if self.head is None else self.head.first_seq - 1)
+        return max(seq, deleted_seq) < self.last_seq and self.is_listable
+
+    @property
+    def _is_system_chat(self) -> bool:
+        return self.channel.type == PERSON and peer_of(self.channel.id, self.uid) == self.state.settings.system_uid
+
+    @property
+    def _has_content(self) -> bool:
+        """Whether the chat has something that the user has not deleted. In some dialects an empty chat counts."""
+        if self.dialect.empty_chats is EmptyChats.NONE:
+            return self.first_seq <= self.last_seq
+        if last_seq := self.last_seq:
+            return self.deleted_seq < last_seq
+        if self.dialect.empty_chats is EmptyChats.ALL:
+            return not self.deleted_seq
+        row = self.row
+        return row is not None and row.is_member and not (row.preferences and row.preferences.is_deleted_while_empty)
+
+    # -- which messages the user sees --
+
+    @property
+    def visibility(self) -> Visibility:
+        if self._visibility is None:
+            self._visibility = visibility_of(self.state, self.channel, self.uid, row=self.row)
+        return self._visibility
+
+    @property
+    def oldest_seq(self) -> int:
+        """The first message that exists for the user. Retention has deleted earlier ones, or they are another's."""
+        return max(1 if self.head is None else self.head.first_seq, self.visibility.first_seq)
+
+    @property
+    def deleted_seq(self) -> int:
+        """The user has deleted the chat up to this seq."""
+        return 0 if self.row is None else self.row.deleted_seq
+
+    @property
+    def undeleted_seq(self) -> int:
+        """The first message that exists for the user and that they have not deleted. Lists show no earlier one."""
+        return max(self.oldest_seq, self.deleted_seq + 1)
+
+    @property
+    def first_seq(self) -> int:
+        """The first message of the user's history."""
+        start = self.dialect.history_start
+        if start is HistoryStart.OLDEST:
+            return self.oldest_seq
+        return max(self.undeleted_seq, self._joined_seq + 1) if start is HistoryStart.JOINING else self.undeleted_seq
+
+    @property
+    def _joined_seq(self) -> int:
+        """The channel's last message before the user last joined it."""
+        if self.row is None or not self.row.intervals or self.uid in implicit_members(self.channel):
+            return 0
+        seq = self.row.intervals[-1].from_seq
+        # An import adds the members after the messages, which they have had all along.
+        return seq if seq and seq > imported_seq(self.state, self.part, is_cmd=False) else 0
+
+    @property
+    def last_seq(self) -> int:
+        """The last message that the user's list shows: the channel's newest, or the last before they left."""
+        row = self.row
+        if row is not None and row.until_seq >= 0 and self.dialect.listed_by is ListedBy.CONVERSATION:
+            return row.until_seq
+        return 0 if self.head is None else self.head.last_seq
+
+    @property
+    def last_message(self) -> Message | None:
+        """The stored message at `last_seq`, even if the user has deleted it."""
+        return stored_message(self.state, self.part, False, self.last_seq)
+
+    # -- what the list shows of it --
+
+    @property
+    def read_seq(self) -> int:
+        """The user's read position. Deleted messages, and those up to the user's own last one, count as read."""
+        last, own = self.last_seq, last_sent_seq(self.state, self.part, self.uid)
+        read = max(0 if self.row is None else self.row.read_seq, min(self.undeleted_seq - 1, last))
+        return own if read < own <= last else read
+
+    def count_unread(self, read_seq: int) -> int:
+        """The number of messages after a read position that were sent while the user was a member."""
+        return count_unread(self.row or UserRow(), read_seq, self.last_seq)
+
+    @property
+    def mention_seq(self) -> int:
+        """The newest message that mentions the user and whose text they may see, or 0."""
+        seq = 0 if self.row is None else newest_mention(self.state, self.part, self.uid, self.row, self.last_seq)
+        if not seq or seq < self.oldest_seq:
+            return 0
+        if self.visibility.left_ms is None:
+            return seq
+        message = stored_message(self.state, self.part, False, seq)
+        return 0 if message is None or self.visibility.has_later_text(self.state, self.part, message) else seq
+
+    @property
+    def activity_s(self) -> int:
+        """The time by which lists are ordered: that of the message at `last_seq`, if the channel has any."""
+        head, row = self.head, self.row or UserRow()
+        if head is None or not head.last_seq:
+            return (row.created_ms if self.dialect.empty_chats is EmptyChats.JOINED else row.updated_ms) // 1000
+        if self.last_seq >= head.last_seq:
+            return head.last_ts
+        last = self.last_message
+        return min(head.last_ts, row.updated_ms // 1000 if last is None else last.timestamp)
+
+    @property
+    def active_ms(self) -> int:
+        """`activity_s` in ms, or the time when the user last opened the chat if that is later or it has no content."""
+        opened_ms = 0 if self.row is None or self.row.marks is None else self.row.marks.active_ms
+        return max(opened_ms, self.activity_s * 1000) if self._has_content else opened_ms
+
+
+def view_of(state: State, channel: ChannelId, uid: str, dialect: Dialect) -> ChatView:
+    """Read a user's view of a channel. Without a uid, as for operators, it has all stored messages."""
+    part = channel_part(channel)
+    return ChatView(state, channel, part, state.peek_head(part), uid, state.user(part, uid) if uid else None, dialect)
