@@ -11,6 +11,7 @@ from itertools import zip_longest
 
 import msgspec
 
+from tests.channel import model_legacy
 from tests.channel.model_changes import Changes
 from tests.channel.model_rooms import Rooms
 from tests.channel.model_state import (
@@ -20,6 +21,7 @@ from tests.channel.model_state import (
     NO_PERSIST,
     OK,
     PERSON,
+    REFUSED,
     Channel,
     ConversationState,
     EffectTuple,
@@ -80,6 +82,8 @@ class Model(Rooms, Changes):
         self.node, self.incarnation = node, self.incarnations[node]
         self._machine_reply, self._replacement = machine_reply, replacement
         self._effects = []
+        if model_legacy.is_too_new(self, command):
+            return Reply(REFUSED), []
         with self.counting_send_bans(command):
             reply = getattr(self, "_on_" + type(command).__name__)(command)
         return reply, self._effects
@@ -363,8 +367,6 @@ class Model(Rooms, Changes):
     def _on_EraseStream(self, command: commands.EraseStream) -> Reply:
         channel, number = self.channel(command.channel), command.client_msg_no
         stream = self.message_streams.get((channel.id, number))
-        if self.settings.format < 8:
-            return Reply(15)
         if stream is None or stream.from_uid != command.uid or self.is_number_in_use(channel, number):
             return Reply(duplicate=True)
         del self.message_streams[channel.id, number]

@@ -155,8 +155,6 @@ class Calls(ModelState):
         return None
 
     def _on_SetChat(self, command: commands.SetChat) -> Reply:
-        if self.settings.format < 9:
-            return Reply(REFUSED)
         named = command.switches if self.settings.format >= 10 else []
         if len(named) > preferences.MAX_CHAT_SWITCHES or any(not 1 <= len(name.encode()) <= 32 for name, _ in named):
             return Reply(REFUSED)

@@ -3,7 +3,7 @@
 import msgspec
 
 from tests.channel.model_calls import Calls
-from tests.channel.model_state import ERASED, OK, REFUSED, Channel, Stored, as_sent
+from tests.channel.model_state import ERASED, OK, Channel, Stored, as_sent
 from wukong.channel import commands
 from wukong.channel.effects import Change, ChangedMessage, Message
 from wukong.channel.messages import pins, reactions
@@ -42,8 +42,6 @@ class Changes(Calls):
 
     def _on_EditMessage(self, command: commands.EditMessage) -> Reply:
         channel, stored = self.channel(command.channel), self._target(command)
-        if self.settings.format < 5:
-            return Reply(REFUSED)
         if stored is None or (channel.info is not None and channel.info.disband):
             return Reply(NOT_FOUND)
         message = stored.message
@@ -68,8 +66,6 @@ class Changes(Calls):
 
     def _on_RecallMessage(self, command: commands.RecallMessage) -> Reply:
         channel, stored = self.channel(command.channel), self._target(command)
-        if self.settings.format < 5:
-            return Reply(REFUSED)
         if stored is None:
             return Reply(NOT_FOUND)
         message = stored.message
@@ -118,8 +114,6 @@ class Changes(Calls):
 
     def _intact_target(self, command: commands.React | commands.PinMessage) -> Stored | Reply:
         info, stored = self.channel(command.channel).info, self._target(command)
-        if self.settings.format < 6:
-            return Reply(REFUSED)
         if stored is None or (info is not None and info.disband):
             return Reply(NOT_FOUND)
         return Reply(NOT_UPDATABLE) if stored.message.flags & ERASED else stored
@@ -163,8 +157,6 @@ class Changes(Calls):
         return Reply()
 
     def _on_RaiseContentEpoch(self, command: commands.RaiseContentEpoch) -> Reply:
-        if self.settings.format < 5:
-            return Reply(REFUSED)
         if command.previous == self.epoch:
             self.epoch = max(self.epoch + 1, self.now_ms)
         return Reply()

@@ -2,6 +2,7 @@
 
 import msgspec
 
+from tests.channel import model_legacy
 from tests.channel.model_calls import Calls
 from tests.channel.model_state import (
     ADD,
@@ -53,13 +54,7 @@ class Members(Calls):
         version = 0
         if command.info and (command.info.send_ban or (self.settings.format >= 3 and command.info.ban)):
             channel.ever_send_banned = True
-        if (
-            self.settings.format < 3
-            and command.channel.type == PERSON
-            and command.info is not None
-            and channel.ever_send_banned
-        ):
-            bits = bytes([1 if channel.info.send_ban else 0])
+        if self.settings.format < 3 and command.info and (bits := model_legacy.send_ban_copy(channel, command.info)):
             version = self._copy("", COPY_USER, [command.channel.id], bits)
         create_conversations = command.create_conversations and command.channel.type != LIVE
         listed = normalize_uids(command.add)
@@ -67,10 +62,7 @@ class Members(Calls):
             self._replace_members(channel, set(), listed, create_conversations)
             self._record_change(b"m", command.channel, command.add, True)
         elif not self._starts_replacement(b"m", channel, channel.members(), listed, number, create_conversations):
-            if number:
-                staged = self.staged.get(command.channel, {})
-                listed += [uid for _, stage in staged.get(number, ()) for uid in stage.uids]
-                self.staged[command.channel] = {n: stages for n, stages in staged.items() if n > number}
+            listed += model_legacy.pop_staged(self, command.channel, number) if number else []
             self._replace_members(
                 channel, channel.members() - set(listed), normalize_uids(listed), create_conversations
             )
@@ -174,16 +166,10 @@ class Members(Calls):
     def _join(self, channel: Channel, uid: str, *, create_conversations: bool) -> None:
         channel.history.append((self.position, uid, True))
         channel.joined_after[uid] = len(channel.chat)
-        if self.settings.format >= 3:
+        if self.settings.format < 3:
+            model_legacy.join(self, channel, uid, create_conversations=create_conversations)
+        else:
             self._rejoin_conversation(channel, uid, create_conversations=create_conversations)
-            return
-        channel.inexact.add(uid)
-        if create_conversations:
-            conversation = channel.conversations.setdefault(uid, ConversationState())
-            conversation.read = max(conversation.read, len(channel.chat))
-        if uid in channel.conversations:
-            channel.conversations[uid].visible_until = None
-            channel.conversations[uid].updated_ms = self.now_ms
 
     def _rejoin_conversation(self, channel: Channel, uid: str, *, create_conversations: bool) -> None:
         """A user joins, again or for the first time. Earlier messages count as read."""
@@ -216,14 +202,12 @@ class Members(Calls):
     def _leave(self, channel: Channel, uid: str) -> None:
         channel.history.append((self.position, uid, False))
         channel.temporary.pop(uid, None)
-        if self.settings.format >= 3 and uid not in channel.implicit():
+        if uid in channel.implicit():
+            channel.conversations.get(uid, ConversationState()).updated_ms = self.now_ms
+        elif self.settings.format < 3:
+            model_legacy.leave(self, channel, uid)
+        else:
             self._leave_conversation(channel, uid)
-            return
-        conversation = channel.conversations.get(uid)
-        if conversation is not None:
-            conversation.updated_ms = self.now_ms
-            if uid not in channel.implicit():
-                conversation.visible_until = len(channel.chat)
 
     def _on_StageMembers(self, command: commands.StageMembers) -> Reply:
         of_channel = [self.replacements.get(kind + channel_part(command.channel)) for kind in (b"m", b"d", b"a")]
@@ -359,30 +343,10 @@ class Members(Calls):
         channel = self.channel(command.channel)
         last = len(channel.chat)
         conversation = channel.conversations.get(command.uid)
-        if self.settings.format >= 3:
-            self._user_moves(channel, command, last, conversation)
-            return Reply()
-        channel.inexact.add(command.uid)
-        if command.op == DELETE_CHAT:
-            if conversation is not None:
-                conversation.deleted, conversation.updated_ms = last, self.now_ms
-            return Reply()
-        if conversation is not None and conversation.visible_until is not None:
-            last = conversation.visible_until
-        if last == 0:
-            return Reply()
-        if command.op == CLEAR_UNREAD or command.unread == 0:
-            wanted = last
-        elif 0 < command.unread <= last:
-            wanted = last - command.unread
+        if self.settings.format < 3:
+            model_legacy.update_conversation(self, channel, command)
         else:
-            wanted = last - 1
-        if conversation is None:
-            if wanted == 0 and self.settings.format >= 2:
-                return Reply()
-            stays = command.uid in channel.members() or command.uid in channel.implicit()
-            conversation = channel.conversations[command.uid] = ConversationState(visible_until=None if stays else last)
-        conversation.read, conversation.updated_ms = max(conversation.read, wanted), self.now_ms
+            self._user_moves(channel, command, last, conversation)
         return Reply()
 
     def _user_moves(
@@ -437,8 +401,6 @@ class Members(Calls):
             self._effects.append(("extra", channel.id, "read", channel.chat[upto - 1].message))
 
     def _on_MarkConversation(self, command: commands.MarkConversation) -> Reply:
-        if self.settings.format < 6:
-            return Reply(REFUSED)
         if refusal := self.reader_refusal(command):
             return refusal
         conversation = self.channel(command.channel).conversations.get(command.uid, ConversationState(exists=False))

@@ -23,7 +23,7 @@ class Rooms(Members, Users):
 
     def _refusal(self, channel: ChannelId, kind: bytes = b"m") -> int:
         work = self.replacements.get(kind + channel_part(channel))
-        return REFUSED if self.settings.format < 7 else LIST_BUSY if work and work.new_uids is not None else 0
+        return LIST_BUSY if work and work.new_uids is not None else 0
 
     def _on_AddTemporaryMembers(self, command: commands.AddTemporaryMembers) -> Reply:
         if reason := self._refusal(command.channel) if command.channel.type == LIVE else REFUSED:
@@ -43,8 +43,6 @@ class Rooms(Members, Users):
         return Reply(message_seq=len(due))
 
     def _on_SetSlowMode(self, command: commands.SetSlowMode) -> Reply:
-        if self.settings.format < 7:
-            return Reply(REFUSED)
         self.channel(command.channel).slow_mode_s = command.seconds
         return Reply()
 
@@ -61,8 +59,6 @@ class Rooms(Members, Users):
 
     def _on_ForgetUser(self, command: commands.ForgetUser) -> Reply:
         """Forget the user in all channels at once. The machine also needs ForgetInChannel for that."""
-        if self.settings.format < 7:
-            return Reply(REFUSED)
         uid = command.uid
         self.tokens = {key: token for key, token in self.tokens.items() if key[0] != uid}
         entries, sessions = self._report_ended_sessions(uid), self.sessions_of(uid)
@@ -116,8 +112,6 @@ class Rooms(Members, Users):
                 channel.forgotten_after[uid] = last
 
     def _on_ForgetLogins(self, command: commands.ForgetLogins) -> Reply:
-        if self.settings.format < 7:
-            return Reply(REFUSED)
         self.forgotten_count += 1
         self.forgotten[self.forgotten_count] = command.uid
         if len(self.forgotten) > forgetting.MAX_FORGOTTEN_USERS:
@@ -126,8 +120,6 @@ class Rooms(Members, Users):
         return Reply()
 
     def _on_ConfirmForgetting(self, command: commands.ConfirmForgetting) -> Reply:
-        if self.settings.format < 7:
-            return Reply(REFUSED)
         done = self.confirmations = {node: self.confirmations.get(node, 0) for node in (self.node, *self.nodes)}
         done[self.node] = max(done[self.node], min(command.upto, self.forgotten_count))
         for number in list(self.forgotten)[: forgetting.LIST_SLICE_ROWS]:

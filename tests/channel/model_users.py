@@ -98,8 +98,6 @@ class Users(ModelState):
             self.channel(channel_id).ended_send_bans += not is_set or (on and not was_on)
 
     def _on_SetSendBan(self, command: commands.SetSendBan) -> Reply:
-        if self.settings.format < 6:
-            return Reply(REFUSED)
         channel, uid = self.channel(command.channel), command.channel.id
         is_person = command.channel.type == PERSON
         is_user = is_person and "@" not in uid

@@ -68,7 +68,7 @@ class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class ChangedMessage(Message, frozen=True, array_like=True, gc=False):
     """A stored message that was edited, recalled, erased or pinned. Format 5.
 
-    A class of its own, so that all other messages keep the bytes of earlier formats at no cost."""
+    A class of its own, so that all other messages keep the bytes of version 0.3 at no cost."""
 
     change: Change = Change()
 

@@ -9,7 +9,8 @@ from wukong.channel.formats import (
 )
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
-from wukong.channel.ids import ChannelId, implicit_members, person_id
+from wukong.channel.ids import ChannelId, person_id
+from wukong.channel.legacy import conversations as legacy
 from wukong.channel.list_replacement import (
     is_staging_complete,
     normalize_uids,
@@ -18,30 +19,16 @@ from wukong.channel.list_replacement import (
     start_replacement,
 )
 from wukong.channel.members import read_positions
-from wukong.channel.members.members import clear_conversation, put_or_delete_user
+from wukong.channel.members.members import put_or_delete_user
 from wukong.channel.permissions import PAIR_ALLOWED, PAIR_DENIED, SYSTEM_ERROR
 from wukong.channel.replies import Reply
 from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Head, UserRow, decode_user, encode
+from wukong.channel.rows import Head, encode
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
 from wukong.channel.rules.registry import rule
 from wukong.channel.state import Rows, State
-from wukong.constants import CUSTOMER_SERVICE, LIVE, PERSON
-
-
-def _rows_of(state: State, part: bytes, uids: list[str]) -> list[tuple[str, UserRow]]:
-    """Read the member rows of several users in a channel, as (uid, row). Users without a row are skipped."""
-    found = state.get_many([row_keys.MEMBER + part + uid.encode() for uid in uids])
-    return [(uid, decode_user(row)) for uid, row in zip(uids, found, strict=True) if row is not None]
-
-
-def _forget_conversations(state: State, channel: ChannelId, part: bytes, uids: list[str]) -> None:
-    for uid, row in _rows_of(state, part, uids):
-        if row.has_conversation:
-            clear_conversation(row)
-            row.updated_ms = state.now_ms
-            put_or_delete_user(state, channel, part, uid, row)
+from wukong.constants import PERSON
 
 
 def _update_bound(state: State, c: commands.UpdateList) -> Bound:
@@ -125,29 +112,11 @@ def change_list(
         return _copy_to_pairs(state, channel.id, which, op, part, list(dict.fromkeys([*uids, *lifted])))
     if deny:
         read_positions.announce_chat_change(state, channel, [key[len(prefix) :].decode() for key in sorted(changed)])
-    # Before format 3 temporary channels got a conversation again when a denial was lifted.
-    if deny and channel.type not in (
-        read_positions.TYPES_WITHOUT_CONVERSATIONS if state.settings.format >= READ_POSITIONS_FORMAT else (LIVE,)
-    ):
-        if op in (OP_ADD, OP_SET) and state.settings.format < READ_POSITIONS_FORMAT:
-            _forget_conversations(state, channel, part, uids)
-        _restore_conversations(state, channel, part, head, lifted)
+        if state.settings.format < READ_POSITIONS_FORMAT:
+            legacy.change_denials(state, channel, head, op, uids, lifted, put_or_delete_user)
+        elif channel.type not in read_positions.TYPES_WITHOUT_CONVERSATIONS:
+            legacy.restore_conversations(state, channel, head, lifted)
     return 0
-
-
-def _restore_conversations(state: State, channel: ChannelId, part: bytes, head: Head, uids: list[str]) -> None:
-    """Restore the conversations of users who are no longer denied. Only for data from before format 3.
-
-    Until then a denial deleted the conversation. Members and the visitor of a customer service channel get theirs back,
-    marked as read."""
-    for uid, row in _rows_of(state, part, uids):
-        if row.has_conversation:
-            continue
-        if row.is_member or (channel.type == CUSTOMER_SERVICE and head.last_seq and uid in implicit_members(channel)):
-            row.has_conversation = True
-            row.read_seq = head.last_seq
-            row.updated_ms = state.now_ms
-            state.put_user(part, uid, row, is_new=False)
 
 
 def _copy_to_pairs(state: State, owner: str, which: int, op: int, part: bytes, uids: list[str]) -> int:

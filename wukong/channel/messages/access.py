@@ -102,7 +102,7 @@ def check_command(
 
 
 def is_checked(state: State, check: int) -> bool:
-    """Whether apply judges a command by the table. Nodes of earlier formats do not know the field `check`."""
+    """Whether apply judges a command by the table. Versions up to 0.4 do not know the field `check`."""
     return check != CHECK_NONE and state.settings.format >= USER_CALLS_FORMAT
 
 

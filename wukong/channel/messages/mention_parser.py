@@ -1,7 +1,7 @@
 """Reads whom a payload mentions: {"mention": {"uids": ["bob"], "all": 1}}.
 
-apply must not use a JSON parser, because how deep that gets depends on the node's stack. So format 8 finds the field
-by counting brackets. Formats 6 and 7 took everything that looks like a mention for a candidate, which readers confirm.
+apply must not use a JSON parser, because how deep that gets depends on the node's stack. So it finds the field by
+counting brackets.
 """
 
 import json
@@ -9,15 +9,10 @@ import re
 from array import array
 from contextlib import suppress
 from itertools import accumulate, islice
-from typing import Any
-
-import msgspec
 
 from wukong.limits import MAX_MENTIONS_PER_MESSAGE
 
 EVERYBODY = ""
-
-# -- format 8 --
 
 _NO_PUNCTUATION = bytes.maketrans(b"{}[]:", b"_____")
 # As signed bytes: 1 for an opening bracket, -1 for a closing one, else 0.
@@ -73,45 +68,3 @@ def mentioned_names(payload: bytes) -> list[str]:
     except ValueError:
         return []
     return [*names, EVERYBODY] if _YES.match(outline.text, outline.find_value(mention, _ALL_KEY)) else names
-
-
-# -- formats 6 and 7 --
-
-# No possessive quantifiers: their matches differ between releases of Python 3.11. These patterns are linear without.
-_STRING = rb'"[^"\\]*(?:\\.[^"\\]*)*"'
-_UID_LISTS = re.compile(rb'"uids"\s*:\s*\[((?:\s*' + _STRING + rb"\s*,?){0,%d})" % MAX_MENTIONS_PER_MESSAGE)
-_STRINGS = re.compile(_STRING)
-_ALL = re.compile(rb'"all"\s*:\s*(?:1|true)')
-_UID_LISTS_LIMIT_COUNT = 4
-
-
-class _Mention(msgspec.Struct):
-    uids: Any = None  # any: an odd value must not hide the others
-    all: Any = None  # any: the same
-
-
-class _Payload(msgspec.Struct):
-    mention: _Mention | None = None
-
-
-_decode_payload = msgspec.json.Decoder(_Payload).decode
-
-
-def candidate_names(payload: bytes) -> list[str]:
-    """The uids that a payload may mention, and EVERYBODY if it may mention all. Includes those of quotations."""
-    names = {EVERYBODY: None} if _ALL.search(payload) else {}
-    for uid_list in islice(_UID_LISTS.finditer(payload), _UID_LISTS_LIMIT_COUNT):
-        for literal in _STRINGS.findall(uid_list[1]):
-            with suppress(ValueError):
-                # Encoding refuses unpaired surrogates.
-                names[json.loads(literal.decode()).encode().decode()] = None
-    return list(names)
-
-
-def confirms_candidate(payload: bytes, uid: str) -> bool:
-    """Whether a payload really mentions a user, by name or with everybody. For readers, not apply."""
-    try:
-        mention = _decode_payload(payload).mention
-    except (ValueError, RecursionError):
-        return False
-    return mention is not None and (mention.all == 1 or (isinstance(mention.uids, list) and uid in mention.uids))
