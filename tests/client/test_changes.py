@@ -441,10 +441,10 @@ async def test_a_conversation_is_read_up_to_a_seq_muted_pinned_and_deleted(chat:
     for text in ("one", "two"):
         await chat.send(text)
     await admin.clear_unread(*where, seq=1)
-    await admin.set_conversation(*where, muted=True, pinned=True)
+    await admin.set_conversation(*where, muted=True, pinned=True, archived=True)
     await admin.set_conversation(*where, pinned=False)
     found = [*await admin.conversations(chat.ben), *(await admin.list_conversations(chat.ben)).conversations]
-    assert [(each.unread, each.muted, each.pinned) for each in found] == [(1, True, False)] * 2
+    assert [(each.unread, each.muted, each.pinned, each.archived) for each in found] == [(1, True, False, True)] * 2
     await admin.delete_conversation(*where)
     found = await admin.conversations(chat.ben, last_msg_seqs=f"{chat.group}:{GROUP}:2", include_deleted=True)
     assert [each.deleted for each in found] == [True]

@@ -15,6 +15,14 @@ from wukong.channel.ids import ChannelId, stored_channel
 COMMAND = {"sync_once": 1}
 
 
+async def test_conversations_has_the_chats_of_visitors_and_of_the_users_of_agents(api: Api) -> None:
+    await create_group(api, "agent", channel_id="b", channel_type=10)
+    await send(api, from_uid="agent", channel_id="b", channel_type=10)
+    await send(api, from_uid="b", channel_id="assistant", channel_type=11)
+    listed = (await User(api).call("sync"))["chats"]
+    assert sorted(ids(await User(api).call("conversations"))) == sorted(ids(listed)) == ["assistant", "b"]
+
+
 async def test_conversations_has_the_listed_chats_in_the_form_of_the_released_route(api: Api) -> None:
     for name in ("g", "left", "empty"):
         await create_group(api, "a", "b", channel_id=name)

@@ -9,6 +9,7 @@ from wukong.api.data.slots import Slots
 from wukong.channel.messages.chat_view import ChatView
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.shapes import ConversationShape, MessageShape
+from wukong.channel.users.chat_switches import switch_fields
 from wukong.channel.users.conversation_reads import Conversation, last_change_ms
 
 NS_PER_S: Final = 10**9
@@ -23,7 +24,7 @@ def shape_conversation(
 ) -> ConversationShape:
     """Convert a conversation for a response. name: the channel's id as the user knows it."""
     newest, row = conversation.messages[0] if conversation.messages else None, view.row
-    shape = ConversationShape(
+    return ConversationShape(
         channel_id=name,
         channel_type=view.channel.type,
         unread=conversation.unread,
@@ -35,11 +36,9 @@ def shape_conversation(
         version=version_ms * NS_PER_MS,
         recents=recents,
         mention_seq=view.mention_seq or msgspec.UNSET,
+        marked_unread=1 if row is not None and row.is_marked_unread else msgspec.UNSET,
+        **switch_fields(row, 1),
     )
-    if row is not None and (row.is_marked_unread or row.preferences is not None):
-        marks = {"marked_unread": row.is_marked_unread, "muted": row.is_muted, "pinned": row.is_pinned}
-        shape = replace(shape, **{name: 1 for name, is_set in marks.items() if is_set})
-    return shape
 
 
 class SyncVersions:

@@ -6,19 +6,19 @@ from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ChatFields, Number, Switch
 from wukong.api.user_calls.read_counts import SMALL_CHAT_COUNT
 from wukong.channel.commands import MARK_UNREAD
+from wukong.channel.users.chat_switches import CHAT_SWITCHES, requested_switches, with_switches
 
 
 class MarkFields(ChatFields, kw_only=True):
     seq: Number | None = None
 
 
+@with_switches(Switch, None)
 class SetChatFields(ChatFields, kw_only=True):
-    muted: Switch = None
-    pinned: Switch = None
     deleted: Switch = None
 
     def __post_init__(self) -> None:
-        refuse_if(self.muted is None and self.pinned is None and not self.deleted, "name muted, pinned or deleted")
+        refuse_if(not requested_switches(self) and not self.deleted, f"name {', '.join(CHAT_SWITCHES)} or deleted")
 
 
 async def read(call: Call, fields: MarkFields) -> Ok:
@@ -36,7 +36,7 @@ async def unread(call: Call, fields: ChatFields) -> Ok:
 
 async def set_chat(call: Call, fields: SetChatFields) -> Ok:
     channel, conversations = call.channel_of(fields), call.chats.conversations
-    if switches := {name: bool(value) for name in ("muted", "pinned") if (value := getattr(fields, name)) is not None}:
+    if switches := {name: bool(value) for name, value in requested_switches(fields).items()}:
         await conversations.set_switches(channel, call.actor, switches)
     if fields.deleted:
         await conversations.delete(channel, call.actor)

@@ -26,6 +26,7 @@ from wukong.channel.messages.dialects import CALLS
 from wukong.channel.row_keys import read_channel_part, text_part
 from wukong.channel.rows import decode_head, decode_user
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id, with_events
+from wukong.channel.users.chat_switches import switch_fields, with_switches
 from wukong.node.chat_lists import Chat
 
 TAG_BYTES: Final = 9
@@ -34,6 +35,7 @@ PREFIX_BYTES: Final = 6
 """The start of a tag, which covers only the rows. If the last message is streamed, the rest also covers its stream."""
 
 
+@with_switches(bool, False)
 class Entry(msgspec.Struct, gc=False):
     """A chat in a user's list."""
 
@@ -49,8 +51,6 @@ class Entry(msgspec.Struct, gc=False):
     unread: Annotated[int, "Number of unread messages"]
     mention_seq: Annotated[int, "The newest message that mentions the user, or 0; unread if above read_seq"]
     marked_unread: Annotated[bool, "The user has marked the chat as unread"]
-    muted: Annotated[bool, "The user has muted the chat"]
-    pinned: Annotated[bool, "The user has pinned the chat to the top of their list"]
     members: Annotated[int, "Number of subscribers; 0 in a chat of two"]
     disbanded: Annotated[bool, "The channel is disbanded"]
     cursor: Annotated[str, "The cursor of `changes` without `extras` at the time of this entry"]
@@ -119,11 +119,10 @@ class Entries:
             unread=view.count_unread(read_seq),
             mention_seq=view.mention_seq,
             marked_unread=row.is_marked_unread,
-            muted=row.is_muted,
-            pinned=row.is_pinned,
             members=head.members,
             disbanded=head.disband,
             cursor=feed_end(self._call.slots, channel, uid).cursor,
+            **switch_fields(row, True),
         )
 
     def _preview(self, channel: ChannelId, message: Message) -> MessageShape:

@@ -1,17 +1,23 @@
 """The switches that a user can turn on for a chat, such as `muted`. preferences.py has their rule."""
 
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Callable, Mapping
+from typing import Annotated, Any, Final, TypeVar, cast
+
+import msgspec
 
 from wukong.channel.commands import CHECK_NONE, SetChat
 from wukong.channel.ids import ChannelId
+from wukong.channel.rows import UserRow
 
 CHAT_SWITCHES: Final[Mapping[str, str]] = {
-    "muted": "The user wants no notifications of the chat's messages.",
-    "pinned": "The chat is at the top of the user's list.",
-    "archived": "The user has put the chat into their archive, where it stays when a new message arrives.",
+    "muted": "The user has muted the chat, so msg.offline names them in `muted_uids`",
+    "pinned": "The user has pinned the chat to the top of their list",
+    "archived": "The user has put the chat into their archive, where it stays when a new message arrives",
 }
-"""Name -> description. apply accepts any name, so a further switch needs no new format."""
+"""Name -> description. Requests and responses follow this list. apply accepts any name, so a further switch needs no
+new format."""
+
+S = TypeVar("S", bound=msgspec.Struct)
 
 
 def build_set_chat(channel: ChannelId, uid: str, switches: Mapping[str, bool], check: int = CHECK_NONE) -> SetChat:
@@ -19,3 +25,26 @@ def build_set_chat(channel: ChannelId, uid: str, switches: Mapping[str, bool], c
     others = dict(switches)
     muted, pinned = others.pop("muted", None), others.pop("pinned", None)
     return SetChat(channel, uid, muted, pinned, check, sorted(others.items()))
+
+
+def with_switches(kind: Any, default: Any, description: str = "{}") -> Callable[[type[S]], type[S]]:
+    """A decorator that gives a request or a response a field of this type for each switch.
+
+    description: of each field, with {} for that of its switch."""
+
+    def extend(struct: type[S]) -> type[S]:
+        fields = [(name, Annotated[kind, description.format(text)], default) for name, text in CHAT_SWITCHES.items()]
+        options: dict[str, Any] = {"module": struct.__module__, "namespace": {"__doc__": struct.__doc__}}
+        return cast(type[S], msgspec.defstruct(struct.__name__, fields, bases=(struct,), kw_only=True, **options))
+
+    return extend
+
+
+def requested_switches(request: msgspec.Struct) -> dict[str, Any]:
+    """The values that a request with the fields of `with_switches` has, without those that are None."""
+    return {name: value for name in CHAT_SWITCHES if (value := getattr(request, name)) is not None}
+
+
+def switch_fields(row: UserRow | None, value: Any) -> dict[str, Any]:
+    """The fields of `with_switches` for a response: this value for each switch that the user has turned on."""
+    return {} if row is None else {name: value for name in row.switches_on if name in CHAT_SWITCHES}
