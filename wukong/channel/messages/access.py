@@ -144,7 +144,9 @@ def _may_send(access: Access) -> int:
 
 
 def _listed(access: Access) -> int:
-    return SUCCESS if access.is_listed else NOT_ALLOWED
+    if access.is_listed:
+        return SUCCESS
+    return IN_DENYLIST if access.has_chat and access.has_content else NOT_ALLOWED
 
 
 def _subscriber(access: Access) -> int:

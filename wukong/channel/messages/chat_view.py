@@ -43,26 +43,37 @@ class ChatView(msgspec.Struct, gc=False):
         return is_subscriber or self.uid in implicit_members(self.channel)
 
     @property
-    def is_listable(self) -> bool:
-        """Whether the chat is in the user's list once it has a message that they have not deleted."""
-        channel, head, row, dialect = self.channel, self.head, self.row, self.dialect
+    def has_chat(self) -> bool:
+        """Whether the user has what puts a chat into their list: a conversation, or a membership."""
+        channel, row, dialect = self.channel, self.row, self.dialect
         if row is None or channel.type in TYPES_WITHOUT_CONVERSATIONS:
             return False
-        has_chat, may_be_denied = row.has_conversation, channel.type != PERSON
-        if dialect.listed_by is ListedBy.MEMBERSHIP:
-            # Messages create no conversations for visitors and the users of agents.
-            is_guest = channel.type in (VISITORS, AGENT) and not row.is_member
-            has_chat = (has_chat or is_guest) and head is not None and self.is_stored_member
-            may_be_denied = channel.type not in (PERSON, AGENT)
-        if may_be_denied and head is not None and head.denied and is_denied(self.state, channel, self.uid):
+        if not dialect.lists_system_chat and self._is_system_chat:
             return False
-        return has_chat and (dialect.lists_system_chat or not self._is_system_chat)
+        if dialect.listed_by is ListedBy.CONVERSATION:
+            return row.has_conversation
+        # Messages create no conversations for visitors and the users of agents.
+        is_guest = channel.type in (VISITORS, AGENT) and not row.is_member
+        return (row.has_conversation or is_guest) and self.head is not None and self.is_stored_member
+
+    @property
+    def is_hidden_by_denylist(self) -> bool:
+        """Whether the user is on the channel's denylist. A block hides no chat of two."""
+        if self.head is None or not self.head.denied:
+            return False
+        chats_of_two = (PERSON, AGENT) if self.dialect.listed_by is ListedBy.MEMBERSHIP else (PERSON,)
+        return self.channel.type not in chats_of_two and is_denied(self.state, self.channel, self.uid)
+
+    @property
+    def is_listable(self) -> bool:
+        """Whether the chat is in the user's list once it has a message that they have not deleted."""
+        return self.has_chat and not self.is_hidden_by_denylist
 
     @property
     def is_listed(self) -> bool:
         """Whether the chat is in the user's list."""
         is_opened = self.dialect.lists_opened_chats and self.row is not None and self.row.is_opened
-        return self.is_listable and (is_opened or self._has_content)
+        return self.is_listable and (is_opened or self.has_content)
 
     def lists_message_after(self, seq: int) -> bool:
         """Whether the user's list has the chat with a stored message after this seq."""
@@ -74,7 +85,7 @@ class ChatView(msgspec.Struct, gc=False):
         return self.channel.type == PERSON and peer_of(self.channel.id, self.uid) == self.state.settings.system_uid
 
     @property
-    def _has_content(self) -> bool:
+    def has_content(self) -> bool:
         """Whether the chat has something that the user has not deleted. In some dialects an empty chat counts."""
         if self.dialect.empty_chats is EmptyChats.NONE:
             return self.first_seq <= self.last_seq
@@ -177,7 +188,7 @@ class ChatView(msgspec.Struct, gc=False):
     def active_ms(self) -> int:
         """`activity_s` in ms, or the time when the user last opened the chat if that is later or it has no content."""
         opened_ms = 0 if self.row is None or self.row.marks is None else self.row.marks.active_ms
-        return max(opened_ms, self.activity_s * 1000) if self._has_content else opened_ms
+        return max(opened_ms, self.activity_s * 1000) if self.has_content else opened_ms
 
 
 def view_of(state: State, channel: ChannelId, uid: str, dialect: Dialect) -> ChatView:
