@@ -1,4 +1,4 @@
-"""How webhook events differ with `wukong.apiVersion: 3`. The rules of routes are in `wukong.api.v3_rules`."""
+"""How webhook events differ with `wukong.apiVersion: 3`."""
 
 from msgspec.structs import replace
 

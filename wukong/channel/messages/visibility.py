@@ -1,7 +1,6 @@
-"""The one rule for what a user sees of a channel's messages (docs/design/state.md, "What a user sees").
+"""What a user may not see of a chat because they have left it, or their uid had a former holder (docs/design/state.md).
 
-Every route that reads or changes messages for a user calls `visibility_of`. Whether the user may read the channel at
-all is the back end's decision.
+ChatView combines this with the rules of a dialect.
 """
 
 from bisect import bisect_left
