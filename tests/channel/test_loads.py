@@ -7,6 +7,7 @@ from collections.abc import Mapping
 import pytest
 
 from tests.api.calls import Api
+from tests.channel.slot import Slot
 from tests.dispatch.environment import SessionStack
 from tests.support.memory_store import MemoryStore
 from tests.support.stack import NODE_ID, Stack
@@ -15,6 +16,8 @@ from wukong.channel import loads
 from wukong.channel.commands import (
     OP_SET,
     BindBot,
+    CloseSession,
+    OpenSession,
     Pack,
     PutChannel,
     RestoreMessages,
@@ -26,6 +29,7 @@ from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
 from wukong.channel.messages.messages import last_seq
 from wukong.channel.rows import Settings, encode
+from wukong.channel.rule_table import bound_of
 from wukong.constants import NO_PERSIST
 from wukong.errors import TooMuchToWrite
 from wukong.limits import KIB, MAX_STRING_BYTES, MIB
@@ -147,3 +151,16 @@ async def test_messages_with_long_topics_are_imported_in_several_commands(stack:
     async with Api(stack) as api:
         await api.post("/import/messages", {"channel_id": "g", "channel_type": 2, "messages": messages})
     assert max(len(entry.data) for entry in stack.log.entries) < 257 * KIB
+
+
+@pytest.mark.parametrize("id_chars", [1, 256, 257, 8_000])
+def test_logins_and_logouts_have_a_load_exactly_if_their_bound_is_not_ordinary(id_chars: int) -> None:
+    slot, uid = Slot(token_auth_on=False), "😀" * id_chars
+    for number in range(1, 40):
+        login = OpenSession(uid, number, number, "", bytes(32))
+        for command in (login, CloseSession(uid, number)):
+            bound = bound_of(slot.state, command)
+            is_ordinary = bound.rows <= loads.ORDINARY.rows and bound.size_bytes <= loads.ORDINARY.size_bytes
+            assert (loads.load_of(slot.state, command) == 0) == is_ordinary, number
+        slot.do(login)
+    assert loads.load_of(slot.state, CloseSession(uid, 1)) > 0

@@ -3,7 +3,16 @@
 from collections.abc import Callable
 from typing import Final
 
-from wukong.channel.commands import AnswerQuestion, Command, EditMessage, Guarded, RestoreMessages, SendMessage
+from wukong.channel.commands import (
+    AnswerQuestion,
+    CloseSession,
+    Command,
+    EditMessage,
+    Guarded,
+    OpenSession,
+    RestoreMessages,
+    SendMessage,
+)
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.bot_queue import find_question
@@ -29,16 +38,27 @@ LOAD_LIMIT: Final = 4 * MIB
 """Load of a pack or a batch, unless a single command or item has more. A few milliseconds of work."""
 _ROW_LOAD: Final = 4 * KIB
 _FEW_BOTS: Final = 6
+_FEW_SESSIONS: Final = 8
+_SHORT_IDS_CHARS: Final = 256
 
 
 def load_of(state: State, command: Command) -> int:
     """How far a command's bound exceeds that of an ordinary one, as one number in bytes."""
-    # A plain message writes a small multiple of its own size, which packs limit anyway.
-    is_plain = type(command) is SendMessage and command.recipients is None and MENTION_FIELD not in command.payload
-    if is_plain and len(state.bots) <= _FEW_BOTS:
+    if _is_usual(state, command):
         return 0
     bound = bound_of(state, command)
     return max(0, (bound.rows - ORDINARY.rows) * _ROW_LOAD, bound.size_bytes - ORDINARY.size_bytes)
+
+
+def _is_usual(state: State, command: Command) -> bool:
+    """Whether a command is a usual message, login or logout. They are too frequent to compute their bounds."""
+    if type(command) is SendMessage:
+        # A plain message writes a small multiple of its own size, which packs limit anyway.
+        return command.recipients is None and MENTION_FIELD not in command.payload and len(state.bots) <= _FEW_BOTS
+    if type(command) is OpenSession or type(command) is CloseSession:
+        id_chars = len(command.uid) + (len(command.device_id) if type(command) is OpenSession else 0)
+        return id_chars <= _SHORT_IDS_CHARS and state.sessions.counts.get(command.uid, 0) <= _FEW_SESSIONS
+    return False
 
 
 def exceeds_limit(load: int, added: int, limit: int = LOAD_LIMIT) -> bool:
