@@ -4,6 +4,7 @@ import math
 import random
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
+from unittest.mock import Mock
 
 from tests.channel.slot import Slot
 from tests.support.clock import FakeClock
@@ -20,6 +21,7 @@ from wukong.cluster.proposer import Proposer
 from wukong.cluster.reconciler import Context
 from wukong.errors import NotLeader, Unavailable
 from wukong.node.proposal_queue import OnReply
+from wukong.node.watermarks import Watermarks
 from wukong.raft.log import Change, Member, Snapshot, after_change
 from wukong.util.metrics import Histogram
 
@@ -137,6 +139,11 @@ class FakeReplica:
         self.refusal_reason, self.only_deletions = "", False
         self.in_flight_bytes = 0
         self.backpressure = self
+        self.now_ms = 50_000
+        self.watermarks = Mock(Watermarks)
+
+    def watermark_ms(self) -> int:
+        return self.now_ms - 7
 
     def refuse_growth(self, reason: str, *, only_deletions: bool) -> None:
         self.refusal_reason, self.only_deletions = reason, only_deletions

@@ -4,7 +4,8 @@ They are hints and queries. Anything that must hold is in the log, so a control 
 Bodies are maps with an `op`:
 
   progress   commits: [[slot, commit index]] of slots that the sender leads; well: whether the sender serves clients;
-             clock_ms; no_room: whether its disk is full (below the reserve)
+             clock_ms; no_room: whether its disk is full (below the reserve); watermark_ms: see
+             wukong.node.watermarks
   transfer   slot, to: transfer the slot to this voter, if you lead it
   pin        slot: an operator moves this slot to you, keep it for a while
   ask        id: request for a report, answered by `told` with id and report

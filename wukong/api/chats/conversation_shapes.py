@@ -15,9 +15,6 @@ from wukong.channel.users.conversation_reads import Conversation, last_change_ms
 NS_PER_S: Final = 10**9
 NS_PER_MS: Final = 10**6
 
-# A node doesn't know what other nodes have proposed. This covers the time until that is applied, and their clocks.
-OTHER_NODES_MARGIN_MS = 1_000
-
 
 def shape_conversation(
     view: ChatView, conversation: Conversation, name: str, recents: list[MessageShape], version_ms: int
@@ -47,17 +44,14 @@ class SyncVersions:
     A change gets its time before it is applied, and a sync reads its chats one by one. Create it before the barrier."""
 
     def __init__(self, slots: Slots) -> None:
-        self._pending_ms = slots.oldest_pending_ms()
-        self._margin_ms = OTHER_NODES_MARGIN_MS if slots.has_other_nodes else 0
+        self._limit_ms = slots.complete_before_ms() - 1
 
     def version_ms(self, view: ChatView, conversation: Conversation) -> int:
         """The version of a listed conversation with a message: the time of that message, or of a later change."""
         assert view.head is not None and view.row is not None
         message_ms = conversation.messages[0].timestamp * 1000
         changed_ms = last_change_ms(view.state, view.part, view.head, view.row, after_ms=message_ms)
-        # Without a margin, because apps of WuKongIM know the version of a new message as its timestamp.
-        message_ms = message_ms if message_ms <= self._pending_ms else self._pending_ms - 1
-        return max(message_ms, min(changed_ms, self._pending_ms - 1 - self._margin_ms))
+        return min(max(message_ms, changed_ms), self._limit_ms)
 
 
 def with_begin_seq(shape: ConversationShape, view: ChatView, since_s: int) -> ConversationShape:
