@@ -56,8 +56,9 @@ async def test_with_api_version_3_every_checked_route_refuses_a_stranger_or_give
 UNCHECKED_READS = {
     *("stored_message", "undeleted_message", "messages_between", "messages_up_to_size"),
     *("message_by_id", "message_by_client_number", "read_conversation", "read_listed_messages"),
+    *("view_of", "access_of", "ChatView"),
 }
-UNCHECKED_METHODS = {"local_message", "local_messages", "read_messages"}
+UNCHECKED_METHODS = {"local_message", "local_messages", "read_messages", "last_message"}
 
 OTHER_READERS = {
     "chats/": "has the checks",
@@ -68,9 +69,11 @@ OTHER_READERS = {
     "v2_console/stored_data.py": "for operators",
     "plugins/calls.py": "operators install plugins",
     "users/moderation.py": "reports and erasures return no message to a user",
-    "users/conversation_list.py": "reads through the user's ChatView",
-    "users/conversation_sync.py": "reads through the user's ChatView",
-    "user_calls/conversations.py": "reads through the user's ChatView",
+    "users/conversation_list.py": "reads only what the user's list has",
+    "users/conversation_sync.py": "reads only what the user's list has",
+    "user_calls/conversations.py": "reads only what the user's list has",
+    "user_calls/chat_list.py": "reads only what the user's list has",
+    "user_calls/entries.py": "reads only what the user's list has",
 }
 
 
@@ -80,12 +83,13 @@ def reads_unchecked(node: ast.AST) -> bool:
 
 
 def test_only_known_modules_read_messages_without_open_chat() -> None:
-    """A route whose response has no types passes the check at import."""
+    """A route that names its reader and its messages in its own way passes the check at import."""
     root = Path(api_package.__file__).parent
     readers = [
         path.relative_to(root).as_posix()
         for path in root.rglob("*.py")
         if any(map(reads_unchecked, ast.walk(ast.parse(path.read_text()))))
     ]
-    assert [name for name in readers if not name.startswith(tuple(OTHER_READERS))] == []
+    unknown = [name for name in readers if not name.startswith(tuple(OTHER_READERS))]
+    assert unknown == [], "read through open_chat, which checks the user, or add the module to OTHER_READERS"
     assert all(any(name.startswith(known) for name in readers) for known in OTHER_READERS)

@@ -1,7 +1,8 @@
 """One user's view of one chat: whether it is in their list, which messages they see, and which of them are unread.
 
 Every list and every history asks this view, and only the dialect makes their answers differ. Nothing but read positions
-is stored: the rest follows from the channel's head and the user's row.
+is stored: the rest follows from the channel's head and the user's row. A view refuses nobody, so routes and calls that
+read a chat by its id get theirs from `open_chat`.
 """
 
 import msgspec
@@ -26,6 +27,7 @@ class ChatView(msgspec.Struct, gc=False):
     state: State
     channel: ChannelId
     part: bytes
+    """The channel as it appears in the keys of rows."""
     head: Head | None
     uid: str
     row: UserRow | None
@@ -74,6 +76,11 @@ class ChatView(msgspec.Struct, gc=False):
         """Whether the chat is in the user's list."""
         is_opened = self.dialect.lists_opened_chats and self.row is not None and self.row.is_opened
         return self.is_listable and (is_opened or self.has_content)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the user has left or the channel is disbanded. /conversation/list reports such a chat as deleted."""
+        return self.row is None or self.row.until_seq >= 0 or (self.head is not None and self.head.disband)
 
     def lists_message_after(self, seq: int) -> bool:
         """Whether the user's list has the chat with a stored message after this seq."""
@@ -146,14 +153,16 @@ class ChatView(msgspec.Struct, gc=False):
 
     @property
     def last_message(self) -> Message | None:
-        """The stored message at `last_seq`, even if the user has deleted it."""
+        """The stored message at `last_seq`, even if it is below `first_seq`."""
         return stored_message(self.state, self.part, False, self.last_seq)
 
     # -- what the list shows of it --
 
     @property
     def read_seq(self) -> int:
-        """The user's read position. Deleted messages, and those up to the user's own last one, count as read."""
+        """The user's read position. Deleted messages, and those up to the user's own last one, count as read.
+
+        The next message need not be unread: it may have been sent while the user was no member."""
         last, own = self.last_seq, last_sent_seq(self.state, self.part, self.uid)
         read = max(0 if self.row is None else self.row.read_seq, min(self.undeleted_seq - 1, last))
         return own if read < own <= last else read
@@ -192,6 +201,8 @@ class ChatView(msgspec.Struct, gc=False):
 
 
 def view_of(state: State, channel: ChannelId, uid: str, dialect: Dialect) -> ChatView:
-    """Read a user's view of a channel. Without a uid, as for operators, it has all stored messages."""
+    """Read a user's view of a channel. Without a uid, as for operators, it has all stored messages.
+
+    It checks no permission: a stranger gets a view too."""
     part = channel_part(channel)
     return ChatView(state, channel, part, state.peek_head(part), uid, state.user(part, uid) if uid else None, dialect)
