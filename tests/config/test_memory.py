@@ -19,7 +19,9 @@ def limit_memory(monkeypatch: pytest.MonkeyPatch, size_bytes: int) -> None:
     ("memory_bytes", "expected_mib"),
     [(0, [256, 64, 16]), (GIB, [256, 64, 16]), (512 * MIB, [98, 24, 6]), (128 * MIB, [16, 4, 1])],
 )
-def test_the_defaults_fit_the_memory(monkeypatch: pytest.MonkeyPatch, memory_bytes: int, expected_mib: list[int]) -> None:
+def test_the_defaults_fit_the_memory(
+    monkeypatch: pytest.MonkeyPatch, memory_bytes: int, expected_mib: list[int]
+) -> None:
     limit_memory(monkeypatch, memory_bytes)
     config, warnings = load("")
     sizes = config.wukong.store_cache_bytes, config.wukong.log_trim_bytes, config.wukong.delivery_record_bytes

@@ -4,8 +4,10 @@ import asyncio
 import contextlib
 import resource
 from collections.abc import AsyncIterator, Callable, Iterator
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -17,16 +19,23 @@ from tests.support.wire import Kind, Unanswered
 
 pytestmark = pytest.mark.timeout(180)
 WITHIN_S = 60.0
-# While a file exists, this node's clock is an hour ahead, or its log is written slowly.
+# While a file exists, this node's clock is an hour ahead, its log is written slowly, or its threads read slowly.
 FAULTS = """
-import pathlib, time
+import pathlib, threading, time
 from wukong.raft.wal import Wal
+from wukong.store.rocks import RocksStore
 directory, write, time_ns = pathlib.Path({directory!r}), Wal.write, time.time_ns
 def write_slowly(*args):
     if (directory / 'slow').exists():
-        time.sleep(0.8)
+        time.sleep(0.2)
     return write(*args)
 Wal.write = write_slowly
+get_many = RocksStore.get_many
+def read_slowly(*args):
+    if threading.current_thread().name.startswith('store-read') and (directory / 'stalled').exists():
+        time.sleep(5)
+    return get_many(*args)
+RocksStore.get_many, RocksStore.is_cold = read_slowly, lambda _: (directory / 'stalled').exists()
 time.time_ns = lambda: time_ns() + 3_600 * 10**9 * (directory / 'ahead').exists()
 """
 
@@ -121,6 +130,26 @@ async def test_leaders_leave_a_node_whose_disk_is_slow(faulty: Faulty) -> None:
         await until(lambda: 3 in nodes.leaders().values())
         assert not writing.done()
         writing.cancel()
+
+
+async def test_a_list_fails_and_the_disk_is_named_while_reads_are_slow(faulty: Faulty) -> None:
+    nodes = faulty.nodes
+
+    def ask(path: str, body: bytes | None = None) -> tuple[int, str]:
+        with contextlib.closing(HTTPConnection(urlsplit(nodes[3].http_url).netloc, timeout=WITHIN_S)) as connection:
+            connection.request("POST" if body else "GET", path, body)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+
+    sync = "/conversation/sync", b'{"uid": "ann", "msg_count": 1}'
+    with faulty.fault("stalled"):
+        status, text = await asyncio.to_thread(ask, *sync)
+        assert status == 503 and "the disk reads too slowly" in text
+        status, text = await asyncio.to_thread(ask, "/health")
+        assert status == 500 and "the disk reads too slowly" in text
+        await until(lambda: problems(nodes[1]).get("slow") == "node 3 is slow: its disk reads slowly")
+    await until(lambda: ask("/health")[0] == 200)
+    assert (await asyncio.to_thread(ask, *sync))[0] == 200
 
 
 async def test_clients_that_are_refused_at_the_file_limit_are_reported(faulty: Faulty, clients: Clients) -> None:

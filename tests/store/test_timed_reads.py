@@ -1,0 +1,54 @@
+"""Time limits for reads in threads."""
+
+import asyncio
+from concurrent.futures import Future
+
+import pytest
+
+from tests.support.memory_store import MemoryStore
+from wukong.errors import Unavailable
+from wukong.store import timed_reads
+from wukong.store.timed_reads import TimedReads
+
+
+class HeldStore(MemoryStore):
+    """Its reads begin and end only when the test says so."""
+
+    def get_many_in_thread(self, keys):
+        self.last = Future()
+        return self.last
+
+
+@pytest.fixture(autouse=True)
+def short_limits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(timed_reads, "TICK_S", 0.001)
+    monkeypatch.setattr(timed_reads, "READ_LIMIT_S", 0.01)
+    monkeypatch.setattr(timed_reads, "WAIT_LIMIT_S", 0.05)
+
+
+async def test_a_stalled_read_fails_with_those_behind_it_and_may_end_later() -> None:
+    reads = TimedReads(store := HeldStore())
+    first, running = reads.start([b"a"]), store.last
+    running.set_running_or_notify_cancel()
+    errors = await asyncio.gather(first, reads.start([b"b"]), return_exceptions=True)
+    assert list(map(str, errors)) == [timed_reads.STALLED] * 2
+    assert reads.is_stalled and store.last.cancelled()
+    running.set_result([b"late"])
+    fast = reads.start([b"c"])
+    store.last.set_result([b"value"])
+    assert await fast == [b"value"]
+    assert reads.is_stalled
+
+
+async def test_a_read_that_finds_no_free_thread_fails_without_blaming_the_disk() -> None:
+    reads = TimedReads(HeldStore())
+    with pytest.raises(Unavailable, match="too busy"):
+        await reads.start([b"a"])
+    assert not reads.is_stalled
+
+
+async def test_the_error_of_a_read_reaches_its_caller() -> None:
+    result = TimedReads(store := HeldStore()).start([b"a"])
+    store.last.set_exception(OSError("damaged"))
+    with pytest.raises(OSError, match="damaged"):
+        await result
