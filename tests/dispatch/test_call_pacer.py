@@ -1,6 +1,7 @@
 """The share of the event loop that calls get, on a clock that only calls and pauses advance."""
 
 import asyncio
+import time
 
 import pytest
 
@@ -9,7 +10,7 @@ from tests.support.stack import Stack
 from tests.support.waiting import run_pending
 from wukong.channel.commands import SetToken
 from wukong.dispatch import call_pacer
-from wukong.dispatch.call_pacer import BURST_S, SHARE, CallPacer
+from wukong.dispatch.call_pacer import BURST_S, SHARE, CallPacer, Usage
 from wukong.util.clock import TimeSlice
 
 CALL_S = 0.001
@@ -26,11 +27,31 @@ class Flood:
     async def call(self) -> None:
         self.clock.advance(CALL_S)
 
+    async def start(self, slice_count: int) -> asyncio.Task[float]:
+        """Start a call in a round of its own, while users send messages. Its result is the time of its end."""
+
+        async def call() -> float:
+            self.message_count += 1
+            time_slice = TimeSlice()
+            for _ in range(slice_count):
+                await self.call()
+                self.message_count += 1
+                await time_slice.yield_now()
+            return self.clock.monotonic()
+
+        async def measured() -> float:
+            self.message_count += 1
+            return await self.pacer.measure(call(), Usage())
+
+        task = asyncio.create_task(measured())
+        await self.pacer.finish_round([task])
+        return task
+
     async def share(self, *, messages: int, other_work_s: float = 0.0) -> float:
         """Run rounds, each with these messages and other work, and return the calls' share of the time."""
 
         async def measured() -> None:
-            await self.pacer.measure(self.call())
+            await self.pacer.measure(self.call(), Usage())
 
         started_at, used_s = self.clock.monotonic(), self.pacer.used_s
         while self.pacer.used_s - used_s < 20 * BURST_S:
@@ -49,6 +70,7 @@ async def flood(monkeypatch: pytest.MonkeyPatch) -> Flood:
         await sleep(0)
 
     monkeypatch.setattr(asyncio, "sleep", pause)
+    monkeypatch.setattr(time, "thread_time", clock.monotonic)
     return Flood(Stack(), clock)
 
 
@@ -65,6 +87,45 @@ async def test_calls_get_their_share_on_a_busy_node(flood: Flood) -> None:
     assert await flood.share(messages=1, other_work_s=0.02) == pytest.approx(SHARE, rel=0.25)
 
 
+@pytest.fixture
+def crowd(flood: Flood, monkeypatch: pytest.MonkeyPatch) -> Flood:
+    """Several tasks pause at once, so the clock moves in small steps, between which the other tasks run."""
+    sleep = asyncio.sleep
+
+    async def pause(delay_s: float) -> None:
+        end = flood.clock.monotonic() + delay_s
+        await sleep(0)
+        while flood.clock.monotonic() < end:
+            for _ in range(10):
+                await sleep(CALL_S / 10)
+
+    monkeypatch.setattr(asyncio, "sleep", pause)
+    monkeypatch.setattr(call_pacer, "_WAIT_S", 0)
+    monkeypatch.setattr(call_pacer, "LONG_BURST_S", BURST_S)
+    return flood
+
+
+async def test_a_cheap_call_overtakes_expensive_ones_which_keep_to_their_share(crowd: Flood) -> None:
+    started_at = crowd.clock.monotonic()
+    expensive = [await crowd.start(100) for _ in range(20)]
+    cheap_end = await (await crowd.start(5))
+    ends = await asyncio.gather(*expensive)
+    assert cheap_end < min(ends) and cheap_end - started_at < (max(ends) - started_at) / 10
+    assert crowd.pacer.used_s / (max(ends) - started_at) == pytest.approx(SHARE, rel=0.1)
+
+
+async def test_an_expensive_call_ends_although_cheaper_ones_keep_coming_and_few_are_paused(
+    crowd: Flood, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(call_pacer, "PAUSED_LIMIT_COUNT", 5)
+    expensive, cheaper = await crowd.start(200), []
+    while not expensive.done():
+        cheaper.append(await crowd.start(20))
+        assert len(cheaper) < 100
+    assert sum(not each.done() for each in cheaper) < 10
+    await asyncio.gather(*cheaper)
+
+
 async def test_the_time_in_which_a_call_waits_is_not_counted_and_it_can_be_cancelled(flood: Flood) -> None:
     async def call() -> str:
         await flood.call()
@@ -75,7 +136,9 @@ async def test_the_time_in_which_a_call_waits_is_not_counted_and_it_can_be_cance
         await flood.call()
         return "done"
 
-    assert await flood.pacer.measure(call()) == "done"
+    usage = Usage()
+    assert await flood.pacer.measure(call(), usage) == "done"
+    assert usage.cpu_s == pytest.approx(2 * CALL_S, rel=0.01)
     assert flood.pacer.used_s == pytest.approx(2 * CALL_S, rel=0.01)
 
 
@@ -88,7 +151,7 @@ async def test_a_long_call_continues_only_after_the_proposals_of_the_node(monkey
         await TimeSlice().yield_now()
 
     async def call() -> None:
-        await pacer.measure(two_slices())
+        await pacer.measure(two_slices(), Usage())
 
     stack.log.hold = True
     stack.node.propose(0, SetToken("ann", 0, b"", 0), None)

@@ -15,8 +15,8 @@ from tests.support.wire import CallFailed, Client, Kind, unique
 from wukong.client import AdminClient, ApiRefused
 from wukong.constants import USER_CALL_GRANTS
 
-READING = {"history", "changes", "pins", "read", "unread"}
-LISTING = {"sync", "set_chat"}
+READING = {"history", "messages", "changes", "pins", "read", "unread"}
+LISTING = {"sync", "sync by name", "set_chat"}
 SEARCHING = {"search here", "search everywhere"}
 WRITING = {"edit", "react", "pin", "unpin"}
 TAKING_BACK = {"recall", "take back"}
@@ -169,7 +169,9 @@ class Cell:
             "history by the stored id": chat != self._stored and await call("history", **self._stored),
             "changes": changes and changes["first_seq"] <= changes["last_seq"],
             "pins": (await call("pins", **chat)).get("messages"),
+            "messages": (await call("messages", **chat, seqs=list(range(100)))).get("messages"),
             "sync": (await call("sync")).get("chats"),
+            "sync by name": (await call("sync", chats=[chat, self._stored])).get("chats"),
             "search here": (await call("search", text=self._word, **chat)).get("messages"),
             "search everywhere": (await call("search", text=self._word)).get("messages"),
             "members": members.get("uids"),

@@ -120,8 +120,9 @@ class OpenChat:
 class Device:
     """A user's list of chats and open chats. For every listed chat, it also listens for messages and edits."""
 
-    def __init__(self, call: CallFunction) -> None:
-        self._call = call
+    def __init__(self, call: CallFunction, *, has_rest: bool = False) -> None:
+        """has_rest: it reads the later pages by name, instead of repeating the call as version 0.5 does."""
+        self._call, self.has_rest = call, has_rest
         self.entries: dict[Chat, Json] = {}
         self.open_chats: dict[Chat, OpenChat] = {}
         self.heard: dict[Chat, dict[int, str]] = {}
@@ -135,19 +136,31 @@ class Device:
         """Bring the whole list up to date, or one chat of it."""
         page = {"more": True}
         while page["more"]:
-            have = "".join(entry["tag"] for key, entry in self.entries.items() if chat in (None, key))
-            page = await self._call("sync", have=have, **({} if chat is None else chat._asdict()))
-            if page["epoch"] != self._epoch:
-                # Open chats stay, so that their cursors have to notice the restore.
-                self._epoch, self.heard = page["epoch"], {}
-                self.entries = {key: entry | {"cursor": ""} for key, entry in self.entries.items()}
-            for entry in page["chats"]:
-                key = Chat(entry["channel_id"], entry["channel_type"])
-                assert entry["tag"] != self.entries.get(key, {}).get("tag"), f"an unchanged entry came again: {entry}"
-                await self._listen(key, self.entries.get(key), entry)
-                self.entries[key] = entry
-            self.entries = {key: entry for key, entry in self.entries.items() if entry["tag"] not in page["gone"]}
-            self.heard = {key: versions for key, versions in self.heard.items() if key in self.entries}
+            page = await self._read_page([*self.entries] if chat is None else [chat], chat._asdict() if chat else {})
+            rest = _chats_of(page)
+            while rest:
+                names = rest[:PAGE_COUNT]
+                later = await self._read_page(names, {"chats": [each._asdict() for each in names]})
+                rest[:PAGE_COUNT] = _chats_of(later)
+
+    async def _read_page(self, chats: list[Chat], fields: Json) -> Json:
+        have = "".join(self.entries[chat]["tag"] for chat in chats if chat in self.entries)
+        page: Json = await self._call("sync", have=have, rest=self.has_rest, **fields)
+        if page["epoch"] != self._epoch:
+            # Open chats stay, so that their cursors have to notice the restore.
+            self._epoch, self.heard = page["epoch"], {}
+            self.entries = {key: entry | {"cursor": ""} for key, entry in self.entries.items()}
+        for entry in page["chats"]:
+            key = Chat(entry["channel_id"], entry["channel_type"])
+            assert entry["tag"] != self.entries.get(key, {}).get("tag"), f"an unchanged entry came again: {entry}"
+            await self._listen(key, self.entries.get(key), entry)
+            self.entries[key] = entry
+        rest = _chats_of(page)
+        self.entries = {
+            key: each for key, each in self.entries.items() if each["tag"] not in page["gone"] or key in rest
+        }
+        self.heard = {key: versions for key, versions in self.heard.items() if key in self.entries}
+        return page
 
     async def _listen(self, chat: Chat, old: Json | None, new: Json) -> None:
         if old is None or not old["cursor"]:
@@ -167,9 +180,13 @@ class Device:
             above = max(versions, default=above)
 
 
+def _chats_of(page: Json) -> list[Chat]:
+    return [Chat(*name[:2]) for name in page.get("rest", ())]
+
+
 async def compare_lists(old: Device, call: CallFunction) -> Device:
     """Sync a device's list, and check that a new device has the same. Returns the new one."""
-    new = Device(call)
+    new = Device(call, has_rest=not old.has_rest)
     for device in (old, new):
         await device.sync()
     _check_equal(old.entries, new.entries, "the list")

@@ -219,9 +219,8 @@ class TimeSlice:
 
     def __init__(self, slice_s: float = SLICE_S) -> None:
         self._loop = asyncio.get_running_loop()
-        self._wait_for_urgent_work = TimeSlice.wait_for_urgent_work
-        self._slice_s = slice_s if self._wait_for_urgent_work is None else _LOW_PRIORITY_SLICE_S
-        self._end = self._loop.time() + self._slice_s
+        self._slice_s = slice_s
+        self._end = self._loop.time() + (slice_s if TimeSlice.wait_for_urgent_work is None else _LOW_PRIORITY_SLICE_S)
 
     async def yield_if_expired(self) -> None:
         """Let other tasks run if this slice has used up its time."""
@@ -231,7 +230,8 @@ class TimeSlice:
     async def yield_now(self) -> None:
         """Let other tasks run and wait for the next slice, even if this one has time left."""
         await _LongWork.current().join()
-        if self._wait_for_urgent_work is not None and await self._wait_for_urgent_work():
+        if (wait := TimeSlice.wait_for_urgent_work) is not None and await wait():
             # Other slices have waited for the same work.
             await _LongWork.current().join()
-        self._end = self._loop.time() + self._slice_s
+        is_urgent = TimeSlice.wait_for_urgent_work is None
+        self._end = self._loop.time() + (self._slice_s if is_urgent else _LOW_PRIORITY_SLICE_S)

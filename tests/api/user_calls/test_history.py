@@ -109,3 +109,23 @@ async def test_pins_come_whole_in_their_order_or_in_pages_by_seq(api: Api) -> No
         page = await user.in_group("pins", **fields)
         assert [seqs(page["messages"]), page["more"]] == expected
     assert seqs((await user.over_connection("pins", **GROUP))[1]["messages"]) == [1, 2]
+
+
+async def test_messages_come_by_seq_without_those_that_the_user_does_not_see(api: Api) -> None:
+    await create_group(api, "a", "b")
+    await send_many(api, 1)
+    user = User(api)
+    await user.in_group("set_chat", deleted=True)
+    second, *_ = await send_many(api, 3)
+    await user.in_group("react", message_id=second, emoji="+")
+    _, page = await user.over_connection("messages", **GROUP, seqs=[4, 2, 0, 1, 2, 99])
+    assert (seqs(page["messages"]), page["more"]) == ([2, 4], False)
+    assert page["messages"] == (await user.in_group("history", counts=0))["messages"][1::2]
+    assert (await User(api, "c").refusal("messages", **GROUP, seqs=[2]))[:2] == (403, "channel_not_accessible")
+
+
+async def test_large_messages_shorten_the_answer_of_messages(api: Api) -> None:
+    await create_group(api, "a", "b")
+    await send_many(api, 3, payload="A" * 200_000)
+    page = await User(api).in_group("messages", seqs=[1, 2, 3])
+    assert (seqs(page["messages"]), page["more"]) == ([1, 2], True)

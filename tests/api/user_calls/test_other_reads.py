@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -112,6 +113,32 @@ async def test_search_pages_past_hidden_messages_and_its_hits_can_be_opened(
             assert (seqs(hits), set(ids(hits))) == ([*range(25, 0, -1)], {"a"})
             opened = await user.call("history", **{key: hits[3][key] for key in GROUP}, around=22, limit=1)
             assert opened["messages"][0]["message_id"] == hits[3]["message_id"]
+    finally:
+        environment.life.cancel()
+        await asyncio.gather(environment.life, return_exceptions=True)
+
+
+async def test_a_search_reads_no_hidden_message_and_asks_the_index_a_few_times(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    environment = SearchEnvironment(tmp_path)
+    stack = await environment.stack.start()
+    stack.use_cases = UseCases(stack.node, stack.use_cases.local_connections, indexer=environment.feed)
+    try:
+        async with Api(stack) as api:
+            await create_group(api, "a", "b")
+            user, group = User(api), ChannelId(2, "g")
+            no_hits = {"messages": [], "cursors": [], "next": ""}
+            for _ in range(180):
+                await environment.send(group, "a", "noon")
+            await environment.send(group, "a", "last")
+            await environment.until_found([("g", 181)], "last")
+            await user.in_group("set_chat", deleted=True)
+            monkeypatch.delattr(text_search, "stored_message")
+            monkeypatch.setattr(environment.feed, "search", search := AsyncMock(wraps=environment.feed.search))
+            assert (await user.in_group("search", text="noon"), search.call_count) == (no_hits, 1)
+            await environment.send(group, "a", "later")
+            assert (await user.call("search", text="noon"), search.call_count) == (no_hits, 4)
     finally:
         environment.life.cancel()
         await asyncio.gather(environment.life, return_exceptions=True)

@@ -27,11 +27,11 @@ class User:
         assert answer.status == answer.body["status"] != 200
         return answer.status, answer.body["code"], answer.body["msg"]
 
-    async def over_connection(self, name: str, /, **body: Any) -> tuple[int, Any, int]:
-        """Make a call as a connection does. Returns its status, answer and cost."""
+    async def over_connection(self, name: str, /, **body: Any) -> tuple[int, Any]:
+        """Make a call as a connection does. Returns its status and answer."""
         run = self._api.stack.use_cases.user_calls.run
-        status, answer, cost = await run(self._uid, name, msgspec.json.encode(body), USER_CALL_GRANTS, lambda: True)
-        return status, msgspec.json.decode(answer), cost
+        status, answer = await run(self._uid, name, msgspec.json.encode(body), USER_CALL_GRANTS, lambda: True)
+        return status, msgspec.json.decode(answer)
 
 
 async def send_many(api: Api, count: int, **fields: Any) -> list[str]:

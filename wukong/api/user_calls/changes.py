@@ -104,7 +104,6 @@ async def _add_updates(
     if after == last:
         return last
     upto = min(last, after + NUMBERS_PER_SCAN)
-    call.row_count += upto - after
     channel, extras = chat.channel, MessageExtras(call.slots, chat.channel, fields.channel_id)
     async with aclosing(chat.changed_messages(after, upto)) as changed:
         async for number, message in changed:
@@ -121,7 +120,6 @@ async def _add_updates(
                 await page.pause()
                 continue
             await page.add(with_channel_id(shape, fields.channel_id))
-    call.row_count += extras.row_count
     return upto
 
 
@@ -130,7 +128,6 @@ async def _add_reactions(call: Call, chat: ChatReader, page: AnswerList[ChangedR
     if after == last or page.is_full:
         return after
     upto = min(last, after + REACTIONS_LIMIT_COUNT)
-    call.row_count += upto - after
     async with aclosing(chat.changed_reactions(after, upto)) as changed:
         async for reaction, _ in changed:
             if page.is_full:

@@ -1,132 +1,132 @@
 """The call `sync`: the entries of a user's list of chats that differ from the client's (docs/design/calls.md)."""
 
-from typing import Annotated, Final, NamedTuple
+from typing import Annotated, Final, Literal
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from wukong.api.chats.actor import refuse_if_banned
 from wukong.api.http.request import refuse_if
-from wukong.api.user_calls.answers import EPOCH, AnswerList
+from wukong.api.user_calls.answers import EPOCH, AnswerList, encode
 from wukong.api.user_calls.context import Call
-from wukong.api.user_calls.entries import PREFIX_BYTES, TAG_BYTES, Entries, Entry, TaggedRows
-from wukong.api.user_calls.fields import OptionalChatFields
-from wukong.channel.messages.chat_view import ChatView
-from wukong.channel.rows import decode_head
-from wukong.constants import PERSON
-from wukong.node.chat_lists import Chat
+from wukong.api.user_calls.entries import TAG_BYTES, Entries, Entry
+from wukong.api.user_calls.fields import ChatFields, Number, OptionalChatFields, Switch
+from wukong.api.user_calls.list_pass import LIST_LIMIT_COUNT, Listed, ListPass, Selection
+from wukong.channel.ids import ChannelId, shown_id, stored_channel
+from wukong.limits import KIB
 from wukong.util.clock import TimeSlice
 
 CHATS_LIMIT_COUNT: Final = 200
-TAGS_LIMIT_COUNT: Final = 10_000
-LIST_LIMIT_COUNT: Final = TAGS_LIMIT_COUNT // 2
+TAGS_LIMIT_COUNT: Final = 2 * LIST_LIMIT_COUNT
 """Until the last page, a client holds the tags of its old list beside those of the new one."""
-_ROWS_PER_CHAT: Final = 4
-_ROWS_PER_ENTRY: Final = 10
+REST_LIMIT_BYTES: Final = 512 * KIB
+_DEFAULT_LIMIT_COUNT: Final = 5_000
+"""Caps `conversation.userMaxCount`, because nodes of version 0.5 accept only twice as many tags."""
+_NAMES_PER_STEP: Final = 64
+
+Name = tuple[str, int, int]
 
 
 class SyncFields(OptionalChatFields, kw_only=True):
     have: bytes | None = None
+    chats: Annotated[list[ChatFields], msgspec.Meta(max_length=CHATS_LIMIT_COUNT)] | None = None
+    rest: Switch = None
+    limit: Annotated[int, msgspec.Meta(ge=0, le=LIST_LIMIT_COUNT)] | None = None
+    unread: Literal["only", "all"] | None = None
+    preview_bytes: Number | None = None
 
 
-class SyncAnswer(msgspec.Struct):
+class SyncAnswer(msgspec.Struct, kw_only=True):
     chats: Annotated[list[Entry], "The chats whose tags the client lacks: pinned ones first, then the newest"]
-    gone: Annotated[list[bytes], "On the last page, the tags of `have` that describe no listed chat"]
-    more: Annotated[bool, "Whether the client lacks further chats"]
+    rest: Annotated[
+        list[Name] | UnsetType,
+        "Only with `rest`: [channel_id, channel_type, last_seq] of the further chats that the client lacks, in order",
+    ] = UNSET
+    gone: Annotated[list[bytes], "Unless `more` is true, the tags of `have` that describe no chat of the list"]
+    displaced: Annotated[
+        list[bytes] | UnsetType, "Only with `rest`: the tags of `gone` whose chats are unchanged, but outside the list"
+    ] = UNSET
+    more: Annotated[bool, "Whether the client lacks further chats than those of `chats` and `rest`"]
+    beyond: Annotated[int | UnsetType, "Only if the list ends at its limit: the number of chats after it"] = UNSET
+    unread: Annotated[
+        int | UnsetType, "Only with `rest`, for a long list: the unread messages of all chats that are not muted"
+    ] = UNSET
     epoch: Annotated[str, EPOCH]
 
 
-class _Listed(NamedTuple):
-    """A listed chat. The first three fields sort the list."""
-
-    is_not_pinned: bool
-    negated_seconds: int
-    part: bytes
-    slot: int
-    known_tag: bytes = b""
-    """The client's tag, if its entry is up to date."""
-
-
-def _listed(view: ChatView, known_tag: bytes = b"") -> _Listed:
-    return _Listed(view.row is None or not view.row.is_pinned, -view.activity_s, view.part, view.state.slot, known_tag)
-
-
 async def sync(call: Call, fields: SyncFields) -> SyncAnswer:
-    """A page of the listed chats whose tags the client lacks, and on the last page the tags that are gone."""
-    joined, slots = fields.have or b"", call.slots
+    """A page of the listed chats whose tags the client lacks, and the tags that are gone."""
+    joined, slots, channels = fields.have or b"", call.slots, _named_channels(call, fields)
     refuse_if(len(joined) % TAG_BYTES != 0, "have must consist of whole tags, joined without a separator")
     refuse_if(len(joined) > TAGS_LIMIT_COUNT * TAG_BYTES, f"have has more than {TAGS_LIMIT_COUNT} tags")
-    channel = fields.channel(call.uid, slots.settings)
-    await (slots.read_chats(call.uid) if channel is None else slots.catch_up([channel.id, call.uid]))
-    refuse_if_banned(slots, call.uid)
-    have = [joined[start : start + TAG_BYTES] for start in range(0, len(joined), TAG_BYTES)]
-    entries = Entries(call)
-    comparison = _Comparison(call, entries, have)
-    if channel is None:
-        time_slice = TimeSlice()
-        for chats in slots.chat_lists.batches(call.uid):
-            comparison.add_chats(chats)
-            await time_slice.yield_if_expired()
+    if channels is None:
+        await slots.read_chats(call.uid)
     else:
-        comparison.add_chats([slots.chat_of(channel)])
-    changed, kept = await comparison.finish()
-    await slots.prefetch.newest_messages(call.uid, changed[:CHATS_LIMIT_COUNT])
-    page, has_more = AnswerList[Entry](CHATS_LIMIT_COUNT), False
-    for chat in changed:
-        if has_more := page.is_full:
-            break
-        call.row_count += _ROWS_PER_ENTRY
+        await slots.catch_up([call.uid, *(channel.id for channel in channels)])
+    refuse_if_banned(slots, call.uid)
+    entries = Entries(call, fields.preview_bytes)
+    if channels is None:
+        limit = min(call.chats.list_limit_count, _DEFAULT_LIMIT_COUNT) if fields.limit is None else fields.limit
+        chat_count = slots.chat_lists.count(call.uid)
+        is_cut = chat_count > limit or fields.unread == "only"
+        # The client of a short list adds up its entries, which spares the server decoding the unchanged chats.
+        has_total = bool(fields.rest) and (is_cut or chat_count > len(joined) // TAG_BYTES + CHATS_LIMIT_COUNT)
+        list_pass = ListPass(entries, Selection(limit, fields.unread, has_total) if is_cut or has_total else None)
+        await list_pass.run(joined, slots.chat_lists.batches(call.uid))
+    else:
+        list_pass, chats = ListPass(entries, None), list(map(slots.chat_of, channels))
+        await slots.prefetch.for_page(call.uid, chats)
+        await list_pass.run(joined, ([chat] for chat in chats))
+    return await _answer(call, entries, list_pass, has_rest=bool(fields.rest))
+
+
+def _named_channels(call: Call, fields: SyncFields) -> list[ChannelId] | None:
+    """The channels that the call names, each once; None for the whole list."""
+    channel = fields.channel(call.uid, call.slots.settings)
+    if fields.chats is None:
+        return None if channel is None else [channel]
+    refuse_if(channel is not None, "chats excludes channel_id and channel_type")
+    # A name that no chat can have is not listed. Refusing it would keep the other chats from the client.
+    named = (each for each in fields.chats if each.is_storable(call.uid))
+    return list(dict.fromkeys(stored_channel(each.channel_id, each.channel_type, call.uid) for each in named))
+
+
+async def _answer(call: Call, entries: Entries, list_pass: ListPass, *, has_rest: bool) -> SyncAnswer:
+    changed, kept = list_pass.changed, list_pass.kept_tags
+    await call.slots.prefetch.newest_messages(call.uid, (each.chat for each in changed[:CHATS_LIMIT_COUNT]))
+    page, done_count = AnswerList[Entry](CHATS_LIMIT_COUNT), 0
+    while done_count < len(changed) and not page.is_full:
         # While other tasks ran, the user may have left.
-        if (entry := entries.entry(chat)) is not None:
+        if (entry := entries.entry(changed[done_count].chat)) is not None:
             kept.add(entry.tag)
             await page.add(entry)
-    gone = [] if has_more else [tag for tag in have if tag not in kept]
-    return SyncAnswer(chats=page.items, gone=gone, more=has_more, epoch=str(entries.epoch))
+        done_count += 1
+    rest = await _name_chats(call.uid, changed[done_count:]) if has_rest and done_count < len(changed) else []
+    has_more = done_count + len(rest) < len(changed)
+    return SyncAnswer(
+        chats=page.items,
+        rest=rest if has_rest else UNSET,
+        gone=[] if has_more else [tag for tag in list_pass.tags if tag not in kept],
+        displaced=([] if has_more else list_pass.displaced_tags) if has_rest else UNSET,
+        more=has_more,
+        beyond=list_pass.beyond_count or UNSET,
+        unread=UNSET if list_pass.unread_total is None else list_pass.unread_total,
+        epoch=str(entries.epoch),
+    )
 
 
-class _Comparison:
-    """Compares a user's chats with a client's tags."""
-
-    def __init__(self, call: Call, entries: Entries, have: list[bytes]) -> None:
-        self._call, self._entries = call, entries
-        self._have = {tag[:PREFIX_BYTES]: tag for tag in have}
-        self._limit = min(call.chats.list_limit_count, LIST_LIMIT_COUNT)
-        self._changed: list[_Listed] = []
-        # Their rows are decoded only if the list has to be cut.
-        self._unchanged: list[TaggedRows] = []
-
-    def add_chats(self, chats: list[Chat]) -> None:
-        self._call.row_count += _ROWS_PER_CHAT * len(chats)
-        for rows in self._entries.tag_rows(chats):
-            part, tag, raw_head, _ = rows
-            # The tag does not cover the entries of a denylist, which hide no chat of two.
-            if self._have.get(tag[:PREFIX_BYTES]) == tag and (part[0] == PERSON or not decode_head(raw_head).denied):
-                self._unchanged.append(rows)
-            else:
-                self._examine(rows)
-        if len(self._changed) > 2 * self._limit:
-            self._changed = sorted(self._changed)[: self._limit]
-
-    def _examine(self, rows: TaggedRows) -> None:
-        """Add a chat whose tag alone does not prove that the client's entry is up to date."""
-        part, tag, raw_head, raw_row = rows
-        view, known_tag = self._entries.view(rows), self._have.get(tag[:PREFIX_BYTES])
-        if not view.is_listed:
-            return
-        if known_tag not in (None, tag):
-            tag = self._entries.tag(view.channel, tag, view.last_message)
-        if known_tag == tag:
-            self._unchanged.append((part, tag, raw_head, raw_row))
-        else:
-            self._changed.append(_listed(view))
-
-    async def finish(self) -> tuple[list[Chat], set[bytes]]:
-        """The chats that the client needs, in the order of the list, and the tags that it keeps."""
-        listed = self._changed
-        if len(listed) + len(self._unchanged) <= self._limit:
-            return [(each.slot, each.part) for each in sorted(listed)], {tag for _, tag, _, _ in self._unchanged}
-        time_slice = TimeSlice()
-        for rows in self._unchanged:
-            listed.append(_listed(self._entries.view(rows), known_tag=rows[1]))
+async def _name_chats(uid: str, chats: list[Listed]) -> list[Name]:
+    """The names of the first of these chats, up to the limit of their size."""
+    names: list[Name] = []
+    room_bytes, time_slice = REST_LIMIT_BYTES, TimeSlice()
+    for chat in chats:
+        channel = chat.channel
+        name = shown_id(channel, uid), channel.type, chat.last_seq
+        room_bytes -= len(encode(name))
+        # A back end can store ids that no name leads back to. The entry of such a chat comes with the next pass.
+        if room_bytes < 0 or stored_channel(name[0], channel.type, uid) != channel:
+            break
+        names.append(name)
+        if len(names) % _NAMES_PER_STEP == 0:
             await time_slice.yield_if_expired()
-        listed = sorted(listed)[: self._limit]
-        return [(each.slot, each.part) for each in listed if not each.known_tag], {each.known_tag for each in listed}
+    return names

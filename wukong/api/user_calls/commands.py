@@ -31,5 +31,4 @@ async def commands(call: Call, fields: CommandsFields) -> list[MessageShape]:
         is_system_chat = channel.type == PERSON and name == slots.settings.system_uid
         shape = with_text_ids(shape_message(channel, message, slots.settings, is_cmd=True))
         await page.add(msgspec.structs.replace(shape, channel_id="" if is_system_chat else name))
-    call.row_count += slots.chat_lists.count(call.uid)
     return page.items

@@ -1,8 +1,7 @@
-"""The context of a running call: its user, where it came from, and what it has cost."""
+"""The context of a running call: its user, and where it came from."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final
 
 from wukong.api.chats.actor import Actor, local_access, refuse_if_banned
 from wukong.api.chats.operations import Chats
@@ -12,9 +11,6 @@ from wukong.api.user_calls.fields import ChatFields, Fields, ReadFields
 from wukong.channel.ids import ChannelId
 from wukong.channel.messages.access import Access, Action
 from wukong.channel.messages.changes import content_epoch
-
-ROWS_PER_UNIT: Final = 100
-"""Reading this many rows costs one unit of a user's rate limit."""
 
 ChatFilter = Callable[[str, int], bool]
 """Takes the id and type of a chat, as the user names it."""
@@ -28,8 +24,6 @@ class Call:
     actor: Actor
     action: Action = Action.READ
     """The row of the table of permissions that judges the call."""
-    row_count: int = 0
-    """The rows that the call has read, for the rate limit."""
     is_searched: ChatFilter | None = None
     """The chats that a search covers; None for all. Filtering its pages instead would reveal the words of others."""
 

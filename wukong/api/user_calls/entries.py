@@ -19,6 +19,7 @@ from wukong.api.user_calls.answers import (
     with_text_ids,
 )
 from wukong.api.user_calls.context import Call
+from wukong.api.user_calls.previews import cut_preview
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId, implicit_members, shown_id
 from wukong.channel.messages.chat_view import ChatView
@@ -54,31 +55,37 @@ class Entry(msgspec.Struct, gc=False):
     members: Annotated[int, "Number of subscribers; 0 in a chat of two"]
     disbanded: Annotated[bool, "The channel is disbanded"]
     cursor: Annotated[str, "The cursor of `changes` without `extras` at the time of this entry"]
+    message_cut: Annotated[bool | msgspec.UnsetType, "Only if `preview_bytes` has cut `message` short: true"] = (
+        msgspec.UNSET
+    )
 
 
 _LAYOUT: Final = blake2b(encode((Entry.__struct_fields__, MessageShape.__struct_fields__)), digest_size=4).digest()
 """Part of every tag, so that clients replace the entries that lack a new field."""
 
-TaggedRows = tuple[bytes, bytes, bytes, bytes]
-"""A chat's key part, the tag of its rows, and its undecoded head and user row."""
+TaggedRows = tuple[Chat, bytes, bytes, bytes]
+"""A chat, the tag of its rows, and its undecoded head and user row."""
 
 
 class Entries:
-    """Computes the tags and entries of one call's user."""
+    """Computes the tags and entries of one call's user. preview_bytes: the size to which last messages are cut."""
 
-    def __init__(self, call: Call) -> None:
-        self._call = call
+    def __init__(self, call: Call, preview_bytes: int | None) -> None:
+        self._call, self._preview_bytes = call, preview_bytes
         self.epoch = call.epoch
-        self._seed = b"%b %d %b" % (_LAYOUT, self.epoch, text_part(call.uid))
+        seed = b"%b %d %a %b" % (_LAYOUT, self.epoch, preview_bytes, text_part(call.uid))
+        self._seed = blake2b(seed, digest_size=TAG_BYTES)
 
     def tag_rows(self, chats: list[Chat]) -> list[TaggedRows]:
         """Read the three rows of each of these chats, and hash them. Skips chats that the user lacks."""
-        lists, uid, seed, tagged = self._call.slots.chat_lists, self._call.uid, self._seed, []
+        lists, uid, copy_seed, tagged = self._call.slots.chat_lists, self._call.uid, self._seed.copy, []
         rows = zip(chats, lists.heads(chats), lists.last_changes(chats), lists.user_rows(chats, uid), strict=True)
-        for (_, part), head, feed, row in rows:
+        for chat, head, feed, row in rows:
             if head is not None and row is not None:
-                facts = b"".join((seed, part, head, row, feed or b""))
-                tagged.append((part, blake2b(facts, digest_size=TAG_BYTES).digest(), head, row))
+                # A copy costs less than a new hasher.
+                hasher = copy_seed()
+                hasher.update(b"".join((chat[1], head, row, feed or b"")))
+                tagged.append((chat, hasher.digest(), head, row))
         return tagged
 
     def tag(self, channel: ChannelId, rows_tag: bytes, message: Message | None) -> bytes:
@@ -91,9 +98,8 @@ class Entries:
 
     def view(self, rows: TaggedRows) -> ChatView:
         """Decode the rows of a chat."""
-        part, _, raw_head, raw_row = rows
-        channel = read_channel_part(part, 0)[0]
-        state = self._call.slots.local_state(channel.id)
+        (slot, part), _, raw_head, raw_row = rows
+        channel, state = read_channel_part(part, 0)[0], self._call.slots.local_slot_state(slot)
         return ChatView(state, channel, part, decode_head(raw_head), self._call.uid, decode_user(raw_row), CALLS)
 
     def entry(self, chat: Chat) -> Entry | None:
@@ -106,11 +112,14 @@ class Entries:
         message = view.last_message if first_seq <= head.last_seq else None
         # A member who was added again may still have unread messages from their earlier membership.
         joined_seq = 0 if uid in implicit_members(channel) else min(row.intervals[0].from_seq, row.read_seq)
+        whole = preview = None if message is None else with_channel_id(self._preview(channel, message), name)
+        if whole is not None and self._preview_bytes is not None:
+            preview = cut_preview(whole, self._preview_bytes)
         return Entry(
             tag=self.tag(channel, rows_tag, message),
             channel_id=name,
             channel_type=channel.type,
-            message=None if message is None else with_channel_id(self._preview(channel, message), name),
+            message=preview,
             timestamp=view.activity_s,
             first_seq=first_seq,
             last_seq=head.last_seq,
@@ -122,6 +131,7 @@ class Entries:
             members=head.members,
             disbanded=head.disband,
             cursor=feed_end(self._call.slots, channel, uid).cursor,
+            message_cut=preview is not whole or msgspec.UNSET,
             **switch_fields(row, True),
         )
 

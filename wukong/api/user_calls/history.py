@@ -1,4 +1,4 @@
-"""The calls `history` and `pins`: pages of a chat's messages."""
+"""The calls `history`, `messages` and `pins`: pages of a chat's messages."""
 
 import math
 from itertools import chain, zip_longest
@@ -49,6 +49,16 @@ class HistoryAnswer(msgspec.Struct, kw_only=True):
     epoch: Annotated[str, EPOCH]
 
 
+class MessagesFields(ReadFields, kw_only=True):
+    seqs: Annotated[list[Number], msgspec.Meta(max_length=MESSAGES_LIMIT_COUNT)]
+
+
+class MessagesAnswer(msgspec.Struct):
+    messages: Annotated[list[MessageShape], "By ascending seq, without those that the chat does not show"]
+    more: Annotated[bool, "Large messages have filled the answer: ask again for the seqs above its last one"]
+    epoch: Annotated[str, EPOCH]
+
+
 class PinsFields(ReadFields, kw_only=True):
     above: Number | None = None
 
@@ -67,17 +77,16 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     # The cursor comes first, so that the feeds have every change that the page lacks.
     cursor = end_cursor(call, chat)
     limit = min(max(DEFAULT_LIMIT_COUNT if fields.limit is None else fields.limit, 1), MESSAGES_LIMIT_COUNT)
-    messages = _read_nearest(chat, fields, limit)
+    nearest = _read_nearest(chat, fields, limit)
     extras = MessageExtras(call.slots, chat.channel, fields.channel_id)
-    if messages and (fields.counts is None or fields.counts):
+    if nearest and (fields.counts is None or fields.counts):
         await extras.count_readers(call.uid)
     page = AnswerList[MessageShape](limit)
-    for message in messages:
+    for message in nearest:
         await page.add(shape_for_user(call.slots, chat.channel, message, call.uid, extras))
         if page.is_full:
             break
-    call.row_count += len(messages) + extras.row_count
-    by_seq = dict(zip((message.message_seq for message in messages), page.items, strict=False))
+    by_seq = dict(zip((message.message_seq for message in nearest), page.items, strict=False))
     has_older, has_newer = min(by_seq, default=first) > first, max(by_seq, default=last) < last
     return HistoryAnswer(
         messages=[by_seq[seq] for seq in sorted(by_seq)],
@@ -100,6 +109,20 @@ def _read_nearest(chat: ChatReader, fields: HistoryFields, limit: int) -> list[M
     return [message for message in chain.from_iterable(pairs) if message is not None]
 
 
+async def messages(call: Call, fields: MessagesFields) -> MessagesAnswer:
+    """The messages of a chat that have these seqs."""
+    chat = await call.open_chat(fields)
+    page, has_more = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT), False
+    extras, epoch = MessageExtras(call.slots, chat.channel, fields.channel_id), call.epoch
+    for seq in sorted(set(fields.seqs)):
+        if (message := chat.message_by_seq(seq)) is None:
+            continue
+        if has_more := page.is_full:
+            break
+        await page.add(shape_for_user(call.slots, chat.channel, message, call.uid, extras))
+    return MessagesAnswer(messages=page.items, more=has_more, epoch=str(epoch))
+
+
 async def pins(call: Call, fields: PinsFields) -> PinsAnswer:
     """A chat's pinned messages."""
     chat = await call.open_chat(fields)
@@ -113,5 +136,4 @@ async def pins(call: Call, fields: PinsFields) -> PinsAnswer:
             break
         shape = shape_for_user(call.slots, chat.channel, message, call.uid, extras)
         await page.add(with_channel_id(shape, fields.channel_id))
-    call.row_count += len(page.items) + extras.row_count
     return PinsAnswer(messages=page.items, more=has_more)

@@ -19,7 +19,6 @@ def read_count_steps(call: Call, access: Access) -> list[tuple[int, int, int]] |
     if access.head is not None and access.head.members > SMALL_CHAT_COUNT:
         return None
     rows = user_page(access.state, access.part, limit=_ROWS_LIMIT_COUNT + 1)
-    call.row_count += len(rows)
     range_count = sum(len(row.marks.read) for _, row in rows if row.marks is not None)
     if max(len(rows), range_count) > _ROWS_LIMIT_COUNT:
         return None

@@ -15,7 +15,6 @@ from wukong.errors import RequestRefused
 
 HITS_LIMIT_COUNT: Final = 20
 TEXT_LIMIT_CHARS: Final = 256
-_ROWS_PER_CHAT: Final = 3
 
 
 class SearchFields(OptionalChatFields, kw_only=True):
@@ -37,7 +36,6 @@ async def search(call: Call, fields: SearchFields) -> SearchAnswer:
         raise RequestRefused("search is off on this server", status=403, error_code="search_off")
 
     def may_read(each: ChannelId) -> bool:
-        call.row_count += _ROWS_PER_CHAT
         if call.is_searched is not None and not call.is_searched(shown_id(each, call.uid), each.type):
             return False
         return call.local_access(each).may(Action.SEARCH)
@@ -45,7 +43,6 @@ async def search(call: Call, fields: SearchFields) -> SearchAnswer:
     before = int(fields.cursor or 0)
     query = TextQuery(fields.text, call.uid, channel, before_order=before, limit=HITS_LIMIT_COUNT, may_read=may_read)
     found = await call.chats.search.find_page(query)
-    call.row_count += found.checked_count
     page, next_order = AnswerList[MessageShape](HITS_LIMIT_COUNT), found.next_order
     for hit in found.hits:
         shape = shape_for_user(call.slots, hit.channel, hit.message, call.uid)

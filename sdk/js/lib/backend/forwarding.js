@@ -46,7 +46,8 @@ export class Forwarder {
             const { tag, channel_id, channel_type } = entry;
             return isReadable(entry) ? entry : { tag, channel_id, channel_type, hidden: true };
         });
-        return { ...answer, chats };
+        // The total would include the hidden chats.
+        return { ...answer, chats, ...(this.#rules.canHide && { unread: undefined }) };
     }
     async #conversations(body) {
         await this.#rules.checkAllowed({ call: "conversations" });
@@ -101,7 +102,13 @@ export class Forwarder {
         if (this.#rules.hasAllow) {
             const checked = (await this.#request(call, body, { is_member, dry_run: true }));
             const message = checked.message && convertAnswer(checked.message, ROUTES.message.response, false);
-            await this.#rules.checkAllowed({ call, ...chat, ...(message && { message }) });
+            // Rules that refuse a chat's history were written before `messages` existed.
+            const name = call;
+            await this.#rules.checkAllowed({
+                call: name === "messages" ? "history" : name,
+                ...chat,
+                ...(message && { message }),
+            });
         }
         return this.#request(call, body, { is_member });
     }

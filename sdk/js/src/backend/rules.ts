@@ -11,8 +11,8 @@ const PARALLEL_ROWS_COUNT = 16;
 /** What `allow` decides about. */
 export interface Access {
   uid: string;
-  /** `sync` comes as "conversations". Each chat in a list, in commands and in search results comes as "history". */
-  call: "session" | "logout" | Exclude<UserCallName, "sync">;
+  /** `sync` comes as "conversations". `messages`, and each chat in a list, in commands and in hits, come as "history". */
+  call: "session" | "logout" | Exclude<UserCallName, "sync" | "messages">;
   /** Absent for session, logout, conversations, commands, and a search in all chats. */
   channelId?: string;
   channelType?: number;

@@ -1,0 +1,132 @@
+"""One pass over a user's chats: which of them differ from a client's tags, their order, and their unread messages."""
+
+from collections.abc import Iterable
+from operator import attrgetter
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+
+from wukong.api.user_calls.entries import PREFIX_BYTES, TAG_BYTES, Entries, TaggedRows
+from wukong.channel.ids import ChannelId
+from wukong.channel.rows import decode_head
+from wukong.constants import PERSON
+from wukong.node.chat_lists import Chat
+from wukong.util.clock import TimeSlice
+
+LIST_LIMIT_COUNT: Final = 20_000
+_SORTED_PER_STEP: Final = 1_000
+_TAG_BYTES_PER_STEP: Final = 1_000 * TAG_BYTES
+_LATEST_S: Final = (1 << 63) - 1
+
+
+class Selection(NamedTuple):
+    """Which of the listed chats belong to a client's list."""
+
+    limit: int
+    unread: Literal["only", "all"] | None
+    """`only`: no chats that are read. `all`: also the unread chats after the limit."""
+    has_total: bool
+    """The pass adds up the unread messages."""
+
+
+class Listed(msgspec.Struct, gc=False):
+    """A listed chat."""
+
+    order: bytes
+    """Sorts pinned chats first, then the newest."""
+    chat: Chat
+    channel: ChannelId
+    last_seq: int
+    is_unread: bool
+    known_tag: bytes | None
+    """The client's tag, if its entry is up to date."""
+
+
+class ListPass:
+    """Compares chats with a client's tags. Without a selection it takes all, and decodes only those that differ."""
+
+    def __init__(self, entries: Entries, selection: Selection | None) -> None:
+        self._entries, self._selection = entries, selection
+        self._tags_by_prefix: dict[bytes, bytes] = {}
+        self._listed: list[Listed] = []
+        self.tags: dict[bytes, None] = {}
+        """The client's tags, in its order."""
+        self.changed: list[Listed] = []
+        """The chats that the client needs, in the order of the list."""
+        self.kept_tags: set[bytes] = set()
+        self.displaced_tags: list[bytes] = []
+        """The tags that are up to date, but whose chats the selection leaves out."""
+        self.beyond_count = 0
+        """The chats that the limit leaves out."""
+        self.unread_total = 0 if selection is not None and selection.has_total else None
+
+    async def run(self, joined_tags: bytes, batches: Iterable[list[Chat]]) -> None:
+        time_slice, sorted_count = TimeSlice(), 0
+        for start in range(0, len(joined_tags), _TAG_BYTES_PER_STEP):
+            self._add_tags(joined_tags[start : start + _TAG_BYTES_PER_STEP])
+            await time_slice.yield_if_expired()
+        for chats in batches:
+            for rows in self._without_unchanged(self._entries.tag_rows(chats)):
+                self._examine(rows)
+                await time_slice.yield_if_expired()
+            await time_slice.yield_if_expired()
+            # A sorted list takes in a few more chats quickly, while sorting all at the end would block the event loop.
+            if len(self._listed) >= sorted_count + _SORTED_PER_STEP:
+                self._sort_and_cut()
+                sorted_count = len(self._listed)
+        self._sort_and_cut()
+        self.changed = [each for each in self._listed if each.known_tag is None]
+        self.kept_tags.update(each.known_tag for each in self._listed if each.known_tag is not None)
+
+    def _add_tags(self, joined: bytes) -> None:
+        tags = [joined[start : start + TAG_BYTES] for start in range(0, len(joined), TAG_BYTES)]
+        self.tags |= dict.fromkeys(tags)
+        self._tags_by_prefix |= {tag[:PREFIX_BYTES]: tag for tag in tags}
+
+    def _without_unchanged(self, tagged: list[TaggedRows]) -> list[TaggedRows]:
+        """Keep the tags that alone prove that the client's entries are up to date. Returns the other chats."""
+        if self._selection is not None:
+            return tagged
+        known_tags, others = self.tags, []
+        for rows in tagged:
+            (_, part), tag, raw_head, _ = rows
+            # The tag does not cover the entries of a denylist, which hide no chat of two.
+            if tag in known_tags and (part[0] == PERSON or not decode_head(raw_head).denied):
+                self.kept_tags.add(tag)
+            else:
+                others.append(rows)
+        return others
+
+    def _examine(self, rows: TaggedRows) -> None:
+        (chat, tag, _, _), view, selection = rows, self._entries.view(rows), self._selection
+        if (row := view.row) is None or not view.is_listed:
+            return
+        known_tag = self._tags_by_prefix.get(tag[:PREFIX_BYTES])
+        if known_tag not in (None, tag) and known_tag != self._entries.tag(view.channel, tag, view.last_message):
+            known_tag = None
+        last_seq, is_unread = view.last_seq, row.is_marked_unread
+        if selection is not None and (selection.has_total or selection.unread) and row.read_seq < last_seq:
+            unread_count = view.count_unread(view.read_seq)
+            is_unread = is_unread or unread_count > 0
+            if self.unread_total is not None and not row.is_muted:
+                self.unread_total += unread_count
+        if selection is None or selection.unread != "only" or is_unread:
+            order = (b"0" if row.is_pinned else b"1") + (_LATEST_S - view.activity_s).to_bytes(8, "big") + view.part
+            self._listed.append(Listed(order, chat, view.channel, last_seq, is_unread, known_tag))
+        elif known_tag is not None:
+            self.displaced_tags.append(known_tag)
+
+    def _sort_and_cut(self) -> None:
+        listed, selection = self._listed, self._selection
+        listed.sort(key=attrgetter("order"))
+        if selection is None:
+            return
+        after_limit = listed[selection.limit :]
+        del listed[selection.limit :]
+        for each in after_limit:
+            if selection.unread == "all" and each.is_unread and len(listed) < LIST_LIMIT_COUNT:
+                listed.append(each)
+                continue
+            self.beyond_count += 1
+            if each.known_tag is not None:
+                self.displaced_tags.append(each.known_tag)
