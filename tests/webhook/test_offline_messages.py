@@ -1,17 +1,19 @@
 """The recipients in msg.offline: who has muted the chat, and when the log stores who was online."""
 
+import asyncio
 from itertools import count
 
 import pytest
 
+from tests.support.stack import NODE_ID
 from tests.support.waiting import until
-from tests.webhook.backend import GROUP, OFFLINE_EVENT, FakeBackEnd, WebhookEnvironment
+from tests.webhook.backend import GROUP, OFFLINE_EVENT, ONLINE_EVENT, FakeBackEnd, WebhookEnvironment
 from tests.webhook.conftest import Make
-from wukong.channel.commands import PutChannel, SetChat
+from wukong.channel.commands import CloseSession, EndIncarnation, OpenSession, PutChannel, SetChat, SetToken
 from wukong.channel.formats import USER_CALLS_FORMAT
 from wukong.channel.ids import ChannelId, stored_channel
 from wukong.channel.integrations.webhooks import OFFLINE, pending_records
-from wukong.webhook import offline_messages
+from wukong.webhook import cursors, offline_messages
 
 PAIR = stored_channel("a", 1, "b")
 SETTINGS = {"webhook_events": [OFFLINE_EVENT], "format": USER_CALLS_FORMAT}
@@ -80,3 +82,46 @@ async def test_the_log_gets_the_result_for_one_recipient_while_the_event_stays_i
     await env.send(ChannelId(2, neighbour), recipients=["c"])
     await env.send(PAIR)
     await until(lambda: recorded_online(env) == [[], ["b"]])
+
+
+async def test_the_log_gets_the_result_if_the_recipient_leaves_before_the_position_is_stored(
+    make: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cursors.Cursors, "advance", lambda *_: None)
+    env = await make(FakeBackEnd()).start(**SETTINGS, token_auth_on=True)
+    await env.connect_master_device("b", 1)
+    await env.send(PAIR)
+    await asyncio.sleep(3 * offline_messages.RECORD_INTERVAL_S)
+    assert recorded_online(env) == [None]
+    await env.execute("b", CloseSession("b", 1))
+    await until(lambda: recorded_online(env) == [["b"]])
+
+
+@pytest.mark.parametrize(("level", "named_seqs"), [(1, [1, 3]), (0, [1, 2, 3])])
+async def test_a_new_leader_does_not_name_a_user_who_was_online_until_a_crash(
+    make: Make, level: int, named_seqs: list[int]
+) -> None:
+    env = await make(main := FakeBackEnd()).start(format=USER_CALLS_FORMAT, token_auth_on=True)
+    for slot in range(4):
+        env.sender.leadership_changed(slot, False)
+    await env.execute("b", SetToken("b", 0, b"h", level))
+    steps = (
+        lambda: env.send(PAIR),
+        lambda: env.execute("b", OpenSession("b", 1, 0, "d", b"h")),
+        lambda: env.send(PAIR),
+        lambda: env.execute("b", EndIncarnation(NODE_ID, env.node.incarnation)),
+        lambda: env.send(PAIR),
+    )
+    for step in steps:
+        await step()
+        # The steps need different times in the log.
+        await until(lambda after=env.clock.now_ms(): env.clock.now_ms() > after)
+    # The leader of the user's slot must keep the session's row for the leader of the chat's slot.
+    assert env.node.slot("b") != env.node.slot(PAIR.id)
+    env.sender.leadership_changed(env.node.slot("b"), True)
+    await main.until(lambda: bool(main.items(ONLINE_EVENT)))
+    for slot in range(4):
+        env.sender.leadership_changed(slot, True)
+    await main.until(lambda: len(main.items(ONLINE_EVENT)) == 2)
+    await env.until_delivered()
+    assert main.seqs("b", OFFLINE_EVENT) == named_seqs
