@@ -16,12 +16,21 @@ CREATE TABLE IF NOT EXISTS devices (
 );
 CREATE INDEX IF NOT EXISTS devices_by_uid ON devices (uid);
 
--- Messages whose event must be ignored, because it was already received or the message was recalled.
+-- Messages whose events must be ignored, because the message was recalled or erased.
 CREATE TABLE IF NOT EXISTS seen_messages (
     message_id TEXT PRIMARY KEY,
     forget_at REAL NOT NULL
 );
 CREATE INDEX IF NOT EXISTS seen_messages_by_time ON seen_messages (forget_at);
+
+-- Users with a device whom an event has named. A message can have several events, for the same users or for others.
+CREATE TABLE IF NOT EXISTS notified_users (
+    message_id TEXT NOT NULL,
+    uid TEXT NOT NULL,
+    forget_at REAL NOT NULL,
+    PRIMARY KEY (message_id, uid)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS notified_users_by_time ON notified_users (forget_at);
 
 -- A notification is stored once for all its jobs.
 CREATE TABLE IF NOT EXISTS notifications (

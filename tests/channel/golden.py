@@ -9,23 +9,18 @@ both before and after a PutCopy of settings that has the new format and a higher
 import json
 from pathlib import Path
 from typing import Any
-from zlib import crc32
 
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import (
-    CHECK_NONE,
-    CHECK_USER,
-    CONVERSATION_OP_DELETE,
+    AddDeadLetter,
+    AddOfflineEvent,
     Command,
-    ForgetUser,
-    Guarded,
     Pack,
     PutChannel,
     PutCopy,
-    RemoveMembers,
+    RecordOnlineRecipients,
+    ReleaseDeadLetters,
     SendMessage,
-    SetChat,
-    UpdateConversation,
     decode_entry,
     encode_command,
     encode_entry,
@@ -33,7 +28,7 @@ from wukong.channel.commands import (
 )
 from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.effects import ChatChanged
-from wukong.channel.ids import ChannelId, stored_channel
+from wukong.channel.ids import ChannelId
 from wukong.channel.machine import apply_pack
 from wukong.channel.rows import Settings, encode
 from wukong.channel.state import State
@@ -71,46 +66,24 @@ CHAPTERS = (
     "golden_v8_deletion.json",
     "golden_v9_calls.json",
     "golden_v10_switches.json",
+    "golden_v10_unacknowledged.json",
 )
-_TEAM, _PAIR = ChannelId(2, "switches"), stored_channel("max", 1, "nia")
+_TEAM = ChannelId(2, "signal")
+_OFFLINE = 2
+_IDS = [84, 85]
 
 
-def _set(uid: str, *switches: tuple[str, bool], muted: bool | None = None, check: int = CHECK_NONE) -> SetChat:
-    return SetChat(_TEAM, uid, muted, None, check, list(switches))
+def _settings(version: int, *, webhook_on: bool) -> PutCopy:
+    return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=10, webhook_on=webhook_on)))
 
 
-def _guarded(command: Command, request: int) -> Guarded:
-    """The command of a request that has seen no entry. So each request with a higher number overtakes it."""
-    return Guarded(command, 0, request, crc32(encode_command(command)))
-
-
-_ARCHIVE, _UNARCHIVE = ("archived", True), ("archived", False)
-_MANY = [(f"s{number}", True) for number in range(17)]
 NEW: list[list[Command]] = [
-    [PutChannel(_TEAM, None, ["max", "nia", "oli", "pia", "quin"]), SendMessage(_TEAM, False, "nia", b"hi")],
-    [_set("max", _ARCHIVE), _set("max", ("", True), muted=True), _guarded(_set("nia", _ARCHIVE, muted=True), 1)],
-    [PutCopy(COPY_SETTINGS, 1 << 58, [], encode(Settings(format=10, webhook_on=True)))],
-    [
-        _set("max", _ARCHIVE, check=CHECK_USER),
-        _set("max", _ARCHIVE),
-        _set("max", ("z", True), ("星", True), ("a", True)),
-    ],
-    [_set("nia", _ARCHIVE), _set("nia", _UNARCHIVE), _set("nia", _ARCHIVE, _UNARCHIVE), _set("nia", ("pinned", True))],
-    [
-        _set("nia", ("", True)),
-        _set("nia", ("x" * 33, True)),
-        _set("nia", *_MANY),
-        _set("eve", _ARCHIVE, check=CHECK_USER),
-    ],
-    [
-        _set("oli", *_MANY[:15], ("x" * 32, True)),
-        _set("oli", _ARCHIVE, muted=True),
-        _set("oli", _ARCHIVE, ("s0", False)),
-    ],
-    [_guarded(_set("pia", _ARCHIVE), 9), _guarded(_set("pia", _UNARCHIVE), 8), _guarded(_set("pia", ("a", True)), 7)],
-    [SetChat(_PAIR, "max", switches=[_ARCHIVE]), SendMessage(_PAIR, False, "nia", b"hi")],
-    [UpdateConversation(_TEAM, "max", CONVERSATION_OP_DELETE), RemoveMembers(_TEAM, ["pia"])],
-    [_set("quin", _ARCHIVE), ForgetUser("quin"), _set("nia", muted=False)],
+    [_settings(1, webhook_on=False), PutChannel(_TEAM, None, ["max", "nia", "oli"])],
+    [SendMessage(_TEAM, False, "nia", b"hi"), AddOfflineEvent(_TEAM, False, 1, ["max"])],
+    [_settings(2, webhook_on=True), AddOfflineEvent(_TEAM, False, 1, ["oli", "max", "oli"])],
+    [AddOfflineEvent(_TEAM, True, 7, ["max"]), AddOfflineEvent(_TEAM, False, 1, [])],
+    [RecordOnlineRecipients(_IDS, ["max"]), *(AddDeadLetter(_OFFLINE, each, 5, "", 1 << 20) for each in _IDS)],
+    [ReleaseDeadLetters(_OFFLINE, _IDS, True)],
 ]
 
 

@@ -286,6 +286,9 @@ class Event:
     place: int = 0
     """For a retried dead letter: its first id."""
     change: ChangeEvent | None = None
+    seq: int = 0
+    uids: list[str] | None = None
+    """seq and uids: of a further msg.offline event, whose message may not exist."""
 
 
 @dataclass
@@ -404,9 +407,12 @@ class ModelState:
 
     def event_message(self, event: Event) -> Message | None:
         """The event's message in its present state, or None if it was deleted."""
-        if event.message is None or event.channel is None or not event.message.message_seq:
+        seq = event.seq if event.message is None else event.message.message_seq
+        if event.channel is None or not seq:
             return event.message
-        channel, seq = self.channel(event.channel), event.message.message_seq
+        channel = self.channel(event.channel)
+        if seq > len(channel.log(event.is_cmd)):
+            return None
         return None if channel.is_gone(event.is_cmd, seq) else channel.log(event.is_cmd)[seq - 1].message
 
     # -- reading --

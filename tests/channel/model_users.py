@@ -376,6 +376,13 @@ class Users(ModelState):
                 event.online = command.online
         return Reply()
 
+    def _on_AddOfflineEvent(self, command: commands.AddOfflineEvent) -> Reply:
+        if not 0 < len(command.uids) <= 200 or "" in command.uids:
+            return Reply(REFUSED)
+        uids = list(dict.fromkeys(command.uids))
+        self._add_event({OFFLINE}, channel=command.channel, is_cmd=command.is_cmd, seq=command.seq, uids=uids)
+        return Reply()
+
     def _on_AddDeadLetter(self, command: commands.AddDeadLetter) -> Reply:
         if not self.knows(command.kind):
             return Reply(REFUSED)

@@ -115,11 +115,12 @@ async def test_a_new_leader_does_not_name_a_user_who_was_online_until_a_crash(
     for step in steps:
         await step()
         # The steps need different times in the log.
-        await until(lambda after=env.clock.now_ms(): env.clock.now_ms() > after)
+        await asyncio.sleep(0.01)
     # The leader of the user's slot must keep the session's row for the leader of the chat's slot.
     assert env.node.slot("b") != env.node.slot(PAIR.id)
     env.sender.leadership_changed(env.node.slot("b"), True)
     await main.until(lambda: bool(main.items(ONLINE_EVENT)))
+    await asyncio.sleep(0.1)
     for slot in range(4):
         env.sender.leadership_changed(slot, True)
     await main.until(lambda: len(main.items(ONLINE_EVENT)) == 2)

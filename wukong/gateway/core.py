@@ -6,6 +6,7 @@ from typing import Protocol
 from wukong.constants import SYNC_ONCE
 from wukong.dispatch.login import Login
 from wukong.gateway import messages
+from wukong.gateway.ack_monitor import AckMonitor
 from wukong.gateway.messages import ToCore
 from wukong.gateway.retransmission import Retransmission
 from wukong.protocol.calls import ClientCall
@@ -27,17 +28,18 @@ class CoreTransport(Protocol):
 class CoreClient:
     """Forwards clients' logins, logouts and SENDs from a gateway to the core, and tracks its congestion."""
 
-    def __init__(self, transport: CoreTransport, retransmission: Retransmission) -> None:
+    def __init__(self, transport: CoreTransport, retransmission: Retransmission, ack_monitor: AckMonitor) -> None:
         self._transport = transport
         self._retransmission = retransmission
+        self._ack_monitor = ack_monitor
         self._congestion_callbacks: list[Callable[[], None]] = []
         self._core_is_congested = False
 
     def connect(self, number: int, login: Login) -> None:
         self._transport.send(messages.LoginRequest(number, login))
 
-    def logout(self, number: int, why: str) -> None:
-        self._retransmission.remove_session(number)
+    def logout(self, number: int, why: str, *, is_abrupt: bool = False) -> None:
+        self._ack_monitor.end_session(number, why, is_abrupt=is_abrupt)
         self._transport.send(messages.SessionClosed(number, why))
 
     def send(self, number: int, packet: Send, received_at: float) -> None:

@@ -115,9 +115,22 @@ class CallRequest(_Message, tag=10):
     body: bytes
 
 
+class Unacknowledged(_Message, tag=11):
+    """Worker to core: a session has not acknowledged these messages of a channel. Only if `CoreStatus` asks for it.
+
+    channel_id: as it is stored. seqs: oldest first. is_repeat: they were reported at their deadline already."""
+
+    session: int
+    channel_type: int
+    channel_id: str
+    is_cmd: bool
+    seqs: list[int]
+    is_repeat: bool
+
+
 FromFront = SendRequest | LoginRequest | SessionClosed | CommandAcknowledged | DeliveryMarks | QueryResult | Heartbeat
 """Messages that every node understands from a front. The node's `Welcome` announces newer ones."""
-ToCore = FromFront | HintsRequested | CallRequest | LogRecord
+ToCore = FromFront | HintsRequested | CallRequest | Unacknowledged | LogRecord
 
 # To a worker ---------------------------------------------------------------------------------------------------------
 
@@ -176,12 +189,13 @@ class DropSession(_Message, tag=6):
 
 
 class CoreStatus(_Message, tag=7):
-    """Core to worker: whether SENDs must be held because of congestion, and the logging level.
+    """Core to worker: whether SENDs must be held because of congestion, the logging level, and what to report.
 
     Sent at the start and on every change."""
 
     congested: bool = False
     log_level: int = logging.INFO
+    wants_unacknowledged: bool = False
 
 
 class CloseAll(_Message, tag=8):

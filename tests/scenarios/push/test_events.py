@@ -98,6 +98,21 @@ async def test_each_device_gets_a_message_once_despite_repeats_a_restart_and_a_f
     assert [push.vendors[name].texts(devices[name]) for name in VENDORS] == [["noon?"]] * 3
 
 
+async def test_a_further_event_of_a_message_notifies_only_the_users_that_are_new(push: PushEnvironment) -> None:
+    devices = {uid: await push.register("fcm", uid) for uid in ("bob", "carol", "dave", "erin")}
+    # Bob's notification still waits when the further events arrive.
+    push.fcm.replies[devices["bob"]["address"]] = [Reply(503)]
+    event = offline_event(to_uids=["bob"])
+    for uids in (["bob"], ["bob", "carol"], ["nobody"], ["carol"]):
+        await push.deliver(event | {"to_uids": uids})
+    await push.advance(15)
+    await push.start()
+    await push.deliver(event | {"to_uids": ["bob", "dave"]})
+    await push.deliver([{"change": "recall", "message_idstr": event["message_idstr"]}], "msg.change")
+    await push.deliver(event | {"to_uids": ["erin"]})
+    assert [push.fcm.texts(device) for device in devices.values()] == [["noon?"]] * 3 + [[]]
+
+
 async def test_a_stop_waits_for_requests_in_progress_so_that_they_are_not_repeated(push: PushEnvironment) -> None:
     device = await push.register("apns")
     push.apns.is_responding.clear()
@@ -158,13 +173,13 @@ async def test_a_text_is_deleted_once_it_is_sent_and_everything_else_after_a_day
 ) -> None:
     device, sent = await push.register("fcm"), offline_event()
     await push.deliver(sent)
-    assert (push.count("notifications"), push.count("seen_messages")) == (0, 1)
+    assert (push.count("notifications"), push.count("notified_users")) == (0, 1)
     push.fcm.replies[device["address"]] = [Reply(503)]
     await push.deliver(offline_event())
     monkeypatch.setattr(worker, "PRUNE_INTERVAL_S", 0.01)
     await push.start(push.write_config() | {"fcm": None})
     await push.advance(24 * 3600)
-    assert [push.count(table) for table in ("jobs", "notifications", "seen_messages")] == [0, 0, 0]
+    assert [push.count(table) for table in ("jobs", "notifications", "notified_users")] == [0, 0, 0]
     await push.start()
     await push.deliver(sent)
     assert push.fcm.texts(device) == ["noon?"]

@@ -78,7 +78,8 @@ WEBHOOK_OPERATIONS: Final = (
     WebhookOperation(
         "msg.offline",
         "A message has recipients who need a push notification",
-        "To `webhook.httpAddr`, for each message.",
+        "To `webhook.httpAddr`, for each message. Further events name users whose connection has not acknowledged the "
+        "message, so drop repeats by `message_id` and uid.",
         OfflineShape,
         {**_MESSAGE, "to_uids": ["bob"], "source_id": 1},
     ),

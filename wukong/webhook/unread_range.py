@@ -1,0 +1,37 @@
+"""Decides whether a user still needs a notification of a message that was pushed to them."""
+
+from typing import NamedTuple
+
+from wukong.channel.effects import Message
+from wukong.channel.ids import ChannelId, implicit_members
+from wukong.channel.messages.chat_view import view_of
+from wukong.channel.messages.dialects import CALLS
+from wukong.channel.messages.visibility import visibility_of
+from wukong.channel.rows import UserRow
+from wukong.channel.state import State
+
+
+class UnreadRange(NamedTuple):
+    """The messages of a channel that a user may see and has not read."""
+
+    uid: str
+    after_seq: int
+    is_member: bool
+
+    def includes(self, message: Message) -> bool:
+        """A user who has left gets only the messages that name their recipients."""
+        is_recipient = self.is_member or message.recipients is not None
+        return is_recipient and message.message_seq > self.after_seq and message.from_uid != self.uid
+
+
+def unread_range(state: State, channel: ChannelId, uid: str, *, is_cmd: bool) -> UnreadRange:
+    """Read a user's unread range. It begins after they last joined, or after their uid was forgotten."""
+    view = view_of(state, channel, uid, CALLS)
+    row = view.row or UserRow()
+    if is_cmd:
+        after_seq = max(row.cmd_read, visibility_of(state, channel, uid, is_cmd=True, row=view.row).first_seq - 1)
+    else:
+        after_seq = view.read_seq
+    if row.intervals and uid not in implicit_members(channel):
+        after_seq = max(after_seq, row.intervals[-1].from_cmd if is_cmd else row.intervals[-1].from_seq)
+    return UnreadRange(uid, after_seq, view.is_stored_member)
