@@ -5,7 +5,7 @@ import json
 import signal
 
 from tests.support.cluster import running_cluster
-from wukong.node.guard import STALL_S
+from wukong.node.callers import STALL_S
 
 
 async def send(node, path, *uids, half_close=False, **fields):
@@ -37,19 +37,21 @@ def members(node):
     return node.ask("/channel/subscribers?channel_id=team&channel_type=2")["subscribers"]
 
 
-async def test_a_frozen_node_refuses_the_changes_in_its_sockets(own_server):
+async def test_a_frozen_node_applies_only_those_changes_in_its_sockets_that_can_undo_nothing(own_server):
     server = own_server()
     await asyncio.to_thread(server.start)
-    await confirm(server, "subscriber_add", "ann", "bob")
+    await confirm(server, "subscriber_add", "ann")
     server.signal(signal.SIGSTOP)
-    late = [await send(server, "subscriber_remove", "bob", half_close=half_close) for half_close in (False, True)]
-    late.append(await send(server, "subscriber_remove", "ann", *(f"user {number}" for number in range(5_000))))
+    # The node cannot tell in which order the two requests for Bob were sent.
+    rivals = [await send(server, "subscriber_add", "bob", half_close=half_close) for half_close in (False, True)]
+    other = await send(server, "subscriber_add", "dan", half_close=True)
     await asyncio.sleep(1.5 * STALL_S)  # the freeze itself
     server.signal(signal.SIGCONT)
-    assert [await status(each) for each in late] == [503] * 3
-    assert await status(await send(server, "subscriber_add", "cat", half_close=True)) == 200
+    assert sorted([await status(each) for each in rivals]) == [200, 503]
+    assert await status(other) == 200
+    assert await status(await send(server, "subscriber_remove", "bob", half_close=True)) == 200
     with server.open("/channel/subscribers?channel_id=team&channel_type=2", 10) as answer:
-        assert json.load(answer)["subscribers"] == ["ann", "bob", "cat"]
+        assert json.load(answer)["subscribers"] == ["ann", "dan"]
 
 
 async def test_an_add_that_has_failed_does_not_undo_a_later_removal(tmp_path):

@@ -9,9 +9,11 @@ from typing import Final
 # ruff: noqa: F401
 from wukong.channel import copies, list_replacement, nodes
 from wukong.channel.commands import Command, Guarded
-from wukong.channel.guards import recent_changes
+from wukong.channel.formats import CHANGE_RECORDS_FORMAT
+from wukong.channel.guards import records
 from wukong.channel.guards.subjects import Subject
 from wukong.channel.integrations import bots, dead_letters, plugins, webhooks
+from wukong.channel.legacy import recent_changes
 from wukong.channel.members import access_lists, list_slices, members, slow_mode, temporary_members
 from wukong.channel.messages import (
     bot_answers,
@@ -31,12 +33,9 @@ from wukong.channel.rules.bounds import NOTHING, Bound, own_rows
 from wukong.channel.rules.registry import NoSubjects, rule, rules_of
 from wukong.channel.state import State
 from wukong.channel.users import command_messages, conversations, forgetting, moderation, preferences, presence
-from wukong.limits import KIB
 
 REFUSED: Final = Reply(SYSTEM_ERROR)
 """The reply to a command that is invalid, or newer than the slot's format."""
-
-_GUARD_ROW: Final = Bound(1, 10 * KIB)
 
 
 def is_valid(command: Command) -> bool:
@@ -60,13 +59,15 @@ def bound_of(state: State, command: Command) -> Bound:
 
 def _guarded_bound(state: State, guarded: Guarded) -> Bound:
     bound = bound_of(state, guarded.command)
-    return bound + _GUARD_ROW * len(subjects_of(state, guarded.command)) if bound.rows else bound
+    guard_bound = records.bound if state.settings.format >= CHANGE_RECORDS_FORMAT else recent_changes.bound
+    return bound + guard_bound(subjects_of(state, guarded.command)) if bound.rows else bound
 
 
 @rule(Guarded, bound=_guarded_bound, subjects=NoSubjects.NOT_FROM_REQUEST, is_valid=lambda c: is_valid(c.command))
 def _apply_guarded(state: State, guarded: Guarded) -> Reply:
     command = guarded.command
-    if (handed_back := recent_changes.admit(state, guarded, subjects_of(state, command))) is not None:
+    admit = records.admit if state.settings.format >= CHANGE_RECORDS_FORMAT else recent_changes.admit
+    if (handed_back := admit(state, guarded, subjects_of(state, command))) is not None:
         return handed_back
     return RULES[type(command)].apply(state, command) if state.settings.format >= command.since_format else REFUSED
 

@@ -6,8 +6,10 @@ from zlib import crc32
 
 import msgspec
 
+from wukong.channel.formats import CHANGE_RECORDS_FORMAT
 from wukong.channel.ids import ChannelId
 from wukong.channel.rows import encode
+from wukong.channel.state import State
 
 ITEMS_LIMIT_COUNT = 1_024
 """A command with more items counts as a change of the whole list."""
@@ -26,16 +28,35 @@ class Subject(msgspec.Struct, frozen=True, gc=False):
     is_changed: bool = True
     """False if the command only must not follow a change of the subject."""
     operation: int = 0
-    """Not 0 if the order of all commands with this operation does not matter, as for adding members."""
+    """Not 0 if a node may propose commands with this operation in any order, as for adding members."""
 
-    def effect(self, digest: int) -> int:
-        """A number that is equal for changes that cannot undo each other. digest: that of the whole command."""
-        return -self.operation or digest
 
-    def overlaps(self, scope: int, items: list[int] | None) -> bool:
-        if scope != self.scope:
-            return False
-        return items is None or self.items is None or not set(self.items).isdisjoint(items)
+class Keys(msgspec.Struct, frozen=True, gc=False):
+    """The keys of some subjects in the guard's records. A value, an item, and "any item of a list" each have one."""
+
+    changed: list[int]
+    checked: list[int]
+    """The values and items whose changes the command must not follow, and the lists of those items as a whole."""
+    checked_lists: list[int]
+    """The key "any item" of the lists that the command needs as a whole."""
+
+
+def keys_of(subjects: list[Subject]) -> Keys:
+    """The keys of a command's subjects. Rows contain them, so they never change."""
+    keys = Keys([], [], [])
+    for subject in subjects:
+        whole, any_item, first_item = subject.scope, subject.scope + 1, subject.scope + 2
+        keys.checked.append(whole)
+        if subject.items is None:
+            keys.checked_lists.append(any_item)
+            changed = [whole]
+        else:
+            changed = [first_item + item for item in subject.items]
+            keys.checked.extend(changed)
+            changed.append(any_item)
+        if subject.is_changed:
+            keys.changed.extend(changed)
+    return keys
 
 
 def value(*name: object, is_changed: bool = True, operation: int = 0) -> Subject:
@@ -46,6 +67,13 @@ def value(*name: object, is_changed: bool = True, operation: int = 0) -> Subject
 def items(listed: Iterable[str | int], *name: object, is_changed: bool = True, operation: int = 0) -> Subject:
     """The subject that is some items of the list with this name."""
     return Subject(_scope(name), _hashes(listed), is_changed, operation)
+
+
+def flag(state: State, channel: ChannelId, name: str) -> Subject:
+    """The subject that is one flag of a channel or a user. In formats 8 and 9, all flags are one value."""
+    if state.settings.format < CHANGE_RECORDS_FORMAT:
+        return value("flags", channel)
+    return items([name], "flags", channel)
 
 
 def joining(channel: ChannelId, uids: list[str], operation: int) -> list[Subject]:
