@@ -59,8 +59,11 @@ def bound_of(state: State, command: Command) -> Bound:
 
 def _guarded_bound(state: State, guarded: Guarded) -> Bound:
     bound = bound_of(state, guarded.command)
-    guard_bound = records.bound if state.settings.format >= CHANGE_RECORDS_FORMAT else recent_changes.bound
-    return bound + guard_bound(subjects_of(state, guarded.command)) if bound.rows else bound
+    if not bound.rows:
+        return NOTHING
+    if state.settings.format >= CHANGE_RECORDS_FORMAT:
+        return bound + records.BOUND
+    return bound + recent_changes.bound(subjects_of(state, guarded.command))
 
 
 @rule(Guarded, bound=_guarded_bound, subjects=NoSubjects.NOT_FROM_REQUEST, is_valid=lambda c: is_valid(c.command))

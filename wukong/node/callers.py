@@ -7,10 +7,11 @@ docs/design/state.md, "Guards".
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Final
+from functools import cached_property
+from typing import Final, TypeVar
 
 import msgspec
 
@@ -22,6 +23,7 @@ _HISTORY_LIMIT_COUNT: Final = 120
 # The event loop needs fewer iterations to accept a connection, read its request or its end, and start the handler.
 _READING_TURNS: Final = 8
 
+T = TypeVar("T")
 Applied = Mapping[int, tuple[int, int]]
 """Slot -> index and term of the last entry that this node has applied."""
 
@@ -91,6 +93,11 @@ class Callers:
         self._read_until = -math.inf  # the event loop has handled all that had reached its sockets by this time
         self._silence = -math.inf, -math.inf  # start and end of the last long time in which nothing was applied
 
+    @cached_property
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        """Kept, because finding it takes a system call."""
+        return asyncio.get_running_loop()
+
     def poll(self) -> None:
         """Extend the history, and notice freezes and times without news of the log. Call it several times a second."""
         now, last = self._sample_time(), self._history[-1]
@@ -104,13 +111,13 @@ class Callers:
 
     def _count_turns(self, started_at: float, left_count: int) -> None:
         if left_count:
-            asyncio.get_running_loop().call_soon(self._count_turns, started_at, left_count - 1)
+            self._loop.call_soon(self._count_turns, started_at, left_count - 1)
         else:
             self._read_until = started_at
 
     def _sample_time(self) -> float:
         """Return the event loop's time, and notice a freeze by the gap since the last call."""
-        now = asyncio.get_running_loop().time()
+        now = self._loop.time()
         if now - self._sampled_at > STALL_S:
             self._thawed_at = now
         self._sampled_at = now
@@ -156,10 +163,14 @@ class Callers:
         """Whether an observed caller has waited through a freeze. A proxy may keep its connection open all the same."""
         return caller.sent_at + HALF_CLOSED_S < self._thawed_at
 
-    def end_wait(self, caller: Caller, started_at: float) -> None:
-        """Record that a request has waited for the cluster. A network that cuts the node off may hide a close.
+    async def watch(self, caller: Caller, work: Awaitable[T]) -> T:
+        """Await something that needs other nodes. A network that cuts the node off meanwhile may hide a close.
 
         A wait that is long only because the cluster is busy does not count."""
-        silent_from, silent_until = self._silence
-        if silent_until - started_at > STALL_S and silent_until - silent_from > STALL_S:
-            caller.has_stalled = True
+        started_at = self._loop.time()
+        try:
+            return await work
+        finally:
+            silent_from, silent_until = self._silence
+            if silent_until - started_at > STALL_S and silent_until - silent_from > STALL_S:
+                caller.has_stalled = True

@@ -83,14 +83,10 @@ class Guard:
         self.callers.observe(caller)
         return caller.seen.applied.get(slot) == self._applied.get(slot)
 
-    async def wait_for_cluster(self, work: Awaitable[T], caller: Caller | None = None) -> T:
-        """Await something that needs other nodes. If the log is silent meanwhile, the caller may leave unnoticed."""
-        caller, started_at = caller or _caller.get(), asyncio.get_running_loop().time()
-        try:
-            return await work
-        finally:
-            if caller is not None:
-                self.callers.end_wait(caller, started_at)
+    def wait_for_cluster(self, work: Awaitable[T]) -> Awaitable[T]:
+        """Wrap a wait of the current request for other nodes, during which its caller may leave unnoticed."""
+        caller = _caller.get()
+        return work if caller is None else self.callers.watch(caller, work)
 
     async def execute(self, slot: int, command: Command, submit: Submit) -> Reply | None:
         """Propose a command with `submit` until it is applied, and return its reply; None if its outcome is unknown.
@@ -112,7 +108,7 @@ class Guard:
             # If an earlier command were handed back while this one is in flight, the two would change places.
             ends = [_end_of(other) for other in dict.fromkeys(earlier) if not change.commutes_with(other)]
             for end in ends:
-                await self.wait_for_cluster(end.wait(), caller)
+                await self.callers.watch(caller, end.wait())
             return await self._attempt(slot, command, caller, submit)
         finally:
             if change.is_over is not None:
@@ -127,7 +123,7 @@ class Guard:
         for _ in range(_ATTEMPTS_LIMIT_COUNT):
             # Without a claim, a busy leader's own requests would always get ahead of another node's.
             wrap = partial(self._wrap, slot, caller, overtaken_count > 0)
-            reply = await self.wait_for_cluster(submit(slot, command, wrap), caller)
+            reply = await self.callers.watch(caller, submit(slot, command, wrap))
             if reply is None or reply.reason not in (OVERTAKEN, DEFERRED):
                 return reply
             if reply.reason == DEFERRED:

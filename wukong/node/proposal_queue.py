@@ -38,6 +38,8 @@ class ProposalQueue:
     """(last number, time in ms) of the packs in flight as they were first sent, oldest first."""
     applied_count: int = 0
     sent_count: int = 0
+    last_overdue: int = 0
+    """Number of the last command that was in flight when a caller timed out."""
     _last_gap: int = 0  # first missing number for which the queue was sent again
     _last_applied_count: int = 0  # applied_count at the last check
     _stalled_s: float = 0.0
@@ -137,6 +139,6 @@ class ProposalQueue:
         self.in_flight.clear()
         self.loads.clear()
         self.packed_at.clear()
-        self.sent_count = self.applied_count = self._last_gap = 0
+        self.sent_count = self.applied_count = self.last_overdue = self._last_gap = 0
         self._resend_after_s = RESEND_S
         return callbacks

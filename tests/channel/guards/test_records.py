@@ -11,6 +11,7 @@ from wukong.channel.commands import Guarded, PutChannel, RemoveAllMembers, Remov
 from wukong.channel.effects import Message
 from wukong.channel.formats import CHANGE_RECORDS_FORMAT, GUARDS_FORMAT
 from wukong.channel.guards import records
+from wukong.channel.guards.subjects import ITEMS_LIMIT_COUNT
 from wukong.channel.ids import ChannelId
 from wukong.channel.replies import DEFERRED, OVERTAKEN
 from wukong.channel.row_keys import channel_part
@@ -210,6 +211,13 @@ def test_the_records_are_limited_expire_and_contain_no_ids(shift_ms):
         guarded(slot, REMOVE, node=1)
     assert len(rows_with(slot, row_keys.CHANGE_RECORD)) == 1 + 40
     assert len(slot.state.change_records.newest) == 2
+
+
+def test_the_largest_record_is_within_the_bound():
+    slot, uids = new_slot(), [f"user {number}" for number in range(ITEMS_LIMIT_COUNT)]
+    assert guarded(slot, PutChannel(TEAM, commands.ChannelInfo(), uids), node=1, claims=True) == 1
+    size = sum(len(key + row) for key, row in rows_with(slot, row_keys.CHANGE_RECORD).items())
+    assert records.BOUND.size_bytes // 2 < size <= records.BOUND.size_bytes
 
 
 @pytest.mark.parametrize("has_expiry", [False, True])

@@ -27,6 +27,7 @@ from wukong.channel.state import State
 from wukong.limits import LIST_SLICE_ROWS, MAX_EVENT_LANE_BYTES, MAX_STRING_BYTES, MIB
 
 TIDIED = (row_keys.EXPIRY_QUEUE, row_keys.LANE_TEXT, row_keys.OPEN_LANE_QUEUE)
+GUARD_ROWS = (row_keys.CHANGE_RECORD, row_keys.RECENT_CHANGES)
 EXPIRED_ROWS = bounds.rows(8, LONGEST_IDS_BYTES)
 TIDYING = {
     commands.SendMessage: EXPIRED_ROWS,
@@ -63,6 +64,8 @@ def applied(monkeypatch: pytest.MonkeyPatch) -> list[tuple[Command, int]]:
             state.put, state.delete = put, delete
             if any(value is None and key.startswith(TIDIED) for key, value in rows.items()):
                 bound += TIDYING.get(type(getattr(command, "command", command)), NOTHING)
+            expired = [key for key, value in rows.items() if value is None and key.startswith(GUARD_ROWS)]
+            bound += bounds.Bound(len(expired), sum(map(len, expired)))
             size = sum(len(key) + len(value or b"") for key, value in rows.items())
             assert len(rows) <= bound.rows and size <= bound.size_bytes, (
                 f"{type(command).__name__} wrote {len(rows)} rows and {size} bytes, more than {bound}"

@@ -8,20 +8,20 @@ and that the command's own node does not know to be from an earlier request.
 from wukong.channel import row_keys
 from wukong.channel.commands import Guarded
 from wukong.channel.guards.subjects import Keys, Subject, keys_of
-from wukong.channel.indexes.change_records import ChangeRecords, Expired, Record, weight_of
+from wukong.channel.indexes.change_records import ChangeRecords, Expired, Record
 from wukong.channel.replies import DEFERRED, OVERTAKEN, Reply
 from wukong.channel.row_keys import prefix_end, seq_part
 from wukong.channel.rows import encode
 from wukong.channel.rules.bounds import Bound
 from wukong.channel.state import State
-from wukong.limits import GUARD_RECORD_KEYS, GUARD_RECORD_MS
+from wukong.limits import GUARD_RECORD_KEYS, GUARD_RECORD_MS, KIB
 
 CLAIM_ENTRIES = 128
 """A claim ends after this many log entries, in case its request has ended."""
 _AGED_PER_COMMAND = 4
 _LEGACY_ROWS_PER_COMMAND = 4
-_ROW_BYTES = 96
-_KEY_BYTES = 9
+BOUND = Bound(2, 32 * KIB)
+"""The most that `admit` writes, without the rows that it tidies up: the summary, and a record with 3,100 keys."""
 
 
 def admit(state: State, guarded: Guarded, subjects: list[Subject]) -> Reply | None:
@@ -37,13 +37,6 @@ def admit(state: State, guarded: Guarded, subjects: list[Subject]) -> Reply | No
         return Reply(OVERTAKEN)
     _add(state, records, Record(state.index, state.now_ms, state.node, guarded.request, keys.changed + claimed))
     return None
-
-
-def bound(subjects: list[Subject]) -> Bound:
-    """The most that `admit` writes: a record, the summary, and the deletion of the rows that make room."""
-    key_count = 2 * sum(len(subject.items or ()) + 2 for subject in subjects)
-    rows = 3 + weight_of(key_count) // weight_of(0) + _AGED_PER_COMMAND + _LEGACY_ROWS_PER_COMMAND
-    return Bound(rows, rows * _ROW_BYTES + key_count * _KEY_BYTES)
 
 
 def _is_overtaken(state: State, records: ChangeRecords, guarded: Guarded, keys: Keys) -> bool:

@@ -55,14 +55,14 @@ class ChangeRecords:
 
     def append(self, record: Record) -> None:
         self.queue.append(record)
-        self.weight += weight_of(len(record.keys))
+        self.weight += len(record.keys) + _RECORD_WEIGHT
         for key in record.keys:
             self.newest[key] = record
 
     def expire_oldest(self) -> None:
         """Move the oldest record into the summary."""
         record, expired = self.queue.popleft(), self.expired
-        self.weight -= weight_of(len(record.keys))
+        self.weight -= len(record.keys) + _RECORD_WEIGHT
         for key in record.keys:
             if self.newest.get(key) is record:
                 del self.newest[key]
@@ -74,7 +74,3 @@ class ChangeRecords:
         expired.index, expired.request = record.index, max(expired.request, record.request)
         if not record.request:
             expired.other_index = record.index
-
-
-def weight_of(key_count: int) -> int:
-    return key_count + _RECORD_WEIGHT
