@@ -53,14 +53,15 @@ def bound_of(state: State, command: Command) -> Bound:
     """The most that a command writes if it is applied to this state."""
     if not is_valid(command):
         return NOTHING
-    declared = RULES[type(command)].bound(state, command)
-    return declared if isinstance(command, Guarded) else own_rows(command) + declared
+    return _guarded_bound(state, command) if isinstance(command, Guarded) else _plain_bound(state, command)
+
+
+def _plain_bound(state: State, command: Command) -> Bound:
+    return own_rows(command) + RULES[type(command)].bound(state, command)
 
 
 def _guarded_bound(state: State, guarded: Guarded) -> Bound:
-    bound = bound_of(state, guarded.command)
-    if not bound.rows:
-        return NOTHING
+    bound = _plain_bound(state, guarded.command)
     if state.settings.format >= CHANGE_RECORDS_FORMAT:
         return bound + records.BOUND
     return bound + recent_changes.bound(subjects_of(state, guarded.command))

@@ -7,6 +7,7 @@ waits. See docs/design/state.md, "Guards".
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -16,7 +17,7 @@ from zlib import crc32
 
 from wukong.channel.commands import Command, Guarded, encode_command
 from wukong.channel.formats import CHANGE_RECORDS_FORMAT, GUARDS_FORMAT
-from wukong.channel.guards.subjects import Subject, keys_of
+from wukong.channel.guards.subjects import Keys, Subject, keys_of
 from wukong.channel.replies import DEFERRED, OVERTAKEN, Reply
 from wukong.channel.rule_table import subjects_of
 from wukong.channel.state import State
@@ -38,13 +39,18 @@ class _Change:
     """A command that may still be proposed again."""
 
     command: Command
-    operation: int
-    """Not 0 if it only does this operation to items of one list."""
+    subjects: list[Subject]
     is_over: asyncio.Event | None = None
     """Created by the first change that waits for this one."""
 
     def commutes_with(self, other: "_Change") -> bool:
-        return (self.operation != 0 and self.operation == other.operation) or self.command == other.command
+        """Whether the order of the two does not matter, as long as both callers wait."""
+        return self.command == other.command or 0 != self._operation_on_items() == other._operation_on_items()
+
+    def _operation_on_items(self) -> int:
+        """Not 0 if the command only does this operation to items of one list."""
+        changed = [subject for subject in self.subjects if subject.is_changed]
+        return changed[0].operation if len(changed) == 1 and changed[0].items is not None else 0
 
 
 _caller: Final[ContextVar[Caller | None]] = ContextVar("caller", default=None)
@@ -59,7 +65,7 @@ class Guard:
         self._states = states
         self._applied = applied
         self.callers = Callers(applied)
-        self._changes: dict[int, dict[_Change, None]] = {}  # changed key -> its changes, oldest first
+        self._changes: defaultdict[int, list[_Change]] = defaultdict(list)  # changed key -> its changes, oldest first
 
     def begin_request(self, is_connected: Callable[[], bool], read_socket: Callable[[], SocketState | None]) -> Caller:
         """Register the caller of the current task's changes. Call its `finish` when the request ends.
@@ -77,11 +83,15 @@ class Guard:
             return self.callers.add(lambda: True, lambda: SocketState(0.0, is_open=True))
         return caller
 
-    def has_caller_seen(self, slot: int) -> bool:
-        """Whether this node has applied nothing in a slot since the current request's caller may have given up."""
+    def position(self, slot: int) -> int:
+        """The index of the last entry that this node has applied in a slot."""
+        return self._applied.get(slot, (0, 0))[0]
+
+    def has_caller_seen(self, slot: int, position: int) -> bool:
+        """Whether this node had reached a position before the current request's caller may have given up."""
         caller = self._current_caller()
         self.callers.observe(caller)
-        return caller.seen.applied.get(slot) == self._applied.get(slot)
+        return caller.seen.index(slot) >= position
 
     def wait_for_cluster(self, work: Awaitable[T]) -> Awaitable[T]:
         """Wrap a wait of the current request for other nodes, during which its caller may leave unnoticed."""
@@ -98,25 +108,32 @@ class Guard:
         caller = self._current_caller()
         if self._states[slot].settings.format < GUARDS_FORMAT:
             return await submit(slot, command, partial(self._wrap, slot, caller, False))
-        changed = [subject for subject in subjects if subject.is_changed]
-        change, keys = _Change(command, _operation_on_items(changed)), keys_of(changed)
-        earlier = [other for key in keys.checked + keys.checked_lists for other in self._changes.get(key, ())]
-        own_keys = set(keys.changed)
-        for key in own_keys:
-            self._changes.setdefault(key, {})[change] = None
+        change, keys = _Change(command, subjects), keys_of(subjects)
+        ends = self._ends_of_conflicts(change, keys)
+        for key in keys.changed:
+            self._changes[key].append(change)
         try:
             # If an earlier command were handed back while this one is in flight, the two would change places.
-            ends = [_end_of(other) for other in dict.fromkeys(earlier) if not change.commutes_with(other)]
             for end in ends:
                 await self.callers.watch(caller, end.wait())
             return await self._attempt(slot, command, caller, submit)
         finally:
             if change.is_over is not None:
                 change.is_over.set()
-            for key in own_keys:
-                del self._changes[key][change]
-                if not self._changes[key]:
+            for key in keys.changed:
+                if len(changes := self._changes[key]) == 1:
                     del self._changes[key]
+                else:
+                    changes.remove(change)
+
+    def _ends_of_conflicts(self, change: _Change, keys: Keys) -> list[asyncio.Event]:
+        """The ends of this node's earlier changes that would overtake a new one, or be overtaken by it."""
+        ends = {}
+        for key in self._changes.keys() & (keys.checked + keys.checked_lists):
+            for other in self._changes[key]:
+                if not change.commutes_with(other):
+                    ends[other] = other.is_over = other.is_over or asyncio.Event()
+        return list(ends.values())
 
     async def _attempt(self, slot: int, command: Command, caller: Caller, submit: Submit) -> Reply | None:
         overtaken_count = 0
@@ -149,13 +166,3 @@ class Guard:
         if log_format < GUARDS_FORMAT:
             return command
         return Guarded(command, caller.seen.index(slot), caller.number, crc32(encode_command(command)), claims)
-
-
-def _operation_on_items(changed: list[Subject]) -> int:
-    return changed[0].operation if len(changed) == 1 and changed[0].items is not None else 0
-
-
-def _end_of(change: _Change) -> asyncio.Event:
-    if change.is_over is None:
-        change.is_over = asyncio.Event()
-    return change.is_over

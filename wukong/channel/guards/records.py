@@ -40,16 +40,18 @@ def admit(state: State, guarded: Guarded, subjects: list[Subject]) -> Reply | No
 
 
 def _is_overtaken(state: State, records: ChangeRecords, guarded: Guarded, keys: Keys) -> bool:
-    seen, expired = guarded.seen_index, records.expired
+    seen, expired, newest = guarded.seen_index, records.expired, records.newest
     if expired.other_index > seen or (expired.index > seen and not _is_earlier(expired, state, guarded)):
         return True
+    if not records.queue or records.queue[-1].index <= seen:
+        return False
     # The newest record of a key is enough. If it is from an earlier request of the same node, it has passed this check
     # with an index that was no higher.
-    for record in filter(None, map(records.newest.get, keys.checked)):
-        if record.index > seen and not _is_earlier(record, state, guarded):
+    for key in keys.checked:
+        if key in newest and newest[key].index > seen and not _is_earlier(newest[key], state, guarded):
             return True
     # That does not hold for a list, whose items are not checked against each other.
-    return any(record.index > seen for record in filter(None, map(records.newest.get, keys.checked_lists)))
+    return any(newest[key].index > seen for key in keys.checked_lists if key in newest)
 
 
 def _is_earlier(change: Record | Expired, state: State, guarded: Guarded) -> bool:
