@@ -208,6 +208,24 @@ async def test_a_busy_node_asks_the_socket_whether_the_caller_of_an_old_request_
     assert cluster.is_member()
 
 
+@pytest.mark.parametrize("is_behind", [False, True])
+async def test_only_a_node_that_is_behind_asks_for_the_age_of_a_request_on_a_used_connection(
+    cluster, monkeypatch, is_behind
+):
+    slots, reads = cluster.stacks[2].use_cases.slots, []
+
+    async def serve():
+        slots.guard.begin_request(lambda: True, lambda: reads.append(1) or SocketState(3.0, False), is_new=False)
+        await slots.execute(TEAM.id, ADD)
+
+    await cluster.pass_time(0.5)
+    if is_behind:
+        monkeypatch.setattr(slots.guard.callers, "_count_turns", lambda started_at, left_count: None)
+    await cluster.pass_time(3)
+    await cluster.request(3, REMOVE)
+    assert await is_refused(serve()) == bool(reads) == is_behind
+
+
 async def test_of_two_requests_that_are_read_late_the_second_does_not_undo_the_first(cluster, log_format):
     await cluster.pass_time(4)
     is_confirmed = not await is_refused(cluster.request(2, REMOVE, is_connected=False, age_s=1.0))

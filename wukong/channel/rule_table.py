@@ -33,9 +33,13 @@ from wukong.channel.rules.bounds import NOTHING, Bound, own_rows
 from wukong.channel.rules.registry import NoSubjects, rule, rules_of
 from wukong.channel.state import State
 from wukong.channel.users import command_messages, conversations, forgetting, moderation, preferences, presence
+from wukong.limits import KIB
 
 REFUSED: Final = Reply(SYSTEM_ERROR)
 """The reply to a command that is invalid, or newer than the slot's format."""
+
+RECORD_BOUND: Final = Bound(2, 32 * KIB)
+"""What the guard writes, without the rows that it tidies up: its summary, and a record with up to 3,100 keys."""
 
 
 def is_valid(command: Command) -> bool:
@@ -63,7 +67,7 @@ def _plain_bound(state: State, command: Command) -> Bound:
 def _guarded_bound(state: State, guarded: Guarded) -> Bound:
     bound = _plain_bound(state, guarded.command)
     if state.settings.format >= CHANGE_RECORDS_FORMAT:
-        return bound + records.BOUND
+        return bound + RECORD_BOUND
     return bound + recent_changes.bound(subjects_of(state, guarded.command))
 
 

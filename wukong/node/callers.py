@@ -63,15 +63,17 @@ class Caller:
     """The sender of a request, and what this node knows about whether they still wait for the response."""
 
     number: int
+    arrived_at: float
     seen: Observation
     """After `Callers.observe`, an observation from a time when the caller had not given up."""
     sent_at: float
-    """The request arrived no earlier. An estimate, until its socket is read."""
+    """The request arrived no earlier. For a new connection only an estimate, until its socket is read."""
     is_connected: Callable[[], bool] | None
     """None once the request is answered."""
     read_socket: Callable[[], SocketState | None] | None
     waits_until: float = -math.inf
-    """The caller has not given up before this time. Infinitely early until the first `Callers.observe`."""
+    """The caller has not given up before this time. Infinitely early while `sent_at` is only an estimate."""
+    is_age_read: bool = False
     has_stalled: bool = False
 
     def finish(self) -> None:
@@ -123,10 +125,13 @@ class Callers:
         self._sampled_at = now
         return now
 
-    def add(self, is_connected: Callable[[], bool], read_socket: Callable[[], SocketState | None]) -> Caller:
-        """Create the caller of a request whose handler starts now."""
+    def add(
+        self, is_connected: Callable[[], bool], read_socket: Callable[[], SocketState | None], *, is_new: bool = True
+    ) -> Caller:
+        """Create the caller of a request whose handler starts now. The arguments: see `Guard.begin_request`."""
         seen = self._observation(self._sample_time())
-        return Caller(seen.number, seen, self._read_until, is_connected, read_socket)
+        waits_until = -math.inf if is_new else self._read_until + HALF_CLOSED_S
+        return Caller(seen.number, seen.at, seen, self._read_until, is_connected, read_socket, waits_until)
 
     def _observation(self, now: float) -> Observation:
         self._count += 1
@@ -147,10 +152,11 @@ class Callers:
     def _examine(self, caller: Caller, now: float) -> bool:
         """Advance `caller.waits_until` by the age and state of its connection. Returns whether that counts as open."""
         socket = caller.read_socket() if caller.read_socket else None
-        if caller.waits_until == -math.inf:
-            if socket is not None:
-                caller.sent_at = min(now - socket.age_s, caller.seen.at)
-            caller.waits_until = caller.sent_at + HALF_CLOSED_S
+        if socket is not None and not caller.is_age_read:
+            sent_at = min(now - socket.age_s, caller.arrived_at)
+            caller.sent_at = sent_at if caller.waits_until == -math.inf else max(sent_at, caller.sent_at)
+        caller.is_age_read = True
+        caller.waits_until = max(caller.waits_until, caller.sent_at + HALF_CLOSED_S)
         if caller.has_stalled or self.was_frozen(caller) or not (caller.is_connected and caller.is_connected()):
             return False
         if socket is None:

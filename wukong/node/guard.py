@@ -67,12 +67,15 @@ class Guard:
         self.callers = Callers(applied)
         self._changes: defaultdict[int, list[_Change]] = defaultdict(list)  # changed key -> its changes, oldest first
 
-    def begin_request(self, is_connected: Callable[[], bool], read_socket: Callable[[], SocketState | None]) -> Caller:
+    def begin_request(
+        self, is_connected: Callable[[], bool], read_socket: Callable[[], SocketState | None], *, is_new: bool = True
+    ) -> Caller:
         """Register the caller of the current task's changes. Call its `finish` when the request ends.
 
         is_connected: whether the event loop takes both directions of the connection for open. read_socket: returns
-        None if the operating system cannot tell more."""
-        caller = self.callers.add(is_connected, read_socket)
+        None if the operating system cannot tell more. is_new: the request may have waited for its connection to be
+        accepted. Otherwise a node that keeps up with its sockets knows that it is young, and need not ask."""
+        caller = self.callers.add(is_connected, read_socket, is_new=is_new)
         _caller.set(caller)
         return caller
 

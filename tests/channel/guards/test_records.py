@@ -15,7 +15,7 @@ from wukong.channel.guards.subjects import ITEMS_LIMIT_COUNT
 from wukong.channel.ids import ChannelId
 from wukong.channel.replies import DEFERRED, OVERTAKEN
 from wukong.channel.row_keys import channel_part
-from wukong.channel.rule_table import RULES, subjects_of
+from wukong.channel.rule_table import RECORD_BOUND, RULES, subjects_of
 from wukong.channel.rules.registry import NoSubjects
 from wukong.limits import DAY_MS, GUARD_RECORD_KEYS, GUARD_RECORD_MS
 
@@ -217,7 +217,7 @@ def test_the_largest_record_is_within_the_bound():
     slot, uids = new_slot(), [f"user {number}" for number in range(ITEMS_LIMIT_COUNT)]
     assert guarded(slot, PutChannel(TEAM, commands.ChannelInfo(), uids), node=1, claims=True) == 1
     size = sum(len(key + row) for key, row in rows_with(slot, row_keys.CHANGE_RECORD).items())
-    assert records.BOUND.size_bytes // 2 < size <= records.BOUND.size_bytes
+    assert RECORD_BOUND.size_bytes // 2 < size <= RECORD_BOUND.size_bytes
 
 
 @pytest.mark.parametrize("has_expiry", [False, True])

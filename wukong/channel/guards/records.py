@@ -12,16 +12,13 @@ from wukong.channel.indexes.change_records import ChangeRecords, Expired, Record
 from wukong.channel.replies import DEFERRED, OVERTAKEN, Reply
 from wukong.channel.row_keys import prefix_end, seq_part
 from wukong.channel.rows import encode
-from wukong.channel.rules.bounds import Bound
 from wukong.channel.state import State
-from wukong.limits import GUARD_RECORD_KEYS, GUARD_RECORD_MS, KIB
+from wukong.limits import GUARD_RECORD_KEYS, GUARD_RECORD_MS
 
 CLAIM_ENTRIES = 128
 """A claim ends after this many log entries, in case its request has ended."""
 _AGED_PER_COMMAND = 4
 _LEGACY_ROWS_PER_COMMAND = 4
-BOUND = Bound(2, 32 * KIB)
-"""The most that `admit` writes, without the rows that it tidies up: the summary, and a record with 3,100 keys."""
 
 
 def admit(state: State, guarded: Guarded, subjects: list[Subject]) -> Reply | None:
