@@ -29,11 +29,13 @@ def declare_calls(calls: Mapping[str, CallKind]) -> str:
         schemas[name]["required"] = fields.split()
     writer = TypeWriter(schemas, bodies, is_raw=True)
     switches = _find_switches(schemas["Entry"], schemas[writer.type_of(bodies["set_chat"])])
+    reads = [name for name, kind in calls.items() if not kind.is_change]
     parts = [
         writer.interface("Bodies", _object_of(bodies, "The body of each call.")),
         writer.interface("Answers", _object_of(answers, "The answer of each call.")),
         writer.interface("ChatSwitches", _object_of(switches, "A user's own settings of a chat.")),
         f"/** @internal */\nexport const CHAT_SWITCHES = {json.dumps(list(switches))} as const;\n",
+        f"/** @internal */\nexport const READ_CALLS: readonly string[] = {json.dumps(reads)};\n",
         *writer.interfaces(),
     ]
     return "\n".join(parts)

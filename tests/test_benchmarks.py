@@ -17,6 +17,7 @@ SHORT_OPTIONS = {
     "fullbench": "--rounds 1 --messages 4000 --pairs 10",
     "growth": "--messages 2000 --members 100 --repeat 1",
     "in_turns": "--rounds 1 --only logins",
+    "long_lists": "--chats 300 --members 200 --rounds 1 --seconds 0.3",
     "receipts": "--members 20 --messages 100 --repeat 2",
     "restart": "--messages 3000 --repeat 1",
     "search": "--messages 500 --repeat 1",

@@ -45,6 +45,14 @@ async function postMany(channel, fromUid, count) {
   }
 }
 
+/** The users `prefix`-1 and so on each write to a user. */
+async function writeFromMany(uid, prefix, count) {
+  for (let first = 1; first <= count; first += 50) {
+    const senders = numbers(first, Math.min(first + 49, count));
+    await Promise.all(senders.map((number) => post(person(uid), `${prefix}-${number}`, "hi")));
+  }
+}
+
 async function whileCut(client, action) {
   cut(client);
   await action();
@@ -476,6 +484,188 @@ describe("the client", { concurrency: 4 }, () => {
       await Promise.all(numbers(1, 10).map((emoji) => chat.react(chat.lastMessage, emoji)));
     }
     assert.deepEqual([...refusals], ["rate_limited"]);
+  });
+
+  scenario("a long list is usable after its first page", WITH_SYNC, async ({ ann, ben, create }) => {
+    await writeFromMany(ann, ben, 450);
+    const client = await create(ann, { chatCount: Infinity });
+    const texts = [];
+    let first;
+    client.on("message", ({ text }) => texts.push(text));
+    client.on("state", ({ state }) => {
+      first ??= state === "connected" ? [client.chats.length, client.unread] : undefined;
+    });
+    client.start();
+    await until(() => client.chats.length === 451);
+    assert.deepEqual(first, [200, 450]);
+    assert.deepEqual([client.unread, client.hasMoreChats, texts], [450, false, []]);
+    assert(client.network.bodies.at(-1).chats);
+  });
+
+  scenario("a list goes on after its end, with one more pass", WITH_SYNC, async ({ ann, ben, logIn }) => {
+    await writeFromMany(ann, ben, 450);
+    const client = await logIn(ann, { chatCount: 5 });
+    const texts = [];
+    client.on("message", ({ text }) => texts.push(text));
+    client.network.bodies = [];
+    const steps = [[client.chats.length, client.unread]];
+    while (client.hasMoreChats) {
+      await client.loadMoreChats();
+      steps.push([client.chats.length, client.unread]);
+    }
+    assert.deepEqual(
+      steps,
+      [5, 205, 405, 451].map((count) => [count, 450]),
+    );
+    assert.equal(client.network.bodies.filter((body) => body.limit).length, 1);
+    await client.refresh();
+    assert.deepEqual([client.chats.length, client.unread, texts], [451, 450, []]);
+  });
+
+  scenario("a chat after the end delivers at once, and opens", WITH_SYNC, async ({ ann, ben, logIn }) => {
+    await writeFromMany(ann, ben, 6);
+    const client = await logIn(ann, { chatCount: 2 });
+    const [writer, opened] = numbers(1, 6)
+      .map((number) => client.chat(`${ben}-${number}`))
+      .filter((chat) => !client.chats.includes(chat));
+    await open(opened);
+    await client.refresh();
+    assert.deepEqual([opened.unread, opened.firstUnreadSeq, texts(opened.messages), client.unread], [1, 1, ["hi"], 6]);
+
+    const release = client.network.holdCalls();
+    const delivered = new Promise((resolve) => client.on("message", resolve));
+    await post(person(ann), writer.id, "again");
+    assert.deepEqual([(await delivered).text, client.unread], ["again", 7]);
+    release();
+    await until(() => writer.unread === 2);
+    assert.equal(client.unread, 7);
+    await takeCalls(client);
+    await client.refresh();
+    assert.deepEqual([client.unread, await takeCalls(client)], [7, ["sync", "changes"]]);
+  });
+
+  scenario("a bot gets all unread chats, and a list only those", WITH_SYNC, async ({ ann, ben, create, logIn }) => {
+    await writeFromMany(ann, ben, 210);
+    await api.conversationsClearUnread({ uid: ann, ...person(`${ben}-1`) });
+    const bot = await create(ann, { chatCount: 3, start: "unread" });
+    const senders = [];
+    bot.on("message", ({ fromUid }) => senders.push(fromUid));
+    await untilSynced(bot, () => bot.start());
+    assert.deepEqual([senders.length, new Set(senders).size, senders.includes(`${ben}-1`)], [209, 209, false]);
+    assert.deepEqual(ids(await logIn(ann, { unreadOnly: true })).sort(), senders.sort());
+  });
+
+  scenario("stale chats are synced by name in one call", WITH_SYNC, async ({ ann, ben, logIn }) => {
+    const client = await logIn(ann);
+    client.network.bodies = [];
+    const release = client.network.holdCalls();
+    await writeFromMany(ann, ben, 8);
+    await until(() => client.unread === 8);
+    release();
+    await takeCalls(client);
+    await until(() => client.network.bodies.flatMap((body) => body.chats ?? body).length === 8);
+    assert(client.network.bodies.length <= 2 && client.network.bodies.every((body) => body.chats ?? body.channel_id));
+  });
+
+  scenario("later pages may reach a node of version 0.5", ["forwarded"], async ({ ann, ben, team, logIn, teamOf }) => {
+    await writeFromMany(ann, ben, 5);
+    await postMany(team, ben, 3);
+    const server = createBackend(api, ann, { wsUrl: NODES });
+    const backend = async (name, { chats, ...body }) => {
+      if (name === "messages") {
+        throw new BackendError("there is no call messages", 404, "unknown_call");
+      }
+      const answer = await server(name, chats ? { have: body.have } : body);
+      // A pass reaches a new node, and only names its chats.
+      const toName = (entry) => [entry.channel_id, entry.channel_type, entry.last_seq];
+      return answer.rest && !body.channel_id ? { ...answer, chats: [], rest: answer.chats.map(toName) } : answer;
+    };
+    const client = await logIn(ann, { backend });
+    assert.deepEqual([client.chats.length, client.unread], [6, 8]);
+    assert.equal(`${(await teamOf(client).fetchMessages([3, 9, 1])).map((each) => each.messageSeq)}`, "1,3");
+  });
+
+  scenario("a cut preview stays out of the messages", WITH_SYNC, async ({ ann, ben, team, logIn, teamOf }) => {
+    const [first, second, third] = ["first", "second", "third"].map((word) => word.repeat(20));
+    await post(team, ben, first);
+    const client = await logIn(ann, { previewBytes: 40 });
+    const chat = teamOf(client);
+    assert.deepEqual([chat.lastMessage.text, chat.lastMessage.isCut, chat.messages], [first.slice(0, 40), true, []]);
+    await post(team, ben, "short");
+    await until(() => chat.lastMessage.text === "short");
+    await whileCut(client, () => post(team, ben, second));
+    await until(() => chat.lastMessage.isCut);
+    await open(chat);
+    assert.deepEqual([texts(chat.messages), chat.lastMessage.isCut], [[first, "short", second], undefined]);
+    const delivered = new Promise((resolve) => client.on("message", resolve));
+    await whileCut(client, () => post(team, ben, third));
+    assert.equal((await delivered).text, third);
+  });
+
+  scenario("a reply's original is fetched by its seq", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
+    const { message_id } = await post(team, ben, "scam");
+    await post(team, ben, "fine");
+    await api.messageRevoke({ ...team, login_uid: ben, message_id });
+    const found = await teamOf(await logIn(ann)).fetchMessages([2, 7, 1]);
+    assert.deepEqual([texts(found), found[0].isRemoved], [["", "fine"], true]);
+  });
+
+  scenario("rules that hide a chat also cover its seqs and its count", ["forwarded"], async ({ ann, ben, team }) => {
+    await post(team, ben, "secret");
+    const backend = createBackend(api, ann, { allow: ({ call }) => call !== "history" });
+    await assert.rejects(backend("messages", { ...team, seqs: [1] }), { status: 403 });
+    const { beyond, unread, unread_beyond } = await backend("sync", { rest: true, limit: 0 });
+    assert.deepEqual([beyond, unread, unread_beyond], [1, undefined, undefined]);
+  });
+
+  scenario("only a small group is opened with read counts", WITH_SYNC, async ({ ann, ben, team, logIn, teamOf }) => {
+    await post(team, ann, "who reads this?");
+    const countOfNewDevice = async () => {
+      const chat = teamOf(await logIn(ann));
+      await open(chat);
+      return chat.lastMessage.unreadCount;
+    };
+    assert.equal(await countOfNewDevice(), 1);
+    await api.channelSubscriberAdd({ ...team, subscribers: numbers(1, 99).map((number) => `${ben}-${number}`) });
+    assert.equal(await countOfNewDevice(), undefined);
+  });
+
+  scenario("a message before a later page is not lost", ["forwarded"], async ({ ann, ben, create }) => {
+    await post(person(ann), ben, "old");
+    const server = createBackend(api, ann, { wsUrl: NODES });
+    let isFirst = true;
+    const backend = async (name, body) => {
+      const answer = await server(name, body);
+      if (name !== "sync" || !isFirst) {
+        return answer;
+      }
+      isFirst = false;
+      await post(person(ann), ben, "before the login");
+      return { ...answer, chats: [], rest: [[ben, 1, 1]] };
+    };
+    const client = await create(ann, { backend });
+    const delivered = new Promise((resolve) => client.on("message", resolve));
+    client.start();
+    assert.equal((await delivered).text, "before the login");
+  });
+
+  scenario("503 is repeated for reads only", ["forwarded"], async ({ ann, ben, team, logIn, teamOf }) => {
+    const { message_id } = await post(team, ben, "react to me");
+    const client = await logIn(ann);
+    const chat = teamOf(client);
+    const errors = [];
+    let refusedCount = 0;
+    await open(chat);
+    client.on("error", (error) => errors.push(error));
+    client.network.intercept = (name) => {
+      if (name === "unread" || (name === "changes" && ++refusedCount <= 2)) {
+        throw new BackendError("too many calls", 503, "unavailable", 100);
+      }
+    };
+    await api.messageReact({ ...team, login_uid: ben, message_id, emoji: "x" });
+    await until(() => chat.lastMessage.reactions.length > 0);
+    await assert.rejects(chat.markUnread(), { status: 503 });
+    assert.deepEqual([errors, client.network.calls.filter((name) => name === "unread").length], [[], 1]);
   });
 
   test("profiles are requested in batches, and cached", async () => {

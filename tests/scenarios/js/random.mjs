@@ -27,7 +27,9 @@ const pick = (items) => items[random(items.length)];
 
 async function createDevice(uid, number) {
   const urls = [...NODES.slice(number % NODES.length), ...NODES];
-  const client = await createClient(number % 2 ? "forwarded" : "connection", uid, { urls, pageCount: 10 });
+  // Texts are shorter than this, but payloads are not, so the previews are cut and still show the same.
+  const options = { urls, pageCount: 10, previewBytes: number < UIDS.length ? 20 : undefined };
+  const client = await createClient(number % 2 ? "forwarded" : "connection", uid, options);
   const device = { client, closers: new Map(), received: number % 3 ? undefined : [] };
   if (device.received) {
     client.on("message", (message) => device.received.push(message));

@@ -16,12 +16,33 @@ export async function post(channel, fromUid, payload) {
   return (await api.messageSend({ ...channel, from_uid: fromUid, payload })).data;
 }
 
-/** A client's network. calls: the names of its calls. intercept: may delay a forwarded call, or throw. */
+/** A client's network. calls: the names of its calls. bodies: those of `sync`. intercept: may delay a forwarded call, or throw. */
 class Network {
   isCut = false;
   calls = [];
   drops = () => false;
   intercept = () => {};
+  bodies = [];
+  #held;
+
+  /** Keeps all calls from the server until the returned function is called. */
+  holdCalls() {
+    let release;
+    this.#held = new Promise((resolve) => {
+      release = resolve;
+    });
+    return () => {
+      this.#held = undefined;
+      release();
+    };
+  }
+
+  #record(name, body) {
+    this.calls.push(name);
+    if (name === "sync") {
+      this.bodies.push(body);
+    }
+  }
 
   get socketClass() {
     const network = this;
@@ -41,9 +62,11 @@ class Network {
       send(text) {
         const { method, params } = JSON.parse(text);
         if (method === "call") {
-          network.calls.push(params.name);
+          network.#record(params.name, params.body);
         }
-        if (!network.isCut) {
+        if (method === "call" && network.#held) {
+          network.#held.then(() => super.send(text));
+        } else if (!network.isCut) {
           super.send(text);
         }
       }
@@ -58,7 +81,8 @@ class Network {
     };
     return async (name, body) => {
       check();
-      this.calls.push(name);
+      this.#record(name, body);
+      await this.#held;
       await this.intercept(name, body);
       const answer = await backend(name, body);
       check();

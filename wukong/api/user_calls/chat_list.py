@@ -51,6 +51,7 @@ class SyncAnswer(msgspec.Struct, kw_only=True):
     unread: Annotated[
         int | UnsetType, "Only with `rest`, for a long list: the unread messages of all chats that are not muted"
     ] = UNSET
+    unread_beyond: Annotated[int | UnsetType, "Only with `unread`: its part in the chats after the limit"] = UNSET
     epoch: Annotated[str, EPOCH]
 
 
@@ -70,8 +71,8 @@ async def sync(call: Call, fields: SyncFields) -> SyncAnswer:
         chat_count = slots.chat_lists.count(call.uid)
         is_cut = chat_count > limit or fields.unread == "only"
         # The client of a short list adds up its entries, which spares the server decoding the unchanged chats.
-        has_total = bool(fields.rest) and (is_cut or chat_count > len(joined) // TAG_BYTES + CHATS_LIMIT_COUNT)
-        list_pass = ListPass(entries, Selection(limit, fields.unread, has_total) if is_cut or has_total else None)
+        has_totals = bool(fields.rest) and (is_cut or chat_count > len(joined) // TAG_BYTES + CHATS_LIMIT_COUNT)
+        list_pass = ListPass(entries, Selection(limit, fields.unread, has_totals) if is_cut or has_totals else None)
         await list_pass.run(joined, slots.chat_lists.batches(call.uid))
     else:
         list_pass, chats = ListPass(entries, None), list(map(slots.chat_of, channels))
@@ -110,7 +111,8 @@ async def _answer(call: Call, entries: Entries, list_pass: ListPass, *, has_rest
         displaced=([] if has_more else list_pass.displaced_tags) if has_rest else UNSET,
         more=has_more,
         beyond=list_pass.beyond_count or UNSET,
-        unread=UNSET if list_pass.unread_total is None else list_pass.unread_total,
+        unread=list_pass.unread_count if list_pass.has_totals else UNSET,
+        unread_beyond=list_pass.unread_beyond_count if list_pass.has_totals else UNSET,
         epoch=str(entries.epoch),
     )
 

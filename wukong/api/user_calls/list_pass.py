@@ -25,7 +25,7 @@ class Selection(NamedTuple):
     limit: int
     unread: Literal["only", "all"] | None
     """`only`: no chats that are read. `all`: also the unread chats after the limit."""
-    has_total: bool
+    has_totals: bool
     """The pass adds up the unread messages."""
 
 
@@ -38,6 +38,8 @@ class Listed(msgspec.Struct, gc=False):
     channel: ChannelId
     last_seq: int
     is_unread: bool
+    badge_count: int
+    """What it adds to the total of unread messages."""
     known_tag: bytes | None
     """The client's tag, if its entry is up to date."""
 
@@ -58,7 +60,9 @@ class ListPass:
         """The tags that are up to date, but whose chats the selection leaves out."""
         self.beyond_count = 0
         """The chats that the limit leaves out."""
-        self.unread_total = 0 if selection is not None and selection.has_total else None
+        self.has_totals = selection is not None and selection.has_totals
+        self.unread_count = self.unread_beyond_count = 0
+        """The unread messages of all chats that are not muted, and of those that the limit leaves out."""
 
     async def run(self, joined_tags: bytes, batches: Iterable[list[Chat]]) -> None:
         time_slice, sorted_count = TimeSlice(), 0
@@ -104,15 +108,15 @@ class ListPass:
         known_tag = self._tags_by_prefix.get(tag[:PREFIX_BYTES])
         if known_tag not in (None, tag) and known_tag != self._entries.tag(view.channel, tag, view.last_message):
             known_tag = None
-        last_seq, is_unread = view.last_seq, row.is_marked_unread
-        if selection is not None and (selection.has_total or selection.unread) and row.read_seq < last_seq:
+        last_seq, is_unread, badge_count = view.last_seq, row.is_marked_unread, 0
+        if selection is not None and (selection.has_totals or selection.unread) and row.read_seq < last_seq:
             unread_count = view.count_unread(view.read_seq)
             is_unread = is_unread or unread_count > 0
-            if self.unread_total is not None and not row.is_muted:
-                self.unread_total += unread_count
+            badge_count = 0 if row.is_muted else unread_count
+            self.unread_count += badge_count
         if selection is None or selection.unread != "only" or is_unread:
             order = (b"0" if row.is_pinned else b"1") + (_LATEST_S - view.activity_s).to_bytes(8, "big") + view.part
-            self._listed.append(Listed(order, chat, view.channel, last_seq, is_unread, known_tag))
+            self._listed.append(Listed(order, chat, view.channel, last_seq, is_unread, badge_count, known_tag))
         elif known_tag is not None:
             self.displaced_tags.append(known_tag)
 
@@ -128,5 +132,6 @@ class ListPass:
                 listed.append(each)
                 continue
             self.beyond_count += 1
+            self.unread_beyond_count += each.badge_count
             if each.known_tag is not None:
                 self.displaced_tags.append(each.known_tag)

@@ -87,6 +87,7 @@ export function Sidebar({ user }) {
     setCreating(true);
     user.focusSelector = ".new-chat input";
   };
+  const loadMore = () => user.attempt(() => user.client.loadMoreChats());
   const drawBody = () => {
     if (isCreating) {
       return html`<${NewChat} user=${user} onDone=${showList} />`;
@@ -99,6 +100,7 @@ export function Sidebar({ user }) {
     }
     return html`<ul class="chats">
       ${user.client.chats.map((chat) => html`<${ChatRow} key=${`${chat.type}:${chat.id}`} user=${user} chat=${chat} />`)}
+      ${user.client.hasMoreChats && html`<li class="hint"><button onClick=${loadMore}>${t("More chats")}</button></li>`}
     </ul>`;
   };
   const label = t("Chats of {name}", { name: displayName(user.uid) });

@@ -28,6 +28,7 @@ export default {
   "Without @, # and &": "不含 @、# 和 &",
   "Without spaces, @, # and &": "不含空格、@、# 和 &",
   "Chats of {name}": "{name} 的会话",
+  "More chats": "更多会话",
   "No chats yet": "还没有会话",
   "Open a chat, or start a new one.": "打开一个会话，或发起新会话。",
   "New chat or group": "新会话或群",

@@ -78,6 +78,11 @@ export function Sidebar({ chats, openChat, onNavigate, onSearch }: Props) {
           return renderLink(client.chat(uid), <Avatar uid={uid} isOnline={isOnline} />);
         })}
         {people.size === 0 && <small>Colleagues appear here once they have logged in.</small>}
+        {client.hasMoreChats && (
+          <button type="button" className="more" onClick={() => client.loadMoreChats().catch(showError)}>
+            Show more chats
+          </button>
+        )}
       </div>
       <footer>
         <Avatar uid={client.uid} isOnline={client.state === "connected"} />

@@ -46,8 +46,8 @@ export class Forwarder {
             const { tag, channel_id, channel_type } = entry;
             return isReadable(entry) ? entry : { tag, channel_id, channel_type, hidden: true };
         });
-        // The total would include the hidden chats.
-        return { ...answer, chats, ...(this.#rules.canHide && { unread: undefined }) };
+        // The totals would include the hidden chats.
+        return { ...answer, chats, ...(this.#rules.canHide && { unread: undefined, unread_beyond: undefined }) };
     }
     async #conversations(body) {
         await this.#rules.checkAllowed({ call: "conversations" });

@@ -21,9 +21,13 @@ export declare class WukongClient extends EventTarget {
     get uid(): string;
     /** The user's chats and those that were opened: pinned ones first, then the most recent. A new array after every change. */
     get chats(): readonly Chat[];
-    /** The first list of chats has come. */
+    /** The first page of the list of chats has come. */
     get isLoaded(): boolean;
-    /** The unread messages of all chats that are not muted. */
+    /** The list ends before the user's last chat. */
+    get hasMoreChats(): boolean;
+    /** Makes the list longer by up to 200 chats. */
+    loadMoreChats(): Promise<void>;
+    /** The unread messages of all chats that are not muted, also of those that are not in `chats`. */
     get unread(): number;
     /** The seq of the last delivered message of each chat. It is JSON, for the option `positions` of the next client. */
     get positions(): Record<string, number>;

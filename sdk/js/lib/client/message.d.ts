@@ -45,6 +45,8 @@ export interface Message extends CheckedContent {
     /** Users who have read it, and members who have not. Up to date for the user's own messages in an open chat. */
     readonly readCount: number;
     readonly unreadCount?: number;
+    /** Only in `lastMessage`: the option `previewBytes` has cut its content short. */
+    readonly isCut?: boolean;
 }
 type RequiredField = "messageId" | "messageSeq" | "clientMsgNo" | "channelId" | "channelType" | "fromUid" | "timestamp";
 /** What one source knows about a message. */

@@ -37,6 +37,12 @@ export interface ClientOptions {
     start?: "now" | "unread" | undefined;
     /** Also deliver the stored commands that the user has missed, and acknowledge them. For one client of a user. */
     commands?: boolean | undefined;
+    /** The length of the list of chats, up to 20,000, which Infinity stands for. Default: the server's, which is 1,000 */
+    chatCount?: number | undefined;
+    /** A sync of the list brings only the chats that are unread. */
+    unreadOnly?: boolean | undefined;
+    /** The list brings only this many bytes of the text of each `lastMessage`. Default: whole messages */
+    previewBytes?: number | undefined;
     /** Messages in a page of the history, up to 100. Default: 50 */
     pageCount?: number | undefined;
     /** With only `login`: receive the events "hints" and "change". */

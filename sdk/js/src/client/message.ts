@@ -44,6 +44,8 @@ export interface Message extends CheckedContent {
   /** Users who have read it, and members who have not. Up to date for the user's own messages in an open chat. */
   readonly readCount: number;
   readonly unreadCount?: number;
+  /** Only in `lastMessage`: the option `previewBytes` has cut its content short. */
+  readonly isCut?: boolean;
   /** @internal The text of a stream so far. */
   readonly streamed?: string | undefined;
   /** @internal The local address of a file that is being uploaded. */

@@ -34,6 +34,29 @@ export class TaskQueue {
   }
 }
 
+/** Runs a limited number of tasks at once. Urgent ones wait ahead of the others. */
+export class Limiter {
+  #freeCount: number;
+  #waitingUrgent: (() => void)[] = [];
+  #waiting: (() => void)[] = [];
+
+  constructor(limitCount: number) {
+    this.#freeCount = limitCount;
+  }
+
+  async run<Result>(isUrgent: boolean, task: () => Promise<Result>): Promise<Result> {
+    if (this.#freeCount-- <= 0) {
+      await new Promise<void>((resolve) => (isUrgent ? this.#waitingUrgent : this.#waiting).push(resolve));
+    }
+    try {
+      return await task();
+    } finally {
+      this.#freeCount++;
+      (this.#waitingUrgent.shift() ?? this.#waiting.shift())?.();
+    }
+  }
+}
+
 /** Returns a function that queues the task. All calls until the task starts share that run. */
 export function coalesce<Result>(task: () => Promise<Result>, queue = new TaskQueue()): () => Promise<Result> {
   let waiting: Promise<Result> | undefined;

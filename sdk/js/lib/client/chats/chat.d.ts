@@ -47,6 +47,8 @@ export declare class Chat {
     loadNewer(): Promise<void>;
     /** Makes `messages` contain the message with this seq, such as a search hit, a pin or a quoted message. */
     jumpTo({ messageSeq }: Pick<Message, "messageSeq">): Promise<void>;
+    /** Reads the messages with up to 100 seqs, such as the originals of replies. Leaves out those that no longer exist. */
+    fetchMessages(seqs: readonly number[]): Promise<Message[]>;
     /** Returns to the newest messages. Sending does that too. */
     jumpToEnd(): void;
     /** As `send` of the client, but a string is sent as a text. */

@@ -7,6 +7,7 @@
 import type { ChatSwitches, Entry } from "../answers.js";
 import type { BodyInChat, CallName } from "../calls.js";
 import type { Context } from "../context.js";
+import type { Message } from "../message.js";
 import { sleep, TaskQueue } from "../util.js";
 import type { Chat } from "./chat.js";
 
@@ -19,6 +20,8 @@ type Change = Partial<Pick<Entry, "read_seq" | "marked_unread" | keyof ChatSwitc
 export class ChatEntry {
   /** Undefined while the chat is not in the user's list. */
   server: Entry | undefined;
+  /** The last message of the entry if the server has cut it short. The store has only whole messages. */
+  preview: Message | undefined;
   /** Also set for an entry that the back end hides. Empty for a back end without `sync`. */
   tag: string | undefined;
   /** The seq before the first message that this client has delivered: the read position of a chat without an entry. */
@@ -42,7 +45,8 @@ export class ChatEntry {
 
   /** The entry with the user's changes. */
   get current(): Partial<Entry> {
-    return Object.assign({}, this.server, this.#confirmed, ...this.pending);
+    const isChanged = this.#confirmed || this.pending.size > 0;
+    return isChanged ? Object.assign({}, this.server, this.#confirmed, ...this.pending) : (this.server ?? {});
   }
 
   get readSeq(): number {
@@ -76,6 +80,7 @@ export class ChatEntry {
 
   clear(): void {
     this.server = undefined;
+    this.preview = undefined;
     this.tag = undefined;
     this.beginSeq = undefined;
     this.#confirmed = undefined;
@@ -107,7 +112,7 @@ export class ChatEntry {
     try {
       await calls.call(name, this.#chat.toBody(body));
       this.#confirmed = { ...this.#confirmed, ...change };
-      this.#confirmedAfterSync = list.syncsCount;
+      this.#confirmedAfterSync = list.entries.syncsCount;
     } catch (error) {
       void this.#queue.run(() => sleep(FAILED_CHANGE_PAUSE_MS));
       this.#chat.render();
