@@ -50,6 +50,8 @@ async function measureList(uid, chatCount) {
   for (let first = 0; first < chats; first += 100) {
     await Promise.all(range(Math.min(100, chats - first)).map((index) => write(uid, first + index, "Hello")));
   }
+  // The server still stores and indexes these messages.
+  await sleep(seconds * 1000);
   const client = await createClient(uid, { chatCount });
   const sentAtMs = new Map();
   const delaysMs = [];

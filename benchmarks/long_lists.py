@@ -24,7 +24,9 @@ def main() -> None:
     parser.add_argument("--chats", type=int, default=10_000, help="of the user")
     parser.add_argument("--members", type=int, default=10_000, help="of the large group")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=3, help="of messages after the list is complete")
+    parser.add_argument(
+        "--seconds", type=float, default=3, help="of rest before a login, and of messages after its list"
+    )
     options = parser.parse_args()
     with serving(Server("this", SERVE, ROOT), 1, CONFIG) as nodes:
         print(f"load of the machine before: {os.getloadavg()[0]:.1f}", flush=True)

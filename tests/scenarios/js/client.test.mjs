@@ -630,6 +630,23 @@ describe("the client", { concurrency: 4 }, () => {
     assert.equal(await countOfNewDevice(), undefined);
   });
 
+  scenario("viewers of a large group spread their reads", ["connection"], async ({ ann, ben, team, logIn, teamOf }) => {
+    await api.channelSubscriberAdd({ ...team, subscribers: numbers(1, 500).map((number) => `${ben}-${number}`) });
+    const { message_id } = await post(team, ben, "react to me");
+    const client = await logIn(ann);
+    const chat = teamOf(client);
+    await open(chat);
+    await client.refresh();
+    await takeCalls(client);
+    // A read without a delay starts before the event loop's next turn.
+    const callsAfterHint = new Promise((resolve) => {
+      client.on("change", () => setImmediate(() => resolve([...client.network.calls])));
+    });
+    await api.messageReact({ ...team, login_uid: ben, message_id, emoji: "x" });
+    assert.deepEqual(await callsAfterHint, []);
+    await until(() => chat.lastMessage.reactions.length > 0);
+  });
+
   scenario("a message before a later page is not lost", ["forwarded"], async ({ ann, ben, create }) => {
     await post(person(ann), ben, "old");
     const server = createBackend(api, ann, { wsUrl: NODES });
