@@ -21,6 +21,7 @@ from wukong.api.user_calls.answers import (
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.previews import cut_preview
 from wukong.channel.effects import Message
+from wukong.channel.formats import CHAT_SWITCHES_FORMAT
 from wukong.channel.ids import ChannelId, implicit_members, shown_id
 from wukong.channel.messages.chat_view import ChatView
 from wukong.channel.messages.dialects import CALLS
@@ -73,7 +74,11 @@ class Entries:
     def __init__(self, call: Call, preview_bytes: int | None) -> None:
         self._call, self._preview_bytes = call, preview_bytes
         self.epoch = call.epoch
-        seed = b"%b %d %a %b" % (_LAYOUT, self.epoch, preview_bytes, text_part(call.uid))
+        layout = b"%b %a" % (_LAYOUT, preview_bytes)
+        if preview_bytes is None and call.slots.settings.format < CHAT_SWITCHES_FORMAT:
+            # The tags of version 0.5. Otherwise pages from old and new nodes in turns would replace each other.
+            layout = b"1"
+        seed = b"%b %d %b" % (layout, self.epoch, text_part(call.uid))
         self._seed = blake2b(seed, digest_size=TAG_BYTES)
 
     def tag_rows(self, chats: list[Chat]) -> list[TaggedRows]:
