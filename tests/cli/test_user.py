@@ -15,7 +15,9 @@ def test_connections_and_conversations_of_a_user(on_node: RunWukong, node: Serve
     on_node("send", ann, "hello", "-u", ben, "-t", "person")
     output = on_node("user", ann).stdout
     assert output.startswith(f"{ann} is offline\n")
-    assert f"  person {ben}: 1 message, 1 unread\n" in output
+    assert f"  person {ben}: 1 message, 1 unread\n" in output and "--limit" not in output
+    on_node("send", ann, "hello", "-u", f"other-{ben}", "-t", "person")
+    assert "--limit shows more" in on_node("user", ann, "--limit", "1").stdout
 
     async def be_kicked() -> None:
         async with connect(f"127.0.0.1:{node.tcp_port}", ann, device_flag=DeviceFlag.PC) as client:

@@ -21,7 +21,7 @@ from wukong.channel.guards.subjects import Keys, Subject, keys_of
 from wukong.channel.replies import DEFERRED, OVERTAKEN, Reply
 from wukong.channel.rule_table import subjects_of
 from wukong.channel.state import State
-from wukong.errors import Unavailable
+from wukong.errors import Overtaken, Unavailable
 from wukong.node.callers import Applied, Caller, Callers, Presence, SocketState
 
 _DEFERRED_PAUSE_S: Final = 0.002
@@ -154,9 +154,7 @@ class Guard:
                 await asyncio.sleep(_BEHIND_PAUSE_S)
             else:
                 break
-        raise Unavailable(
-            "another request has changed the same thing while this one waited; repeat it if it still applies"
-        )
+        raise Overtaken
 
     def _wrap(self, slot: int, caller: Caller, claims: bool, command: Command) -> Command:
         presence, log_format = self.callers.observe(caller), self._states[slot].settings.format

@@ -701,3 +701,10 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual([names[2], names.at(-1), `${batches}`], ["2", "constructor", "1,2,100,1,21,1"]);
   });
 });
+
+test("the constructor names an invalid option of the list", () => {
+  for (const option of [{ chatCount: -1 }, { chatCount: 10.5 }, { previewBytes: Infinity }]) {
+    const message = new RegExp(`^${Object.keys(option)[0]} must be a whole number`);
+    assert.throws(() => new WukongClient({ url: "ws://127.0.0.1:1", uid: "ann", ...option }), { message });
+  }
+});
