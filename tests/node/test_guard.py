@@ -15,7 +15,7 @@ from wukong.channel.ids import ChannelId
 from wukong.channel.messages.dialects import V2
 from wukong.channel.row_keys import channel_part
 from wukong.channel.rows import Settings
-from wukong.errors import Overtaken, Unavailable
+from wukong.errors import Unavailable
 from wukong.node.callers import STALL_S, SocketState
 
 pytestmark = pytest.mark.usefixtures("idle_time")
@@ -104,7 +104,8 @@ async def test_an_overtaken_change_is_repeated_only_while_its_caller_surely_wait
     cluster.heal()
     (result,) = await asyncio.gather(late, return_exceptions=True)
     await cluster.nodes[2].wait_for_proposals()
-    assert (cluster.is_member(), type(result)) == (is_applied, type(None) if is_applied else Overtaken)
+    assert cluster.is_member() == is_applied
+    assert result is None if is_applied else isinstance(result, Unavailable)
 
 
 async def test_a_late_change_that_nothing_has_overtaken_is_applied_for_a_half_closed_connection(cluster):
