@@ -32,7 +32,7 @@ async def test_on_four_processors_two_workers_start_and_stop_with_the_server(
     server = own_server()
     server.before = (
         "from wukong.util import process\n"
-        "process.available_cpus, process._memory_bytes = lambda root: 4, lambda root: 1 << 34"
+        "process.available_cpus, process.available_memory_bytes = lambda root: 4, lambda root=None: 1 << 34"
     )
     for end in (server.kill, server.stop):
         await asyncio.to_thread(server.start)

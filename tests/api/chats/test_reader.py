@@ -72,7 +72,7 @@ OTHER_READERS = {
     "users/conversation_list.py": "reads only what the user's list has",
     "users/conversation_sync.py": "reads only what the user's list has",
     "user_calls/conversations.py": "reads only what the user's list has",
-    "user_calls/chat_list.py": "reads only what the user's list has",
+    "user_calls/list_pass.py": "reads only what the user's list has",
     "user_calls/entries.py": "reads only what the user's list has",
 }
 

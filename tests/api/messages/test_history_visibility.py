@@ -151,6 +151,8 @@ async def test_the_next_holder_of_a_uid_gets_no_earlier_stream_by_using_its_numb
     await server.write(first, "first", from_uid=sender, client_msg_no="stream", is_stream=1)
     await server.stream(chat, "stream", "delta", SECRET)
     await server.stream(chat, "stream", "close")
+    # The index finds a stream's message by its number, which the next messages take over.
+    await server.search.until_found([(channel.id, 1)], SECRET)
     await server.post("/user/forget", {"uid": UID})
     for is_stream in (0, 1):
         message = await server.write(chat, f"new {is_stream}", client_msg_no="stream", is_stream=is_stream)
