@@ -32,7 +32,9 @@ class ChatView(msgspec.Struct, gc=False):
     uid: str
     row: UserRow | None
     dialect: Dialect
+    # Computed on first use.
     _visibility: Visibility | None = None
+    _oldest_seq: int = 0
 
     # -- whose chat it is --
 
@@ -74,8 +76,9 @@ class ChatView(msgspec.Struct, gc=False):
     @property
     def is_listed(self) -> bool:
         """Whether the chat is in the user's list."""
-        is_opened = self.dialect.lists_opened_chats and self.row is not None and self.row.is_opened
-        return self.is_listable and (is_opened or self.has_content)
+        if not self.is_listable:
+            return False
+        return self.has_content or (self.dialect.lists_opened_chats and self.row is not None and self.row.is_opened)
 
     @property
     def has_ended(self) -> bool:
@@ -114,7 +117,9 @@ class ChatView(msgspec.Struct, gc=False):
     @property
     def oldest_seq(self) -> int:
         """The first message that exists for the user. Retention has deleted earlier ones, or they are another's."""
-        return max(1 if self.head is None else self.head.first_seq, self.visibility.first_seq)
+        if not self._oldest_seq:
+            self._oldest_seq = max(1 if self.head is None else self.head.first_seq, self.visibility.first_seq)
+        return self._oldest_seq
 
     @property
     def deleted_seq(self) -> int:
