@@ -100,4 +100,9 @@ EMPTY_PAYLOAD: Final = b'{"type":0}'
 """Payload of erased messages. Valid JSON as in every payload; SDKs show type 0 as unknown content."""
 
 USER_CALL_GRANTS: Final = ("read", "write", "pin", "members", "presence", "search")
-"""The kinds of calls that a back end or the configuration can allow users to make (docs/calls.md)."""
+"""The grants of a forwarded call that names none (docs/calls.md). It never grows, so that no back end gains a grant."""
+ALL_GRANTS: Final = (*USER_CALL_GRANTS, "block", "report", "moderate")
+"""The grants that together allow every call."""
+WRITE_GRANTS: Final = ("react", "edit", "recall")
+"""The finer grants for which `write` stands."""
+GRANT_NAMES: Final = (*ALL_GRANTS, *WRITE_GRANTS)

@@ -6,7 +6,7 @@ import pytest
 from tests.cli.conftest import RunWukong, json_output
 from tests.support.server import ServerProcess
 from wukong.config import load_config
-from wukong.constants import USER_CALL_GRANTS
+from wukong.constants import ALL_GRANTS
 
 SAMPLE = Path(__file__).parents[2] / "config" / "wk.yaml"
 
@@ -72,7 +72,7 @@ def test_init_keeps_the_data_and_opens_the_requested_ports(
     is_open = {key for key, address in config.listeners().items() if not address.is_loopback}
     assert is_open == ({"addr", "wsAddr"} if options else set())
     assert config.token_auth_on == bool(options)
-    assert (config.user_call_grants, config.trusts_local_clients) == (USER_CALL_GRANTS, False)
+    assert (config.user_call_grants, config.trusts_local_clients) == (ALL_GRANTS, False)
     assert ("set tokenAuthOn: true" in result_text.stdout) == (not options)
     assert Path("wk.yaml").stat().st_mode & 0o777 == 0o600
     assert wukong("config", "check", "wk.yaml").stdout.endswith("no faults\n")

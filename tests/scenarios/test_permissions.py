@@ -13,7 +13,7 @@ from tests.support.http import TIMEOUT_S, Api, open_api
 from tests.support.server import ServerProcess
 from tests.support.wire import CallFailed, Client, Kind, unique
 from wukong.client import AdminClient, ApiRefused
-from wukong.constants import USER_CALL_GRANTS
+from wukong.constants import ALL_GRANTS
 
 READING = {"history", "messages", "changes", "pins", "read", "unread"}
 LISTING = {"sync", "sync by name", "set_chat"}
@@ -72,7 +72,7 @@ def expected(column: Column, standing: str, *, is_forwarded: bool) -> set[str]:
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    settings = {"tokenAuthOn": True, "wukong": {"userCalls": list(USER_CALL_GRANTS), "slotCount": 4}}
+    settings = {"tokenAuthOn": True, "wukong": {"userCalls": list(ALL_GRANTS), "slotCount": 4}}
     process = ServerProcess(tmp_path_factory.mktemp("permissions"), settings)
     try:
         process.start()

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 
 from tests.api.calls import GROUP, Api, send
-from wukong.constants import USER_CALL_GRANTS
+from wukong.constants import ALL_GRANTS
 
 
 class User:
@@ -30,7 +30,7 @@ class User:
     async def over_connection(self, name: str, /, **body: Any) -> tuple[int, Any]:
         """Make a call as a connection does. Returns its status and answer."""
         run = self._api.stack.use_cases.user_calls.run
-        status, answer = await run(self._uid, name, msgspec.json.encode(body), USER_CALL_GRANTS, lambda: True)
+        status, answer = await run(self._uid, name, msgspec.json.encode(body), ALL_GRANTS, lambda: True)
         return status, msgspec.json.decode(answer)
 
 

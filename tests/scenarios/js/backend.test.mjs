@@ -134,6 +134,26 @@ test("a session lists the granted calls, and the others are refused", async () =
   assert.throws(() => createHandler(api, { authenticate, grants: ["history"] }), /read, write, pin/);
 });
 
+test("finer grants also work with a node that knows only those of version 0.5", async () => {
+  await api.channel({ ...group("finer"), subscribers: ["fay"] });
+  const { data } = await api.messageSend({ ...group("finer"), from_uid: "fay", payload: "hi" });
+  const target = { ...group("finer"), message_id: data.message_idstr };
+  const known = ["read", "write", "pin", "members", "presence", "search"];
+  const oldNode = {
+    // The server refuses an unknown grant with the words of version 0.5.
+    userCall: (body) =>
+      api.userCall({ ...body, grants: body.grants.map((each) => (known.includes(each) ? each : "?")) }),
+  };
+  for (const server of [api, oldNode]) {
+    const call = createBackend(server, "fay", { grants: ["read", "react", "block"] });
+    await call("react", { ...target, emoji: "👍" });
+    assert.equal((await call("history", group("finer"))).messages[0].reactions.length, 1);
+    await assert.rejects(call("recall", target), { status: 403, code: "not_granted" });
+  }
+  const { calls } = await createBackend(api, "fay", { grants: ["react"] })("session", {});
+  assert.deepEqual(calls, ["session", "logout", "react"]);
+});
+
 test("two processes leave each other's tokens valid, and no token outlives a logout", async () => {
   const call = createBackend(api, "eve");
   const first = await call("session", {});

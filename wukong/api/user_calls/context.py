@@ -1,6 +1,6 @@
 """The context of a running call: its user, and where it came from."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 from wukong.api.chats.actor import Actor, local_access, refuse_if_banned
@@ -11,9 +11,16 @@ from wukong.api.user_calls.fields import ChatFields, Fields, ReadFields
 from wukong.channel.ids import ChannelId
 from wukong.channel.messages.access import Access, Action
 from wukong.channel.messages.changes import content_epoch
+from wukong.constants import WRITE_GRANTS
+from wukong.errors import RequestRefused
 
 ChatFilter = Callable[[str, int], bool]
 """Takes the id and type of a chat, as the user names it."""
+
+
+def includes_grant(grants: Collection[str], grant: str) -> bool:
+    """Whether a list of grants has this one, by its name or as a part of `write`."""
+    return grant in grants or (grant in WRITE_GRANTS and "write" in grants)
 
 
 @dataclass(slots=True)
@@ -22,6 +29,7 @@ class Call:
 
     chats: Chats
     actor: Actor
+    grants: Collection[str]
     action: Action = Action.READ
     """The row of the table of permissions that judges the call."""
     is_searched: ChatFilter | None = None
@@ -38,6 +46,16 @@ class Call:
     @property
     def epoch(self) -> int:
         return content_epoch(self.slots.local_slot_state(0))
+
+    def has_grant(self, grant: str) -> bool:
+        return includes_grant(self.grants, grant)
+
+    def require_grant(self, grant: str, purpose: str) -> None:
+        """Raise RequestRefused unless the call has a grant. purpose: what needs it, as the subject of a sentence."""
+        if not self.has_grant(grant):
+            names = f"{grant} or write" if grant in WRITE_GRANTS else grant
+            advice = "; the operator has to add it to wukong.userCalls" if self.actor.is_over_connection else ""
+            raise RequestRefused(f"{purpose} needs the grant {names}{advice}", status=403, error_code="not_granted")
 
     def channel_of(self, fields: ChatFields) -> ChannelId:
         return fields.channel(self.uid, self.slots.settings)

@@ -6,7 +6,10 @@ import type { Backend } from "../wukong-client.js";
 import { type RuleOptions } from "./rules.js";
 import { type SessionOptions } from "./session.js";
 export interface BackendOptions extends RuleOptions, SessionOptions {
-    /** The calls that users may make. Default: read, write and pin. The others are members, presence and search. */
+    /**
+     * The calls that users may make. Default: read, write and pin. The others are members, presence, search, block, report
+     * and moderate. Write stands for react, edit and recall.
+     */
     grants?: readonly Grant[] | undefined;
 }
 /** The calls of one user without HTTP: the option `backend` of a client in your back end, such as a bot. */

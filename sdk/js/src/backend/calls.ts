@@ -1,6 +1,6 @@
 /** The calls that WukongClient makes to a back end, for one user. */
 import type { WukongApi } from "../api.js";
-import { type Grant, USER_CALL_GRANTS, type UserCallName } from "../routes.js";
+import { GRANTS, GRANTS_BY_CALL, type Grant, type UserCallName } from "../routes.js";
 import type { Backend } from "../wukong-client.js";
 import { CallRefused, invalidRequest } from "./errors.js";
 import { Forwarder } from "./forwarding.js";
@@ -12,7 +12,10 @@ import { checkSecret } from "./tokens.js";
 const DEFAULT_GRANTS: readonly Grant[] = ["read", "write", "pin"];
 
 export interface BackendOptions extends RuleOptions, SessionOptions {
-  /** The calls that users may make. Default: read, write and pin. The others are members, presence and search. */
+  /**
+   * The calls that users may make. Default: read, write and pin. The others are members, presence, search, block, report
+   * and moderate. Write stands for react, edit and recall.
+   */
   grants?: readonly Grant[] | undefined;
 }
 
@@ -25,8 +28,8 @@ export function createBackend(api: WukongApi, uid: string, options: BackendOptio
   const { grants = DEFAULT_GRANTS } = options;
   const rules = new Rules(uid, options);
   const forwarder = new Forwarder(api, uid, grants, rules);
-  const granted = Object.entries(USER_CALL_GRANTS)
-    .filter(([, grant]) => grants.includes(grant))
+  const granted = Object.entries(GRANTS_BY_CALL)
+    .filter(([, sufficient]) => sufficient.some((grant) => grants.includes(grant)))
     .map(([name]) => name);
 
   return async (call, body) => {
@@ -51,9 +54,8 @@ export function createBackend(api: WukongApi, uid: string, options: BackendOptio
 }
 
 export function checkOptions({ grants = DEFAULT_GRANTS, tokenSecret }: BackendOptions): void {
-  const known = new Set(Object.values(USER_CALL_GRANTS));
-  if (!Array.isArray(grants) || !grants.every((each) => known.has(each))) {
-    throw new TypeError(`grants must be a list of these names: ${[...known].join(", ")}`);
+  if (!Array.isArray(grants) || !grants.every((each) => GRANTS.includes(each))) {
+    throw new TypeError(`grants must be a list of these names: ${GRANTS.join(", ")}`);
   }
   if (tokenSecret !== undefined) {
     checkSecret(tokenSecret);
@@ -61,5 +63,5 @@ export function checkOptions({ grants = DEFAULT_GRANTS, tokenSecret }: BackendOp
 }
 
 function isForwarded(call: string): call is UserCallName {
-  return Object.hasOwn(USER_CALL_GRANTS, call);
+  return Object.hasOwn(GRANTS_BY_CALL, call);
 }
