@@ -1,0 +1,18 @@
+/** Files in React Native, where a picker returns an address instead of the bytes. */
+
+/**
+ * React Native's XMLHttpRequest reads the file itself if the body is `{ uri }`, and then needs the header Content-Type.
+ * In a browser, `uri` is a blob or data address, which `fetch` reads.
+ */
+export interface PickedFile {
+  /** Also shows the file until it is uploaded. */
+  readonly uri: string;
+  readonly name: string;
+  /** The media type, such as "image/jpeg". */
+  readonly type: string;
+  /** In bytes. */
+  readonly size?: number | undefined;
+  /** Of a picture, in pixels. */
+  readonly width?: number | undefined;
+  readonly height?: number | undefined;
+}
