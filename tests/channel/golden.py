@@ -12,25 +12,23 @@ from typing import Any
 
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import (
-    AddDeadLetter,
-    AddOfflineEvent,
     Command,
+    EraseMessages,
     Pack,
     PutChannel,
-    PutCopy,
-    RecordOnlineRecipients,
-    ReleaseDeadLetters,
+    ReportedContent,
+    ReportMessage,
     SendMessage,
+    TrimMessages,
     decode_entry,
     encode_command,
     encode_entry,
     encode_pack,
 )
-from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.effects import ChatChanged
 from wukong.channel.ids import ChannelId
 from wukong.channel.machine import apply_pack
-from wukong.channel.rows import Settings, encode
+from wukong.channel.rows import encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
 
@@ -67,23 +65,18 @@ CHAPTERS = (
     "golden_v9_calls.json",
     "golden_v10_switches.json",
     "golden_v10_unacknowledged.json",
+    "golden_v10_reports.json",
 )
-_TEAM = ChannelId(2, "signal")
-_OFFLINE = 2
-_IDS = [84, 85]
-
-
-def _settings(version: int, *, webhook_on: bool) -> PutCopy:
-    return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=10, webhook_on=webhook_on)))
+_TEAM = ChannelId(2, "market")
+_THREAT = ReportedContent(b"threat")
 
 
 NEW: list[list[Command]] = [
-    [_settings(1, webhook_on=False), PutChannel(_TEAM, None, ["max", "nia", "oli"])],
-    [SendMessage(_TEAM, False, "nia", b"hi"), AddOfflineEvent(_TEAM, False, 1, ["max"])],
-    [_settings(2, webhook_on=True), AddOfflineEvent(_TEAM, False, 1, ["oli", "max", "oli"])],
-    [AddOfflineEvent(_TEAM, True, 7, ["max"]), AddOfflineEvent(_TEAM, False, 1, [])],
-    [RecordOnlineRecipients(_IDS, ["max"]), *(AddDeadLetter(_OFFLINE, each, 5, "", 1 << 20) for each in _IDS)],
-    [ReleaseDeadLetters(_OFFLINE, _IDS, True)],
+    [PutChannel(_TEAM, None, ["max", "nia", "oli"])],
+    [SendMessage(_TEAM, False, "nia", b"threat", f"n{number}") for number in range(4)],
+    [ReportMessage(_TEAM, seq, uid, True, "rude", _THREAT) for seq in range(1, 6) for uid in ("max", "oli")],
+    [ReportMessage(_TEAM, 4, "pia"), ReportMessage(_TEAM, 4, "rae", True, "", ReportedContent(b"{}", b"so far", True))],
+    [TrimMessages(_TEAM, False, 1), EraseMessages(_TEAM, False, "nia", [2]), ReportMessage(_TEAM, 3, on=False)],
 ]
 
 

@@ -329,6 +329,7 @@ class Model(Rooms, Changes):
             channel.retired[is_cmd] = message.message_seq
             if not is_cmd:
                 channel.pins.pop(message.message_seq, None)
+                channel.reported.pop(message.message_seq, None)
                 channel.chat[message.message_seq - 1].reactions.clear()
                 if message.revoker and self.settings.format >= 8:
                     channel.recalled.add(message.message_seq)
@@ -343,7 +344,10 @@ class Model(Rooms, Changes):
         for stored in channel.kept(is_cmd):
             message = stored.message
             has_content = not message.flags & ERASED or (message.revoker and message.client_msg_no)
-            if message.message_seq in command.seqs and message.from_uid == command.uid and has_content:
+            is_named = message.message_seq in command.seqs and message.from_uid == command.uid
+            if is_named and not is_cmd:
+                channel.reported.pop(message.message_seq, None)
+            if is_named and has_content:
                 erased.append(message)
                 named = self._messages_with_number(channel, is_cmd, message.client_msg_no, message.from_uid)
                 if named and named[-1] == message:

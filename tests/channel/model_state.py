@@ -6,7 +6,7 @@ from hashlib import blake2b
 from typing import Any
 from zlib import crc32
 
-from wukong.channel.commands import ChannelInfo, Command, NodeRow, RetentionPolicy, StageMembers
+from wukong.channel.commands import ChannelInfo, Command, NodeRow, ReportedContent, RetentionPolicy, StageMembers
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.webhooks import ChangeEvent
@@ -108,8 +108,10 @@ class Channel:
     confirmed: dict[str, int] = field(default_factory=dict)
     # Since when, until when, by whom and why.
     muted: dict[str, tuple[int, int, str, str]] = field(default_factory=dict)
-    # seq -> uid -> when and why.
-    complaints: dict[int, dict[str, tuple[int, str]]] = field(default_factory=dict)
+    # seq -> uid -> when, why, and the content if it was kept.
+    complaints: dict[int, dict[str, tuple[int, str, ReportedContent | None]]] = field(default_factory=dict)
+    # seq -> the contents that are still kept.
+    reported: dict[int, set[ReportedContent]] = field(default_factory=dict)
     ever_send_banned: bool = False
     ended_send_bans: int = 0
     change_count: int = 0

@@ -12,6 +12,7 @@ from tests.channel.model_state import (
     BAN,
     CHANGE,
     DISBANDED,
+    ERASED,
     KICK,
     MASTER,
     NOTIFY,
@@ -32,7 +33,7 @@ from wukong.channel.ids import ChannelId
 from wukong.channel.integrations import dead_letters, webhooks
 from wukong.channel.replies import LONGER_RESTRICTION, NOT_FOUND, VERSION_CONFLICT, Reply
 from wukong.channel.rows import rows_per_command
-from wukong.channel.users import moderation, presence
+from wukong.channel.users import moderation, presence, reports
 
 
 class Users(ModelState):
@@ -137,17 +138,22 @@ class Users(ModelState):
         return Reply()
 
     def _on_ReportMessage(self, command: commands.ReportMessage) -> Reply:
-        seq, uid = command.seq, command.uid
-        complaints = self.channel(command.channel).complaints
+        seq, uid, channel = command.seq, command.uid, self.channel(command.channel)
         if not command.on:
-            complaints.pop(seq, None)
-        elif uid not in complaints.get(seq, ()):
+            channel.complaints.pop(seq, None)
+            channel.reported.pop(seq, None)
+        elif uid not in channel.complaints.get(seq, ()):
             if (
                 sum(len(some) for each in self.channels.values() for some in each.complaints.values())
-                >= moderation.MAX_OPEN_COMPLAINTS
+                >= reports.MAX_OPEN_COMPLAINTS
             ):
                 return Reply(REFUSED)
-            complaints.setdefault(seq, {})[uid] = (self.now_ms, command.why)
+            found = [each.message for each in channel.kept(False) if each.message.message_seq == seq]
+            is_unerased = any(not each.flags & ERASED or (each.revoker and each.client_msg_no) for each in found)
+            content = command.content if is_unerased and self.settings.format >= 10 else None
+            channel.complaints.setdefault(seq, {})[uid] = (self.now_ms, command.why, content)
+            if content is not None:
+                channel.reported.setdefault(seq, set()).add(content)
         return Reply()
 
     def _restricted(self, uid: str) -> int:

@@ -1,6 +1,13 @@
+import asyncio
+from base64 import b64encode
 from uuid import uuid4
 
+import aiohttp
+import pytest
+
 from tests.cli.conftest import RunWukong, json_output
+from tests.support.http import Api
+from tests.support.server import ServerProcess
 
 
 def test_ban_is_set_listed_and_lifted(on_node: RunWukong) -> None:
@@ -34,6 +41,41 @@ def test_message_is_deleted(on_node: RunWukong) -> None:
     assert "rude words" not in on_node("history", room).stdout
     assert json_output(on_node("moderate", "reports", "--json")) == []
     assert on_node("moderate", "dismiss", room, "1").stdout == f"group {room} 1: had no complaints\n"
+
+
+@pytest.mark.parametrize(
+    ("payload", "shown"),
+    [
+        (b"plain \x1b \xff words", "plain \\x1b \ufffd words"),
+        (
+            rb'{"type":1,"reply":{"payload":{"name":"\u0072ude.pdf"}},"content":"first","content":"last"}',
+            "first last [reply.payload.name: rude.pdf]",
+        ),
+        (b'{"content":"rude"' + b" " * 5_000 + b"}", "rude [excerpt]"),
+    ],
+    ids=["plain", "fields", "large"],
+)
+def test_reports_show_every_text_that_was_reported_after_a_recall(
+    on_node: RunWukong, node: ServerProcess, payload: bytes, shown: str
+) -> None:
+    room = f"room-{uuid4().hex[:8]}"
+    place = {"channel_id": room, "channel_type": 2}
+
+    async def report_and_recall() -> None:
+        async with aiohttp.ClientSession() as session:
+            api = Api(node.http_url, session)
+            sent = await api.post("/message/send", {**place, "from_uid": "bob", "payload": b64encode(payload).decode()})
+            await api.post("/message/report", {**place, "message_seq": 1, "uid": "ann", "why": "rude"})
+            await api.post(
+                "/message/revoke", {**place, "login_uid": "bob", "message_id": sent["data"]["message_idstr"]}
+            )
+
+    on_node("channel", "create", room, "bob")
+    asyncio.run(report_and_recall())
+    listed, (found,) = on_node("moderate", "reports").stdout, json_output(on_node("moderate", "reports", "--json"))
+    assert on_node("moderate", "dismiss", room, "1").stdout == f"group {room} 1: dismissed\n"
+    assert listed == f'group {room} 1  bob: {shown} [now: {{"type":0}}] [changed after the report]  (ann: rude)\n'
+    assert found["reported"]["is_excerpt"] == (len(payload) > 4_096)
 
 
 def test_time_without_a_unit_is_refused(on_node: RunWukong) -> None:

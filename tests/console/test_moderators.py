@@ -15,7 +15,7 @@ from tests.console.test_server import OURS, ConsoleVisit
 from wukong.api.access import audit_log
 from wukong.api.access.auth import OperatorTokens
 from wukong.api.options import ApiOptions
-from wukong.api.users.moderation import ReportBody
+from wukong.api.users.reports import ReportBody
 from wukong.console import server as server_module
 from wukong.console.moderators import MODERATION_ONLY
 
@@ -23,7 +23,7 @@ MIA = {"username": MODERATOR.username, "password": MODERATOR.password}
 MESSAGE = {"channel_id": "a@b", "channel_type": 1}
 OPEN_PATHS = {
     *("/", "/web", "/web/", "/web/static/x", "/web/session", "/web/login", "/web/logout"),
-    *("/message/reports", "/message/report/close", "/message/erase"),
+    *("/message/reports", "/message/report/context", "/message/report/close", "/message/erase"),
     *("/user/restricted", "/user/ban", "/user/unban", "/user/mute", "/user/unmute"),
 }
 
@@ -75,7 +75,7 @@ async def test_a_moderator_acts_under_their_own_name_and_erases_only_reported_me
     for _ in range(3):
         await use_cases.messages.send(channel_id="b", channel_type=1, from_uid="a", payload=b"hello", flags=0)
     for seq in (1, 2):
-        await use_cases.moderation.report(ReportBody(channel_id="a@b", channel_type=1, message_seq=seq, uid="b"))
+        await use_cases.reports.report(ReportBody(channel_id="a@b", channel_type=1, message_seq=seq, uid="b"))
     assert await change("/message/report/close", **MESSAGE, message_seq=2) == 200
     assert [await change("/message/erase", **MESSAGE, message_seq=seq) for seq in (1, 2, 3, -1)] == [200, 403, 403, 403]
     for path in ("/user/ban", "/user/mute"):

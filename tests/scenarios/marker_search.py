@@ -66,9 +66,10 @@ class Sightings:
         self.faults: defaultdict[str, set[str]] = defaultdict(set)
 
     def add(self, place: str, data: bytes, uid: str = "", chat: Chat | None = None) -> None:
+        kept = {"msg.change": self.story.in_change_events, "/message/reports": self.story.in_reports}.get(place, ())
         for marker in markers_in(data):
             self.seen[place].add(marker)
-            if marker in self.story.deleted and not (place == "msg.change" and marker in self.story.in_change_events):
+            if marker in self.story.deleted and marker not in kept:
                 self.faults[place].add(f"{marker} after {self.story.deleted[marker]}")
             elif uid and self.story.is_hidden(marker, uid, chat):
                 self.faults[place].add(f"{marker} for {uid}")

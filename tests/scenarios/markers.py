@@ -59,6 +59,7 @@ class Sent:
     reactions: dict[str, str] = field(default_factory=dict)
     version: int = 0
     is_deleted: bool = False
+    reported: set[str] = field(default_factory=set)
 
     @property
     def markers(self) -> set[str]:
@@ -88,6 +89,8 @@ class Story:
         """The markers that must not be seen again, and the step that deleted each."""
         self.in_change_events: set[str] = set()
         """Deleted reactions that a waiting msg.change may still report, as the manual says."""
+        self.in_reports: set[str] = set()
+        """The markers of which an open report may have a copy, also after an edit or a recall."""
         self.readers: tuple[str, ...] = ("ben",)
         """Users in whose name the routes are called, besides the first user of each chat."""
         self._count = 0
@@ -129,6 +132,7 @@ class Story:
 
     def delete_message(self, message: Sent) -> None:
         message.is_deleted = True
+        self.in_reports -= message.reported
         self.delete(*message.markers)
 
     # -- steps that write --
@@ -191,6 +195,8 @@ class Story:
     async def report(self, message: Sent | None = None) -> None:
         if message := message or self.choose():
             await self.api.post("/message/report", message.chat.stored | {"message_seq": message.seq, "uid": "dan"})
+            message.reported.update(message.markers)
+            self.in_reports |= message.reported
 
     # -- steps that delete --
 
@@ -207,6 +213,7 @@ class Story:
             await self.api.post("/message/revoke", message.named_by(message.sender))
             self.in_change_events.update(message.reactions.values())
             self.delete_message(message)
+            self.in_reports |= message.reported
 
     async def erase_message(self) -> None:
         if message := self.choose():

@@ -13,6 +13,7 @@ LIVE_MARKERS = {
     "/conversation/sync": TEXTS,
     "/message/eventsync": {"stream"},
     "/message/reports": {"payload", "stream"},
+    "/message/report/context": {"payload", "stream"},
     "/message/search": TEXTS,
     "/message/sync": {"command"},
     "/cluster/messages": TEXTS,

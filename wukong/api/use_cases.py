@@ -24,6 +24,7 @@ from wukong.api.messages.streams import Events
 from wukong.api.user_calls.calls import UserCalls
 from wukong.api.users.forgetting import LoginEraser
 from wukong.api.users.moderation import Moderation
+from wukong.api.users.reports import Reports
 from wukong.api.users.users import Users
 from wukong.dispatch.latency_probes import LatencyProbes
 from wukong.dispatch.login_history import LoginHistory
@@ -68,7 +69,8 @@ class UseCases:
         app_commands = AppCommands(self.slots, is_enabled=sends_app_commands)
         self.events = Events(self.slots)
         self.users = Users(self.slots)
-        self.moderation = Moderation(self.slots, app_commands)
+        self.reports = Reports(self.slots)
+        self.moderation = Moderation(self.slots, app_commands, self.reports)
         self.bots = Bots(self.slots)
         self.webhooks = Webhooks(self.slots)
         self.restoring = Restoring(self.slots, app_commands)

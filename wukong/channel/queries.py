@@ -31,8 +31,6 @@ from wukong.constants import PERSON
 _decode_token = msgspec.msgpack.Decoder(TokenRow).decode
 _decode_times = msgspec.msgpack.Decoder(tuple[int, int]).decode
 
-_decode_complaint = msgspec.msgpack.Decoder(tuple[int, str]).decode
-
 _LENGTH_BYTES = 2
 # Minimum number of user rows that a page reads.
 MIN_ROWS_READ = 100
@@ -105,33 +103,6 @@ def muted_page(state: State, part: bytes, *, start: str = "", limit: int) -> lis
 
 
 # -- everything there is --
-
-
-class Complaint(NamedTuple):
-    """A user's complaint about a message."""
-
-    channel: ChannelId
-    seq: int
-    uid: str
-    at_ms: int
-    why: str
-
-
-def complaints(state: State, *, start: bytes = b"", limit: int) -> tuple[list[Complaint], bytes]:
-    """Page of the complaints that users have filed about messages in this slot."""
-    # The row without a channel has their number.
-    rows, next_start = scan_page(state, row_keys.COMPLAINT, start or b"\x00", limit)
-    found = []
-    for key, row in rows:
-        channel, offset = read_channel_part(key, 1)
-        seq = int.from_bytes(key[offset : offset + 8], "big")
-        found.append(Complaint(channel, seq, key[offset + 8 :].decode(), *_decode_complaint(row)))
-    return found, next_start
-
-
-def has_complaint(state: State, part: bytes, seq: int) -> bool:
-    """Whether a message has an open complaint."""
-    return seq > 0 and bool(scan_page(state, row_keys.COMPLAINT + part + seq_part(seq), b"", 1)[0])
 
 
 def restricted_users(

@@ -64,6 +64,7 @@ SYNC_POSITIONS = b"p"  # uid: positions returned by /message/sync
 RESTRICTIONS = b"U"  # uid: ban and mute of a user
 CHANNEL_MUTE = b"V"  # C uid
 COMPLAINT = b"A"  # C seq uid: complaint about a message; without more: their number
+REPORTED_CONTENT = b"CA"  # C seq digest: copy of a message's content as it was reported
 SEND_BAN_VERSION = b"Zs"  # C: version that earlier send bans have reached
 
 # -- webhooks, bots and plugins --

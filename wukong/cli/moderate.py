@@ -1,5 +1,6 @@
 """`wukong moderate`: bans and mutes users, deletes messages, and lists complaints about messages."""
 
+import re
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -7,10 +8,14 @@ import typer
 from wukong.cli.common.command import FailoverClient, api_command
 from wukong.cli.common.options import ChannelTypeOption, Yes, channel_name
 from wukong.cli.common.output import Result, confirm, local_time
+from wukong.util.json_values import Value, scan_values
 from wukong.util.printable import printable
 
 if TYPE_CHECKING:
-    from wukong.client.models import Complaint, Restriction
+    from wukong.client.models import Complaint, ReportedContent, Restriction
+
+_TEXT_PATHS = ((), ("content",))
+_LITERAL = re.compile(r"[-+.0-9eE]+|true|false|null")
 
 app = typer.Typer(no_args_is_help=True, help="Bans, mutes, complaints, and deletion of messages.")
 
@@ -129,7 +134,7 @@ async def list_(admin: FailoverClient, where: ChannelOption = "", kind: ChannelT
 @app.command()
 @api_command
 async def reports(admin: FailoverClient) -> Result:
-    """List messages about which users have complained.
+    """List messages about which users have complained, as they were at that time.
 
     Example: wukong moderate reports
     """
@@ -217,15 +222,31 @@ def _where(channel: str, kind: int) -> str:
 
 
 def _complaint_line(complaint: "Complaint") -> str:
-    from wukong.client.message import message_text
-
     position = f"{channel_name(complaint.channel_type, complaint.channel_id)} {complaint.message_seq}"
-    is_deleted = not complaint.from_uid and not complaint.payload
-    text = complaint.stream_data.decode(errors="replace") or message_text(complaint.payload)
-    message = "deleted message" if is_deleted else f"{complaint.from_uid}: {text}"
+    text, reported = _describe_content(complaint), complaint.reported
+    if reported is not None and (reported_text := _describe_content(reported)) != text:
+        now = f" [now: {text}]" if complaint.payload or complaint.stream_data else ""
+        text = f"{reported_text}{' [excerpt]' if reported.is_excerpt else ''}{now}"
+    message = f"{complaint.from_uid}: {text}" if complaint.from_uid or text else "deleted message"
     reason = f": {complaint.why}" if complaint.why else ""
     change = " [changed after the report]" if complaint.changed_after_report else ""
     return printable(f"{position}  {message}{change}  ({complaint.uid}{reason})")
+
+
+def _describe_content(content: "Complaint | ReportedContent") -> str:
+    """A message's text, followed by each other text that an app may show, such as a quote or the name of a file."""
+    source = content.payload.decode("utf-8-sig", errors="replace")
+    texts = [source]
+    if source.lstrip().startswith(("{", '"')):
+        values = [each for each in scan_values(source) if each and each.text and not _is_literal(each)]
+        values.sort(key=lambda each: each.path not in _TEXT_PATHS)
+        texts = [each.text if each.path in _TEXT_PATHS else f"[{'.'.join(each.path)}: {each.text}]" for each in values]
+    return " ".join(dict.fromkeys(filter(None, [content.stream_data.decode(errors="replace"), *texts]))) or source
+
+
+def _is_literal(value: Value) -> bool:
+    """Whether a value is a number or the like outside of the text, such as the `type`."""
+    return not value.is_string and value.path not in _TEXT_PATHS and bool(_LITERAL.fullmatch(value.text))
 
 
 def _restriction_line(restriction: "Restriction") -> str:

@@ -152,7 +152,7 @@ def build_manager_app(
     app = RequestHandler(options, access, use_cases.slots.guard).create_app()
     if console is not None:
         app.add_routes([*routes_of(console), *_console_routes(use_cases)])
-        app.middlewares.append(moderator_middleware(access.moderator_name, use_cases.moderation))
+        app.middlewares.append(moderator_middleware(access.moderator_name, use_cases.reports))
         app.on_shutdown.append(console.on_shutdown)
     app.add_routes(
         shared_routes(use_cases, options, cluster=cluster, nodes=nodes, logins=logins, permits=access.permits)

@@ -12,7 +12,8 @@ from aiohttp import web
 from wukong.api.http.body import BodyError, read_strict_body
 from wukong.api.http.request import Handler, read_raw_body
 from wukong.api.http.route import requested_operation
-from wukong.api.users.moderation import BY_MODERATOR, ERASE_PATH, BanBody, LiftBody, MessageBody, Moderation
+from wukong.api.users.moderation import BY_MODERATOR, ERASE_PATH, BanBody, LiftBody
+from wukong.api.users.reports import MessageBody, Reports
 from wukong.errors import RequestRefused
 
 MODERATION_ONLY: Final = "a moderator can only use the page Moderation"
@@ -20,7 +21,7 @@ NOT_REPORTED: Final = "this message has no open report, so a moderator cannot de
 OTHER_NAME: Final = "`by` must be the moderator's own name"
 
 
-def moderator_middleware(moderator_of: Callable[[web.Request], str], moderation: Moderation) -> Any:
+def moderator_middleware(moderator_of: Callable[[web.Request], str], reports: Reports) -> Any:
     """Create the middleware that checks a moderator's bodies: they use their own name and erase only reported messages.
 
     moderator_of: the name of the moderator who sent a request, or "".
@@ -35,7 +36,7 @@ def moderator_middleware(moderator_of: Callable[[web.Request], str], moderation:
             if isinstance(body, LiftBody) and body.by != name and (body.by or isinstance(body, BanBody)):
                 raise RequestRefused(OTHER_NAME, status=403)
             is_erase = isinstance(body, MessageBody) and request.path == ERASE_PATH
-            if is_erase and not await moderation.is_reported(body):
+            if is_erase and not await reports.is_reported(body):
                 raise RequestRefused(NOT_REPORTED, status=403)
         return await handler(request)
 

@@ -23,8 +23,10 @@ _JOINERS: Final = "\u200c\u200d"
 _VARIANTS: Final = "\ufe00-\ufe0f\U000e0100-\U000e01ef"
 _TAGS: Final = "\U000e0020-\U000e007f"
 _USEFUL_IN_PLACE: Final = _MARKS + _JOINERS + _VARIANTS + _TAGS
+INVISIBLE_CHARACTERS: Final = f"\x00-\x1f{_HIDDEN}{_USEFUL_IN_PLACE}"
+"""All of these, as the inside of a regular expression's brackets."""
 _control: Final = re.compile("[\x00-\x1f\x7f-\x9f]")
-_hidden: Final = re.compile(f"[\x00-\x1f{_HIDDEN}{_USEFUL_IN_PLACE}]")
+_hidden: Final = re.compile(f"[{INVISIBLE_CHARACTERS}]")
 _hidden_in_lines: Final = re.compile(f"[\x00-\x09\x0b-\x1f{_HIDDEN}{_USEFUL_IN_PLACE}]")
 # Where they are useful: a mark beside a letter of a right-to-left script; a joiner between letters that are not Latin,
 # Greek or Cyrillic; a variation selector after such a letter or where it makes an emoji; tags after a flag.

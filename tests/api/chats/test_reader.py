@@ -68,7 +68,7 @@ OTHER_READERS = {
     "messages/search.py": "for operators",
     "v2_console/stored_data.py": "for operators",
     "plugins/calls.py": "operators install plugins",
-    "users/moderation.py": "reports and erasures return no message to a user",
+    "users/reports.py": "reports and erasures return no message to a user",
     "users/conversation_list.py": "reads only what the user's list has",
     "users/conversation_sync.py": "reads only what the user's list has",
     "user_calls/conversations.py": "reads only what the user's list has",

@@ -287,6 +287,7 @@ def calls() -> Iterator[tuple[str, str, Any]]:
     yield "GET", "/bot", None
     yield "POST", "/message/report", {**group, "message_seq": 1, "uid": "b"}
     yield "GET", "/message/reports", None
+    yield "GET", "/message/report/context?channel_id=g&message_seq=1", None
     yield "GET", "/plugins", None
     yield "GET", "/plugin/bind", None
     yield "GET", "/plugins/x/y", None

@@ -1,4 +1,4 @@
-"""Routes to ban and mute users, erase messages and handle reports."""
+"""Routes to ban and mute users, and to erase messages."""
 
 from typing import Any
 
@@ -7,7 +7,6 @@ import pytest
 from tests.api.calls import OK, Api
 from tests.support.clock import START_MS
 from tests.support.stack import Stack
-from wukong.api.users import moderation
 from wukong.channel import permissions
 from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.permissions import BAN, SEND_BAN, SUCCESS
@@ -78,70 +77,6 @@ async def test_a_mute_applies_to_one_channel_or_to_all(api: Api, send_as: Any) -
     assert len(await api.post("/user/onlinestatus", ["troll"])) == 1, "they may read"
     assert await api.post("/user/unmute", {"uid": "troll"}) == OK
     assert (await api.stack.client_sends(elsewhere, "troll")).reason == SUCCESS
-
-
-async def test_reports_stay_open_until_an_operator_erases_the_message_or_closes_them(api: Api, send_as: Any) -> None:
-    for text in (b"rude", b"fine"):
-        await api.stack.client_sends(ROOM, "troll", text)
-    for uid, seq in (("alice", 1), ("bob", 1), ("bob", 1), ("alice", 2)):
-        assert await api.post("/message/report", {"uid": uid, **IN_ROOM, "message_seq": seq, "why": "rude"}) == OK
-    found = await api.get("/message/reports")
-    assert [(each["message_seq"], each["uid"], each["from_uid"]) for each in found] == [
-        (1, "alice", "troll"),
-        (1, "bob", "troll"),
-        (2, "alice", "troll"),
-    ]
-    assert await api.post("/message/report/close", {**IN_ROOM, "message_seq": 2}) == OK
-    assert await api.post("/message/erase", {**IN_ROOM, "message_seq": 1}) == OK
-    assert await api.get("/message/reports") == []
-    history = await api.post("/channel/messagesync", {"login_uid": "alice", **IN_ROOM, "limit": 10})
-    assert ["cnVkZQ==" in str(each) for each in history["messages"]] == [False, False]
-    assert history["messages"][1]["payload"] == "ZmluZQ=="
-
-
-async def test_neither_one_user_nor_one_group_closes_reporting_for_others(
-    api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(moderation, "MAX_OPEN_COMPLAINTS_PER_USER", 3)
-    monkeypatch.setattr(moderation, "MAX_OPEN_COMPLAINTS_PER_CHANNEL", 5)
-    other_room = next(f"g{n}" for n in range(999) if api.stack.node.slot(f"g{n}") == api.stack.node.slot("room"))
-    for channel_id in ("room", other_room):
-        await api.post("/channel", {"channel_id": channel_id, "channel_type": 2, "subscribers": ["troll"]})
-        for _ in range(5):
-            await api.stack.client_sends(ChannelId(2, channel_id), "troll")
-
-    async def report(uid: str, seq: int, channel_id: str = "room") -> str:
-        body = {"uid": uid, "channel_id": channel_id, "message_seq": seq}
-        answer = await api.call("POST", "/message/report", body)
-        return "" if answer.body == OK else answer.body["msg"]
-
-    assert [await report("alice", seq) for seq in (1, 2, 3, 3)] == [""] * 4
-    assert await report("alice", 4) == "3 reports of this user wait for an operator"
-    assert await report("bob", 4) == await report("carol", 4) == ""
-    assert await report("dave", 4) == "5 reports in this channel wait for an operator"
-    assert await report("dave", 1, other_room) == ""
-    assert await api.post("/message/report/close", {**IN_ROOM, "message_seq": 3}) == OK
-    assert await report("alice", 4) == ""
-
-
-async def test_the_list_of_reports_limits_the_payloads(api: Api, send_as: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(moderation, "REPORTED_PAYLOADS_LIMIT_BYTES", 10)
-    await api.stack.client_sends(ROOM, "troll", b"picture")
-    for uid in ("alice", "bob"):
-        assert await api.post("/message/report", {"uid": uid, **IN_ROOM, "message_seq": 1}) == OK
-    found = await api.get("/message/reports")
-    assert [(each["uid"], each["from_uid"], each["payload"]) for each in found] == [
-        ("alice", "troll", "cGljdHVyZQ=="),
-        ("bob", "troll", ""),
-    ]
-
-
-async def test_in_a_chat_of_two_a_report_names_the_other_user(api: Api) -> None:
-    await api.stack.client_sends(ChannelId(1, person_id("troll", "alice")), "troll")
-    body = {"uid": "alice", "channel_id": "troll", "channel_type": 1, "message_seq": 1}
-    assert await api.post("/message/report", body) == OK
-    (found,) = await api.get("/message/reports")
-    assert found["channel_id"] == person_id("troll", "alice")
 
 
 @pytest.mark.parametrize(

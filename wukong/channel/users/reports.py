@@ -1,0 +1,177 @@
+"""Users' reports of messages, and copies of the reported contents (docs/design/state.md, "Reports").
+
+A copy outlasts edits and a recall, so that the author cannot destroy the evidence. Reports of the same content share
+one copy. It is deleted when the reports are closed, and when the message is erased or deleted by retention.
+"""
+
+from hashlib import blake2b
+from typing import NamedTuple
+
+import msgspec
+
+from wukong.channel import row_keys
+from wukong.channel.commands import ReportedContent, ReportMessage
+from wukong.channel.formats import REPORT_COPIES_FORMAT
+from wukong.channel.guards import subjects
+from wukong.channel.guards.subjects import Subject
+from wukong.channel.ids import ChannelId
+from wukong.channel.messages.messages import is_erasable, stored_message
+from wukong.channel.permissions import SYSTEM_ERROR
+from wukong.channel.replies import DONE, Reply
+from wukong.channel.row_keys import channel_part, prefix_end, read_channel_part, seq_part
+from wukong.channel.rows import encode
+from wukong.channel.rules import bounds
+from wukong.channel.rules.bounds import NOTHING, Bound
+from wukong.channel.rules.registry import rule
+from wukong.channel.state import State, scan_page
+from wukong.limits import MAX_OPEN_COMPLAINTS, MAX_REPORTED_BYTES
+
+_DIGEST_BYTES = 16
+
+
+class Report(NamedTuple):
+    """A user's open report of a message."""
+
+    channel: ChannelId
+    seq: int
+    uid: str
+    at_ms: int
+    why: str
+    copy_digest: bytes = b""
+    """The end of its copy's key; empty if it has never had one. Format 10."""
+
+
+_decode_row = msgspec.msgpack.Decoder(tuple).decode
+_decode_content = msgspec.msgpack.Decoder(ReportedContent).decode
+
+
+def _report_bound(state: State, c: ReportMessage) -> Bound:
+    if c.on:
+        return NOTHING
+    part = channel_part(c.channel)
+    return bounds.stored_keys(state, _report_prefix(part, c.seq)) + copies_bound(state, part, c.seq, c.seq)
+
+
+def _report_subjects(state: State, c: ReportMessage) -> list[Subject]:
+    name = "complaints", c.channel, c.seq
+    return [subjects.items([c.uid], *name) if c.on else subjects.value(*name)]
+
+
+def _is_valid_report(c: ReportMessage) -> bool:
+    return c.content is None or len(c.content.payload) + len(c.content.stream_data) <= MAX_REPORTED_BYTES
+
+
+@rule(ReportMessage, bound=_report_bound, subjects=_report_subjects, is_valid=_is_valid_report)
+def report_message(state: State, command: ReportMessage) -> Reply:
+    """Store a user's report of a message, or close all reports of it. A repeated report changes nothing."""
+    part = channel_part(command.channel)
+    return _add_report(state, part, command) if command.on else _close_reports(state, part, command.seq)
+
+
+def _add_report(state: State, part: bytes, command: ReportMessage) -> Reply:
+    if has_reported(state, part, command.seq, command.uid):
+        return DONE
+    if _count_reports(state) >= MAX_OPEN_COMPLAINTS:
+        return Reply(SYSTEM_ERROR)
+    row = state.now_ms, command.why
+    digest = _store_copy(state, part, command)
+    state.put(_report_prefix(part, command.seq) + command.uid.encode(), encode((*row, digest) if digest else row))
+    _add_to_count(state, 1)
+    return DONE
+
+
+def _store_copy(state: State, part: bytes, command: ReportMessage) -> bytes:
+    """Store a report's content unless an earlier report has the same. Returns its digest, or b"" if none is kept."""
+    if command.content is None or state.settings.format < REPORT_COPIES_FORMAT:
+        return b""
+    # The message may have been erased or deleted since the proposer read it.
+    message = stored_message(state, part, False, command.seq)
+    if message is None or not is_erasable(message):
+        return b""
+    row = encode(command.content)
+    # The digest outlasts an erasure. With the client_msg_no in it, a short payload cannot be guessed alone.
+    digest = blake2b(row + message.client_msg_no.encode(), digest_size=_DIGEST_BYTES).digest()
+    if state.get(key := _copy_prefix(part, command.seq) + digest) is None:
+        state.put(key, row)
+    return digest
+
+
+def _close_reports(state: State, part: bytes, seq: int) -> Reply:
+    prefix = _report_prefix(part, seq)
+    if rows := state.scan(prefix, prefix_end(prefix)):
+        for key, _ in rows:
+            state.delete(key)
+        _add_to_count(state, -len(rows))
+        delete_copies(state, part, seq, seq)
+    return DONE
+
+
+def delete_copies(state: State, part: bytes, first: int, last: int) -> None:
+    """Delete the reported contents of the messages with first <= seq <= last. Their reports stay open."""
+    for key in _copy_keys(state, part, first, last):
+        state.delete(key)
+
+
+def copies_bound(state: State, part: bytes, first: int, last: int) -> Bound:
+    """The bound of `delete_copies`."""
+    keys = _copy_keys(state, part, first, last)
+    return Bound(len(keys), sum(map(len, keys)))
+
+
+def _add_to_count(state: State, added: int) -> None:
+    state.put(row_keys.COMPLAINT, (_count_reports(state) + added).to_bytes(4, "big"))
+
+
+# -- reading --
+
+
+def open_reports(state: State, *, start: bytes = b"", limit: int) -> tuple[list[Report], bytes]:
+    """Page of the slot's reports (see queries.py)."""
+    # The row without a channel has their number.
+    rows, next_start = scan_page(state, row_keys.COMPLAINT, start or b"\x00", limit)
+    found = []
+    for key, row in rows:
+        channel, offset = read_channel_part(key, 1)
+        seq = int.from_bytes(key[offset : offset + 8], "big")
+        found.append(Report(channel, seq, key[offset + 8 :].decode(), *_decode_row(row)))
+    return found, next_start
+
+
+def reported_content(state: State, report: Report) -> ReportedContent | None:
+    """The message's content at the time of a report; None if no copy was made, or it is deleted."""
+    row = state.get(_copy_prefix(channel_part(report.channel), report.seq) + report.copy_digest)
+    return None if row is None else _decode_content(row)
+
+
+def is_reported(state: State, part: bytes, seq: int) -> bool:
+    """Whether a message has an open report."""
+    return seq > 0 and bool(scan_page(state, _report_prefix(part, seq), b"", 1)[0])
+
+
+def has_reported(state: State, part: bytes, seq: int, uid: str) -> bool:
+    """Whether a message has an open report of this user."""
+    return state.get(_report_prefix(part, seq) + uid.encode()) is not None
+
+
+def has_copy(state: State, part: bytes, seq: int) -> bool:
+    """Whether a report keeps some content of a message."""
+    return bool(_copy_keys(state, part, seq, seq))
+
+
+def _count_reports(state: State) -> int:
+    return int.from_bytes(state.get(row_keys.COMPLAINT) or b"", "big")
+
+
+def _copy_keys(state: State, part: bytes, first: int, last: int) -> list[bytes]:
+    """At most one key for each of the slot's reports."""
+    if first > last or not _count_reports(state):
+        return []
+    return [key for key, _ in state.scan(_copy_prefix(part, first), _copy_prefix(part, last + 1))]
+
+
+def _report_prefix(part: bytes, seq: int) -> bytes:
+    return row_keys.COMPLAINT + part + seq_part(seq)
+
+
+def _copy_prefix(part: bytes, seq: int) -> bytes:
+    return row_keys.REPORTED_CONTENT + part + seq_part(seq)
