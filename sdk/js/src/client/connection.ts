@@ -1,6 +1,6 @@
 /** The WebSocket to the server: login, reconnects, pings, and the JSON-RPC requests that wait for an answer. */
 import { hasStatus, REASONS, Refused, toError } from "./errors.js";
-import type { Events } from "./events.js";
+import type { Events, State } from "./events.js";
 import { Backoff, createRandomId, Timer } from "./util.js";
 
 const WEB = 1;
@@ -16,9 +16,6 @@ const PONG_MS = 5_000;
 const SLOW_ANSWER_MS = 10_000;
 /** A node without power or network does not close the connection, so a request without an answer causes a ping. */
 const PROBE_MS = 3_000;
-
-/** "waiting": the connection is lost or the login failed, and the client tries again. "stopped": only `start` connects. */
-export type State = "connecting" | "connected" | "waiting" | "stopped";
 
 export interface Login {
   /** With several addresses, each attempt takes the next one. */

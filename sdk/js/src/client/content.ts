@@ -1,5 +1,4 @@
 /** Texts, pictures, files and replies in the JSON that WuKongIM's SDKs use. Other users write it, so all is checked. */
-import type { Message } from "./message.js";
 
 export const TEXT = 1;
 export const IMAGE = 2;
@@ -101,7 +100,10 @@ export function toEditedContent(old: RawContent | undefined, content: Content): 
 }
 
 /** Returns the field `reply` of a content that answers the message. */
-export function toQuote(message: Message, senderName: string): object {
+export function toQuote(
+  message: CheckedContent & Pick<Reply, "messageId" | "messageSeq" | "fromUid">,
+  senderName: string,
+): object {
   const { text, image, file } = message;
   return {
     message_id: message.messageId,

@@ -1,23 +1,28 @@
-/** The parts of one client, which its modules share. */
+/**
+ * The parts of one client that know no chat.
+ *
+ * Modules import only downwards: client, then outbox and commands, the list, a chat, the parts of a chat, and these.
+ * A module that has to call upwards declares the interface that it needs, as ChatContext does.
+ */
+import type { Background } from "./background.js";
 import type { Calls } from "./calls.js";
-import type { ChatList } from "./chats/chat-list.js";
-import type { Commands } from "./commands.js";
+import type { FindNeeds } from "./chats/needs.js";
 import type { Connection } from "./connection.js";
 import type { Emit, Renderer } from "./events.js";
-import type { ClientOptions } from "./options.js";
-import type { Outbox } from "./outbox/outbox.js";
+import type { Options } from "./options.js";
 import type { Profiles } from "./profiles.js";
+import type { SafeStorage } from "./storage/safe-storage.js";
 
 export interface Context {
-  options: ClientOptions;
+  options: Options<never>;
   emit: Emit;
   /** Whether the program listens to "message" or "update". Only then are missed messages of closed chats read. */
   hasListeners(): boolean;
+  findNeeds: FindNeeds;
   renderer: Renderer;
   connection: Connection;
   calls: Calls;
-  list: ChatList;
-  commands: Commands;
-  outbox: Outbox;
+  background: Background;
   profiles: Profiles;
+  storage: SafeStorage;
 }

@@ -1,6 +1,8 @@
 /** The events of the client. */
-import type { State } from "./connection.js";
 import type { Message } from "./message.js";
+
+/** "waiting": the connection is lost or the login failed, and the client tries again. "stopped": only `start` connects. */
+export type State = "connecting" | "connected" | "waiting" | "stopped";
 
 export interface Events {
   /** `error` is set if a refused login has stopped the client. Its `status` is 401 if the login has expired. */

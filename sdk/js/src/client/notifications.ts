@@ -1,11 +1,18 @@
 /** Passes what the server pushes to the chats and to the program: messages, hints, and parts of streams. */
 import { AGENT } from "./channel.js";
+import type { ChatList } from "./chats/chat-list.js";
+import type { Commands } from "./commands.js";
 import type { Context } from "./context.js";
 import type { Events } from "./events.js";
 import { createMessage } from "./message.js";
 import { decode, parseJson } from "./payload.js";
 
 const MESSAGE_HINTS = ["message_updated", "message_reacted", "message_pinned", "message_read"];
+
+interface Recipients extends Context {
+  list: ChatList;
+  commands: Commands;
+}
 
 export interface RecvParams {
   messageId: string;
@@ -39,7 +46,7 @@ interface EventData extends Ready {
   from_uid?: string;
 }
 
-export function onRecv({ connection, list, commands, emit }: Context, params: RecvParams): void {
+export function onRecv({ connection, list, commands, emit }: Recipients, params: RecvParams): void {
   const { messageId, messageSeq, clientMsgNo = "", channelId, channelType, fromUid, timestamp } = params;
   const isCommand = params.header?.syncOnce;
   const message = createMessage({
@@ -65,7 +72,11 @@ export function onRecv({ connection, list, commands, emit }: Context, params: Re
   connection.write({ method: "recvack", params: { messageId, messageSeq } });
 }
 
-export function onEvent({ list, emit }: Context, { type, data }: EventParams, onReady: (ready: Ready) => void): void {
+export function onEvent(
+  { list, emit }: Recipients,
+  { type, data }: EventParams,
+  onReady: (ready: Ready) => void,
+): void {
   const fields = parseEventData(data);
   if (!fields) {
     return;

@@ -1,12 +1,12 @@
 /** The options of the client. */
 import type { Backend, HeaderSource } from "./calls.js";
-import type { Chat } from "./chats/chat.js";
 import type { Login } from "./connection.js";
-import type { OutboxStorage } from "./outbox/outbox-storage.js";
 import type { UploadTarget } from "./outbox/upload.js";
 import type { ProfileLoader } from "./profiles.js";
+import type { ClientStorage, OutboxStorage } from "./storage/storage.js";
 
-export interface ClientOptions {
+/** The class Chat is a parameter, because chats read the options. */
+export interface Options<Chat> {
   /** Without a back end: the server's WebSocket address. With several addresses, each attempt takes the next one. */
   url?: string | readonly string[] | undefined;
   /** The user who logs in at `url`. */
@@ -22,7 +22,7 @@ export interface ClientOptions {
   /** Failed messages stay in `messages`, for `retry` and `discard`. */
   keepFailed?: boolean | undefined;
   /** Keeps unsent messages across reloads, such as `localStorage`. */
-  storage?: OutboxStorage | undefined;
+  storage?: ClientStorage | OutboxStorage | undefined;
   /** Returns the names and avatars of users or channels, for `client.profile` and `chat.profile`. */
   profiles?: ProfileLoader | undefined;
   /** For `sendFile`: asks your back end where the file goes. */

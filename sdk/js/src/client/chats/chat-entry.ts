@@ -5,11 +5,11 @@
  * beside it until a newer entry contains them.
  */
 import type { ChatSwitches, Entry } from "../answers.js";
-import type { BodyInChat, CallName } from "../calls.js";
+import type { Bodies, BodyInChat, CallName } from "../calls.js";
 import type { Context } from "../context.js";
 import type { Message } from "../message.js";
 import { sleep, TaskQueue } from "../util.js";
-import type { Chat } from "./chat.js";
+import type { MessageStore } from "./message-store.js";
 
 /** Pages mark a chat whenever it has unread messages, so without a pause a failing call would repeat at full speed. */
 const FAILED_CHANGE_PAUSE_MS = 1_000;
@@ -17,18 +17,27 @@ const FAILED_CHANGE_PAUSE_MS = 1_000;
 /** The fields that the user can change. */
 type Change = Partial<Pick<Entry, "read_seq" | "marked_unread" | keyof ChatSwitches>>;
 
+/** What an entry needs of its chat. */
+export interface EntryChat {
+  readonly store: MessageStore;
+  toBody<Name extends CallName>(fields: BodyInChat<Name>): Bodies[Name];
+  render(): void;
+  /** Reads the entry, and then what the chat needs. */
+  sync(): Promise<void>;
+}
+
 export class ChatEntry {
   /** Undefined while the chat is not in the user's list. */
   server: Entry | undefined;
   /** The last message of the entry if the server has cut it short. The store has only whole messages. */
   preview: Message | undefined;
-  /** Also set for an entry that the back end hides. Empty for a back end without `sync`. */
+  /** Also set for an entry that the back end hides. Empty if the next sync must replace or drop the entry. */
   tag: string | undefined;
   /** The seq before the first message that this client has delivered: the read position of a chat without an entry. */
   beginSeq: number | undefined;
   /** Changes that wait for the server's answer. */
   pending: Set<Change> = new Set();
-  #chat: Chat;
+  #chat: EntryChat;
   #context: Context;
   #queue = new TaskQueue();
   /** A change whose call has not started, so that later changes of its kind can share it. */
@@ -38,7 +47,7 @@ export class ChatEntry {
   #confirmedAfterSync = 0;
   #ownSeq = 0;
 
-  constructor(chat: Chat, context: Context) {
+  constructor(chat: EntryChat, context: Context) {
     this.#chat = chat;
     this.#context = context;
   }
@@ -105,22 +114,23 @@ export class ChatEntry {
   }
 
   async #send<Name extends CallName>(name: Name, body: BodyInChat<Name>, change: Change): Promise<void> {
-    const { calls, list } = this.#context;
+    const { calls, background } = this.#context;
     if (this.#waiting?.change === change) {
       this.#waiting = undefined;
     }
     try {
       await calls.call(name, this.#chat.toBody(body));
       this.#confirmed = { ...this.#confirmed, ...change };
-      this.#confirmedAfterSync = list.entries.syncsCount;
+      this.#confirmedAfterSync = background.syncsCount;
     } catch (error) {
       void this.#queue.run(() => sleep(FAILED_CHANGE_PAUSE_MS));
       this.#chat.render();
       throw error;
     } finally {
       this.pending.delete(change);
-      if (calls.hasSync && this.server) {
-        void list.syncChat(this.#chat);
+      // An entry without a cursor comes from `conversations`, which would read the whole list.
+      if (this.server?.cursor) {
+        void this.#chat.sync();
       }
     }
   }

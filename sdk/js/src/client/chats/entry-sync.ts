@@ -4,13 +4,13 @@
  * A pass compares the whole list, brings its first page, and names the rest. The rest is read by name, as are the chats
  * that a hint has made stale, so the server looks at all chats only once.
  */
-import type { ConversationShape, Entry, SyncAnswer } from "../answers.js";
+import type { Entry, SyncAnswer } from "../answers.js";
+import type { Gaps } from "../backend-adapter.js";
 import type { Bodies } from "../calls.js";
 import type { Context } from "../context.js";
 import { BackendError, hasStatus, isRefusal } from "../errors.js";
 import { coalesce, TaskQueue, Timer } from "../util.js";
 import type { Chat } from "./chat.js";
-import { readSwitches } from "./switches.js";
 
 const PAGE_COUNT = 200;
 /** Keeps the names of a page within the server's limit for a body. */
@@ -28,13 +28,21 @@ const CLOCK_SKEW_S = 60;
 
 type Name = NonNullable<SyncAnswer["rest"]>[number];
 
+/** What a sync needs of the list. */
+interface Chats {
+  readonly all: Chat[];
+  find(id: string, type: number): Chat | undefined;
+  chat(id: string, type: number): Chat;
+  render(): void;
+  refresh(): Promise<boolean>;
+}
+
 export class EntrySync {
-  /** The number of syncs that have begun. */
-  syncsCount = 0;
   epoch: string | undefined;
   /** The next sync makes a pass as after a login. */
   isAllStale = false;
   #context: Context;
+  #list: Chats;
   #queue = new TaskQueue();
   #stale = new Set<Chat>();
   #needsPass = false;
@@ -63,13 +71,18 @@ export class EntrySync {
   #loginAfterSync = Infinity;
   #lastPass = 0;
 
-  constructor(context: Context) {
+  constructor(context: Context, list: Chats) {
     this.#context = context;
+    this.#list = list;
     this.#limit = context.options.chatCount && Math.min(context.options.chatCount, LIST_LIMIT_COUNT);
   }
 
   get isLoaded(): boolean {
     return this.#since > 0;
+  }
+
+  get since(): number {
+    return this.#since;
   }
 
   get hasMore(): boolean {
@@ -83,8 +96,7 @@ export class EntrySync {
   }
 
   get #isPartial(): boolean {
-    const { options, calls } = this.#context;
-    return this.hasMore || this.#hasUnnamed || (Boolean(options.unreadOnly) && calls.hasSync);
+    return this.hasMore || this.#hasUnnamed || Boolean(this.#context.options.unreadOnly);
   }
 
   get #startsUnread(): boolean {
@@ -103,7 +115,7 @@ export class EntrySync {
 
   onLogin(): void {
     // Without an earlier list, a client that starts now has nothing to catch up on.
-    this.#loginAfterSync = this.isLoaded || this.#startsUnread ? this.syncsCount : -1;
+    this.#loginAfterSync = this.isLoaded || this.#startsUnread ? this.#context.background.syncsCount : -1;
   }
 
   stop(): void {
@@ -122,10 +134,9 @@ export class EntrySync {
 
   /** Reads the entries that are stale. After a pass, `readRest` has to follow. */
   sync: () => Promise<void> = coalesce(async () => {
-    const { calls, list } = this.#context;
     const stale = new Set(this.#stale);
     const isComplete = this.isAllStale;
-    const namesLimit = !calls.hasSync || !this.isLoaded ? 0 : this.#hasNames ? Infinity : SINGLE_SYNCS_LIMIT_COUNT;
+    const namesLimit = !this.isLoaded ? 0 : this.#hasNames ? Infinity : SINGLE_SYNCS_LIMIT_COUNT;
     const isPass = isComplete || this.#needsPass || stale.size > namesLimit;
     this.#stale.clear();
     this.isAllStale = this.#needsPass = false;
@@ -140,7 +151,7 @@ export class EntrySync {
       throw error;
     }
     if (isPass && !isComplete) {
-      list.syncSoon();
+      this.#context.background.syncSoon();
     }
   }, this.#queue);
 
@@ -156,7 +167,7 @@ export class EntrySync {
   async loadMore(): Promise<void> {
     await this.readRest();
     await this.#queue.run(async () => {
-      const countEntries = () => this.#context.list.all.filter((chat) => chat.entry.tag).length;
+      const countEntries = () => this.#list.all.filter((chat) => chat.entry.tag).length;
       if (this.#further.length > 0) {
         this.#addRest(this.#further.splice(0, PAGE_COUNT), true);
       } else if (this.#isCut && countEntries() >= LIST_LIMIT_COUNT) {
@@ -175,16 +186,17 @@ export class EntrySync {
 
   /** Compares the whole list. Returns the chats that are stale or open, and whose entries it has not brought. */
   async #pass(stale: Set<Chat>, isComplete: boolean, isExtending = false): Promise<Chat[]> {
-    const { list, options, connection, calls, emit } = this.#context;
-    const syncNumber = ++this.syncsCount;
+    const { options, connection, emit } = this.#context;
+    const list = this.#list;
+    const syncNumber = ++this.#context.background.syncsCount;
     const isFirst = !this.isLoaded;
     const positions = readPositions(list.all);
     const timestamps = () => list.all.flatMap((chat) => chat.entry.server?.timestamp ?? []);
     const oldUntil = isFirst ? Infinity : isExtending ? Math.min(...timestamps()) : 0;
     const unread = options.unreadOnly ? "only" : this.#startsUnread ? "all" : undefined;
-    // Entries without a tag come from `conversations`, and are gone unless they come again.
+    // Entries without a tag are gone unless they come again.
     const untagged = new Set(list.all.filter((chat) => chat.entry.tag === ""));
-    let page: SyncAnswer | undefined;
+    let page: (SyncAnswer & Gaps) | undefined;
     do {
       page = await this.#readPage(list.all, { limit: isExtending ? LIST_LIMIT_COUNT : this.#limit, unread });
       this.#onEpoch(page);
@@ -201,7 +213,7 @@ export class EntrySync {
       if (hasUnreadBeyond) {
         emit("error", new Error(`${TOO_MANY_CHATS}, so older unread ones are left out`));
       }
-      if (calls.hasSync && !hasUnreadBeyond && (this.#hasNames || !this.#startsUnread)) {
+      if (!page.lacksEnd && !hasUnreadBeyond && (this.#hasNames || !this.#startsUnread)) {
         this.#lastPass = syncNumber;
       }
     }
@@ -217,7 +229,7 @@ export class EntrySync {
   /** Takes what a pass says about the chats that are not in its page. */
   #takeRest(page: Partial<SyncAnswer>, isExtending: boolean): void {
     const { rest = [], more = false } = page;
-    const isFurther = ([id, type]: Name) => isExtending && !this.#context.list.find(id, type)?.entry.tag;
+    const isFurther = ([id, type]: Name) => isExtending && !this.#list.find(id, type)?.entry.tag;
     this.#rest.clear();
     this.#addRest(
       rest.filter((name) => !isFurther(name)),
@@ -233,7 +245,7 @@ export class EntrySync {
   /** Old chats get their positions at once, so that no message falls between the pass and their entries. */
   #addRest(names: Name[], isOld: boolean): void {
     for (const [id, type, lastSeq] of names) {
-      const chat = this.#context.list.chat(id, type);
+      const chat = this.#list.chat(id, type);
       this.#rest.add(chat);
       if (isOld && this.#startsUnread) {
         this.#old.add(chat);
@@ -247,7 +259,7 @@ export class EntrySync {
   #dropGone(page: SyncAnswer, untagged: Set<Chat>): void {
     const gone = new Set<string | undefined>(page.gone);
     const displaced = new Set<string | undefined>(page.displaced);
-    for (const chat of this.#context.list.all) {
+    for (const chat of this.#list.all) {
       const { entry } = chat;
       if (this.#rest.has(chat) || !(untagged.has(chat) || gone.has(entry.tag))) {
         continue;
@@ -268,7 +280,7 @@ export class EntrySync {
     if (this.unreadOutside > 0) {
       this.#recountTimer.start(RECOUNT_MS, () => {
         this.#needsPass = true;
-        this.#context.list.syncSoon();
+        this.#context.background.syncSoon();
       });
     }
   }
@@ -284,7 +296,7 @@ export class EntrySync {
 
   /** Reads the entries of the first of these chats in one call. Returns those that are done. */
   async #readNamed(waiting: Chat[], isComplete: boolean): Promise<Set<Chat>> {
-    const { list } = this.#context;
+    const list = this.#list;
     let charsCount = 0;
     const chats = waiting.slice(0, this.#hasNames ? PAGE_COUNT : 1).filter((chat, index) => {
       charsCount += chat.id.length;
@@ -294,7 +306,7 @@ export class EntrySync {
     if (chats.length === 0) {
       return done;
     }
-    const syncNumber = ++this.syncsCount;
+    const syncNumber = ++this.#context.background.syncsCount;
     const positions = readPositions(chats);
     const names = chats.map((chat) => chat.fields);
     const page = await this.#readPage(chats, names.length > 1 ? { chats: names } : { ...names[0] });
@@ -333,15 +345,11 @@ export class EntrySync {
 
   /** Returns nothing if the call is refused: then the chats still deliver what the server pushes. */
   async #readPage(chats: Chat[], fields: Bodies["sync"]): Promise<SyncAnswer | undefined> {
-    const { calls, list, options } = this.#context;
+    const { background, options } = this.#context;
     const tagged = chats.filter((chat) => chat.entry.tag);
     try {
-      if (calls.hasSync) {
-        const have = tagged.map((chat) => chat.entry.tag).join("");
-        return await list.read("sync", { have, rest: true, preview_bytes: options.previewBytes, ...fields }, true);
-      }
-      const conversations = await list.read("conversations", { since: this.#since }, true);
-      return { chats: conversations.map(toEntry), gone: [], more: false };
+      const have = tagged.map((chat) => chat.entry.tag).join("");
+      return await background.read("sync", { have, rest: true, preview_bytes: options.previewBytes, ...fields }, true);
     } catch (error) {
       if (tagged.length > OLD_TAGS_LIMIT_COUNT && hasStatus(error, 400, 413)) {
         for (const chat of tagged) {
@@ -352,7 +360,7 @@ export class EntrySync {
       if (!isRefusal(error)) {
         throw error;
       }
-      list.retry(error);
+      background.retry(error);
       return undefined;
     }
   }
@@ -363,7 +371,7 @@ export class EntrySync {
     const isRestored = this.epoch !== undefined && epoch !== undefined && epoch !== this.epoch;
     this.epoch = epoch;
     if (isRestored) {
-      for (const chat of this.#context.list.all) {
+      for (const chat of this.#list.all) {
         chat.reader.reset();
       }
     }
@@ -374,7 +382,7 @@ export class EntrySync {
   #applyEntries(page: SyncAnswer | undefined, positions: Map<Chat, number>, oldUntil: number): Chat[] {
     // hidden: the rules of the back end refuse the chat.
     return (page?.chats ?? []).map((entry: Entry & { hidden?: boolean }) => {
-      const chat = this.#context.list.chat(entry.channel_id, entry.channel_type);
+      const chat = this.#list.chat(entry.channel_id, entry.channel_type);
       if (entry.hidden) {
         this.#hasHidden = true;
         chat.onGone();
@@ -413,7 +421,7 @@ export class EntrySync {
         void chat.reader.sync();
       }
     }
-    this.#context.list.render();
+    this.#list.render();
   }
 }
 
@@ -424,19 +432,4 @@ export function countUnread(chat: Chat): number {
 
 function readPositions(chats: Chat[]): Map<Chat, number> {
   return new Map(chats.map((chat) => [chat, chat.store.position ?? 0]));
-}
-
-function toEntry(conversation: ConversationShape): Entry {
-  const { last_msg_seq: lastSeq, readed_to_msg_seq: readSeq } = conversation;
-  return {
-    ...conversation,
-    ...readSwitches(conversation),
-    tag: "",
-    message: conversation.recents[0] ?? null,
-    first_seq: 1,
-    last_seq: lastSeq,
-    begin_seq: conversation.begin_msg_seq ?? readSeq,
-    read_seq: readSeq,
-    marked_unread: Boolean(conversation.marked_unread),
-  };
 }

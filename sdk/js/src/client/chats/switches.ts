@@ -8,7 +8,11 @@ import type { Chat } from "./chat.js";
 
 /** Returns all switches of a chat. A switch that the server does not know is off. */
 export function getSwitches(chat: Chat): ChatSwitches {
-  return readSwitches(chat.entry.current);
+  const switches = {} as ChatSwitches;
+  for (const name of CHAT_SWITCHES) {
+    switches[name] = Boolean(chat.entry.current[name]);
+  }
+  return switches;
 }
 
 /** Sets a switch on all devices of the user. It shows at once, and goes back if the call fails. */
@@ -18,13 +22,4 @@ export function setSwitch(chat: Chat, name: keyof ChatSwitches, isOn: boolean): 
     throw new TypeError(`a chat has the switches ${CHAT_SWITCHES.join(", ")}`);
   }
   return chat.entry.change("set_chat", { [name]: isOn }, { [name]: isOn });
-}
-
-/** @internal Reads the switches of an entry, or of a conversation, where they are 1 or absent. */
-export function readSwitches(row: Partial<Record<keyof ChatSwitches, unknown>>): ChatSwitches {
-  const switches = {} as ChatSwitches;
-  for (const name of CHAT_SWITCHES) {
-    switches[name] = Boolean(row[name]);
-  }
-  return switches;
 }

@@ -1,18 +1,12 @@
 /**
- * Unsent messages in a Web Storage.
+ * Unsent messages in the storage.
  *
  * Each message has a key of its own, so tabs that share the storage never overwrite each other. The key contains the
  * uid, so a client never sees the messages of another user. Two tabs may send the same message: the server stores it once.
  */
+import type { SafeStorage } from "../storage/safe-storage.js";
 
-/** The part of the Web Storage API that the client uses. */
-export interface OutboxStorage {
-  readonly length: number;
-  key(index: number): string | null;
-  getItem(key: string): string | null;
-  setItem(key: string, value: string): void;
-  removeItem(key: string): void;
-}
+const PREFIX = "wukong-outbox:";
 
 /** @internal */
 export interface SavedMessage {
@@ -28,21 +22,20 @@ export interface SavedMessage {
 
 /** @internal */
 export function storageKey(uid: string, { clientMsgNo }: SavedMessage): string {
-  return `wukong-outbox:${JSON.stringify([uid, clientMsgNo])}`;
+  return `${PREFIX}${JSON.stringify([uid, clientMsgNo])}`;
 }
 
 /** @internal Returns the user's messages, oldest first. */
-export function loadMessages(storage: OutboxStorage, uid: string): SavedMessage[] {
+export async function loadMessages(storage: SafeStorage, uid: string): Promise<SavedMessage[]> {
   const messages: SavedMessage[] = [];
-  for (let index = 0; index < storage.length; index++) {
-    const key = storage.key(index) ?? "";
+  for (const [key, text] of await storage.getAll(PREFIX)) {
     try {
-      const message: SavedMessage = JSON.parse(storage.getItem(key) ?? "");
+      const message: SavedMessage = JSON.parse(text);
       if (key === storageKey(uid, message) && atob(message.payload)) {
         messages.push(message);
       }
     } catch {
-      // The value is damaged, or belongs to the page.
+      // The value is damaged.
     }
   }
   return messages.sort((a, b) => a.createdAtMs - b.createdAtMs);

@@ -1,12 +1,17 @@
 /** The messages of this client that the server has not stored yet: their uploads, failures and copies in a storage. */
 import type { Chat } from "../chats/chat.js";
+import type { ChatList } from "../chats/chat-list.js";
+import type { Commands } from "../commands.js";
 import { type Frame, SUCCESS } from "../connection.js";
 import type { Context } from "../context.js";
 import { Refused, toError } from "../errors.js";
 import { createMessage, type Message } from "../message.js";
+import type { Options } from "../options.js";
 import { decode, encode } from "../payload.js";
+import type { SafeStorage } from "../storage/safe-storage.js";
 import { createRandomId, ignore } from "../util.js";
-import { loadMessages, type OutboxStorage, type SavedMessage, storageKey } from "./outbox-storage.js";
+import { loadMessages, type SavedMessage, storageKey } from "./outbox-storage.js";
+import type { SendOptions, Sent } from "./sending.js";
 import { measureImage, uploadFile } from "./upload.js";
 
 const TOO_LARGE = 9;
@@ -14,18 +19,10 @@ const WAITING_LIMIT_COUNT = 1_000;
 /** For a larger payload the server would close the connection, again after each login. */
 const PAYLOAD_LIMIT_BYTES = 640 * 1024;
 
-export interface Sent {
-  messageId: string;
-  messageSeq: number;
-}
-
-export interface SendOptions {
-  /** The number of a message that an earlier page has tried to send, so that it is stored only once. */
-  clientMsgNo?: string | undefined;
-  /** Do not store the message: only connected users receive it. */
-  noPersist?: boolean | undefined;
-  /** Send a command, which is for the app and not shown. */
-  syncOnce?: boolean | undefined;
+interface OutboxContext extends Context {
+  options: Options<Chat>;
+  list: ChatList;
+  commands: Commands;
 }
 
 interface Item {
@@ -48,11 +45,11 @@ const STORED = { redDot: true, noPersist: false, syncOnce: false };
 
 /** @internal */
 export class Outbox {
-  #context: Context;
+  #context: OutboxContext;
   #items = new Set<Item>();
   #lastCreatedAtMs = 0;
 
-  constructor(context: Context) {
+  constructor(context: OutboxContext) {
     this.#context = context;
   }
 
@@ -116,9 +113,10 @@ export class Outbox {
   }
 
   /** Sends what the storage has for the user, and saves the messages that were written before the user was known. */
-  restore(): void {
-    this.#useStorage((storage, uid) => {
-      for (const saved of loadMessages(storage, uid).slice(0, WAITING_LIMIT_COUNT)) {
+  async restore(): Promise<void> {
+    await this.#useStorage(async (storage, uid) => {
+      const messages = await loadMessages(storage, uid);
+      for (const saved of this.#context.connection.state === "stopped" ? [] : messages.slice(0, WAITING_LIMIT_COUNT)) {
         this.#restoreMessage(saved);
       }
     });
@@ -138,14 +136,12 @@ export class Outbox {
   }
 
   /** Removes all messages of the user, also those of other tabs from the storage. */
-  clear(): void {
+  async clear(): Promise<void> {
     for (const item of this.#items) {
       this.#remove(item);
     }
-    this.#useStorage((storage, uid) => {
-      for (const saved of loadMessages(storage, uid)) {
-        storage.removeItem(storageKey(uid, saved));
-      }
+    await this.#useStorage(async (storage, uid) => {
+      await Promise.all((await loadMessages(storage, uid)).map((saved) => storage.remove(storageKey(uid, saved))));
     });
   }
 
@@ -323,25 +319,18 @@ export class Outbox {
   #save({ chat, file, saved }: Item): void {
     // A file does not fit into a storage.
     if (chat && !file) {
-      this.#useStorage((storage, uid) => storage.setItem(storageKey(uid, saved), JSON.stringify(saved)));
+      void this.#useStorage((storage, uid) => storage.set(storageKey(uid, saved), JSON.stringify(saved)));
     }
   }
 
   #unsave({ chat, saved }: Item): void {
     if (chat) {
-      this.#useStorage((storage, uid) => storage.removeItem(storageKey(uid, saved)));
+      void this.#useStorage((storage, uid) => storage.remove(storageKey(uid, saved)));
     }
   }
 
-  /** A storage that is full or blocked must not prevent sending. */
-  #useStorage(action: (storage: OutboxStorage, uid: string) => void): void {
-    const { options, connection, emit } = this.#context;
-    try {
-      if (options.storage && connection.uid) {
-        action(options.storage, connection.uid);
-      }
-    } catch (error) {
-      emit("error", toError(error));
-    }
+  #useStorage(action: (storage: SafeStorage, uid: string) => Promise<unknown>): Promise<unknown> | undefined {
+    const { storage, connection } = this.#context;
+    return storage.isEnabled && connection.uid ? action(storage, connection.uid) : undefined;
   }
 }

@@ -1,0 +1,60 @@
+/** The reads that no user waits for. After a failure, a timer repeats whatever is still needed. */
+import type { Answers, Bodies, CallName, Calls } from "./calls.js";
+import { isRefusal, Refused, toError } from "./errors.js";
+import type { Emit } from "./events.js";
+import { Backoff, Timer } from "./util.js";
+
+/** The acknowledgement of an own message may still fill a gap. */
+const GAP_MS = 300;
+
+export class Background {
+  /** Reads are possible. */
+  isRunning = false;
+  /** The number of syncs of entries that have begun. */
+  syncsCount = 0;
+  readonly timer = new Timer();
+  readonly backoff = new Backoff();
+  #calls: Calls;
+  #emit: Emit;
+  #sync: () => void;
+
+  /** sync: reads all that is needed. */
+  constructor(calls: Calls, emit: Emit, sync: () => void) {
+    this.#calls = calls;
+    this.#emit = emit;
+    this.#sync = sync;
+  }
+
+  stop(): void {
+    this.isRunning = false;
+    this.timer.stop();
+  }
+
+  /** The answer is dropped if the connection has ended, because the next login syncs again. */
+  async read<Name extends CallName>(name: Name, body: Bodies[Name], isUrgent = false): Promise<Answers[Name]> {
+    if (this.isRunning) {
+      const answer = await this.#calls.read(name, body, isUrgent);
+      if (this.isRunning) {
+        return answer;
+      }
+    }
+    throw new Refused(0, "stopped");
+  }
+
+  /** Reports a failed read, and schedules the next attempt unless the read was refused. */
+  retry(error: unknown): void {
+    if (!this.isRunning) {
+      return;
+    }
+    this.#emit("error", toError(error));
+    if (!isRefusal(error) && !this.timer.isRunning) {
+      this.timer.start(this.backoff.nextDelayMs(), this.#sync);
+    }
+  }
+
+  syncSoon(): void {
+    if (this.isRunning) {
+      this.timer.start(GAP_MS, this.#sync);
+    }
+  }
+}

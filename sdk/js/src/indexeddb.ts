@@ -1,0 +1,65 @@
+/** A storage for the client in the browser's IndexedDB. */
+import type { ClientStorage } from "./client/storage/storage.js";
+
+const STORE = "values";
+
+/** Returns a value for the option `storage`. It opens the database `name` on first use, so servers can import it. */
+export function createIndexedDbStorage(name = "wukong"): Required<ClientStorage> {
+  let opening: Promise<IDBDatabase> | undefined;
+  const forget = () => {
+    opening = undefined;
+  };
+
+  async function begin(mode: IDBTransactionMode): Promise<IDBTransaction> {
+    opening ??= open(name, forget);
+    try {
+      return (await opening).transaction(STORE, mode);
+    } catch (error) {
+      forget();
+      throw error;
+    }
+  }
+
+  async function run<Result>(
+    mode: IDBTransactionMode,
+    request: (store: IDBObjectStore) => IDBRequest,
+  ): Promise<Result> {
+    // Safari closes the database of a page in the background, so a second attempt opens it again.
+    const transaction = await begin(mode).catch(() => begin(mode));
+    const pending = request(transaction.objectStore(STORE));
+    return new Promise((resolve, reject) => {
+      // A full disk shows only when the transaction ends.
+      transaction.oncomplete = () => resolve(pending.result);
+      transaction.onabort = () => reject(transaction.error ?? new Error("IndexedDB has aborted a transaction"));
+    });
+  }
+
+  const get = <Result>(key: string) => run<Result | undefined>("readonly", (store) => store.get(key));
+  const set = (key: string, value: string | Blob) => run("readwrite", (store) => store.put(value, key));
+  return {
+    getAllKeys: () => run("readonly", (store) => store.getAllKeys()),
+    getItem: get,
+    setItem: set,
+    removeItem: (key) => run("readwrite", (store) => store.delete(key)),
+    getBlob: get,
+    setBlob: set,
+  };
+}
+
+function open(name: string, onClosed: () => void): Promise<IDBDatabase> {
+  return new Promise((resolve, reject) => {
+    const request = indexedDB.open(name);
+    request.onupgradeneeded = () => request.result.createObjectStore(STORE);
+    request.onerror = () => reject(request.error);
+    request.onsuccess = () => {
+      const database = request.result;
+      database.onclose = onClosed;
+      // An open database would keep another tab from deleting it.
+      database.onversionchange = () => {
+        database.close();
+        onClosed();
+      };
+      resolve(database);
+    };
+  });
+}
