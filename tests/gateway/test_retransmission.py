@@ -91,3 +91,10 @@ def test_recvacks_and_retransmissions_are_recorded() -> None:
     assert page.repeated.find(77) == [(SESSION, began_ms + 60_000), (SESSION, began_ms + 120_000)]
     assert page.acknowledged.find(77) == [(SESSION, began_ms + 120_000)]
     assert page.acknowledged.find(78) == []
+
+
+def test_nothing_is_retransmitted_while_a_large_message_may_still_trickle_over_a_slow_link() -> None:
+    env = Environment()
+    env.push(1, size=640 * 1024)
+    env.push(2)
+    assert [env.repeated(minute * 60_000) for minute in range(1, 9)] == [[], [], *[[1, 2]] * 5, []]

@@ -7,10 +7,12 @@ from collections.abc import AsyncIterator
 import pytest
 
 from tests.gateway.conftest import Environment
+from tests.gateway.fakes import make_view
 from tests.support.connection import Closed, Connection, upgrade_request, websocket_frame
 from tests.support.waiting import until
 from wukong.protocol.codec import encode
 from wukong.protocol.packets import Connect, Ping, Pong
+from wukong.protocol.parts import PART_CHARACTERS
 
 
 @pytest.fixture
@@ -165,3 +167,36 @@ async def test_a_proxy_header_inside_the_websocket_is_refused(env: Environment) 
     client.send_bytes(b"PROXY TCP4 203.0.113.9 10.0.0.1 4444 5100\r\n" + encode(Connect(5, "alice", "", "d1"), 5))
     assert await client.closed() == 1002
     assert env.sessions.logins == {}
+
+
+async def log_in_with_json(env: Environment, **params: bool) -> Connection:
+    client = await env.open()
+    request = {"method": "connect", "id": "c", "params": {"uid": "eve", **params}}
+    client.writer.write(websocket_frame(json.dumps(request).encode(), 0x81))
+    assert (await client.json())["id"] == "c"
+    return client
+
+
+async def test_only_a_client_that_asks_for_parts_gets_large_frames_in_parts(env: Environment) -> None:
+    plain, asking = await log_in_with_json(env), await log_in_with_json(env, parts=True)
+    assert (await asking.json())["params"] == {"text": ""}
+    env.gateway.deliver(make_view(1, bytes(20_000), client_msg_no='"汉😀' * 2_000), [1, 2])
+    env.gateway.deliver(make_view(2), [2])
+    parts = [(await asking.json())["params"]]
+    while "end" not in parts[-1]:
+        parts.append((await asking.json())["params"])
+    assert max(len(part["text"]) for part in parts) == PART_CHARACTERS
+    assert json.loads("".join(part["text"] for part in parts)) == await plain.json()
+    assert (await asking.json())["method"] == "recv"
+
+
+async def test_a_client_with_parts_learns_that_its_unfinished_message_is_arriving(env: Environment) -> None:
+    client = await log_in_with_json(env, parts=True)
+    await client.json()
+    frame = websocket_frame(json.dumps({"method": "ping", "id": "p"}).encode(), 0x81)
+    env.clock.ms += 2_000
+    await until(lambda: env.gateway.coarse_monotonic >= env.clock.monotonic())
+    client.writer.write(frame[:10])
+    assert (await client.json())["params"] == {"text": ""}
+    client.writer.write(frame[10:])
+    assert (await client.json())["id"] == "p"

@@ -42,6 +42,23 @@ async def test_a_page_has_at_most_100_messages_and_large_ones_shorten_it(api: Ap
         assert (seqs(page["messages"]), page["more"]) == (expected, True)
 
 
+async def test_page_bytes_shortens_every_page_of_messages_down_to_one(api: Api) -> None:
+    await create_group(api, "a", "b")
+    message_ids, user = await send_many(api, 2), User(api)
+    cursor = (await user.in_group("history"))["cursor"]
+    for message_id in message_ids:
+        await user.in_group("pin", message_id=message_id)
+    calls = {
+        "history": {"above": 0},
+        "messages": {"seqs": [1, 2]},
+        "pins": {"above": 0},
+        "changes": {"cursor": cursor, "extras": 1},
+    }
+    for name, fields in calls.items():
+        page = await user.in_group(name, page_bytes=1, **fields)
+        assert (seqs(page.get("messages") or page["updates"]), page["more"]) == ([1], True), name
+
+
 async def test_only_forwarded_calls_return_the_messages_of_a_deleted_conversation(api: Api) -> None:
     await create_group(api, "a", "b")
     [deleted], user = await send_many(api, 1), User(api)

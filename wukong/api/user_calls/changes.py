@@ -13,6 +13,7 @@ from wukong.api.user_calls.answers import (
     LAST_SEQ,
     MESSAGES_LIMIT_COUNT,
     AnswerList,
+    page_limit_bytes,
     shape_for_user,
     with_text_ids,
 )
@@ -67,7 +68,7 @@ async def changes(call: Call, fields: ChangesFields) -> ChangesAnswer:
     is_reset = start is None or not _can_continue(start, end)
     if start is None or is_reset:
         start = end
-    updates = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT)
+    updates = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT, page_limit_bytes(fields.page_bytes))
     after = await _add_updates(call, chat, fields, updates, start.changes.after, end.changes.after)
     reached = end._replace(changes=end.changes._replace(after=after))
     reactions = AnswerList[ChangedReaction](REACTIONS_LIMIT_COUNT, updates.room_bytes)

@@ -7,10 +7,10 @@ from msgspec import UNSET, UnsetType
 
 from wukong.api.chats.actor import refuse_if_banned
 from wukong.api.http.request import refuse_if
-from wukong.api.user_calls.answers import EPOCH, AnswerList, encode
+from wukong.api.user_calls.answers import EPOCH, AnswerList, encode, page_limit_bytes
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.entries import TAG_BYTES, Entries, Entry
-from wukong.api.user_calls.fields import ChatFields, Number, OptionalChatFields, Switch
+from wukong.api.user_calls.fields import ChatFields, Number, OptionalChatFields, PageBytes, Switch
 from wukong.api.user_calls.list_pass import LIST_LIMIT_COUNT, Listed, ListPass, Selection
 from wukong.channel.ids import ChannelId, shown_id, stored_channel
 from wukong.limits import KIB
@@ -23,6 +23,8 @@ REST_LIMIT_BYTES: Final = 512 * KIB
 _DEFAULT_LIMIT_COUNT: Final = 5_000
 """Caps `conversation.userMaxCount`, because nodes of version 0.5 accept only twice as many tags."""
 _NAMES_PER_STEP: Final = 64
+_POSTPONED_LIMIT_COUNT: Final = 8
+"""Large entries that one page builds in vain."""
 
 Name = tuple[str, int, int]
 
@@ -34,6 +36,7 @@ class SyncFields(OptionalChatFields, kw_only=True):
     limit: Annotated[int, msgspec.Meta(ge=0, le=LIST_LIMIT_COUNT)] | None = None
     unread: Literal["only", "all"] | None = None
     preview_bytes: Number | None = None
+    page_bytes: PageBytes = None
 
 
 class SyncAnswer(msgspec.Struct, kw_only=True):
@@ -78,7 +81,7 @@ async def sync(call: Call, fields: SyncFields) -> SyncAnswer:
         list_pass, chats = ListPass(entries, None), list(map(slots.chat_of, channels))
         await slots.prefetch.for_page(call.uid, chats)
         await list_pass.run(joined, ([chat] for chat in chats))
-    return await _answer(call, entries, list_pass, has_rest=bool(fields.rest))
+    return await _answer(call, entries, list_pass, fields)
 
 
 def _named_channels(call: Call, fields: SyncFields) -> list[ChannelId] | None:
@@ -92,18 +95,28 @@ def _named_channels(call: Call, fields: SyncFields) -> list[ChannelId] | None:
     return list(dict.fromkeys(stored_channel(each.channel_id, each.channel_type, call.uid) for each in named))
 
 
-async def _answer(call: Call, entries: Entries, list_pass: ListPass, *, has_rest: bool) -> SyncAnswer:
-    changed, kept = list_pass.changed, list_pass.kept_tags
+async def _answer(call: Call, entries: Entries, list_pass: ListPass, fields: SyncFields) -> SyncAnswer:
+    changed, kept, has_rest = list_pass.changed, list_pass.kept_tags, bool(fields.rest)
     await call.slots.prefetch.newest_messages(call.uid, (each.chat for each in changed[:CHATS_LIMIT_COUNT]))
-    page, done_count = AnswerList[Entry](CHATS_LIMIT_COUNT), 0
+    page, done_count = AnswerList[Entry](CHATS_LIMIT_COUNT, page_limit_bytes(fields.page_bytes)), 0
+    postponed: list[Listed] = []
     while done_count < len(changed) and not page.is_full:
+        listed = changed[done_count]
+        done_count += 1
         # While other tasks ran, the user may have left.
-        if (entry := entries.entry(changed[done_count].chat)) is not None:
+        if (entry := entries.entry(listed.chat)) is None:
+            continue
+        # The last candidate of an empty page stays, or the paging would never end.
+        may_postpone = len(postponed) < _POSTPONED_LIMIT_COUNT and (bool(page.items) or done_count < len(changed))
+        if may_postpone and _is_larger(entry, fields.page_bytes):
+            postponed.append(listed)
+            await page.pause()
+        else:
             kept.add(entry.tag)
             await page.add(entry)
-        done_count += 1
-    rest = await _name_chats(call.uid, changed[done_count:]) if has_rest and done_count < len(changed) else []
-    has_more = done_count + len(rest) < len(changed)
+    left = changed[done_count:] + postponed
+    rest = await _name_chats(call.uid, left) if has_rest and left else []
+    has_more = len(rest) < len(left)
     return SyncAnswer(
         chats=page.items,
         rest=rest if has_rest else UNSET,
@@ -115,6 +128,13 @@ async def _answer(call: Call, entries: Entries, list_pass: ListPass, *, has_rest
         unread_beyond=list_pass.unread_beyond_count if list_pass.has_totals else UNSET,
         epoch=str(entries.epoch),
     )
+
+
+def _is_larger(entry: Entry, page_bytes: int | None) -> bool:
+    """Whether the last message alone exceeds the page, so that it would hold up the other chats on a slow network."""
+    if page_bytes is None or entry.message is None:
+        return False
+    return len(entry.message.payload or b"") + len(entry.message.stream_data or b"") > page_bytes
 
 
 async def _name_chats(uid: str, chats: list[Listed]) -> list[Name]:

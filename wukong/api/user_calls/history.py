@@ -17,6 +17,7 @@ from wukong.api.user_calls.answers import (
     LAST_SEQ,
     MESSAGES_LIMIT_COUNT,
     AnswerList,
+    page_limit_bytes,
     shape_for_user,
 )
 from wukong.api.user_calls.context import Call
@@ -81,7 +82,7 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     extras = MessageExtras(call.slots, chat.channel, fields.channel_id)
     if nearest and (fields.counts is None or fields.counts):
         await extras.count_readers(call.uid)
-    page = AnswerList[MessageShape](limit)
+    page = AnswerList[MessageShape](limit, page_limit_bytes(fields.page_bytes))
     for message in nearest:
         await page.add(shape_for_user(call.slots, chat.channel, message, call.uid, extras))
         if page.is_full:
@@ -112,7 +113,7 @@ def _read_nearest(chat: ChatReader, fields: HistoryFields, limit: int) -> list[M
 async def messages(call: Call, fields: MessagesFields) -> MessagesAnswer:
     """The messages of a chat that have these seqs."""
     chat = await call.open_chat(fields)
-    page, has_more = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT), False
+    page, has_more = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT, page_limit_bytes(fields.page_bytes)), False
     extras, epoch = MessageExtras(call.slots, chat.channel, fields.channel_id), call.epoch
     for seq in sorted(set(fields.seqs)):
         if (message := chat.message_by_seq(seq)) is None:
@@ -128,7 +129,8 @@ async def pins(call: Call, fields: PinsFields) -> PinsAnswer:
     chat = await call.open_chat(fields)
     # Clients of version 0.4 read only one page.
     has_pages = fields.above is not None or call.actor.is_over_connection
-    limits = (MESSAGES_LIMIT_COUNT, ANSWER_LIMIT_BYTES) if has_pages else (MAX_PINS_PER_CHANNEL, math.inf)
+    limit_bytes = page_limit_bytes(fields.page_bytes)
+    limits = (MESSAGES_LIMIT_COUNT, limit_bytes) if has_pages else (MAX_PINS_PER_CHANNEL, math.inf)
     page, has_more = AnswerList[MessageShape](*limits), False
     extras = MessageExtras(call.slots, chat.channel, fields.channel_id)
     for _, message in chat.pinned_messages(above=fields.above or 0, by_seq=has_pages):
