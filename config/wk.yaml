@@ -48,7 +48,8 @@ tokenAuthOn: true # users log in with tokens that your back end sets; by default
 #  secret: "" # the same 16 characters or more on every node
 
 # --- this server's own keys ---
-#wukong:
+wukong:
+  clientChannelTypes: [1, 2, 4, 5, 7, 8, 9, 10, 12] # by default also 3, 6 and 11, to which strangers can send
 #  slotCount: 16 # fixed when the data folder is made
 #  fsync: on
 #  httpBodyBytes: 16MiB

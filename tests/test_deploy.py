@@ -43,6 +43,7 @@ def sample_configs() -> dict[str, str]:
     """Return the YAML of all sample configurations, by their location."""
     init = _FIRST_FILE.format(
         grants="read",
+        channel_types="1, 2",
         root="/r",
         token="t" * 32,
         secret="s" * 32,

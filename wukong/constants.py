@@ -61,6 +61,9 @@ VISITORS: Final = int(ChannelType.VISITORS)
 AGENT: Final = int(ChannelType.AGENT)
 AGENT_GROUP: Final = int(ChannelType.AGENT_GROUP)
 
+OPEN_CHANNEL_TYPES: Final = (CUSTOMER_SERVICE, INFO, AGENT)
+"""As in WuKongIM, a user can send to these without being added, and no denylist or block stops them."""
+
 
 class DeviceFlag(IntEnum):
     """Kind of device that a client runs on.

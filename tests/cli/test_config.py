@@ -73,6 +73,7 @@ def test_init_keeps_the_data_and_opens_the_requested_ports(
     assert is_open == ({"addr", "wsAddr"} if options else set())
     assert config.token_auth_on == bool(options)
     assert (config.user_call_grants, config.trusts_local_clients) == (ALL_GRANTS, False)
+    assert config.wukong.client_channel_types == (1, 2, 4, 5, 7, 8, 9, 10, 12)
     assert ("set tokenAuthOn: true" in result_text.stdout) == (not options)
     assert Path("wk.yaml").stat().st_mode & 0o777 == 0o600
     assert wukong("config", "check", "wk.yaml").stdout.endswith("no faults\n")

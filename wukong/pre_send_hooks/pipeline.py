@@ -129,6 +129,24 @@ class PreSendHooks:
             request = msgspec.structs.replace(request, reason=reason)
         return Decision(payload, reason, message_id) if reason else Decision(payload)
 
+    def record_refusal(self, channel: ChannelId, from_uid: str, client_msg_no: str, by: str, reason: int) -> int:
+        """Record a message that a setting has refused before any hook ran. Returns the id for its SENDACK."""
+        self._last_refusal += 1
+        self.records.append(
+            HookRecord(
+                channel=channel,
+                from_uid=from_uid,
+                client_msg_no=client_msg_no,
+                message_id=self._last_refusal,
+                at_ms=self._clock.now_ms(),
+                hook=by,
+                outcome="refused",
+                reason=reason,
+                took_ms=0,
+            )
+        )
+        return self._last_refusal
+
     def metrics(self) -> list[MetricSpec]:
         return [
             counter(

@@ -58,6 +58,7 @@ _REFUSALS: dict[int, str] = {
     ReasonCode.PAYLOAD_DECODE_ERROR: "the payload is too large or cannot be read",
     ReasonCode.NOT_IN_WHITELIST: "the channel has an allowlist, and the sender is not on it",
     ReasonCode.BAN: "the channel is banned",
+    ReasonCode.NOT_SUPPORT_CHANNEL_TYPE: "clients may not send to this channel type (wukong.clientChannelTypes)",
     ReasonCode.DISBAND: "the channel was disbanded",
     ReasonCode.SEND_BAN: "the channel is muted (its send_ban is set), or else the sender is (theirs is)",
     ReasonCode.SLOW_MODE: "the channel is in slow mode: wait before you send again",

@@ -1,4 +1,5 @@
 import asyncio
+import re
 import ssl
 from pathlib import Path
 
@@ -45,10 +46,25 @@ def test_configuration_errors_have_line_numbers(tmp_path: Path) -> None:
 )
 def test_exposed_api_and_secret_file_are_warnings(tmp_path: Path, text: str, mode: int, level: str, words: str) -> None:
     file = tmp_path / "wk.yaml"
+    text += "\nwukong.clientChannelTypes: [1, 2]"
     file.write_text(f"mode: release\ntokenAuthOn: true\n{text}\nmanager: {{on: false}}\nexternal: {{ip: 192.0.2.1}}\n")
     file.chmod(mode)
     (result,) = settings.read_config(file, {"HOME": str(tmp_path)})[1]
     assert (result.level, words in result.text) == (level, True), result
+
+
+@pytest.mark.parametrize(
+    ("types", "expected"),
+    [("", [(WARNING, "3, 6, 11")]), ("[1, 11]", [(NOTE, "11")]), ("[1, 2, 10]", []), ("[]", [])],
+)
+def test_channel_types_that_are_open_to_strangers_are_named(
+    tmp_path: Path, types: str, expected: list[tuple[str, str]]
+) -> None:
+    file = tmp_path / "wk.yaml"
+    file.write_text(f"wukong:\n  clientChannelTypes: {types}\n")
+    results = settings.read_config(file, {"HOME": str(tmp_path)})[1]
+    found = [(each.level, re.search(r"of type (.*), because wukong.clientChannelTypes", each.text)) for each in results]
+    assert [(level, match[1]) for level, match in found if match] == expected
 
 
 def test_notes_before_the_server_is_exposed(tmp_path: Path) -> None:

@@ -16,7 +16,7 @@ class HookRequestFacts(msgspec.Struct, kw_only=True):
     """A request to a pre-send hook, and its result."""
 
     node: Annotated[int, "The node that sent the request"]
-    by: Annotated[str, "The hook: its entry in wukong.beforeSend"]
+    by: Annotated[str, "The hook: its entry in wukong.beforeSend. Or the setting wukong.clientChannelTypes"]
     outcome: Annotated[
         str,
         "stored, changed or refused; failed: no answer came; unasked: skipped, because earlier answers were missing",
