@@ -11,6 +11,8 @@ NO_PERSIST: Final = 0x01
 RED_DOT: Final = 0x02
 SYNC_ONCE: Final = 0x04
 DUP: Final = 0x08
+LOCKED: Final = 0x20
+"""Only in the log, and only set by back ends: the sender cannot edit or recall the message with their calls."""
 
 # The setting byte of SEND, RECV and SUB.
 SETTING_RECEIPT: Final = 0x80

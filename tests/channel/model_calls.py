@@ -22,7 +22,8 @@ from tests.channel.model_state import (
     Stored,
 )
 from wukong.channel import commands, replies
-from wukong.channel.replies import NOT_A_MEMBER, NOT_FOUND, NOT_THE_AUTHOR, Reply
+from wukong.constants import LOCKED
+from wukong.channel.replies import MESSAGE_LOCKED, NOT_A_MEMBER, NOT_FOUND, NOT_THE_AUTHOR, Reply
 from wukong.channel.row_keys import channel_part
 from wukong.channel.users import preferences
 
@@ -111,6 +112,8 @@ class Calls(ModelState):
         needs_author = isinstance(command, commands.EditMessage | commands.RecallMessage)
         if needs_author and (stored.message.from_uid != uid or is_of_former_holder):
             return NOT_THE_AUTHOR
+        if needs_author and stored.message.flags & LOCKED:
+            return MESSAGE_LOCKED
         if isinstance(command, commands.RecallMessage) or (isinstance(command, commands.React) and not command.emoji):
             return OK
         reason = self.permission(channel, uid, is_cmd=False, trusted=False, was_member=True)

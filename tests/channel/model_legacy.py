@@ -2,7 +2,9 @@
 
 from tests.channel.model_state import CLEAR_UNREAD, DELETE_CHAT, PERSON, Channel, ConversationState, ModelState
 from wukong.channel import commands
+from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
+from wukong.constants import LOCKED
 
 # Written down a second time, so that the model notices a change of a command's `since_format`.
 _ADDED_COMMANDS = {
@@ -17,6 +19,9 @@ _FIRST_FORMATS = {name: log_format for log_format, names in _ADDED_COMMANDS.item
 
 
 def is_too_new(model: ModelState, command: commands.Command) -> bool:
+    messages = command.messages if isinstance(command, commands.RestoreMessages) else [command]
+    if any(isinstance(each, commands.SendMessage | Message) and each.flags & LOCKED for each in messages):
+        return model.settings.format < 10
     return model.settings.format < _FIRST_FORMATS.get(type(command).__name__, 1)
 
 

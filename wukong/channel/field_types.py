@@ -11,6 +11,7 @@ from typing import Annotated, Any, get_args, get_origin
 
 import msgspec
 
+from wukong.constants import LOCKED
 from wukong.limits import DAY_MS, MAX_EVENT_PAYLOAD_BYTES, MAX_NODE_ID, MAX_REASON_CHARS, MAX_STRING_BYTES
 
 Validator = Callable[[Any], bool]
@@ -38,7 +39,7 @@ U63 = Annotated[int, between(0, MAX_I63)]
 U64 = Annotated[int, between(0, 0xFFFF_FFFF_FFFF_FFFF)]
 Positive = Annotated[int, between(1, MAX_I63)]
 Signed = Annotated[int, between(-MAX_I63, MAX_I63)]
-Flags = Annotated[int, between(0, 0x0F)]
+Flags = Annotated[int, f"not {{0}} & {~(0x0F | LOCKED)}"]
 LogFormat = Annotated[int, between(1, 0xFF)]
 NodeId = Annotated[int, between(1, MAX_NODE_ID)]
 OldNodeId = Annotated[int, between(0, 0xFFFF)]

@@ -26,6 +26,7 @@ NOT_A_MEMBER = 306
 NOT_THE_AUTHOR = 307
 NOT_ALLOWED = 308
 """The table of permissions does not allow this member the action."""
+MESSAGE_LOCKED = 309
 
 OVERTAKEN = 310
 """Another request has changed a subject of the guarded command since its `seen_index`."""

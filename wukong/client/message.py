@@ -72,6 +72,8 @@ class Message(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """Present members who got it and have not read it."""
     stream_data: bytes = b""
     """For a streamed message that was fetched over HTTP: its text so far."""
+    is_locked: bool = False
+    """Its sender cannot edit or recall it with their calls. Only known if it was fetched over HTTP."""
 
     @property
     def no_persist(self) -> bool:

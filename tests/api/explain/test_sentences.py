@@ -14,6 +14,7 @@ from wukong.api.monitoring.pre_send_hook_log import HookRequestFacts
 from wukong.api.monitoring.problem import Sentence
 from wukong.channel.effects import Change, ChangedMessage
 from wukong.channel.messages.messages import ERASED
+from wukong.constants import LOCKED
 from wukong.static import CONSOLE_DIRECTORY
 
 SENT_MS = 1_795_570_109_829
@@ -152,6 +153,7 @@ CHANGES = {
     "Edited once, {last_at}.": (0, Change(7, 1, SENT_MS)),
     "Edited {edit_count} times, last {last_at}.": (0, Change(7, 2, SENT_MS)),
     "Recalled {recalled_at} by {uid}.": (ERASED, Change(7, 2, SENT_MS, "bob")),
+    "Locked: its sender cannot edit or recall it.": (LOCKED, Change()),
     "Its content was erased.": (ERASED, Change(7, 2, SENT_MS)),
 }
 

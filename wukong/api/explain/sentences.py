@@ -9,6 +9,7 @@ from wukong.api.monitoring.pre_send_hook_log import HookRequestFacts
 from wukong.api.monitoring.problem import ERROR, GOOD, WARNING, Sentence, Value, sentence
 from wukong.channel.effects import Message
 from wukong.channel.messages.messages import is_erased
+from wukong.constants import LOCKED
 
 _DEVICES = {0: "App", 1: "Web", 2: "PC"}
 REASONS = {
@@ -64,7 +65,9 @@ def add_sentences(answer: Explanation) -> None:
 
 
 def describe_change(message: Message) -> Iterator[Sentence]:
-    """Write the sentence that says whether a stored message was edited, recalled or erased, if it was."""
+    """Write the sentences that say whether a stored message is locked, and was edited, recalled or erased."""
+    if message.flags & LOCKED:
+        yield sentence("Locked: its sender cannot edit or recall it.")
     if is_erased(message):
         yield sentence("Its content was erased.")
     elif (change := message.change) is None or not change.version:

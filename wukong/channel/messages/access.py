@@ -18,10 +18,10 @@ from wukong.channel.messages.forgotten_marks import forgotten_seqs
 from wukong.channel.messages.messages import last_sent_seq
 from wukong.channel.messages.visibility import visibility_of
 from wukong.channel.permissions import DISBAND, IN_DENYLIST, SUCCESS, check_send_permission, is_denied, is_system
-from wukong.channel.replies import NOT_A_MEMBER, NOT_ALLOWED, NOT_FOUND, NOT_THE_AUTHOR, Reply
+from wukong.channel.replies import MESSAGE_LOCKED, NOT_A_MEMBER, NOT_ALLOWED, NOT_FOUND, NOT_THE_AUTHOR, Reply
 from wukong.channel.row_keys import channel_part
 from wukong.channel.state import State
-from wukong.constants import AGENT, CUSTOMER_SERVICE, LIVE, PERSON, TEMP, VISITORS
+from wukong.constants import AGENT, CUSTOMER_SERVICE, LIVE, LOCKED, PERSON, TEMP, VISITORS
 
 
 class Action(Enum):
@@ -68,6 +68,8 @@ class Access(ChatView, gc=False, kw_only=True):
             return NOT_FOUND
         if message is not None and action in (Action.EDIT, Action.RECALL) and not self._is_author(message):
             return NOT_THE_AUTHOR
+        if message is not None and action in (Action.EDIT, Action.RECALL) and message.flags & LOCKED:
+            return MESSAGE_LOCKED
         return _TABLE[action][_COLUMNS.get(self.channel.type, _GROUP_COLUMN)](self)
 
     def may_see_presence_of(self, other: str) -> bool:

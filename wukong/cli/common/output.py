@@ -205,6 +205,8 @@ def message_value(message: Any, *fields: str) -> dict[str, Any]:  # any: one of 
         fields += ("version", "updated_at_ms", "recalled", "revoker")
     if getattr(message, "is_pinned", False):
         fields += ("is_pinned",)
+    if getattr(message, "is_locked", False):
+        fields += ("is_locked",)
     # jq and JavaScript round large numbers, so the id is a string too.
     value = {name: getattr(message, name) for name in fields} | {"message_idstr": str(message.message_id)}
     if reactions := getattr(message, "reactions", ()):
@@ -218,7 +220,7 @@ def marked_text(message: "Message") -> str:
         return "(recalled)" if message.revoker == message.from_uid else f"(recalled by {message.revoker})"
     if message.payload == EMPTY_PAYLOAD:
         return "(erased)"
-    marks = ["edited"] * bool(message.version) + ["pinned"] * message.is_pinned
+    marks = ["edited"] * bool(message.version) + ["pinned"] * message.is_pinned + ["locked"] * message.is_locked
     counts = Counter(reaction.emoji for reaction in message.reactions)
     marks += [f"{emoji} {count}" for emoji, count in counts.most_common()]
     return f"{message.text} ({', '.join(marks)})" if marks else message.text

@@ -1,0 +1,75 @@
+"""What limits a user's changes of messages beside the table of permissions."""
+
+from base64 import b64encode
+from typing import Any
+
+import msgspec
+import pytest
+
+from tests.api.calls import GROUP, PAYLOAD, Api, create_group, send
+from tests.api.user_calls.users import User
+from tests.support.stack import Stack
+from wukong.channel.commands import RaiseFormat, TrimMessages
+from wukong.channel.ids import ChannelId
+from wukong.channel.rows import Settings
+
+CHANNEL = ChannelId(2, GROUP["channel_id"])
+
+
+def edit_of(message_id: str, version: int = 0, chat: Any = GROUP) -> dict[str, Any]:
+    """The body of `edit`, which also serves the other changes."""
+    fields = {"payload": PAYLOAD, "version": str(version), "epoch": "0", "request_id": f"r{version}", "emoji": "👍"}
+    return {**chat, "message_id": message_id, **fields}
+
+
+async def assert_locked(user: User, body: dict[str, Any]) -> None:
+    for name in ("edit", "recall"):
+        assert (await user.refusal(name, **body))[:2] == (403, "message_locked")
+
+
+async def test_only_the_back_end_changes_a_locked_message(api: Api) -> None:
+    await create_group(api, "a", "b")
+    await send(api)
+    message_id, author = (await send(api, locked=1))["message_idstr"], User(api, "a")
+    await assert_locked(author, edit_of(message_id))
+    await assert_locked(User(api, "a", dry_run=True), edit_of(message_id))
+    for name in ("react", "pin"):
+        await author.call(name, **edit_of(message_id))
+    update = {**edit_of(message_id), "login_uid": "a", "expected_version": "0", "expected_content_epoch": "0"}
+    await api.post("/message/update", update)
+    await assert_locked(author, edit_of(message_id, 1))
+    assert [each.get("locked") for each in (await User(api).in_group("history"))["messages"]] == [None, 1]
+    await api.post("/message/revoke", update)
+
+
+async def test_a_batch_locks_each_of_its_messages(api: Api) -> None:
+    await api.post("/message/sendbatch", {"from_uid": "a", "subscribers": ["b", "c"], "payload": PAYLOAD, "locked": 1})
+    chats = (await User(api, "a").call("sync"))["chats"]
+    assert [each["message"]["locked"] for each in chats] == [1, 1]
+    for chat in chats:
+        peer = {"channel_id": chat["channel_id"], "channel_type": 1}
+        await assert_locked(User(api, "a"), edit_of(chat["message"]["message_id"], chat=peer))
+
+
+@pytest.mark.parametrize("is_erased", [False, True])
+async def test_a_restored_message_is_still_locked(api: Api, is_erased: bool) -> None:
+    await create_group(api, "a", "b")
+    message_id = (await send(api, locked=1))["message_idstr"]
+    backup = b64encode(msgspec.msgpack.encode(api.stack.messages(CHANNEL))).decode()
+    if is_erased:
+        await api.post("/message/erase", {**GROUP, "message_seq": 1})
+    else:
+        await api.stack.execute(CHANNEL.id, TrimMessages(CHANNEL, False, 9))
+    assert await api.post("/restore/messages", {**GROUP, "messages": backup}) == {"restored": 1}
+    await assert_locked(User(api, "a"), edit_of(message_id))
+
+
+async def test_a_lock_is_refused_until_the_upgrade_is_complete() -> None:
+    async with Api(await Stack().start(Settings(format=9))) as api:
+        await create_group(api, "a", "b")
+        message = {"from_uid": "a", "payload": PAYLOAD, "locked": 1}
+        for path, target in (("/message/send", GROUP), ("/message/sendbatch", {"subscribers": ["b"]})):
+            answer = await api.call("POST", path, message | target)
+            assert (answer.status, "wukong cluster upgrade" in answer.body["msg"]) == (503, True)
+        await api.stack.execute(0, RaiseFormat(10))
+        assert (await send(api, locked=1))["message_seq"] == 1
