@@ -56,6 +56,8 @@ class Changes(Calls):
             return Reply(VERSION_CONFLICT)
         if refusal := self.change_refusal(command, stored):
             return refusal
+        if command.check and self._edits_too_often(channel, command.uid):
+            return Reply(90)
         content = msgspec.structs.replace(message, payload=command.payload)
         reply = self._change(channel, stored, content, message.version)
         until_ms = self.now_ms + self.settings.idempotency_retention_ms
@@ -63,6 +65,15 @@ class Changes(Calls):
         self.add_change_event(channel.id, "edit", "", command.seq, command.message_id)
         self._effects.append(("changed", channel.id, stored.message))
         return reply
+
+    def _edits_too_often(self, channel: Channel, uid: str) -> bool:
+        if not channel.slow_mode_s or self.settings.format < 10 or self.is_system(uid) or self.is_bot(uid):
+            return False
+        edits = channel.last_edits.setdefault(uid, [])
+        if edits and self.now_ms >= edits[0][0] + 1_000 * min(edits[0][1], channel.slow_mode_s):
+            edits.clear()
+        edits.append((self.now_ms, channel.slow_mode_s))
+        return len(edits) > 3
 
     def _on_RecallMessage(self, command: commands.RecallMessage) -> Reply:
         channel, stored = self.channel(command.channel), self._target(command)

@@ -138,6 +138,8 @@ class Channel:
     slow_mode_s: int = 0
     # (uid, not stored) -> time and interval of their last message in slow mode.
     last_sent: dict[tuple[str, int], tuple[int, int]] = field(default_factory=dict)
+    # uid -> time and interval of each edit in their last interval of slow mode.
+    last_edits: dict[str, list[tuple[int, int]]] = field(default_factory=dict)
     # Implicit members who were forgotten since the last message.
     forgotten: set[str] = field(default_factory=set)
     ever_forgotten: set[str] = field(default_factory=set)

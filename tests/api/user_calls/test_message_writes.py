@@ -12,6 +12,8 @@ from tests.support.stack import Stack
 from wukong.channel.commands import RaiseFormat, TrimMessages
 from wukong.channel.ids import ChannelId
 from wukong.channel.rows import Settings
+from wukong.dispatch.rate_limiter import SendRateLimiter
+from wukong.limits import MAX_PAYLOAD_BYTES
 
 CHANNEL = ChannelId(2, GROUP["channel_id"])
 
@@ -73,3 +75,44 @@ async def test_a_lock_is_refused_until_the_upgrade_is_complete() -> None:
             assert (answer.status, "wukong cluster upgrade" in answer.body["msg"]) == (503, True)
         await api.stack.execute(0, RaiseFormat(10))
         assert (await send(api, locked=1))["message_seq"] == 1
+
+
+async def test_a_users_edit_is_no_larger_than_a_message(api: Api) -> None:
+    await create_group(api, "a")
+    body = edit_of((await send(api))["message_idstr"])
+    largest, larger = (b64encode(bytes(MAX_PAYLOAD_BYTES + more)).decode() for more in (0, 1))
+    status, _, text = await User(api, "a").refusal("edit", **body | {"payload": larger})
+    assert (status, str(MAX_PAYLOAD_BYTES) in text) == (400, True)
+    await User(api, "a").call("edit", **body | {"payload": largest})
+
+
+async def test_slow_mode_allows_three_edits_per_interval_in_all_of_a_users_messages(api: Api) -> None:
+    await create_group(api, "a", "b")
+    first, second, others = [(await send(api, from_uid=uid))["message_idstr"] for uid in "aab"]
+    await api.post("/channel/slow_mode", {**GROUP, "seconds": 60})
+    author = User(api, "a")
+    # A repeated request is not counted, and succeeds even when the interval is used up.
+    for version in (0, 0, 1, 2, 2):
+        await author.call("edit", **edit_of(first, version))
+    assert (await author.refusal("edit", **edit_of(second)))[:2] == (403, "slow_mode")
+    await User(api).call("edit", **edit_of(others))
+    update = {**edit_of(second), "login_uid": "a", "expected_version": "0", "expected_content_epoch": "0"}
+    await api.post("/message/update", update)
+    await author.call("recall", **edit_of(first))
+    api.stack.clock.ms += 60_000
+    await author.call("edit", **edit_of(second, 1))
+
+
+@pytest.mark.parametrize("name", ["edit", "react", "pin", "unpin"])
+async def test_the_flood_limit_refuses_changes_but_no_recall_and_no_other_user(api: Api, name: str) -> None:
+    limiter = SendRateLimiter(api.stack.clock, lambda *_: None)
+    limiter.set_limit(1)
+    api.stack.use_cases.user_calls.admit_change = limiter.admit_change
+    await create_group(api, "a", "b")
+    message_id, author = (await send(api))["message_idstr"], User(api, "a")
+    for version in range(6):
+        await User(api, "a", dry_run=True).call(name, **edit_of(message_id, version))
+        await author.call(name, **edit_of(message_id, version))
+    assert (await author.refusal(name, **edit_of(message_id, 6)))[:2] == (429, "rate_limited")
+    await User(api).call("react", **edit_of(message_id))
+    await author.call("recall", **edit_of(message_id))
