@@ -27,6 +27,9 @@ class Changes(Calls):
 
     def _add_to_feed(self, channel: Channel, stored: Stored, content: Message, change: Change) -> None:
         channel.change_count += 1
+        channel.removed.discard(content.message_seq)
+        if content.flags & ERASED and self.settings.format >= 10:
+            channel.removed.add(content.message_seq)
         is_pinned = content.message_seq in channel.pins
         change = msgspec.structs.replace(change, number=channel.change_count, is_pinned=is_pinned)
         stored.message = ChangedMessage(*msgspec.structs.astuple(as_sent(content)), change)

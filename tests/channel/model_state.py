@@ -129,6 +129,8 @@ class Channel:
     missing: set[int] = field(default_factory=set)
     # Messages not found by their client_msg_no, because a newer one of the same sender had it and was erased.
     unfindable: set[tuple[bool, int]] = field(default_factory=set)
+    # Seqs of the messages that were erased or recalled in format 10, and not restored.
+    removed: set[int] = field(default_factory=set)
     # Seqs of the recalled messages that retention has deleted.
     recalled: set[int] = field(default_factory=set)
     # (is_cmd, client_msg_no, sender, digest) -> expiry and first reply of an erased or deleted message.

@@ -49,6 +49,7 @@ EDIT_RESULT = b"\x02"  # seq id: result of an edit request
 REACTION = b"\x03"  # seq uid: reaction; without uid: their count; without seq: number of the channel's last one
 REACTION_FEED = b"\x04"  # number: seq and uid
 RECALLED = b"\x10"  # seq: a recalled message that retention has deleted
+REMOVED_SEQS = b"\x11"  # list of the newest erased and recalled messages
 PINS = b"\x05"  # list of the pinned messages
 MENTION = b"\x06"  # uid seq: message that may mention a user, for uid "" everybody; without more: there has been one
 

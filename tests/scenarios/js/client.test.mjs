@@ -39,6 +39,18 @@ function scenario(title, ways, body) {
   }
 }
 
+scenario("the badge drops when unread messages are removed", WITH_SYNC, async ({ ann, ben, team, logIn }) => {
+  const client = await logIn(ann);
+  const [first, second] = [await post(team, ben, "spam"), await post(team, ben, "more spam")];
+  await until(() => client.unread === 2);
+  await api.messageErase({ ...team, message_seq: first.message_seq });
+  await until(() => client.unread === 1);
+  await api.messageRevoke({ ...team, login_uid: ben, message_id: second.message_idstr });
+  await until(() => client.unread === 0);
+  await post(team, ben, "hello");
+  await until(() => client.unread === 1);
+});
+
 async function postMany(channel, fromUid, count) {
   for (let sent = 0; sent < count; sent += 20) {
     await Promise.all(numbers(1, Math.min(20, count - sent)).map((text) => post(channel, fromUid, text)));

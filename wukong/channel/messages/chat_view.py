@@ -13,6 +13,7 @@ from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS, c
 from wukong.channel.messages.dialects import Dialect, EmptyChats, HistoryStart, ListedBy
 from wukong.channel.messages.mentions import newest_mention
 from wukong.channel.messages.messages import imported_seq, last_sent_seq, stored_message
+from wukong.channel.messages.removed_seqs import count_removed
 from wukong.channel.messages.visibility import Visibility, visibility_of
 from wukong.channel.permissions import is_denied
 from wukong.channel.row_keys import channel_part
@@ -174,7 +175,11 @@ class ChatView(msgspec.Struct, gc=False):
 
     def count_unread(self, read_seq: int) -> int:
         """The number of messages after a read position that were sent while the user was a member."""
-        return count_unread(self.row or UserRow(), read_seq, self.last_seq)
+        row, last_seq = self.row or UserRow(), self.last_seq
+        count = count_unread(row, read_seq, last_seq)
+        if self.dialect.counts_removed or self.head is None or self.head.removed_seq <= read_seq:
+            return count
+        return count - count_removed(self.state, self.part, row, read_seq, last_seq)
 
     @property
     def mention_seq(self) -> int:

@@ -62,6 +62,8 @@ class Dialect(NamedTuple):
     """In a chat of two, a message's `channel_id` is the other user's uid without the request asking for that."""
     accepts_both_uids: bool
     """A request may name a chat of two `alice@bob`."""
+    counts_removed: bool
+    """Erased and recalled messages count as unread."""
 
 
 # apply judges a user's commands by the first six rows of CALLS, so a change there needs a new log format.
@@ -77,6 +79,7 @@ _TABLE: Final[dict[str, tuple[Any, Any, Any]]] = {
     "names_system_account": (False,                 True,                  False),
     "names_peer":           (False,                 True,                  False),
     "accepts_both_uids":    (False,                 True,                  False),
+    "counts_removed":       (True,                  True,                  False),
 }
 # fmt: on
 
