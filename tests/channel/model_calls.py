@@ -22,10 +22,10 @@ from tests.channel.model_state import (
     Stored,
 )
 from wukong.channel import commands, replies
-from wukong.constants import LOCKED
 from wukong.channel.replies import MESSAGE_LOCKED, NOT_A_MEMBER, NOT_FOUND, NOT_THE_AUTHOR, Reply
 from wukong.channel.row_keys import channel_part
 from wukong.channel.users import preferences
+from wukong.constants import LOCKED
 
 MessageCommand = commands.EditMessage | commands.RecallMessage | commands.React | commands.PinMessage
 ChatCommand = commands.UpdateConversation | commands.MarkConversation | commands.SetChat

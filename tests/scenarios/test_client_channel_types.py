@@ -41,7 +41,9 @@ async def test_without_the_open_types_no_type_or_id_leads_from_a_blocked_user_to
         names = ann, f"{ann}|x", f"{ann}|{bob}", f"{ann}@{bob}", f"{bob}@{ann}", f"{ann}____cmd"
         for kind in KINDS:
             sends = [
-                sender.send(name, b"hi", kind=kind, flags=flags) for name in names for flags in (0, SYNC_ONCE, NO_PERSIST)
+                sender.send(name, b"hi", kind=kind, flags=flags)
+                for name in names
+                for flags in (0, SYNC_ONCE, NO_PERSIST)
             ]
             reasons = {(await each).reason_code for each in sends}
             assert reasons == {REFUSED} if kind in (0, *OPEN_CHANNEL_TYPES) else REFUSED not in reasons

@@ -11,12 +11,15 @@ from tests.api.user_calls.users import User, send_many, tags
 from wukong.channel.commands import EraseMessages, TrimMessages
 from wukong.channel.ids import ChannelId
 from wukong.channel.messages import removed_seqs
+from wukong.channel.messages.retention import MAX_NAMED_MESSAGES
 
 CHANNEL = ChannelId(2, GROUP["channel_id"])
 
 
 async def erase(api: Api, *seqs: int) -> None:
-    await api.stack.execute(CHANNEL.id, EraseMessages(CHANNEL, False, "a", list(seqs)))
+    for start in range(0, len(seqs), MAX_NAMED_MESSAGES):
+        some = list(seqs[start : start + MAX_NAMED_MESSAGES])
+        await api.stack.execute(CHANNEL.id, EraseMessages(CHANNEL, False, "a", some))
 
 
 async def unread(api: Api, uid: str = "b") -> int:
