@@ -12,24 +12,28 @@ from typing import Any
 
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import (
+    CHECK_NONE,
+    CHECK_USER,
     Command,
+    EditMessage,
     EraseMessages,
     Pack,
     PutChannel,
-    ReportedContent,
-    ReportMessage,
+    RecallMessage,
+    RestoreMessages,
     SendMessage,
-    TrimMessages,
+    SetSlowMode,
     decode_entry,
     encode_command,
     encode_entry,
     encode_pack,
 )
-from wukong.channel.effects import ChatChanged
+from wukong.channel.effects import ChatChanged, Message
 from wukong.channel.ids import ChannelId
 from wukong.channel.machine import apply_pack
 from wukong.channel.rows import encode
 from wukong.channel.state import State
+from wukong.constants import LOCKED
 from wukong.store.overlay import Overlay
 
 SLOT = 3
@@ -66,17 +70,27 @@ CHAPTERS = (
     "golden_v10_switches.json",
     "golden_v10_unacknowledged.json",
     "golden_v10_reports.json",
+    "golden_v10_sending.json",
 )
-_TEAM = ChannelId(2, "market")
-_THREAT = ReportedContent(b"threat")
+_SHOP = ChannelId(2, "shop")
+_IDS = [1724551840781053952, 1724551840781053953]
+_LOCKED = Message(_IDS[0], 1, LOCKED, 0, "pia", "", 1_700_000_000, b"accepted")
+
+
+def _edit(seq: int, version: int, check: int = CHECK_USER) -> EditMessage:
+    return EditMessage(_SHOP, seq, _IDS[seq - 1], version, f"r{version}", bytes(8), b"new", check, "pia")
 
 
 NEW: list[list[Command]] = [
-    [PutChannel(_TEAM, None, ["max", "nia", "oli"])],
-    [SendMessage(_TEAM, False, "nia", b"threat", f"n{number}") for number in range(4)],
-    [ReportMessage(_TEAM, seq, uid, True, "rude", _THREAT) for seq in range(1, 6) for uid in ("max", "oli")],
-    [ReportMessage(_TEAM, 4, "pia"), ReportMessage(_TEAM, 4, "rae", True, "", ReportedContent(b"{}", b"so far", True))],
-    [TrimMessages(_TEAM, False, 1), EraseMessages(_TEAM, False, "nia", [2]), ReportMessage(_TEAM, 3, on=False)],
+    [PutChannel(_SHOP, None, ["pia", "rob"]), SetSlowMode(_SHOP, 60)],
+    [
+        SendMessage(_SHOP, False, "pia", b"accepted", flags=LOCKED, trusted=True),
+        SendMessage(_SHOP, False, "pia", b"hi"),
+    ],
+    [_edit(1, 0), RecallMessage(_SHOP, 1, _IDS[0], "pia", CHECK_USER), _edit(1, 0, CHECK_NONE)],
+    [_edit(2, version) for version in range(4)],
+    [RecallMessage(_SHOP, 2, _IDS[1], "pia", CHECK_USER), EraseMessages(_SHOP, False, "pia", [1])],
+    [RestoreMessages(_SHOP, [_LOCKED])],
 ]
 
 
