@@ -102,3 +102,11 @@ def test_results_are_right_in_a_channel_of_several_pages(on_node: RunWukong, nam
     uids = ("u999", "u0", "u2499", "u25000", "zed")
     assert json_output(on_node("channel", "remove", name, *uids, "--json"))["removed"] == ["u999", "u0", "u2499"]
     assert json_output(on_node("channel", "add", name, "u998", "u999", "--json"))["added"] == ["u999"]
+
+
+def test_only_a_send_over_http_locks_a_message_and_the_history_shows_it(on_node: RunWukong, name: str) -> None:
+    on_node("channel", "create", name, "ann", "ben")
+    refused = on_node("send", name, "sold", "--uid", "ann", "--locked")
+    assert (refused.exit_code, "--http" in refused.stderr) == (2, True)
+    assert on_node("send", name, "sold", "--uid", "ann", "--locked", "--http").exit_code == 0
+    assert "sold (locked)" in on_node("history", name).stdout

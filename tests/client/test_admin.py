@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, get_type_hints
 
+import msgspec
 import pytest
 
 from tests.support.fake_server import FOREIGN_BODIES, FakeServer, Request
@@ -145,6 +146,7 @@ SENT = {"data": {"client_msg_no": "n", "message_id": 5}, "status": 200}
 MEMBER = {"id": 6, "uid": "a", "created_at": "2026-04-22T10:00:00.1+08:00"}
 LAST = "GET /channel/last_message?channel_id=g&channel_type=2&login_uid="
 MAX = "GET /channel/max_message_seq?channel_id=b&channel_type=1&login_uid=a"
+LOCKED_MESSAGE = msgspec.structs.replace(MESSAGE, is_locked=True)
 
 # Expected request, response, the call, and its expected result.
 QUERIES: list[tuple[str, Any, Call, Any]] = [
@@ -152,6 +154,7 @@ QUERIES: list[tuple[str, Any, Call, Any]] = [
     ("GET /route?uid=u&intranet=1", ADDRESSES, lambda admin: admin.route("u", intranet=True), ROUTE),
     ("POST /route/batch?intranet=0", [ADDRESSES], lambda admin: admin.route_batch(["a"]), [ROUTE]),
     ("POST /user/onlinestatus", [{"uid": "a", "device_flag": 1}], lambda a: a.online_status(["a"]), [Online("a", 1)]),
+    ("POST /message", {**ROW, "locked": 1}, lambda a: a.message("u", "g", 2, message_id=1), LOCKED_MESSAGE),
     ("GET /user/systemuids", None, lambda admin: admin.system_uids(), []),
     ("GET /channel/whitelist?channel_id=g&channel_type=2", [MEMBER], lambda admin: admin.allowlist("g"), ["a"]),
     ("POST /message/send", SENT, lambda admin: admin.send_message("g", 2, "x"), Accepted(5, "n")),

@@ -93,3 +93,18 @@ async def test_a_flooding_user_is_rate_limited_and_others_are_not(
         seqs = [ack.message_seq for ack in acks]
         assert seqs == sorted(seqs)
         assert time.monotonic() - began > 2, "100 come at once, 60 at 20 a second"
+
+
+async def test_the_flood_limit_also_covers_forwarded_reactions_except_those_of_system_accounts(
+    own_server: Callable[..., ServerProcess],
+) -> None:
+    server = own_server(wukong={"sendsPerSecond": 1})
+    server.start()
+    async with open_api(server.http_url) as api:
+        await api.create("room", ["troll", "host"])
+        await api.post("/user/systemuids_add", {"uids": ["host"]})
+        message_id = str((await api.send("host", "room", b"hi"))["message_id"])
+        body = {"channel_id": "room", "channel_type": 2, "message_id": message_id, "emoji": "👍"}
+        for uid, statuses in (("troll", {200, 429}), ("host", {200})):
+            calls = [api.call("POST", "/user/call", {"uid": uid, "call": "react", "body": body}) for _ in range(30)]
+            assert {answer.status for answer in await asyncio.gather(*calls)} == statuses
