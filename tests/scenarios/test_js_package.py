@@ -142,6 +142,10 @@ def test_the_client_works_over_the_connection_and_forwarded(project: Path, nodes
     run(project, "node", "client.test.mjs", **addresses(nodes), WUKONG_WAYS="connection,forwarded")
 
 
+def test_the_client_works_on_slow_and_silent_networks(project: Path, nodes: ClusterProcesses) -> None:
+    run(project, "node", "network.test.mjs", **addresses(nodes))
+
+
 @pytest.mark.parametrize("is_server_released", [False, True], ids=["today's server", "released server"])
 def test_the_client_works_with_the_released_back_end(project: Path, tmp_path: Path, is_server_released: bool) -> None:
     program = released_program("0.4")

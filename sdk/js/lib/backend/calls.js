@@ -29,12 +29,15 @@ export function createBackend(api, uid, options = {}) {
         if (typeof body !== "object" || !body) {
             throw invalidRequest("the body must be a JSON object");
         }
+        if ((body.expected_uid ?? uid) !== uid) {
+            throw new CallRefused(409, "user_changed", "another user has logged in");
+        }
         if (isForwarded(call)) {
             return forwarder.call(call, body);
         }
         await rules.checkAllowed({ call });
         if (call === "logout") {
-            return endSessions(api, uid);
+            return endSessions(api, uid, options);
         }
         return { ...(await createSession(api, uid, options)), calls: ["session", "logout", ...granted] };
     };

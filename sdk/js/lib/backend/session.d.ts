@@ -4,6 +4,8 @@ import type { WukongApi } from "../api.js";
 export interface SessionOptions {
     /** What clients connect to, such as "wss://im.example.com/ws". Default: the answer of GET /route */
     wsUrl?: string | string[] | undefined;
+    /** The kind of device of the clients: 0 phone, 1 web, 2 PC. Each has its own tokens and its own logout. Default: 1 */
+    deviceFlag?: 0 | 1 | 2 | undefined;
     /** 2, the default: tabs stay connected side by side, and the user counts as online. 0: not as online. 1: one tab. */
     deviceLevel?: 0 | 1 | 2 | undefined;
     /** The server's `wukong.tokenSecret`. With it, tokens are signed instead of stored, and a logout can't revoke them. */
@@ -15,7 +17,8 @@ export interface SessionOptions {
 export declare function createSession(api: WukongApi, uid: string, options: SessionOptions): Promise<{
     uid: string;
     token: string;
+    deviceFlag: 0 | 1 | 2;
     url: string | string[] | undefined;
 }>;
-/** Disconnects all browsers of a user, and deletes their stored tokens. */
-export declare function endSessions(api: WukongApi, uid: string): Promise<import("../routes.js").Ok>;
+/** Disconnects all devices of this kind of a user, and deletes their stored tokens. */
+export declare function endSessions(api: WukongApi, uid: string, { deviceFlag }: SessionOptions): Promise<import("../routes.js").Ok>;

@@ -5,22 +5,22 @@ import { SHARED, signToken } from "./tokens.js";
 const WEB = 1;
 /** Returns what a client needs for its next connection. */
 export async function createSession(api, uid, options) {
-    const { wsUrl, deviceLevel = SHARED, tokenSecret, tokenAudience } = options;
+    const { wsUrl, deviceFlag = WEB, deviceLevel = SHARED, tokenSecret, tokenAudience } = options;
     const token = tokenSecret
-        ? await signToken(tokenSecret, uid, { deviceLevel, deviceFlag: WEB, audience: tokenAudience })
-        : await storeToken(api, uid, deviceLevel);
+        ? await signToken(tokenSecret, uid, { deviceLevel, deviceFlag, audience: tokenAudience })
+        : await storeToken(api, uid, deviceFlag, deviceLevel);
     const route = wsUrl ? undefined : await api.getRoute({ uid });
-    return { uid, token, url: wsUrl || route?.wss_addr || route?.ws_addr };
+    return { uid, token, deviceFlag, url: wsUrl || route?.wss_addr || route?.ws_addr };
 }
-/** Disconnects all browsers of a user, and deletes their stored tokens. */
-export function endSessions(api, uid) {
-    return api.userDeviceQuit({ uid, device_flag: WEB });
+/** Disconnects all devices of this kind of a user, and deletes their stored tokens. */
+export function endSessions(api, uid, { deviceFlag = WEB }) {
+    return api.userDeviceQuit({ uid, device_flag: deviceFlag });
 }
 /** A token is random, so none comes back after a logout. Those of other tabs and processes stay valid. */
-async function storeToken(api, uid, deviceLevel) {
+async function storeToken(api, uid, deviceFlag, deviceLevel) {
     const token = Buffer.from(crypto.getRandomValues(new Uint8Array(32))).toString("hex");
     try {
-        await api.userToken({ uid, token, device_flag: WEB, device_level: deviceLevel, keep_earlier: 1 });
+        await api.userToken({ uid, token, device_flag: deviceFlag, device_level: deviceLevel, keep_earlier: 1 });
     }
     catch (error) {
         const isBanned = error instanceof ApiError && error.reason === BANNED;

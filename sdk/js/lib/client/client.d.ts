@@ -55,6 +55,10 @@ export declare class WukongClient extends EventTarget {
     logout(): Promise<void>;
     /** Closes the connection and connects again. Does nothing while stopped, or two devices could log each other out for ever. */
     reconnect(): void;
+    /** For an app that goes to the background: disconnects, so that the user gets push notifications. Messages wait. */
+    pause(): void;
+    /** Ends a pause. Also for a change of the network: it connects at once, or checks that the connection still works. */
+    resume(): void;
     /** Catches up as after a login. Resolves to false if a read has failed. */
     refresh(): Promise<boolean>;
     /**

@@ -5,6 +5,8 @@ export interface Login {
     url: string | readonly string[];
     uid: string;
     token?: string | undefined;
+    /** The kind of device that the token is for: 0 phone, 1 web, 2 PC. Default: the client's option, or 1 */
+    deviceFlag?: number | undefined;
     /** The calls that the back end serves. Without the list, the client uses those of version 0.4. */
     calls?: readonly string[] | undefined;
 }

@@ -13,6 +13,8 @@ export interface Options<Chat> {
     uid?: string | undefined;
     /** The user's token, or a function that is called before each connect. It returns null if the login has expired. */
     token?: string | (() => string | null | Promise<string | null>) | undefined;
+    /** The kind of device that the token is for: 0 phone, 1 web, 2 PC. Default: 1 */
+    deviceFlag?: number | undefined;
     /** The URL below which your back end serves the calls of `createHandler`, or a function that makes them. */
     backend?: string | URL | Backend | undefined;
     /** For requests to that URL, such as Authorization. Cookies of the same origin are sent anyway. */

@@ -9,6 +9,8 @@ const WEB = 1;
 export interface SessionOptions {
   /** What clients connect to, such as "wss://im.example.com/ws". Default: the answer of GET /route */
   wsUrl?: string | string[] | undefined;
+  /** The kind of device of the clients: 0 phone, 1 web, 2 PC. Each has its own tokens and its own logout. Default: 1 */
+  deviceFlag?: 0 | 1 | 2 | undefined;
   /** 2, the default: tabs stay connected side by side, and the user counts as online. 0: not as online. 1: one tab. */
   deviceLevel?: 0 | 1 | 2 | undefined;
   /** The server's `wukong.tokenSecret`. With it, tokens are signed instead of stored, and a logout can't revoke them. */
@@ -19,24 +21,24 @@ export interface SessionOptions {
 
 /** Returns what a client needs for its next connection. */
 export async function createSession(api: WukongApi, uid: string, options: SessionOptions) {
-  const { wsUrl, deviceLevel = SHARED, tokenSecret, tokenAudience } = options;
+  const { wsUrl, deviceFlag = WEB, deviceLevel = SHARED, tokenSecret, tokenAudience } = options;
   const token = tokenSecret
-    ? await signToken(tokenSecret, uid, { deviceLevel, deviceFlag: WEB, audience: tokenAudience })
-    : await storeToken(api, uid, deviceLevel);
+    ? await signToken(tokenSecret, uid, { deviceLevel, deviceFlag, audience: tokenAudience })
+    : await storeToken(api, uid, deviceFlag, deviceLevel);
   const route = wsUrl ? undefined : await api.getRoute({ uid });
-  return { uid, token, url: wsUrl || route?.wss_addr || route?.ws_addr };
+  return { uid, token, deviceFlag, url: wsUrl || route?.wss_addr || route?.ws_addr };
 }
 
-/** Disconnects all browsers of a user, and deletes their stored tokens. */
-export function endSessions(api: WukongApi, uid: string) {
-  return api.userDeviceQuit({ uid, device_flag: WEB });
+/** Disconnects all devices of this kind of a user, and deletes their stored tokens. */
+export function endSessions(api: WukongApi, uid: string, { deviceFlag = WEB }: SessionOptions) {
+  return api.userDeviceQuit({ uid, device_flag: deviceFlag });
 }
 
 /** A token is random, so none comes back after a logout. Those of other tabs and processes stay valid. */
-async function storeToken(api: WukongApi, uid: string, deviceLevel: number): Promise<string> {
+async function storeToken(api: WukongApi, uid: string, deviceFlag: number, deviceLevel: number): Promise<string> {
   const token = Buffer.from(crypto.getRandomValues(new Uint8Array(32))).toString("hex");
   try {
-    await api.userToken({ uid, token, device_flag: WEB, device_level: deviceLevel, keep_earlier: 1 });
+    await api.userToken({ uid, token, device_flag: deviceFlag, device_level: deviceLevel, keep_earlier: 1 });
   } catch (error) {
     const isBanned = error instanceof ApiError && error.reason === BANNED;
     throw isBanned ? new CallRefused(403, "banned", "the user is banned", BANNED) : error;

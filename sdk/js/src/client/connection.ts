@@ -1,7 +1,8 @@
-/** The WebSocket to the server: login, reconnects, pings, and the JSON-RPC requests that wait for an answer. */
+/** The WebSocket to the server: login, reconnects, and the JSON-RPC requests that wait for an answer. */
 import { hasStatus, REASONS, Refused, toError } from "./errors.js";
 import type { Events, State } from "./events.js";
-import { Backoff, createRandomId, Timer } from "./util.js";
+import { APP_TIMEOUT_MS, Backoff, createRandomId, Timer } from "./util.js";
+import { Watchdog } from "./watchdog.js";
 
 const WEB = 1;
 const OPEN = 1;
@@ -9,19 +10,23 @@ export const SUCCESS = 1;
 const LOGIN_REFUSED = 2;
 const KICKED = 12;
 const BANNED = "banned";
+/** @internal */
+export const USER_CHANGED = "another user has logged in; create a new client";
 
-const PING_MS = 15_000;
-const PONG_MS = 5_000;
-/** For a login, and for a ping that waits behind a request, which may be large. */
-const SLOW_ANSWER_MS = 10_000;
-/** A node without power or network does not close the connection, so a request without an answer causes a ping. */
-const PROBE_MS = 3_000;
+/** An attempt that has taken this long may hang in a network that is gone. */
+const STALLED_LOGIN_MS = 5_000;
+/** A message of this size may have been the reason why the last connection did not get anything else through. */
+const LARGE_BYTES = 16 * 1024;
+/** After a login, the other chats have this long before such a message is sent again. */
+const HEAD_START_MS = 2_000;
 
 export interface Login {
   /** With several addresses, each attempt takes the next one. */
   url: string | readonly string[];
   uid: string;
   token?: string | undefined;
+  /** The kind of device that the token is for: 0 phone, 1 web, 2 PC. Default: the client's option, or 1 */
+  deviceFlag?: number | undefined;
   /** The calls that the back end serves. Without the list, the client uses those of version 0.4. */
   calls?: readonly string[] | undefined;
 }
@@ -41,6 +46,14 @@ export interface Request {
   params: object;
   /** Gets no frame if the connection was lost during a call. A send is repeated instead: the server stores it once. */
   onAnswer(frame?: Frame): void;
+}
+
+interface OpenRequest {
+  request: Request;
+  /** Of its frame; 0 before it is first written. */
+  sizeBytes: number;
+  /** On this connection. */
+  isWritten: boolean;
 }
 
 /** @internal The steps of a connection that the client takes part in. */
@@ -65,19 +78,29 @@ export class Connection {
   #socketClass: unknown;
   #socket: WebSocket | undefined;
   #isLoggedIn = false;
+  #isPaused = false;
+  #attemptStartMs = 0;
   /** Rises whenever a socket is closed, so that the steps and events of earlier attempts are ignored. */
   #attempt = 0;
   #socketsCount = 0;
   #requestsCount = 0;
   /** By id, in the order of sending. */
-  #requests = new Map<string, Request>();
+  #requests = new Map<string, OpenRequest>();
+  /** The chats whose messages wait until the others have had their head start. */
+  #heldChats = new Set<string>();
+  /** The beginning of a frame that comes in parts. */
+  #unfinishedFrame = "";
   #deviceId = createRandomId();
   #clockOffsetMs = 0;
   #backoff = new Backoff();
   #retryTimer = new Timer();
-  #pingTimer = new Timer();
-  #probeTimer = new Timer();
-  #answerTimer = new Timer();
+  #loginTimer = new Timer();
+  #headStartTimer = new Timer();
+  #watchdog = new Watchdog({
+    countOpenBytes: () => this.#openRequests.reduce((sum, each) => sum + (each.isWritten ? each.sizeBytes : 0), 0),
+    writePing: () => this.write({ id: "ping", method: "ping" }),
+    onSilence: () => this.reconnect("no answer"),
+  });
 
   constructor(handler: ConnectionHandler, socketClass: unknown) {
     this.#handler = handler;
@@ -87,6 +110,18 @@ export class Connection {
   /** The server's time in unix seconds. The clock of a device may be wrong by hours. */
   get now(): number {
     return Math.floor((Date.now() + this.#clockOffsetMs) / 1000);
+  }
+
+  get isLoggedIn(): boolean {
+    return this.#isLoggedIn;
+  }
+
+  get isBacklogged(): boolean {
+    return this.#watchdog.isBacklogged;
+  }
+
+  get #openRequests(): OpenRequest[] {
+    return [...this.#requests.values()];
   }
 
   start(): void {
@@ -100,6 +135,7 @@ export class Connection {
   }
 
   stop(reason: string, error?: Error): void {
+    this.#isPaused = false;
     this.#close();
     this.#failCalls();
     this.#setState({ state: "stopped", reason, ...(error && { error }) });
@@ -111,40 +147,82 @@ export class Connection {
       return;
     }
     this.#close();
-    this.#retryTimer.start(this.#backoff.nextDelayMs(), () => this.#connect());
-    this.#setState({ state: "waiting", reason });
+    if (!this.#isPaused) {
+      this.#retryTimer.start(this.#backoff.nextDelayMs(), () => this.#connect());
+    }
+    this.#setState({ state: "waiting", reason: this.#isPaused ? "paused" : reason });
   }
 
   /** Connects without the rest of the delay, or checks that the connection still works. */
   wake(): void {
-    if (this.state === "waiting") {
-      this.#retryTimer.stop();
+    if (this.state === "stopped" || this.#isPaused) {
+      return;
+    }
+    if (this.#isLoggedIn) {
+      this.#watchdog.ping();
+    } else if (this.state === "waiting" || Date.now() > this.#attemptStartMs + STALLED_LOGIN_MS) {
+      this.#close();
       this.#backoff.reset();
       void this.#connect();
-    } else if (this.#isLoggedIn) {
-      this.#ping();
     }
+  }
+
+  /** Closes the socket once its requests are answered, and stays in the state "waiting" until `resume`. */
+  pause(): void {
+    if (this.state !== "stopped" && !this.#isPaused) {
+      this.#isPaused = true;
+      this.#closeIfPaused();
+    }
+  }
+
+  resume(): void {
+    this.#isPaused = false;
+    this.wake();
   }
 
   /** Sends the request now or after the next login. Returns a function that stops waiting for its answer. */
   request(request: Request): () => void {
     const id = `${request.method}-${++this.#requestsCount}`;
-    this.#requests.set(id, request);
+    const open = { request, sizeBytes: 0, isWritten: false };
+    this.#requests.set(id, open);
     if (this.#isLoggedIn) {
-      this.#writeRequest(id, request);
+      this.#writeRequest(id, open);
     }
     return () => this.#requests.delete(id);
   }
 
-  write(frame: object): void {
+  /** Returns the size of the frame. */
+  write(frame: object): number {
+    const text = JSON.stringify({ jsonrpc: "2.0", ...frame });
     if (this.#socket?.readyState === OPEN) {
-      this.#socket.send(JSON.stringify({ jsonrpc: "2.0", ...frame }));
+      this.#socket.send(text);
+    }
+    return text.length;
+  }
+
+  #writeRequest(id: string, open: OpenRequest): void {
+    const { method, params } = open.request;
+    if (!open.isWritten && !(method === "send" && this.#heldChats.has(toChatKey(params)))) {
+      open.isWritten = true;
+      open.sizeBytes = this.write({ id, method, params });
+      this.#watchdog.onRequest();
     }
   }
 
-  #writeRequest(id: string, { method, params }: Request): void {
-    this.write({ id, method, params });
-    this.#probeTimer.start(PROBE_MS, () => this.#requests.size > 0 && this.#ping());
+  #writeRequests(heldChats: string[]): void {
+    this.#heldChats = new Set(heldChats);
+    for (const [id, open] of this.#requests) {
+      this.#writeRequest(id, open);
+    }
+    if (heldChats.length > 0) {
+      this.#headStartTimer.start(HEAD_START_MS, () => this.#writeRequests([]));
+    }
+  }
+
+  #closeIfPaused(): void {
+    if (this.#isPaused && !(this.#isLoggedIn && this.#requests.size > 0)) {
+      this.reconnect("");
+    }
   }
 
   #setState(event: Events["state"]): void {
@@ -154,10 +232,13 @@ export class Connection {
 
   async #connect(): Promise<void> {
     const attempt = this.#attempt;
+    this.#attemptStartMs = Date.now();
+    this.#loginTimer.start(APP_TIMEOUT_MS, () => this.reconnect("no answer to the request for a token"));
     this.#setState({ state: "connecting", reason: "" });
     try {
       const login = await this.#handler.getLogin();
       if (attempt === this.#attempt) {
+        this.#loginTimer.stop();
         await this.#handler.onLoginKnown(login);
       }
       if (attempt === this.#attempt) {
@@ -168,17 +249,18 @@ export class Connection {
     }
   }
 
-  #open({ url, uid, token }: Login): void {
+  #open({ url, uid, token, deviceFlag = WEB }: Login): void {
     const attempt = this.#attempt;
     const isCurrent = () => attempt === this.#attempt;
     const urls = [url].flat();
     const socket = new (this.#socketClass as typeof WebSocket)(urls[this.#socketsCount++ % urls.length] ?? "");
     this.#socket = socket;
-    this.#expectAnswer(SLOW_ANSWER_MS);
+    this.#watchdog.expectLoginStep();
     socket.onopen = () => {
-      const params = { version: 5, uid, token, deviceFlag: WEB, deviceId: this.#deviceId, clientTimestamp: Date.now() };
+      const params = { version: 5, uid, token, deviceFlag, deviceId: this.#deviceId, clientTimestamp: Date.now() };
       if (isCurrent()) {
-        this.write({ id: "connect", method: "connect", params });
+        this.#watchdog.expectLoginStep();
+        this.write({ id: "connect", method: "connect", params: { ...params, parts: true } });
       }
     };
     socket.onmessage = (event) => isCurrent() && this.#onFrame(JSON.parse(event.data));
@@ -202,9 +284,13 @@ export class Connection {
 
   #close(): void {
     this.#attempt++;
-    for (const timer of [this.#retryTimer, this.#pingTimer, this.#probeTimer, this.#answerTimer]) {
+    for (const timer of [this.#retryTimer, this.#loginTimer, this.#headStartTimer, this.#watchdog]) {
       timer.stop();
     }
+    for (const open of this.#requests.values()) {
+      open.isWritten = false;
+    }
+    this.#unfinishedFrame = "";
     this.#handler.onClosed();
     this.#socket?.close();
     this.#socket = undefined;
@@ -215,7 +301,7 @@ export class Connection {
   }
 
   #failCalls(): void {
-    for (const [id, request] of this.#requests) {
+    for (const [id, { request }] of this.#requests) {
       if (request.method === "call") {
         this.#requests.delete(id);
         request.onAnswer();
@@ -223,33 +309,31 @@ export class Connection {
     }
   }
 
-  #expectAnswer(timeoutMs: number): void {
-    this.#answerTimer.start(timeoutMs, () => this.reconnect("no answer"));
-  }
-
-  #ping(): void {
-    this.#expectAnswer(this.#requests.size > 0 ? SLOW_ANSWER_MS : PONG_MS);
-    this.write({ id: "ping", method: "ping" });
-    this.#schedulePing();
-  }
-
-  #schedulePing(): void {
-    this.#pingTimer.start(PING_MS, () => this.#ping());
-  }
-
   #onFrame(frame: Frame): void {
-    this.#answerTimer.stop();
     const { id = "", method, params } = frame;
-    if (method === "disconnect") {
+    this.#watchdog.onFrame(id === "ping");
+    if (method === "part") {
+      this.#onPart(params as { text: string; end?: boolean });
+    } else if (method === "disconnect") {
       this.#onDisconnect(params as { reasonCode: number; reason: string });
     } else if (method) {
       this.#handler.onNotification(method, params);
     } else if (id === "connect") {
       void this.#onLoginAnswer(frame);
     } else {
-      const request = this.#requests.get(id);
+      const open = this.#requests.get(id);
       this.#requests.delete(id);
-      request?.onAnswer(frame);
+      open?.request.onAnswer(frame);
+      this.#closeIfPaused();
+    }
+  }
+
+  #onPart({ text, end }: { text: string; end?: boolean }): void {
+    const joined = this.#unfinishedFrame + text;
+    this.#watchdog.hasParts = true;
+    this.#unfinishedFrame = end ? "" : joined;
+    if (end) {
+      this.#onFrame(JSON.parse(joined));
     }
   }
 
@@ -262,10 +346,9 @@ export class Connection {
     const attempt = this.#attempt;
     this.#isLoggedIn = true;
     this.#clockOffsetMs = timeDiff;
-    this.#schedulePing();
-    for (const [id, request] of this.#requests) {
-      this.#writeRequest(id, request);
-    }
+    this.#watchdog.schedulePing();
+    const large = this.#openRequests.filter((each) => each.sizeBytes > LARGE_BYTES);
+    this.#writeRequests(large.map((each) => toChatKey(each.request.params)));
     try {
       await this.#handler.onLoggedIn();
       if (attempt === this.#attempt) {
@@ -292,4 +375,8 @@ export class Connection {
       this.reconnect(reason);
     }
   }
+}
+
+function toChatKey({ channelId, channelType }: { channelId?: string; channelType?: number }): string {
+  return `${channelType}:${channelId}`;
 }

@@ -1,5 +1,8 @@
 /** Small tools that order, delay and limit work. */
+import { BackendError } from "./errors.js";
 
+/** How long the client waits for a function of the app, which usually makes a request. */
+export const APP_TIMEOUT_MS = 30_000;
 const RETRY_MIN_MS = 300;
 const RETRY_MAX_MS = 10_000;
 
@@ -15,11 +18,28 @@ export function sleep(delayMs: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, delayMs));
 }
 
+/** Rejects and aborts the signal if the task takes longer. what: names the task in the error. */
+export function withTimeLimit<Result>(
+  what: string,
+  limitMs: number,
+  task: (signal: AbortSignal) => Result | Promise<Result>,
+): Promise<Result> {
+  const controller = new AbortController();
+  const timer = new Timer();
+  return new Promise<Result>((resolve, reject) => {
+    timer.start(limitMs, () => {
+      reject(new BackendError(`no answer to ${what} in ${Math.round(limitMs / 1000)} seconds`));
+      controller.abort();
+    });
+    Promise.resolve(task(controller.signal)).then(resolve, reject);
+  }).finally(() => timer.stop());
+}
+
 /** Keeps a cache within its limit after an insertion. */
-export function dropOldest(cache: Set<string> | Map<string, unknown>, limitCount: number): void {
+export function dropOldest<Key>(cache: Set<Key> | Map<Key, unknown>, limitCount: number): void {
   if (cache.size > limitCount) {
-    const [oldest = ""] = cache.keys();
-    cache.delete(oldest);
+    const [oldest] = cache.keys();
+    cache.delete(oldest as Key);
   }
 }
 
@@ -94,10 +114,15 @@ export class Timer {
 /** Delays that double with each failure. They are random, so that many clients do not retry at the same moment. */
 export class Backoff {
   #limitMs = RETRY_MIN_MS;
+  #maxMs: number;
+
+  constructor(maxMs = RETRY_MAX_MS) {
+    this.#maxMs = maxMs;
+  }
 
   nextDelayMs(): number {
     const delayMs = this.#limitMs * (0.5 + Math.random() / 2);
-    this.#limitMs = Math.min(this.#limitMs * 2, RETRY_MAX_MS);
+    this.#limitMs = Math.min(this.#limitMs * 2, this.#maxMs);
     return delayMs;
   }
 

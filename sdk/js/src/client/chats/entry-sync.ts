@@ -13,6 +13,8 @@ import { coalesce, TaskQueue, Timer } from "../util.js";
 import type { Chat } from "./chat.js";
 
 const PAGE_COUNT = 200;
+/** The size of a short entry. More names than fit into a page would cross a slow network twice in vain. */
+const ENTRY_BYTES = 500;
 /** Keeps the names of a page within the server's limit for a body. */
 const PAGE_LIMIT_CHARS = 50_000;
 const LIST_LIMIT_COUNT = 20_000;
@@ -154,6 +156,13 @@ export class EntrySync {
       this.#context.background.syncSoon();
     }
   }, this.#queue);
+
+  /** The first page is short, in case the network is slow. If it is not, a full one follows at once. */
+  async fillFirstPage(): Promise<void> {
+    if (this.#context.calls.pageSize.bytes === undefined) {
+      await this.#queue.run(() => this.#readNamed([...this.#rest], true));
+    }
+  }
 
   /** Reads the later pages of the list. Stale chats get their turn between them. */
   async readRest(): Promise<void> {
@@ -298,7 +307,8 @@ export class EntrySync {
   async #readNamed(waiting: Chat[], isComplete: boolean): Promise<Set<Chat>> {
     const list = this.#list;
     let charsCount = 0;
-    const chats = waiting.slice(0, this.#hasNames ? PAGE_COUNT : 1).filter((chat, index) => {
+    const pageCount = Math.min((this.#context.calls.pageSize.bytes ?? Infinity) / ENTRY_BYTES, PAGE_COUNT);
+    const chats = waiting.slice(0, this.#hasNames ? pageCount : 1).filter((chat, index) => {
       charsCount += chat.id.length;
       return index === 0 || charsCount < PAGE_LIMIT_CHARS;
     });
