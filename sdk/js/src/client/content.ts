@@ -53,12 +53,9 @@ function toCount(value: unknown): number {
 
 /** Returns the address if a page can use it in a link without running a script, or else "". */
 function toSafeUrl(value: unknown): string {
-  try {
-    const url = toText(value);
-    return /^https?:$/.test(new URL(url, "http://page").protocol) ? url : "";
-  } catch {
-    return "";
-  }
+  const url = toText(value);
+  // React Native's URL doesn't parse. An address is relative if no colon comes before its path, query or fragment.
+  return /^(\s*https?:|[^:/?#]*([/?#]|$))/i.test(url) ? url : "";
 }
 
 /** localUrl: replaces the address of a file that is being uploaded. */

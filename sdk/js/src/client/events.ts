@@ -1,4 +1,5 @@
 /** The events of the client. */
+import { dispatch, Target } from "./event-target.js";
 import type { Message } from "./message.js";
 
 /** "waiting": the connection is lost or the login failed, and the client tries again. "stopped": only `start` connects. */
@@ -48,7 +49,7 @@ export function listen<Detail>(target: EventTarget, name: string, listener: (det
 
 /** Notifies subscribers of changes. All changes of one turn of the event loop cause one notification. */
 export class Renderer {
-  #target = new EventTarget();
+  #target = new Target();
   #isScheduled = false;
 
   schedule(): void {
@@ -58,7 +59,7 @@ export class Renderer {
     this.#isScheduled = true;
     queueMicrotask(() => {
       this.#isScheduled = false;
-      this.#target.dispatchEvent(new Event("render"));
+      dispatch(this.#target, "render");
     });
   }
 

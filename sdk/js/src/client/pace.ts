@@ -12,7 +12,7 @@ const PAGE_MAX_BYTES = 256 * 1024;
 /** How long a page should take. */
 const PAGE_MS = 4_000;
 /** A quicker answer is no sign of a slow network. */
-const QUICK_MS = 1_000;
+const QUICK_MS = 2_000;
 
 export function estimateTransferMs(sizeBytes: number): number {
   return sizeBytes / SLOW_BYTES_PER_MS;

@@ -8,8 +8,13 @@ const RETRY_MAX_MS = 10_000;
 
 export function ignore(): void {}
 
-/** Returns 128 random bits. `crypto.randomUUID` is missing on pages without HTTPS. */
+/** Returns 32 hexadecimal digits that are unique, but no secret. Pages without HTTPS lack `crypto.randomUUID`. */
 export function createRandomId(): string {
+  if (!globalThis.crypto?.getRandomValues) {
+    // React Native has no crypto. The time keeps apart two starts that Math.random has given the same seed.
+    const digits = Array.from({ length: 20 }, () => Math.floor(Math.random() * 16).toString(16));
+    return digits.join("") + Date.now().toString(16).padStart(12, "0");
+  }
   const bytes = crypto.getRandomValues(new Uint8Array(16));
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }

@@ -157,10 +157,11 @@ export class EntrySync {
     }
   }, this.#queue);
 
-  /** The first page is short, in case the network is slow. If it is not, a full one follows at once. */
+  /** The first page is short, in case the network is slow. If it is not, the rest of a full page follows at once. */
   async fillFirstPage(): Promise<void> {
     if (this.#context.calls.pageSize.bytes === undefined) {
-      await this.#queue.run(() => this.#readNamed([...this.#rest], true));
+      const lackingCount = Math.max(PAGE_COUNT - this.#list.all.filter((chat) => chat.entry.tag).length, 0);
+      await this.#queue.run(() => this.#readNamed([...this.#rest].slice(0, lackingCount), true));
     }
   }
 
