@@ -30,6 +30,7 @@ from tests.support.memory_store import MemoryStore
 from wukong.channel import commands
 from wukong.channel.commands import decode_entry, encode_command, encode_entry, encode_pack
 from wukong.channel.effects import (
+    BlocksChanged,
     Effect,
     EventPush,
     ExtraChanged,
@@ -585,6 +586,8 @@ class ChannelEnvironment:
                     before |= set(effect.added)
                     if effect.added or removed:
                         seen.append(("members", channel, frozenset(effect.added), removed))
+                case BlocksChanged():
+                    seen.append(("blocks", effect.uid))
                 case SessionStarted():
                     seen.append(("started", *msgspec.structs.astuple(effect)))
                 case SessionEnded():

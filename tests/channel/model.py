@@ -12,6 +12,7 @@ from itertools import zip_longest
 import msgspec
 
 from tests.channel import model_legacy
+from tests.channel.model_blocks import Blocks
 from tests.channel.model_changes import Changes
 from tests.channel.model_rooms import Rooms
 from tests.channel.model_state import (
@@ -46,7 +47,7 @@ def _is_erased(message: Message) -> bool:
     return bool(message.flags & ERASED) and not message.revoker
 
 
-class Model(Rooms, Changes):
+class Model(Rooms, Blocks, Changes):
     """Model of one slot."""
 
     # -- the log --

@@ -6,6 +6,7 @@ from tests.channel import model_legacy
 from tests.channel.model_calls import Calls
 from tests.channel.model_state import (
     ADD,
+    BLOCK,
     CLEAR,
     CLEAR_UNREAD,
     COPY_BOT,
@@ -301,6 +302,7 @@ class Members(Calls):
 
     def _change_list(self, channel: Channel, which: int, op: int, uids: list[str], gone: set[str]) -> int:
         listed = channel.allow if which else channel.deny
+        before = set(listed)
         if op == REMOVE:
             listed.difference_update(uids)
         else:
@@ -308,6 +310,10 @@ class Members(Calls):
             listed.update(uids)
         touched = [*uids, *sorted(gone, key=str.encode)]
         if channel.id.type == PERSON:
+            if which == DENY and before != listed and self.settings.format >= 10:
+                self._effects.append(("blocks", channel.id.id))
+                for uid in sorted(before ^ listed, key=str.encode):
+                    self.add_change_event(channel.id, "block" if uid in listed else "unblock", uid, 0, kind=BLOCK)
             return self._copy_lists(channel, which, op, touched)
         if which == DENY and channel.id.type not in ((TEMP, LIVE) if self.settings.format >= 3 else (LIVE,)):
             for uid in touched:

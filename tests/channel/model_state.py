@@ -25,8 +25,9 @@ NO_PERSIST = 1
 ERASED = 16
 COPY_USER, COPY_PAIR, COPY_SETTINGS, COPY_SYSTEM_UIDS, COPY_BOT = 1, 2, 3, 4, 5
 
-NOTIFY, OFFLINE, ONLINE, CHANGE = 1, 2, 4, 8
+NOTIFY, OFFLINE, ONLINE, CHANGE, BLOCK, REPORT = 1, 2, 4, 8, 64, 128
 EVENTS = {"msg.notify": NOTIFY, "msg.offline": OFFLINE, "user.onlinestatus": ONLINE, "msg.change": CHANGE}
+EVENTS |= {"user.block": BLOCK, "msg.report": REPORT}
 
 # An effect in the form that tests compare: its kind, then its fields. See `Model.apply`.
 EffectTuple = tuple[Any, ...]
@@ -376,6 +377,8 @@ class ModelState:
         self.forgotten: dict[int, str] = {}
         self.confirmations: dict[int, int] = {}
         self.forgotten_count = self.dropped_forgotten = 0
+        # (prefix of the limit, uid) -> digest -> when it was counted
+        self.daily_uses: dict[tuple[bytes, str], dict[bytes, int]] = {}
         self._effects: list[EffectTuple] = []
         self._machine_reply = Reply()
         self._replacement: Replacement | None = None
@@ -390,7 +393,7 @@ class ModelState:
     # -- webhooks --
 
     def knows(self, kind: int) -> bool:
-        return kind != CHANGE or self.settings.format >= 6
+        return self.settings.format >= {CHANGE: 6, BLOCK: 10, REPORT: 10}.get(kind, 1)
 
     def wants(self, kind: int) -> bool:
         events = self.settings.webhook_events or ["msg.notify", "msg.offline", "user.onlinestatus"]
@@ -403,10 +406,17 @@ class ModelState:
             self.woken |= kinds
 
     def add_change_event(
-        self, channel: ChannelId, change: str, uid: str, seq: int, message_id: int = 0, emoji: str = ""
+        self,
+        channel: ChannelId,
+        change: str,
+        uid: str,
+        seq: int,
+        message_id: int = 0,
+        emoji: str = "",
+        kind: int = CHANGE,
     ) -> None:
         event = ChangeEvent(len(self.events) + 1, self.now_ms, change, uid, seq, message_id, emoji)
-        self._add_event({CHANGE}, channel=channel, change=event)
+        self._add_event({kind}, channel=channel, change=event)
 
     def waiting(self, kind: int) -> list[Event]:
         return [event for event in self.events if kind in event.kinds and event.id > self.cursors[kind]]

@@ -10,7 +10,6 @@ from tests.channel.model_state import (
     AGENT,
     AUTH_FAIL,
     BAN,
-    CHANGE,
     DISBANDED,
     ERASED,
     KICK,
@@ -415,7 +414,7 @@ class Users(ModelState):
             if (each, kind) in self.dead_letters
         ]
         for event in found if command.retry else ():
-            number, place = len(self.events) + 1, 0 if kind in (ONLINE, CHANGE) else event.place or event.id
+            number, place = len(self.events) + 1, event.place or event.id if kind in (NOTIFY, OFFLINE) else 0
             changed = {"id": number, "at_ms": self.now_ms, "kinds": frozenset({kind}), "online": None, "place": place}
             self.events.append(replace(event, **changed))
             self.woken.add(kind)

@@ -32,6 +32,15 @@ def test_mute_in_one_channel(on_node: RunWukong) -> None:
     assert on_node("moderate", "list", "--in", room).stdout == "none\n"
 
 
+def test_a_block_is_set_listed_and_lifted(on_node: RunWukong) -> None:
+    ann = f"ann-{uuid4().hex[:8]}"
+    assert on_node("moderate", "block", ann, "troll").stdout == f"{ann} has blocked troll\n"
+    assert on_node("moderate", "blocks", ann).stdout.startswith("troll  since 2")
+    assert on_node("moderate", "unblock", ann, "troll").stdout == f"{ann} no longer blocks troll\n"
+    assert on_node("moderate", "unblock", ann, "troll").stdout == f"{ann} had not blocked troll\n"
+    assert on_node("moderate", "blocks", ann).stdout == "none\n"
+
+
 def test_message_is_deleted(on_node: RunWukong) -> None:
     room = f"room-{uuid4().hex[:8]}"
     on_node("channel", "create", room, "bob")

@@ -9,7 +9,14 @@ def test_no_refused_events(on_node: RunWukong) -> None:
     assert on_node("webhook", "refused").stdout == "no refused events\n"
     assert json_output(on_node("webhook", "refused", "--json")) == {
         "refused": [],
-        "counts": {"msg.notify": 0, "msg.offline": 0, "user.onlinestatus": 0, "msg.change": 0},
+        "counts": {
+            "msg.notify": 0,
+            "msg.offline": 0,
+            "user.onlinestatus": 0,
+            "msg.change": 0,
+            "user.block": 0,
+            "msg.report": 0,
+        },
     }
     assert on_node("webhook", "repeat", "--all").stdout == "0 events queued again\n"
     assert json_output(on_node("webhook", "drop", "--all", "--yes", "--json")) == {"events": 0}

@@ -15,14 +15,16 @@ from tests.support.http import Api, open_api
 from tests.support.server import changed
 from tests.support.wire import GROUP, PERSON, CallFailed, Client, Kind, Unanswered, fence, unique
 from wukong.app.server import Server
+from wukong.channel.permissions import IN_DENYLIST
 from wukong.constants import MANAGER_UID, VISITORS_SUFFIX
-from wukong.protocol.edit_hints import CHAT_CHANGED
+from wukong.limits import HOUR_MS, MAX_BLOCKS_PER_DAY
+from wukong.protocol.edit_hints import BLOCKS_CHANGED, CHAT_CHANGED
 
 SECRET = "a secret that signs the tokens of this test"
 SETTINGS = {
     "tokenAuthOn": True,
     "customerService": {"visitorsOn": True},
-    "wukong": {"userCalls": ["read", "write"], "tokenSecret": SECRET, "slotCount": 2},
+    "wukong": {"userCalls": ["read", "write", "block"], "tokenSecret": SECRET, "slotCount": 2},
 }
 
 
@@ -270,3 +272,26 @@ async def test_an_author_learns_of_a_read_only_in_a_small_chat(
     await reader.call("read", channel_id=room, channel_type=GROUP)
     await fence(api, [author])
     assert len(author.events_of("message_read")) == hint_count
+
+
+async def test_a_block_applies_on_every_node_and_reaches_the_devices_that_asked_for_its_hint(
+    nodes: ClusterProcesses, api: Api, devices: Devices
+) -> None:
+    ann, ben = unique("ann"), unique("ben")
+    asking = [await device_with_hints(devices, each, ann, chats=True, blocks=True) for each in nodes.all]
+    released = await device_with_hints(devices, nodes[1], ann, chats=True)
+    blocked = await device_with_hints(devices, nodes[2], ben, chats=True, blocks=True)
+    assert [each.events_of("message_updates.ready")[0].get("blocks") for each in (*asking, released)] == [
+        *[True] * len(asking),
+        None,
+    ]
+    await asking[0].call("block", uid=ben)
+    assert (await blocked.send(ann, b"hi", kind=PERSON)).reason == IN_DENYLIST
+    await api.change_list("blacklist_remove", ann, [ben], kind=PERSON)
+    await fence(api, devices.all)
+    assert [each.events_of(BLOCKS_CHANGED) for each in devices.all] == [[{}, {}]] * len(asking) + [[], []]
+
+    for number in range(MAX_BLOCKS_PER_DAY):
+        await api.post("/user/call", {"uid": ben, "call": "block", "body": {"uid": f"u{number}"}, "grants": ["block"]})
+    failed = await refusal(blocked, "block", uid=ann)
+    assert (failed.status, failed.code, failed.retry_after_ms > 23 * HOUR_MS) == (429, "daily_limit", True)

@@ -147,6 +147,12 @@ class ChatChanged(msgspec.Struct, frozen=True, gc=False):
     reopened."""
 
 
+class BlocksChanged(msgspec.Struct, frozen=True, gc=False):
+    """Effect: a user's own denylist has changed, so their clients that want hints are notified. Format 10."""
+
+    uid: str
+
+
 class SessionStarted(msgspec.Struct, frozen=True, gc=False):
     """Effect: a login was accepted. From this log position on the user is connected to (node, session)."""
 
@@ -269,6 +275,7 @@ Effect = (
     | EventPush
     | MembersChanged
     | ChatChanged
+    | BlocksChanged
     | SessionStarted
     | SessionEnded
     | IncarnationEnded

@@ -33,6 +33,10 @@ OVERTAKEN = 310
 DEFERRED = 311
 """Another node has claimed a subject of the guarded command. It can be proposed again as it is."""
 
+TOO_MANY_BLOCKS = 340
+DAILY_LIMIT = 341
+"""The user has reached a limit of daily_limits.py. The reply has `retry_after_ms`."""
+
 IMPORT_GAP = 1_001
 """The imported messages do not continue the log. The reply's message_seq is its last one."""
 IMPORT_CONFLICT = 1_002
@@ -87,6 +91,15 @@ class Reply(msgspec.Struct, frozen=True, array_like=True, gc=False):
     ) -> "Reply":
         """The reply to an accepted edit or recall."""
         return cls(1, message_id, message_seq, timestamp=changed_ms, level=new_version, duplicate=duplicate)
+
+    @classmethod
+    def for_refusal(cls, reason: int, *, retry_after_ms: int) -> "Reply":
+        """The reply to a command that will be accepted after some time."""
+        return cls(reason, timestamp=retry_after_ms)
+
+    @property
+    def retry_after_ms(self) -> int:
+        return self.timestamp
 
     @property
     def count(self) -> int:

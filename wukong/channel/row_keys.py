@@ -66,6 +66,8 @@ RESTRICTIONS = b"U"  # uid: ban and mute of a user
 CHANNEL_MUTE = b"V"  # C uid
 COMPLAINT = b"A"  # C seq uid: complaint about a message; without more: their number
 REPORTED_CONTENT = b"CA"  # C seq digest: copy of a message's content as it was reported
+DAILY_BLOCKS = b"Cdb"  # uid: times and digests of the blocks that count against the daily limit
+DAILY_REPORTS = b"Cdr"  # uid: the same for reports
 SEND_BAN_VERSION = b"Zs"  # C: version that earlier send bans have reached
 
 # -- webhooks, bots and plugins --

@@ -33,6 +33,16 @@ from wukong.channel.rules.bounds import NOTHING, Bound, own_rows
 from wukong.channel.rules.registry import NoSubjects, rule, rules_of
 from wukong.channel.state import State
 from wukong.channel.users import command_messages, conversations, forgetting, moderation, preferences, presence, reports
+from wukong.channel.users import (
+    blocks,
+    command_messages,
+    conversations,
+    daily_limits,
+    forgetting,
+    moderation,
+    preferences,
+    presence,
+)
 from wukong.limits import KIB
 
 REFUSED: Final = Reply(SYSTEM_ERROR)

@@ -1,4 +1,4 @@
-"""`wukong moderate`: bans and mutes users, deletes messages, and lists complaints about messages."""
+"""`wukong moderate`: bans, mutes and blocks users, deletes messages, and lists complaints about messages."""
 
 import re
 from typing import TYPE_CHECKING, Annotated
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 _TEXT_PATHS = ((), ("content",))
 _LITERAL = re.compile(r"[-+.0-9eE]+|true|false|null")
 
-app = typer.Typer(no_args_is_help=True, help="Bans, mutes, complaints, and deletion of messages.")
+app = typer.Typer(no_args_is_help=True, help="Bans, mutes, blocks, complaints, and deletion of messages.")
 
 
 def parse_seconds(text: str | int) -> int:
@@ -34,6 +34,7 @@ def parse_seconds(text: str | int) -> int:
 
 
 Uid = Annotated[str, typer.Argument(help="The user.")]
+OtherUid = Annotated[str, typer.Argument(help="The user whom they block.")]
 DurationOption = Annotated[
     int,
     typer.Option("--for", help="30m, 12h, 7d, ...", parser=parse_seconds, metavar="TIME", show_default="until lifted"),
@@ -118,6 +119,42 @@ async def unmute(admin: FailoverClient, uid: Uid, where: ChannelOption = "", kin
     outcome = "had no mute" if old is None else "mute lifted" if remaining else "may write again"
     text = f"{printable(uid)}: {outcome}{_where(where, kind)}{remaining}"
     return Result({"uid": uid, "channel_id": where, "lifted": old is not None}, text)
+
+
+@app.command()
+@api_command
+async def block(admin: FailoverClient, uid: Uid, other: OtherUid) -> Result:
+    """Block OTHER for a user: refuse their messages in the chat of the two. The user can lift it.
+
+    Example: wukong moderate block alice troll
+    """
+    await admin.block(uid, other)
+    return Result({"uid": uid, "blocked_uid": other}, printable(f"{uid} has blocked {other}"))
+
+
+@app.command()
+@api_command
+async def unblock(admin: FailoverClient, uid: Uid, other: OtherUid) -> Result:
+    """Lift the block that a user has on OTHER.
+
+    Example: wukong moderate unblock alice troll
+    """
+    was_blocked = any(each.uid == other for each in await admin.blocks(uid))
+    await admin.unblock(uid, other)
+    text = f"{uid} {'no longer blocks' if was_blocked else 'had not blocked'} {other}"
+    return Result({"uid": uid, "blocked_uid": other, "lifted": was_blocked}, printable(text))
+
+
+@app.command()
+@api_command
+async def blocks(admin: FailoverClient, uid: Uid) -> Result:
+    """List the users whom a user has blocked.
+
+    Example: wukong moderate blocks alice
+    """
+    found = await admin.blocks(uid)
+    lines = [f"{printable(each.uid)}  since {local_time(each.since)}" for each in found]
+    return Result(found, "\n".join(lines) or "none")
 
 
 @app.command(name="list")

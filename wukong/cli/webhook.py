@@ -18,7 +18,7 @@ Ids = Annotated[
 All = Annotated[bool, typer.Option("--all", help="All refused events, or with --event all of one kind.")]
 Event = Annotated[
     str,
-    typer.Option("--event", "-e", help="msg.notify, msg.offline, msg.change or user.onlinestatus.", show_default=False),
+    typer.Option("--event", "-e", help="The name of an event, such as msg.notify.", show_default=False),
 ]
 
 

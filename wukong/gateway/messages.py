@@ -104,6 +104,7 @@ class HintsRequested(_Message, tag=9):
     session: int
     enabled: bool
     chats: bool = False
+    blocks: bool = False
 
 
 class CallRequest(_Message, tag=10):

@@ -20,6 +20,9 @@ EXTRAS_UPDATED: Final = {"reaction": "message_reacted", "pin": "message_pinned",
 CHAT_CHANGED: Final = "chat_changed"
 """Wukong's own hint about an entry in the user's list of chats."""
 
+BLOCKS_CHANGED: Final = "blocks_changed"
+"""Wukong's own hint about the list of users whom the user has blocked."""
+
 _REQUEST_LIMIT_BYTES: Final = 128
 
 
@@ -29,6 +32,8 @@ class HintsSwitch(msgspec.Struct, frozen=True, gc=False):
     enabled: bool
     chats: bool = False
     """Also CHAT_CHANGED. Older clients take an unknown event for a part of a stream."""
+    blocks: bool = False
+    """Also BLOCKS_CHANGED, which the clients of version 0.5 do not know."""
 
 
 class Hint(msgspec.Struct, frozen=True, gc=False):
@@ -57,11 +62,14 @@ def read_hints_request(event: Event) -> HintsSwitch | None:
         return None
 
 
-def ready_event(*, enabled: bool, calls: tuple[str, ...] | None = None) -> Event:
+def ready_event(*, enabled: bool, calls: tuple[str, ...] | None = None, blocks: bool = False) -> Event:
     """Build the EVENT that tells a client whether it gets hints: on its request, or once they become available.
 
-    calls: those that the client may make; None unless it has asked for CHAT_CHANGED."""
-    more = {} if calls is None else {"chats": enabled, "calls": calls}
+    calls: those that the client may make; None unless it has asked for CHAT_CHANGED. blocks: it has asked for
+    BLOCKS_CHANGED."""
+    more: dict[str, object] = {} if calls is None else {"chats": enabled, "calls": calls}
+    if blocks:
+        more["blocks"] = enabled
     return Event(READY, READY, 0, msgspec.json.encode({"enabled": enabled, **more}))
 
 
@@ -69,6 +77,11 @@ def chat_changed_event(channel_id: str, channel_type: int, at_ms: int) -> Event:
     """Build the EVENT that tells a client to sync one chat. channel_id: as the receiving user names the channel."""
     data = msgspec.json.encode({"channel_id": channel_id, "channel_type": channel_type})
     return Event(f"{CHAT_CHANGED}.{at_ms}", CHAT_CHANGED, at_ms, data)
+
+
+def blocks_changed_event(at_ms: int) -> Event:
+    """Build the EVENT that tells a client to read the user's blocks again."""
+    return Event(f"{BLOCKS_CHANGED}.{at_ms}", BLOCKS_CHANGED, at_ms, b"{}")
 
 
 def hint_event(hint: Hint, at_ms: int, event_type: str = UPDATED) -> Event:

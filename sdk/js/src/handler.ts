@@ -65,7 +65,7 @@ export function createHandler<R = any>(api: WukongApi, options: HandlerOptions<R
   function explainError(error: unknown): Answer {
     const isApiError = error instanceof ApiError;
     if (error instanceof CallRefused || (isApiError && REFUSAL_STATUSES.includes(error.status))) {
-      return createRefusal(error.status, error.code, error.message);
+      return createRefusal(error.status, error.code, error.message, error.retryAfterMs);
     }
     onError(error);
     if (isApiError && error.code === "server_too_old") {
@@ -82,8 +82,8 @@ export function createHandler<R = any>(api: WukongApi, options: HandlerOptions<R
   return handle as Handler<R>;
 }
 
-function createRefusal(status: number, code: string, msg: string): Answer {
-  return createAnswer(status, JSON.stringify({ msg, code }));
+function createRefusal(status: number, code: string, msg: string, retryAfterMs?: number): Answer {
+  return createAnswer(status, JSON.stringify({ msg, code, retry_after_ms: retryAfterMs }));
 }
 
 function createAnswer(status: number, body: string, type = "application/json"): Answer {

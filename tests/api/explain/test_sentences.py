@@ -70,6 +70,7 @@ DETAILS: list[tuple[dict[str, Any], list[str]]] = [
     ({"why": "no_member", "recipient": False}, ["it is a chat of two other users"]),
     ({"certain": False}, ["records of former members are kept for a limited time"]),
     ({"denied": True}, ["on the denylist now: cannot send, but still receives"]),
+    ({"blocks_sender": True}, ["blocks the sender now: in groups, their app may hide the message"]),
     ({"system": True}, ["a system account: may send anywhere"]),
     (
         {"sessions": [session(**ACKNOWLEDGED)]},

@@ -23,7 +23,7 @@ from wukong.channel.integrations.dead_letters import (
     dead_letter_count,
     list_dead_letters,
 )
-from wukong.channel.integrations.webhooks import EVENT_NAMES, enabled_kinds
+from wukong.channel.integrations.webhooks import EVENT_NAMES, KIND_INDEXES, enabled_kinds
 from wukong.errors import RequestRefused
 from wukong.util.clock import TimeSlice
 
@@ -53,9 +53,10 @@ class RefusedShape(msgspec.Struct, frozen=True):
     message_idstr: Annotated[str, "message_id as text"]
     message_seq: Annotated[int, "Position of the message in its channel"]
     entries: Annotated[list[str], "For user.onlinestatus: the entries of the event"]
-    change: Annotated[str | msgspec.UnsetType, "Only for msg.change: such as reaction; from_uid made it"] = (
-        msgspec.UNSET
-    )
+    change: Annotated[
+        str | msgspec.UnsetType,
+        "Such as reaction or report, by from_uid; block or unblock: of from_uid",
+    ] = msgspec.UNSET
 
 
 class RefusedQuery(msgspec.Struct):
@@ -97,7 +98,7 @@ class Webhooks:
         refuse_if(not 0 < query.limit <= MAX_LIMIT, f"limit is 1 to {MAX_LIMIT}")
         kinds, after = _kinds(query.event), self._parse_id(query.cursor) if query.cursor else EventId(0, 0, 0)
         counted = [dead_letter_count(state).events for state in await self._slots.read_all()]
-        counts = {name: sum(each[kind.bit_length() - 1] for each in counted) for kind, name in EVENT_NAMES.items()}
+        counts = {name: sum(each[KIND_INDEXES[kind]] for each in counted) for kind, name in EVENT_NAMES.items()}
         events: list[RefusedShape] = []
         async for name, event in self._iterate(kinds, after):
             if len(events) == query.limit:

@@ -11,7 +11,7 @@ from wukong.api.http.body import RawJson
 from wukong.bots.question import BotQuestion
 from wukong.channel.shapes import MessageShape
 from wukong.pre_send_hooks.messages import QuestionBody
-from wukong.webhook.payloads import ChangeShape, OfflineShape
+from wukong.webhook.payloads import BlockShape, ChangeShape, OfflineShape, ReportEventShape
 
 _HELLO: Final = "eyJ0eXBlIjoxLCJjb250ZW50IjoiaGVsbG8ifQ=="
 _TIME_S: Final = 1_790_000_000
@@ -98,6 +98,26 @@ WEBHOOK_OPERATIONS: Final = (
         [
             {name: value for name, value in _MESSAGE.items() if name in ChangeShape.__struct_fields__}
             | {"event_id": f"{_TIME_S}000-3-1045", "change": "reaction", "uid": "bob", "emoji": "👍"}
+        ],
+    ),
+    WebhookOperation(
+        "user.block",
+        "Users blocked or unblocked others",
+        "To `webhook.httpAddr`, only if `webhook.focusEvents` names it. Also for the back end's own changes.",
+        list[BlockShape],
+        [
+            {"event_id": f"{_TIME_S}000-3-1046", "change": "block", "uid": "bob", "blocked_uid": "alice"}
+            | {"timestamp": _TIME_S}
+        ],
+    ),
+    WebhookOperation(
+        "msg.report",
+        "Users reported messages",
+        "To `webhook.httpAddr`, only if `webhook.focusEvents` names it.",
+        list[ReportEventShape],
+        [
+            {name: value for name, value in _MESSAGE.items() if name in ReportEventShape.__struct_fields__}
+            | {"event_id": f"{_TIME_S}000-3-1047", "uid": "bob", "why": "rude"}
         ],
     ),
     WebhookOperation(

@@ -41,6 +41,7 @@ from wukong.channel.queries import next_uid, user_page
 from wukong.channel.row_keys import channel_part
 from wukong.channel.rows import UserRow
 from wukong.channel.state import State
+from wukong.channel.users.blocks import has_blocked
 from wukong.channel.users.presence import Session, ended_sessions_of, sessions_of
 from wukong.constants import AGENT, GROUP, PERSON
 from wukong.errors import RequestRefused, Unavailable
@@ -300,6 +301,7 @@ class MessageExplainer:
             certain=verdict.recipient is not None,
             sender=context.message is not None and context.message.from_uid == uid,
             denied=is_denied(state, channel, uid),
+            blocks_sender=has_blocked(user_state, uid, context.facts.from_uid),
             system=permissions.is_system(state, uid),
             connected=any(session.state == "connected" for session in sessions),
             membership=deciding_membership(state, context, row, verdict),

@@ -39,6 +39,7 @@ class UserFacts(msgspec.Struct, kw_only=True):
     certain: Annotated[bool, "false if `recipient` is null: an old membership may have been discarded"] = True
     sender: Annotated[bool, "Whether the user sent the message; the sending session gets no push"] = False
     denied: Annotated[bool, "Whether the user is on the denylist now: they cannot send, but still receive"] = False
+    blocks_sender: Annotated[bool, "Whether the user blocks the sender now: in groups, apps hide the message"] = False
     system: Annotated[bool, "Whether the user is a system account"] = False
     connected: Annotated[bool, "Whether the user is online now"] = False
     membership: Annotated[Membership | None, "The membership that decides whether the user is a recipient"] = None

@@ -147,6 +147,8 @@ def _describe_user(user: UserFacts) -> Iterator[Sentence]:
         yield sentence("records of former members are kept for a limited time")
     if user.denied:
         yield sentence("on the denylist now: cannot send, but still receives")
+    if user.blocks_sender:
+        yield sentence("blocks the sender now: in groups, their app may hide the message")
     if user.system:
         yield sentence("a system account: may send anywhere")
 

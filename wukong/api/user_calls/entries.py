@@ -23,7 +23,7 @@ from wukong.api.user_calls.previews import cut_preview
 from wukong.channel.effects import Message
 from wukong.channel.formats import CHAT_SWITCHES_FORMAT
 from wukong.channel.ids import ChannelId, implicit_members, shown_id
-from wukong.channel.messages.chat_view import ChatView
+from wukong.channel.messages.access import Access, Action
 from wukong.channel.messages.dialects import CALLS
 from wukong.channel.row_keys import read_channel_part, text_part
 from wukong.channel.rows import decode_head, decode_user
@@ -53,7 +53,7 @@ class Entry(msgspec.Struct, gc=False):
     unread: Annotated[int, "Number of unread messages"]
     mention_seq: Annotated[int, "The newest message that mentions the user, or 0; unread if above read_seq"]
     marked_unread: Annotated[bool, "The user has marked the chat as unread"]
-    members: Annotated[int, "Number of subscribers; 0 in a chat of two"]
+    members: Annotated[int, "Number of subscribers; 0 if the call `members` is refused, as in a chat of two"]
     disbanded: Annotated[bool, "The channel is disbanded"]
     cursor: Annotated[str, "The cursor of `changes` without `extras` at the time of this entry"]
     message_cut: Annotated[bool | msgspec.UnsetType, "Only if `preview_bytes` has cut `message` short: true"] = (
@@ -101,11 +101,11 @@ class Entries:
         digest = blake2b(rows_tag + encode(self._without_text(channel, message)), digest_size=TAG_BYTES).digest()
         return rows_tag[:PREFIX_BYTES] + digest[PREFIX_BYTES:]
 
-    def view(self, rows: TaggedRows) -> ChatView:
+    def view(self, rows: TaggedRows) -> Access:
         """Decode the rows of a chat."""
         (slot, part), _, raw_head, raw_row = rows
         channel, state = read_channel_part(part, 0)[0], self._call.slots.local_slot_state(slot)
-        return ChatView(state, channel, part, decode_head(raw_head), self._call.uid, decode_user(raw_row), CALLS)
+        return Access(state, channel, part, decode_head(raw_head), self._call.uid, decode_user(raw_row), CALLS)
 
     def entry(self, chat: Chat) -> Entry | None:
         """Build the entry of a chat; None if it is not listed. It does not pause, so that the tag describes it."""
@@ -133,7 +133,7 @@ class Entries:
             unread=view.count_unread(read_seq),
             mention_seq=view.mention_seq,
             marked_unread=row.is_marked_unread,
-            members=head.members,
+            members=head.members if view.may(Action.COUNT_MEMBERS) else 0,
             disbanded=head.disband,
             cursor=feed_end(self._call.slots, channel, uid).cursor,
             message_cut=preview is not whole or msgspec.UNSET,

@@ -24,6 +24,7 @@ from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.cursors import end_cursor
 from wukong.api.user_calls.fields import Number, ReadFields, Switch
 from wukong.channel.effects import Message
+from wukong.channel.messages.access import Action
 from wukong.channel.shapes import MessageShape, with_channel_id
 from wukong.limits import MAX_PINS_PER_CHANNEL
 
@@ -77,11 +78,12 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     first, last = chat.first_seq, chat.last_seq
     # The cursor comes first, so that the feeds have every change that the page lacks.
     cursor = end_cursor(call, chat)
+    may_count = chat.access.may(Action.COUNT_MEMBERS)
     limit = min(max(DEFAULT_LIMIT_COUNT if fields.limit is None else fields.limit, 1), MESSAGES_LIMIT_COUNT)
     nearest = _read_nearest(chat, fields, limit)
     extras = MessageExtras(call.slots, chat.channel, fields.channel_id)
     if nearest and (fields.counts is None or fields.counts):
-        await extras.count_readers(call.uid)
+        await extras.count_readers(call.uid, may_count=may_count)
     page = AnswerList[MessageShape](limit, page_limit_bytes(fields.page_bytes))
     for message in nearest:
         await page.add(shape_for_user(call.slots, chat.channel, message, call.uid, extras))

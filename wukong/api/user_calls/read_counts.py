@@ -4,8 +4,8 @@ from typing import Final
 
 from wukong.api.user_calls.context import Call
 from wukong.channel.ids import implicit_members
-from wukong.channel.messages.access import Access
-from wukong.channel.messages.receipts import ReadCounter
+from wukong.channel.messages.access import Access, Action
+from wukong.channel.messages.receipts import ReadCounter, as_one_reader
 from wukong.channel.queries import user_page
 from wukong.channel.rows import UserRow
 
@@ -31,9 +31,10 @@ def read_count_steps(call: Call, access: Access) -> list[tuple[int, int, int]] |
         borders.update(seq for ends in (row.marks.read if row.marks is not None else ()) for seq in ends)
     steps: list[tuple[int, int, int]] = []
     # Earlier steps would tell the next holder of a uid what was read in the former holder's chat.
-    start = access.oldest_seq - 1
+    start, may_count = access.oldest_seq - 1, access.may(Action.COUNT_MEMBERS)
     for border in sorted({start} | {border for border in borders if border > start}):
         counts = counter.count(border + 1, call.uid)
+        counts = counts if may_count else as_one_reader(*counts)
         if not steps or steps[-1][1:] != counts:
             steps.append((border + 1, *counts))
     return steps

@@ -3,13 +3,16 @@
 from wukong.channel import commands, row_keys
 from wukong.channel.commands import LIST_DENY, OP_ADD, OP_CLEAR, OP_REMOVE, OP_SET
 from wukong.channel.copies import COPY_PAIR, pending_version, propagate
+from wukong.channel.effects import BlocksChanged
 from wukong.channel.formats import (
+    BLOCKS_FORMAT,
     LIST_SLICES_FORMAT,
     READ_POSITIONS_FORMAT,
 )
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
 from wukong.channel.ids import ChannelId, person_id
+from wukong.channel.integrations.webhooks import add_block_event
 from wukong.channel.legacy import conversations as legacy
 from wukong.channel.list_replacement import (
     is_staging_complete,
@@ -37,7 +40,8 @@ def _update_bound(state: State, c: commands.UpdateList) -> Bound:
     return bounds.users(c.channel, c.uids) + replaced
 
 
-def _update_subjects(state: State, c: commands.UpdateList) -> list[Subject]:
+def list_subjects(state: State, c: commands.UpdateList) -> list[Subject]:
+    """The subjects of a change of a denylist or allowlist."""
     name = "list", c.channel, c.list_kind
     if c.op == OP_REMOVE:
         return [subjects.items(c.uids, *name, operation=subjects.REMOVE)]
@@ -47,7 +51,7 @@ def _update_subjects(state: State, c: commands.UpdateList) -> list[Subject]:
     return [subjects.items(c.uids, *name, operation=subjects.ADD), subjects.known_users([c.channel.id, *c.uids])]
 
 
-@rule(commands.UpdateList, bound=_update_bound, subjects=_update_subjects)
+@rule(commands.UpdateList, bound=_update_bound, subjects=list_subjects)
 def update_list(state: State, command: commands.UpdateList) -> Reply:
     """Add, remove, replace or clear entries of a denylist or allowlist."""
     channel, which, op = command.channel, command.list_kind, command.op
@@ -108,15 +112,25 @@ def change_list(
         head.denied = count
     else:
         head.allowed = count
+    changed_uids = [key[len(prefix) :].decode() for key in sorted(changed)] if deny else []
     if channel.type == PERSON:
+        if changed_uids and state.settings.format >= BLOCKS_FORMAT:
+            _announce_blocks(state, channel, changed_uids, set(lifted))
         return _copy_to_pairs(state, channel.id, which, op, part, list(dict.fromkeys([*uids, *lifted])))
     if deny:
-        read_positions.announce_chat_change(state, channel, [key[len(prefix) :].decode() for key in sorted(changed)])
+        read_positions.announce_chat_change(state, channel, changed_uids)
         if state.settings.format < READ_POSITIONS_FORMAT:
             legacy.change_denials(state, channel, head, op, uids, lifted, put_or_delete_user)
         elif channel.type not in read_positions.TYPES_WITHOUT_CONVERSATIONS:
             legacy.restore_conversations(state, channel, head, lifted)
     return 0
+
+
+def _announce_blocks(state: State, owner: ChannelId, uids: list[str], lifted: set[str]) -> None:
+    """Notify a user's devices and the back end of the entries that the user's denylist has gained or lost."""
+    state.effects.append(BlocksChanged(owner.id))
+    for uid in uids:
+        add_block_event(state, owner, uid, on=uid not in lifted)
 
 
 def _copy_to_pairs(state: State, owner: str, which: int, op: int, part: bytes, uids: list[str]) -> int:

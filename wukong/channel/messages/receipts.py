@@ -69,6 +69,11 @@ class ReadCounter:
         return read, unread - (joined is not None and joined < seq)
 
 
+def as_one_reader(read: int, unread: int) -> tuple[int, int]:
+    """Read counts as in a chat of two, for a user who may not count the members: the sum would be their number."""
+    return min(read, 1), int(unread > 0 and not read)
+
+
 class _Ranges:
     """Ranges of seqs, each given by the seq before it and its last one, and how many of them contain a seq."""
 

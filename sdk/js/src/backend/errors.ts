@@ -5,6 +5,7 @@ export interface ApiErrorDetails {
   code?: string | undefined;
   reason?: number | undefined;
   isOutcomeUnknown?: boolean | undefined;
+  retryAfterMs?: number | undefined;
   cause?: unknown;
 }
 
@@ -18,6 +19,8 @@ export class ApiError extends Error {
   readonly reason: number;
   /** The server may have made the change. */
   readonly isOutcomeUnknown: boolean;
+  /** With the code "daily_limit": the time after which the call is accepted again. */
+  readonly retryAfterMs?: number | undefined;
 
   constructor(text?: string, details: ApiErrorDetails = {}) {
     super(text, details.cause ? { cause: details.cause } : undefined);
@@ -26,6 +29,7 @@ export class ApiError extends Error {
     this.code = details.code ?? "";
     this.reason = details.reason ?? 0;
     this.isOutcomeUnknown = details.isOutcomeUnknown ?? false;
+    this.retryAfterMs = details.retryAfterMs;
   }
 }
 

@@ -1,0 +1,81 @@
+"""The calls `block`, `unblock` and `blocked`, which change and read the user's own denylist."""
+
+from typing import Annotated, Final
+
+import msgspec
+
+from wukong.api.data.slots import check_format
+from wukong.api.http.request import refuse_if
+from wukong.api.http.route import OK, Ok
+from wukong.api.user_calls.answers import NEXT_CURSOR, AnswerList
+from wukong.api.user_calls.context import Call
+from wukong.api.user_calls.daily_limits import refuse_at_daily_limit
+from wukong.api.user_calls.fields import Fields
+from wukong.channel import row_keys
+from wukong.channel.commands import LIST_DENY, BlockUser
+from wukong.channel.formats import BLOCKS_FORMAT
+from wukong.channel.ids import ChannelId, has_reserved_characters
+from wukong.channel.queries import list_page
+from wukong.channel.replies import NOT_ALLOWED, TOO_MANY_BLOCKS
+from wukong.channel.row_keys import channel_part
+from wukong.channel.users.blocks import may_be_blocked
+from wukong.constants import PERSON
+from wukong.errors import RequestRefused
+from wukong.limits import MAX_BLOCKS_PER_DAY, MAX_BLOCKS_PER_USER, MAX_STRING_BYTES
+
+BLOCKED_LIMIT_COUNT: Final = MAX_BLOCKS_PER_USER
+_ROWS_PER_READ: Final = 50
+_CANNOT_BE_BLOCKED: Final = "uid is your own or that of a system account, which cannot be blocked"
+
+
+class BlockFields(Fields, kw_only=True):
+    uid: str
+
+    def __post_init__(self) -> None:
+        is_invalid = not self.uid.strip() or has_reserved_characters(self.uid)
+        refuse_if(is_invalid, "uid is not empty, and has no @, #, & or control characters")
+        refuse_if(len(self.uid.encode()) > MAX_STRING_BYTES, f"uid has more than {MAX_STRING_BYTES} bytes")
+
+
+class BlockedFields(Fields, kw_only=True):
+    cursor: str | None = None
+
+
+class BlockedAnswer(msgspec.Struct):
+    uids: Annotated[list[str], "The users whom the caller has blocked, sorted"]
+    next: Annotated[str, NEXT_CURSOR]
+
+
+async def block(call: Call, fields: BlockFields) -> Ok:
+    await call.check_user()
+    refuse_if(not may_be_blocked(call.slots.local_state(call.uid), call.uid, fields.uid), _CANNOT_BE_BLOCKED)
+    reply = await call.slots.execute(call.uid, BlockUser(call.uid, fields.uid, True))
+    refuse_if(reply.reason == NOT_ALLOWED, _CANNOT_BE_BLOCKED)
+    if reply.reason == TOO_MANY_BLOCKS:
+        text = f"you can block up to {MAX_BLOCKS_PER_USER} users; unblock one first"
+        raise RequestRefused(text, status=409, error_code="limit_reached")
+    refuse_at_daily_limit(reply, f"block {MAX_BLOCKS_PER_DAY} users")
+    return OK
+
+
+async def unblock(call: Call, fields: BlockFields) -> Ok:
+    await call.check_user()
+    if not (await call.slots.execute(call.uid, BlockUser(call.uid, fields.uid, False))).version:
+        # An earlier call has lifted the block, and its copy may still be on the way to the chat's slot.
+        await call.slots.await_copies(call.slots.local_state(call.uid).slot)
+    return OK
+
+
+async def blocked(call: Call, fields: BlockedFields) -> BlockedAnswer:
+    """A page of the users whom the caller has blocked."""
+    slots, record = call.slots, ChannelId(PERSON, call.uid)
+    await call.check_user()
+    check_format(slots.local_state(call.uid), BLOCKS_FORMAT)
+    await slots.await_list(record, row_keys.DENYLIST)
+    page, part, last_uid = AnswerList[str](BLOCKED_LIMIT_COUNT), channel_part(record), fields.cursor or ""
+    while entries := list_page(slots.local_state(call.uid), part, LIST_DENY, after_uid=last_uid, limit=_ROWS_PER_READ):
+        for uid, _, _ in entries:
+            if page.is_full:
+                return BlockedAnswer(page.items, next=last_uid)
+            await page.add(last_uid := uid)
+    return BlockedAnswer(page.items, next="")
