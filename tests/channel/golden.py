@@ -12,28 +12,31 @@ from typing import Any
 
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import (
-    CHECK_NONE,
     CHECK_USER,
+    OP_SET,
+    AddDeadLetter,
+    AdvanceWebhooks,
+    BlockUser,
     Command,
-    EditMessage,
-    EraseMessages,
+    CountReport,
     Pack,
     PutChannel,
-    RecallMessage,
-    RestoreMessages,
+    PutCopy,
+    ReleaseDeadLetters,
+    ReportMessage,
     SendMessage,
-    SetSlowMode,
+    UpdateList,
     decode_entry,
     encode_command,
     encode_entry,
     encode_pack,
 )
-from wukong.channel.effects import ChatChanged, Message
+from wukong.channel.copies import COPY_SETTINGS
+from wukong.channel.effects import ChatChanged
 from wukong.channel.ids import ChannelId
 from wukong.channel.machine import apply_pack
-from wukong.channel.rows import encode
+from wukong.channel.rows import Settings, encode
 from wukong.channel.state import State
-from wukong.constants import LOCKED
 from wukong.store.overlay import Overlay
 
 SLOT = 3
@@ -71,26 +74,31 @@ CHAPTERS = (
     "golden_v10_unacknowledged.json",
     "golden_v10_reports.json",
     "golden_v10_sending.json",
+    "golden_v10_blocks.json",
 )
-_SHOP = ChannelId(2, "shop")
-_IDS = [1724551840781053952, 1724551840781053953]
-_LOCKED = Message(_IDS[0], 1, LOCKED, 0, "pia", "", 1_700_000_000, b"accepted")
+_OWN = ChannelId(1, "pia")
+_TEAM = ChannelId(2, "bazaar")
+_BLOCK = 64
 
 
-def _edit(seq: int, version: int, check: int = CHECK_USER) -> EditMessage:
-    return EditMessage(_SHOP, seq, _IDS[seq - 1], version, f"r{version}", bytes(8), b"new", check, "pia")
+def _settings(version: int, log_format: int) -> PutCopy:
+    settings = Settings(format=log_format, webhook_on=True, webhook_events=["user.block", "msg.report"])
+    return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(settings))
 
 
+_CHANGES: list[Command] = [
+    *(BlockUser("pia", other, on) for other, on in (("max", True), ("nia", True), ("nia", False), ("oli", False))),
+    *(BlockUser("pia", other, True) for other in ("max", "pia")),
+    UpdateList(_OWN, 0, OP_SET, ["max", "quin"]),
+    *(CountReport("pia", digest * 8) for digest in (b"a", b"a", b"b")),
+    CountReport("pia", b"b" * 8, False),
+    *(ReportMessage(_TEAM, 1, uid, True, "rude", None, CHECK_USER) for uid in ("pia", "max")),
+]
 NEW: list[list[Command]] = [
-    [PutChannel(_SHOP, None, ["pia", "rob"]), SetSlowMode(_SHOP, 60)],
-    [
-        SendMessage(_SHOP, False, "pia", b"accepted", flags=LOCKED, trusted=True),
-        SendMessage(_SHOP, False, "pia", b"hi"),
-    ],
-    [_edit(1, 0), RecallMessage(_SHOP, 1, _IDS[0], "pia", CHECK_USER), _edit(1, 0, CHECK_NONE)],
-    [_edit(2, version) for version in range(4)],
-    [RecallMessage(_SHOP, 2, _IDS[1], "pia", CHECK_USER), EraseMessages(_SHOP, False, "pia", [1])],
-    [RestoreMessages(_SHOP, [_LOCKED])],
+    [_settings(3, 9), PutChannel(_TEAM, None, ["pia", "quin"]), SendMessage(_TEAM, False, "quin", b"hi"), *_CHANGES],
+    [_settings(4, 10), ReportMessage(_TEAM, 1, on=False), *_CHANGES],
+    [*(AddDeadLetter(_BLOCK, each, 5, "", 1 << 20) for each in range(85, 99)), AdvanceWebhooks(_BLOCK, 99)],
+    [ReleaseDeadLetters(_BLOCK, list(range(85, 89)), True)],
 ]
 
 

@@ -16,9 +16,11 @@ from tests.channel.model_state import (
     MASTER,
     NOTIFY,
     OFFLINE,
+    OK,
     ONLINE,
     PERSON,
     REFUSED,
+    REPORT,
     SLAVE,
     Device,
     ModelState,
@@ -142,12 +144,16 @@ class Users(ModelState):
             channel.complaints.pop(seq, None)
             channel.reported.pop(seq, None)
         elif uid not in channel.complaints.get(seq, ()):
+            if command.check and self.settings.format >= 10 and (reason := self.report_reason(command)) != OK:
+                return Reply(reason)
             if (
                 sum(len(some) for each in self.channels.values() for some in each.complaints.values())
                 >= reports.MAX_OPEN_COMPLAINTS
             ):
                 return Reply(REFUSED)
             found = [each.message for each in channel.kept(False) if each.message.message_seq == seq]
+            message_id = found[0].message_id if found else 0
+            self.add_change_event(channel.id, "report", uid, seq, message_id, command.why, kind=REPORT)
             is_unerased = any(not each.flags & ERASED or (each.revoker and each.client_msg_no) for each in found)
             content = command.content if is_unerased and self.settings.format >= 10 else None
             channel.complaints.setdefault(seq, {})[uid] = (self.now_ms, command.why, content)

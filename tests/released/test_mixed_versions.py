@@ -106,7 +106,7 @@ def test_both_versions_produce_the_same_rows_replies_and_pushes(version: str, se
     env = Recorder(version)
     steps = [downgrade_step(step, version) for step in random_steps(Random(seed), 800)]
     # Most entries should meet the release's own format, whichever formats the seed draws.
-    steps.insert(150, Step("do", 1, 0, RaiseFormat(FORMATS[version])))
+    steps[150:150] = Step("do", 1, 0, RaiseFormat(FORMATS[version])), Step("deliver", number=-1)
     env.run(steps)
     (then, old_rows), (now, new_rows) = (outcome(program, env.entries) for program in (released_program(version), ROOT))
     assert len(then) == len(env.entries) > 700

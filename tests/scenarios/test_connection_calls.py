@@ -286,7 +286,7 @@ async def test_a_block_applies_on_every_node_and_reaches_the_devices_that_asked_
         None,
     ]
     await asking[0].call("block", uid=ben)
-    assert (await blocked.send(ann, b"hi", kind=PERSON)).reason == IN_DENYLIST
+    assert (await blocked.send(ann, b"hi", kind=PERSON)).reason_code == IN_DENYLIST
     await api.change_list("blacklist_remove", ann, [ben], kind=PERSON)
     await fence(api, devices.all)
     assert [each.events_of(BLOCKS_CHANGED) for each in devices.all] == [[{}, {}]] * len(asking) + [[], []]

@@ -32,7 +32,6 @@ from wukong.channel.replies import Reply
 from wukong.channel.rules.bounds import NOTHING, Bound, own_rows
 from wukong.channel.rules.registry import NoSubjects, rule, rules_of
 from wukong.channel.state import State
-from wukong.channel.users import command_messages, conversations, forgetting, moderation, preferences, presence, reports
 from wukong.channel.users import (
     blocks,
     command_messages,
@@ -42,6 +41,7 @@ from wukong.channel.users import (
     moderation,
     preferences,
     presence,
+    reports,
 )
 from wukong.limits import KIB
 

@@ -34,7 +34,7 @@ export function createHandler(api, options) {
     function explainError(error) {
         const isApiError = error instanceof ApiError;
         if (error instanceof CallRefused || (isApiError && REFUSAL_STATUSES.includes(error.status))) {
-            return createRefusal(error.status, error.code, error.message);
+            return createRefusal(error.status, error.code, error.message, error.retryAfterMs);
         }
         onError(error);
         if (isApiError && error.code === "server_too_old") {
@@ -48,8 +48,8 @@ export function createHandler(api, options) {
     }
     return handle;
 }
-function createRefusal(status, code, msg) {
-    return createAnswer(status, JSON.stringify({ msg, code }));
+function createRefusal(status, code, msg, retryAfterMs) {
+    return createAnswer(status, JSON.stringify({ msg, code, retry_after_ms: retryAfterMs }));
 }
 function createAnswer(status, body, type = "application/json") {
     const headers = {

@@ -41,36 +41,36 @@ class ReactFields(MessageFields, kw_only=True):
 
 async def edit(call: Call, fields: EditFields) -> ChangedShape:
     edit = Edit(fields.payload, int(fields.version), int(fields.epoch), fields.request_id)
-    return shape_change(await call.chats.messages.edit(*_target(call, fields), edit))
+    return shape_change(await call.chats.messages.edit(*target_of(call, fields), edit))
 
 
 async def recall(call: Call, fields: MessageFields) -> ChangedShape:
-    return shape_change(await call.chats.messages.recall(*_target(call, fields)))
+    return shape_change(await call.chats.messages.recall(*target_of(call, fields)))
 
 
 async def react(call: Call, fields: ReactFields) -> Ok:
-    await call.chats.messages.react(*_target(call, fields), fields.emoji)
+    await call.chats.messages.react(*target_of(call, fields), fields.emoji)
     return OK
 
 
 async def pin(call: Call, fields: MessageFields) -> Ok:
-    await call.chats.messages.pin(*_target(call, fields), on=True)
+    await call.chats.messages.pin(*target_of(call, fields), on=True)
     return OK
 
 
 async def unpin(call: Call, fields: MessageFields) -> Ok:
-    await call.chats.messages.pin(*_target(call, fields), on=False)
+    await call.chats.messages.pin(*target_of(call, fields), on=False)
     return OK
 
 
 async def check_message(call: Call, fields: MessageFields) -> MessageShape:
     """The message that a call would change. Raises RequestRefused if the user may not change it."""
     action = reaction_action(fields.emoji) if isinstance(fields, ReactFields) else call.action
-    message, _ = await call.chats.messages.find(*_target(call, fields), action)
+    message, _ = await call.chats.messages.find(*target_of(call, fields), action)
     return shape_for_user(call.slots, call.channel_of(fields), message, call.uid)
 
 
-def _target(call: Call, fields: MessageFields) -> tuple[ChannelId, Actor, int]:
+def target_of(call: Call, fields: MessageFields) -> tuple[ChannelId, Actor, int]:
     """The channel, the actor and the message's id, which every change of a message begins with."""
     channel = call.channel_of(fields)
     if not _MESSAGE_ID.fullmatch(fields.message_id):

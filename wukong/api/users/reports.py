@@ -123,7 +123,7 @@ class Reports:
         state, content = self._slots.local_state(channel.id), None
         if not reports.has_reported(state, channel_part(channel), message.message_seq, uid):
             self._check_open_reports(channel, uid)
-            content = await self._copy_content(channel, message, uid)
+            content = await copy_content(self._slots, channel, message, uid)
         try:
             await self._slots.execute(channel.id, ReportMessage(channel, message.message_seq, uid, True, why, content))
         except RequestRefused:
@@ -138,11 +138,6 @@ class Reports:
         refuse_if(
             in_channel >= MAX_OPEN_COMPLAINTS_PER_CHANNEL, f"{in_channel} reports in this channel wait for an operator"
         )
-
-    async def _copy_content(self, channel: ChannelId, message: Message, uid: str) -> ReportedContent | None:
-        if message.flags & ERASED or self._slots.local_state(channel.id).settings.format < REPORT_COPIES_FORMAT:
-            return None
-        return await make_excerpt(message.payload, self._slots.local_stream_text(channel, message, uid))
 
     @get("/message/reports", for_operators=True, in_console=True, for_moderators=True)
     async def list_reports(self) -> AsyncIterator[ComplaintShape]:
@@ -213,3 +208,10 @@ async def read_message(slots: Slots, channel: ChannelId, seq: int, reader: str =
     if message is None or not visibility_of(state, channel, reader).includes(message):
         raise RequestRefused(_NO_MESSAGE)
     return message
+
+
+async def copy_content(slots: Slots, channel: ChannelId, message: Message, uid: str) -> ReportedContent | None:
+    """The content that a user's report keeps of a message; None if it has none, or the format keeps none."""
+    if message.flags & ERASED or slots.local_state(channel.id).settings.format < REPORT_COPIES_FORMAT:
+        return None
+    return await make_excerpt(message.payload, slots.local_stream_text(channel, message, uid))

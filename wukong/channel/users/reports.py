@@ -11,20 +11,29 @@ import msgspec
 
 from wukong.channel import row_keys
 from wukong.channel.commands import ReportedContent, ReportMessage
-from wukong.channel.formats import REPORT_COPIES_FORMAT
+from wukong.channel.effects import Message
+from wukong.channel.formats import BLOCKS_FORMAT, REPORT_COPIES_FORMAT
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
 from wukong.channel.ids import ChannelId
+from wukong.channel.integrations.webhooks import add_report_event
+from wukong.channel.messages.access import Action, check_command
 from wukong.channel.messages.messages import is_erasable, stored_message
 from wukong.channel.permissions import SYSTEM_ERROR
-from wukong.channel.replies import DONE, Reply
+from wukong.channel.replies import DONE, NOT_FOUND, TOO_MANY_REPORTS, Reply
 from wukong.channel.row_keys import channel_part, prefix_end, read_channel_part, seq_part
 from wukong.channel.rows import encode
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
 from wukong.channel.rules.registry import rule
 from wukong.channel.state import State, scan_page
-from wukong.limits import MAX_OPEN_COMPLAINTS, MAX_REPORTED_BYTES
+from wukong.limits import (
+    MAX_OPEN_COMPLAINTS,
+    MAX_OPEN_COMPLAINTS_PER_CHANNEL,
+    MAX_OPEN_COMPLAINTS_PER_USER,
+    MAX_OPEN_COMPLAINTS_WHEN_CROWDED,
+    MAX_REPORTED_BYTES,
+)
 
 _DIGEST_BYTES = 16
 
@@ -71,21 +80,49 @@ def report_message(state: State, command: ReportMessage) -> Reply:
 def _add_report(state: State, part: bytes, command: ReportMessage) -> Reply:
     if has_reported(state, part, command.seq, command.uid):
         return DONE
+    channel, uid, message = command.channel, command.uid, stored_message(state, part, False, command.seq)
+    if command.check and state.settings.format >= BLOCKS_FORMAT:
+        if refusal := check_command(state, channel, uid, command.check, Action.READ, message):
+            return refusal
+        if message is None:
+            return Reply(NOT_FOUND)
+        if not has_room_for(state, part, uid):
+            return Reply(TOO_MANY_REPORTS)
     if _count_reports(state) >= MAX_OPEN_COMPLAINTS:
         return Reply(SYSTEM_ERROR)
+    add_report_event(state, channel, uid, command.seq, 0 if message is None else message.message_id, command.why)
     row = state.now_ms, command.why
-    digest = _store_copy(state, part, command)
+    digest = _store_copy(state, part, command, message)
     state.put(_report_prefix(part, command.seq) + command.uid.encode(), encode((*row, digest) if digest else row))
     _add_to_count(state, 1)
     return DONE
 
 
-def _store_copy(state: State, part: bytes, command: ReportMessage) -> bytes:
+def has_room_for(state: State, part: bytes, uid: str) -> bool:
+    """Whether a user may add a report with their own call.
+
+    The second half of the slot's room, and of a channel's, is kept for users who have few reports there. So a few
+    accounts cannot crowd out the others."""
+    keys = [key for key, _ in scan_page(state, row_keys.COMPLAINT, b"\x00", MAX_OPEN_COMPLAINTS)[0]]
+    raw, prefix = uid.encode(), row_keys.COMPLAINT + part
+    own = [key for key in keys if key.endswith(raw) and read_channel_part(key, 1)[1] + 8 + len(raw) == len(key)]
+    in_channel, own_in_channel = (sum(key.startswith(prefix) for key in some) for some in (keys, own))
+    return (
+        len(own) < MAX_OPEN_COMPLAINTS_PER_USER
+        and _is_within_share(len(keys), len(own), MAX_OPEN_COMPLAINTS)
+        and _is_within_share(in_channel, own_in_channel, MAX_OPEN_COMPLAINTS_PER_CHANNEL)
+    )
+
+
+def _is_within_share(count: int, own_count: int, limit_count: int) -> bool:
+    return count < (limit_count if own_count < MAX_OPEN_COMPLAINTS_WHEN_CROWDED else limit_count // 2)
+
+
+def _store_copy(state: State, part: bytes, command: ReportMessage, message: Message | None) -> bytes:
     """Store a report's content unless an earlier report has the same. Returns its digest, or b"" if none is kept."""
     if command.content is None or state.settings.format < REPORT_COPIES_FORMAT:
         return b""
     # The message may have been erased or deleted since the proposer read it.
-    message = stored_message(state, part, False, command.seq)
     if message is None or not is_erasable(message):
         return b""
     row = encode(command.content)

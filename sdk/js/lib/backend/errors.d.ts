@@ -5,6 +5,7 @@ export interface ApiErrorDetails {
     code?: string | undefined;
     reason?: number | undefined;
     isOutcomeUnknown?: boolean | undefined;
+    retryAfterMs?: number | undefined;
     cause?: unknown;
 }
 /** A request to the HTTP API, or a user's call, was refused or got no answer. */
@@ -17,6 +18,8 @@ export declare class ApiError extends Error {
     readonly reason: number;
     /** The server may have made the change. */
     readonly isOutcomeUnknown: boolean;
+    /** With the code "daily_limit": the time after which the call is accepted again. */
+    readonly retryAfterMs?: number | undefined;
     constructor(text?: string, details?: ApiErrorDetails);
 }
 /** A refusal whose text is meant for the user's page. */

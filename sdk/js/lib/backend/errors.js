@@ -10,6 +10,8 @@ export class ApiError extends Error {
     reason;
     /** The server may have made the change. */
     isOutcomeUnknown;
+    /** With the code "daily_limit": the time after which the call is accepted again. */
+    retryAfterMs;
     constructor(text, details = {}) {
         super(text, details.cause ? { cause: details.cause } : undefined);
         this.name = "ApiError";
@@ -17,6 +19,7 @@ export class ApiError extends Error {
         this.code = details.code ?? "";
         this.reason = details.reason ?? 0;
         this.isOutcomeUnknown = details.isOutcomeUnknown ?? false;
+        this.retryAfterMs = details.retryAfterMs;
     }
 }
 /** A refusal whose text is meant for the user's page. */

@@ -33,6 +33,13 @@ export class Forwarder {
                 return this.#commands(body);
             case "search":
                 return this.#search(body);
+            case "block":
+            case "unblock":
+                await this.#rules.checkAllowed({ call: name, blockedUid: readUid(body) });
+                return this.#request(name, body);
+            case "blocked":
+                await this.#rules.checkAllowed({ call: name });
+                return this.#request(name, body);
             default:
                 return this.#callInChat(name, body);
         }
@@ -143,6 +150,12 @@ function readChatName({ channel_id: channelId, channel_type: channelType }) {
         throw invalidRequest("channel_type must be a whole number");
     }
     return { channelId, channelType };
+}
+function readUid({ uid }) {
+    if (typeof uid !== "string" || !uid.isWellFormed()) {
+        throw invalidRequest("uid must be a string");
+    }
+    return uid;
 }
 /** A command that the back end has sent to a list of uids belongs to no chat: its channel is a hash of that list. */
 function isAddressedToUsers(row) {

@@ -7,11 +7,13 @@ export interface Access {
     uid: string;
     /** `sync` comes as "conversations". `messages`, and each chat in a list, in commands and in hits, come as "history". */
     call: "session" | "logout" | Exclude<UserCallName, "sync" | "messages">;
-    /** Absent for session, logout, conversations, commands, and a search in all chats. */
+    /** Absent for session, logout, conversations, commands, block, unblock, blocked, and a search in all chats. */
     channelId?: string;
     channelType?: number;
-    /** For edit, recall, react, pin and unpin. */
+    /** For edit, recall, react, pin, unpin and report. */
     message?: MessageShape;
+    /** For block and unblock: the other user. */
+    blockedUid?: string;
 }
 export interface RuleOptions {
     /** Your own rules, asked after the server's checks have passed. It can only refuse more. */

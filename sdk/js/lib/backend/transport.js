@@ -90,7 +90,8 @@ export class Transport {
             hint = `the API has moved to ${location}: use that address`;
         }
         const reason = refusal.msg ?? refusal.message ?? `HTTP ${status}`;
-        return new ApiError(`${path.split("?")[0]}: ${reason}${hint ? ` (${hint})` : ""}`, { status, code: refusal.code });
+        const details = { status, code: refusal.code, retryAfterMs: refusal.retry_after_ms };
+        return new ApiError(`${path.split("?")[0]}: ${reason}${hint ? ` (${hint})` : ""}`, details);
     }
 }
 function parseRefusal(text) {

@@ -16,7 +16,7 @@ export interface Access {
   /** Absent for session, logout, conversations, commands, block, unblock, blocked, and a search in all chats. */
   channelId?: string;
   channelType?: number;
-  /** For edit, recall, react, pin and unpin. */
+  /** For edit, recall, react, pin, unpin and report. */
   message?: MessageShape;
   /** For block and unblock: the other user. */
   blockedUid?: string;

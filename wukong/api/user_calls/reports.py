@@ -1,0 +1,53 @@
+"""The call `report`, with which a user reports a message to the operators."""
+
+from contextlib import suppress
+from typing import Annotated
+
+import msgspec
+
+from wukong.api.chats.actor import refusal, refuse_for
+from wukong.api.data.slots import check_format
+from wukong.api.http.route import OK, Ok
+from wukong.api.user_calls.context import Call
+from wukong.api.user_calls.daily_limits import refuse_at_daily_limit
+from wukong.api.user_calls.message_writes import MessageFields, target_of
+from wukong.api.users.reports import copy_content
+from wukong.channel.commands import CountReport, ReportMessage
+from wukong.channel.formats import BLOCKS_FORMAT
+from wukong.channel.messages.access import Action
+from wukong.channel.permissions import SUCCESS
+from wukong.channel.replies import TOO_MANY_REPORTS
+from wukong.channel.row_keys import channel_part
+from wukong.channel.users.daily_limits import digest_of
+from wukong.channel.users.reports import has_reported, has_room_for
+from wukong.errors import Unavailable
+from wukong.limits import (
+    MAX_REASON_CHARS,
+    MAX_REPORTS_PER_DAY,
+)
+
+
+class ReportFields(MessageFields, kw_only=True):
+    why: Annotated[str, msgspec.Meta(max_length=MAX_REASON_CHARS)] | None = None
+
+
+async def report(call: Call, fields: ReportFields) -> Ok:
+    slots, uid = call.slots, call.uid
+    channel, actor, message_id = target_of(call, fields)
+    message, check = await call.chats.messages.find(channel, actor, message_id, Action.READ)
+    state, part = check_format(slots.local_state(channel.id), BLOCKS_FORMAT), channel_part(channel)
+    if has_reported(state, part, message.message_seq, uid):
+        return OK
+    if not has_room_for(state, part, uid):
+        raise refusal(TOO_MANY_REPORTS)
+    content, digest = await copy_content(slots, channel, message, uid), digest_of(channel, message.message_seq)
+    counted = await slots.execute(uid, CountReport(uid, digest))
+    refuse_at_daily_limit(counted, f"report {MAX_REPORTS_PER_DAY} messages")
+    command = ReportMessage(channel, message.message_seq, uid, True, fields.why or "", content, check)
+    reason = (await slots.execute(channel.id, command)).reason
+    if reason != SUCCESS and not counted.duplicate:
+        # The refusal is the answer that the user needs, even if this fails.
+        with suppress(Unavailable):
+            await slots.execute(uid, CountReport(uid, digest, on=False))
+    refuse_for(reason)
+    return OK
