@@ -89,6 +89,7 @@ def test_a_packed_archive_has_all_that_programs_import_and_no_sources(tmp_path: 
     (tmp_path / "package.json").write_text('{"type": "module"}')
     run(tmp_path, "npm", "install", "--install-links", str(PACKAGE))
     run(tmp_path, "node", "--eval", 'import("wukong-im-client"); import("wukong-im-client/backend")')
+    run(tmp_path, "node", "--eval", 'import("wukong-im-client/indexeddb").then((m) => m.createIndexedDbStorage())')
     installed = tmp_path / "node_modules/wukong-im-client"
     assert [each.name for each in installed.parent.glob("[!.]*")] == [installed.name]
     assert not (installed / "src").exists()
@@ -146,6 +147,10 @@ def test_the_client_works_on_slow_and_silent_networks(project: Path, nodes: Clus
     run(project, "node", "network.test.mjs", **addresses(nodes))
 
 
+def test_the_client_starts_from_its_storage(project: Path, nodes: ClusterProcesses) -> None:
+    run(project, "node", "offline.test.mjs", **addresses(nodes), WUKONG_WAYS="connection,forwarded")
+
+
 @pytest.mark.parametrize("is_server_released", [False, True], ids=["today's server", "released server"])
 def test_the_client_works_with_the_released_back_end(project: Path, tmp_path: Path, is_server_released: bool) -> None:
     program = released_program("0.4")
@@ -154,7 +159,8 @@ def test_the_client_works_with_the_released_back_end(project: Path, tmp_path: Pa
     if is_server_released:
         server.program = program
     with started_server(server):
-        run(project, "node", "client.test.mjs", **addresses([server]), WUKONG_WAYS="released")
+        for script in ("client.test.mjs", "offline.test.mjs"):
+            run(project, "node", script, **addresses([server]), WUKONG_WAYS="released")
 
 
 async def test_a_page_follows_the_network_keeps_its_outbox_and_uploads_a_picture(
@@ -190,6 +196,36 @@ async def test_a_page_follows_the_network_keeps_its_outbox_and_uploads_a_picture
                 return [url, width, height, progress.has(0), progress.has(1)];
             }"""
             assert await page.evaluate(send_picture) == ["/picture.png", 3, 2, True, True]
+            assert visit.complaints == []
+
+
+async def test_a_page_shows_its_chats_from_indexeddb_until_its_logout(
+    project: Path, nodes: ClusterProcesses, browser: Browser
+) -> None:
+    with started(project, "page.mjs", nodes) as (_, url):
+        async with visiting(browser) as visit:
+            page = visit.page
+            await page.goto(f"{url}/offline")
+            await page.evaluate("client.chat('olga').send('kept')")
+            await page.wait_for_function("client.chat('olga').isLoaded")
+            stop = """async () => {
+                await client.refresh();
+                client.stop();
+                while (!(await storage.getItem('wukong-chats:"paul"'))?.includes("kept")) {}
+            }"""
+            await page.evaluate(stop)
+
+            await page.goto(f"{url}/offline?cut")
+            await page.wait_for_function("client.chat('olga').lastMessage?.text === 'kept'")
+            assert await page.evaluate("client.state") == "connecting"
+            keep_blob = """async () => {
+                await storage.setBlob("file", new Blob(["bytes"]));
+                const text = await (await storage.getBlob("file")).text();
+                await storage.removeItem("file");
+                return text;
+            }"""
+            assert await page.evaluate(keep_blob) == "bytes"
+            assert await page.evaluate("client.logout().then(storage.getAllKeys)") == []
             assert visit.complaints == []
 
 

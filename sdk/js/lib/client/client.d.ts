@@ -23,7 +23,7 @@ export declare class WukongClient extends Target {
     get uid(): string;
     /** The user's chats and those that were opened: pinned ones first, then the most recent. A new array after every change. */
     get chats(): readonly Chat[];
-    /** The first page of the list of chats has come. */
+    /** The first page of the list of chats has come, from the server or from the storage. */
     get isLoaded(): boolean;
     /** The list ends before the user's last chat. */
     get hasMoreChats(): boolean;

@@ -23,8 +23,10 @@ export interface Options<Chat> {
     login?: (() => Login | Promise<Login>) | undefined;
     /** Failed messages stay in `messages`, for `retry` and `discard`. */
     keepFailed?: boolean | undefined;
-    /** Keeps unsent messages across reloads, such as `localStorage`. */
+    /** Keeps what waits to be sent across reloads. An asynchronous one also keeps the chats, for a start without a network. */
     storage?: ClientStorage | OutboxStorage | undefined;
+    /** The room for a user's chats in the storage. Default: 1,500,000, but 0 in a synchronous one such as `localStorage` */
+    storageBytes?: number | undefined;
     /** Returns the names and avatars of users or channels, for `client.profile` and `chat.profile`. */
     profiles?: ProfileLoader | undefined;
     /** For `sendFile`: asks your back end where the file goes. */

@@ -18,8 +18,8 @@ export interface Gaps {
 }
 
 export class BackendAdapter {
-  /** False once a login has named the call `sync`: then all calls pass unchanged. */
-  isNeeded = true;
+  /** False once a login has named the call `sync`: then all calls pass unchanged. Undefined before the first login. */
+  isNeeded: boolean | undefined;
   #backend: Backend;
   #readSince: () => number;
 
@@ -31,7 +31,7 @@ export class BackendAdapter {
 
   readonly call: Backend = (...args) => {
     const [name, body] = args as [string, never];
-    switch (this.isNeeded && name) {
+    switch (this.isNeeded !== false && name) {
       case "sync":
         return this.#sync(body);
       case "history":
@@ -47,7 +47,7 @@ export class BackendAdapter {
 
   /** Its `changes` has only edits, so the messages are read again for all else. */
   readonly findNeeds: FindNeeds = (cause, seq, store) => {
-    switch (this.isNeeded && cause) {
+    switch (this.isNeeded === true && cause) {
       case false:
         return findNeeds(cause, seq, store);
       case "stale":

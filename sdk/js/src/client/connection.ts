@@ -9,6 +9,7 @@ const OPEN = 1;
 export const SUCCESS = 1;
 const LOGIN_REFUSED = 2;
 const KICKED = 12;
+const LOGIN_BANNED = 19;
 const BANNED = "banned";
 /** @internal */
 export const USER_CHANGED = "another user has logged in; create a new client";
@@ -66,6 +67,8 @@ export interface ConnectionHandler {
   /** Runs before the state becomes "connected". */
   onLoggedIn(): Promise<void>;
   onClosed(): void;
+  /** The user is banned, or the server has logged them out. */
+  onDenied(): void;
   onNotification(method: string, params: unknown): void;
   onState(event: Events["state"]): void;
 }
@@ -274,6 +277,9 @@ export class Connection {
       return;
     }
     const error = toError(thrown);
+    if (hasStatus(error, 403)) {
+      this.#handler.onDenied();
+    }
     // A ban may expire.
     if (hasStatus(error, 400, 401, 403) && error.code !== BANNED) {
       this.stop(error.message, error);
@@ -361,6 +367,9 @@ export class Connection {
   }
 
   #onLoginRefused(error: Refused): void {
+    if (error.code === LOGIN_BANNED) {
+      this.#handler.onDenied();
+    }
     if (error.code === LOGIN_REFUSED && this.#handler.hasFixedToken) {
       this.stop(error.message, Object.assign(error, { status: 401 }));
     } else {
@@ -369,6 +378,9 @@ export class Connection {
   }
 
   #onDisconnect({ reasonCode, reason }: { reasonCode: number; reason: string }): void {
+    if (reasonCode === KICKED) {
+      this.#handler.onDenied();
+    }
     if (reasonCode === KICKED && reason !== BANNED) {
       this.stop(reason || "logged out, or logged in elsewhere");
     } else {

@@ -59,6 +59,21 @@ export class Profiles {
     return cached.profile;
   }
 
+  /** Returns the profile if the app has provided one, and requests nothing. */
+  peek(id: string, type: number): Profile | undefined {
+    const profile = this.#cache.get(`${type}:${id}`)?.profile;
+    return profile?.name === id && !profile.avatar ? undefined : profile;
+  }
+
+  /** Shows a stored profile until the app has provided the present one. */
+  preset(id: string, type: number, profile: Profile): void {
+    const key = `${type}:${id}`;
+    if (this.#load && !this.peek(id, type)) {
+      this.#cache.set(key, Object.assign(this.#cache.get(key) ?? { id, type, expiresAtMs: 0 }, { profile }));
+      dropOldest(this.#cache, CACHE_LIMIT_COUNT);
+    }
+  }
+
   /** Failed requests are repeated while the client is connected, and at once after each login. */
   onState(state: State): void {
     this.#isConnected = state === "connected";

@@ -37,6 +37,8 @@ interface Chats {
   chat(id: string, type: number): Chat;
   render(): void;
   refresh(): Promise<boolean>;
+  /** isRefused: the user may not read the list. */
+  onPass(isRefused: boolean): void;
 }
 
 export class EntrySync {
@@ -128,6 +130,12 @@ export class EntrySync {
   clear(): void {
     this.#since = 0;
     this.#takeRest({}, false);
+  }
+
+  /** Takes what the storage has besides the chats. */
+  restore(epoch: string | undefined, unreadOutside: number): void {
+    this.epoch = epoch;
+    this.#unread.beyond = unreadOutside;
   }
 
   markStale(chat: Chat): void {
@@ -233,6 +241,7 @@ export class EntrySync {
     const isSynced = (chat: Chat) => !this.#hasUnnamed && !this.#rest.has(chat) && !isWanted(chat);
     const wanted = list.all.filter(isWanted);
     this.#onSynced(list.all.filter(isSynced), syncNumber, isComplete);
+    list.onPass(!page);
     return wanted;
   }
 
@@ -260,7 +269,7 @@ export class EntrySync {
       if (isOld && this.#startsUnread) {
         this.#old.add(chat);
       } else if (isOld) {
-        chat.store.start(lastSeq);
+        chat.beginAfter(lastSeq);
         chat.store.deliver();
       }
     }

@@ -7,7 +7,11 @@ export interface Needs {
   changes?: boolean;
   /** `changes` also brings the read counts. */
   counts?: boolean;
+  /** A message is known to be edited, recalled or erased. */
+  edits?: boolean;
   newest?: boolean;
+  /** The newest messages for the storage, unless the chat has them. */
+  preload?: boolean;
   pins?: boolean;
   /** The seqs of messages that are read again, because `changes` does not have what has changed. */
   reread?: Seqs;

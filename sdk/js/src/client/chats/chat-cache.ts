@@ -1,0 +1,259 @@
+/**
+ * The copy of the user's chats in the storage, which a start shows before it has a connection.
+ *
+ * The copy mirrors what the client has in memory, so whatever a sync removes there leaves the storage with the next
+ * write. Only a client whose sync has succeeded writes, so an old copy never replaces a newer one.
+ */
+import type { Context } from "../context.js";
+import { toError } from "../errors.js";
+import type { Profile } from "../profiles.js";
+import { countBytes, type Line, parseSnapshot, toHeaderLine, toLine } from "../storage/snapshot.js";
+import { coalesce, Timer } from "../util.js";
+import type { Chat } from "./chat.js";
+import { countUnread, type EntrySync } from "./entry-sync.js";
+import { type SavedChat, saveChat } from "./saved-chat.js";
+
+const PREFIX = "wukong-chats:";
+/** AsyncStorage on Android cannot read a value of 2 MB. */
+const DEFAULT_LIMIT_BYTES = 1_500_000;
+/** A full storage gets half as much at each attempt, down to this size. */
+const SMALLEST_BYTES = 2_000;
+/** No entry is smaller. */
+const ENTRY_BYTES = 200;
+/** The parts of the limit that all entries may take, that and all pages, and the messages of one chat. */
+const ENTRIES_SHARE = 0.6;
+const CHATS_SHARE = 0.9;
+const CHAT_SHARE = 0.1;
+/** Changes wait for this time, and for longer if the copy is large. */
+const SAVE_DELAY_MS = 300;
+const WRITTEN_BYTES_PER_MS = 250;
+/** A slower storage does not hold up the first sync. */
+const LOAD_WAIT_MS = 1_000;
+/** This many of the most recent chats read their newest messages although nobody has opened them. */
+const PRELOAD_COUNT = 10;
+
+/** What the cache needs of the list. */
+interface Chats {
+  readonly sorted: readonly Chat[];
+  readonly entries: EntrySync;
+  chat(id: string, type: number): Chat;
+  render(): void;
+}
+
+export class ChatCache {
+  readonly isEnabled: boolean;
+  /** The list has come from the storage. */
+  isRestored = false;
+  /** Resolves when the copy is shown, or has taken too long. */
+  loaded: Promise<unknown> | undefined;
+  #context: Context;
+  #list: Chats;
+  #maxBytes: number;
+  /** Below the option once the storage has been full, until the next pass. */
+  #limitBytes = 0;
+  #canSave = false;
+  /** A write has been asked for and has not begun. */
+  #isDue = false;
+  /** What this client last read or wrote. Undefined if it knows of no copy. */
+  #text: string | undefined;
+  /** The next write happens even without a change, because another tab may have written an older copy. */
+  #mustWrite = false;
+  /** Another tab has removed the copy, as its logout does. */
+  #isRevoked = false;
+  #erasuresCount = 0;
+  #saved = new WeakMap<Chat, SavedChat>();
+  #restoredTags = new WeakMap<Chat, string>();
+  #timer = new Timer();
+
+  constructor(context: Context, list: Chats, isListEnabled: boolean) {
+    const { options, storage } = context;
+    this.#context = context;
+    this.#list = list;
+    // Programs for version 0.5 pass a Web Storage for their unsent messages only.
+    this.#maxBytes = options.storageBytes ?? (storage.isAsync ? DEFAULT_LIMIT_BYTES : 0);
+    // These options say where each chat begins, which the positions of a copy would contradict.
+    const hasOwnStart = options.positions !== undefined || options.start === "unread";
+    this.isEnabled = isListEnabled && storage.isEnabled && this.#maxBytes > 0 && !hasOwnStart;
+  }
+
+  get #key(): string {
+    return `${PREFIX}${JSON.stringify(this.#context.connection.uid)}`;
+  }
+
+  /** Shows the stored chats, if the user is known and the client has no others. */
+  load(): void {
+    this.#isRevoked = false;
+    if (!this.isEnabled || !this.#context.connection.uid || this.loaded) {
+      return;
+    }
+    const timer = new Timer();
+    this.loaded = new Promise<void>((resolve) => {
+      timer.start(LOAD_WAIT_MS, resolve);
+      this.#restore()
+        .catch((error) => this.#context.emit("error", toError(error)))
+        .then(resolve);
+    }).then(() => timer.stop());
+  }
+
+  async #restore(): Promise<void> {
+    const { storage, connection, background, profiles } = this.#context;
+    const { entries } = this.#list;
+    const erasuresCount = this.#erasuresCount;
+    const text = await storage.get(this.#key);
+    const isLate = background.isRunning || entries.isLoaded || entries.epoch !== undefined;
+    const snapshot = text && !isLate && erasuresCount === this.#erasuresCount && parseSnapshot(text, connection.uid);
+    if (!snapshot) {
+      return;
+    }
+    this.#text = text;
+    for (const { entry, page, profile } of snapshot.records) {
+      if (entry) {
+        const chat = this.#list.chat(entry.channel_id, entry.channel_type);
+        chat.restoreEntry(entry);
+        this.#restoredTags.set(chat, entry.tag);
+      } else if (page) {
+        this.#list.chat(page.id, page.type).restorePage(page);
+      } else if (profile) {
+        profiles.preset(profile.id, profile.type, profile.profile);
+      }
+    }
+    entries.restore(snapshot.header.epoch, snapshot.header.unreadOutside);
+    this.isRestored = true;
+    this.#list.render();
+  }
+
+  /** The list has been compared with the server's. */
+  onPass(): void {
+    this.#canSave = this.isEnabled && !this.#isRevoked;
+    this.#limitBytes = this.#maxBytes;
+    this.#mustWrite = true;
+    this.#saved = new WeakMap();
+    this.onChange();
+  }
+
+  onChange(chat?: Chat): void {
+    if (chat) {
+      this.#saved.delete(chat);
+    }
+    if (this.#canSave) {
+      this.#timer.start(SAVE_DELAY_MS + (this.#text?.length ?? 0) / WRITTEN_BYTES_PER_MS, this.flush);
+    }
+  }
+
+  /** Writes now what has changed. */
+  readonly flush = (): void => {
+    this.#timer.stop();
+    if (this.#canSave) {
+      this.#isDue = true;
+      void this.#save();
+    }
+  };
+
+  /** Writes the last changes. The client may fall behind another tab from now on, until its next pass. */
+  pause(): void {
+    this.flush();
+    this.#canSave = false;
+  }
+
+  /** Removes the copy, and writes none until the next pass. */
+  async erase(): Promise<void> {
+    this.#erasuresCount++;
+    this.#canSave = this.#isDue = false;
+    this.#text = undefined;
+    this.#timer.stop();
+    // Also without a limit, because an earlier version of the app may have had one.
+    const { storage, connection } = this.#context;
+    if (storage.isEnabled) {
+      // Before the first login through a back end, any of the copies may be the user's.
+      await (connection.uid ? storage.remove(this.#key) : storage.removeAll(PREFIX));
+    }
+  }
+
+  /** Reads the newest messages of the most recent chats, unless the copy has them as they are. One read at a time. */
+  readonly preload = coalesce(async () => {
+    for (const chat of this.#canSave ? this.#list.sorted.slice(0, PRELOAD_COUNT) : []) {
+      const { server, tag } = chat.entry;
+      if (server?.message && server.cursor && tag !== this.#restoredTags.get(chat) && !chat.isLoaded) {
+        await chat.reader.preload();
+      }
+    }
+  });
+
+  #save = coalesce(async () => {
+    const { storage } = this.#context;
+    const isMissing = this.#isDue && this.#text !== undefined && (await storage.keys(this.#key)).length === 0;
+    if (isMissing && this.#text !== undefined) {
+      this.#isRevoked = true;
+      await this.erase();
+    }
+    if (!this.#isDue) {
+      return;
+    }
+    const erasuresCount = this.#erasuresCount;
+    const text = this.#build();
+    const isNeeded = this.#mustWrite || text !== this.#text;
+    this.#isDue = this.#mustWrite = false;
+    const isWritten = !isNeeded || (await storage.set(this.#key, text));
+    if (erasuresCount !== this.#erasuresCount) {
+      return;
+    }
+    this.#text = isWritten ? text : undefined;
+    if (!isWritten) {
+      // The previous copy may have what was erased since, and unsent messages need the room more.
+      await storage.remove(this.#key);
+      this.#limitBytes = Math.max(countBytes(text) / 2, SMALLEST_BYTES);
+      this.#saved = new WeakMap();
+      this.#canSave &&= countBytes(text) > SMALLEST_BYTES;
+      this.onChange();
+    }
+  });
+
+  /** Takes first the entries, then the messages, then the names, each in the order of the list while there is room. */
+  #build(): string {
+    const { connection, profiles } = this.#context;
+    const { sorted, entries } = this.#list;
+    const header = { uid: connection.uid, epoch: entries.epoch, unreadOutside: entries.unreadOutside };
+    const lines: string[] = [];
+    let sizeBytes = toHeaderLine({ ...header, unreadOutside: Number.MAX_SAFE_INTEGER }).sizeBytes;
+    const add = (line: Line | undefined, share: number) => {
+      const fits = line !== undefined && sizeBytes + line.sizeBytes <= share * this.#limitBytes;
+      if (fits) {
+        lines.push(line.text);
+        sizeBytes += line.sizeBytes;
+      }
+      return fits;
+    };
+    const kept: SavedChat[] = [];
+    for (const chat of sorted) {
+      const saved = sizeBytes + ENTRY_BYTES < ENTRIES_SHARE * this.#limitBytes ? this.#saveChat(chat) : undefined;
+      if (saved && add(saved.entry, ENTRIES_SHARE)) {
+        kept.push(saved);
+      } else {
+        header.unreadOutside += countUnread(chat);
+      }
+    }
+    for (const { page } of kept) {
+      add(page, CHATS_SHARE);
+    }
+    const named = new Set<Profile>();
+    for (const [id, type] of kept.flatMap((each) => each.names)) {
+      const profile = profiles.peek(id, type);
+      if (profile && !named.has(profile)) {
+        named.add(profile);
+        add(toLine({ profile: { id, type, profile: { name: profile.name, avatar: profile.avatar } } }), 1);
+      }
+    }
+    return toHeaderLine(header).text + lines.join("");
+  }
+
+  #saveChat(chat: Chat): SavedChat | undefined {
+    const entry = chat.entry.server;
+    if (!entry || chat.error) {
+      return undefined;
+    }
+    const isOutdated = this.#list.entries.lacksEntry(chat);
+    const saved = this.#saved.get(chat) ?? saveChat(chat, entry, isOutdated, CHAT_SHARE * this.#limitBytes);
+    this.#saved.set(chat, saved);
+    return saved;
+  }
+}

@@ -1,0 +1,88 @@
+/**
+ * The text in which a storage keeps a user's chats: a header, and then one line for each record.
+ *
+ * It is one value, so that a crash or a second tab never leaves a new tag beside old messages. Each line has a
+ * checksum: the server would never replace a damaged entry whose tag is intact.
+ */
+import type { Entry } from "../answers.js";
+import type { MessageFields } from "../message.js";
+import type { Profile } from "../profiles.js";
+
+/** Raise it when a stored field changes its meaning. A client ignores the texts of other versions. */
+const VERSION = 1;
+
+export interface Header {
+  uid: string;
+  epoch: string | undefined;
+  /** The unread messages of the chats that are not stored. */
+  unreadOutside: number;
+}
+
+/** The newest messages of a chat, without gaps from `firstSeq` to `position`. */
+export interface Page {
+  firstSeq: number;
+  position: number;
+  hasOlder: boolean;
+  /** They have all changes up to this cursor, and at least those up to the cursor of the chat's entry. */
+  cursor: string | undefined;
+  messages: MessageFields[];
+  /** Set if the cursor also follows reactions and pins. */
+  pins: MessageFields[] | undefined;
+}
+
+export interface SavedProfile {
+  id: string;
+  type: number;
+  profile: Profile;
+}
+
+/** A record has one of these fields. A page follows the entry of its chat, and names it. */
+export interface Saved {
+  entry?: Entry;
+  page?: Page & { id: string; type: number };
+  profile?: SavedProfile;
+}
+
+export interface Line {
+  text: string;
+  sizeBytes: number;
+}
+
+export function toHeaderLine(header: Header): Line {
+  return toLine({ version: VERSION, ...header } as Saved);
+}
+
+export function toLine(saved: Saved): Line {
+  const json = JSON.stringify(saved);
+  const text = `${computeChecksum(json)} ${json}\n`;
+  return { text, sizeBytes: countBytes(text) };
+}
+
+/** Returns nothing for the text of another user or version. Leaves out damaged records. */
+export function parseSnapshot(text: string, uid: string): { header: Header; records: Saved[] } | undefined {
+  const [first = "", ...lines] = text.split("\n");
+  const header = parseLine(first) as (Header & { version: number }) | undefined;
+  if (header?.version !== VERSION || header.uid !== uid) {
+    return undefined;
+  }
+  return { header, records: lines.flatMap((line) => parseLine(line) ?? []) };
+}
+
+/** At least the size in UTF-8, in which a character outside ASCII takes up to three bytes. */
+export function countBytes(text: string): number {
+  return text.length + 2 * text.replace(/[ -~\n]+/g, "").length;
+}
+
+function parseLine(line: string): object | undefined {
+  const json = line.slice(line.indexOf(" ") + 1);
+  return line.startsWith(`${computeChecksum(json)} {`) ? JSON.parse(json) : undefined;
+}
+
+/** FNV-1a with 32 bits. */
+function computeChecksum(text: string): string {
+  let hash = 0x811c9dc5;
+  for (let index = 0; index < text.length; index++) {
+    hash = Math.imul(hash ^ text.charCodeAt(index), 0x01000193);
+  }
+  return (hash >>> 0).toString(36);
+}

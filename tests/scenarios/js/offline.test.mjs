@@ -1,0 +1,394 @@
+/** The chats in the client's storage: starts without a network, and what must leave the storage. */
+import assert from "node:assert/strict";
+import { after, describe, test } from "node:test";
+import { GROUP, WukongClient } from "wukong-im-client";
+import { createBackend } from "wukong-im-client/backend";
+import { api, until } from "./setup.mjs";
+import { MemoryStorage } from "./storages.mjs";
+import { createClient, cut, group, NODES, numbers, open, person, post, texts, untilSynced } from "./ways.mjs";
+
+const WAYS = process.env.WUKONG_WAYS.split(",");
+const WITH_SYNC = ["connection", "forwarded"];
+const ONE_WAY = ["connection"];
+const clients = [];
+after(() => {
+  for (const client of clients) {
+    client.stop();
+  }
+});
+
+/** Defines a test for each way. Ann's clients share `storage`, and Ben has written "one" to "three" to their `team`. */
+function scenario(title, ways, body) {
+  for (const way of ways.filter((each) => WAYS.includes(each))) {
+    test(`${title} (${way})`, async () => {
+      const suffix = WukongClient.newNumber().slice(0, 8);
+      const [ann, ben, id] = ["ann", "ben", "team"].map((name) => `${name}-${suffix}`);
+      const [team, storage] = [group(id), new MemoryStorage()];
+      const teamOf = (client) => client.chat(id, GROUP);
+      const create = async ({ uid = ann, ...options } = {}) => {
+        const client = await createClient(way, uid, { storage, uid, ...options });
+        clients.push(client);
+        return client;
+      };
+      const start = async (client) => {
+        await untilSynced(client, () => client.start());
+        return client;
+      };
+      const logIn = async (options) => start(await create(options));
+      const startOffline = async (options) => {
+        const client = await create(options);
+        client.network.isCut = true;
+        client.start();
+        await until(() => client.isLoaded);
+        return client;
+      };
+      /** Opens the team in a client, and stops that when the storage has the messages. */
+      const visit = async (options) => {
+        const client = await logIn(options);
+        await open(teamOf(client));
+        await client.refresh();
+        client.stop();
+        await until(() => storage.has("text one"));
+      };
+      await api.channel({ ...team, subscribers: [ann, ben] });
+      const sent = [];
+      for (const number of ["one", "two", "three"]) {
+        sent.push(await post(team, ben, `text ${number}`));
+      }
+      await body({ way, ann, ben, team, sent, storage, create, start, logIn, startOffline, visit, teamOf });
+    });
+  }
+}
+
+const ALL = ["text one", "text two", "text three"];
+const ids = (client) => client.chats.map((chat) => chat.id);
+const goOnline = (client) => untilSynced(client, () => Object.assign(client.network, { isCut: false }));
+
+/** Makes a changed copy look intact. */
+function withChecksums(text) {
+  const hash = (json) => [...json].reduce((sum, each) => Math.imul(sum ^ each.charCodeAt(0), 0x01000193), 0x811c9dc5);
+  return text.replace(/^\w+ (.*)$/gm, (_, json) => `${(hash(json) >>> 0).toString(36)} ${json}`);
+}
+
+describe("the stored chats", { concurrency: 4 }, () => {
+  scenario("a start without a network shows the list, messages and names", WITH_SYNC, async (given) => {
+    const { ann, ben, team, sent, storage, logIn, startOffline, teamOf } = given;
+    await api.messageReact({ ...team, login_uid: ben, message_id: sent[0].message_id, emoji: "👍" });
+    await api.messagePin({ ...team, login_uid: ben, message_id: sent[1].message_id });
+    const first = await logIn({
+      profiles: (uids) => Object.fromEntries(uids.map((uid) => [uid, { name: "Benjamin" }])),
+    });
+    await until(() => teamOf(first).pins.length === 1 && first.profile(ben).name === "Benjamin");
+    await post(person(ann), ben, "hello");
+    await until(() => storage.has("hello"));
+    await post(person(ann), ben, "only pushed");
+    await until(() => storage.has("only pushed"));
+    first.stop();
+
+    const client = await startOffline({ profiles: () => new Promise(() => {}) });
+    const chat = teamOf(client);
+    await open(chat);
+    assert.deepEqual([ids(client), client.unread, client.profile(ben).name], [[ben, team.channel_id], 5, "Benjamin"]);
+    assert.deepEqual([texts(chat.messages), texts(chat.pins), chat.firstUnreadSeq], [ALL, ["text two"], 1]);
+    assert.deepEqual(...[chat, teamOf(first)].map((each) => JSON.parse(JSON.stringify(each.messages))));
+    assert.deepEqual(texts(client.chat(ben).messages), ["hello", "only pushed"]);
+  });
+
+  scenario("the next start sends only tags and cursors", WITH_SYNC, async (given) => {
+    const { ben, team, sent, visit, startOffline, teamOf } = given;
+    await visit();
+    await api.messageReact({ ...team, login_uid: ben, message_id: sent[0].message_id, emoji: "👍" });
+    const client = await startOffline();
+    await open(teamOf(client));
+    await goOnline(client);
+    assert.deepEqual(new Set(client.network.calls.filter((name) => name !== "session")), new Set(["sync", "changes"]));
+    assert.equal(client.network.bodies[0].have.length, 12);
+    assert.deepEqual([texts(teamOf(client).messages), teamOf(client).messages[0].reactions.length], [ALL, 1]);
+  });
+
+  for (const isOpen of [false, true]) {
+    scenario(`${isOpen ? "an open" : "a closed"} chat gives no events for old messages`, WAYS, async (given) => {
+      const { ben, team, storage, logIn, startOffline, teamOf } = given;
+      const first = await logIn();
+      await until(() => storage.has("text three"));
+      first.stop();
+      for (const text of numbers(4, 6)) {
+        await post(team, ben, text);
+      }
+      const client = await startOffline();
+      const events = [];
+      client.on("message", (message) => events.push(message.text));
+      if (isOpen) {
+        teamOf(client).subscribe(() => {});
+      }
+      await goOnline(client);
+      await post(team, ben, "7");
+      await until(() => events.includes("7") && teamOf(client).unread === 7);
+      assert.deepEqual(events, ["7"]);
+      await open(teamOf(client));
+      assert.deepEqual(texts(teamOf(client).messages), [...ALL, ...numbers(4, 7)]);
+    });
+  }
+
+  /** Each removes "text one" from what Ann may read. */
+  const removals = {
+    erased: ({ team }) => api.messageErase({ ...team, message_seq: 1 }),
+    recalled: ({ team, ben, sent }) => api.messageRevoke({ ...team, login_uid: ben, message_id: sent[0].message_id }),
+    "deleted by retention": async ({ team }) => {
+      await api.retentionSet({ ...team, count: 2 });
+      await api.retentionRun(team);
+    },
+    "deleted on another device": ({ team, ann }) => api.conversationsDelete({ ...team, uid: ann }),
+    "in a group that the user has left": ({ team, ann }) =>
+      api.channelSubscriberRemove({ ...team, subscribers: [ann] }),
+    "in a group that denies the user": ({ team, ann }) => api.channelBlacklistAdd({ ...team, uids: [ann] }),
+  };
+  const readers = {
+    "a closed chat": () => {},
+    "an open chat": (_, chat) => chat.subscribe(() => {}),
+    "a chat with a listener": (client) => client.on("message", () => {}),
+  };
+  for (const [removal, remove] of Object.entries(removals)) {
+    for (const [reader, read] of Object.entries(readers)) {
+      scenario(`a message that is ${removal} leaves the storage of ${reader}`, ONE_WAY, async (given) => {
+        const { storage, visit, startOffline, teamOf } = given;
+        await visit();
+        await remove(given);
+        const client = await startOffline();
+        read(client, teamOf(client));
+        assert.deepEqual(texts(teamOf(client).messages), ALL);
+        await goOnline(client);
+        await until(() => !storage.has("text one"));
+        // A member on the denylist may still open the chat.
+        assert.ok(removal.includes("denies") || !texts(teamOf(client).messages).includes("text one"));
+      });
+    }
+  }
+
+  scenario("an erased last message leaves the storage of a chat that is open and read", ONE_WAY, async (given) => {
+    const { team, storage, logIn, startOffline, teamOf } = given;
+    const client = await logIn();
+    await open(teamOf(client));
+    await teamOf(client).markRead();
+    await client.refresh();
+    await until(() => storage.has("text three"));
+    await api.messageErase({ ...team, message_seq: 3 });
+    await until(() => !storage.has("text three") && storage.has("text two"));
+    client.stop();
+    assert.equal(teamOf(await startOffline()).lastMessage.isRemoved, true);
+  });
+
+  scenario("a new tag is never stored beside a text that it has outdated", ["forwarded"], async (given) => {
+    const { team, storage, visit, startOffline, teamOf } = given;
+    await visit();
+    await api.messageErase({ ...team, message_seq: 1 });
+    const client = await startOffline();
+    await open(teamOf(client));
+    client.network.intercept = (name) => name === "changes" && new Promise(() => {});
+    client.network.isCut = false;
+    await until(() => !storage.has("text one"));
+    assert.equal(teamOf(client).messages[0].text, "text one");
+  });
+
+  scenario("a back end without sync leaves only last messages in the storage", ["released"], async (given) => {
+    const { storage, logIn, teamOf } = given;
+    const client = await logIn();
+    await open(teamOf(client));
+    await client.refresh();
+    await until(() => storage.has("text three"));
+    assert.ok(!storage.has("text one"));
+  });
+
+  scenario("the messages of an earlier epoch leave the storage", ["forwarded"], async (given) => {
+    const { ann, storage, visit, startOffline, teamOf } = given;
+    await visit();
+    const real = createBackend(api, ann, { wsUrl: NODES });
+    const backend = async (name, body) => {
+      await until(() => isOnline);
+      // After a restore, the same seqs may belong to other messages.
+      const answer = name === "history" ? await new Promise(() => {}) : await real(name, body);
+      return name === "sync" ? { ...answer, epoch: "1" } : answer;
+    };
+    let isOnline = false;
+    const client = await startOffline({ backend });
+    assert.deepEqual(texts(teamOf(client).messages), ALL);
+    isOnline = true;
+    await until(() => !storage.has("text one"));
+  });
+
+  for (const isConnected of [false, true]) {
+    const when = isConnected ? "while connected" : "before the start";
+    scenario(`a ban ${when} empties the storage`, WITH_SYNC, async ({ ann, storage, visit, create, logIn }) => {
+      await visit();
+      const client = isConnected ? await logIn() : await create();
+      await api.userBan({ uid: ann });
+      client.start();
+      await until(() => !storage.chats);
+    });
+  }
+
+  scenario("a login that has ended empties the storage", ONE_WAY, async ({ ann, storage, visit, create, logIn }) => {
+    await visit();
+    (await create({ token: () => null })).start();
+    await until(() => !storage.chats);
+    await logIn();
+    await until(() => storage.chats);
+    await api.userForget({ uid: ann });
+    await until(() => !storage.chats);
+  });
+
+  scenario("a logout empties the storage, also after a write that takes too long", ONE_WAY, async (given) => {
+    const { ben, team, storage, logIn } = given;
+    const client = await logIn();
+    await until(() => storage.has("text one"));
+    let endWrite;
+    storage.intercept = (name) =>
+      name === "setItem" &&
+      new Promise((resolve) => {
+        endWrite = resolve;
+      });
+    await post(team, ben, "late");
+    await until(() => endWrite);
+    await client.logout();
+    assert.deepEqual([storage.chats, client.isLoaded, client.chats], [undefined, false, []]);
+    const removed = new Promise((resolve) => {
+      storage.intercept = (name) => name === "removeItem" && resolve();
+    });
+    endWrite();
+    await removed;
+    await until(() => !storage.chats);
+  });
+
+  scenario("a tab that has not heard of a logout writes no more", ONE_WAY, async ({ ben, team, storage, logIn }) => {
+    await logIn();
+    await until(() => storage.has("text one"));
+    storage.values.clear();
+    const next = new Promise((resolve) => {
+      storage.intercept = (name) => ["setItem", "removeItem"].includes(name) && resolve(name);
+    });
+    await post(team, ben, "after the logout");
+    assert.equal(await next, "removeItem");
+  });
+
+  scenario("a tab without a connection does not write its older copy", ONE_WAY, async (given) => {
+    const { team, storage, logIn, teamOf } = given;
+    const stale = await logIn();
+    await open(teamOf(stale));
+    cut(stale);
+    await api.messageErase({ ...team, message_seq: 1 });
+    await logIn();
+    await until(() => storage.has("text two") && !storage.has("text one"));
+    teamOf(stale).jumpToEnd();
+    stale.stop();
+    await post(team, given.ben, "later");
+    await until(() => assert.ok(!storage.has("text one")) || storage.has("later"));
+  });
+
+  scenario("entries keep the fields that the client does not know", ["forwarded"], async (given) => {
+    const { ann, storage, logIn, startOffline } = given;
+    const real = createBackend(api, ann, { wsUrl: NODES });
+    const backend = async (name, body) => {
+      const answer = await real(name, body);
+      return name === "sync" ? { ...answer, chats: answer.chats.map((each) => ({ ...each, topic: "tea" })) } : answer;
+    };
+    (await logIn({ backend })).stop();
+    await until(() => storage.has('"topic":"tea"'));
+    const client = await startOffline();
+    await goOnline(client);
+    await post(person(ann), given.ben, "hello");
+    await until(() => storage.has("hello"));
+    assert.ok(storage.has('"topic":"tea"'));
+  });
+
+  const damages = {
+    "no text": () => 7,
+    "other JSON": () => '{"chats": [null]}',
+    "a changed character": (text) => text.replaceAll("text one", "text 0ne").replace('"unread":3', '"unread":9'),
+    "a cut": (text) => text.slice(0, text.length / 2),
+    "another version": (text) =>
+      withChecksums(text.replace('"version":1', '"version":2').replace('"unread":3', '"unread":9')),
+  };
+  for (const [name, damage] of Object.entries(damages)) {
+    scenario(`a copy with ${name} is replaced`, ONE_WAY, async ({ storage, visit, logIn, teamOf }) => {
+      await visit();
+      const [key, text] = storage.chats;
+      storage.values.set(key, damage(text));
+      const client = await logIn();
+      await open(teamOf(client));
+      assert.deepEqual([texts(teamOf(client).messages), client.unread], [ALL, 3]);
+      await until(() => storage.chats[1] !== damage(text) && storage.has("text one"));
+    });
+  }
+
+  scenario("a user never sees the copy of another one", WITH_SYNC, async ({ ann, storage, visit, create, start }) => {
+    await visit();
+    const [key, text] = storage.chats;
+    storage.values.set(key.replace(ann, `other-${ann}`), text);
+    const client = await create({ uid: `other-${ann}` });
+    const shown = [];
+    client.subscribe((chats) => shown.push(...chats));
+    await start(client);
+    await client.logout();
+    assert.deepEqual([shown, storage.chats], [[], [key, text]]);
+  });
+
+  const failures = { fails: () => assert.fail("broken"), hangs: () => new Promise(() => {}) };
+  for (const [name, intercept] of Object.entries(failures)) {
+    scenario(`a storage that ${name} stops nothing`, ONE_WAY, async ({ storage, logIn, teamOf }) => {
+      storage.intercept = intercept;
+      const client = await logIn();
+      await open(teamOf(client));
+      await teamOf(client).send("four");
+      assert.deepEqual(texts(teamOf(client).messages), [...ALL, "four"]);
+      await client.logout();
+    });
+  }
+
+  scenario("a full storage loses its old copy, and gets a smaller one", ONE_WAY, async (given) => {
+    const { ann, ben, team, storage, visit, logIn, startOffline } = given;
+    await visit();
+    await api.messageErase({ ...team, message_seq: 1 });
+    await Promise.all(numbers(1, 30).map((number) => post(person(ann), `${ben}-${number}`, "hi")));
+    storage.intercept = (name, _, value) => name === "setItem" && assert.ok(value.length < 6_000, "full");
+    const client = await logIn();
+    await until(() => storage.chats && !storage.has("text one"));
+    client.stop();
+    const offline = await startOffline();
+    assert.ok(offline.chats.length > 0 && offline.chats.length < 31);
+  });
+
+  scenario("the copy stays within storageBytes, and has the most recent chats", ONE_WAY, async (given) => {
+    const { ann, ben, storage, logIn, startOffline } = given;
+    await Promise.all(numbers(1, 40).map((number) => post(person(ann), `${ben}-${number}`, "你好".repeat(30))));
+    await post(person(ann), ben, "x".repeat(30_000));
+    storage.intercept = (name, _, value) => name === "setItem" && sizes.push(Buffer.byteLength(value));
+    const sizes = [];
+    const client = await logIn({ storageBytes: 20_000 });
+    await until(() => client.chats[9].isLoaded);
+    client.stop();
+    const offline = await startOffline({ storageBytes: 20_000 });
+    assert.ok(offline.chats.length > 5 && Math.max(...sizes) <= 20_000);
+    assert.deepEqual([ids(offline), offline.unread], [ids(client).slice(1, offline.chats.length + 1), 44]);
+    await goOnline(offline);
+    assert.deepEqual([ids(offline), offline.unread], [ids(client), 44]);
+  });
+
+  scenario("a Web Storage gets the chats only with storageBytes", ONE_WAY, async ({ logIn, startOffline, teamOf }) => {
+    const values = new Map();
+    const storage = {
+      get length() {
+        return values.size;
+      },
+      key: (index) => [...values.keys()][index],
+      getItem: (key) => values.get(key) ?? null,
+      setItem: (key, value) => values.set(key, value),
+      removeItem: (key) => values.delete(key),
+    };
+    const without = await logIn({ storage });
+    await without.refresh();
+    assert.equal(values.size, 0);
+    await logIn({ storage, storageBytes: 100_000 });
+    await until(() => values.size === 1);
+    assert.equal(teamOf(await startOffline({ storage, storageBytes: 100_000 })).unread, 3);
+  });
+});
