@@ -13,6 +13,8 @@ export function startClient({ uid, url }: Session): WukongClient {
       return session?.uid === uid ? session.token : null;
     },
     keepFailed: true,
+    // A reply only names its original, so a deleted message leaves no copy on the server.
+    quoteCopy: false,
     storage: localStorage,
     // A real app fetches names and avatars from its back end here.
     profiles: (ids, type) => Object.fromEntries(ids.map((id) => [id, { name: nameOf(id, type) }])),

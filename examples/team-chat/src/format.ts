@@ -27,3 +27,11 @@ export function titleOf(chat: Chat): string {
 export function summarize({ text, image, file }: Pick<Reply, "text" | "image" | "file">): string {
   return text || (image ? "Picture" : file?.name) || "Message";
 }
+
+/** The client takes a quote from its original, so it follows edits and deletions. */
+export function describeQuote(reply: Reply): string {
+  if (reply.state === "found") {
+    return summarize(reply);
+  }
+  return reply.state === "loading" ? "…" : "This message is no longer available";
+}

@@ -113,20 +113,20 @@ describe("the client", { concurrency: 4 }, () => {
     await until(() => teamOf(client).unread === 1 && teamOf(client).lastMessage.text === "never shown");
   });
 
-  scenario("a failed call rejects and changes nothing", WITH_BACKEND, async ({ ann, ben, team, logIn, teamOf }) => {
+  scenario("a refused call rejects and changes nothing", WITH_BACKEND, async ({ ann, ben, team, logIn, teamOf }) => {
     await postMany(team, ben, 3);
     const client = await logIn(ann, { pageCount: 2 });
     const chat = teamOf(client);
     await open(chat);
     client.network.intercept = (name, body) => {
       if (name === "read" || body.below) {
-        throw new BackendError("down", 503);
+        throw new BackendError("no", name === "read" ? 403 : 503);
       }
     };
     await assert.rejects(chat.loadOlder(), { status: 503 });
     const marked = chat.markRead();
     assert.equal(chat.unread, 0);
-    await assert.rejects(marked, { status: 503 });
+    await assert.rejects(marked, { status: 403 });
     assert.deepEqual([chat.unread, seqs(chat)], [3, ["2", "3"]]);
   });
 
@@ -678,24 +678,31 @@ describe("the client", { concurrency: 4 }, () => {
     assert.equal((await delivered).text, "before the login");
   });
 
-  scenario("503 is repeated for reads only", ["forwarded"], async ({ ann, ben, team, logIn, teamOf }) => {
-    const { message_id } = await post(team, ben, "react to me");
-    const client = await logIn(ann);
-    const chat = teamOf(client);
-    const errors = [];
-    let refusedCount = 0;
-    await open(chat);
-    client.on("error", (error) => errors.push(error));
-    client.network.intercept = (name) => {
-      if (name === "unread" || (name === "changes" && ++refusedCount <= 2)) {
-        throw new BackendError("too many calls", 503, "unavailable", 100);
-      }
-    };
-    await api.messageReact({ ...team, login_uid: ben, message_id, emoji: "x" });
-    await until(() => chat.lastMessage.reactions.length > 0);
-    await assert.rejects(chat.markUnread(), { status: 503 });
-    assert.deepEqual([errors, client.network.calls.filter((name) => name === "unread").length], [[], 1]);
-  });
+  scenario(
+    "503 is repeated, unless it asks for an upgrade",
+    ["forwarded"],
+    async ({ ann, ben, team, logIn, teamOf }) => {
+      const { message_id } = await post(team, ben, "react to me");
+      const client = await logIn(ann);
+      const chat = teamOf(client);
+      const errors = [];
+      let refusedCount = 0;
+      await open(chat);
+      client.on("error", (error) => errors.push(error));
+      client.network.intercept = (name) => {
+        if (name === "unread") {
+          throw new BackendError("run `wukong cluster upgrade`", 503, "unavailable");
+        }
+        if (name === "changes" && ++refusedCount <= 2) {
+          throw new BackendError("too many calls", 503, "unavailable", 100);
+        }
+      };
+      await api.messageReact({ ...team, login_uid: ben, message_id, emoji: "x" });
+      await until(() => chat.lastMessage.reactions.length > 0);
+      await assert.rejects(chat.markUnread(), { status: 503 });
+      assert.deepEqual([errors, client.network.calls.filter((name) => name === "unread").length], [[], 1]);
+    },
+  );
 
   test("profiles are requested in batches, and cached", async () => {
     const batches = [];

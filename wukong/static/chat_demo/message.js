@@ -21,13 +21,18 @@ function describeProgress(chat, { state, readCount: read, unreadCount = 0 }) {
   return { name: "read", label };
 }
 
+function describeQuote(reply) {
+  if (reply.state === "found") {
+    return toPlainText(reply);
+  }
+  return reply.state === "loading" ? "…" : t("Message deleted");
+}
+
 function Quote({ user, chat, reply }) {
-  // The quote is the sender's copy, which does not follow edits and recalls, so the original comes first.
-  const quoted = chat.messages.find((each) => each.messageSeq > 0 && each.messageSeq === reply.messageSeq) ?? reply;
   const jump = () => user.attempt(() => user.jumpTo(chat, reply));
   return html`<button class="quote" disabled=${reply.messageSeq === 0} onClick=${jump}>
-    <strong class="clipped">${displayName(quoted.fromUid)}</strong>
-    <span class="clipped">${toPlainText(quoted)}</span>
+    <strong class="clipped">${reply.fromUid && displayName(reply.fromUid)}</strong>
+    <span class="clipped">${describeQuote(reply)}</span>
   </button>`;
 }
 

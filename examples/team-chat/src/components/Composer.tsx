@@ -36,7 +36,7 @@ export function Composer({ chat, canUpload, intent, onIntent }: Props) {
   const [correction, setCorrection] = useState<{ key: string; text: string }>();
 
   const edited = intent?.kind === "edit" ? intent.message : undefined;
-  // A reply contains a copy of its message, so it must not keep words that were edited or deleted meanwhile.
+  // The message may have been edited or deleted meanwhile.
   const subject = intent && (chat.messages.find((each) => each.key === intent.message.key) ?? intent.message);
   const replyTo = intent?.kind === "reply" ? subject : undefined;
   const text = edited ? (correction?.key === edited.key ? correction.text : edited.text) : draft;
@@ -75,7 +75,8 @@ export function Composer({ chat, canUpload, intent, onIntent }: Props) {
 
   async function saveEdit(message: Message) {
     try {
-      await chat.edit(message, { ...message.content, ...toContent(text.trim()) });
+      // The type stays, or a new caption would turn a picture into a text.
+      await chat.edit(message, { ...message.content, ...toContent(text.trim()), type: message.content.type ?? 1 });
       endIntent();
     } catch (error) {
       const current = chat.messages.find((each) => each.key === message.key);

@@ -1,7 +1,7 @@
 import { Check, CheckCheck, CircleAlert, Clock, Pencil, Pin, PinOff, Reply, Trash2 } from "lucide-react";
 import { type Chat, GROUP, type Message } from "wukong-im-client";
 import { useClient } from "../client";
-import { formatTime, summarize } from "../format";
+import { describeQuote, formatTime } from "../format";
 import { Attachment } from "./Attachment";
 import { Avatar } from "./Avatar";
 import type { Intent } from "./Composer";
@@ -49,7 +49,7 @@ export function MessageItem({ chat, message, hasHeader, isLast, isHighlighted, o
         <>
           {reply && (
             <button type="button" className="quote" onClick={() => onJump(reply.messageSeq)}>
-              <b>{client.profile(reply.fromUid).name}</b> {summarize(reply)}
+              <b>{client.profile(reply.fromUid).name}</b> {describeQuote(reply)}
             </button>
           )}
           {message.text && (

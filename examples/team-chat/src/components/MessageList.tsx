@@ -31,7 +31,7 @@ export function MessageList({ chat, messages, jump, onJump, onIntent }: Props) {
 
   const markReadIfSeen = useEffectEvent(() => {
     const isVisible = !document.hidden && list.current?.offsetParent;
-    if (chat.unread > 0 && chat.isLoaded && !chat.hasNewer && isVisible && isScrolledToEnd()) {
+    if ((chat.unread > 0 || chat.isMarkedUnread) && chat.isLoaded && !chat.hasNewer && isVisible && isScrolledToEnd()) {
       chat.markRead().catch(() => {}); // the next render tries again
     }
   });

@@ -44,7 +44,9 @@ export function Sidebar({ chats, openChat, onNavigate, onSearch }: Props) {
   const renderLink = (chat: Chat, icon: ReactNode) => (
     <a key={chat.id} href={linkTo(chat)} aria-current={chat === openChat && "page"} onClick={onNavigate}>
       {icon}
-      <span className={chat.unread > 0 && !chat.isMuted ? "name unread" : "name"}>{chat.profile.name}</span>
+      <span className={(chat.unread > 0 || chat.isMarkedUnread) && !chat.isMuted ? "name unread" : "name"}>
+        {chat.profile.name}
+      </span>
       <Badge chat={chat} />
     </a>
   );

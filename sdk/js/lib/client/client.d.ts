@@ -50,9 +50,9 @@ export declare class WukongClient extends Target {
     on<Name extends keyof Events>(name: Name, listener: (value: Events[Name]) => void): () => void;
     /** Connects, and reconnects until `stop`, or until the login ends. */
     start(): void;
-    /** Disconnects. Messages that wait are rejected, but stay in the option `storage` for the next start. */
+    /** Disconnects. Actions that wait are rejected, but stay in the option `storage` for the next start. */
     stop(reason?: string): void;
-    /** Stops, and forgets the user's chats and unsent messages. A back end with the call `logout` also ends the token. */
+    /** Stops in all tabs, and forgets the user's chats and outbox. A back end with the call `logout` also ends the token. */
     logout(): Promise<void>;
     /** Closes the connection and connects again. Does nothing while stopped, or two devices could log each other out for ever. */
     reconnect(): void;

@@ -29,20 +29,28 @@ export interface CheckedContent {
     readonly image: ImageContent | undefined;
     readonly file: FileContent | undefined;
 }
-/** The message that another one answers, as the sender of the answer quotes it. */
+/** The message that another one answers, as it is now. Its sender and content are empty until it is found. */
 export interface Reply extends CheckedContent {
     readonly messageId: string;
     readonly messageSeq: number;
     readonly fromUid: string;
+    /**
+     * "removed": recalled or erased. "missing": the user cannot see such a message. Absent if the reply names no seq.
+     * "copy": the sender's unchecked words, which only a client without chats has.
+     */
+    readonly state?: "loading" | "found" | "removed" | "missing" | "copy";
 }
 export declare function toText(value: unknown): string;
 /** localUrl: replaces the address of a file that is being uploaded. */
 export declare function checkContent(content: RawContent | undefined, localUrl?: string): CheckedContent;
+/** Returns which message a content answers, without the sender's copy of it. */
 export declare function checkReply({ reply }: RawContent): Reply | undefined;
+/** Returns the quote as the sender of the content wrote it. */
+export declare function checkCopy(content: RawContent): Reply | undefined;
 /** Whether a content may mention the user. Only the server decides whether it does. */
 export declare function mayMention({ mention }: RawContent, uid: string): boolean;
 export declare function toContent(content: Content): object;
-/** Returns the new content of an edited message. New words keep the mentions and the reply of a text. */
+/** Returns the new content of an edited message. New words keep all else: a picture, the mentions, the reply. */
 export declare function toEditedContent(old: RawContent | undefined, content: Content): object;
-/** Returns the field `reply` of a content that answers the message. */
-export declare function toQuote(message: CheckedContent & Pick<Reply, "messageId" | "messageSeq" | "fromUid">, senderName: string): object;
+/** Returns the field `reply` of a content that answers the message. senderName: without it, there is no copy. */
+export declare function toQuote(message: Omit<Reply, "state">, senderName: string | undefined): object;

@@ -4,7 +4,7 @@
 export declare const REASONS: Record<number, string>;
 /** A message or a login that was refused. */
 export declare class Refused extends Error {
-    /** A key of REASONS; 0 if the client has stopped, too many messages wait, or the message was discarded. */
+    /** A key of REASONS; 0 if the client has given the message up, for example because it has stopped. */
     readonly code: number;
     constructor(code: number, text?: string);
 }
@@ -15,6 +15,21 @@ export declare class BackendError extends Error {
     /** Such as "version_conflict" or "not_author". */
     readonly code: string | undefined;
     constructor(text: string, status?: number, code?: string, retryAfterMs?: number);
+}
+/** For the event "error": an action has failed for which no promise waits, such as one from before a reload. */
+export declare class ActionFailed extends Error {
+    name: string;
+    readonly action: {
+        /** "send", or the name of the call, such as "react". */
+        readonly name: string;
+        readonly channelId: string;
+        readonly channelType: number;
+        readonly messageId: string | undefined;
+        /** What the user wrote in a message or an edit. */
+        readonly content: unknown;
+    };
+    /** cause: a Refused or a BackendError. */
+    constructor(action: ActionFailed["action"], cause: Error);
 }
 /** Whether the error has one of these HTTP statuses. The app's functions may throw errors of any class. */
 export declare function hasStatus(error: unknown, ...statuses: number[]): error is BackendError;

@@ -28,6 +28,8 @@ export interface Message extends CheckedContent {
     readonly content: any;
     readonly reply: Reply | undefined;
     readonly isSending: boolean;
+    /** It shows the user's edit, recall, reaction or pin, which the server has not confirmed yet. */
+    readonly isChanging?: boolean;
     /** A bot is still writing it. */
     readonly isStreaming: boolean;
     /** 0 until the message is edited, recalled or erased. */

@@ -31,6 +31,8 @@ export interface Options<Chat> {
     profiles?: ProfileLoader | undefined;
     /** For `sendFile`: asks your back end where the file goes. */
     upload?: ((file: File, chat: Chat) => UploadTarget | Promise<UploadTarget>) | undefined;
+    /** false: a reply only names its original, and WuKongIM's SDKs cannot show the quote. Default: it has a copy */
+    quoteCopy?: boolean | undefined;
     /** With a back end: hide the messages from before the user deleted a chat. Without one, they are always hidden. */
     hideDeleted?: boolean | undefined;
     /** For Node 20, which has none: the class of the package "ws". */

@@ -16,10 +16,6 @@ export const USER_CHANGED = "another user has logged in; create a new client";
 
 /** An attempt that has taken this long may hang in a network that is gone. */
 const STALLED_LOGIN_MS = 5_000;
-/** A message of this size may have been the reason why the last connection did not get anything else through. */
-const LARGE_BYTES = 16 * 1024;
-/** After a login, the other chats have this long before such a message is sent again. */
-const HEAD_START_MS = 2_000;
 
 export interface Login {
   /** With several addresses, each attempt takes the next one. */
@@ -45,16 +41,14 @@ export interface Frame {
 export interface Request {
   method: "send" | "call";
   params: object;
-  /** Gets no frame if the connection was lost during a call. A send is repeated instead: the server stores it once. */
+  /** Gets no frame if the connection was lost during a call. The outbox takes a send back, and repeats it. */
   onAnswer(frame?: Frame): void;
 }
 
 interface OpenRequest {
   request: Request;
-  /** Of its frame; 0 before it is first written. */
+  /** Of its frame; 0 until it is written. */
   sizeBytes: number;
-  /** On this connection. */
-  isWritten: boolean;
 }
 
 /** @internal The steps of a connection that the client takes part in. */
@@ -89,8 +83,6 @@ export class Connection {
   #requestsCount = 0;
   /** By id, in the order of sending. */
   #requests = new Map<string, OpenRequest>();
-  /** The chats whose messages wait until the others have had their head start. */
-  #heldChats = new Set<string>();
   /** The beginning of a frame that comes in parts. */
   #unfinishedFrame = "";
   #deviceId = createRandomId();
@@ -98,9 +90,8 @@ export class Connection {
   #backoff = new Backoff();
   #retryTimer = new Timer();
   #loginTimer = new Timer();
-  #headStartTimer = new Timer();
   #watchdog = new Watchdog({
-    countOpenBytes: () => this.#openRequests.reduce((sum, each) => sum + (each.isWritten ? each.sizeBytes : 0), 0),
+    countOpenBytes: () => this.#openRequests.reduce((sum, each) => sum + each.sizeBytes, 0),
     writePing: () => this.write({ id: "ping", method: "ping" }),
     onSilence: () => this.reconnect("no answer"),
   });
@@ -115,6 +106,7 @@ export class Connection {
     return Math.floor((Date.now() + this.#clockOffsetMs) / 1000);
   }
 
+  /** Requests are written at once. That is so before the state becomes "connected". */
   get isLoggedIn(): boolean {
     return this.#isLoggedIn;
   }
@@ -156,6 +148,20 @@ export class Connection {
     this.#setState({ state: "waiting", reason: this.#isPaused ? "paused" : reason });
   }
 
+  /** Reconnects if the app no longer gives a login for this user. That attempt then stops the client. */
+  async checkLogin(): Promise<void> {
+    const attempt = this.#attempt;
+    let hasEnded: boolean;
+    try {
+      hasEnded = this.uid !== "" && (await this.#handler.getLogin()).uid !== this.uid;
+    } catch (error) {
+      hasEnded = hasStatus(error, 400, 401, 403);
+    }
+    if (hasEnded && attempt === this.#attempt) {
+      this.reconnect("another user has logged in");
+    }
+  }
+
   /** Connects without the rest of the delay, or checks that the connection still works. */
   wake(): void {
     if (this.state === "stopped" || this.#isPaused) {
@@ -186,7 +192,7 @@ export class Connection {
   /** Sends the request now or after the next login. Returns a function that stops waiting for its answer. */
   request(request: Request): () => void {
     const id = `${request.method}-${++this.#requestsCount}`;
-    const open = { request, sizeBytes: 0, isWritten: false };
+    const open = { request, sizeBytes: 0 };
     this.#requests.set(id, open);
     if (this.#isLoggedIn) {
       this.#writeRequest(id, open);
@@ -205,21 +211,8 @@ export class Connection {
 
   #writeRequest(id: string, open: OpenRequest): void {
     const { method, params } = open.request;
-    if (!open.isWritten && !(method === "send" && this.#heldChats.has(toChatKey(params)))) {
-      open.isWritten = true;
-      open.sizeBytes = this.write({ id, method, params });
-      this.#watchdog.onRequest();
-    }
-  }
-
-  #writeRequests(heldChats: string[]): void {
-    this.#heldChats = new Set(heldChats);
-    for (const [id, open] of this.#requests) {
-      this.#writeRequest(id, open);
-    }
-    if (heldChats.length > 0) {
-      this.#headStartTimer.start(HEAD_START_MS, () => this.#writeRequests([]));
-    }
+    open.sizeBytes = this.write({ id, method, params });
+    this.#watchdog.onRequest();
   }
 
   #closeIfPaused(): void {
@@ -290,11 +283,8 @@ export class Connection {
 
   #close(): void {
     this.#attempt++;
-    for (const timer of [this.#retryTimer, this.#loginTimer, this.#headStartTimer, this.#watchdog]) {
+    for (const timer of [this.#retryTimer, this.#loginTimer, this.#watchdog]) {
       timer.stop();
-    }
-    for (const open of this.#requests.values()) {
-      open.isWritten = false;
     }
     this.#unfinishedFrame = "";
     this.#handler.onClosed();
@@ -353,8 +343,9 @@ export class Connection {
     this.#isLoggedIn = true;
     this.#clockOffsetMs = timeDiff;
     this.#watchdog.schedulePing();
-    const large = this.#openRequests.filter((each) => each.sizeBytes > LARGE_BYTES);
-    this.#writeRequests(large.map((each) => toChatKey(each.request.params)));
+    for (const [id, open] of this.#requests) {
+      this.#writeRequest(id, open);
+    }
     try {
       await this.#handler.onLoggedIn();
       if (attempt === this.#attempt) {
@@ -387,8 +378,4 @@ export class Connection {
       this.reconnect(reason);
     }
   }
-}
-
-function toChatKey({ channelId, channelType }: { channelId?: string; channelType?: number }): string {
-  return `${channelType}:${channelId}`;
 }

@@ -36,11 +36,16 @@ export interface CheckedContent {
   readonly file: FileContent | undefined;
 }
 
-/** The message that another one answers, as the sender of the answer quotes it. */
+/** The message that another one answers, as it is now. Its sender and content are empty until it is found. */
 export interface Reply extends CheckedContent {
   readonly messageId: string;
   readonly messageSeq: number;
   readonly fromUid: string;
+  /**
+   * "removed": recalled or erased. "missing": the user cannot see such a message. Absent if the reply names no seq.
+   * "copy": the sender's unchecked words, which only a client without chats has.
+   */
+  readonly state?: "loading" | "found" | "removed" | "missing" | "copy";
 }
 
 export function toText(value: unknown): string {
@@ -70,16 +75,32 @@ export function checkContent(content: RawContent | undefined, localUrl?: string)
   };
 }
 
+/** Returns which message a content answers, without the sender's copy of it. */
 export function checkReply({ reply }: RawContent): Reply | undefined {
   if (typeof reply !== "object" || reply === null) {
     return undefined;
   }
+  const messageSeq = toCount(reply.message_seq);
   return {
     messageId: toText(reply.message_id),
-    messageSeq: toCount(reply.message_seq),
-    fromUid: toText(reply.from_uid),
-    ...checkContent(reply.payload),
+    messageSeq,
+    fromUid: "",
+    ...checkContent(undefined),
+    ...(messageSeq > 0 && { state: "loading" }),
   };
+}
+
+/** Returns the quote as the sender of the content wrote it. */
+export function checkCopy(content: RawContent): Reply | undefined {
+  const reply = checkReply(content);
+  return (
+    reply && {
+      ...reply,
+      fromUid: toText(content.reply.from_uid),
+      ...checkContent(content.reply.payload),
+      state: "copy",
+    }
+  );
 }
 
 /** Whether a content may mention the user. Only the server decides whether it does. */
@@ -91,23 +112,20 @@ export function toContent(content: Content): object {
   return typeof content === "string" ? { type: TEXT, content } : content;
 }
 
-/** Returns the new content of an edited message. New words keep the mentions and the reply of a text. */
+/** Returns the new content of an edited message. New words keep all else: a picture, the mentions, the reply. */
 export function toEditedContent(old: RawContent | undefined, content: Content): object {
-  return typeof content === "string" && old?.type === TEXT ? { ...old, content } : toContent(content);
+  const takesWords = old?.type === TEXT || typeof old?.content === "string" || typeof old?.url === "string";
+  return typeof content === "string" && takesWords ? { ...old, content } : toContent(content);
 }
 
-/** Returns the field `reply` of a content that answers the message. */
-export function toQuote(
-  message: CheckedContent & Pick<Reply, "messageId" | "messageSeq" | "fromUid">,
-  senderName: string,
-): object {
+/** Returns the field `reply` of a content that answers the message. senderName: without it, there is no copy. */
+export function toQuote(message: Omit<Reply, "state">, senderName: string | undefined): object {
   const { text, image, file } = message;
-  return {
-    message_id: message.messageId,
-    message_seq: message.messageSeq,
+  const copy = senderName !== undefined && {
     from_uid: message.fromUid,
     from_name: senderName,
     // Only the checked parts, so that a chain of answers does not grow.
     payload: { type: image ? IMAGE : file ? FILE : TEXT, content: text, ...image, ...file },
   };
+  return { message_id: message.messageId, message_seq: message.messageSeq, ...copy };
 }

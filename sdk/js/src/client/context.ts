@@ -12,6 +12,7 @@ import type { Emit, Renderer } from "./events.js";
 import type { Options } from "./options.js";
 import type { Profiles } from "./profiles.js";
 import type { SafeStorage } from "./storage/safe-storage.js";
+import type { Tabs } from "./tabs.js";
 
 export interface Context {
   options: Options<never>;
@@ -25,4 +26,5 @@ export interface Context {
   background: Background;
   profiles: Profiles;
   storage: SafeStorage;
+  tabs: Tabs;
 }

@@ -17,7 +17,7 @@ export const REASONS: Record<number, string> = {
 
 /** A message or a login that was refused. */
 export class Refused extends Error {
-  /** A key of REASONS; 0 if the client has stopped, too many messages wait, or the message was discarded. */
+  /** A key of REASONS; 0 if the client has given the message up, for example because it has stopped. */
   readonly code: number;
 
   constructor(code: number, text?: string) {
@@ -40,6 +40,26 @@ export class BackendError extends Error {
     this.status = status;
     this.code = code;
     this.retryAfterMs = retryAfterMs;
+  }
+}
+
+/** For the event "error": an action has failed for which no promise waits, such as one from before a reload. */
+export class ActionFailed extends Error {
+  override name = "ActionFailed";
+  readonly action: {
+    /** "send", or the name of the call, such as "react". */
+    readonly name: string;
+    readonly channelId: string;
+    readonly channelType: number;
+    readonly messageId: string | undefined;
+    /** What the user wrote in a message or an edit. */
+    readonly content: unknown;
+  };
+
+  /** cause: a Refused or a BackendError. */
+  constructor(action: ActionFailed["action"], cause: Error) {
+    super(`${action.name} has failed: ${cause.message}`, { cause });
+    this.action = action;
   }
 }
 

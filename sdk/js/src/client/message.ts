@@ -30,6 +30,8 @@ export interface Message extends CheckedContent {
   readonly content: any;
   readonly reply: Reply | undefined;
   readonly isSending: boolean;
+  /** It shows the user's edit, recall, reaction or pin, which the server has not confirmed yet. */
+  readonly isChanging?: boolean;
   /** A bot is still writing it. */
   readonly isStreaming: boolean;
   /** 0 until the message is edited, recalled or erased. */
@@ -52,6 +54,10 @@ export interface Message extends CheckedContent {
   readonly localUrl?: string | undefined;
   /** @internal The content epoch of the answer that had the message. */
   readonly epoch?: string | undefined;
+  /** @internal Another tab sends it. */
+  readonly isOfOtherTab?: boolean;
+  /** @internal The `clientMsgNo` of the message that it quotes, while neither is stored. */
+  readonly quotedNo?: string;
   /** @internal A command of a client, which has a seq in its chat but is not shown. */
   readonly isCommand?: boolean;
 }

@@ -2,6 +2,7 @@
 import { AGENT } from "./channel.js";
 import type { ChatList } from "./chats/chat-list.js";
 import type { Commands } from "./commands.js";
+import { checkCopy } from "./content.js";
 import type { Context } from "./context.js";
 import type { Events } from "./events.js";
 import { createMessage } from "./message.js";
@@ -62,7 +63,8 @@ export function onRecv({ connection, list, commands, emit }: Recipients, params:
   });
   // An agent gets the messages of all its chats under its own uid, so their seqs collide.
   if (!list.isEnabled || (channelType === AGENT && channelId === connection.uid)) {
-    emit(isCommand ? "command" : "message", message);
+    // Without a chat, nothing can read the original of a quote.
+    emit(isCommand ? "command" : "message", { ...message, reply: checkCopy(message.content) });
   } else if (isCommand) {
     void commands.onCommand(message);
   } else {

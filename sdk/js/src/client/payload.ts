@@ -5,7 +5,11 @@ const DEPTH_LIMIT_COUNT = 100;
 
 /** Returns a JSON value as a payload in base64. */
 export function encode(content: unknown): string {
-  const bytes = new TextEncoder().encode(JSON.stringify(content));
+  return encodeBytes(new TextEncoder().encode(JSON.stringify(content)));
+}
+
+/** @internal */
+export function encodeBytes(bytes: Uint8Array): string {
   return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
 }
 
@@ -21,7 +25,12 @@ export function decode(payload: string): any {
 }
 
 export function decodeText(payload: string): string {
-  return new TextDecoder().decode(Uint8Array.from(atob(payload), (character) => character.charCodeAt(0)));
+  return new TextDecoder().decode(decodeBytes(payload));
+}
+
+/** @internal */
+export function decodeBytes(base64: string): Uint8Array<ArrayBuffer> {
+  return Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
 }
 
 /** Parses JSON that another user may have written. */

@@ -2,6 +2,7 @@
 import { type Content } from "../content.js";
 import type { Message } from "../message.js";
 import type { SendOptions, Sent } from "../outbox/sending.js";
+import type { PickedFile } from "../picked-file.js";
 import type { Profile } from "../profiles.js";
 export interface MemberPage {
     /** Up to 200, sorted. */
@@ -47,14 +48,14 @@ export declare class Chat {
     loadNewer(): Promise<void>;
     /** Makes `messages` contain the message with this seq, such as a search hit, a pin or a quoted message. */
     jumpTo({ messageSeq }: Pick<Message, "messageSeq">): Promise<void>;
-    /** Reads the messages with up to 100 seqs, such as the originals of replies. Leaves out those that no longer exist. */
+    /** Reads the messages with up to 100 seqs. Leaves out those that no longer exist. */
     fetchMessages(seqs: readonly number[]): Promise<Message[]>;
     /** Returns to the newest messages. Sending does that too. */
     jumpToEnd(): void;
     /** As `send` of the client, but a string is sent as a text. */
     send(content: Content, options?: SendOptions & ReplyOption): Promise<Sent>;
     /** Uploads a picture or another file with the client's option `upload`, and sends it. Its message has `progress`. */
-    sendFile(file: File, options?: ReplyOption): Promise<Sent>;
+    sendFile(file: File | PickedFile, options?: ReplyOption): Promise<Sent>;
     /** Sends a failed message again. */
     retry({ clientMsgNo }: Message): Promise<Sent>;
     /** Removes a message that is not stored, and ends its upload. If it is already on its way, it may still arrive. */

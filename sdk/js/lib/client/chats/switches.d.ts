@@ -8,5 +8,5 @@ import { type ChatSwitches } from "../answers.js";
 import type { Chat } from "./chat.js";
 /** Returns all switches of a chat. A switch that the server does not know is off. */
 export declare function getSwitches(chat: Chat): ChatSwitches;
-/** Sets a switch on all devices of the user. It shows at once, and goes back if the call fails. */
+/** Sets a switch on all devices of the user. It shows at once, and goes back if it fails. */
 export declare function setSwitch(chat: Chat, name: keyof ChatSwitches, isOn: boolean): Promise<void>;

@@ -15,11 +15,11 @@ export function getSwitches(chat: Chat): ChatSwitches {
   return switches;
 }
 
-/** Sets a switch on all devices of the user. It shows at once, and goes back if the call fails. */
+/** Sets a switch on all devices of the user. It shows at once, and goes back if it fails. */
 export function setSwitch(chat: Chat, name: keyof ChatSwitches, isOn: boolean): Promise<void> {
   // The call has other fields too, such as `deleted`.
   if (!CHAT_SWITCHES.includes(name)) {
     throw new TypeError(`a chat has the switches ${CHAT_SWITCHES.join(", ")}`);
   }
-  return chat.entry.change("set_chat", { [name]: isOn }, { [name]: isOn });
+  return chat.change({ name: "set_chat", body: { [name]: isOn } });
 }

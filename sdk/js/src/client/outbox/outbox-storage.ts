@@ -1,42 +1,129 @@
 /**
- * Unsent messages in the storage.
+ * The waiting actions of one user in the storage, with their files.
  *
- * Each message has a key of its own, so tabs that share the storage never overwrite each other. The key contains the
- * uid, so a client never sees the messages of another user. Two tabs may send the same message: the server stores it once.
+ * Each action has a key of its own, so tabs that share the storage never overwrite each other's. The key contains the
+ * uid, so a client never sees the actions of another user.
  */
+import { decodeBytes, encodeBytes } from "../payload.js";
 import type { SafeStorage } from "../storage/safe-storage.js";
+import { type Action, CHANGE_NAMES } from "./action.js";
 
-const PREFIX = "wukong-outbox:";
+const ACTIONS = "wukong-outbox:";
+const FILES = "wukong-outbox-file:";
+/** For all files in a storage without blobs. They become a third larger there, and localStorage holds only 5 MB. */
+const TEXT_FILES_LIMIT_BYTES = 1024 * 1024;
 
-/** @internal */
-export interface SavedMessage {
-  clientMsgNo: string;
-  channelId: string;
-  channelType: number;
-  payload: string;
-  /** Unix milliseconds. It rises with each message of a client, and so gives their order. */
-  createdAtMs: number;
-  /** Set if the message was refused. */
-  failure?: { code: number; text: string } | undefined;
-}
+export class SavedActions {
+  #storage: SafeStorage;
+  #uid: string;
+  /** The sizes of the files that this client has stored as text, by the id of their action. */
+  #textFiles = new Map<string, number>();
 
-/** @internal */
-export function storageKey(uid: string, { clientMsgNo }: SavedMessage): string {
-  return `${PREFIX}${JSON.stringify([uid, clientMsgNo])}`;
-}
+  constructor(storage: SafeStorage, uid: string) {
+    this.#storage = storage;
+    this.#uid = uid;
+  }
 
-/** @internal Returns the user's messages, oldest first. */
-export async function loadMessages(storage: SafeStorage, uid: string): Promise<SavedMessage[]> {
-  const messages: SavedMessage[] = [];
-  for (const [key, text] of await storage.getAll(PREFIX)) {
+  /** Returns the actions, oldest first. Damaged ones are left out. */
+  async loadAll(): Promise<Action[]> {
+    const texts = await this.#storage.getAll(this.#toPrefix(ACTIONS));
+    return [...texts]
+      .flatMap(([key, text]) => this.#parse(key, text) ?? [])
+      .sort((a, b) => a.createdAtMs - b.createdAtMs);
+  }
+
+  /** Resolves to null if the action is not stored, and to undefined if the storage has failed. */
+  async load(id: string): Promise<Action | null | undefined> {
+    const key = this.#toKey(ACTIONS, id);
+    const text = await this.#storage.get(key);
+    return typeof text === "string" ? this.#parse(key, text) : text;
+  }
+
+  /** Resolves to whether the storage has the action. If not, it has no outdated state of it either. */
+  async save(action: Action): Promise<boolean> {
+    const key = this.#toKey(ACTIONS, action.id);
+    const isSaved = await this.#storage.set(key, JSON.stringify(action));
+    if (!isSaved) {
+      void this.#storage.remove(key);
+    }
+    return isSaved;
+  }
+
+  remove(action: Action): void {
+    if (action.name === "send" && action.file) {
+      this.removeFile(action.id);
+    }
+    void this.#storage.remove(this.#toKey(ACTIONS, action.id));
+  }
+
+  async removeAll(): Promise<void> {
+    this.#textFiles.clear();
+    await Promise.all([ACTIONS, FILES].map((kind) => this.#storage.removeAll(this.#toPrefix(kind))));
+  }
+
+  /** Resolves to whether the storage has the file. */
+  async saveFile(id: string, file: Blob): Promise<boolean> {
+    const key = this.#toKey(FILES, id);
+    if (this.#storage.hasBlobs) {
+      return this.#storage.set(key, file);
+    }
+    if ([...this.#textFiles.values()].reduce((sum, size) => sum + size, file.size) > TEXT_FILES_LIMIT_BYTES) {
+      return false;
+    }
+    this.#textFiles.set(id, file.size);
     try {
-      const message: SavedMessage = JSON.parse(text);
-      if (key === storageKey(uid, message) && atob(message.payload)) {
-        messages.push(message);
-      }
+      const text = encodeBytes(new Uint8Array(await file.arrayBuffer()));
+      return this.#textFiles.has(id) && (await this.#storage.set(key, text));
     } catch {
-      // The value is damaged.
+      // The file has changed on the disk, which its upload reports.
+      return false;
     }
   }
-  return messages.sort((a, b) => a.createdAtMs - b.createdAtMs);
+
+  async loadFile(id: string, { name, type }: { name: string; type: string }): Promise<File | undefined> {
+    const key = this.#toKey(FILES, id);
+    const stored = await (this.#storage.hasBlobs ? this.#storage.getBlob(key) : this.#storage.get(key));
+    try {
+      return stored ? new File([typeof stored === "string" ? decodeBytes(stored) : stored], name, { type }) : undefined;
+    } catch {
+      // The value is damaged.
+      return undefined;
+    }
+  }
+
+  removeFile(id: string): void {
+    this.#textFiles.delete(id);
+    void this.#storage.remove(this.#toKey(FILES, id));
+  }
+
+  #toPrefix(kind: string): string {
+    return `${kind}[${JSON.stringify(this.#uid)},`;
+  }
+
+  #toKey(kind: string, id: string): string {
+    return `${this.#toPrefix(kind)}${JSON.stringify(id)}]`;
+  }
+
+  #parse(key: string, text: string): Action | undefined {
+    try {
+      const saved = JSON.parse(text);
+      // Version 0.5 stored only messages, and without these fields.
+      const action: Action = { name: "send", id: saved.clientMsgNo, tab: "", ...saved };
+      return key === this.#toKey(ACTIONS, action.id) && isValid(action) ? action : undefined;
+    } catch {
+      return undefined;
+    }
+  }
+}
+
+/** Throws for a payload that is not base64. */
+function isValid(action: Action): boolean {
+  const hasChat = typeof action.channelId === "string" && typeof action.channelType === "number";
+  if (!hasChat || typeof action.createdAtMs !== "number") {
+    return false;
+  }
+  if (action.name === "send") {
+    return typeof action.clientMsgNo === "string" && atob(action.payload) !== "";
+  }
+  return CHANGE_NAMES.includes(action.name) && atob(action.body.payload ?? "e30=") !== "";
 }

@@ -1,155 +1,121 @@
-/** The messages of this client that the server has not stored yet: their uploads, failures and copies in a storage. */
+/** All that the user does waits here until the server has it: messages, files, and changes of chats and messages. */
 import type { Chat } from "../chats/chat.js";
-import type { ChatList } from "../chats/chat-list.js";
-import type { Commands } from "../commands.js";
-import { type Frame, SUCCESS } from "../connection.js";
-import type { Context } from "../context.js";
-import { Refused, toError } from "../errors.js";
-import { createMessage, type Message } from "../message.js";
-import type { Options } from "../options.js";
-import { decode, encode } from "../payload.js";
-import type { SafeStorage } from "../storage/safe-storage.js";
+import { BackendError, Refused } from "../errors.js";
+import type { Message } from "../message.js";
+import { encode } from "../payload.js";
 import { createRandomId, ignore } from "../util.js";
-import { loadMessages, type SavedMessage, storageKey } from "./outbox-storage.js";
-import type { SendOptions, Sent } from "./sending.js";
-import { measureImage, uploadFile } from "./upload.js";
+import { type Change, findSubject, type Sending } from "./action.js";
+import type { ChangeItem, Item, MessageItem } from "./item.js";
+import { Items, type OutboxContext, settle } from "./items.js";
+import { callChange } from "./requests.js";
+import { findSizeError, Sender } from "./sender.js";
+import type { Parts, SendOptions, Sent } from "./sending.js";
+import { SharedItems } from "./shared-items.js";
 
-const TOO_LARGE = 9;
-const WAITING_LIMIT_COUNT = 1_000;
-/** For a larger payload the server would close the connection, again after each login. */
-const PAYLOAD_LIMIT_BYTES = 640 * 1024;
-
-interface OutboxContext extends Context {
-  options: Options<Chat>;
-  list: ChatList;
-  commands: Commands;
-}
-
-interface Item {
-  saved: SavedMessage;
-  header: { redDot: boolean; noPersist: boolean; syncOnce: boolean };
-  /** The chat that shows the message. Commands and messages that are not stored have none. */
-  chat?: Chat | undefined;
-  /** Set until the file is uploaded. */
-  file?: File | undefined;
-  localUrl?: string | undefined;
-  progress?: number | undefined;
-  error?: Error | undefined;
-  /** Ends the upload, or the wait for the server's answer. */
-  cancel?: () => void;
-  resolve?: (sent: Sent) => void;
-  reject?: (error: Error) => void;
-}
-
-const STORED = { redDot: true, noPersist: false, syncOnce: false };
+const MESSAGES_LIMIT_COUNT = 1_000;
+/** An app can mark the longest list of chats as read. */
+const CHANGES_LIMIT_COUNT = 20_000;
 
 /** @internal */
 export class Outbox {
   #context: OutboxContext;
-  #items = new Set<Item>();
-  #lastCreatedAtMs = 0;
+  #items: Items;
+  #shared: SharedItems;
+  #sender: Sender;
 
   constructor(context: OutboxContext) {
     this.#context = context;
+    this.#items = new Items(context, (queue) => this.#sender.advance(queue));
+    this.#shared = new SharedItems(context, this.#items);
+    this.#sender = new Sender(context, this.#items, this.#shared);
   }
 
-  /** file: is uploaded first, and its address added to the content. */
+  // -- messages
+
   send(
     channelId: string,
     channelType: number,
     content: unknown,
     options: SendOptions = {},
-    file?: File,
+    { file, quotedNo }: Parts = {},
   ): Promise<Sent> {
-    const { clientMsgNo = createRandomId(), noPersist = false, syncOnce = false } = options;
-    const header = { redDot: !noPersist && !syncOnce, noPersist, syncOnce };
-    return this.#allowUnhandled((resolve, reject) => {
-      const chat = this.#findChat(channelId, channelType);
-      if (this.#items.size >= WAITING_LIMIT_COUNT) {
+    const { clientMsgNo = createRandomId(), noPersist, syncOnce } = options;
+    return this.#allowUnhandled(() => {
+      if (this.#items.messagesCount >= MESSAGES_LIMIT_COUNT) {
         throw new Refused(0, "too many messages wait");
       }
-      this.#lastCreatedAtMs = Math.max(Date.now(), this.#lastCreatedAtMs + 1);
-      const saved = {
+      const sending: Sending = {
+        name: "send",
         clientMsgNo,
-        channelId,
-        channelType,
         payload: encode(content),
-        createdAtMs: this.#lastCreatedAtMs,
+        file: file && ("uri" in file ? { ...file } : { name: file.name, type: file.type }),
+        quotedNo,
+        ...(noPersist && { noPersist }),
+        ...(syncOnce && { syncOnce }),
       };
-      const earlier = this.#find(chat, clientMsgNo);
-      if (earlier?.error) {
-        this.#remove(earlier);
+      const item = this.#items.create(channelId, channelType, sending) as MessageItem;
+      for (const earlier of this.#find(item.chat, options.clientMsgNo).filter((each) => each.error)) {
+        this.#items.end(earlier, {});
       }
-      const localUrl = file && URL.createObjectURL(file);
-      this.#start({ saved, header, chat: header.redDot ? chat : undefined, file, localUrl, resolve, reject });
+      if (file) {
+        item.setFile(file);
+      }
+      return item;
     });
   }
 
+  /** The message counts as new, so it follows those that wait. */
   retry(chat: Chat, clientMsgNo: string): Promise<Sent> {
-    return this.#allowUnhandled((resolve, reject) => {
-      const item = this.#find(chat, clientMsgNo);
-      if (!item?.error) {
+    return this.#allowUnhandled(() => {
+      const item = this.#find(chat, clientMsgNo).find((each) => each.error);
+      if (!item) {
         throw new TypeError("retry needs a failed message");
       }
-      this.#start(Object.assign(item, { resolve, reject }));
+      const createdAtMs = this.#items.findQueue(item.action).nextCreatedAtMs;
+      const { tabs, connection } = this.#context;
+      Object.assign(item.action, { createdAtMs, seenSeq: chat.store.position, tab: tabs.id, failure: undefined });
+      Object.assign(item, { error: undefined, failingSinceMs: undefined, hasWaited: !connection.isLoggedIn });
+      chat.store.hideOutgoing(clientMsgNo);
+      return item;
     });
   }
 
   discard(chat: Chat, clientMsgNo: string): void {
-    const item = this.#find(chat, clientMsgNo);
-    if (item) {
-      this.#remove(item);
-      item.reject?.(new Refused(0, "discarded"));
+    for (const item of this.#find(chat, clientMsgNo)) {
+      this.#items.end(item, { error: new Refused(0, "discarded") });
     }
   }
 
   /** Completes a message that the chat has found on the server before its acknowledgement came. */
   onFound(chat: Chat, { clientMsgNo, messageId, messageSeq }: Message): void {
-    const item = this.#find(chat, clientMsgNo);
-    if (item) {
-      this.#remove(item);
-      item.resolve?.({ messageId, messageSeq });
-    }
-  }
-
-  /** Sends what the storage has for the user, and saves the messages that were written before the user was known. */
-  async restore(): Promise<void> {
-    await this.#useStorage(async (storage, uid) => {
-      const messages = await loadMessages(storage, uid);
-      for (const saved of this.#context.connection.state === "stopped" ? [] : messages.slice(0, WAITING_LIMIT_COUNT)) {
-        this.#restoreMessage(saved);
-      }
-    });
-    for (const item of this.#items) {
-      this.#save(item);
-      this.#show(item);
-    }
-  }
-
-  /** Rejects the messages that wait. The storage keeps them for the next start. */
-  stop(): void {
-    for (const item of this.#items) {
-      if (!item.error) {
-        this.#fail(item, new Refused(0, "stopped"));
+    const sent = { messageId, messageSeq };
+    for (const item of this.#find(chat, clientMsgNo)) {
+      item.found = sent;
+      if (item.error || this.#items.isMine(item)) {
+        this.#items.end(item, { sent });
+      } else {
+        // Its tab may still have to mark the chat as unread, or to complete a quote.
+        settle(item, { sent });
+        this.#items.advance(item);
       }
     }
   }
 
-  /** Removes all messages of the user, also those of other tabs from the storage. */
-  async clear(): Promise<void> {
-    for (const item of this.#items) {
-      this.#remove(item);
+  #find(chat: Chat | undefined, clientMsgNo: string | undefined): MessageItem[] {
+    if (!chat || clientMsgNo === undefined) {
+      return [];
     }
-    await this.#useStorage(async (storage, uid) => {
-      await Promise.all((await loadMessages(storage, uid)).map((saved) => storage.remove(storageKey(uid, saved))));
-    });
+    const { messages } = this.#items.findQueue({ channelId: chat.id, channelType: chat.type });
+    return messages.filter((item) => item.chat && item.action.clientMsgNo === clientMsgNo);
   }
 
   /** With `keepFailed` the chat shows the failure, so the program need not catch it. */
-  #allowUnhandled(executor: (resolve: (sent: Sent) => void, reject: (error: unknown) => void) => void): Promise<Sent> {
+  #allowUnhandled(prepare: () => MessageItem): Promise<Sent> {
     let isShown = false;
     const sent = new Promise<Sent>((resolve, reject) => {
-      executor(resolve, reject);
+      const item = prepare();
+      item.waiters.push({ resolve: (each) => resolve(each as Sent), reject });
+      this.#start(item);
       isShown = Boolean(this.#context.options.keepFailed);
     });
     if (isShown) {
@@ -158,179 +124,111 @@ export class Outbox {
     return sent;
   }
 
-  #findChat(channelId: string, channelType: number): Chat | undefined {
-    const { list } = this.#context;
-    return list.isEnabled ? list.chat(channelId, channelType) : undefined;
-  }
-
-  #find(chat: Chat | undefined, clientMsgNo: string): Item | undefined {
-    return chat && [...this.#items].find((item) => item.chat === chat && item.saved.clientMsgNo === clientMsgNo);
-  }
-
-  #restoreMessage(saved: SavedMessage): void {
-    const chat = this.#findChat(saved.channelId, saved.channelType);
-    const known = this.#find(chat, saved.clientMsgNo);
-    const item = known ?? { saved, header: STORED, chat };
-    if (saved.failure) {
-      this.#fail(item, new Refused(saved.failure.code, saved.failure.text));
-    } else if (!known || known.error) {
-      this.#start(item);
+  #start(item: MessageItem): void {
+    const { connection, options } = this.#context;
+    const stopped = connection.state === "stopped" && new Refused(0, "stopped");
+    const lacksUpload = item.needsUpload && !options.upload && new TypeError("sendFile needs the option upload");
+    const error = stopped || lacksUpload || findSizeError(item.action.payload);
+    item.progress = item.needsUpload ? 0 : undefined;
+    if (error) {
+      this.#items.fail(item, error);
+    } else {
+      this.#add(item);
+    }
+    if (item.needsUpload && this.#items.has(item)) {
+      void this.#shared.saveFile(item);
     }
   }
 
-  #start(item: Item): void {
-    item.error = undefined;
-    item.saved.failure = undefined;
-    this.#items.add(item);
+  #add(item: Item): void {
+    this.#items.put(item);
+    this.#items.save(item);
+    this.#items.advance(item);
+  }
+
+  // -- changes
+
+  /** Resolves when the server has made the change. It replaces a waiting one with the same subject. */
+  change(chat: Chat, change: Change): Promise<void> {
+    const items = this.#items;
+    const item = items.create(chat.id, chat.type, change) as ChangeItem;
     if (this.#context.connection.state === "stopped") {
-      this.#failForGood(item, new Refused(0, "stopped"));
-    } else if (atob(item.saved.payload).length > PAYLOAD_LIMIT_BYTES) {
-      this.#failForGood(item, new Refused(TOO_LARGE));
-    } else if (item.file) {
-      void this.#upload(item, item.file);
-    } else {
-      this.#transmit(item);
+      return this.#changeWhileStopped(item);
     }
-  }
-
-  async #upload(item: Item, file: File): Promise<void> {
-    const controller = new AbortController();
-    const { signal } = controller;
-    const showProgress = (progress: number) => {
-      signal.throwIfAborted();
-      item.progress = progress;
-      this.#show(item);
-    };
-    const addFields = (fields: object) => {
-      item.saved.payload = encode({ ...decode(item.saved.payload), ...fields });
-    };
-    item.cancel = () => controller.abort();
-    try {
-      showProgress(0);
-      addFields(await measureImage(file));
-      showProgress(0);
-      const target = await this.#context.options.upload?.(file, item.chat as Chat);
-      if (!target) {
-        throw new TypeError("sendFile needs the option upload");
-      }
-      await uploadFile(file, target, signal, showProgress);
-      showProgress(1);
-      addFields({ url: target.url });
-      item.file = undefined;
-      item.progress = undefined;
-      this.#start(item);
-    } catch (error) {
-      if (!signal.aborted) {
-        this.#failForGood(item, toError(error));
-      }
+    if (items.changesCount >= CHANGES_LIMIT_COUNT) {
+      return Promise.reject(new BackendError(`${CHANGES_LIMIT_COUNT} changes wait`, 400, "limit_reached"));
     }
-  }
-
-  #transmit(item: Item): void {
-    const { clientMsgNo, channelId, channelType, payload } = item.saved;
-    this.#save(item);
-    this.#show(item);
-    item.cancel = this.#context.connection.request({
-      method: "send",
-      params: { header: item.header, channelId, channelType, clientMsgNo, payload },
-      onAnswer: (frame) => this.#onAnswer(item, frame ?? {}),
+    const queue = items.findQueue(item.action);
+    const earlier = queue.changes.findLast((each) => this.#isReplaced(each, change));
+    // Pages mark a chat whenever they draw it.
+    const isRepeated = earlier && earlier === queue.items.at(-1) && isSameBody(earlier.action, change);
+    return new Promise((resolve, reject) => {
+      (isRepeated ? earlier : item).waiters.push({ resolve: () => resolve(), reject });
+      if (isRepeated) {
+        return;
+      }
+      this.#add(item);
+      if (earlier) {
+        item.waiters.push(...earlier.waiters.splice(0));
+        items.end(earlier, { isNeedless: true });
+      }
     });
   }
 
-  #onAnswer(item: Item, { result, error }: Frame): void {
-    const { reasonCode, messageId, messageSeq } = (result ?? {}) as Sent & { reasonCode: number };
-    if (reasonCode !== SUCCESS) {
-      this.#failForGood(item, new Refused(error?.code ?? reasonCode, error?.message));
-      return;
-    }
-    const sent = { messageId, messageSeq };
-    this.#release(item);
-    this.#unsave(item);
-    if (item.header.syncOnce) {
-      this.#context.commands.remember(sent);
-    }
-    const stored = { ...sent, state: "sent", timestamp: this.#context.connection.now, localUrl: undefined } as const;
-    item.chat?.onAcknowledged(createMessage({ ...this.#toMessage(item), ...stored }));
-    item.resolve?.(sent);
+  /** An edit needs the version that the earlier one makes. */
+  #isReplaced(item: ChangeItem, change: Change): boolean {
+    const isIdle = this.#items.isMine(item) && !item.attempt && item.action.belowSeq === undefined;
+    return isIdle && change.name !== "edit" && findSubject(item.action) === findSubject(change);
   }
 
-  /** Fails a message so that no later start sends it. */
-  #failForGood(item: Item, error: Error): void {
-    item.saved.failure = { code: error instanceof Refused ? error.code : 0, text: error.message };
-    this.#fail(item, error);
-    if (this.#items.has(item)) {
-      this.#save(item);
-    } else {
-      this.#unsave(item);
+  /** Nothing waits in a stopped client, but a back end takes calls without a connection. */
+  async #changeWhileStopped(item: ChangeItem): Promise<void> {
+    item.hasWaited = false;
+    await callChange(this.#context, item, () => true);
+    item.chat.showChanges([], item.action);
+  }
+
+  // -- the client
+
+  /** Call it when the user is known, and at each later start. */
+  async restore(): Promise<void> {
+    for (const item of this.#items.all) {
+      this.#items.show(item);
     }
+    await this.#shared.restore();
   }
 
-  #fail(item: Item, error: Error): void {
-    item.cancel?.();
-    item.error = error;
-    item.progress = undefined;
-    if (item.chat && this.#context.options.keepFailed) {
-      this.#items.add(item);
-      this.#show(item);
-    } else {
-      this.#release(item);
-      item.chat?.store.hideOutgoing(item.saved.clientMsgNo);
-    }
-    item.reject?.(error);
+  onLogin(): void {
+    this.#sender.onLogin();
   }
 
-  #remove(item: Item): void {
-    this.#release(item);
-    this.#unsave(item);
-    item.chat?.store.hideOutgoing(item.saved.clientMsgNo);
+  onClosed(): void {
+    this.#sender.onClosed();
   }
 
-  #release(item: Item): void {
-    item.cancel?.();
-    this.#items.delete(item);
-    if (item.localUrl) {
-      URL.revokeObjectURL(item.localUrl);
+  /** Rejects the actions that wait. The storage keeps them for the next start, and for other tabs. */
+  stop(): void {
+    this.#shared.stop();
+    for (const item of this.#items.all.filter((each) => !each.error)) {
+      if (item.isChange()) {
+        this.#items.endHere(item, { error: new BackendError("the client has stopped") });
+      } else if (item.found) {
+        this.#items.endHere(item, { sent: item.found });
+      } else {
+        this.#items.failHere(item, new Refused(0, "stopped"));
+      }
     }
   }
 
-  #toMessage({ saved, error, progress, localUrl }: Item): Message {
-    const { connection } = this.#context;
-    return createMessage({
-      key: `own-${saved.clientMsgNo}`,
-      state: error ? "failed" : "sending",
-      messageId: "",
-      messageSeq: 0,
-      clientMsgNo: saved.clientMsgNo,
-      channelId: saved.channelId,
-      channelType: saved.channelType,
-      fromUid: connection.uid,
-      timestamp: connection.now - Math.round((Date.now() - saved.createdAtMs) / 1000),
-      content: decode(saved.payload),
-      error,
-      progress,
-      localUrl,
-    });
-  }
-
-  #show(item: Item): void {
-    item.chat?.store.showOutgoing(this.#toMessage(item));
-  }
-
-  #save({ chat, file, saved }: Item): void {
-    // A file does not fit into a storage.
-    if (chat && !file) {
-      void this.#useStorage((storage, uid) => storage.set(storageKey(uid, saved), JSON.stringify(saved)));
+  /** After `stop`: removes all actions of the user, also those of other tabs from the storage. */
+  async clear(): Promise<void> {
+    for (const item of this.#items.all) {
+      this.#items.endHere(item, {});
     }
+    await this.#items.saved?.removeAll();
   }
+}
 
-  #unsave({ chat, saved }: Item): void {
-    if (chat) {
-      void this.#useStorage((storage, uid) => storage.remove(storageKey(uid, saved)));
-    }
-  }
-
-  #useStorage(action: (storage: SafeStorage, uid: string) => Promise<unknown>): Promise<unknown> | undefined {
-    const { storage, connection } = this.#context;
-    return storage.isEnabled && connection.uid ? action(storage, connection.uid) : undefined;
-  }
+function isSameBody(first: Change, second: Change): boolean {
+  return first.name === second.name && JSON.stringify(first.body) === JSON.stringify(second.body);
 }

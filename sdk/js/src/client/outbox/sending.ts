@@ -1,4 +1,5 @@
 /** The options and the result of sending a message. */
+import type { PickedFile } from "../picked-file.js";
 
 export interface Sent {
   messageId: string;
@@ -12,4 +13,12 @@ export interface SendOptions {
   noPersist?: boolean | undefined;
   /** Send a command, which is for the app and not shown. */
   syncOnce?: boolean | undefined;
+}
+
+/** @internal What a message waits for. */
+export interface Parts {
+  /** It is uploaded first, and its address added to the content. */
+  file?: File | PickedFile | undefined;
+  /** The `clientMsgNo` of the quoted message if that has no seq yet. */
+  quotedNo?: string | undefined;
 }

@@ -1,0 +1,67 @@
+/** What a user does, as JSON that the outbox stores and that tabs exchange. */
+import type { ChatSwitches } from "../answers.js";
+import type { PickedFile } from "../picked-file.js";
+
+export const CHANGE_NAMES = ["read", "unread", "set_chat", "edit", "recall", "react", "pin", "unpin"] as const;
+
+/** A call that changes a chat or one of its messages. */
+export interface Change {
+  name: (typeof CHANGE_NAMES)[number];
+  /** The fields of the call, without those that name the chat. `set_chat` has one. */
+  body: Partial<ChatSwitches> & {
+    seq?: number;
+    deleted?: boolean;
+    message_id?: string;
+    emoji?: string;
+    payload?: string;
+    version?: string;
+    epoch?: string | undefined;
+    request_id?: string;
+  };
+  /** Only for `unread`: the chat is marked if others wrote between `seenSeq` and this seq. */
+  belowSeq?: number;
+  /** With `belowSeq`, and without `seenSeq`: only messages after this time count. */
+  unseenSinceMs?: number;
+}
+
+export interface Sending {
+  name: "send";
+  clientMsgNo: string;
+  /** It never changes after it was first sent, because the server would then store the message again. */
+  payload: string;
+  noPersist?: boolean;
+  syncOnce?: boolean;
+  /** Set until the file is uploaded. Without `uri`, its bytes have a key of their own in the storage. */
+  file?: PickedFile | { name: string; type: string } | undefined;
+  /** The `clientMsgNo` of a quoted message that had no seq yet. */
+  quotedNo?: string | undefined;
+}
+
+/** An error in a form that survives JSON. A Refused has a number as its code. */
+export interface Failure {
+  code?: number | string | undefined;
+  status?: number | undefined;
+  text: string;
+}
+
+export type Action = (Change | Sending) & {
+  id: string;
+  channelId: string;
+  channelType: number;
+  /** Unix milliseconds. It rises within a chat, and so gives the order. */
+  createdAtMs: number;
+  /** The last message of the chat that the client had when the user acted. */
+  seenSeq?: number | undefined;
+  /** Only the tab with this id sends the action. */
+  tab: string;
+  /** Set for a message that is kept after it has failed. */
+  failure?: Failure | undefined;
+};
+
+/** Returns what a change sets. Of two changes with the same subject, the later one decides. */
+export function findSubject({ name, body }: Change): string {
+  if (name === "set_chat") {
+    return `${name} ${Object.keys(body)}`;
+  }
+  return `${name === "unpin" ? "pin" : name} ${body.message_id ?? ""}`;
+}

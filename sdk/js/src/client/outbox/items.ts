@@ -1,0 +1,333 @@
+/** The actions that wait or have failed. Each change of one reaches its chat, the storage and the other tabs from here. */
+import type { Chat } from "../chats/chat.js";
+import type { ChatList } from "../chats/chat-list.js";
+import type { Commands } from "../commands.js";
+import type { Context } from "../context.js";
+import { ActionFailed, BackendError, Refused } from "../errors.js";
+import type { Options } from "../options.js";
+import { decode, encode } from "../payload.js";
+import type { Action, Change, Failure, Sending } from "./action.js";
+import { type ChangeItem, Item, type MessageItem } from "./item.js";
+import { SavedActions } from "./outbox-storage.js";
+import { Queue } from "./queue.js";
+import type { Sent } from "./sending.js";
+
+/** Pages mark a chat whenever it has unread messages, so without a pause a refused call would repeat at full speed. */
+const REFUSED_PAUSE_MS = 1_000;
+
+export interface OutboxContext extends Context {
+  options: Options<Chat>;
+  list: ChatList;
+  commands: Commands;
+}
+
+/** How an action has ended. A change without any of these fields has taken effect. */
+export interface Outcome {
+  sent?: Sent | undefined;
+  error?: Error | undefined;
+  /** The change was not made, because a later one has replaced it or nothing was left to do. */
+  isNeedless?: boolean | undefined;
+}
+
+export class Items {
+  messagesCount = 0;
+  #context: OutboxContext;
+  #advance: (queue: Queue) => void;
+  #byId = new Map<string, Item>();
+  #queues = new Map<string, Queue>();
+  #createdCount = 0;
+  #saved: SavedActions | undefined;
+
+  /** advance: begins the actions whose turn it is. */
+  constructor(context: OutboxContext, advance: (queue: Queue) => void) {
+    this.#context = context;
+    this.#advance = advance;
+  }
+
+  /** Undefined without a storage or without chats, and until the user is known. */
+  get saved(): SavedActions | undefined {
+    const { storage, list, connection } = this.#context;
+    if (storage.isEnabled && list.isEnabled && connection.uid) {
+      this.#saved ??= new SavedActions(storage, connection.uid);
+    }
+    return this.#saved;
+  }
+
+  get all(): Item[] {
+    return [...this.#byId.values()];
+  }
+
+  get changesCount(): number {
+    return this.#byId.size - this.messagesCount;
+  }
+
+  find(id: string): Item | undefined {
+    return this.#byId.get(id);
+  }
+
+  has(item: Item): boolean {
+    return this.#byId.get(item.action.id) === item;
+  }
+
+  /** Whether this tab is the one that sends the action. */
+  isMine(item: Item): boolean {
+    return item.action.tab === this.#context.tabs.id;
+  }
+
+  findChat(channelId: string, channelType: number): Chat | undefined {
+    const { list } = this.#context;
+    return list.isEnabled ? list.chat(channelId, channelType) : undefined;
+  }
+
+  /** An empty queue is a new one, which is kept once it has an item. */
+  findQueue({ channelId, channelType }: Pick<Action, "channelId" | "channelType">): Queue {
+    const key = `${channelType}:${this.findChat(channelId, channelType)?.id ?? channelId}`;
+    return this.#queues.get(key) ?? new Queue(key);
+  }
+
+  /** Returns an item for what the user does now. */
+  create(channelId: string, channelType: number, fields: Change | Sending): Item {
+    const { tabs, connection } = this.#context;
+    const isShown = fields.name !== "send" || !(fields.noPersist || fields.syncOnce);
+    const chat = isShown ? this.findChat(channelId, channelType) : undefined;
+    const item = new Item(
+      {
+        ...fields,
+        id: `${tabs.id}-${++this.#createdCount}`,
+        channelId,
+        channelType,
+        createdAtMs: this.findQueue({ channelId, channelType }).nextCreatedAtMs,
+        seenSeq: chat?.store.position,
+        tab: tabs.id,
+      },
+      chat,
+    );
+    item.hasWaited = !connection.isLoggedIn;
+    return item;
+  }
+
+  /** Adds the item, or takes its new state. Only this tab learns of that. */
+  put(item: Item): void {
+    const queue = this.findQueue(item.action);
+    this.messagesCount += item.isMessage() && !this.has(item) ? 1 : 0;
+    this.#byId.set(item.action.id, item);
+    this.#queues.set(queue.key, queue);
+    queue.put(item);
+    this.show(item);
+    // A chat shows its outgoing messages in the order in which it gets them.
+    for (const later of item.isMessage() ? queue.items.slice(queue.items.lastIndexOf(item) + 1) : []) {
+      if (later.isMessage()) {
+        later.chat?.store.hideOutgoing(later.action.clientMsgNo);
+        this.show(later);
+      }
+    }
+  }
+
+  show(item: Item): void {
+    if (item.isChange()) {
+      item.chat.showChanges(this.findQueue(item.action).shownChanges);
+    } else if (item.isMessage() && !item.found) {
+      item.chat?.store.showOutgoing(item.toMessage(this.#context.connection));
+    }
+  }
+
+  /** Writes the action to the storage, and tells the other tabs. */
+  save(item: Item): void {
+    if (this.saved && item.chat) {
+      item.saving = this.saved.save(item.action);
+      this.#context.tabs.post("saved", { action: item.action });
+    }
+  }
+
+  advance(item: Item): void {
+    this.#advanceQueue(this.findQueue(item.action));
+  }
+
+  advanceAll(): void {
+    for (const queue of [...this.#queues.values()]) {
+      this.#advanceQueue(queue);
+    }
+  }
+
+  #advanceQueue(queue: Queue): void {
+    this.#advance(queue);
+    if (queue.items.length === 0 && !queue.pause.isRunning && this.#queues.get(queue.key) === queue) {
+      this.#queues.delete(queue.key);
+    }
+  }
+
+  // -- endings
+
+  /** Gives an action up, so that no tab and no later start sends it. */
+  fail(item: Item, error: Error): void {
+    if (this.#keepsFailed(item)) {
+      item.action.failure = toFailure(error);
+      this.save(item);
+      this.failHere(item, error);
+      return;
+    }
+    const isUnobserved = item.waiters.length === 0 && !(item.isChange() && item.action.belowSeq !== undefined);
+    this.end(item, { error });
+    if (isUnobserved) {
+      this.#context.emit("error", new ActionFailed(describe(item.action), error));
+    }
+  }
+
+  /** Shows an action as failed in this tab. */
+  failHere(item: Item, error: Error): void {
+    if (!this.#keepsFailed(item)) {
+      this.endHere(item, { error });
+      return;
+    }
+    item.interrupt();
+    item.error = error;
+    item.progress = undefined;
+    this.put(item);
+    settle(item, { error });
+    this.advance(item);
+  }
+
+  /** Removes an action from all tabs and from the storage. */
+  end(item: Item, outcome: Outcome): void {
+    const { error, sent, isNeedless } = outcome;
+    // What follows from the action is stored first, in case the page is closed between the two.
+    if (sent && item.isMessage()) {
+      this.#keepOthersUnread(item, sent);
+    }
+    this.#updateLater(item, outcome);
+    if (this.saved && item.chat) {
+      this.saved.remove(item.action);
+      this.#context.tabs.post("ended", { id: item.action.id, sent, isNeedless, failure: error && toFailure(error) });
+    }
+    this.#remove(item, outcome);
+  }
+
+  /** Removes an action from this tab. */
+  endHere(item: Item, outcome: Outcome): void {
+    this.#updateLater(item, outcome);
+    this.#remove(item, outcome);
+  }
+
+  #keepsFailed(item: Item): boolean {
+    return Boolean(item.isMessage() && item.chat && this.#context.options.keepFailed);
+  }
+
+  #remove(item: Item, outcome: Outcome): void {
+    const queue = this.findQueue(item.action);
+    this.messagesCount -= item.isMessage() && this.has(item) ? 1 : 0;
+    this.#byId.delete(item.action.id);
+    queue.remove(item);
+    item.release();
+    if (item.isChange()) {
+      if (outcome.error && this.#context.connection.state !== "stopped") {
+        queue.pause.start(REFUSED_PAUSE_MS, () => this.#advanceQueue(queue));
+      }
+      void this.#endChange(item, outcome);
+    } else if (item.isMessage()) {
+      this.#endMessage(item, outcome);
+    }
+    this.#advanceQueue(queue);
+  }
+
+  #endMessage(item: MessageItem, outcome: Outcome): void {
+    const { connection, commands } = this.#context;
+    const { sent } = outcome;
+    if (sent && item.action.syncOnce) {
+      commands.remember(sent);
+    }
+    if (sent && !item.found) {
+      item.chat?.onAcknowledged(item.toMessage(connection, sent));
+    } else if (!sent) {
+      item.chat?.store.hideOutgoing(item.action.clientMsgNo);
+    }
+    settle(item, outcome);
+  }
+
+  async #endChange(item: ChangeItem, outcome: Outcome): Promise<void> {
+    const { chat, action } = item;
+    const isMade = !outcome.error && !outcome.isNeedless;
+    chat.showChanges(this.findQueue(action).shownChanges, isMade ? action : undefined);
+    if (!outcome.isNeedless || item.waiters.length > 0) {
+      await chat.readResult(action);
+    }
+    settle(item, outcome);
+  }
+
+  /** Sending moves the read position, also past the messages that came while this one waited. */
+  #keepOthersUnread(item: MessageItem, { messageSeq }: Sent): void {
+    const { channelId, channelType, seenSeq } = item.action;
+    const { changes } = this.findQueue(item.action);
+    const readSeq = Math.max(seenSeq ?? 0, ...changes.map(({ action }) => action.body.seq ?? 0));
+    if (!item.chat || item.chat.isLive || !item.isLate || item.error || messageSeq <= readSeq + 1) {
+      return;
+    }
+    const earlier = changes.find((each) => each.action.belowSeq && this.isMine(each) && !each.attempt);
+    const mark = earlier ?? this.create(channelId, channelType, { name: "unread", body: {} });
+    const since = { seenSeq: readSeq || seenSeq, unseenSinceMs: item.action.createdAtMs };
+    Object.assign(mark.action, { belowSeq: messageSeq }, !earlier && since);
+    this.put(mark);
+    this.save(mark);
+  }
+
+  /** Adapts this tab's later actions that depend on the outcome. */
+  #updateLater(item: Item, { sent, error }: Outcome): void {
+    const { items } = this.findQueue(item.action);
+    const isStopped = this.#context.connection.state === "stopped";
+    for (const later of items.slice(items.indexOf(item) + 1).filter((each) => this.isMine(each))) {
+      if (sent && later.action.seenSeq === sent.messageSeq - 1) {
+        later.action.seenSeq = sent.messageSeq;
+      }
+      if (sent && item.isMessage() && later.isMessage() && later.action.quotedNo === item.action.clientMsgNo) {
+        this.#completeQuote(later, sent);
+      }
+      // Its version would otherwise fit the competing edit, and replace that unseen.
+      if (error && !isStopped && this.has(later) && isNextEdit(item.action, later.action)) {
+        this.fail(later, error);
+      }
+    }
+  }
+
+  #completeQuote(item: MessageItem, { messageId, messageSeq }: Sent): void {
+    const content = decode(item.action.payload);
+    const reply = { ...content.reply, message_id: messageId, message_seq: messageSeq };
+    Object.assign(item.action, { payload: encode({ ...content, reply }), quotedNo: undefined });
+    this.save(item);
+    this.show(item);
+  }
+}
+
+/** Resolves or rejects the promises of the program. */
+export function settle(item: Item, { sent, error }: Outcome): void {
+  for (const { resolve, reject } of item.waiters.splice(0)) {
+    if (error) {
+      reject(error);
+    } else {
+      resolve(sent);
+    }
+  }
+}
+
+export function fromFailure({ code, status, text }: Failure): Error {
+  return typeof code === "number" ? new Refused(code, text) : new BackendError(text, status, code);
+}
+
+function toFailure(error: Error): Failure {
+  const text = error.message;
+  if (error instanceof BackendError) {
+    return { code: error.code, status: error.status, text };
+  }
+  return { code: error instanceof Refused ? error.code : 0, text };
+}
+
+function isNextEdit(first: Action, next: Action): boolean {
+  if (first.name !== "edit" || next.name !== "edit") {
+    return false;
+  }
+  return first.body.message_id === next.body.message_id && Number(next.body.version) > Number(first.body.version);
+}
+
+function describe(action: Action): ActionFailed["action"] {
+  const { name, channelId, channelType } = action;
+  const { payload, message_id: messageId } = action.name === "send" ? { payload: action.payload } : action.body;
+  return { name, channelId, channelType, messageId, content: payload && decode(payload) };
+}

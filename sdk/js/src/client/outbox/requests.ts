@@ -1,0 +1,91 @@
+/** The requests that carry out an action, and which of their failures are worth another attempt. */
+import type { HistoryAnswer } from "../answers.js";
+import { type Frame, SUCCESS } from "../connection.js";
+import type { Context } from "../context.js";
+import { BackendError, hasStatus, Refused } from "../errors.js";
+import type { Sending } from "./action.js";
+import type { ChangeItem } from "./item.js";
+import type { Sent } from "./sending.js";
+
+const PAGE_COUNT = 20;
+
+/** Sends a message over the connection. Returns a function that stops waiting for its answer. */
+export function transmit(
+  { connection }: Context,
+  action: Sending & { channelId: string; channelType: number },
+  onAnswer: (answer: Sent | Refused) => void,
+): () => void {
+  const { channelId, channelType, clientMsgNo, payload, noPersist = false, syncOnce = false } = action;
+  const header = { redDot: !noPersist && !syncOnce, noPersist, syncOnce };
+  return connection.request({
+    method: "send",
+    params: { header, channelId, channelType, clientMsgNo, payload },
+    onAnswer: ({ result, error }: Frame = {}) => {
+      const { reasonCode, messageId, messageSeq } = (result ?? {}) as Sent & { reasonCode: number };
+      const isStored = reasonCode === SUCCESS;
+      onAnswer(isStored ? { messageId, messageSeq } : new Refused(error?.code ?? reasonCode, error?.message));
+    },
+  });
+}
+
+/** Makes the call of a change. Resolves to false if it has turned out to be needless. */
+export async function callChange(context: Context, item: ChangeItem, isWanted: () => boolean): Promise<boolean> {
+  const { calls, options } = context;
+  const { action, chat } = item;
+  const { name, body } = action;
+  if (action.belowSeq !== undefined && !(await findUnseen(context, item))) {
+    return false;
+  }
+  // These calls cover all messages of the chat. Version 0.4 of the back end ignores the seq of a read mark.
+  const coversAll = body.deleted || (name === "read" && options.backend && !calls.supports("sync"));
+  const unseen = coversAll && item.isLate && (await findUnseen(context, item));
+  if (unseen && body.deleted && (unseen.first_seq ?? 0) > (action.seenSeq || Infinity)) {
+    // An earlier attempt has deleted the chat.
+    return false;
+  }
+  if (unseen) {
+    throw new BackendError("new messages have arrived while this change waited", 409, "chat_changed");
+  }
+  const needsEpoch = name === "edit" && body.epoch === undefined;
+  const epoch = needsEpoch ? (await calls.call("history", { ...chat.fields, limit: 1 })).epoch : undefined;
+  if (!isWanted()) {
+    return false;
+  }
+  await calls.call(name, { ...chat.fields, ...body, ...(needsEpoch && { epoch }) });
+  return true;
+}
+
+/** Returns a page of the history with a message that another user wrote after the action, if there is one. */
+async function findUnseen({ calls, connection }: Context, item: ChangeItem): Promise<HistoryAnswer | undefined> {
+  const { seenSeq, belowSeq, createdAtMs, unseenSinceMs = createdAtMs } = item.action;
+  const createdAt = connection.now - Math.ceil((Date.now() - unseenSinceMs) / 1000);
+  for (let below = belowSeq; ; ) {
+    const fields = {
+      ...item.chat.fields,
+      ...(below && { below }),
+      limit: PAGE_COUNT,
+      counts: 0,
+      hide_deleted: 1,
+    } as const;
+    const page = await calls.call("history", fields);
+    const later = page.messages.filter((row) =>
+      seenSeq === undefined ? row.timestamp >= createdAt : row.message_seq > seenSeq,
+    );
+    if (later.some((row) => row.from_uid !== connection.uid && !row.header.sync_once && !row.revoke)) {
+      return page;
+    }
+    below = page.messages[0]?.message_seq;
+    if (!page.more || !below || later.length < page.messages.length) {
+      return undefined;
+    }
+  }
+}
+
+/** Whether a call or an upload has failed because of the network or a busy server. */
+export function isTemporary(error: Error & { status?: number | undefined }): boolean {
+  if (hasStatus(error, 503)) {
+    return !error.message.includes("cluster upgrade");
+  }
+  // A hotel's login page answers 200. After 401 the client logs in again, or stops.
+  return (error.status ?? 0) < 400 || hasStatus(error, 401, 408, 429, 502, 504);
+}

@@ -1,0 +1,217 @@
+/** Carries out this tab's actions when their turn comes, and repeats them after a temporary failure. */
+import type { Chat } from "../chats/chat.js";
+import { BackendError, Refused, toError } from "../errors.js";
+import { decode, encode } from "../payload.js";
+import { withTimeLimit } from "../util.js";
+import type { Attempt, ChangeItem, Item, MessageItem } from "./item.js";
+import type { Items, OutboxContext } from "./items.js";
+import type { Queue } from "./queue.js";
+import { callChange, isTemporary, transmit } from "./requests.js";
+import type { SharedItems } from "./shared-items.js";
+import { findTimeLimitMs, measureImage, uploadFile } from "./upload.js";
+
+const TOO_LARGE = 9;
+/** For a larger payload the server would close the connection, again after each login. */
+const PAYLOAD_LIMIT_BYTES = 640 * 1024;
+/** An action that fails for longer while the connection works has another cause than the user's network. */
+const FAILING_LIMIT_MS = 60_000;
+/** A message of this size may have been the reason why the last connection did not get anything else through. */
+const LARGE_BYTES = 16 * 1024;
+/** After a login, the other chats have this long before such a message is sent again. */
+const HEAD_START_MS = 2_000;
+
+/** Returns an error if the server would not take the payload. */
+export function findSizeError(payload: string): Error | undefined {
+  return atob(payload).length > PAYLOAD_LIMIT_BYTES ? new Refused(TOO_LARGE) : undefined;
+}
+
+export class Sender {
+  #context: OutboxContext;
+  #items: Items;
+  #shared: SharedItems;
+
+  constructor(context: OutboxContext, items: Items, shared: SharedItems) {
+    this.#context = context;
+    this.#items = items;
+    this.#shared = shared;
+  }
+
+  advance(queue: Queue): void {
+    if (this.#shared.isRestoring || this.#context.connection.state === "stopped") {
+      return;
+    }
+    for (const item of queue.findDue()) {
+      if (this.#mayBegin(item)) {
+        void this.#attempt(item);
+      }
+    }
+  }
+
+  onLogin(): void {
+    for (const item of this.#items.all) {
+      item.retryTimer.stop();
+      item.backoff.reset();
+      item.failingSinceMs = undefined;
+      if (item.wasCutOff && item.isMessage() && item.action.payload.length > LARGE_BYTES) {
+        item.retryTimer.start(HEAD_START_MS, () => this.#items.advance(item));
+      }
+    }
+    this.#items.advanceAll();
+  }
+
+  /** Calls and uploads report the loss of a connection themselves, or do not need it. */
+  onClosed(): void {
+    for (const item of this.#items.all) {
+      item.hasWaited = true;
+      if (item.attempt?.kind === "transmit") {
+        item.wasCutOff = true;
+        item.interrupt();
+      }
+    }
+  }
+
+  #mayBegin(item: Item): boolean {
+    const { calls, connection, options } = this.#context;
+    if (item.attempt || item.retryTimer.isRunning || !this.#items.isMine(item) || !this.#items.has(item)) {
+      return false;
+    }
+    // A back end may be reachable without the connection, so what this page's user does gets one attempt.
+    const isFirstCall = item.isChange() && item.waiters.length > 0 && item.failingSinceMs === undefined;
+    return connection.isLoggedIn || Boolean(isFirstCall && options.backend && calls.hasLogin);
+  }
+
+  /** For a message that has not waited, this runs without an `await`. */
+  async #attempt(item: Item): Promise<void> {
+    const attempt: Attempt = { kind: item.isChange() ? "call" : item.needsUpload ? "upload" : "transmit" };
+    const { isLate } = item;
+    item.attempt = attempt;
+    const stored = isLate ? await this.#shared.read(item) : undefined;
+    if (item.attempt !== attempt) {
+      return;
+    }
+    const ageError = item.findAgeError();
+    if (stored === null || (stored && (stored.failure || stored.tab !== item.action.tab))) {
+      this.#shared.onLost(item, stored);
+    } else if (ageError) {
+      this.#items.fail(item, ageError);
+    } else if (item.isChange()) {
+      await this.#call(item, attempt);
+    } else if (attempt.kind === "upload") {
+      await this.#upload(item as MessageItem, attempt);
+    } else {
+      attempt.cancel = transmit(this.#context, (item as MessageItem).action, (answer) =>
+        answer instanceof Refused ? this.#items.fail(item, answer) : this.#items.end(item, { sent: answer }),
+      );
+      if (isLate) {
+        this.#items.advance(item);
+      }
+    }
+  }
+
+  async #call(item: ChangeItem, attempt: Attempt): Promise<void> {
+    const { changes } = item.chat;
+    changes.isCalling = !item.action.body.message_id && item.action.belowSeq === undefined;
+    try {
+      const isMade = await callChange(this.#context, item, () => item.attempt === attempt).finally(() => {
+        changes.isCalling = false;
+      });
+      if (item.attempt === attempt) {
+        this.#items.end(item, { isNeedless: !isMade });
+      }
+    } catch (thrown) {
+      const error = toError(thrown);
+      this.#onFailure(item, attempt, error, isTemporary(error));
+    }
+  }
+
+  async #upload(item: MessageItem, attempt: Attempt): Promise<void> {
+    const controller = new AbortController();
+    const showProgress = (progress: number) => {
+      if (item.attempt === attempt) {
+        item.progress = progress;
+        this.#items.show(item);
+      }
+    };
+    attempt.cancel = () => controller.abort();
+    try {
+      await this.#shared.loadFile(item);
+      const { file } = item;
+      if (!file) {
+        throw new Refused(0, "the file was not kept");
+      }
+      const size = await measureImage(file);
+      if (item.attempt !== attempt) {
+        return;
+      }
+      addFields(item, size);
+      showProgress(0);
+      const target = await withTimeLimit("the option upload", findTimeLimitMs(file), () =>
+        this.#context.options.upload?.(file as File, item.chat as Chat),
+      );
+      if (!target) {
+        throw new Refused(0, "sendFile needs the option upload");
+      }
+      await uploadFile(file, target, controller.signal, showProgress);
+      showProgress(1);
+      await this.#onUploaded(item, attempt, target.url);
+    } catch (thrown) {
+      const error = toError(thrown);
+      // The app's function throws a TypeError if its `fetch` finds no network.
+      const hasNoAnswer = ["TypeError", "TimeoutError", "AbortError"].includes(error.name);
+      const isOffline = !this.#context.connection.isLoggedIn && !(error instanceof Refused);
+      this.#onFailure(
+        item,
+        attempt,
+        error,
+        error instanceof BackendError ? isTemporary(error) : hasNoAnswer || isOffline,
+      );
+    }
+  }
+
+  /** The first address in the storage counts, also if another tab has taken over and uploads the file too. */
+  async #onUploaded(item: MessageItem, attempt: Attempt, url: string): Promise<void> {
+    const stored = await this.#shared.read(item);
+    if (item.attempt !== attempt) {
+      return;
+    }
+    if (stored === null || (stored?.name === "send" && !stored.file)) {
+      this.#shared.onLost(item, stored);
+      return;
+    }
+    addFields(item, { url });
+    item.action.file = undefined;
+    this.#items.save(item);
+    await item.saving;
+    this.#items.saved?.removeFile(item.action.id);
+    if (item.attempt === attempt) {
+      Object.assign(item, {
+        attempt: undefined,
+        progress: undefined,
+        failingSinceMs: undefined,
+        hasUnsavedFile: false,
+      });
+      this.#items.show(item);
+      this.#items.advance(item);
+    }
+  }
+
+  #onFailure(item: Item, attempt: Attempt, error: Error, isWorthRepeating: boolean): void {
+    if (item.attempt !== attempt) {
+      return;
+    }
+    item.failingSinceMs ??= Date.now();
+    const isHopeless = this.#context.connection.isLoggedIn && Date.now() - item.failingSinceMs > FAILING_LIMIT_MS;
+    if (!isWorthRepeating || isHopeless) {
+      this.#items.fail(item, error);
+      return;
+    }
+    item.attempt = undefined;
+    item.hasWaited = true;
+    item.retryTimer.start(item.backoff.nextDelayMs(), () => this.#items.advance(item));
+    this.#items.advance(item);
+  }
+}
+
+function addFields({ action }: MessageItem, fields: object): void {
+  action.payload = encode({ ...decode(action.payload), ...fields });
+}

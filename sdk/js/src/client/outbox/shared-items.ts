@@ -1,0 +1,225 @@
+/**
+ * One outbox for all tabs and starts of a user.
+ *
+ * All tabs show an action, but only the tab that it names sends it. A tab that sees actions of others asks who has them,
+ * and takes over those without an answer: their tab is closed or frozen. The storage decides: before a tab sends an
+ * action that has waited, it checks that the action is still there, and still its own. So a tab that has missed
+ * messages of the others, or can get none, sends nothing that was discarded.
+ */
+import { Refused } from "../errors.js";
+import { Timer } from "../util.js";
+import type { Action, Failure } from "./action.js";
+import { Item } from "./item.js";
+import { fromFailure, type Items, type OutboxContext, type Outcome } from "./items.js";
+
+/** The time for an answer. Up to half of it is added at random, so that two tabs rarely take over together. */
+const ANSWER_MS = 1_000;
+/** A tab that has taken an action without telling this one cannot answer either, so it gets more time. */
+const UNREACHABLE_MS = 15_000;
+
+export class SharedItems {
+  /** The actions of earlier starts are loading, and new ones must not overtake them. */
+  isRestoring = false;
+  #context: OutboxContext;
+  #items: Items;
+  #timer = new Timer();
+  /** The actions about which no tab has answered, with the tab that each had at the question. */
+  #unanswered = new Map<string, string>();
+  #startsCount = 0;
+
+  constructor(context: OutboxContext, items: Items) {
+    this.#context = context;
+    this.#items = items;
+    const { tabs } = context;
+    tabs.on<{ action: Action }>("saved", ({ action }) => items.saved && this.#adopt(action, true));
+    tabs.on<Outcome & { id: string; failure?: Failure }>("ended", ({ id, sent, isNeedless, failure }) => {
+      this.#onEnded(id, { sent, isNeedless, error: failure && fromFailure(failure) });
+    });
+    tabs.on<{ id: string }>("file", ({ id }) => void this.loadFile(items.find(id)));
+    tabs.on<{ isLoggedIn: boolean }>("asked", ({ tab, isLoggedIn }) => this.#onAsked(tab, isLoggedIn));
+    tabs.on<{ ids: string[] }>("answered", ({ ids }) => {
+      for (const id of ids) {
+        this.#unanswered.delete(id);
+      }
+    });
+  }
+
+  /** Loads what the storage has for the user, and saves what was done before the user was known. */
+  async restore(): Promise<void> {
+    const items = this.#items;
+    if (!items.saved) {
+      return;
+    }
+    const start = ++this.#startsCount;
+    this.isRestoring = true;
+    for (const item of items.all.filter((each) => !each.saving)) {
+      items.save(item);
+      void this.saveFile(item);
+    }
+    const actions = await items.saved.loadAll();
+    if (start !== this.#startsCount) {
+      return;
+    }
+    for (const action of actions) {
+      const item = items.find(action.id);
+      // An item that is under way has a newer state than the storage had.
+      if (!item || item.error) {
+        this.#adopt(action, false);
+      }
+    }
+    this.isRestoring = false;
+    items.advanceAll();
+  }
+
+  stop(): void {
+    this.#startsCount++;
+    this.isRestoring = false;
+    this.#timer.stop();
+  }
+
+  async saveFile(item: Item): Promise<void> {
+    const { saved } = this.#items;
+    const { file, action } = item;
+    if (!saved || !file || "uri" in file) {
+      return;
+    }
+    item.hasUnsavedFile = true;
+    item.hasUnsavedFile = !(await saved.saveFile(action.id, file));
+    this.#context.tabs.post("file", { id: action.id });
+  }
+
+  /** Gives the item its file from the storage, unless it has one. */
+  async loadFile(item: Item | undefined): Promise<void> {
+    const described = item?.isMessage() && !item.file && item.action.file;
+    if (!described) {
+      return;
+    }
+    const file = "uri" in described ? described : await this.#items.saved?.loadFile(item.action.id, described);
+    if (file && !item.file && item.needsUpload && this.#items.has(item)) {
+      item.setFile(file);
+      this.#items.show(item);
+    }
+  }
+
+  /** Returns the stored state of an action: null if it is gone, and undefined if the storage cannot tell. */
+  async read(item: Item): Promise<Action | null | undefined> {
+    return (await item.saving) ? this.#items.saved?.load(item.action.id) : undefined;
+  }
+
+  /** Takes the stored state of an action that another tab has ended or taken without this one learning of it. */
+  onLost(item: Item, stored: Action | null): void {
+    const error = new Refused(0, "another tab has sent or discarded it");
+    if (stored) {
+      item.notBeforeMs = Date.now() + UNREACHABLE_MS;
+      this.#adopt(stored, false);
+    } else if (item.waiters.length > 0) {
+      // The storage may also have been emptied, so the user must see that the outcome is unknown.
+      this.#items.failHere(item, error);
+    } else {
+      this.#items.endHere(item, { isNeedless: true });
+    }
+  }
+
+  /** Takes the state of an action from the storage or from another tab. */
+  #adopt(action: Action, isAnnounced: boolean): void {
+    const items = this.#items;
+    const known = items.find(action.id);
+    const chat = items.findChat(action.channelId, action.channelType);
+    if (!chat && action.name !== "send") {
+      return;
+    }
+    const item = known ?? Object.assign(new Item(action, chat), { isOfOtherTab: isAnnounced });
+    item.interrupt();
+    Object.assign(item, { action, error: undefined, progress: undefined, saving: Promise.resolve(true) });
+    if (item.isMessage()) {
+      item.found ??= chat?.findOwn(item.action.clientMsgNo);
+    }
+    if (!action.failure && !known && !this.#context.tabs.mayHaveOthers) {
+      action.tab = this.#context.tabs.id;
+      items.save(item);
+    }
+    items.put(item);
+    if (item.found && (action.failure || items.isMine(item))) {
+      items.end(item, { sent: item.found });
+    } else if (action.failure) {
+      items.failHere(item, fromFailure(action.failure));
+    } else if (items.isMine(item) && item.findAgeError()) {
+      items.fail(item, item.findAgeError() as Error);
+    } else {
+      items.advance(item);
+      this.#ask();
+    }
+    void this.loadFile(item);
+  }
+
+  #onEnded(id: string, outcome: Outcome): void {
+    const item = this.#items.find(id);
+    if (item) {
+      // This tab may have written the action again meanwhile.
+      this.#items.saved?.remove(item.action);
+      this.#items.endHere(item, outcome);
+    }
+  }
+
+  /** Asks again and again, for as long as actions of other tabs wait. */
+  #ask(): void {
+    const { tabs, connection } = this.#context;
+    const others = this.#timer.isRunning ? [] : this.#items.all.filter((item) => this.#isOfOther(item));
+    if (others.length === 0 || connection.state === "stopped") {
+      return;
+    }
+    this.#unanswered = new Map(others.map(({ action }) => [action.id, action.tab]));
+    tabs.post("asked", { isLoggedIn: connection.isLoggedIn });
+    this.#timer.start(ANSWER_MS * (1 + Math.random() / 2), () => {
+      for (const [id, tab] of this.#unanswered) {
+        void this.#takeOver(id, tab);
+      }
+      this.#ask();
+    });
+  }
+
+  #isOfOther(item: Item): boolean {
+    return !item.error && !this.#items.isMine(item);
+  }
+
+  /** A tab without a connection hands its actions to one that has a connection. */
+  #onAsked(tab: string, isLoggedIn: boolean): void {
+    const { tabs, connection } = this.#context;
+    const own = this.#items.all.filter((item) => this.#items.isMine(item) && item.saving && !item.error);
+    if (own.length > 0) {
+      tabs.post("answered", { ids: own.map((item) => item.action.id) });
+    }
+    for (const item of isLoggedIn && !connection.isLoggedIn ? own : []) {
+      void this.#handOver(item, tab);
+    }
+  }
+
+  async #handOver(item: Item, tab: string): Promise<void> {
+    const stored = await this.read(item);
+    const isIdle = this.#items.has(item) && !item.error && !item.attempt && !item.hasUnsavedFile;
+    if (isIdle && stored?.tab === this.#context.tabs.id && this.#items.isMine(item)) {
+      this.#assign({ ...item.action, tab });
+    }
+  }
+
+  async #takeOver(id: string, silentTab: string): Promise<void> {
+    const item = this.#items.find(id);
+    const stored = item && (await this.read(item));
+    if (!item || !this.#items.has(item) || !this.#isOfOther(item) || item.action.tab !== silentTab) {
+      return;
+    }
+    if (stored === null || stored?.failure || (stored && stored.tab !== silentTab)) {
+      this.onLost(item, stored);
+    } else if (Date.now() >= item.notBeforeMs) {
+      this.#assign({ ...(stored ?? item.action), tab: this.#context.tabs.id });
+    }
+  }
+
+  /** Names another tab as the sender. */
+  #assign(action: Action): void {
+    const item = this.#items.find(action.id) as Item;
+    item.action = action;
+    this.#items.save(item);
+    this.#adopt(action, false);
+  }
+}
