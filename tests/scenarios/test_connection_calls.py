@@ -293,5 +293,8 @@ async def test_a_block_applies_on_every_node_and_reaches_the_devices_that_asked_
 
     for number in range(MAX_BLOCKS_PER_DAY):
         await api.post("/user/call", {"uid": ben, "call": "block", "body": {"uid": f"u{number}"}, "grants": ["block"]})
-    failed = await refusal(blocked, "block", uid=ann)
+    # `call` would wait and repeat it.
+    with pytest.raises(CallFailed) as refused:
+        await blocked.start_call("block", uid=ann)
+    failed = refused.value
     assert (failed.status, failed.code, failed.retry_after_ms > 23 * HOUR_MS) == (429, "daily_limit", True)
