@@ -414,6 +414,14 @@ async def test_large_messages_do_not_block_the_page(api: Api, page: Page) -> Non
     await expect(rows.nth(1)).to_have_text(re.compile("图{1000}(?!图)"))
 
 
+async def test_a_list_of_messages_shows_quotes_and_the_names_of_files(api: Api, page: Page) -> None:
+    await api.create("quotes", ["alice"])
+    quote = b'"reply":{"message_id":"7","from_uid":"bob","payload":{"type":8,"name":"rude.pdf"}}'
+    await api.send("alice", "quotes", b'{"content":"fine",%b,"caption":"\\u0072ude"}' % quote)
+    await open_page(page, "channels?id=quotes&type=2")
+    await expect(page.locator(".clip")).to_have_text("fine [> bob: [rude.pdf]] [caption: rude]")
+
+
 async def test_messages_per_day_can_be_read_by_keyboard(api: Api, visit: Visit) -> None:
     page = visit.page
     await api.send("dan", "eve", b"hello", kind=1)

@@ -1,8 +1,12 @@
 """Moderation in a real browser: a message is reported and deleted, and its sender is banned and muted."""
 
+import json
+import re
 from collections.abc import Callable
 
 import aiohttp
+from aiohttp import web
+from aiohttp.test_utils import TestServer
 from playwright.async_api import Browser, expect
 
 from tests.scenarios.console_page import TOKEN, log_in, open_page
@@ -34,9 +38,9 @@ async def test_a_moderator_deletes_a_reported_message_and_restricts_its_sender_u
             await page.get_by_label("Name").fill("mia")
             await page.get_by_label("Password").fill("pw")
             await page.keyboard.press("Enter")
-            complaint = page.get_by_role("region", name="Reported messages").get_by_role("row").nth(1)
+            complaint = page.get_by_role("region", name="Reported messages").get_by_role("article")
             await expect(complaint).to_contain_text("rude <b>words</b>")
-            await expect(complaint).to_contain_text("alice: rude")
+            await expect(complaint).to_contain_text(re.compile(r"alice[\d:]+rude"))
             assert await visit.faults_of_accessibility() == []
             await complaint.get_by_role("button", name="Ban sender").click()
             await dialog.get_by_label("How long").select_option("1 day")
@@ -70,4 +74,70 @@ async def test_a_moderator_deletes_a_reported_message_and_restricts_its_sender_u
             await dialog.get_by_role("button", name="Lift").click()
             await expect(page.get_by_role("button", name="Lift it for troll")).to_have_count(0)
             assert await api.get("/user/restricted") == []
+            assert visit.complaints == []
+
+
+async def test_a_moderator_sees_all_that_recipients_saw_and_loads_an_address_only_on_request(
+    own_server: Callable[..., ServerProcess], browser: Browser
+) -> None:
+    (port,) = free_ports(1)
+    server = own_server(
+        managerToken=TOKEN, manager={"on": True, "addr": f"127.0.0.1:{port}"}, auth={"moderators": ["mia:pw"]}
+    )
+    server.start()
+    referrers: list[str | None] = []
+
+    async def serve_picture(request: web.Request) -> web.Response:
+        referrers.append(request.headers.get("Referer"))
+        return web.Response(text="a picture")
+
+    files = web.Application()
+    files.router.add_get("/cat.png", serve_picture)
+    async with TestServer(files) as site, aiohttp.ClientSession(headers={"token": TOKEN}) as session:
+        api, lunch = Api(server.http_url, session), {"channel_id": "lunch", "channel_type": 2}
+        inner = {"from_uid": "bob", "payload": {"type": 8, "name": "inner.pdf", "url": "javascript:alert(1)"}}
+        quote = {"from_uid": "alice", "payload": {"content": "<img src=x>quoted", "reply": inner}}
+        picture = {"type": 2, "url": str(site.make_url("/cat.png")), "name": "cat.png", "caption": "captioned"}
+        payloads = [
+            b"too early",
+            b'{"content":"first of equal keys","content":"\\u0065scaped \xff"}',
+            b"\x08\xff\x12binary words",
+            json.dumps({"type": 8, "name": "own.txt", "url": f"http://127.0.0.1:{port}/web/session"}).encode(),
+            json.dumps({**picture, "content": "\n" * 500 + "threat", "reply": quote}).encode(),
+            b'{"type":77,"title":"\\u0074itled"}',
+            b"a" * 400 + b" the end",
+            json.dumps({"type": 8, "name": "relative.txt", "url": "/web/session"}).encode(),
+            b"too late",
+        ]
+        await api.create("lunch", ["troll", "alice"])
+        for payload in payloads:
+            await api.send("troll", "lunch", payload)
+        await api.post("/message/report", {"uid": "alice", **lunch, "message_seq": 5})
+        (message,) = (await api.post("/messages", {**lunch, "message_seqs": [5]}))["messages"]
+        await api.post("/message/revoke", {**lunch, "login_uid": "troll", "message_id": message["message_idstr"]})
+        async with visiting(browser, size=(390, 844)) as visit:
+            page = visit.page
+            await page.goto(f"http://127.0.0.1:{port}/web/")
+            await page.get_by_role("button", name="Log in with an account").click()
+            await page.get_by_label("Name").fill("mia")
+            await page.get_by_label("Password").fill("pw")
+            await page.keyboard.press("Enter")
+            report = page.get_by_role("article")
+            await report.get_by_role("button", name="Read all").click()
+            for text in ("first of equal keys", "escaped", "binary words", "own.txt", "titled", "the end"):
+                await expect(report).to_contain_text(text)
+            reported = report.locator(".bubble.reported")
+            for text in ("threat", "cat.png", "captioned", "<img src=x>quoted", "inner.pdf", "javascript:alert(1)"):
+                await expect(reported).to_contain_text(text)
+            await expect(report).not_to_contain_text(re.compile("too early|too late"))
+            await expect(report.locator("a, img")).to_have_count(0)
+            assert not await visit.is_wider_than_the_screen()
+            assert await visit.faults_of_accessibility() == []
+            assert referrers == []
+
+            async with page.context.expect_page() as opening:
+                await report.get_by_role("button", name="Open on").click()
+            opened = await opening.value
+            await expect(opened.get_by_text("a picture")).to_be_visible()
+            assert (referrers, await opened.evaluate("() => window.opener")) == ([None], None)
             assert visit.complaints == []

@@ -188,11 +188,16 @@ async def test_the_console_marks_changed_messages_on_every_page_that_shows_them(
         late = "changed after a report"
         for place, region, texts in (
             ("messages?from=troll", "Messages", newest_first),
-            ("moderation", "Reported messages", [edited, twice + late, recalled + late, "five"]),
             ("channels?id=lunch&type=2", "Messages", newest_first),
         ):
             await page.evaluate("place => { location.hash = `#/${place}` }", place)
             cells = page.get_by_role("region", name=region).get_by_role("cell").filter(has=page.locator(".clip"))
             await expect(cells).to_have_text([re.compile(f"^{text}$") for text in texts])
             assert await visit.faults_of_accessibility() == []
+        await page.evaluate("() => { location.hash = '#/moderation' }")
+        reported = page.get_by_role("listitem").filter(has=page.locator(".bubble.reported"))
+        now = "The message now"
+        for seq, text in ((1, edited), (2, f"two{now}{twice}{late}"), (3, f"three{now}{recalled}{late}"), (5, "five")):
+            item = reported.and_(page.get_by_role("article", name=f"Message {seq} in lunch").locator("li"))
+            await expect(item).to_have_text(re.compile(f"reported{text}$"))
         assert visit.complaints == []

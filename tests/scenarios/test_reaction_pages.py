@@ -123,9 +123,12 @@ async def test_the_console_shows_reactions_readers_and_marks_and_records_its_cha
         await button(dialog, "Pin").click()
 
         # A pin is no edit.
+        await open_page("moderation")
+        await expect(page.get_by_role("article").get_by_role("listitem").first).to_contain_text(
+            "noon?pinned<b>boo</b> 1"
+        )
         for place, title in (
             ("channels?id=lunch&type=2", "Channels"),
-            ("moderation", "Moderation"),
             ("messages?from=alice", "Messages"),
             ("users?uid=bob", "Users"),
         ):

@@ -1,41 +1,31 @@
 // Form fields and table columns that several pages share.
 import { html, useMemo } from "./view.js";
-import { pageUrl, viewer } from "./api.js";
+import { pageUrl } from "./api.js";
 import { Summary } from "./extras.js";
 import { clock, payload, TYPES, typeName } from "./format.js";
 import { locale, t } from "./i18n.js";
 import { ChannelLink, UserLink, UserNames } from "./links.js";
-import { Badge, Card, Field, openDialog } from "./ui.js";
+import { Badge, Card, Field } from "./ui.js";
 
 export const TypeField = ({ any, types = TYPES, value = any ? "" : 2 }) => html`
   <${Field} label=${t("Type")} name="type" value=${value} options=${[...(any ? [["", t("Any")]] : []), ...types.map(([type, name]) => [type, t(name)])]} />`;
 
 const CONTENT_CHARS = 1000;
-const UNCLIPPED_CHARS = 300;
-const DIALOG_CHARS = 100_000;
 
 /** Both parts of a streamed message, because apps may show either. They are equal in a bot's complete answer. */
 const textOf = (row) => [...new Set([row.stream_data, row.payload].filter(Boolean).map(payload))].join("\n");
 
-const showText = (row) => openDialog({
-  title: t("Message {n} in {id}", { n: row.message_seq, id: row.channel_id }),
-  fields: html`<p class="whole" tabindex="0">${textOf(row).slice(0, DIALOG_CHARS)}</p>`,
-});
-
-/** A message's content, last change, pin and reactions. Only the beginning of the payload: megabytes would block the browser.
- * isWhole: the reader has to judge the text, so it is not clipped, and a long one opens in a dialog. */
-function Content({ row, isWhole }) {
+/** A message's content, last change, pin and reactions. Only the beginning of the payload: megabytes would block the browser. */
+function Content({ row }) {
   const text = useMemo(() => textOf(row).slice(0, CONTENT_CHARS), [row.payload, row.stream_data, locale()]);
   const shown = row.revoker ? t("(recalled)") : text;
-  const isLong = isWhole && shown.length > UNCLIPPED_CHARS;
   return html`
-    <span class=${isWhole && !isLong ? "clip whole" : "clip"} title=${shown}>${shown}</span>
-    ${isLong && html`<button class="small" onClick=${() => showText(row)}>${t("Read all")}</button>`}
+    <span class="clip" title=${shown}>${shown}</span>
     ${row.version && html`<${LastChange} row=${row} />`}
-    ${!viewer.isModerator && html`<${Summary} row=${row} />`}`;
+    <${Summary} row=${row} />`;
 }
 
-function LastChange({ row: { version, updated_at_ms, revoke, revoker, changed_after_report } }) {
+export function LastChange({ row: { version, updated_at_ms, revoke, revoker, changed_after_report } }) {
   const values = { time: clock(updated_at_ms), n: version };
   const edited = version === "1" ? t("Edited: {time}", values) : t("Edited {n} times, last: {time}", values);
   return html`<div class="muted">
@@ -53,7 +43,7 @@ export const columns = {
   uid: () => ({ label: "uid", cell: (row) => html`<${UserLink} uid=${row.uid} />` }),
   from: () => ({ label: t("From"), cell: (row) => html`<${UserLink} uid=${row.from_uid} />` }),
   time: () => ({ label: t("Time"), cell: (row) => clock(row.timestamp * 1000) }),
-  content: (isWhole) => ({ label: t("Content"), kind: "wide", cell: (row) => html`<${Content} row=${row} isWhole=${isWhole} />` }),
+  content: () => ({ label: t("Content"), kind: "wide", cell: (row) => html`<${Content} row=${row} />` }),
   explain: (uid) => actions((row) => html`<a class="button small" href=${pageUrl("explain", { id: row.channel_id, type: row.channel_type, seq: row.message_seq, uid })}>${t("Explain")}</a>`),
 };
 

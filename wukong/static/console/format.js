@@ -1,7 +1,9 @@
 // Formatting of numbers, sizes, times and payloads.
+import { readContent } from "./content.js";
 import { locale, t } from "./i18n.js";
 
 export const NOTHING = "–";
+const ERASED_PAYLOAD = btoa('{"type":0}');
 
 // Cache of Intl objects: they are slow to create, and long tables are rendered every two seconds.
 const formats = {};
@@ -56,30 +58,15 @@ export const toInputTime = (at) => new Date(at - at.getTimezoneOffset() * 60_000
 /** Format a range [earliest, latest] of unix milliseconds; as one time if it is shorter than a minute. */
 export const timeRange = ([low, high]) => (high - low < 60_000 ? clock(low) : t("{from} to {until}", { from: clock(low), until: clock(high) }));
 
-/** Decode a message's payload: the text of a text message, otherwise all of it. */
+function describe({ text, file, quote, other, binaryBytes }) {
+  const quoted = quote && `${quote.names.join(" · ")}: ${describe(quote)}`;
+  const besides = [file?.name, file?.url, quoted && `> ${quoted}`, other].filter(Boolean).map((each) => `[${each}]`);
+  return [binaryBytes && t("{n} bytes", { n: binaryBytes }), text, ...besides].filter(Boolean).join(" ");
+}
+
+/** Format a message's payload: its text, followed by its file, its quote and the texts of its other fields. */
 export function payload(base64) {
-  let raw;
-  try {
-    const units = atob(base64 || "");
-    raw = new Uint8Array(units.length);
-    // Uint8Array.from takes seconds for large payloads.
-    for (let at = 0; at < units.length; at += 1) raw[at] = units.charCodeAt(at);
-  } catch {
-    return base64;
-  }
-  let text;
-  try {
-    text = new TextDecoder("utf-8", { fatal: true }).decode(raw);
-  } catch {
-    return t("{n} bytes", { n: raw.length });
-  }
-  if (text === '{"type":0}') return t("(erased)");
-  try {
-    const value = JSON.parse(text);
-    return typeof value.content === "string" ? value.content : text;
-  } catch {
-    return text;
-  }
+  return base64 === ERASED_PAYLOAD ? t("(erased)") : describe(readContent(base64));
 }
 
 /** Format a value of a problem or sentence: its name ends in its unit, and a list contains slots. wukong/api/monitoring/problem.py does the same. */

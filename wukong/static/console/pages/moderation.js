@@ -1,17 +1,20 @@
-import { html } from "../view.js";
+import { html, useState } from "../view.js";
 import { get, post, viewer } from "../api.js";
 import { actions, columns, TypeField } from "../columns.js";
-import { ChannelLink, UserLink } from "../links.js";
+import { ChannelLink } from "../links.js";
 import { DetailsButton, messageKey } from "../extras.js";
-import { clock, NOTHING, TYPES, typeName } from "../format.js";
+import { clock, NOTHING, TYPES } from "../format.js";
 import { t } from "../i18n.js";
+import { groupByMessage, Report } from "../reports.js";
 import { operatorName } from "./changes.js";
-import { openDialog, Card, Field, Loaded, Table, useData } from "../ui.js";
+import { openDialog, Card, Empty, Field, Loaded, Table, useData } from "../ui.js";
 
 const PERSON = 1;
 const HOUR = 3600;
 /** Rows that are shown: more would block the browser. */
 const SHOWN = 200;
+/** Each reported message that is shown loads the messages around it. */
+const REPORTS_AT_ONCE = 10;
 const TIMES = [["0", "Until it is lifted"], ["1", "1 hour"], ["24", "1 day"], ["168", "7 days"], ["720", "30 days"]];
 
 /** Ask for the details of a ban or a mute, and for the uid if it is empty. A mute may be limited to one channel: `channel` is
@@ -62,18 +65,6 @@ export const Restricted = ({ data, empty, isAdmin }) => html`<${Loaded} data=${d
   /><${More} rows=${rows} />`}
 <//>`;
 
-/** Group reports by message. */
-function groupByMessage(complaints) {
-  const found = new Map();
-  for (const { uid, why, changed_after_report, ...message } of complaints) {
-    const key = `${message.channel_type} ${message.message_seq} ${message.channel_id}`;
-    if (!found.has(key)) found.set(key, { ...message, said: [] });
-    found.get(key).said.push({ uid, why });
-    found.get(key).changed_after_report ||= changed_after_report;
-  }
-  return [...found.values()];
-}
-
 const askDelete = (row, changed) =>
   openDialog({
     title: t("Delete this message for everybody?"),
@@ -95,6 +86,7 @@ export const explainOrDelete = ({ isAdmin, uid, changed }) => ({
 export function Moderation({ isAdmin }) {
   const restricted = useData(() => get("/user/restricted"));
   const complaints = useData(async () => groupByMessage(await get("/message/reports")));
+  const [shownCount, setShownCount] = useState(REPORTS_AT_ONCE);
   const askDismiss = (row) =>
     openDialog({
       title: t("Keep this message?"),
@@ -108,24 +100,18 @@ export function Moderation({ isAdmin }) {
   return html`
     <${Card} title=${t("Reported messages")} flush extra=${html`<button onClick=${refresh}>${t("Refresh")}</button>`}>
       <${Loaded} data=${complaints}>
-        ${(rows) => html`<${Table}
-          label=${t("Reported messages")}
-          rows=${rows.slice(0, SHOWN)}
-          empty=${t("No reports.")}
-          columns=${[
-            { label: t("Channel"), cell: (row) => html`<${ChannelLink} id=${row.channel_id} type=${row.channel_type} /><div class="muted">${typeName(row.channel_type)} · ${row.message_seq}</div>` },
-            columns.from(), columns.content(true),
-            { label: t("Reports"), kind: "wide", cell: ({ said }) => said.map(({ uid, why }) => html`<div><${UserLink} uid=${uid} />${why && `: ${why}`}</div>`) },
-            actions((row) => html`<div class="buttons pairs">
-              ${isAdmin && html`<button class="small" onClick=${() => askDismiss(row)}>${t("Keep it")}</button>
-                <button class="small danger" onClick=${() => askDelete(row, complaints.reload)}>${t("Delete")}</button>`}
-              ${isAdmin && row.from_uid && html`
-                <button class="small danger" onClick=${restrict("mute", row.from_uid, row.channel_type === PERSON ? {} : row)}>${t("Mute sender")}</button>
-                <button class="small danger" onClick=${restrict("ban", row.from_uid)}>${t("Ban sender")}</button>`}
-              ${!viewer.isModerator && html`<${DetailsButton} row=${row} isAdmin=${isAdmin} />`}
-            </div>`),
-          ]}
-        /><${More} rows=${rows} />`}
+        ${(rows) => html`<div role="region" aria-label=${t("Reported messages")}>
+          ${rows.length === 0 && html`<${Empty}>${t("No reports.")}<//>`}
+          ${rows.slice(0, shownCount).map((row) => html`<${Report} key=${row.key} row=${row}>
+            ${isAdmin && html`<button onClick=${() => askDismiss(row)}>${t("Keep it")}</button>
+              <button class="danger" onClick=${() => askDelete(row, complaints.reload)}>${t("Delete")}</button>`}
+            ${isAdmin && row.from_uid && html`
+              <button class="danger" onClick=${restrict("mute", row.from_uid, row.channel_type === PERSON ? {} : row)}>${t("Mute sender")}</button>
+              <button class="danger" onClick=${restrict("ban", row.from_uid)}>${t("Ban sender")}</button>`}
+            ${!viewer.isModerator && html`<${DetailsButton} row=${row} isAdmin=${isAdmin} />`}
+          <//>`)}
+          ${rows.length > shownCount && html`<div class="pager"><button onClick=${() => setShownCount(shownCount + REPORTS_AT_ONCE)}>${t("Show more ({n} left)", { n: rows.length - shownCount })}</button></div>`}
+        </div>`}
       <//>
     <//>
     <${Card} title=${t("Banned and muted users")} flush extra=${isAdmin && html`<button onClick=${restrict("mute", "")}>${t("Mute a user")}</button><button onClick=${restrict("ban", "")}>${t("Ban a user")}</button>`}>

@@ -1,0 +1,125 @@
+// A reported message as its recipients saw it, between the messages around it, with the reports of its users.
+import { html, useMemo, useState } from "./view.js";
+import { get, viewer } from "./api.js";
+import { LastChange } from "./columns.js";
+import { readContent, toOpenableUrl } from "./content.js";
+import { messageKey, Summary } from "./extras.js";
+import { bytes, clock, typeName } from "./format.js";
+import { t } from "./i18n.js";
+import { ChannelLink, UserLink } from "./links.js";
+import { Badge, Notice, useData } from "./ui.js";
+
+/** A report's copy is never longer, so it is shown whole. */
+const REPORTED_CHARS = 4096;
+const BRIEF_CHARS = 300;
+
+/** Group reports by message, those with the most reports first. versions: its different contents, each with its reports. */
+export function groupByMessage(reports) {
+  const found = new Map();
+  for (const { uid, why, at, changed_after_report, reported, ...message } of reports.toSorted((one, other) => one.at - other.at)) {
+    const key = JSON.stringify(messageKey(message));
+    if (!found.has(key)) found.set(key, { ...message, key, said: [], versions: new Map() });
+    const row = found.get(key);
+    row.said.push({ uid, why, at });
+    row.changed_after_report ||= changed_after_report;
+    // The list leaves out payloads after its limit.
+    row.payload ||= message.payload;
+    if (reported) {
+      const content = `${reported.payload} ${reported.stream_data}`;
+      if (!row.versions.has(content)) row.versions.set(content, { ...reported, uids: [] });
+      row.versions.get(content).uids.push(uid);
+    }
+  }
+  return [...found.values()].sort((one, other) => other.said.length - one.said.length);
+}
+
+/** A user's text. Long runs of blanks are shortened, because they would push the words out of sight. */
+function Words({ text, limit, kind = "" }) {
+  const [isOpen, setOpen] = useState(false);
+  const short = useMemo(() => text.replace(/[\s\p{Default_Ignorable_Code_Point}]{8,}/gu, (run) => (run.includes("\n") ? "\n" : " ")).trim(), [text]);
+  if (isOpen) return html`<p class="said opened ${kind}" tabindex="0">${short}</p>`;
+  return html`<p class="said ${kind}">${short.slice(0, limit)}${short.length > limit && html`… <button class="small" onClick=${() => setOpen(true)}>${t("Read all")}</button>`}</p>`;
+}
+
+/** A button instead of a link, because browsers connect to a link's host before a click. */
+function Attachment({ file: { isImage, name, url, size }, limit }) {
+  const target = toOpenableUrl(url);
+  return html`<div class="attachment">
+    <div class="byline"><${Badge}>${isImage ? t("Picture") : t("File")}<//>${size > 0 && html`<small>${bytes(size)}</small>`}</div>
+    ${name && html`<${Words} text=${name} limit=${limit} kind="name" />`}
+    ${url && html`<${Words} text=${url} limit=${limit} kind="aside" />`}
+    ${target && html`<button class="small" title=${t("Opens a new tab. The site sees your IP address.")} onClick=${() => window.open(target, "_blank", "noopener,noreferrer")}>${t("Open on {host}", { host: target.host })}</button>`}
+  </div>`;
+}
+
+const Parts = ({ content: { text, file, quote, other, binaryBytes }, limit }) => html`
+  ${quote && html`<blockquote><${Words} text=${quote.names.join(" · ")} limit=${limit} kind="name" /><${Parts} content=${quote} limit=${limit} /></blockquote>`}
+  ${file && html`<${Attachment} file=${file} limit=${limit} />`}
+  ${binaryBytes && html`<small>${t("{n} bytes", { n: binaryBytes })}</small>`}
+  ${text && html`<${Words} text=${text} limit=${limit} />`}
+  ${other && html`<${Words} text=${other} limit=${limit} kind="aside" />`}`;
+
+/** Both parts of a streamed message, because apps may show either. They are equal in a bot's complete answer. */
+function Bubble({ message: { payload, stream_data, revoke, revoker }, limit, isReported }) {
+  const contents = useMemo(() => {
+    const [streamed, own] = [stream_data, payload].map(readContent);
+    return streamed.text === own.text ? [own] : [streamed, own];
+  }, [payload, stream_data]);
+  return html`<div class=${isReported ? "bubble reported" : "bubble"}>
+    ${revoke ? html`<p class="muted">${revoker ? t("(recalled)") : t("(erased)")}</p>` : contents.map((content) => html`<${Parts} content=${content} limit=${limit} />`)}
+  </div>`;
+}
+
+const Byline = ({ message, children }) => html`<div class="byline"><strong><${UserLink} uid=${message.from_uid} /></strong><small>${clock(message.timestamp * 1000)}</small>${children}</div>`;
+
+const Neighbour = ({ message }) => html`<li>
+  <${Byline} message=${message}>${message.version && !message.revoke && html`<small>${t("Edited: {time}", { time: clock(message.updated_at_ms) })}</small>`}<//>
+  <${Bubble} message=${message} limit=${BRIEF_CHARS} />
+</li>`;
+
+/** The contents that users have reported, and the present one if it is another. */
+function Reported({ row }) {
+  const versions = [...row.versions.values()];
+  const isShown = versions.some((each) => each.payload === row.payload && each.stream_data === (row.stream_data ?? ""));
+  return html`<li>
+    <${Byline} message=${row}><${Badge} tone="bad">${t("reported")}<//><//>
+    ${versions.map((version) => html`
+      ${versions.length > 1 && html`<small>${t("As reported by {uids}", { uids: version.uids.join(", ") })}</small>`}
+      <${Bubble} message=${version} limit=${REPORTED_CHARS} isReported />
+      ${version.is_excerpt && html`<small>${t("An excerpt: the message had more than 4 KiB.")}</small>`}`)}
+    ${!isShown && html`
+      ${versions.length > 0 && html`<small>${t("The message now")}</small>`}
+      <${Bubble} message=${row} limit=${versions.length ? BRIEF_CHARS : REPORTED_CHARS} isReported=${!versions.length} />`}
+    ${row.version && html`<div class="byline"><${LastChange} row=${row} /></div>`}
+    ${!viewer.isModerator && html`<${Summary} row=${row} />`}
+  </li>`;
+}
+
+function Conversation({ row }) {
+  const context = useData(() => get("/message/report/context", messageKey(row)), [row]);
+  const around = context.value ?? [];
+  const present = around.find((each) => each.message_seq === row.message_seq);
+  const neighbours = (side) => around.filter((each) => Math.sign(each.message_seq - row.message_seq) === side).map((each) => html`<${Neighbour} key=${each.message_seq} message=${each} />`);
+  return html`<div class="conversation">
+    <ol>
+      ${neighbours(-1)}
+      ${row.timestamp ? html`<${Reported} row=${{ ...row, ...present }} />` : html`<li class="muted">${t("The message no longer exists.")}</li>`}
+      ${neighbours(1)}
+    </ol>
+    ${context.error && html`<${Notice} tone="bad">${t("The messages around it could not be loaded.")} <button class="small" onClick=${context.reload}>${t("Refresh")}</button><//>`}
+  </div>`;
+}
+
+/** row: from groupByMessage. children: the buttons. */
+export const Report = ({ row, children }) => html`<article class="report" aria-label=${t("Message {n} in {id}", { n: row.message_seq, id: row.channel_id })}>
+  <header><h3><${ChannelLink} id=${row.channel_id} type=${row.channel_type} /></h3><small>${typeName(row.channel_type)} · #${row.message_seq}</small></header>
+  <${Conversation} row=${row} />
+  <div class="decision">
+    <h4>${t("Reports")} <${Badge}>${row.said.length}<//></h4>
+    <ul tabindex=${row.said.length > 1 ? 0 : null}>${row.said.map(({ uid, why, at }) => html`<li>
+      <div class="byline"><strong><${UserLink} uid=${uid} /></strong><small>${clock(at * 1000)}</small></div>
+      ${why && html`<${Words} text=${why} limit=${BRIEF_CHARS} />`}
+    </li>`)}</ul>
+    <div class="pairs">${children}</div>
+  </div>
+</article>`;
