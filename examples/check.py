@@ -1,4 +1,4 @@
-"""Checks messages before they are stored: stars bad words, and refuses pictures that are none or too large.
+"""Checks messages before they are stored: stars bad words in all fields, and refuses false or too large pictures.
 
     python examples/check.py --words darn,heck [--pictures files.example.com] [--port 8081]
 
@@ -27,13 +27,31 @@ URL_LIMIT_CHARS = 2_000
 REQUEST_LIMIT_BYTES = 4 << 20  # an edit has up to 1 MiB, and base64 adds a third
 REFUSED = {"reason": int(ReasonCode.NOT_ALLOW_SEND)}
 
+INVISIBLE = "[\xad\u200b-\u200f\u2060-\u2064\ufe00-\ufe0f\ufeff]*"  # readers don't see these between letters
+OBJECT = re.compile(r"[\s\0\ufffd]*\{[^:]*:")  # the beginning of a JSON object, also in UTF-16
+# Stars would break these fields, and apps don't show them as long as they have this form.
+REFERENCES = {
+    "url": re.compile(r"(https?:/)?/\S*"),
+    "message_id": re.compile("[0-9]+"),
+    "root_mid": re.compile("[0-9]+"),
+    "uids": re.compile(r"\S+"),
+}
+
+
+def to_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Refuse equal keys, because some apps read the first and others the last."""
+    if len(found := dict(pairs)) < len(pairs):
+        raise ValueError("equal keys")
+    return found
+
 
 class Rules:
     """hosts: where pictures may lie; empty: anywhere."""
 
     def __init__(self, words: list[str], hosts: list[str]) -> None:
         longest_first = sorted(words, key=len, reverse=True)  # a word may begin with another one
-        self._words = re.compile("|".join(map(re.escape, longest_first)) or r"(?!)", re.IGNORECASE)
+        patterns = (INVISIBLE.join(map(re.escape, word)) for word in longest_first)
+        self._words = re.compile("|".join(patterns) or r"(?!)", re.IGNORECASE)
         self._hosts = [host.lower() for host in hosts]
 
     def judge(self, payload: str) -> dict[str, Any]:
@@ -41,25 +59,38 @@ class Rules:
         data = base64.b64decode(payload)
         text = data.decode("utf-8-sig", errors="replace")
         try:
-            content = json.loads(text, parse_constant=int)  # int fails for NaN, which is no JSON for apps either
-        except (ValueError, RecursionError) as error:
-            if not isinstance(error, json.JSONDecodeError) and text.lstrip().startswith("{"):
-                return REFUSED  # an app may be able to read what is too deep or too large for Python
+            # int fails for NaN, which is no JSON for apps either.
+            content = json.loads(text, parse_constant=int, object_pairs_hook=to_object)
+        except (ValueError, RecursionError):
+            if OBJECT.match(text):
+                return REFUSED  # an app's parser may accept it, and find other texts than a search in it does
             return self._replace(data, self._star(text)) if self._words.search(text) else {}
-        match content:
-            case {"type": 2 | "2"} if not self._is_picture(content):
-                return REFUSED
-            # Apps show these as text, whatever the type is.
-            case {"content": str(words)} if self._words.search(words):
-                content["content"] = self._star(words)
-            case str(words) if self._words.search(words):
-                content = self._star(words)
-            case _:
-                return {}
         try:
-            return self._replace(data, json.dumps(content, ensure_ascii=False, separators=(",", ":"), allow_nan=False))
+            is_known = isinstance(content, dict) and (isinstance(content.get("content"), str) or "url" in content)
+            cleaned = self._clean(content, "payload", with_keys=not is_known)
+            if cleaned == content:
+                return {}
+            return self._replace(data, json.dumps(cleaned, ensure_ascii=False, separators=(",", ":"), allow_nan=False))
         except (ValueError, RecursionError):
             return REFUSED
+
+    def _clean(self, value: Any, key: str, *, with_keys: bool) -> Any:
+        """Star the words in all fields, because apps also show quotes, captions and the names of files.
+
+        with_keys: apps may show the payload as it is. Raises ValueError for a bad picture, also in a quote."""
+        match value:
+            case {"type": 2 | "2"} if key == "payload" and not self._is_picture(value):
+                raise ValueError("not a picture")
+            case dict():
+                return {
+                    self._star(name) if with_keys else name: self._clean(item, name, with_keys=with_keys)
+                    for name, item in value.items()
+                }
+            case list():
+                return [self._clean(item, key, with_keys=with_keys) for item in value]
+            case str() if with_keys or key not in REFERENCES or not REFERENCES[key].fullmatch(value):
+                return self._star(value)
+        return value
 
     def _star(self, text: str) -> str:
         return self._words.sub(lambda word: "*" * len(word[0]), text)

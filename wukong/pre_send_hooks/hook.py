@@ -116,7 +116,7 @@ class PreSendHook:
     def applies_to(self, request: HookRequest) -> bool:
         """Whether this hook checks messages of this channel type and origin."""
         return (not self.channel_types or request.channel_type in self.channel_types) and (
-            self.includes_api or request.session != 0 or request.is_user_edit
+            self.includes_api or request.session != 0 or request.is_user_change
         )
 
     async def call(self, request: HookRequest) -> HookOutcome:

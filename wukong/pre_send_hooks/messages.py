@@ -26,6 +26,9 @@ class QuestionBody(MessageBody, frozen=True, gc=False, kw_only=True):
     device_id: Annotated[str, "Of the sending device; empty for what the API sends"]
     device_flag: Annotated[int, "0 app, 1 web, 2 PC, 99 the API"]
     edited: Annotated[bool | msgspec.UnsetType, "Only for the new payload of an edited message: true"] = msgspec.UNSET
+    reaction: Annotated[
+        bool | msgspec.UnsetType, "Only for a user's reaction that is no emoji, which `payload` has as a text: true"
+    ] = msgspec.UNSET
 
 
 class HookRequest(QuestionBody, frozen=True, gc=False, kw_only=True):
@@ -35,8 +38,8 @@ class HookRequest(QuestionBody, frozen=True, gc=False, kw_only=True):
     """Where the message would be stored."""
     session: int = 0
     """0 for messages from the HTTP API and from bots."""
-    is_user_edit: bool = False
-    """An edit of a user's message. It arrives through the API, but must not get around the hooks for clients."""
+    is_user_change: bool = False
+    """An edit of a user's message, or a user's reaction. Hooks for clients check it although it uses the API."""
     device_level: int = 0
     """1 for a master device."""
     client_seq: int = 0
