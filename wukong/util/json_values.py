@@ -7,19 +7,14 @@ or refuses. This scanner finds every text, and accepts any input.
 import json
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import Final, NamedTuple
 
 PATH_LIMIT_KEYS: Final = 8
 
-_TOKEN: Final = re.compile(
-    r"""[\s,:]*+ (?:
-        (?P<opening> [{\[] ) | (?P<closing> [}\]] )
-        | " (?P<string> (?: [^"\\]++ | \\. )*+ ) "? (?P<colon> \s*+ : )?
-        | (?P<bare> [^"{}\[\],]++ ) | \Z
-    )""",
-    re.VERBOSE | re.DOTALL,
-)
+_TOKEN: Final = re.compile(r'[\s,:]*+(?:(?P<opening>[{\[])|(?P<closing>[}\]])|(?P<quote>")|(?P<bare>[^"{}\[\],]++))')
+# A limited number of escapes, so that one match takes little time.
+_STRING_PIECE: Final = re.compile(r'(?:[^"\\]++|\\.){1,8192}+', re.DOTALL)
+_COLON: Final = re.compile(r"\s*+:")
 _decode_string: Final = json.JSONDecoder(strict=False).decode
 
 
@@ -36,24 +31,32 @@ class Value(NamedTuple):
 def scan_values(source: str) -> Iterator[Value | None]:
     """Yield all values of a JSON text in order, also those of equal keys.
 
-    Yields None for each bracket and key, so that the caller can pause in a text that has nothing else."""
+    Yields None in between, so that the caller can pause in a text that has few values."""
     keys: list[str] = []
-    for token in _TOKEN.finditer(source):
-        value = None
+    offset = 0
+    while token := _TOKEN.match(source, offset):
+        offset, value = token.end(), None
         if token["opening"]:
             keys.append("")
         elif token["closing"]:
             del keys[-1:]
-        elif token["colon"] and keys:
-            keys[-1] = _unescape(token["string"])
-        elif token["string"] is not None:
-            value = Value(tuple(keys[-PATH_LIMIT_KEYS:]), _unescape(token["string"]), True)
         elif token["bare"]:
             value = Value(tuple(keys[-PATH_LIMIT_KEYS:]), token["bare"].rstrip())
+        else:
+            while piece := _STRING_PIECE.match(source, offset):
+                offset = piece.end()
+                yield None
+            text = _unescape(source[token.end() : offset])
+            offset += 1
+            if keys and _COLON.match(source, offset):
+                keys[-1] = text
+            else:
+                value = Value(tuple(keys[-PATH_LIMIT_KEYS:]), text, True)
         yield value
 
 
 def _unescape(text: str) -> str:
-    with suppress(ValueError):
-        text = _decode_string(f'"{text}"')
-    return text
+    try:
+        return str(_decode_string(f'"{text}"')) if "\\" in text else text
+    except ValueError:
+        return text

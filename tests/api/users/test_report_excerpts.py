@@ -36,9 +36,10 @@ async def test_a_message_that_fits_is_kept_byte_for_byte() -> None:
         f'"url":"{FILLER}","name":"{FILLER}",',
         '"reply":{"payload":"text"},"junk":' + "[" * 5_000 + "]" * 5_000 + ",",
         '"junk":' + "9" * 9_000 + ",",
+        '"junk":"' + '\\"' * 20_001 + '",',
         "".join(f'"key{number}":"\\ud800{number}",' for number in range(2_000)),
     ],
-    ids=range(8),
+    ids=range(9),
 )
 async def test_padding_in_other_places_hides_neither_the_text_nor_the_quote(padding: str) -> None:
     excerpt = await excerpt_of(f'{{{padding}"type":1,"\\u0063ontent":"a \\u0074hreat",{QUOTE}}}')

@@ -93,7 +93,7 @@ async def _read_fields(source: str, pace: TimeSlice) -> tuple[dict[_Path, str], 
 
 async def _remove_padding(text: str, pace: TimeSlice) -> str:
     """Shorten the runs of blanks, of invisible characters and of one character, unless the text is short."""
-    if len(text) <= MAX_REPORTED_BYTES // 16:
+    if len(text) <= MAX_REPORTED_BYTES // 32:
         return text
     pieces = []
     for start in range(0, len(text), _STEP_CHARS):
