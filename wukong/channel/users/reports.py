@@ -19,6 +19,7 @@ from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.webhooks import add_report_event
 from wukong.channel.messages.access import Action, check_command
 from wukong.channel.messages.messages import is_erasable, stored_message
+from wukong.channel.messages.report_copies import copies_bound, copy_prefix, delete_copies
 from wukong.channel.permissions import SYSTEM_ERROR
 from wukong.channel.replies import DONE, NOT_FOUND, TOO_MANY_REPORTS, Reply
 from wukong.channel.row_keys import channel_part, prefix_end, read_channel_part, seq_part
@@ -128,7 +129,7 @@ def _store_copy(state: State, part: bytes, command: ReportMessage, message: Mess
     row = encode(command.content)
     # The digest outlasts an erasure. With the client_msg_no in it, a short payload cannot be guessed alone.
     digest = blake2b(row + message.client_msg_no.encode(), digest_size=_DIGEST_BYTES).digest()
-    if state.get(key := _copy_prefix(part, command.seq) + digest) is None:
+    if state.get(key := copy_prefix(part, command.seq) + digest) is None:
         state.put(key, row)
     return digest
 
@@ -141,18 +142,6 @@ def _close_reports(state: State, part: bytes, seq: int) -> Reply:
         _add_to_count(state, -len(rows))
         delete_copies(state, part, seq, seq)
     return DONE
-
-
-def delete_copies(state: State, part: bytes, first: int, last: int) -> None:
-    """Delete the reported contents of the messages with first <= seq <= last. Their reports stay open."""
-    for key in _copy_keys(state, part, first, last):
-        state.delete(key)
-
-
-def copies_bound(state: State, part: bytes, first: int, last: int) -> Bound:
-    """The bound of `delete_copies`."""
-    keys = _copy_keys(state, part, first, last)
-    return Bound(len(keys), sum(map(len, keys)))
 
 
 def _add_to_count(state: State, added: int) -> None:
@@ -176,7 +165,7 @@ def open_reports(state: State, *, start: bytes = b"", limit: int) -> tuple[list[
 
 def reported_content(state: State, report: Report) -> ReportedContent | None:
     """The message's content at the time of a report; None if no copy was made, or it is deleted."""
-    row = state.get(_copy_prefix(channel_part(report.channel), report.seq) + report.copy_digest)
+    row = state.get(copy_prefix(channel_part(report.channel), report.seq) + report.copy_digest)
     return None if row is None else _decode_content(row)
 
 
@@ -190,25 +179,9 @@ def has_reported(state: State, part: bytes, seq: int, uid: str) -> bool:
     return state.get(_report_prefix(part, seq) + uid.encode()) is not None
 
 
-def has_copy(state: State, part: bytes, seq: int) -> bool:
-    """Whether a report keeps some content of a message."""
-    return bool(_copy_keys(state, part, seq, seq))
-
-
 def _count_reports(state: State) -> int:
     return int.from_bytes(state.get(row_keys.COMPLAINT) or b"", "big")
 
 
-def _copy_keys(state: State, part: bytes, first: int, last: int) -> list[bytes]:
-    """At most one key for each of the slot's reports."""
-    if first > last or not _count_reports(state):
-        return []
-    return [key for key, _ in state.scan(_copy_prefix(part, first), _copy_prefix(part, last + 1))]
-
-
 def _report_prefix(part: bytes, seq: int) -> bytes:
     return row_keys.COMPLAINT + part + seq_part(seq)
-
-
-def _copy_prefix(part: bytes, seq: int) -> bytes:
-    return row_keys.REPORTED_CONTENT + part + seq_part(seq)
