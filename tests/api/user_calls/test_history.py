@@ -31,6 +31,37 @@ async def test_a_page_is_below_above_or_around_a_seq(api: Api) -> None:
         assert [seqs(page["messages"]), page["more"], page.get("more_above")] == expected, fields
 
 
+async def test_as_member_leaves_out_the_messages_from_before_joining_and_from_absences(api: Api) -> None:
+    await create_group(api, "a")
+    for route in ("add", "remove", "add", "remove", "add"):
+        await send_many(api, 2)
+        await api.post(f"/channel/subscriber_{route}", GROUP | {"subscribers": ["b"]})
+    await send_many(api, 1)
+
+    async def page(above: int) -> tuple[list[int], bool]:
+        answer = await User(api).in_group("history", above=above, as_member=True)
+        return seqs(answer["messages"]), answer["more"]
+
+    pages = [await page(above) for above in (0, 3, 4, 5, 8, 11)]
+    assert pages == [([3, 4], True), ([4], True), ([7, 8], True), ([7, 8], True), ([11], False), ([], False)]
+    await User(api).in_group("read")
+    assert await page(8) == ([11], False)
+    assert seqs((await User(api).in_group("history", above=8))["messages"]) == [9, 10, 11]
+    status, answer = await User(api).over_connection("history", **GROUP, as_member=True)
+    assert (status, answer["msg"]) == (400, "as_member needs above")
+
+
+async def test_as_member_leaves_out_an_absence_after_a_membership_that_is_kept_for_its_commands(api: Api) -> None:
+    await create_group(api, "a", "b")
+    await send_many(api, 1)
+    await send(api, header={"sync_once": 1})
+    await User(api).in_group("read")
+    for route in ("remove", "add"):
+        await api.post(f"/channel/subscriber_{route}", GROUP | {"subscribers": ["b"]})
+        await send_many(api, 1)
+    assert seqs((await User(api).in_group("history", above=1, as_member=True))["messages"]) == [3]
+
+
 async def test_a_page_has_at_most_100_messages_and_large_ones_shorten_it(api: Api) -> None:
     await create_group(api, "a", "b")
     await send_many(api, 101)

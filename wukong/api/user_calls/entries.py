@@ -22,7 +22,7 @@ from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.previews import cut_preview
 from wukong.channel.effects import Message
 from wukong.channel.formats import CHAT_SWITCHES_FORMAT
-from wukong.channel.ids import ChannelId, implicit_members, shown_id
+from wukong.channel.ids import ChannelId, shown_id
 from wukong.channel.messages.access import Access, Action
 from wukong.channel.messages.dialects import CALLS
 from wukong.channel.row_keys import read_channel_part, text_part
@@ -115,8 +115,6 @@ class Entries:
         assert head is not None and row is not None
         first_seq, read_seq, name = view.first_seq, view.read_seq, shown_id(channel, uid)
         message = view.last_message if first_seq <= head.last_seq else None
-        # A member who was added again may still have unread messages from their earlier membership.
-        joined_seq = 0 if uid in implicit_members(channel) else min(row.intervals[0].from_seq, row.read_seq)
         whole = preview = None if message is None else with_channel_id(self._preview(channel, message), name)
         if whole is not None and self._preview_bytes is not None:
             preview = cut_preview(whole, self._preview_bytes)
@@ -128,7 +126,7 @@ class Entries:
             timestamp=view.activity_s,
             first_seq=first_seq,
             last_seq=head.last_seq,
-            begin_seq=max(joined_seq, first_seq - 1),
+            begin_seq=view.begin_seq,
             read_seq=read_seq,
             unread=view.count_unread(read_seq),
             mention_seq=view.mention_seq,

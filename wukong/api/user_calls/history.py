@@ -37,6 +37,7 @@ class HistoryFields(ReadFields, kw_only=True):
     around: Number | None = None
     limit: Number | None = None
     counts: Switch = None
+    as_member: Switch = None
 
 
 class HistoryAnswer(msgspec.Struct, kw_only=True):
@@ -74,6 +75,7 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     """A page of a chat's messages, with the cursor from which `changes` keeps it up to date."""
     is_around = fields.around is not None
     refuse_if(is_around and (fields.above is not None or bool(fields.below)), "around excludes above and below")
+    refuse_if(bool(fields.as_member) and fields.above is None, "as_member needs above")
     chat = await call.open_chat(fields)
     first, last = chat.first_seq, chat.last_seq
     # The cursor comes first, so that the feeds have every change that the page lacks.
@@ -104,6 +106,10 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
 
 def _read_nearest(chat: ChatReader, fields: HistoryFields, limit: int) -> list[Message]:
     """Read the candidates for a page, the nearest to the requested seq first. Any prefix of them has no gap."""
+    if fields.as_member:
+        memberships = chat.access.seqs_as_member(fields.above or 0)
+        pieces = (chat.read_piece(seqs, limit, ANSWER_LIMIT_BYTES, newest=False) for seqs in memberships)
+        return next(filter(None, pieces), [])
     newer, older = call_page(chat.last_seq, below=fields.below, above=fields.above, around=fields.around)
     pairs = zip_longest(
         chat.read_piece(newer, limit, ANSWER_LIMIT_BYTES, newest=False),

@@ -5,6 +5,8 @@ is stored: the rest follows from the channel's head and the user's row. A view r
 read a chat by its id get theirs from `open_chat`.
 """
 
+from itertools import pairwise
+
 import msgspec
 
 from wukong.channel.effects import Message
@@ -148,6 +150,26 @@ class ChatView(msgspec.Struct, gc=False):
         seq = self.row.intervals[-1].from_seq
         # An import adds the members after the messages, which they have had all along.
         return seq if seq and seq > imported_seq(self.state, self.part, is_cmd=False) else 0
+
+    @property
+    def begin_seq(self) -> int:
+        """The messages of the history that were sent to the user begin after this seq."""
+        row = self.row
+        if row is None or not row.intervals or self.uid in implicit_members(self.channel):
+            return self.first_seq - 1
+        # A member who was added again may still have unread messages from their earlier membership.
+        return max(min(row.intervals[0].from_seq, row.read_seq), self.first_seq - 1)
+
+    def seqs_as_member(self, after_seq: int) -> list[range]:
+        """The seqs after one, without those from before the user joined and from their absences."""
+        row = self.row or UserRow()
+        # The row forgets the absences below its read position, but may still have the periods around them.
+        passed = ((old.until_seq, min(new.from_seq, row.read_seq)) for old, new in pairwise(row.intervals))
+        start, found = max(after_seq, self.begin_seq) + 1, []
+        for left_seq, rejoined_seq in (*(each for each in passed if each[0] < each[1]), *row.absences):
+            found.append(range(start, left_seq + 1))
+            start = max(start, rejoined_seq + 1)
+        return [seqs for seqs in (*found, range(start, self.last_seq + 1)) if seqs]
 
     @property
     def last_seq(self) -> int:
