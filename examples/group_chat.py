@@ -10,9 +10,9 @@ import asyncio
 import os
 
 try:
-    from wukong.client import AdminClient, ChannelType, Client, HttpSyncProvider, SendRefused, connect, text_payload
+    from wukong.client import AdminClient, ChannelType, Client, SendRefused, connect, text_payload
 except ImportError:  # the client alone is installed
-    from wukong_client import AdminClient, ChannelType, Client, HttpSyncProvider, SendRefused, connect, text_payload
+    from wukong_client import AdminClient, ChannelType, Client, SendRefused, connect, text_payload
 
 GROUP = "hikers"
 
@@ -33,9 +33,9 @@ async def main(api: str, tcp: str, token: str | None) -> None:
     async with AdminClient(api, token) as admin:
         await admin.create_channel(GROUP, subscribers=["alice", "bob"])
         async with (
-            connect(tcp, "alice", token=await admin.new_token("alice"), sync=HttpSyncProvider(admin, "alice")) as alice,
-            connect(tcp, "bob", token=await admin.new_token("bob"), sync=HttpSyncProvider(admin, "bob")) as bob,
-            connect(tcp, "carol", token=await admin.new_token("carol"), sync=HttpSyncProvider(admin, "carol")) as carol,
+            connect(tcp, "alice", token=await admin.new_token("alice"), calls=True) as alice,
+            connect(tcp, "bob", token=await admin.new_token("bob"), calls=True) as bob,
+            connect(tcp, "carol", token=await admin.new_token("carol"), calls=True) as carol,
         ):
             await say(alice, "Sunday?")
             await show_next(bob)

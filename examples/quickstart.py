@@ -8,9 +8,9 @@ import asyncio
 import os
 
 try:
-    from wukong.client import AdminClient, ChannelType, HttpSyncProvider, connect, text_payload
+    from wukong.client import AdminClient, ChannelType, connect, text_payload
 except ImportError:  # the client alone is installed
-    from wukong_client import AdminClient, ChannelType, HttpSyncProvider, connect, text_payload
+    from wukong_client import AdminClient, ChannelType, connect, text_payload
 
 
 async def main(api: str, tcp: str, token: str | None) -> None:
@@ -18,11 +18,11 @@ async def main(api: str, tcp: str, token: str | None) -> None:
         # A back end's work: who is in the group. When this returns, both get whatever is sent from then on.
         await admin.create_channel("quickstart", subscribers=["alice", "bob"])
 
-        # The users' work, with tokens that the back end gives them. With a sync provider nothing is missed, even if the
+        # The users' work, with tokens that the back end gives them. With their own calls nothing is missed, even if the
         # connection is lost in between.
         async with (
-            connect(tcp, "alice", token=await admin.new_token("alice")) as alice,
-            connect(tcp, "bob", token=await admin.new_token("bob"), sync=HttpSyncProvider(admin, "bob")) as bob,
+            connect(tcp, "alice", token=await admin.new_token("alice"), calls=True) as alice,
+            connect(tcp, "bob", token=await admin.new_token("bob"), calls=True) as bob,
         ):
             sent = await alice.send("quickstart", ChannelType.GROUP, text_payload("noon?"))
             print(f"alice: stored as message {sent.message_seq} of the group")

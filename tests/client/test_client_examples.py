@@ -28,7 +28,11 @@ from wukong.limits import MAX_EDIT_BYTES
 
 TIMEOUT_S = 60
 # Settings of a server that other machines can reach.
-SETTINGS: dict[str, Any] = {"managerToken": "a-back-end-s-token", "tokenAuthOn": True}
+SETTINGS: dict[str, Any] = {
+    "managerToken": "a-back-end-s-token",
+    "tokenAuthOn": True,
+    "wukong": {"userCalls": ["read"]},
+}
 
 
 @pytest.fixture(scope="module")
@@ -201,8 +205,9 @@ async def test_word_filter_changes_messages_before_they_are_stored(tmp_path: Pat
 class Bot:
     """The echo bot as a process that can be restarted. It stores its positions in a file."""
 
-    def __init__(self, node: ServerProcess, uid: str, positions: Path) -> None:
-        options = ["--uid", uid, "--positions", str(positions), *addresses(node)]
+    def __init__(self, node: ServerProcess, uid: str, token: str, positions: Path) -> None:
+        options = ["--uid", uid, "--positions", str(positions), "--tcp", f"127.0.0.1:{node.tcp_port}"]
+        options.append(f"--user-token={token}")
         self.process = subprocess.Popen(program("echo_bot", *options), cwd=ROOT, stdout=subprocess.PIPE, text=True)
         assert self.process.stdout is not None
         while "synced" not in self.process.stdout.readline():
@@ -227,19 +232,19 @@ async def answers(client: Client, count: int) -> list[str]:
 async def test_bot_answers_once_across_restarts_and_crashes(node: ServerProcess, tmp_path: Path) -> None:
     uid, positions = f"echo-{uuid4().hex[:8]}", tmp_path / "positions.json"
     async with AdminClient(node.http_url, SETTINGS["managerToken"]) as admin:
-        token = await admin.new_token("ann")
+        token, bot_token = await admin.new_token("ann"), await admin.new_token(uid)
     async with connect(f"127.0.0.1:{node.tcp_port}", "ann", token=token) as ann:
-        bot = await asyncio.to_thread(Bot, node, uid, positions)
+        bot = await asyncio.to_thread(Bot, node, uid, bot_token, positions)
         await send_texts(ann, uid, "one", "two")
         assert await answers(ann, 2) == ["you said: one", "you said: two"]
         assert bot.end(signal.SIGTERM) == 0
         # Sent while the bot was not running.
         await send_texts(ann, uid, "three", "four")
-        bot = await asyncio.to_thread(Bot, node, uid, positions)
+        bot = await asyncio.to_thread(Bot, node, uid, bot_token, positions)
         assert await answers(ann, 2) == ["you said: three", "you said: four"]
         bot.end(signal.SIGKILL)
         await send_texts(ann, uid, "five")
-        bot = await asyncio.to_thread(Bot, node, uid, positions)
+        bot = await asyncio.to_thread(Bot, node, uid, bot_token, positions)
         assert await answers(ann, 1) == ["you said: five"]
         await send_texts(ann, uid, "six")
         assert await answers(ann, 1) == ["you said: six"]

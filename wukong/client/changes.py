@@ -3,11 +3,13 @@
 Hints may be lost, so they only trigger a read of their channel's feed, and all feeds are read after each login. The
 first cursors are requested before the first login. A channel that appears later gets its cursor too late, so its
 history is read once more after that.
+
+With calls, the list of chats has the cursors, so only the feeds that have grown are read after a login.
 """
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -20,18 +22,16 @@ from wukong.client.message import Hint, Message
 from wukong.client.models import ChangesPage
 from wukong.client.receive_buffer import BufferKey, ChannelBuffer, Delivery, ReceiveBuffer
 from wukong.client.recovery import PULLS_LIMIT_COUNT, Recovery
-from wukong.client.sync import PAGE_COUNT, ChangeProvider, PartOfPage
-from wukong.constants import SYSTEM_UID, ChannelType
+from wukong.client.sync import PAGE_COUNT, ChangeProvider, PartOfPage, channel_id_of
 from wukong.protocol import edit_hints
-from wukong.protocol.codec import encode
 from wukong.protocol.edit_hints import ENABLE, EXTRAS_UPDATED, READY, UPDATED
-from wukong.protocol.packets import LATEST_VERSION, Event
+from wukong.protocol.packets import Event
 
 log = logging.getLogger("wukong.client")
 
 EVENTS_VERSION: Final = 5
 """The first protocol version with EVENTs."""
-ENABLE_HINTS_FRAME: Final = encode(Event("", ENABLE, 0, b'{"enabled":true}'), LATEST_VERSION)
+ENABLE_HINTS: Final = Event("", ENABLE, 0, b'{"enabled":true}')
 VERSIONS_LIMIT_COUNT: Final = 10_000
 """Changed messages whose version is kept for deduplication."""
 HINT_KINDS: Final = {event_type: kind for kind, event_type in EXTRAS_UPDATED.items()}
@@ -45,23 +45,32 @@ def read_hint(event: Event, kind: str) -> Hint | None:
     """
     try:
         data = msgspec.json.decode(event.data, type=edit_hints.Hint)
-        is_system = (data.channel_id, data.channel_type) == (SYSTEM_UID, ChannelType.PERSON)
-        channel_id = "" if is_system else data.channel_id
+        channel_id = channel_id_of(data.channel_id, data.channel_type)
         return Hint(kind, channel_id, data.channel_type, int(data.message_id), int(data.message_seq))
     except (ValueError, msgspec.MsgspecError):
         return None
 
 
 class ChangeFollower:
-    """Fetches edits and recalls of all channels into a client's receive buffer, after each login and on hints."""
+    """Fetches edits and recalls of all channels into a client's receive buffer, after each login and on hints.
 
-    def __init__(self, buffer: ReceiveBuffer, recovery: Recovery, provider: ChangeProvider) -> None:
+    listed_cursors: with calls, returns where the feed of each listed chat ends.
+    """
+
+    def __init__(
+        self,
+        buffer: ReceiveBuffer,
+        recovery: Recovery,
+        provider: ChangeProvider,
+        listed_cursors: Callable[[], Mapping[BufferKey, str]] | None = None,
+    ) -> None:
         if recovery.provider is None:
             raise ValueError("changes= needs sync=, which lists the channels; one HttpSyncProvider serves as both")
         self.provider = provider
         self._history = recovery.provider
         self._buffer = buffer
         self._recovery = recovery
+        self._listed_cursors = listed_cursors
         # Channels whose feed has to be read, and the event that wakes `follow` for them.
         self._stale: set[BufferKey] = set()
         self._marked_stale = asyncio.Event()
@@ -82,6 +91,17 @@ class ChangeFollower:
                     tasks.create_task(load(key, channel))
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
+
+    def adopt_cursors(self, cursors: Mapping[BufferKey, str]) -> None:
+        """Give the list's cursors to the channels without one, unless they have a message that may be older."""
+        for key, cursor in cursors.items():
+            channel = self._buffer.channels.get(key)
+            if channel is not None and channel.change_cursor is None and not channel.has_unchecked_messages:
+                channel.change_cursor = cursor
+
+    def forget_versions(self) -> None:
+        """After a restore, forget which versions the application has, because the server gives them out again."""
+        self._versions.clear()
 
     def handle_event(self, event: Event) -> None:
         """On a server's EVENT, schedule a read of edits: in one channel for a hint, in all for `message_updates.ready`.
@@ -151,8 +171,11 @@ class ChangeFollower:
         self._marked_stale.set()
 
     def _mark_all_stale(self) -> None:
-        for key in self._buffer.channels:
-            if not key[2]:
+        listed = None if self._listed_cursors is None else self._listed_cursors()
+        for key, channel in self._buffer.channels.items():
+            # A chat that the user had left before the client was opened has no cursor here, and none in the list.
+            is_current = listed is not None and channel.change_cursor == listed.get(key)
+            if not key[2] and (not is_current or channel.unchecked_after_seq is not None):
                 self._mark_stale(key)
 
     async def _read_feed(self, key: BufferKey, channel: ChannelBuffer) -> None:
@@ -168,12 +191,15 @@ class ChangeFollower:
             page = await self._read_page(key, channel.change_cursor or "")
             if page.reset_required and channel.change_cursor:
                 log.warning("the server was restored: earlier messages of channel %s may have changed", key[0])
-                self._versions.clear()
+                self.forget_versions()
             await self._buffer.wait_for_queue()
             for message in page.messages:
                 self._queue_change(key, message)
             # Set before the history's versions are known, because only a cursor reveals a restore that voids them.
             channel.change_cursor, has_more = page.cursor, page.more
+            if not page.cursor and self._listed_cursors is not None:
+                # A call is refused while the user is no member. If they rejoin, the channel begins anew.
+                channel.change_cursor = None
             while channel.unchecked_after_seq is not None:
                 await self._check_history(key, channel, channel.unchecked_after_seq)
 

@@ -8,6 +8,7 @@ import contextlib
 from typing import Final
 
 from wukong.client.errors import ConnectionLost, Kicked, LoginRefused
+from wukong.client.json_wire import JsonProtocol
 from wukong.client.transport import Transport
 from wukong.client.wire import ClientProtocol, WireEvent
 from wukong.errors import ProtocolError
@@ -21,10 +22,10 @@ FLUSH_TIMEOUT_S: Final = 1.0
 class Connection:
     """One logged-in connection over a transport.
 
-    The write queue is unbounded, but holds only SENDs in flight and acknowledgements, which are limited elsewhere.
+    The write queue is unbounded, but holds only SENDs in flight, calls and acknowledgements, which have limits.
     """
 
-    def __init__(self, transport: Transport, wire: ClientProtocol, number: int) -> None:
+    def __init__(self, transport: Transport, wire: ClientProtocol | JsonProtocol, number: int) -> None:
         self._transport = transport
         self.wire = wire
         # Identifies the connection within its client: messages are acknowledged on the connection that delivered them.
@@ -48,8 +49,10 @@ class Connection:
         while not self.wire.logged_in:
             data = await self._transport.receive()
             if not data:
+                setting = "has disableJSONRPC, " if isinstance(self.wire, JsonProtocol) else ""
                 raise ConnectionLost(
-                    f"closed without an answer: it is stopping, needs wss://, or is another port; {DEFAULT_PORTS}"
+                    f"closed without an answer: it is stopping, {setting}needs wss://, or is another port; "
+                    f"{DEFAULT_PORTS}"
                 )
             if data.startswith(b"HTTP/"):
                 raise ConnectionLost(f"an HTTP server answers there; {DEFAULT_PORTS}")

@@ -60,10 +60,10 @@ class Message(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     revoker: str = ""
     """The user who recalled it; empty for the system account and for an erasure."""
     is_change: bool = False
-    """Not a new message: it replaces the one with the same message_id. Only for clients with `changes=`."""
+    """Not a new message: it replaces the one with the same message_id. Only with `calls=` or `changes=`."""
     is_pinned: bool = False
     reactions: tuple[Reaction, ...] = ()
-    """Oldest first. Only from `AdminClient.sync_messages`, `messages` and `pins`."""
+    """Oldest first. Only in fetched messages, as from `AdminClient.sync_messages`, `messages` and `pins`."""
     is_read: bool | None = None
     """Whether `login_uid` has read it. Like the two counts, None unless it was fetched with `extras`."""
     read_count: int | None = None
@@ -71,9 +71,9 @@ class Message(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     unread_count: int | None = None
     """Present members who got it and have not read it."""
     stream_data: bytes = b""
-    """For a streamed message that was fetched over HTTP: its text so far."""
+    """For a streamed message that was fetched: its text so far."""
     is_locked: bool = False
-    """Its sender cannot edit or recall it with their calls. Only known if it was fetched over HTTP."""
+    """Its sender cannot edit or recall it with their calls. Only known if it was fetched."""
 
     @property
     def no_persist(self) -> bool:

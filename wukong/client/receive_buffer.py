@@ -1,8 +1,8 @@
 """Buffer between the connection and the application: reorders messages per channel, then queues them.
 
-Flow control: when the buffer is full the client stops reading the socket, except while a SEND awaits its SENDACK;
-otherwise an application that sends from its message loop would deadlock. Messages beyond ten times the limit are
-dropped unacknowledged and fetched again later.
+Flow control: when the buffer is full the client stops reading the socket, except while a SEND or a call awaits its
+answer; otherwise an application that sends from its message loop would deadlock. Messages beyond ten times the limit
+are dropped unacknowledged and fetched again later.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ class ClientLimits(msgspec.Struct, frozen=True, kw_only=True):
     receive_count: int = 1_000
     """Messages that the application has not received yet. At the limit the client stops reading the socket."""
     channels_count: int = 10_000
-    """Channels whose position is remembered."""
+    """Channels whose position is remembered. With `calls`, the user's list of chats comes on top."""
 
     def __post_init__(self) -> None:
         if min(self.in_flight_count, self.receive_count, self.channels_count) < 1:
@@ -77,6 +77,11 @@ class ChannelBuffer:
         self.unchecked_after_seq: int | None = None
         # Changes of messages that are not queued yet.
         self.early_changes: tuple[Message, ...] = ()
+
+    @property
+    def has_unchecked_messages(self) -> bool:
+        """Whether a channel without a cursor for edits has received or sent messages."""
+        return self.unchecked_after_seq is not None or self.queued_count > 0 or self.order.has_waiting
 
     def mark_unchecked(self, after_seq: int) -> None:
         """Note that messages after a seq must be read again for edits, as the channel has no cursor for edits yet."""
@@ -137,6 +142,13 @@ class ReceiveBuffer:
                 del self.channels[key]
                 return
 
+    def forget_channels(self) -> dict[BufferKey, int]:
+        """Forget all channels after a restore, and return their positions. Queued messages are still delivered."""
+        positions = {key: each.order.position for key, each in self.channels.items() if each.order.position is not None}
+        self.channels.clear()
+        self._held_count = 0
+        return positions
+
     def add(self, key: BufferKey, message: Message, connection_number: int) -> bool:
         """Queue a received or synced message for the application, in order of seq. Return False for a duplicate."""
         channel = self.open_channel(key)
@@ -191,7 +203,8 @@ class ReceiveBuffer:
     def release_commands(self) -> None:
         """Queue the live command messages that were held back after a login, once the missed ones are fetched."""
         self.awaits_commands = False
-        for channel, delivery in list(self._held_commands.values()):
+        held, self._held_commands = self._held_commands, {}
+        for channel, delivery in held.values():
             self._add_command(channel, delivery)
 
     def sent(self, key: BufferKey, message_seq: int) -> None:

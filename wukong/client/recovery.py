@@ -1,6 +1,6 @@
 """Recovery of missed messages from the sync provider.
 
-`load_positions` runs before the first login, so that nothing is lost between the two. `catch_up` runs after every
+`load_positions` runs before the client is open, so that nothing is lost between the two. `catch_up` runs after every
 login and fetches what was sent while the client was offline. A gap in a live channel is fetched after `gap_wait_s`,
 because the SENDACK of an own message may still fill it. Channels recover concurrently.
 """
@@ -50,6 +50,8 @@ class Recovery:
     is_own: Callable[[Message], bool]
     """Returns whether a message is an unanswered SEND of this client."""
     random: Random
+    timeout_s: float | None = PROVIDER_TIMEOUT_S
+    """For one request to a provider."""
 
     def __post_init__(self) -> None:
         self._tasks: asyncio.TaskGroup | None = None
@@ -59,7 +61,7 @@ class Recovery:
         self._pulls = asyncio.Semaphore(PULLS_LIMIT_COUNT)
 
     async def load_positions(self) -> None:
-        """Before the first login, set the start position of the channels for which the application gave none."""
+        """Before the client is open, set the start position of the channels for which the application gave none."""
         if self.provider is not None:
             for head in await self.provider.channels():
                 begin = head.last_seq if self.start == "now" else head.start_seq
@@ -118,7 +120,8 @@ class Recovery:
                 if rows:
                     await self._hand_out_commands(provider, rows)
                 # The server limits answers by size too.
-                is_full = len(rows) == PAGE_COUNT or sum(len(row.payload) for row in rows) > FULL_BYTES
+                is_large = sum(len(row.payload) for row in rows) > FULL_BYTES
+                is_full = len(rows) == PAGE_COUNT or is_large or isinstance(rows, PartOfPage)
         except SyncRefused as fault:
             log.warning("skipping command messages that were sent while offline: %s", fault)
         self.buffer.release_commands()
@@ -219,7 +222,7 @@ class Recovery:
         failures_count = 0
         while True:
             try:
-                async with asyncio.timeout(PROVIDER_TIMEOUT_S):
+                async with asyncio.timeout(self.timeout_s):
                     return await request()
             except SyncRefused:
                 raise

@@ -7,6 +7,7 @@ from random import Random
 from typing import Final, Protocol
 
 from wukong.client.models import Route
+from wukong.tls import client_context
 
 READ_BYTES: Final = 65_536
 CLOSE_TIMEOUT_S: Final = 2.0
@@ -56,7 +57,7 @@ class TcpTransport:
 
 
 async def open_transport(address: str, transport: str, *, tls: ssl.SSLContext | None = None) -> Transport:
-    """Open a TCP or WebSocket connection to host:port or a URL. `tls` applies to wss:// only. Raises OSError."""
+    """Open a TCP or WebSocket connection to host:port or a URL. `tls` applies to wss:// and tls://. Raises OSError."""
     kind, target = split_address(address, transport)
     if kind == "ws":
         # Import late: aiohttp loads slower than everything else here.
@@ -64,17 +65,21 @@ async def open_transport(address: str, transport: str, *, tls: ssl.SSLContext | 
 
         return await open_websocket(target, tls, close_timeout_s=CLOSE_TIMEOUT_S)
     host, port = host_and_port(target)
-    return TcpTransport(*await asyncio.open_connection(host, port, limit=READ_BYTES))
+    context = (tls or client_context()) if kind == "tls" else None
+    return TcpTransport(*await asyncio.open_connection(host, port, limit=READ_BYTES, ssl=context))
 
 
 def split_address(address: str, transport: str) -> tuple[str, str]:
-    """Return ("tcp", "host:port") or ("ws", url) for an address.
+    """Return ("tcp", "host:port"), ("tls", "host:port") or ("ws", url) for an address.
 
     A ws:// or wss:// URL stays as it is. "host:port" and "tcp://host:port" become a ws:// URL if `transport` is "ws".
     Raises ValueError for anything else.
     """
     if address.startswith(("ws://", "wss://")):
         return "ws", address
+    if address.startswith("tls://"):
+        host_and_port(target := address.removeprefix("tls://"))
+        return "tls", target
     address = address.removeprefix("tcp://")
     if "://" in address:
         raise ValueError(f"{address!r} is neither host:port nor a ws:// or wss:// URL")

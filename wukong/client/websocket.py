@@ -5,15 +5,13 @@ import contextlib
 import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final
 
 import aiohttp
 
 from wukong.client.errors import ConnectionLost, describe_error
+from wukong.client.json_wire import FRAME_LIMIT_BYTES
 from wukong.protocol.wrong_port import DEFAULT_PORTS
 from wukong.tls import client_context
-
-MESSAGE_LIMIT_BYTES: Final = 2 * 1024 * 1024
 
 
 @dataclass
@@ -56,7 +54,7 @@ async def open_websocket(url: str, tls: ssl.SSLContext | None, *, close_timeout_
         socket = await session.ws_connect(
             url,
             ssl=tls or client_context(),
-            max_msg_size=MESSAGE_LIMIT_BYTES,
+            max_msg_size=FRAME_LIMIT_BYTES,
             timeout=aiohttp.ClientWSTimeout(ws_close=close_timeout_s),
         )
     except BaseException as fault:
