@@ -37,6 +37,8 @@ class OfflineEvent(Struct):
     to_uids: list[str] = []
     compress_to_uids: bytes = b""
     muted_uids: list[str] = []
+    # False if the chat's rules don't let this sender mention everybody.
+    mentions_all: bool = True
 
 
 class Notification(Struct):
@@ -57,7 +59,7 @@ def select_recipients(event: OfflineEvent) -> set[str]:
     offline = json.loads(gzip.decompress(event.compress_to_uids)) if event.compress_to_uids else event.to_uids
     muted = set(event.muted_uids)
     match parse_payload(event.payload):
-        case {"mention": {"all": 1}}:
+        case {"mention": {"all": 1}} if event.mentions_all:
             muted = set()
         case {"mention": {"uids": list(mentioned)}}:
             muted -= {uid for uid in mentioned if isinstance(uid, str)}

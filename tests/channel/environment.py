@@ -23,6 +23,7 @@ from tests.channel.steps import (
     random_check,
     random_conversation_command,
     random_pair,
+    random_rules,
     random_uids,
 )
 from tests.support.conversations import read_conversation
@@ -57,7 +58,7 @@ from wukong.channel.messages.edits import request_digest
 from wukong.channel.permissions import SUCCESS, is_denied
 from wukong.channel.queries import channels_with_rows
 from wukong.channel.replies import LIST_BUSY, Reply
-from wukong.channel.rows import Replacement
+from wukong.channel.rows import Replacement, UserRow
 from wukong.channel.state import KeyValue, State
 from wukong.channel.users.command_messages import pending_commands
 from wukong.constants import CUSTOMER_SERVICE, PERSON
@@ -98,7 +99,13 @@ class Observed(State):
 
     def __init__(self, view: KeyValue, head_limit: int) -> None:
         self.choices: dict[tuple[int, int, int], Replacement | None] = {}
+        self.imported_since: dict[tuple[int, bytes, str], tuple[int, int]] = {}
         super().__init__(SLOT, view, head_limit=head_limit)
+
+    def put_user(self, part: bytes, uid: str, row: UserRow, *, is_new: bool) -> None:
+        super().put_user(part, uid, row, is_new=is_new)
+        if row.is_member and (last := row.intervals[-1]).from_index == self.index:
+            self.imported_since[self.index, part, uid] = last.from_seq, last.from_cmd
 
     def put_replacement(self, key: bytes, row: Replacement | None) -> None:
         super().put_replacement(key, row)
@@ -212,6 +219,7 @@ class ChannelEnvironment:
         assert (outcome.first, outcome.resend_from, outcome.invalid) == (pack.first, 0, False), outcome
         expected_effects: list[EffectTuple] = []
         replies = list(outcome.replies)
+        self.model.imported_since = self.state.imported_since
         for command in pack.commands:
             if origin.over:
                 break
@@ -455,6 +463,39 @@ class ChannelEnvironment:
             ]
             for command in random.choices(choices, (6, 8, 10, 3, 1))[0]:
                 self.propose(step.node, command)
+
+    def _roles(self, step: Step) -> None:
+        random = Random(step.number)
+        channel, users = self.model.channel(random_channel(random)), random.sample(UIDS, 3)
+        where = channel.id
+        self.propose(step.node, commands.PutChannel(where, None, users))
+        self.propose(step.node, commands.SetModerators(where, users[: random.randint(1, 2)], True))
+        for _ in range(12 if self.model.settings.format >= 10 else 2):
+            uid, other = random.choice(users), random.choice(users)
+            say = commands.SendMessage(where, random.random() < 0.2, uid, random.choice(MENTIONS[:2]))
+            message = random.choice(channel.chat[-4:]).message if channel.chat else Message(1, 1, 0, 0, uid, "", 0, b"")
+            target, author = (where, message.message_seq, message.message_id), message.from_uid or uid
+            check, as_moderator = random.choice((commands.CHECK_USER, random_check(random))), random.random() < 0.6
+            until_ms = random.choice((0, self.now_ms + 3_000, self.now_ms + 3_000))
+            edit = message.version, str(random.random()), bytes(8), MENTIONS[0], check, author
+            choices: list[list[commands.Command]] = [
+                [say],
+                [random_rules(random, where)],
+                [commands.SetModerators(where, [uid], random.random() < 0.5)],
+                [commands.RemoveMembers(where, [uid]), say, commands.PutChannel(where, None, [uid])],
+                [commands.PutChannel(where, None, [uid, other], reset=True)],
+                [commands.RecallMessage(*target, uid if as_moderator else author, check, as_moderator)],
+                [commands.PinMessage(*target, uid, random.random() < 0.7, check, as_moderator)],
+                [commands.EditMessage(*target, *edit)],
+                [commands.React(*target, uid, "x", check)],
+                [commands.MuteAsModerator(where, other, users[0], random.choice((0, 1, 5))) for _ in range(2)],
+                [commands.MuteInChannel(where, other, random.random() < 0.6, until_ms)],
+            ]
+            for command in random.choices(choices, (10, 4, 2, 2, 1, 4, 3, 3, 1, 4, 2))[0]:
+                self.propose(step.node, command)
+        if random.random() < 0.5:
+            # Otherwise most channels would refuse the messages of the other steps.
+            self.propose(step.node, commands.SetChatRules(where, only_moderators_post=False))
 
     def _markers(self, step: Step) -> None:
         self.markers.step(step.node, Random(step.number))

@@ -13,26 +13,27 @@ from typing import Any
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import (
     CHECK_USER,
-    OP_SET,
-    AddDeadLetter,
-    AdvanceWebhooks,
-    BlockUser,
     Command,
-    CountReport,
+    ForgetInChannel,
+    ImportMembers,
+    ImportMessages,
+    MuteAsModerator,
+    MuteInChannel,
     Pack,
-    PutChannel,
+    PinMessage,
     PutCopy,
-    ReleaseDeadLetters,
-    ReportMessage,
+    RecallMessage,
     SendMessage,
-    UpdateList,
+    SetChatData,
+    SetChatRules,
+    SetModerators,
     decode_entry,
     encode_command,
     encode_entry,
     encode_pack,
 )
 from wukong.channel.copies import COPY_SETTINGS
-from wukong.channel.effects import ChatChanged
+from wukong.channel.effects import ChatChanged, Message
 from wukong.channel.ids import ChannelId
 from wukong.channel.machine import apply_pack
 from wukong.channel.rows import Settings, encode
@@ -75,30 +76,36 @@ CHAPTERS = (
     "golden_v10_reports.json",
     "golden_v10_sending.json",
     "golden_v10_blocks.json",
+    "golden_v10_roles.json",
 )
-_OWN = ChannelId(1, "pia")
-_TEAM = ChannelId(2, "bazaar")
-_BLOCK = 64
+_TEAM, _PAIR = ChannelId(2, "guild"), ChannelId(1, "pia@rex")
+_ALL = b'{"mention":{"all":1}}'
 
 
 def _settings(version: int, log_format: int) -> PutCopy:
-    settings = Settings(format=log_format, webhook_on=True, webhook_events=["user.block", "msg.report"])
-    return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(settings))
+    return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=log_format)))
 
 
-_CHANGES: list[Command] = [
-    *(BlockUser("pia", other, on) for other, on in (("max", True), ("nia", True), ("nia", False), ("oli", False))),
-    *(BlockUser("pia", other, True) for other in ("max", "pia")),
-    UpdateList(_OWN, 0, OP_SET, ["max", "quin"]),
-    *(CountReport("pia", digest * 8) for digest in (b"a", b"a", b"b")),
-    CountReport("pia", b"b" * 8, False),
-    *(ReportMessage(_TEAM, 1, uid, True, "rude", None, CHECK_USER) for uid in ("pia", "max")),
+def _changes(seq: int, *, as_moderator: bool) -> list[Command]:
+    target = _TEAM, seq, seq, "pia"
+    return [PinMessage(*target, True, CHECK_USER, as_moderator), RecallMessage(*target, CHECK_USER, as_moderator)]
+
+
+_SETTINGS: list[Command] = [
+    SetModerators(_TEAM, ["pia", "rex"], True),
+    SetChatRules(_TEAM, True, True, True, True, 0, 60),
+    SetChatData(_TEAM, b'{"name":"Guild"}'),
+    MuteAsModerator(_TEAM, "sam", "pia", 60),
 ]
 NEW: list[list[Command]] = [
-    [_settings(3, 9), PutChannel(_TEAM, None, ["pia", "quin"]), SendMessage(_TEAM, False, "quin", b"hi"), *_CHANGES],
-    [_settings(4, 10), ReportMessage(_TEAM, 1, on=False), *_CHANGES],
-    [*(AddDeadLetter(_BLOCK, each, 5, "", 1 << 20) for each in range(85, 99)), AdvanceWebhooks(_BLOCK, 99)],
-    [ReleaseDeadLetters(_BLOCK, list(range(85, 89)), True)],
+    [_settings(5, 9), ImportMessages(_TEAM, False, [Message(n, n, 0, 0, "sam", "", 1, b"") for n in (1, 2, 3)])],
+    [ImportMembers(_TEAM, ["pia", "rex", "sam", "tom"]), *_SETTINGS, *_changes(1, as_moderator=True)],
+    [_settings(6, 10), *_SETTINGS, *_changes(2, as_moderator=True), *_changes(3, as_moderator=False)],
+    [SetModerators(_TEAM, ["tom", "uma"], True), SetModerators(_TEAM, ["rex"], False), SetChatRules(_TEAM)],
+    [SendMessage(_TEAM, False, uid, _ALL, trusted=each) for uid in ("pia", "rex") for each in (False, True)],
+    [MuteInChannel(_TEAM, "tom", True, 1 << 41), *(MuteAsModerator(_TEAM, uid, "pia", 0) for uid in ("rex", "tom"))],
+    [SetChatRules(_PAIR, edit_s=5), SetChatRules(_PAIR, False, False, False, False, -1, -1), SetChatData(_PAIR, b"{}")],
+    [ForgetInChannel(_PAIR, "rex"), SetChatData(_PAIR, b"")],
 ]
 
 

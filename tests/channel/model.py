@@ -14,6 +14,7 @@ import msgspec
 from tests.channel import model_legacy
 from tests.channel.model_blocks import Blocks
 from tests.channel.model_changes import Changes
+from tests.channel.model_roles import Roles
 from tests.channel.model_rooms import Rooms
 from tests.channel.model_state import (
     AGENT,
@@ -47,7 +48,7 @@ def _is_erased(message: Message) -> bool:
     return bool(message.flags & ERASED) and not message.revoker
 
 
-class Model(Rooms, Blocks, Changes):
+class Model(Rooms, Blocks, Changes, Roles):
     """Model of one slot."""
 
     # -- the log --
@@ -111,6 +112,8 @@ class Model(Rooms, Blocks, Changes):
         )
         if reason != OK:
             return Reply(reason, message_id)
+        if not command.trusted and not self.passes_rule(channel, "only_moderators_post", command.from_uid):
+            return Reply(11, message_id)
         if self.is_too_early(channel, command):
             return Reply(90, message_id)
         stored = not command.flags & NO_PERSIST
@@ -133,7 +136,8 @@ class Model(Rooms, Blocks, Changes):
         if stored:
             self.relist_forgotten(channel)
             members = frozenset(channel.members() | set(channel.implicit()))
-            log.append(Stored(message, recipients, members, can_mention=self.settings.format >= 6))
+            log.append(Stored(message, recipients, members))
+            self.note_new_payload(channel, log[-1], command.from_uid)
             if not command.is_cmd:
                 self._list_channel(channel, command.from_uid)
         reply = Reply(OK, message_id, seq, message.timestamp)
@@ -220,7 +224,7 @@ class Model(Rooms, Blocks, Changes):
             return
         if payload is not None:
             partial.message = msgspec.structs.replace(partial.message, payload=payload)
-            partial.can_mention = self.settings.format >= 6
+            self.note_new_payload(self.channel(channel_id), partial, partial.message.from_uid)
             self._effects.append(("completed", channel_id, partial.message))
             known = self.numbers.get((channel_id, False, uid, partial.message.client_msg_no))
             if known is not None and known.reply.message_seq == partial.message.message_seq:
@@ -402,7 +406,8 @@ class Model(Rooms, Blocks, Changes):
             channel.missing |= set(range(seq, begun + 1))
             channel.missing.discard(seq)
             channel.retired[False] = min(begun, seq - 1)
-            stored.message, stored.can_mention = message, self.settings.format >= 6
+            stored.message = message
+            self.note_new_payload(channel, stored, message.from_uid)
             was_changed = change is not None and (change.version > 0 or change.revoker or self.settings.format < 6)
             if self.settings.format >= 5 and (was_changed or not was_deleted):
                 version, revoker = (change.version, change.revoker) if was_deleted else (now.version, "")

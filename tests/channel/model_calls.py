@@ -107,15 +107,49 @@ class Calls(ModelState):
         if self._is_stranger(command):
             return NOT_A_MEMBER
         is_of_former_holder = command.seq <= channel.forgotten_after.get(uid, 0)
-        if uid in channel.implicit() and is_of_former_holder:
+        if (uid in channel.implicit() and is_of_former_holder) or command.seq <= channel.hidden_upto(uid):
             return NOT_FOUND
+        if getattr(command, "as_moderator", False) and self.settings.format >= 10:
+            return self._moderator_reason(command, stored)
         needs_author = isinstance(command, commands.EditMessage | commands.RecallMessage)
         if needs_author and (stored.message.from_uid != uid or is_of_former_holder):
             return NOT_THE_AUTHOR
         if needs_author and stored.message.flags & LOCKED:
             return MESSAGE_LOCKED
-        if isinstance(command, commands.RecallMessage) or (isinstance(command, commands.React) and not command.emoji):
+        if isinstance(command, commands.RecallMessage):
+            return OK if stored.message.revoker else self._age_reason(channel, "recall_s", stored)
+        if isinstance(command, commands.React):
+            return self._sending_reason(channel, uid) if command.emoji else OK
+        is_edit = isinstance(command, commands.EditMessage)
+        if not self.passes_rule(channel, "only_moderators_post" if is_edit else "only_moderators_pin", uid):
+            return replies.NOT_A_MODERATOR
+        reason = self._sending_reason(channel, uid)
+        return self._age_reason(channel, "edit_s", stored) if is_edit and reason == OK else reason
+
+    def _age_reason(self, channel: Channel, rule: str, stored: Stored) -> int:
+        if rule not in channel.rules:
             return OK
+        is_in_time = channel.rules[rule] and self.now_ms < (stored.message.timestamp + channel.rules[rule]) * 1000
+        return OK if is_in_time else replies.TIME_LIMIT_PASSED
+
+    def role_reason(self, channel: Channel, uid: str) -> int:
+        if channel.id.type in (PERSON, AGENT):
+            return replies.NOT_ALLOWED
+        return OK if uid in channel.moderators else replies.NOT_A_MODERATOR
+
+    def _moderator_reason(self, command: MessageCommand, stored: Stored) -> int:
+        channel, uid = self.channel(command.channel), command.uid
+        if (reason := self.role_reason(channel, uid)) != OK:
+            return reason
+        if isinstance(command, commands.PinMessage):
+            return self._sending_reason(channel, uid)
+        if uid in channel.deny:
+            return DENIED
+        if stored.message.from_uid == uid:
+            return MESSAGE_LOCKED if stored.message.flags & LOCKED else OK
+        return replies.TARGET_IS_MODERATOR if stored.message.from_uid in channel.moderators else OK
+
+    def _sending_reason(self, channel: Channel, uid: str) -> int:
         reason = self.permission(channel, uid, is_cmd=False, trusted=False, was_member=True)
         if reason == OK and not self.is_system(uid) and self._is_denied(channel, uid):
             return DENIED

@@ -21,7 +21,7 @@ class Changes(Calls):
         """Give a message new content and the version after this one, as the channel's newest change."""
         if content.flags & ERASED:
             channel.pins.pop(content.message_seq, None)
-        stored.can_mention = self.settings.format >= 6
+        self.note_new_payload(channel, stored, content.from_uid)
         self._add_to_feed(channel, stored, content, Change(0, version + 1, self.now_ms, revoker))
         return Reply(OK, content.message_id, content.message_seq, self.now_ms, level=version + 1)
 

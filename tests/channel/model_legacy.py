@@ -13,7 +13,7 @@ _ADDED_COMMANDS = {
     7: "AddTemporaryMembers ExpireMembers SetSlowMode ForgetUser ForgetInChannel ForgetLogins ConfirmForgetting",
     8: "EraseStream",
     9: "SetChat",
-    10: "AddOfflineEvent BlockUser CountReport",
+    10: "AddOfflineEvent BlockUser CountReport SetModerators SetChatRules SetChatData MuteAsModerator",
 }
 _FIRST_FORMATS = {name: log_format for log_format, names in _ADDED_COMMANDS.items() for name in names.split()}
 

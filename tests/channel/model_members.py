@@ -167,6 +167,7 @@ class Members(Calls):
     def _join(self, channel: Channel, uid: str, *, create_conversations: bool) -> None:
         channel.history.append((self.position, uid, True))
         channel.joined_after[uid] = len(channel.chat)
+        channel.before_membership[uid] = len(channel.chat), len(channel.commands)
         if self.settings.format < 3:
             model_legacy.join(self, channel, uid, create_conversations=create_conversations)
         else:
@@ -203,6 +204,7 @@ class Members(Calls):
     def _leave(self, channel: Channel, uid: str) -> None:
         channel.history.append((self.position, uid, False))
         channel.temporary.pop(uid, None)
+        channel.moderators.discard(uid)
         if uid in channel.implicit():
             channel.conversations.get(uid, ConversationState()).updated_ms = self.now_ms
         elif self.settings.format < 3:
@@ -256,6 +258,10 @@ class Members(Calls):
                 channel.history.append((self.position, uid, True))
             else:
                 self._join(channel, uid, create_conversations=False)
+            # It includes the earlier messages, unless the machine still knows of an earlier membership.
+            since = channel.before_membership[uid] = self.imported_since[self.position, channel_part(channel.id), uid]
+            was_member = any(who == uid and not joined for _, who, joined in channel.history)
+            assert since == (0, 0) or ((was_member or had) and since == (len(channel.chat), len(channel.commands)))
         self._record_change(b"m", command.channel, command.uids, True)
         channel.temporary = {uid: at_ms for uid, at_ms in channel.temporary.items() if uid not in command.uids}
         if added:
@@ -428,7 +434,9 @@ class Members(Calls):
     def _is_next(self, channel: Channel, uid: str, seq: int) -> bool:
         """Whether the user has acknowledged every earlier command message. False if more than 64 are between."""
         before = [s for s in channel.kept(True) if channel.confirmed.get(uid, 0) < s.message.message_seq < seq]
-        return not any(uid in s.recipients for s in before) and sum(uid in s.members for s in before) <= 64
+        hidden_upto = channel.hidden_upto(uid, is_cmd=True) if uid in channel.members() else 0
+        count = sum(uid in s.members and s.message.message_seq > hidden_upto for s in before)
+        return not any(channel.is_command_for(s, uid) for s in before) and count <= 64
 
     def _on_RememberSync(self, command: commands.RememberSync) -> Reply:
         self.sync_positions[command.uid] = command.positions

@@ -96,6 +96,8 @@ class Rooms(Members, Users):
         own_seqs = [each.message.message_seq for each in channel.kept(False) if each.message.from_uid == command.uid]
         if self.settings.format >= 9 and max(own_seqs, default=0) > channel.forgotten_after.get(command.uid, 0):
             channel.forgotten_after[command.uid] = len(channel.chat)
+        if command.uid in channel.implicit():
+            channel.set_data(b"")
         if channel.allow == {command.uid} and channel.id.type != PERSON:
             channel.allow.add(self.settings.system_uid)
         for which, listed in enumerate((channel.deny, channel.allow)):

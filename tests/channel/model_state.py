@@ -45,6 +45,8 @@ class Stored:
     members: frozenset[str]
     can_mention: bool = False
     """The payload was stored in format 6, and not by an import."""
+    can_mention_all: bool = True
+    """The chat's rules allowed that to the author when the payload was stored."""
     changed_ms: int = 0
 
     def __post_init__(self) -> None:
@@ -56,7 +58,7 @@ class Stored:
         if not self.can_mention or self.message.from_uid == uid or not self.message.payload.endswith(b"}"):
             return False
         mention = json.loads(self.message.payload).get("mention", {})
-        return mention.get("all") == 1 or uid in mention.get("uids", ())
+        return (mention.get("all") == 1 and self.can_mention_all) or uid in mention.get("uids", ())
 
 
 def as_sent(message: Message) -> Message:
@@ -154,6 +156,31 @@ class Channel:
     switches: dict[str, set[str]] = field(default_factory=dict)
     # Users who deleted the conversation before its first message.
     deleted_empty_by: set[str] = field(default_factory=set)
+    moderators: set[str] = field(default_factory=set)
+    # The rules that differ from their defaults, by the names of the command's fields.
+    rules: dict[str, int] = field(default_factory=dict)
+    history_rule_version: int = 0
+    data_version: int = 0
+    data: bytes = b""
+    # Users whose mute is a moderator's -> the end of the back end's mute that it has extended, or 0.
+    muted_by_moderators: dict[str, int] = field(default_factory=dict)
+    # The last seqs of the messages and command messages that are not from each member's present membership.
+    before_membership: dict[str, tuple[int, int]] = field(default_factory=dict)
+
+    def set_data(self, data: bytes) -> None:
+        self.data_version += data != self.data
+        self.data = data
+
+    def hidden_upto(self, uid: str, *, is_cmd: bool = False) -> int:
+        """The last seq that the rule on history hides from a user."""
+        if "history_from_joining" not in self.rules or uid in (*self.implicit(), Settings().system_uid):
+            return 0
+        return self.before_membership[uid][is_cmd] if uid in self.members() else len(self.log(is_cmd))
+
+    def is_command_for(self, stored: Stored, uid: str) -> bool:
+        """A member who has rejoined under the rule on history loses the commands to all of their earlier time."""
+        is_lost = uid in self.members() and stored.message.message_seq <= self.hidden_upto(uid, is_cmd=True)
+        return uid in stored.recipients and (stored.message.recipients is not None or not is_lost)
 
     def was_muted(self, uid: str, event_id: int) -> bool:
         return sum(count < event_id for count in self.mute_toggles.get(uid, ())) % 2 == 1
@@ -379,6 +406,8 @@ class ModelState:
         self.forgotten_count = self.dropped_forgotten = 0
         # (prefix of the limit, uid) -> digest -> when it was counted
         self.daily_uses: dict[tuple[bytes, str], dict[bytes, int]] = {}
+        # (position, channel's part, uid) -> the machine's choice of the seqs after which an imported membership begins.
+        self.imported_since: dict[tuple[int, bytes, str], tuple[int, int]] = {}
         self._effects: list[EffectTuple] = []
         self._machine_reply = Reply()
         self._replacement: Replacement | None = None
@@ -389,6 +418,14 @@ class ModelState:
 
     def is_system(self, uid: str) -> bool:
         return uid == self.settings.system_uid or uid in self.system_uids
+
+    def passes_rule(self, channel: Channel, rule: str, uid: str) -> bool:
+        return rule not in channel.rules or uid in channel.moderators or self.is_system(uid)
+
+    def note_new_payload(self, channel: Channel, stored: Stored, author: str) -> None:
+        """A payload's mentions are judged when it is stored."""
+        stored.can_mention = self.settings.format >= 6
+        stored.can_mention_all = self.passes_rule(channel, "only_moderators_mention_all", author)
 
     # -- webhooks --
 
@@ -443,7 +480,9 @@ class ModelState:
         for channel in self.channels.values():
             acknowledged = channel.confirmed.get(uid, 0)
             unacknowledged = [
-                s.message for s in channel.kept(True) if uid in s.recipients and s.message.message_seq > acknowledged
+                s.message
+                for s in channel.kept(True)
+                if channel.is_command_for(s, uid) and s.message.message_seq > acknowledged
             ]
             if unacknowledged:
                 found[channel.id] = unacknowledged

@@ -130,6 +130,7 @@ class Users(ModelState):
         if command.on and uid not in muted and len(muted) >= moderation.MAX_MUTED_PER_CHANNEL:
             return Reply(REFUSED)
         muted.pop(uid, None)
+        self.channel(command.channel).muted_by_moderators.pop(uid, None)
         behind = sorted((other for other in muted if other.encode() > uid.encode()), key=str.encode)
         for other in behind[: moderation._EXPIRED_PER_COMMAND]:
             if 0 < muted[other][1] <= self.now_ms:

@@ -4,8 +4,16 @@ import pytest
 
 from tests.channel.slot import Slot
 from tests.dispatch.environment import GROUP, DispatchEnvironment
-from wukong.channel.commands import EVENT_DELTA, ForgetUser, PostEvent, SendMessage
-from wukong.channel.effects import EventPush, ExtraChanged, FanOut, MembersChanged
+from wukong.channel.commands import (
+    EVENT_DELTA,
+    ForgetUser,
+    PostEvent,
+    PutChannel,
+    RemoveMembers,
+    SendMessage,
+    SetChatRules,
+)
+from wukong.channel.effects import EventPush, ExtraChanged, FanOut, MembersChanged, Message
 from wukong.channel.ids import ChannelId
 from wukong.constants import SETTING_STREAM
 
@@ -50,6 +58,36 @@ def test_the_next_holder_of_a_uid_gets_no_events_of_an_earlier_stream(env: Dispa
         slot.do(PostEvent(chat, number, "main", "e", "stream.delta", EVENT_DELTA, "b"))
     env.dispatcher.run([effect for effect in slot.effects() if isinstance(effect, EventPush)])
     assert [sorted(sessions) for _, sessions in env.gateway.events] == [[0], [0, 1]]
+
+
+def test_under_the_rule_on_history_events_and_hints_reach_only_members_who_may_read_their_message(
+    env: DispatchEnvironment,
+) -> None:
+    slot = Slot(format=10)
+    env.dispatcher._state_of = lambda _: slot.state
+    for number, uid in enumerate("abc"):
+        env.connect(number, uid)
+    event = PostEvent(GROUP, "old", "main", "e", "stream.delta", EVENT_DELTA, GROUP.id)
+    for command in (
+        PutChannel(GROUP, None, ["a", "b"]),
+        SendMessage(GROUP, False, "a", b"", "old", setting=SETTING_STREAM),
+        PutChannel(GROUP, None, ["c"]),
+        event,
+        SetChatRules(GROUP, history_from_joining=True),
+        event,
+        RemoveMembers(GROUP, ["b"]),
+        PutChannel(GROUP, None, ["b"]),
+        SendMessage(GROUP, False, "c", b"the same number", "old"),
+        event,
+    ):
+        slot.do(command)
+        env.dispatcher.run([each for each in slot.effects() if isinstance(each, EventPush | MembersChanged)])
+    assert [sorted(sessions) for _, sessions in env.gateway.events] == [[0, 1, 2], [0, 1], [0]]
+    for session in env.registry.by_number.values():
+        session.wants_hints = True
+    for seq, expected in ((1, [0]), (2, [0, 1, 2])):
+        env.dispatcher.run([ExtraChanged(GROUP, "pin", Message(7, seq, 0, 0, "a", "", 0, b""))])
+        assert sorted(env.gateway.events[-1][1]) == expected
 
 
 def test_the_gateway_gets_no_event_or_hint_that_is_hidden_from_all_sessions(env: DispatchEnvironment) -> None:

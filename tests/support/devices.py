@@ -1,5 +1,6 @@
 """A device that keeps its chats by the rules of docs/calls.md: once it has loaded them, it only applies changes."""
 
+from base64 import urlsafe_b64decode
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
@@ -169,7 +170,9 @@ class Device:
         page = {"more": new["cursor"] != old["cursor"], "next_update_cursor": old["cursor"]}
         while page["more"]:
             page = await self._call("changes", **chat._asdict(), cursor=page["next_update_cursor"])
-            assert not page["reset_required"]
+            if page["reset_required"]:
+                assert _history_version(old) != _history_version(new), "only the rule on history resets a listed chat"
+                versions.clear()
             versions |= {
                 seq: each["version"] for each in page["updates"] if (seq := int(each["message_seq"])) in versions
             }
@@ -178,6 +181,11 @@ class Device:
             page = await self._call("history", **chat._asdict(), above=above, counts=0)
             versions |= {each["message_seq"]: each.get("version", "0") for each in page["messages"]}
             above = max(versions, default=above)
+
+
+def _history_version(entry: Json) -> bytes:
+    """The end of an entry's cursor, which only chats have whose rule on history was ever set."""
+    return urlsafe_b64decode(entry["cursor"])[32:]
 
 
 def _chats_of(page: Json) -> list[Chat]:

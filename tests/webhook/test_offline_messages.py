@@ -9,8 +9,18 @@ from tests.support.stack import NODE_ID
 from tests.support.waiting import until
 from tests.webhook.backend import GROUP, OFFLINE_EVENT, ONLINE_EVENT, FakeBackEnd, WebhookEnvironment
 from tests.webhook.conftest import Make
-from wukong.channel.commands import CloseSession, EndIncarnation, OpenSession, PutChannel, SetChat, SetToken
-from wukong.channel.formats import USER_CALLS_FORMAT
+from wukong.channel.commands import (
+    CloseSession,
+    EndIncarnation,
+    OpenSession,
+    PutChannel,
+    SendMessage,
+    SetChat,
+    SetChatRules,
+    SetModerators,
+    SetToken,
+)
+from wukong.channel.formats import CHAT_RULES_FORMAT, USER_CALLS_FORMAT
 from wukong.channel.ids import ChannelId, stored_channel
 from wukong.channel.integrations.webhooks import OFFLINE, pending_records
 from wukong.webhook import cursors, offline_messages
@@ -33,6 +43,19 @@ async def test_a_late_event_names_those_who_had_muted_the_chat_when_its_message_
         items = {each["message_seq"]: each for each in main.items(OFFLINE_EVENT) if each["channel_type"] == kind}
         assert [items[seq].get("muted_uids") for seq in range(1, 6)] == [None, ["b"], ["b"], None, ["b"]]
         assert all("b" in each["to_uids"] for each in items.values())
+
+
+async def test_an_event_says_whether_a_mention_of_all_counts_if_a_rule_reserves_that(make: Make) -> None:
+    env = await make(main := FakeBackEnd()).start(**SETTINGS | {"format": CHAT_RULES_FORMAT})
+    for command in (
+        SetModerators(GROUP, ["b"], True),
+        SetChatRules(GROUP, only_moderators_mention_all=True),
+        SetModerators(GROUP, ["a"], True),
+    ):
+        await env.execute(GROUP.id, command)
+        await env.execute(GROUP.id, SendMessage(GROUP, False, "a", b'{"mention": {"all": 1}}'))
+        await env.until_delivered()
+    assert [each.get("mentions_all") for each in main.items(OFFLINE_EVENT)] == [None, False, True]
 
 
 async def test_a_compressed_list_has_its_offline_muted_recipients_of_all_pages(

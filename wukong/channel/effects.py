@@ -138,13 +138,13 @@ class MembersChanged(msgspec.Struct, frozen=True, gc=False):
 class ChatChanged(msgspec.Struct, frozen=True, gc=False):
     """Effect: a chat's entry in the lists of some users has changed, so their clients that want hints are notified.
 
-    They have read, marked, muted, pinned or deleted it, or were put on its denylist or taken off it. Joining and
-    leaving have MembersChanged instead. Channel types without conversations have no such effect."""
+    They have read, marked, muted, pinned or deleted it, were put on its denylist or taken off it, or have a new role.
+    Joining and leaving have MembersChanged instead. Channel types without conversations have no such effect."""
 
     channel: ChannelId
     uids: list[str] | None
     """At most the users that one command names or processes. None: all members, because the channel was disbanded or
-    reopened."""
+    reopened, or has new rules or data."""
 
 
 class BlocksChanged(msgspec.Struct, frozen=True, gc=False):

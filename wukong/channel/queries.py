@@ -240,7 +240,8 @@ def channels_with_rows(state: State, uid: str, *, start: bytes = b"", limit: int
         if row is not None
         and (not key.startswith(row_keys.LAST_SENT_SEQ) or is_unmarked_author(state, channel_part(channel), uid))
     )
-    return list(dict.fromkeys(found)), next_start
+    with_data = (channel for channel, head in heads if head.data_version and uid in implicit_members(channel))
+    return list(dict.fromkeys((*found, *with_data))), next_start
 
 
 def channels_with_id(state: State, channel_id: str) -> list[ChannelId]:

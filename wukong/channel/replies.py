@@ -33,6 +33,12 @@ OVERTAKEN = 310
 DEFERRED = 311
 """Another node has claimed a subject of the guarded command. It can be proposed again as it is."""
 
+NOT_A_MODERATOR = 320
+TARGET_IS_MODERATOR = 321
+TARGET_NOT_A_MEMBER = 322
+TIME_LIMIT_PASSED = 323
+TOO_MANY_MUTES = 324
+
 TOO_MANY_BLOCKS = 340
 DAILY_LIMIT = 341
 """The user has reached a limit of daily_limits.py. The reply has `retry_after_ms`."""

@@ -14,7 +14,16 @@ from wukong.channel.guards import records
 from wukong.channel.guards.subjects import Subject
 from wukong.channel.integrations import bots, dead_letters, plugins, webhooks
 from wukong.channel.legacy import recent_changes
-from wukong.channel.members import access_lists, list_slices, members, slow_mode, temporary_members
+from wukong.channel.members import (
+    access_lists,
+    chat_data,
+    chat_rules,
+    list_slices,
+    members,
+    moderators,
+    slow_mode,
+    temporary_members,
+)
 from wukong.channel.messages import (
     bot_answers,
     changes,

@@ -56,6 +56,7 @@ _REFUSALS: dict[int, str] = {
     ReasonCode.SUBSCRIBER_NOT_EXIST: "the sender is not a member of the channel",
     ReasonCode.IN_BLACKLIST: "the sender is on the channel's denylist",
     ReasonCode.PAYLOAD_DECODE_ERROR: "the payload is too large or cannot be read",
+    ReasonCode.NOT_ALLOW_SEND: "only moderators may post in the channel, or a pre-send hook has refused the message",
     ReasonCode.NOT_IN_WHITELIST: "the channel has an allowlist, and the sender is not on it",
     ReasonCode.BAN: "the channel is banned",
     ReasonCode.NOT_SUPPORT_CHANNEL_TYPE: "clients may not send to this channel type (wukong.clientChannelTypes)",
@@ -67,6 +68,7 @@ _REFUSALS: dict[int, str] = {
 _REFUSALS_OF_PERSONS: dict[int, str] = {
     ReasonCode.SUBSCRIBER_NOT_EXIST: "the sender is not one of the two users of this chat",
     ReasonCode.IN_BLACKLIST: "the receiver has the sender on their denylist",
+    ReasonCode.NOT_ALLOW_SEND: "a pre-send hook has refused the message",
     ReasonCode.NOT_IN_WHITELIST: "the receiver does not have the sender on their allowlist",
     ReasonCode.SEND_BAN: "the sender is muted (their send_ban is set)",
 }

@@ -76,6 +76,13 @@ async def test_a_user_who_muted_the_chat_is_notified_only_if_mentioned(
     assert [uid for uid, device in devices.items() if push.apns.texts(device)] == notified
 
 
+async def test_a_mention_of_all_that_does_not_count_leaves_a_muted_chat_silent(push: PushEnvironment) -> None:
+    devices = {uid: await push.register("apns", uid) for uid in ("bob", "dave")}
+    payload = {"type": 1, "content": "look", "mention": {"all": 1}}
+    await push.deliver(offline_event(payload, to_uids=["bob", "dave"], muted_uids=["bob"], mentions_all=False))
+    assert [uid for uid, device in devices.items() if push.apns.texts(device)] == ["dave"]
+
+
 async def test_a_group_whose_list_exceeds_a_mebibyte_is_notified(push: PushEnvironment) -> None:
     uids = [f"成员-{number}" for number in range(60_000)]
     device = await push.register("apns", uids[-1])

@@ -35,8 +35,8 @@ ROUTE_GROUPS: Final = (
     ),
     RouteGroup(
         "Groups and members",
-        "Members and flags of groups, live rooms and other channels",
-        "/channel/subscriber /channel /tmpchannel",
+        "Members, moderators, rules, data and flags of groups, live rooms and other channels",
+        "/channel/subscriber /channel/moderator /channel/rules /channel/data /channel /tmpchannel",
     ),
     RouteGroup(
         "Send and stream",

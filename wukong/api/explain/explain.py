@@ -23,6 +23,7 @@ from wukong.api.explain.recipients import (
     describe_membership,
     explain_recipient,
     find_sync_path,
+    is_hidden_by_rules,
 )
 from wukong.api.explain.sentences import add_sentences, describe_change
 from wukong.api.http.body import Int, Uint8
@@ -302,6 +303,8 @@ class MessageExplainer:
             sender=context.message is not None and context.message.from_uid == uid,
             denied=is_denied(state, channel, uid),
             blocks_sender=has_blocked(user_state, uid, context.facts.from_uid),
+            moderator=row is not None and row.is_moderator,
+            hidden=is_hidden_by_rules(state, context, uid, row),
             system=permissions.is_system(state, uid),
             connected=any(session.state == "connected" for session in sessions),
             membership=deciding_membership(state, context, row, verdict),

@@ -40,6 +40,10 @@ class UserFacts(msgspec.Struct, kw_only=True):
     sender: Annotated[bool, "Whether the user sent the message; the sending session gets no push"] = False
     denied: Annotated[bool, "Whether the user is on the denylist now: they cannot send, but still receive"] = False
     blocks_sender: Annotated[bool, "Whether the user blocks the sender now: in groups, apps hide the message"] = False
+    moderator: Annotated[bool, "Whether the user is a moderator of the chat now"] = False
+    hidden: Annotated[
+        bool, "Whether the chat's rules hide the message from the user now: it is not from their present membership"
+    ] = False
     system: Annotated[bool, "Whether the user is a system account"] = False
     connected: Annotated[bool, "Whether the user is online now"] = False
     membership: Annotated[Membership | None, "The membership that decides whether the user is a recipient"] = None

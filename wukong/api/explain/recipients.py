@@ -10,6 +10,7 @@ from wukong.channel.ids import ChannelId, implicit_members
 from wukong.channel.messages.chat_view import view_of
 from wukong.channel.messages.dialects import V2
 from wukong.channel.messages.messages import stored_message
+from wukong.channel.messages.visibility import visibility_of
 from wukong.channel.row_keys import named_prefix, seq_part
 from wukong.channel.rows import Interval, UserRow
 from wukong.channel.state import State
@@ -212,11 +213,22 @@ def time_bounds(
     return low_ms, max(low_ms, high_ms)
 
 
+def is_hidden_by_rules(state: State, context: MessageContext, uid: str, row: UserRow | None) -> bool:
+    """Whether the chat's rule on history keeps a stored message from a user."""
+    head, message = state.peek_head(context.part), context.message
+    if head is None or not head.limits_history or message is None or uid in implicit_members(context.channel):
+        return False
+    # Command messages still reach their named recipients, and former members.
+    if context.is_cmd and (message.recipients is not None or row is None or not row.is_member):
+        return False
+    return not visibility_of(state, context.channel, uid, is_cmd=context.is_cmd, row=row, head=head).includes(message)
+
+
 def find_sync_path(
     state: State, context: MessageContext, uid: str, row: UserRow | None, verdict: Verdict
 ) -> Sync | None:
-    """How a device that missed the message gets it later; None if the user was not a recipient."""
-    if verdict.recipient is False:
+    """How a device that missed the message gets it later; None if the user was no recipient, or may not read it."""
+    if verdict.recipient is False or is_hidden_by_rules(state, context, uid, row):
         return None
     sync = _sync_path(state, context, uid, row)
     return sync if verdict.recipient or sync.way == "conversation" else None

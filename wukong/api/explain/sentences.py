@@ -118,6 +118,8 @@ def _result(user: UserFacts, message: MessageFacts, *, covers: bool) -> Sentence
     if user.recipient is None and (sync is None or sync.done):
         is_likely = covers or user.why == "joined_later"
         return sentence("Most likely not delivered: {why}" if is_likely else "Unknown: {why}", why=_reason(user))
+    if user.hidden:
+        return sentence("No sync brings it: the chat's rules hide it from them", WARNING)
     connected = [session for session in user.sessions if _was_connected(session, message.sent_ms)]
     is_stored = sync is not None and sync.way != "none"
     if not covers or not all(session.known for session in connected):
@@ -149,6 +151,10 @@ def _describe_user(user: UserFacts) -> Iterator[Sentence]:
         yield sentence("on the denylist now: cannot send, but still receives")
     if user.blocks_sender:
         yield sentence("blocks the sender now: in groups, their app may hide the message")
+    if user.moderator:
+        yield sentence("a moderator of the chat now")
+    if user.hidden:
+        yield sentence("cannot read it: the chat shows members only the messages since they last joined")
     if user.system:
         yield sentence("a system account: may send anywhere")
 

@@ -89,7 +89,7 @@ async def changes(call: Call, fields: ChangesFields) -> ChangesAnswer:
 
 def _can_continue(start: Cursor, end: Cursor) -> bool:
     """Whether the feeds bring a client from its cursor to the present state."""
-    if start.changes.epoch != end.changes.epoch or start.changes.after > end.changes.after:
+    if not start.changes.has_same_history(end.changes) or start.changes.after > end.changes.after:
         return False
     if end.reaction is None:
         return True

@@ -29,7 +29,7 @@ class Cursor(NamedTuple):
 
 def end_cursor(call: Call, chat: ChatReader) -> Cursor:
     """The cursor after all changes and reactions that this node has."""
-    changes = feed_end(call.slots, chat.channel, call.uid)
+    changes = feed_end(call.slots, chat.channel, call.uid, chat.access.history_version)
     return Cursor(changes, last_reaction(chat.state, chat.part), chat.first_seq)
 
 

@@ -4,10 +4,11 @@ Every field of an entry must follow from what its tag covers.
 """
 
 from hashlib import blake2b
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 import msgspec
 
+from wukong.api.chats.rule_shapes import EntryRules, shape_entry_rules
 from wukong.api.messages.change_feed import feed_end
 from wukong.api.user_calls.answers import (
     FIRST_SEQ,
@@ -23,6 +24,7 @@ from wukong.api.user_calls.previews import cut_preview
 from wukong.channel.effects import Message
 from wukong.channel.formats import CHAT_SWITCHES_FORMAT
 from wukong.channel.ids import ChannelId, shown_id
+from wukong.channel.members.chat_data import read_chat_data
 from wukong.channel.messages.access import Access, Action
 from wukong.channel.messages.dialects import CALLS
 from wukong.channel.row_keys import read_channel_part, text_part
@@ -57,6 +59,11 @@ class Entry(msgspec.Struct, gc=False):
     disbanded: Annotated[bool, "The channel is disbanded"]
     cursor: Annotated[str, "The cursor of `changes` without `extras` at the time of this entry"]
     message_cut: Annotated[bool | msgspec.UnsetType, "Only if `preview_bytes` has cut `message` short: true"] = (
+        msgspec.UNSET
+    )
+    role: Annotated[Literal["moderator"] | msgspec.UnsetType, "Only if the user is a moderator"] = msgspec.UNSET
+    rules: Annotated[EntryRules | msgspec.UnsetType, "Only if a rule differs from its default"] = msgspec.UNSET
+    data: Annotated[msgspec.Raw | msgspec.UnsetType, "The chat's JSON object, only if the back end has stored one"] = (
         msgspec.UNSET
     )
 
@@ -118,6 +125,7 @@ class Entries:
         whole = preview = None if message is None else with_channel_id(self._preview(channel, message), name)
         if whole is not None and self._preview_bytes is not None:
             preview = cut_preview(whole, self._preview_bytes)
+        data = read_chat_data(view.state, view.part) if head.data_version else b""
         return Entry(
             tag=self.tag(channel, rows_tag, message),
             channel_id=name,
@@ -133,8 +141,11 @@ class Entries:
             marked_unread=row.is_marked_unread,
             members=head.members if view.may(Action.COUNT_MEMBERS) else 0,
             disbanded=head.disband,
-            cursor=feed_end(self._call.slots, channel, uid).cursor,
+            cursor=feed_end(self._call.slots, channel, uid, view.history_version).cursor,
             message_cut=preview is not whole or msgspec.UNSET,
+            role="moderator" if row.is_moderator else msgspec.UNSET,
+            rules=msgspec.UNSET if head.rules is None else shape_entry_rules(head.rules),
+            data=msgspec.Raw(data) if data else msgspec.UNSET,
             **switch_fields(row, True),
         )
 

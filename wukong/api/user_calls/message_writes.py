@@ -1,9 +1,11 @@
 """The calls `edit`, `recall`, `react`, `pin` and `unpin`, which change a message for all members."""
 
 import re
-from typing import Final
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final, TypeVar
 
-from wukong.api.chats.actor import Actor
+from wukong.api.chats.actor import Actor, catch_up
 from wukong.api.chats.message_changes import Edit
 from wukong.api.http.route import OK, Ok
 from wukong.api.messages.changed_message import read_decimal
@@ -12,11 +14,16 @@ from wukong.api.user_calls.answers import shape_for_user
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ChatFields
 from wukong.channel.ids import ChannelId
+from wukong.channel.messages.access import MODERATOR_ACTIONS, Action
 from wukong.channel.messages.reactions import reaction_action
 from wukong.channel.shapes import MessageShape
 from wukong.errors import RequestRefused
 
 _MESSAGE_ID: Final = re.compile("[1-9][0-9]{0,18}")
+# The refusals of an ordinary member that a moderator's role can overcome.
+_CODES_BELOW_ROLE: Final = ("not_granted", "not_author", "too_late", "not_allowed")
+
+T = TypeVar("T")
 
 
 class MessageFields(ChatFields, kw_only=True):
@@ -45,7 +52,7 @@ async def edit(call: Call, fields: EditFields) -> ChangedShape:
 
 
 async def recall(call: Call, fields: MessageFields) -> ChangedShape:
-    return shape_change(await call.chats.messages.recall(*target_of(call, fields)))
+    return shape_change(await _as_member_or_moderator(call, fields, call.chats.messages.recall))
 
 
 async def react(call: Call, fields: ReactFields) -> Ok:
@@ -54,20 +61,42 @@ async def react(call: Call, fields: ReactFields) -> Ok:
 
 
 async def pin(call: Call, fields: MessageFields) -> Ok:
-    await call.chats.messages.pin(*target_of(call, fields), on=True)
+    await _as_member_or_moderator(call, fields, partial(call.chats.messages.pin, on=True))
     return OK
 
 
 async def unpin(call: Call, fields: MessageFields) -> Ok:
-    await call.chats.messages.pin(*target_of(call, fields), on=False)
+    await _as_member_or_moderator(call, fields, partial(call.chats.messages.pin, on=False))
     return OK
 
 
 async def check_message(call: Call, fields: MessageFields) -> MessageShape:
     """The message that a call would change. Raises RequestRefused if the user may not change it."""
     action = reaction_action(fields.emoji) if isinstance(fields, ReactFields) else call.action
-    message, _ = await call.chats.messages.find(*target_of(call, fields), action)
+    find = partial(call.chats.messages.find, action=action)
+    has_role = action in MODERATOR_ACTIONS
+    message, _ = await (_as_member_or_moderator(call, fields, find) if has_role else find(*target_of(call, fields)))
     return shape_for_user(call.slots, call.channel_of(fields), message, call.uid)
+
+
+async def _as_member_or_moderator(
+    call: Call, fields: MessageFields, change: Callable[[ChannelId, Actor, int], Awaitable[T]]
+) -> T:
+    """Recall or pin as an ordinary member. If that is refused and the user is a moderator, do it by their role."""
+    channel, actor, message_id = target_of(call, fields)
+    grant = "recall" if call.action is Action.RECALL else "pin"
+    try:
+        call.require_grant(grant, f"a member's {grant}")
+        return await change(channel, actor, message_id)
+    except RequestRefused as refusal:
+        if refusal.error_code not in _CODES_BELOW_ROLE:
+            raise
+        await catch_up(call.slots, channel, actor)
+        if not call.local_access(channel).is_moderator:
+            raise
+    if call.action is Action.RECALL:
+        call.require_grant("moderate", "a moderator's recall")
+    return await change(channel, actor._replace(as_moderator=True), message_id)
 
 
 def target_of(call: Call, fields: MessageFields) -> tuple[ChannelId, Actor, int]:

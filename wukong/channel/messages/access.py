@@ -2,6 +2,7 @@
 
 The functions only read the channel's slot. apply uses them to judge a user's changes, and the API uses them for reads
 and before it proposes a change. A ban from logging in is stored in the user's slot, so the API checks that as well.
+The two rules that also judge new messages, `may_post` and `may_mention_all`, are in permissions.py.
 """
 
 from collections.abc import Callable
@@ -10,18 +11,40 @@ from typing import Final
 
 from wukong.channel.commands import CHECK_NONE, CHECK_VOUCHED
 from wukong.channel.effects import Message
-from wukong.channel.formats import USER_CALLS_FORMAT
+from wukong.channel.formats import CHAT_RULES_FORMAT, USER_CALLS_FORMAT
 from wukong.channel.ids import ChannelId, implicit_members, peer_of
 from wukong.channel.messages.chat_view import ChatView
 from wukong.channel.messages.dialects import CALLS, Dialect
 from wukong.channel.messages.forgotten_marks import forgotten_seqs
 from wukong.channel.messages.messages import last_sent_seq
 from wukong.channel.messages.visibility import visibility_of
-from wukong.channel.permissions import DISBAND, IN_DENYLIST, SUCCESS, check_send_permission, is_denied, is_system
-from wukong.channel.replies import MESSAGE_LOCKED, NOT_A_MEMBER, NOT_ALLOWED, NOT_FOUND, NOT_THE_AUTHOR, Reply
+from wukong.channel.permissions import (
+    DISBAND,
+    IN_DENYLIST,
+    SUCCESS,
+    check_send_permission,
+    is_denied,
+    is_moderator,
+    is_privileged,
+    is_system,
+    may_post,
+)
+from wukong.channel.replies import (
+    MESSAGE_LOCKED,
+    NOT_A_MEMBER,
+    NOT_A_MODERATOR,
+    NOT_ALLOWED,
+    NOT_FOUND,
+    NOT_THE_AUTHOR,
+    TARGET_IS_MODERATOR,
+    TIME_LIMIT_PASSED,
+    Reply,
+)
 from wukong.channel.row_keys import channel_part
+from wukong.channel.rows import NO_TIME_LIMIT
 from wukong.channel.state import State
 from wukong.constants import AGENT, CUSTOMER_SERVICE, LIVE, LOCKED, PERSON, TEMP, VISITORS
+from wukong.limits import SECOND_MS
 
 
 class Action(Enum):
@@ -42,6 +65,15 @@ class Action(Enum):
     COUNT_MEMBERS = auto()
     LIST_MEMBERS = auto()
     SEE_PRESENCE = auto()
+    RECALL_AS_MODERATOR = auto()
+    """Recall a message at any time, also another member's."""
+    PIN_AS_MODERATOR = auto()
+    MUTE = auto()
+    """Mute another member for a time, or lift that."""
+
+
+MODERATOR_ACTIONS: Final = {Action.RECALL: Action.RECALL_AS_MODERATOR, Action.PIN: Action.PIN_AS_MODERATOR}
+"""The rows that judge the same change if a user makes it by their role."""
 
 
 class Access(ChatView, gc=False, kw_only=True):
@@ -50,7 +82,11 @@ class Access(ChatView, gc=False, kw_only=True):
     is_vouched: bool = False
     """The back end vouches for the user's membership. Bans, mutes and lists still apply."""
     now_ms: int = 0
-    """The time at which bans and mutes are judged; 0 for the log's time, which stands still in an idle slot."""
+    """The time at which mutes and time limits are judged; 0 for the log's time, which stands still in an idle slot."""
+
+    @property
+    def time_ms(self) -> int:
+        return self.now_ms or self.state.now_ms
 
     @property
     def is_member(self) -> bool:
@@ -70,7 +106,22 @@ class Access(ChatView, gc=False, kw_only=True):
             return NOT_THE_AUTHOR
         if message is not None and action in (Action.EDIT, Action.RECALL) and message.flags & LOCKED:
             return MESSAGE_LOCKED
-        return _TABLE[action][_COLUMNS.get(self.channel.type, _GROUP_COLUMN)](self)
+        reason = _TABLE[action][_COLUMNS.get(self.channel.type, _GROUP_COLUMN)](self)
+        return reason if reason != SUCCESS or message is None else self._check_message(action, message)
+
+    def _check_message(self, action: Action, message: Message) -> int:
+        """Judge what depends on the message: its age for its author, and its author for a moderator."""
+        if action is Action.RECALL_AS_MODERATOR:
+            if message.from_uid == self.uid:
+                return MESSAGE_LOCKED if message.flags & LOCKED else SUCCESS
+            return TARGET_IS_MODERATOR if is_moderator(self.state, self.part, message.from_uid) else SUCCESS
+        # The repetition of a recall succeeds at any time.
+        if action is Action.EDIT or (action is Action.RECALL and not message.revoker):
+            limit_s = self.rules.edit_s if action is Action.EDIT else self.rules.recall_s
+            # Imported messages, and those from a node with a fast clock, can be ahead of the log's time.
+            age_s = max(0, self.time_ms // SECOND_MS - message.timestamp)
+            return TIME_LIMIT_PASSED if NO_TIME_LIMIT < limit_s <= age_s else SUCCESS
+        return SUCCESS
 
     def may_see_presence_of(self, other: str) -> bool:
         """Whether the user may see if another user is online, on the strength of this channel."""
@@ -101,6 +152,11 @@ def check_command(
         return None
     reason = access_of(state, channel, uid, is_vouched=check == CHECK_VOUCHED).check(action, message)
     return None if reason == SUCCESS else Reply(reason)
+
+
+def action_in_apply(state: State, action: Action, *, as_moderator: bool) -> Action:
+    """The row that judges a command with the field `as_moderator`, which versions up to 0.5 do not know."""
+    return MODERATOR_ACTIONS[action] if as_moderator and state.settings.format >= CHAT_RULES_FORMAT else action
 
 
 def is_checked(state: State, check: int) -> bool:
@@ -145,6 +201,30 @@ def _may_send(access: Access) -> int:
     return _not_denied(access) if reason == SUCCESS and not is_system(state, uid) else reason
 
 
+def _may_post(access: Access) -> int:
+    """May send, and the chat's rules do not reserve that for moderators."""
+    if not may_post(access.state, access.part, access.rules, access.uid):
+        return NOT_A_MODERATOR
+    return _may_send(access)
+
+
+def _may_pin(access: Access) -> int:
+    """May send, and the chat's rules do not reserve pins for moderators."""
+    if access.rules.only_moderators_pin and not is_privileged(access.state, access.part, access.uid):
+        return NOT_A_MODERATOR
+    return _may_send(access)
+
+
+def _moderator(access: Access) -> int:
+    """Not on the denylist. Bans and mutes of the chat do not count, so that moderators can clean up after a raid."""
+    return _not_denied(access) if access.is_moderator else NOT_A_MODERATOR
+
+
+def _mod_sends(access: Access) -> int:
+    """A moderator who may send."""
+    return _may_send(access) if access.is_moderator else NOT_A_MODERATOR
+
+
 def _listed(access: Access) -> int:
     if access.is_listed:
         return SUCCESS
@@ -169,7 +249,8 @@ def _peer_wrote(access: Access) -> int:
 _GROUP_COLUMN: Final = 1
 _COLUMNS: Final = {PERSON: 0, CUSTOMER_SERVICE: 2, VISITORS: 2, LIVE: 3, TEMP: 3, AGENT: 4}
 
-# Only members may do anything, and only its author may edit or recall a message (Access.check).
+# Only members may do anything, and EDIT and RECALL are only for a message's author, within the chat's time limits
+# (Access.check).
 # fmt: off
 _TABLE: Final[dict[Action, tuple[Callable[[Access], int], ...]]] = {
     #                            1 person     2 group      3 service    9 live       11 agent
@@ -177,14 +258,17 @@ _TABLE: Final[dict[Action, tuple[Callable[[Access], int], ...]]] = {
     Action.READ:                (_yes,        _yes,        _yes,        _yes,        _yes),
     Action.LIST:                (_listed,     _listed,     _listed,     _no,         _listed),
     Action.SEARCH:              (_not_denied, _not_denied, _not_denied, _not_denied, _yes),
-    Action.EDIT:                (_may_send,   _may_send,   _may_send,   _may_send,   _may_send),
+    Action.EDIT:                (_may_send,   _may_post,   _may_post,   _may_post,   _may_send),
     Action.RECALL:              (_yes,        _yes,        _yes,        _yes,        _yes),
     Action.REACT:               (_may_send,   _may_send,   _may_send,   _may_send,   _may_send),
     Action.TAKE_BACK_REACTION:  (_yes,        _yes,        _yes,        _yes,        _yes),
-    Action.PIN:                 (_may_send,   _may_send,   _may_send,   _may_send,   _may_send),
-    Action.PIN_OVER_CONNECTION: (_may_send,   _may_send,   _may_send,   _no,         _may_send),
+    Action.PIN:                 (_may_send,   _may_pin,    _may_pin,    _may_pin,    _may_send),
+    Action.PIN_OVER_CONNECTION: (_may_send,   _may_pin,    _may_pin,    _no,         _may_send),
     Action.COUNT_MEMBERS:       (_no,         _yes,        _subscriber, _yes,        _no),
     Action.LIST_MEMBERS:        (_no,         _yes,        _subscriber, _no,         _no),
     Action.SEE_PRESENCE:        (_peer_wrote, _yes,        _subscriber, _no,         _no),
+    Action.RECALL_AS_MODERATOR: (_no,         _moderator,  _moderator,  _moderator,  _no),
+    Action.PIN_AS_MODERATOR:    (_no,         _mod_sends,  _mod_sends,  _mod_sends,  _no),
+    Action.MUTE:                (_no,         _moderator,  _moderator,  _moderator,  _no),
 }
 # fmt: on

@@ -19,7 +19,7 @@ from wukong.channel.messages.removed_seqs import count_removed
 from wukong.channel.messages.visibility import Visibility, visibility_of
 from wukong.channel.permissions import is_denied
 from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Head, UserRow
+from wukong.channel.rows import DEFAULT_RULES, ChatRules, Head, UserRow
 from wukong.channel.state import State
 from wukong.constants import AGENT, PERSON, VISITORS
 
@@ -48,6 +48,14 @@ class ChatView(msgspec.Struct, gc=False):
             return self.uid == split_pair(self.channel.id)[0]
         is_subscriber = self.channel.type != PERSON and self.row is not None and self.row.is_member
         return is_subscriber or self.uid in implicit_members(self.channel)
+
+    @property
+    def is_moderator(self) -> bool:
+        return self.row is not None and self.row.is_moderator
+
+    @property
+    def rules(self) -> ChatRules:
+        return DEFAULT_RULES if self.head is None or self.head.rules is None else self.head.rules
 
     @property
     def has_chat(self) -> bool:
@@ -90,8 +98,9 @@ class ChatView(msgspec.Struct, gc=False):
 
     def lists_message_after(self, seq: int) -> bool:
         """Whether the user's list has the chat with a stored message after this seq."""
-        deleted_seq = max(self.deleted_seq, 0 if self.head is None else self.head.first_seq - 1)
-        return max(seq, deleted_seq) < self.last_seq and self.is_listable
+        if (head := self.head) is not None:
+            seq = max(seq, (self.oldest_seq if head.limits_history else head.first_seq) - 1)
+        return max(seq, self.deleted_seq) < self.last_seq and self.is_listable
 
     @property
     def _is_system_chat(self) -> bool:
@@ -114,15 +123,24 @@ class ChatView(msgspec.Struct, gc=False):
     @property
     def visibility(self) -> Visibility:
         if self._visibility is None:
-            self._visibility = visibility_of(self.state, self.channel, self.uid, row=self.row)
+            self._visibility = visibility_of(self.state, self.channel, self.uid, row=self.row, head=self.head)
         return self._visibility
 
     @property
     def oldest_seq(self) -> int:
-        """The first message that exists for the user. Retention has deleted earlier ones, or they are another's."""
+        """The first message that exists for the user. Retention has deleted earlier ones, or they are hidden."""
         if not self._oldest_seq:
             self._oldest_seq = max(1 if self.head is None else self.head.first_seq, self.visibility.first_seq)
         return self._oldest_seq
+
+    @property
+    def history_version(self) -> tuple[int, int]:
+        """The version of the chat's rule on history and, while that is on, the log index of the user's joining."""
+        head, row = self.head, self.row
+        if head is None:
+            return 0, 0
+        joined_index = row.intervals[-1].from_index if head.limits_history and row is not None and row.is_member else 0
+        return head.history_rule_version, joined_index
 
     @property
     def deleted_seq(self) -> int:

@@ -5,7 +5,7 @@ from wukong.channel.commands import PinMessage
 from wukong.channel.effects import ExtraChanged
 from wukong.channel.guards import subjects
 from wukong.channel.integrations.webhooks import add_change_event
-from wukong.channel.messages.access import Action, check_command
+from wukong.channel.messages.access import Action, action_in_apply, check_command
 from wukong.channel.messages.changes import Pin, check_target, read_pins, store_pinned
 from wukong.channel.replies import TOO_MANY_PINS, Reply
 from wukong.channel.row_keys import channel_part, seq_part
@@ -29,7 +29,8 @@ def pin_message(state: State, command: PinMessage) -> Reply:
     message = check_target(state, part, command.seq, command.message_id)
     if isinstance(message, Reply):
         return message
-    if refusal := check_command(state, command.channel, command.uid, command.check, Action.PIN, message):
+    action = action_in_apply(state, Action.PIN, as_moderator=command.as_moderator)
+    if refusal := check_command(state, command.channel, command.uid, command.check, action, message):
         return refusal
     if command.on == message.is_pinned:
         return Reply(duplicate=True)

@@ -1,4 +1,4 @@
-"""What a user may not see of a chat because they have left it, or their uid had a former holder (docs/design/state.md).
+"""What a user may not see of a chat: after leaving, before joining, or of a uid's former holder (docs/design/state.md).
 
 ChatView combines this with the rules of a dialect.
 """
@@ -14,7 +14,7 @@ from wukong.channel.messages.idempotency import seqs_by_client_number
 from wukong.channel.messages.messages import ERASED, imported_seq, messages_between, stored_message, timestamp_of_id
 from wukong.channel.messages.streams import has_events_since, named_message
 from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import UserRow
+from wukong.channel.rows import Head, UserRow
 from wukong.channel.state import State
 from wukong.constants import EMPTY_PAYLOAD, SETTING_STREAM
 
@@ -26,7 +26,8 @@ class Visibility(msgspec.Struct, frozen=True, gc=False):
     """The user is a subscriber, or a member by the channel's id. A conversation does not prove that: former members
     keep theirs, and /conversations/clearUnread gives one to a stranger."""
     first_seq: int = 1
-    """Earlier messages belong to a former holder of the uid, who was forgotten. No route returns or changes them."""
+    """Earlier messages belong to a former holder of the uid, who was forgotten, or the chat's rules hide them because
+    they are older than the user's membership. No route returns or changes them."""
     left_ms: int | None = None
     """The log's time when a former member left. Only routes that end at a former member's last message apply it."""
 
@@ -53,37 +54,55 @@ class Visibility(msgspec.Struct, frozen=True, gc=False):
 
 
 def visibility_of(
-    state: State, channel: ChannelId, uid: str, *, is_cmd: bool = False, row: UserRow | None = None
+    state: State,
+    channel: ChannelId,
+    uid: str,
+    *,
+    is_cmd: bool = False,
+    row: UserRow | None = None,
+    head: Head | None = None,
 ) -> Visibility:
     """What a user sees of a channel. Without a uid, as for operators, there is no limit.
 
-    row: the user's row in the channel, if it has been read already."""
+    row, head: the user's row in the channel and the channel's head, if they have been read already."""
     if not uid:
         return Visibility()
     part = channel_part(channel)
     row = row or state.user(part, uid)
     if uid in implicit_members(channel):
         return Visibility(True, _last_forgotten_seq(state, part, uid, row, is_cmd=is_cmd) + 1)
+    head, first_seq = head or state.peek_head(part), 1
+    if head is not None and head.limits_history and uid != state.settings.system_uid:
+        first_seq += seq_before_membership(head, row, is_cmd=is_cmd)
     if row is None or row.until_seq < 0 or is_cmd:
-        return Visibility(row is not None and row.is_member)
+        return Visibility(row is not None and row.is_member, first_seq)
     # Before format 8, a former member's requests moved `updated_ms`. They had left before the next message, though.
     next_ms = _stored_ms(state, part, row.until_seq + 1, is_cmd=False)
-    return Visibility(left_ms=row.updated_ms if next_ms is None else min(row.updated_ms, next_ms))
+    return Visibility(False, first_seq, row.updated_ms if next_ms is None else min(row.updated_ms, next_ms))
+
+
+def seq_before_membership(head: Head, row: UserRow | None, *, is_cmd: bool = False) -> int:
+    """The channel's last seq when a subscriber last joined it. For all other users, its present last seq."""
+    if row is None or not row.is_member:
+        return head.ends(is_cmd=is_cmd)[1]
+    return row.intervals[-1].from_cmd if is_cmd else row.intervals[-1].from_seq
 
 
 def is_stream_hidden(state: State, channel: ChannelId, uid: str, client_msg_no: str) -> bool:
-    """Whether a stream belongs to a message of a former holder of the uid, even if a later message shares it."""
+    """Whether a stream belongs to a message that does not exist for the user, even if a later message shares it."""
     first_seq = visibility_of(state, channel, uid).first_seq
-    if first_seq == 1:
-        return False
-    part = channel_part(channel)
+    return first_seq > 1 and oldest_seq_of_stream(state, channel_part(channel), client_msg_no, first_seq) < first_seq
+
+
+def oldest_seq_of_stream(state: State, part: bytes, client_msg_no: str, limit_seq: int) -> int:
+    """The oldest stored message to which a stream may belong, or limit_seq if there is none below that."""
     named = named_message(state, part, client_msg_no)
-    if named is not None and named.message_seq < first_seq:
-        return True
+    oldest = limit_seq if named is None else min(limit_seq, named.message_seq)
     # Events that name a later message, or none, may still have been meant for an earlier one.
-    seqs = seqs_by_client_number(state, part, client_msg_no)
-    earlier = (stored_message(state, part, False, seq) for seq in seqs if seq < first_seq)
-    return any(each is not None and (named is None or each.setting & SETTING_STREAM) for each in earlier)
+    seqs = sorted(seqs_by_client_number(state, part, client_msg_no))
+    earlier = (stored_message(state, part, False, seq) for seq in seqs if seq < oldest)
+    found = (each.message_seq for each in earlier if each and (named is None or each.setting & SETTING_STREAM))
+    return next(found, oldest)
 
 
 def _last_forgotten_seq(state: State, part: bytes, uid: str, row: UserRow | None, *, is_cmd: bool) -> int:

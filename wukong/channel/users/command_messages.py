@@ -80,7 +80,7 @@ def _is_next(state: State, channel: ChannelId, part: bytes, head: Head, uid: str
     """Whether a RECVACK may advance the user's position: all earlier command messages to members are acknowledged."""
     between = []
     remaining = MAX_LOOK_BACK
-    for previous, last in _memberships(channel, uid, row, head.cmd_seq):
+    for previous, last in _memberships(channel, uid, row, head):
         first, last = max(row.cmd_read, previous, head.first_cmd - 1) + 1, min(last, seq - 1)
         if first <= last:
             remaining -= last - first + 1
@@ -95,11 +95,14 @@ def _is_next(state: State, channel: ChannelId, part: bytes, head: Head, uid: str
     )
 
 
-def _memberships(channel: ChannelId, uid: str, row: UserRow, newest: int) -> list[tuple[int, int]]:
-    """(seq before, last seq) of the command messages in each period in which the user was a member."""
+def _memberships(channel: ChannelId, uid: str, row: UserRow, head: Head) -> list[tuple[int, int]]:
+    """(seq before, last seq) of the command messages in each period in which the user was a member.
+
+    If the chat's rules limit the history, a new joining hides the earlier periods."""
     if uid in implicit_members(channel):
-        return [(0, newest)]
-    return [(interval.from_cmd, newest if interval.is_open else interval.until_cmd) for interval in row.intervals]
+        return [(0, head.cmd_seq)]
+    intervals = row.intervals[-1:] if head.limits_history and row.is_member else row.intervals
+    return [(interval.from_cmd, head.cmd_seq if interval.is_open else interval.until_cmd) for interval in intervals]
 
 
 def _first_named_command(state: State, part: bytes, uid: str) -> int:
@@ -202,7 +205,7 @@ def _commands_to_members(state: State, channel: ChannelId, part: bytes, uid: str
         return []
     messages: list[Message] = []
     size = 0
-    for previous, last in _memberships(channel, uid, row, head.cmd_seq):
+    for previous, last in _memberships(channel, uid, row, head):
         first = max(row.cmd_read, previous, head.first_cmd - 1) + 1
         while first <= last and len(messages) < limit and size < READ_BYTES:
             page = messages_up_to_size(

@@ -1,0 +1,211 @@
+"""Routes for the moderators, the rules and the data of a chat (docs/roles.md)."""
+
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+from typing import Annotated, Any, Final
+
+import msgspec
+from aiohttp import web
+from msgspec import UNSET, UnsetType
+
+from wukong.api.chats import rule_shapes
+from wukong.api.chats.rule_shapes import History, RulesShape, Who, shape_rules
+from wukong.api.data.channel_names import check_real_type, parse_operator_channel
+from wukong.api.data.slots import Slots, check_id, check_new_id
+from wukong.api.http.body import Uint8
+from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
+from wukong.api.http.request import CHANNEL_ID_MISSING, refuse_if
+from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, get, ok_with_hint, post
+from wukong.api.messages.extras import user_pages
+from wukong.channel.commands import SetChatData, SetChatRules, SetModerators
+from wukong.channel.formats import CHAT_RULES_FORMAT
+from wukong.channel.ids import ChannelId, has_reserved_characters, split_pair
+from wukong.channel.members.chat_data import read_chat_data
+from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
+from wukong.channel.replies import TARGET_NOT_A_MEMBER
+from wukong.channel.row_keys import channel_part
+from wukong.channel.rows import DEFAULT_RULES, NO_TIME_LIMIT
+from wukong.constants import AGENT, GROUP, PERSON
+from wukong.errors import RequestRefused
+from wukong.limits import MAX_CHANGE_TIME_S, MAX_CHAT_DATA_BYTES
+from wukong.util.printable import printable
+
+MODERATORS_LIMIT_COUNT: Final = 100
+"""Users in one request."""
+DATA_DEPTH_LIMIT_COUNT: Final = 32
+"""Nested objects and lists. Some clients' parsers fail on deep ones, and would then lose the whole list of chats."""
+
+_CHATS_OF_TWO: Final = (PERSON, AGENT)
+_CHANGE: Final[dict[str, Any]] = {"strict": True, "is_routine": True, "coded_errors": (400, 503)}
+_READ: Final[dict[str, Any]] = {"example": EXAMPLE_GROUP, "missing": CHANNEL_ID_MISSING, "coded_errors": (400, 503)}
+_NULL: Final = b"null"
+
+_decode_json = msgspec.json.Decoder(float_hook=str).decode
+
+Seconds = Annotated[int, msgspec.Meta(ge=0, le=MAX_CHANGE_TIME_S)]
+
+
+class ChatQuery(msgspec.Struct):
+    channel_id: Annotated[str, STORED_ID]
+    channel_type: Annotated[Uint8, "2 if absent"] = GROUP
+
+
+class ChatBody(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    channel_id: Annotated[str, STORED_ID]
+    channel_type: Annotated[int, "2 if absent"] = GROUP
+
+
+class ModeratorsBody(ChatBody, kw_only=True, forbid_unknown_fields=True):
+    uids: Annotated[
+        list[str], msgspec.Meta(min_length=1, max_length=MODERATORS_LIMIT_COUNT), "uids of up to 100 members"
+    ]
+
+
+class RulesBody(ChatBody, kw_only=True, forbid_unknown_fields=True):
+    """Rules that are absent stay as they are."""
+
+    history: Annotated[History | UnsetType, rule_shapes.HISTORY] = UNSET
+    post: Annotated[Who | UnsetType, rule_shapes.POST] = UNSET
+    pin: Annotated[Who | UnsetType, rule_shapes.PIN] = UNSET
+    mention_all: Annotated[Who | UnsetType, rule_shapes.MENTION_ALL] = UNSET
+    edit_seconds: Annotated[Seconds | UnsetType | None, rule_shapes.EDIT_SECONDS] = UNSET
+    recall_seconds: Annotated[Seconds | UnsetType | None, rule_shapes.RECALL_SECONDS] = UNSET
+
+
+class DataBody(ChatBody, kw_only=True, forbid_unknown_fields=True):
+    data: Annotated[msgspec.Raw, "A JSON object of up to 4 KiB, which replaces the present one; null deletes it"]
+
+
+class DataShape(msgspec.Struct):
+    channel_id: Annotated[str, STORED_ID]
+    channel_type: Annotated[int, CHANNEL_TYPE]
+    data: Annotated[msgspec.Raw, "The JSON object as it was sent; null if the chat has none"]
+
+
+class ChatRuleRoutes:
+    """Sets and reads what the back end decides for each chat."""
+
+    def __init__(self, slots: Slots) -> None:
+        self._slots = slots
+
+    @post("/channel/moderator_add", example={**EXAMPLE_GROUP, "uids": ["alice"]}, **_CHANGE)
+    async def add_moderators(self, body: ModeratorsBody) -> Ok:
+        """Make members moderators of a chat, until they leave it (not in WuKongIM)."""
+        return await self._set_moderators(body, on=True)
+
+    @post("/channel/moderator_remove", example={**EXAMPLE_GROUP, "uids": ["alice"]}, **_CHANGE)
+    async def remove_moderators(self, body: ModeratorsBody) -> Ok:
+        """Make moderators ordinary members again (not in WuKongIM)."""
+        return await self._set_moderators(body, on=False)
+
+    async def _set_moderators(self, body: ModeratorsBody, *, on: bool) -> Ok:
+        channel = _channel_of(body)
+        refuse_if(channel.type in _CHATS_OF_TWO, "channel_type: a chat of two has no moderators")
+        async for uids in self._slots.batches(channel, [check_id(uid) for uid in body.uids]):
+            reply = await self._slots.execute(channel.id, SetModerators(channel, uids, on))
+            if reply.reason == TARGET_NOT_A_MEMBER:
+                check_real_type(self._slots.local_state(channel.id), channel)
+                raise RequestRefused(f"uids: {printable(uids[reply.count][:100])} is no subscriber; add them first")
+        return OK
+
+    @get("/channel/moderators", **_READ)
+    async def list_moderators(self, query: ChatQuery) -> AsyncIterator[str]:
+        """The uids of a chat's moderators, sorted (not in WuKongIM). The server reads all members for it."""
+        channel = _channel_of(query)
+        await self._slots.read_in_format(channel.id, CHAT_RULES_FORMAT)
+        async with aclosing(user_pages(self._slots, channel)) as pages:
+            async for users in pages:
+                for uid in (uid for uid, row in users if row.is_moderator):
+                    yield uid
+
+    @post("/channel/rules", example={**EXAMPLE_GROUP, "edit_seconds": 900}, answers=(Ok,), **_CHANGE)
+    async def set_rules(self, body: RulesBody) -> web.Response:
+        """Change the named rules of a chat: its history, who posts, pins and mentions all, and time limits."""
+        channel = _channel_of(body)
+        limits = {
+            "history": None if body.history is UNSET else body.history == "joined",
+            "post": _is_reserved(body.post),
+            "pin": _is_reserved(body.pin),
+            "mention_all": _is_reserved(body.mention_all),
+        }
+        for name in (name for name, is_on in limits.items() if is_on and channel.type in _CHATS_OF_TWO):
+            raise RequestRefused(f"{name}: nobody joins or moderates a chat of two, so it has only time limits")
+        command = SetChatRules(
+            channel,
+            history_from_joining=limits["history"],
+            only_moderators_post=limits["post"],
+            only_moderators_pin=limits["pin"],
+            only_moderators_mention_all=limits["mention_all"],
+            edit_s=_time_limit(body.edit_seconds),
+            recall_s=_time_limit(body.recall_seconds),
+        )
+        refuse_if(command == SetChatRules(channel), f"name at least one of {', '.join(RulesShape.__struct_fields__)}")
+        return await self._change(command)
+
+    @get("/channel/rules", **_READ)
+    async def get_rules(self, query: ChatQuery) -> RulesShape:
+        """The rules of a chat (not in WuKongIM)."""
+        channel = _channel_of(query)
+        head = (await self._slots.read_in_format(channel.id, CHAT_RULES_FORMAT)).peek_head(channel_part(channel))
+        return shape_rules(DEFAULT_RULES if head is None or head.rules is None else head.rules)
+
+    @post("/channel/data", example={**EXAMPLE_GROUP, "data": {"name": "Lunch"}}, answers=(Ok,), **_CHANGE)
+    async def set_data(self, body: DataBody) -> web.Response:
+        """Store a JSON object with a chat, such as its name. Members get it with their list (not in WuKongIM)."""
+        channel = _channel_of(body)
+        is_unlisted = channel.type in TYPES_WITHOUT_CONVERSATIONS
+        refuse_if(is_unlisted, "channel_type: live and temporary channels are in no list, so no client would get data")
+        return await self._change(SetChatData(channel, _checked_data(bytes(body.data))))
+
+    @get("/channel/data", **_READ)
+    async def get_data(self, query: ChatQuery) -> DataShape:
+        """The data of a chat (not in WuKongIM)."""
+        channel = _channel_of(query)
+        state = await self._slots.read_in_format(channel.id, CHAT_RULES_FORMAT)
+        return DataShape(channel.id, channel.type, msgspec.Raw(read_chat_data(state, channel_part(channel)) or _NULL))
+
+    async def _change(self, command: SetChatRules | SetChatData) -> web.Response:
+        """Apply a setting, unless the request has probably forgotten the channel's type."""
+        channel = command.channel
+        state = await self._slots.read_in_format(channel.id, CHAT_RULES_FORMAT)
+        hint = "" if channel.type in _CHATS_OF_TWO else check_real_type(state, channel)
+        await self._slots.execute(channel.id, command)
+        return ok_with_hint(hint)
+
+
+def _channel_of(request: ChatBody | ChatQuery) -> ChannelId:
+    channel = parse_operator_channel(check_new_id(request.channel_id), request.channel_type)
+    ids = split_pair(channel.id) if channel.type in _CHATS_OF_TWO else (channel.id,)
+    refuse_if(not all(ids), "channel_id: the chat with an agent is named uid@agent")
+    refuse_if(any(map(has_reserved_characters, ids)), "channel_id: an id has no # or &, and @ only between two uids")
+    return channel
+
+
+def _is_reserved(who: Who | UnsetType) -> bool | None:
+    return None if who is UNSET else who == "moderators"
+
+
+def _time_limit(seconds: int | UnsetType | None) -> int | None:
+    if seconds is UNSET:
+        return None
+    return NO_TIME_LIMIT if seconds is None else seconds
+
+
+def _checked_data(text: bytes) -> bytes:
+    """The data to store for the JSON of a request. It is copied into users' answers, so it must be valid."""
+    if text == _NULL:
+        return b""
+    refuse_if(len(text) > MAX_CHAT_DATA_BYTES, f"data has {len(text)} bytes; the limit is {MAX_CHAT_DATA_BYTES}")
+    too_deep = f"data is nested too deeply; the limit is {DATA_DEPTH_LIMIT_COUNT} levels"
+    try:
+        level = [_decode_json(text)]
+    except RecursionError:
+        raise RequestRefused(too_deep) from None
+    except (msgspec.DecodeError, UnicodeError):
+        raise RequestRefused("data is not valid JSON in UTF-8") from None
+    refuse_if(not isinstance(level[0], dict), "data must be a JSON object, or null to delete it")
+    for _ in range(DATA_DEPTH_LIMIT_COUNT):
+        items = (item for each in level for item in (each.values() if isinstance(each, dict) else each))
+        level = [item for item in items if isinstance(item, dict | list)]
+    refuse_if(bool(level), too_deep)
+    return text
