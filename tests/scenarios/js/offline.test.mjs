@@ -178,6 +178,49 @@ describe("the stored chats", { concurrency: 4 }, () => {
     assert.equal(teamOf(await startOffline()).lastMessage.isRemoved, true);
   });
 
+  scenario("a stored quote shows, and its copy leaves with the original", ONE_WAY, async (given) => {
+    const { team, storage, create, start, startOffline, teamOf } = given;
+    const first = await create({ pageCount: 2 });
+    teamOf(first).subscribe(() => {});
+    await start(first);
+    const [replyTo] = await teamOf(first).fetchMessages([1]);
+    await teamOf(first).send("answer", { replyTo });
+    await until(() => teamOf(first).lastMessage.reply.text === "text one");
+    await first.refresh();
+    first.stop();
+    await until(() => storage.chats[1].includes('"originals":[{'));
+
+    await api.messageErase({ ...team, message_seq: 1 });
+    const client = await startOffline();
+    assert.equal(teamOf(client).lastMessage.reply.text, "text one");
+    await goOnline(client);
+    await until(() => storage.has("answer") && !storage.has("text one"));
+  });
+
+  scenario("a logout in another tab leaves nothing of a write in flight", ONE_WAY, async (given) => {
+    const { ben, team, storage, logIn } = given;
+    const [writer, other] = [await logIn(), await logIn()];
+    cut(other);
+    await until(() => storage.chats);
+    let endWrite;
+    storage.intercept = (name, _, value) =>
+      name === "setItem" &&
+      value.includes("late") &&
+      new Promise((resolve) => {
+        endWrite = resolve;
+      });
+    await post(team, ben, "late");
+    await until(() => endWrite);
+    await other.logout();
+    await until(() => writer.state === "stopped");
+    const removed = new Promise((resolve) => {
+      storage.intercept = (name) => name === "removeItem" && resolve();
+    });
+    endWrite();
+    await removed;
+    await until(() => storage.values.size === 0);
+  });
+
   scenario("a new tag is never stored beside a text that it has outdated", ["forwarded"], async (given) => {
     const { team, storage, visit, startOffline, teamOf } = given;
     await visit();
@@ -282,6 +325,65 @@ describe("the stored chats", { concurrency: 4 }, () => {
     stale.stop();
     await post(team, given.ben, "later");
     await until(() => assert.ok(!storage.has("text one")) || storage.has("later"));
+  });
+
+  scenario("after random changes and restarts, a client equals a new one", WITH_SYNC, async (given) => {
+    const { ann, ben, team, sent, storage, create, logIn, teamOf } = given;
+    let seed = Number(process.env.SEED ?? 1);
+    const draw = (count) => {
+      seed = (seed * 48_271) % 2_147_483_647;
+      return seed % count;
+    };
+    const erased = new Set();
+    const target = (at) => ({ ...team, login_uid: ben, message_id: sent[at].message_id });
+    const steps = [
+      async () => sent.push(await post(team, ben, `number ${sent.length}.`)),
+      async () => sent.push(await post(team, ben, `number ${sent.length}.`)),
+      (at) => api.messageErase({ ...team, message_seq: at + 1 }).then(() => erased.add(at)),
+      (at) => erased.has(at) || api.messageReact({ ...target(at), emoji: ["👍", "🎉", ""][draw(3)] }),
+      (at) => erased.has(at) || api[draw(2) ? "messagePin" : "messageUnpin"](target(at)),
+      () => api.conversationsClearUnread({ ...team, uid: ann }),
+    ];
+    const change = async () => {
+      for (let count = draw(4); count > 0; count--) {
+        await steps[draw(steps.length)](draw(sent.length));
+      }
+    };
+    const readState = (client) => {
+      const { messages, pins, unread } = teamOf(client);
+      return [messages.map((each) => [each.text, each.isRemoved, each.reactions]), texts(pins), unread];
+    };
+    const fresh = async () => {
+      const client = await logIn({ storage: undefined });
+      await open(teamOf(client));
+      await client.refresh();
+      client.stop();
+      return readState(client);
+    };
+    for (let round = 0; round < 12; round++) {
+      const client = await create();
+      if (draw(2)) {
+        client.on("message", () => {});
+      }
+      if (draw(2)) {
+        teamOf(client).subscribe(() => {});
+      }
+      client.start();
+      await change();
+      if (draw(2)) {
+        await until(async () => client.state === "connected" && (await client.refresh()));
+        await until(() => storage.chats && ![...erased].some((at) => storage.has(ALL[at] ?? `number ${at}.`)));
+        await open(teamOf(client));
+        await client.refresh();
+        while (teamOf(client).hasOlder) {
+          await teamOf(client).loadOlder();
+        }
+        assert.deepEqual(readState(client), await fresh(), `round ${round}`);
+        await change();
+      }
+      client.stop();
+      await change();
+    }
   });
 
   scenario("entries keep the fields that the client does not know", ["forwarded"], async (given) => {

@@ -269,7 +269,8 @@ export class EntrySync {
       if (isOld && this.#startsUnread) {
         this.#old.add(chat);
       } else if (isOld) {
-        chat.beginAfter(lastSeq);
+        chat.onLastSeq(lastSeq);
+        chat.store.start(lastSeq);
         chat.store.deliver();
       }
     }

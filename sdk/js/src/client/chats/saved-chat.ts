@@ -1,7 +1,8 @@
 /** What the storage keeps of one chat. It has only what the next sync can prove to be current, or replace. */
 import type { Entry } from "../answers.js";
 import { PERSON } from "../channel.js";
-import type { Message, MessageFields } from "../message.js";
+import { createMessage, type Message, type MessageFields, parseRow } from "../message.js";
+import { encode } from "../payload.js";
 import { countBytes, type Line, type Page, toLine } from "../storage/snapshot.js";
 import type { Chat } from "./chat.js";
 
@@ -14,15 +15,25 @@ export interface SavedChat {
   names: [id: string, type: number][];
 }
 
+/** Returns the content to store for a message. */
+type ReadContent = (message: Message) => unknown;
+
 /** isOutdated: a sync has said that the entry has changed. limitBytes: for the messages. */
 export function saveChat(chat: Chat, entry: Entry, isOutdated: boolean, limitBytes: number): SavedChat {
   const { id, type, store, reader } = chat;
+  // Only the cursor of an entry tells a closed chat of erasures.
+  const isCurrent = !isOutdated && Boolean(entry.cursor) && reader.hasReadEdits;
+  // The copy in a reply would keep the text of its original after an erasure.
+  const readContent: ReadContent = (message) => {
+    const { content, reply } = message;
+    const original = isCurrent && store.findOriginal(message);
+    const isIntact = original && original.version === 0 && original.messageSeq >= entry.first_seq;
+    return reply?.messageSeq && !isIntact ? { ...content, reply: { ...content.reply, payload: undefined } } : content;
+  };
   const isEdited = (store.find(entry.last_seq)?.version ?? 0) > Number(entry.message?.version ?? 0);
   // Its message may be erased. Without a tag, the next sync brings the entry again.
-  const kept = isOutdated || isEdited ? { ...entry, message: null, tag: "" } : { ...entry, tag: chat.entry.tag ?? "" };
-  // Only the cursor of an entry tells a closed chat of erasures.
-  const isCurrent = !isOutdated && entry.cursor && reader.hasKnownEdits;
-  const page = isCurrent ? toPage(chat, entry, limitBytes) : undefined;
+  const kept = isOutdated || isEdited ? { ...entry, message: null, tag: "" } : toEntry(chat, entry, readContent);
+  const page = isCurrent ? toPage(chat, entry, limitBytes, readContent) : undefined;
   const senders = new Set([entry.message?.from_uid, ...(page?.messages ?? []).map((each) => each.fromUid)]);
   const addsNothing = page?.position === entry.last_seq && page.firstSeq >= entry.last_seq && !page.pins && !isEdited;
   return {
@@ -32,43 +43,56 @@ export function saveChat(chat: Chat, entry: Entry, isOutdated: boolean, limitByt
   };
 }
 
-function toPage({ store, reader }: Chat, entry: Entry, limitBytes: number): Page | undefined {
+function toEntry(chat: Chat, entry: Entry, readContent: ReadContent): Entry {
+  const kept = { ...entry, tag: chat.entry.tag ?? "" };
+  if (!entry.message) {
+    return kept;
+  }
+  const message = createMessage(parseRow(entry.message, chat.id, chat.type));
+  const content = readContent(message);
+  return content === message.content ? kept : { ...kept, message: { ...entry.message, payload: encode(content) } };
+}
+
+function toPage({ store, reader }: Chat, entry: Entry, limitBytes: number, readContent: ReadContent): Page | undefined {
   const { newest, position = 0 } = store;
-  let roomBytes = limitBytes;
-  /** Returns the last of these messages for which there is room. */
-  const takeLast = (messages: Message[]) => {
-    const taken: MessageFields[] = [];
-    for (const fields of messages.map(toFields).reverse()) {
-      roomBytes -= countBytes(JSON.stringify(fields));
-      if (roomBytes < 0) {
-        break;
-      }
-      taken.unshift(fields);
-    }
-    return taken;
-  };
   const isVisible = (message: Message) => message.messageSeq >= entry.first_seq;
-  const messages = takeLast(newest.messages.slice(-MESSAGES_LIMIT_COUNT).filter(isVisible));
-  if (!messages[0] || position < entry.last_seq) {
+  const take = (messages: Message[]) =>
+    takeLast(
+      messages.filter(isVisible).map((each) => toFields(each, readContent)),
+      limitBytes,
+    );
+  const messages = take(newest.messages.slice(-MESSAGES_LIMIT_COUNT));
+  const [first] = messages;
+  if (!first || position < entry.last_seq) {
     return undefined;
   }
   const isWhole = messages.length === newest.messages.length;
-  const allPins = store.pins.messages.filter(isVisible);
-  roomBytes = limitBytes;
-  const pins = takeLast(allPins);
-  const isLoaded = reader.hasPins && pins.length === allPins.length;
+  const quoted = newest.messages.slice(-messages.length).flatMap((each) => store.findOriginal(each) ?? []);
+  const pins = take(store.pins.messages);
   return {
-    firstSeq: isWhole ? newest.firstSeq : messages[0].messageSeq,
+    firstSeq: isWhole ? newest.firstSeq : first.messageSeq,
     position,
     hasOlder: !isWhole || newest.hasOlder,
     cursor: reader.cursor,
     messages,
-    pins: isLoaded ? pins : undefined,
+    originals: take([...new Set(quoted)].filter((each) => each.messageSeq < first.messageSeq)),
+    pins: reader.hasPins && pins.length === store.pins.messages.length ? pins : undefined,
   };
 }
 
+/** Returns the last of these messages for which there is room. */
+function takeLast(messages: MessageFields[], limitBytes: number): MessageFields[] {
+  let roomBytes = limitBytes;
+  const lastTooMany = messages.findLastIndex((each) => {
+    roomBytes -= countBytes(JSON.stringify(each));
+    return roomBytes < 0;
+  });
+  return messages.slice(lastTooMany + 1);
+}
+
 /** Leaves out what `createMessage` derives, and what only an outgoing message has. */
-function toFields(message: Message): MessageFields {
-  const { key, state, error, progress, localUrl, isSending, text, image, file, reply, ...fields } = message;
-  return fields;
+function toFields(message: Message, readContent: ReadContent): MessageFields {
+  const { key, state, error, progress, localUrl, isSending, isOfOtherTab, text, image, file, reply, ...fields } =
+    message;
+  return { ...fields, content: readContent(message) };
 }

@@ -26,6 +26,8 @@ export interface Page {
   /** They have all changes up to this cursor, and at least those up to the cursor of the chat's entry. */
   cursor: string | undefined;
   messages: MessageFields[];
+  /** The older messages that these quote. */
+  originals: MessageFields[];
   /** Set if the cursor also follows reactions and pins. */
   pins: MessageFields[] | undefined;
 }
