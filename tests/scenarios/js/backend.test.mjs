@@ -225,6 +225,31 @@ test("a bundled handler serves the client", async () => {
   assert.equal(typeof WukongClient, "function");
 });
 
+test("only an app that opts in gets blocks, reports and moderation, and its rules judge them", async () => {
+  const chat = group("moderated");
+  await api.channel({ ...chat, subscribers: ["mod", "troll", "vip"] });
+  await api.channelModeratorAdd({ ...chat, uids: ["mod"] });
+  const { data } = await api.messageSend({ ...chat, from_uid: "troll", payload: "spam" });
+  const body = { ...chat, message_id: data.message_idstr, uid: "troll", seconds: 60 };
+  const byDefault = createBackend(api, "mod");
+  const { calls } = await byDefault("session", {});
+  for (const name of ["block", "unblock", "blocked", "report", "mute", "unmute"]) {
+    assert.ok(!calls.includes(name));
+    await assert.rejects(byDefault(name, body), { status: 403, code: "not_granted" });
+  }
+  await assert.rejects(byDefault("recall", body), { status: 403, code: "not_granted" });
+
+  const allow = ({ mutedUid, seconds = 0 }) => mutedUid !== "vip" && seconds <= 60;
+  const [moderator, member] = ["mod", "vip"].map((uid) => createBackend(api, uid, { grants: ["moderate"], allow }));
+  for (const refused of [{ uid: "vip" }, { seconds: 61 }]) {
+    await assert.rejects(moderator("mute", { ...body, ...refused }), { status: 403, code: "not_allowed" });
+  }
+  for (const name of ["mute", "unmute", "pin", "unpin", "recall"]) {
+    await assert.rejects(member(name, body), { status: 403 });
+    await moderator(name, body);
+  }
+});
+
 test("a server without /user/call is named as the cause, and a nested body is the caller's fault", async () => {
   const errors = [];
   const options = { authenticate, onError: (error) => errors.push(error.message) };

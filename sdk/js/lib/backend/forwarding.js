@@ -116,6 +116,9 @@ export class Forwarder {
                 call: name === "messages" ? "history" : name,
                 ...chat,
                 ...(message && { message }),
+                // The dry run has checked both fields.
+                ...((name === "mute" || name === "unmute") && { mutedUid: body.uid }),
+                ...(name === "mute" && { seconds: body.seconds }),
             });
         }
         return this.#request(call, body, { is_member });

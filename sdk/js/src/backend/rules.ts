@@ -20,6 +20,10 @@ export interface Access {
   message?: MessageShape;
   /** For block and unblock: the other user. */
   blockedUid?: string;
+  /** For mute and unmute: the other member. */
+  mutedUid?: string;
+  /** For mute: how long it lasts. */
+  seconds?: number;
 }
 
 export interface RuleOptions {
