@@ -56,7 +56,10 @@ async def test_a_front_serves_clients_for_a_node_of_another_version(
             page = await Client("ben", Kind.JSON, token="right", device_id=ben.device_id).open(
                 "127.0.0.1", front.ws_port
             )
-            ready = await page.enable_hints(chats=True)
+            ready = await page.enable_hints(chats=True, blocks=True)
+            # A released front or node drops the request for this hint.
+            assert "blocks" not in ready
+            await api.change_list("blacklist_add", "ben", ["troll"], kind=1)
             if version == WITHOUT_CALLS:
                 # Asking for calls harms neither side.
                 assert ready == {"enabled": True}

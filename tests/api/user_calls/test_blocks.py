@@ -17,6 +17,7 @@ from wukong.channel.formats import BLOCKS_FORMAT
 from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.permissions import IN_DENYLIST, SUCCESS
 from wukong.channel.rows import Settings
+from wukong.client import AdminClient, ApiRefused
 from wukong.constants import ALL_GRANTS, NO_PERSIST
 from wukong.limits import DAY_MS, HOUR_MS, MAX_BLOCKS_PER_DAY, MAX_BLOCKS_PER_USER
 
@@ -145,7 +146,10 @@ async def test_new_blocks_have_a_limit_per_day_that_repeats_do_not_use_up(api: A
     assert await a.call("block", uid="first") == await user(api, "b").call("block", uid="late") == OK
     api.stack.clock.ms += DAY_MS - HOUR_MS
     assert await a.call("block", uid="late") == OK
-    assert (await a.refusal("block", uid="later"))[0] == 429
+    async with AdminClient(api.url("")) as admin:
+        with pytest.raises(ApiRefused) as refusal:
+            await admin.user_call("a", "block", {"uid": "later"}, grants=["block"])
+    assert (refusal.value.code, refusal.value.retry_after_ms) == ("daily_limit", HOUR_MS)
 
 
 async def test_a_full_list_refuses_the_user_but_not_the_back_end_and_comes_in_pages(api: Api) -> None:

@@ -154,6 +154,17 @@ test("finer grants also work with a node that knows only those of version 0.5", 
   assert.deepEqual(calls, ["session", "logout", "react"]);
 });
 
+test("allow judges blocks, and the page learns when a daily limit ends", async () => {
+  const allow = ({ blockedUid }) => blockedUid !== "support";
+  const url = await listen(createHandler(api, { authenticate: () => "gus", grants: ["block"], allow }));
+  const block = (uid) => post(`${url}/block`, JSON.stringify({ uid }));
+  assert.deepEqual([(await block("support")).code, (await block(5)).status], ["not_allowed", 400]);
+  await Promise.all(Array.from({ length: 100 }, (_, number) => block(`troll-${number}`)));
+  assert.equal((await post(`${url}/blocked`)).uids.length, 100);
+  const refusal = await block("one-more");
+  assert.deepEqual([refusal.status, refusal.code, refusal.retry_after_ms > 3_600_000], [429, "daily_limit", true]);
+});
+
 test("two processes leave each other's tokens valid, and no token outlives a logout", async () => {
   const call = createBackend(api, "eve");
   const first = await call("session", {});
