@@ -7,7 +7,7 @@ from typing import Final
 
 # Importing a module declares its rules.
 # ruff: noqa: F401
-from wukong.channel import copies, list_replacement, nodes
+from wukong.channel import access_lists, copies, list_replacement, list_slices, nodes
 from wukong.channel.commands import Command, Guarded
 from wukong.channel.formats import CHANGE_RECORDS_FORMAT
 from wukong.channel.guards import records
@@ -15,10 +15,8 @@ from wukong.channel.guards.subjects import Subject
 from wukong.channel.integrations import bots, dead_letters, plugins, webhooks
 from wukong.channel.legacy import recent_changes
 from wukong.channel.members import (
-    access_lists,
     chat_data,
     chat_rules,
-    list_slices,
     members,
     moderators,
     slow_mode,

@@ -1,12 +1,12 @@
 """Continues the replacement of a long member list, denylist or allowlist, one slice at a time."""
 
 from wukong.channel import commands, row_keys
+from wukong.channel.access_lists import change_list
 from wukong.channel.commands import LIST_ALLOW, LIST_DENY, OP_SET
 from wukong.channel.list_replacement import (
     delete_obsolete_rows,
     next_slice,
 )
-from wukong.channel.members.access_lists import change_list
 from wukong.channel.members.members import replace_members
 from wukong.channel.replies import Reply
 from wukong.channel.row_keys import read_channel_part
