@@ -264,7 +264,6 @@ tokenAuthOn: true
 wukong:
   tokenSecret: {json.dumps(keys["tokenSecret"])}
   webhookSecret: {json.dumps(keys["webhookSecret"])}
-  clientChannelTypes: [10]
   sendsPerSecond: 2
   beforeSend:
     - {{url: "{own_url}/check", timeout: 5s, onFailure: refuse}}
