@@ -21,6 +21,7 @@ SHORT_OPTIONS = {
     "receipts": "--members 20 --messages 100 --repeat 2",
     "restart": "--messages 3000 --repeat 1",
     "search": "--messages 500 --repeat 1",
+    "slow_link": "--chats 20 --kbits 1000 --delay-ms 10",
 }
 
 
