@@ -1,4 +1,4 @@
-/** Builds one page of the README's examples, in which Alice uses React and Bob Vue, and serves it. */
+/** Builds one page of the README's examples, in which Alice uses React 18 in strict mode and Bob Vue, and serves it. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { buildSync } from "esbuild";
 import { compileScript, parse } from "vue/compiler-sfc";
@@ -7,14 +7,16 @@ import { api, listen } from "./setup.mjs";
 
 writeFileSync("VueChat.js", compileScript(parse(readFileSync("Chat.vue", "utf8")).descriptor, { id: "chat", inlineTemplate: true }).content);
 const contents = `
+  import { StrictMode } from "react";
   import { createRoot } from "react-dom/client";
   import { createApp } from "vue";
   import { Chat } from "./Chat.tsx";
   import VueChat from "./VueChat.js";
-  if (document.cookie === "alice") createRoot(root).render(<Chat to="bob" />);
+  if (document.cookie === "alice") createRoot(root).render(<StrictMode><Chat to="bob" /></StrictMode>);
   else createApp(VueChat, { to: "alice" }).mount(root);`;
 const define = { __VUE_OPTIONS_API__: "false", __VUE_PROD_DEVTOOLS__: "false", __VUE_PROD_HYDRATION_MISMATCH_DETAILS__: "false" };
-const [bundle] = buildSync({ stdin: { contents, loader: "jsx", resolveDir: "." }, bundle: true, write: false, jsx: "automatic", define }).outputFiles;
+const alias = { react: "react-18", "react-dom": "react-dom-18" };
+const [bundle] = buildSync({ stdin: { contents, loader: "jsx", resolveDir: "." }, bundle: true, write: false, jsx: "automatic", define, alias }).outputFiles;
 const chat = createHandler(api, { authenticate: request => request.headers.cookie });
 console.log(await listen((request, response) => {
   if (request.url.startsWith("/chat/")) return chat(request, response);
