@@ -151,6 +151,10 @@ def test_the_client_starts_from_its_storage(project: Path, nodes: ClusterProcess
     run(project, "node", "offline.test.mjs", **addresses(nodes), WUKONG_WAYS="connection,forwarded")
 
 
+def test_the_client_works_with_the_globals_of_react_native(project: Path, nodes: ClusterProcesses) -> None:
+    run(project, "node", "react-native.test.mjs", **addresses(nodes))
+
+
 @pytest.mark.parametrize("is_server_released", [False, True], ids=["today's server", "released server"])
 def test_the_client_works_with_the_released_back_end(project: Path, tmp_path: Path, is_server_released: bool) -> None:
     program = released_program("0.4")

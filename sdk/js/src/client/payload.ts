@@ -25,7 +25,16 @@ export function decode(payload: string): any {
 }
 
 export function decodeText(payload: string): string {
-  return new TextDecoder().decode(decodeBytes(payload));
+  if (globalThis.TextDecoder) {
+    return new TextDecoder().decode(decodeBytes(payload));
+  }
+  // React Native has only the encoder.
+  const binary = atob(payload);
+  try {
+    return decodeURIComponent(escape(binary));
+  } catch {
+    return binary.replace(/[\x80-\xff]/g, "\ufffd");
+  }
 }
 
 /** @internal */
