@@ -1,7 +1,7 @@
 """The encoder of rows whose newer fields are omitted while they are unset.
 
 Nodes of older formats do not know those fields, and all nodes must write the same bytes. A struct lists them in
-`optional_tail`: one group for each format that appended some. A row ends with the last group that has a true value.
+`optional_tail`: one group for each change that appended some. A row ends with the last group that has a true value.
 
 Every message writes such a row, so the choice is compiled into one expression, as in field_types.py.
 """

@@ -182,6 +182,7 @@ async def test_earlier_messages_exist_in_no_call_and_no_route_that_names_the_use
         entry = await entry_of(api)
         lists = [
             (await user.in_group("history"))["messages"],
+            (await user.in_group("history", above=0, as_member=1))["messages"],
             (await user.in_group("messages", seqs=[1]))["messages"],
             (await user.in_group("pins"))["messages"],
             await user.call("commands"),

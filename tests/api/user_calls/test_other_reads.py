@@ -113,6 +113,10 @@ async def test_search_pages_past_hidden_messages_and_its_hits_can_be_opened(
             assert (seqs(hits), set(ids(hits))) == ([*range(25, 0, -1)], {"a"})
             opened = await user.call("history", **{key: hits[3][key] for key in GROUP}, around=22, limit=1)
             assert opened["messages"][0]["message_id"] == hits[3]["message_id"]
+            await create_group(api, "c")
+            for history, found in (("all", [26]), ("joined", [])):
+                await api.post("/channel/rules", {**GROUP, "history": history})
+                assert seqs((await User(api, "c").call("search", text="later"))["messages"]) == found
     finally:
         environment.life.cancel()
         await asyncio.gather(environment.life, return_exceptions=True)
