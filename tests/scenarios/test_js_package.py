@@ -147,6 +147,11 @@ def test_the_client_works_on_slow_and_silent_networks(project: Path, nodes: Clus
     run(project, "node", "network.test.mjs", **addresses(nodes))
 
 
+@pytest.mark.parametrize("subject", ["outbox", "quotes"])
+def test_a_part_of_the_client_works_in_both_ways(project: Path, nodes: ClusterProcesses, subject: str) -> None:
+    run(project, "node", f"{subject}.test.mjs", **addresses(nodes), WUKONG_WAYS="connection,forwarded")
+
+
 def test_the_client_starts_from_its_storage(project: Path, nodes: ClusterProcesses) -> None:
     run(project, "node", "offline.test.mjs", **addresses(nodes), WUKONG_WAYS="connection,forwarded")
 
@@ -163,7 +168,7 @@ def test_the_client_works_with_the_released_back_end(project: Path, tmp_path: Pa
     if is_server_released:
         server.program = program
     with started_server(server):
-        for script in ("client.test.mjs", "offline.test.mjs"):
+        for script in ("client.test.mjs", "offline.test.mjs", "outbox.test.mjs", "quotes.test.mjs"):
             run(project, "node", script, **addresses([server]), WUKONG_WAYS="released")
 
 
@@ -231,6 +236,33 @@ async def test_a_page_shows_its_chats_from_indexeddb_until_its_logout(
             assert await page.evaluate(keep_blob) == "bytes"
             assert await page.evaluate("client.logout().then(storage.getAllKeys)") == []
             assert visit.complaints == []
+
+
+async def test_a_tab_sends_what_a_closed_one_has_left_and_a_logout_stops_all(
+    project: Path, nodes: ClusterProcesses, browser: Browser
+) -> None:
+    with started(project, "page.mjs", nodes) as (_, url):
+        async with visiting(browser) as visit:
+            closed, sender, other = [await visit.page.context.new_page() for _ in range(3)]
+            for page in (closed, other):
+                await page.goto(f"{url}/offline?cut")
+            write = """() => {
+                client.chat("tina").sendFile(new File(["bytes"], "map.txt"));
+                client.chat("tina").send("this one");
+            }"""
+            await closed.evaluate(write)
+            await other.wait_for_function("client.chat('tina').messages[0]?.file && client.chat('tina').messages[1]")
+            await closed.close()
+
+            await sender.goto(f"{url}/offline")
+            await sender.evaluate("void client.chat('tina').subscribe(() => {})")
+            await sender.wait_for_function("client.chat('tina').messages[1]?.messageSeq === 2")
+            read = "client.chat('tina').messages.map((each) => each.file?.url ?? each.text)"
+            assert await sender.evaluate(read) == ["/map.txt", "this one"]
+
+            await sender.evaluate("client.logout()")
+            await other.wait_for_function("client.state === 'stopped' && client.chats.length === 0")
+            assert await other.evaluate("storage.getAllKeys()") == []
 
 
 async def talk(alice: Page, bob: Page, lines: str, name: str = "alice") -> None:

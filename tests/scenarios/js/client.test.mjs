@@ -1,43 +1,12 @@
 /** The client's features, for each way of making calls that WUKONG_WAYS names. */
 import assert from "node:assert/strict";
-import { after, describe, test } from "node:test";
+import { describe, test } from "node:test";
 import { BackendError, GROUP, getSwitches, setSwitch, WukongClient } from "wukong-im-client";
 import { createBackend } from "wukong-im-client/backend";
+import { scenario, WAYS, WITH_BACKEND, WITH_SYNC } from "./scenario.mjs";
 import { api, listen, until } from "./setup.mjs";
-import { createClient, cut, group, NODES, numbers, open, person, post, texts, untilSynced } from "./ways.mjs";
-
-const WAYS = process.env.WUKONG_WAYS.split(",");
-const WITH_SYNC = ["connection", "forwarded"];
-const WITH_BACKEND = ["forwarded", "released"];
-const clients = [];
-after(() => {
-  for (const client of clients) {
-    client.stop();
-  }
-});
-
-/** Defines a test for each way. It gets the group `team` of the new users `ann` and `ben`. */
-function scenario(title, ways, body) {
-  for (const way of ways.filter((each) => WAYS.includes(each))) {
-    test(`${title} (${way})`, async () => {
-      const suffix = WukongClient.newNumber().slice(0, 8);
-      const [ann, ben, id] = ["ann", "ben", "team"].map((name) => `${name}-${suffix}`);
-      const team = group(id);
-      const create = async (uid, options) => {
-        const client = await createClient(way, uid, options);
-        clients.push(client);
-        return client;
-      };
-      const logIn = async (uid, options) => {
-        const client = await create(uid, options);
-        await untilSynced(client, () => client.start());
-        return client;
-      };
-      await api.channel({ ...team, subscribers: [ann, ben] });
-      await body({ way, ann, ben, team, create, logIn, teamOf: (client) => client.chat(id, GROUP) });
-    });
-  }
-}
+import { createWebStorage } from "./storages.mjs";
+import { cut, NODES, numbers, open, person, post, texts, untilSynced } from "./ways.mjs";
 
 scenario("the badge drops when unread messages are removed", WITH_SYNC, async ({ ann, ben, team, logIn }) => {
   const client = await logIn(ann);
@@ -82,19 +51,6 @@ async function takeCalls(client) {
   }
   client.network.calls = [];
   return calls.filter((name) => name !== "session");
-}
-
-function createStorage() {
-  const values = new Map();
-  return {
-    get length() {
-      return values.size;
-    },
-    key: (index) => [...values.keys()][index] ?? null,
-    getItem: (key) => values.get(key) ?? null,
-    setItem: (key, value) => values.set(key, value),
-    removeItem: (key) => values.delete(key),
-  };
 }
 
 const seqs = (chat) => chat.messages.map((each) => `${each.messageSeq}`);
@@ -369,7 +325,7 @@ describe("the client", { concurrency: 4 }, () => {
   });
 
   scenario("the outbox survives a reload, in two tabs", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
-    const options = { storage: createStorage(), keepFailed: true };
+    const options = { storage: createWebStorage(), keepFailed: true };
     options.storage.setItem("the page's own", "{");
     const closed = await logIn(ann, options);
     await assert.rejects(closed.chat("strangers", GROUP).send("refused"), { code: 3 });
@@ -413,7 +369,7 @@ describe("the client", { concurrency: 4 }, () => {
   });
 
   scenario("a full storage does not prevent sending", ["connection"], async ({ ann, logIn, teamOf }) => {
-    const client = await logIn(ann, { storage: { ...createStorage(), setItem: () => assert.fail("full") } });
+    const client = await logIn(ann, { storage: { ...createWebStorage(), setItem: () => assert.fail("full") } });
     const failed = new Promise((resolve) => client.on("error", resolve));
     await teamOf(client).send("sent");
     assert.equal((await failed).message, "full");

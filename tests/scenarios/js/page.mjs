@@ -18,7 +18,8 @@ const OFFLINE_PAGE = `<!doctype html><link rel="icon" href="data:"><script type=
   import { createIndexedDbStorage } from "/indexeddb.js";
   const backend = location.search ? () => new Promise(() => {}) : "/chat";
   window.storage = createIndexedDbStorage();
-  window.client = new WukongClient({ backend, uid: "paul", storage });
+  const upload = () => ({ uploadUrl: "/upload", url: "/map.txt" });
+  window.client = new WukongClient({ backend, uid: "paul", storage, upload, keepFailed: true });
   client.chat("olga").subscribe(() => {});
   client.start();
 </script>`;

@@ -1,5 +1,6 @@
-/** A storage in memory with the interface of React Native's AsyncStorage. */
+/** Storages in memory. */
 
+/** It has the interface of React Native's AsyncStorage. */
 export class MemoryStorage {
   values = new Map();
   /** Runs before each operation, and may delay it or throw. */
@@ -36,4 +37,18 @@ export class MemoryStorage {
     const payloads = [...text.matchAll(/"(?:payload|stream_data)":"([^"]*)"/g)];
     return text.includes(words) || payloads.some(([, payload]) => atob(payload).includes(words));
   }
+}
+
+/** Returns a storage with the interface of localStorage. */
+export function createWebStorage() {
+  const values = new Map();
+  return {
+    get length() {
+      return values.size;
+    },
+    key: (index) => [...values.keys()][index] ?? null,
+    getItem: (key) => values.get(key) ?? null,
+    setItem: (key, value) => values.set(key, value),
+    removeItem: (key) => values.delete(key),
+  };
 }

@@ -69,6 +69,11 @@ export class Item {
     return this.hasWaited || Date.now() - this.action.createdAtMs > PROMPT_MS;
   }
 
+  /** The message is on the connection, and waits for its acknowledgement. */
+  get isTransmitted(): boolean {
+    return this.attempt?.kind === "transmit" && this.attempt.cancel !== undefined;
+  }
+
   get needsUpload(): boolean {
     return this.isMessage() && this.action.file !== undefined;
   }

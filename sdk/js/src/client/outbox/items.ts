@@ -92,13 +92,13 @@ export class Items {
     const chat = isShown ? this.findChat(channelId, channelType) : undefined;
     const item = new Item(
       {
-        ...fields,
         id: `${tabs.id}-${++this.#createdCount}`,
         channelId,
         channelType,
         createdAtMs: this.findQueue({ channelId, channelType }).nextCreatedAtMs,
         seenSeq: chat?.store.position,
         tab: tabs.id,
+        ...fields,
       },
       chat,
     );
@@ -255,10 +255,14 @@ export class Items {
 
   /** Sending moves the read position, also past the messages that came while this one waited. */
   #keepOthersUnread(item: MessageItem, { messageSeq }: Sent): void {
+    if (!item.chat || item.chat.isLive || !item.isLate || item.error) {
+      return;
+    }
     const { channelId, channelType, seenSeq } = item.action;
-    const { changes } = this.findQueue(item.action);
+    const queue = this.findQueue(item.action);
+    const { changes } = queue;
     const readSeq = Math.max(seenSeq ?? 0, ...changes.map(({ action }) => action.body.seq ?? 0));
-    if (!item.chat || item.chat.isLive || !item.isLate || item.error || messageSeq <= readSeq + 1) {
+    if (messageSeq <= queue.skipOwn(readSeq) + 1) {
       return;
     }
     const earlier = changes.find((each) => each.action.belowSeq && this.isMine(each) && !each.attempt);
@@ -271,25 +275,28 @@ export class Items {
 
   /** Adapts this tab's later actions that depend on the outcome. */
   #updateLater(item: Item, { sent, error }: Outcome): void {
-    const { items } = this.findQueue(item.action);
-    const isStopped = this.#context.connection.state === "stopped";
-    for (const later of items.slice(items.indexOf(item) + 1).filter((each) => this.isMine(each))) {
-      if (sent && later.action.seenSeq === sent.messageSeq - 1) {
-        later.action.seenSeq = sent.messageSeq;
+    const queue = this.findQueue(item.action);
+    if (sent) {
+      queue.onStored(sent.messageSeq);
+    }
+    const hasFailed = error && this.#context.connection.state !== "stopped";
+    if (item.isMessage() && (sent || hasFailed)) {
+      for (const reply of queue.findReplies(item).filter((each) => this.isMine(each))) {
+        this.#completeQuote(reply, sent);
       }
-      if (sent && item.isMessage() && later.isMessage() && later.action.quotedNo === item.action.clientMsgNo) {
-        this.#completeQuote(later, sent);
-      }
-      // Its version would otherwise fit the competing edit, and replace that unseen.
-      if (error && !isStopped && this.has(later) && isNextEdit(item.action, later.action)) {
-        this.fail(later, error);
+    } else if (hasFailed) {
+      // The next edit's version would otherwise fit a competing edit, and replace that unseen.
+      const next = queue.changes.find((each) => this.isMine(each) && isNextEdit(item.action, each.action));
+      if (next) {
+        this.fail(next, error);
       }
     }
   }
 
-  #completeQuote(item: MessageItem, { messageId, messageSeq }: Sent): void {
+  /** A message that was discarded must not go out as a copy in its reply. */
+  #completeQuote(item: MessageItem, sent: Sent | undefined): void {
     const content = decode(item.action.payload);
-    const reply = { ...content.reply, message_id: messageId, message_seq: messageSeq };
+    const reply = sent && { ...content.reply, message_id: sent.messageId, message_seq: sent.messageSeq };
     Object.assign(item.action, { payload: encode({ ...content, reply }), quotedNo: undefined });
     this.save(item);
     this.show(item);

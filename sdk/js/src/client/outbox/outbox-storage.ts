@@ -33,10 +33,8 @@ export class SavedActions {
   }
 
   /** Resolves to null if the action is not stored, and to undefined if the storage has failed. */
-  async load(id: string): Promise<Action | null | undefined> {
-    const key = this.#toKey(ACTIONS, id);
-    const text = await this.#storage.get(key);
-    return typeof text === "string" ? this.#parse(key, text) : text;
+  load(id: string): Promise<Action | null | undefined> {
+    return this.#read(this.#toKey(ACTIONS, id));
   }
 
   /** Resolves to whether the storage has the action. If not, it has no outdated state of it either. */
@@ -94,6 +92,23 @@ export class SavedActions {
   removeFile(id: string): void {
     this.#textFiles.delete(id);
     void this.#storage.remove(this.#toKey(FILES, id));
+  }
+
+  /** Removes the files that a page has left because it was closed between two writes. */
+  async removeUnusedFiles(): Promise<void> {
+    const prefix = this.#toPrefix(FILES);
+    for (const key of await this.#storage.keys(prefix)) {
+      const actionKey = this.#toPrefix(ACTIONS) + key.slice(prefix.length);
+      const action = await this.#read(actionKey);
+      if (action !== undefined && !(action?.name === "send" && action.file)) {
+        void this.#storage.remove(key);
+      }
+    }
+  }
+
+  async #read(key: string): Promise<Action | null | undefined> {
+    const text = await this.#storage.get(key);
+    return typeof text === "string" ? this.#parse(key, text) : text;
   }
 
   #toPrefix(kind: string): string {

@@ -105,8 +105,8 @@ export class Outbox {
     if (!chat || clientMsgNo === undefined) {
       return [];
     }
-    const { messages } = this.#items.findQueue({ channelId: chat.id, channelType: chat.type });
-    return messages.filter((item) => item.chat && item.action.clientMsgNo === clientMsgNo);
+    const queue = this.#items.findQueue({ channelId: chat.id, channelType: chat.type });
+    return queue.findMessages(clientMsgNo).filter((item) => item.chat);
   }
 
   /** With `keepFailed` the chat shows the failure, so the program need not catch it. */

@@ -15,21 +15,50 @@ const UPLOADS_LIMIT_COUNT = 3;
 
 export class Queue {
   readonly key: string;
-  /** Failed messages stay, but hold up nothing. */
-  items: Item[] = [];
   /** No change begins while it runs. */
   readonly pause = new Timer();
+  /** Failed messages stay, but hold up nothing. */
+  #items: Item[] = [];
+  // A bot may send 1,000 messages at once, so these spare each of them a pass over the others.
+  #changes: ChangeItem[] = [];
+  #byNumber = new Map<string, MessageItem[]>();
+  /** This many items at the front are messages that are on the connection or have failed. */
+  #passedCount = 0;
+  /** Messages that wait for the seq of the one that they quote. */
+  #replies = new Set<MessageItem>();
+  /** The last messages of this queue that the server has stored without another between them. */
+  #ownSeqs = { after: 0, last: 0 };
 
   constructor(key: string) {
     this.key = key;
   }
 
-  get messages(): MessageItem[] {
-    return this.items.filter((item) => item.isMessage());
+  get items(): readonly Item[] {
+    return this.#items;
   }
 
-  get changes(): ChangeItem[] {
-    return this.items.filter((item) => item.isChange());
+  get changes(): readonly ChangeItem[] {
+    return this.#changes;
+  }
+
+  findMessages(clientMsgNo: string): readonly MessageItem[] {
+    return this.#byNumber.get(clientMsgNo) ?? [];
+  }
+
+  /** Returns the replies that wait for this message, and so have never been sent. */
+  findReplies({ action: { clientMsgNo, createdAtMs }, error }: MessageItem): MessageItem[] {
+    const waits = ({ action }: MessageItem) => action.quotedNo === clientMsgNo && action.createdAtMs > createdAtMs;
+    return error ? [] : [...this.#replies].filter(waits);
+  }
+
+  onStored(seq: number): void {
+    const { after, last } = this.#ownSeqs;
+    this.#ownSeqs = { after: seq === last + 1 ? after : seq - 1, last: seq };
+  }
+
+  /** Returns the last seq up to which all messages after this one are known to be the user's own. */
+  skipOwn(seq: number): number {
+    return this.#ownSeqs.after <= seq ? Math.max(seq, this.#ownSeqs.last) : seq;
   }
 
   /** A mark that depends on what others wrote shows only once it is made. */
@@ -46,28 +75,57 @@ export class Queue {
   put(item: Item): void {
     const { createdAtMs, id } = item.action;
     this.remove(item);
-    const index = this.items.findLastIndex(
-      ({ action }) => action.createdAtMs < createdAtMs || (action.createdAtMs === createdAtMs && action.id < id),
-    );
-    this.items.splice(index + 1, 0, item);
+    const isEarlier = ({ action }: Item) =>
+      action.createdAtMs < createdAtMs || (action.createdAtMs === createdAtMs && action.id < id);
+    const index = this.#items.findLastIndex(isEarlier) + 1;
+    this.#items.splice(index, 0, item);
+    this.#passedCount = Math.min(this.#passedCount, index);
+    if (item.isChange()) {
+      this.#changes.splice(this.#changes.findLastIndex(isEarlier) + 1, 0, item);
+    } else if (item.isMessage()) {
+      this.#byNumber.set(item.action.clientMsgNo, [...this.findMessages(item.action.clientMsgNo), item]);
+      if (item.action.quotedNo) {
+        this.#replies.add(item);
+      }
+    }
   }
 
   remove(item: Item): void {
-    const index = this.items.indexOf(item);
-    if (index >= 0) {
-      this.items.splice(index, 1);
+    const index = this.#items.indexOf(item);
+    if (index < 0) {
+      return;
     }
+    this.#items.splice(index, 1);
+    this.#passedCount -= index < this.#passedCount ? 1 : 0;
+    if (item.isChange()) {
+      this.#changes.splice(this.#changes.indexOf(item), 1);
+    } else if (item.isMessage()) {
+      const others = this.findMessages(item.action.clientMsgNo).filter((each) => each !== item);
+      this.#byNumber.set(item.action.clientMsgNo, others);
+      if (others.length === 0) {
+        this.#byNumber.delete(item.action.clientMsgNo);
+      }
+      this.#replies.delete(item);
+    }
+  }
+
+  /** The connection has closed, so no message is on it. */
+  rewind(): void {
+    this.#passedCount = 0;
   }
 
   /** Yields the items whose turn it is. A message that the caller transmits at once no longer holds up the next. */
   *findDue(): Generator<Item> {
-    const ahead = { count: 0, uploadsCount: 0, hasUnsent: false, hasChange: false, hasFailingChange: false };
-    for (const item of [...this.items]) {
+    while (this.#items[this.#passedCount]?.isTransmitted || this.#items[this.#passedCount]?.error) {
+      this.#passedCount++;
+    }
+    const ahead = { uploadsCount: 0, hasUnsent: false, hasChange: false, hasFailingChange: false };
+    for (const item of this.#items.slice(this.#passedCount)) {
       if (item.error || item.found) {
         continue;
       }
       if (item.isChange()) {
-        if (ahead.count === 0 && !this.pause.isRunning) {
+        if (!this.pause.isRunning && this.#isFirst(item)) {
           yield item;
         }
         ahead.hasUnsent ||= Boolean(item.action.body.deleted);
@@ -84,16 +142,18 @@ export class Queue {
         if (isSignal || !(ahead.hasUnsent || waitsForChange || this.#waitsForOriginal(item))) {
           yield item;
         }
-        ahead.hasUnsent ||= !(item.attempt?.kind === "transmit" && item.attempt.cancel);
+        ahead.hasUnsent ||= !item.isTransmitted;
       }
-      ahead.count++;
     }
   }
 
+  #isFirst(item: Item): boolean {
+    return this.#items.find((each) => !each.error && !each.found) === item;
+  }
+
   /** A quote needs the seq of its original. */
-  #waitsForOriginal({ action: { quotedNo, createdAtMs } }: MessageItem): boolean {
-    const isOriginal = ({ action, error }: MessageItem) =>
-      action.clientMsgNo === quotedNo && action.createdAtMs < createdAtMs && !error;
-    return quotedNo !== undefined && this.messages.some(isOriginal);
+  #waitsForOriginal(item: MessageItem): boolean {
+    const { quotedNo } = item.action;
+    return quotedNo !== undefined && this.findMessages(quotedNo).some((each) => this.findReplies(each).includes(item));
   }
 }

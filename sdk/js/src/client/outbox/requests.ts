@@ -82,10 +82,10 @@ async function findUnseen({ calls, connection }: Context, item: ChangeItem): Pro
 }
 
 /** Whether a call or an upload has failed because of the network or a busy server. */
-export function isTemporary(error: Error & { status?: number | undefined }): boolean {
+export function isTemporary(error: Error): boolean {
   if (hasStatus(error, 503)) {
     return !error.message.includes("cluster upgrade");
   }
   // A hotel's login page answers 200. After 401 the client logs in again, or stops.
-  return (error.status ?? 0) < 400 || hasStatus(error, 401, 408, 429, 502, 504);
+  return ((error as BackendError).status ?? 0) < 400 || hasStatus(error, 401, 408, 429, 502, 504);
 }

@@ -1,6 +1,6 @@
 /** Carries out this tab's actions when their turn comes, and repeats them after a temporary failure. */
 import type { Chat } from "../chats/chat.js";
-import { BackendError, Refused, toError } from "../errors.js";
+import { Refused, toError } from "../errors.js";
 import { decode, encode } from "../payload.js";
 import { withTimeLimit } from "../util.js";
 import type { Attempt, ChangeItem, Item, MessageItem } from "./item.js";
@@ -37,7 +37,9 @@ export class Sender {
   }
 
   advance(queue: Queue): void {
-    if (this.#shared.isRestoring || this.#context.connection.state === "stopped") {
+    const { connection } = this.#context;
+    const canSend = connection.isLoggedIn || (connection.state !== "stopped" && queue.changes.length > 0);
+    if (!canSend || this.#shared.isRestoring) {
       return;
     }
     for (const item of queue.findDue()) {
@@ -66,6 +68,7 @@ export class Sender {
       if (item.attempt?.kind === "transmit") {
         item.wasCutOff = true;
         item.interrupt();
+        this.#items.findQueue(item.action).rewind();
       }
     }
   }
@@ -159,12 +162,7 @@ export class Sender {
       // The app's function throws a TypeError if its `fetch` finds no network.
       const hasNoAnswer = ["TypeError", "TimeoutError", "AbortError"].includes(error.name);
       const isOffline = !this.#context.connection.isLoggedIn && !(error instanceof Refused);
-      this.#onFailure(
-        item,
-        attempt,
-        error,
-        error instanceof BackendError ? isTemporary(error) : hasNoAnswer || isOffline,
-      );
+      this.#onFailure(item, attempt, error, "status" in error ? isTemporary(error) : hasNoAnswer || isOffline);
     }
   }
 

@@ -69,6 +69,7 @@ export class SharedItems {
     }
     this.isRestoring = false;
     items.advanceAll();
+    await items.saved.removeUnusedFiles();
   }
 
   stop(): void {
