@@ -18,7 +18,6 @@ from wukong.channel.members import (
     chat_data,
     chat_rules,
     members,
-    moderators,
     slow_mode,
     temporary_members,
 )
@@ -46,6 +45,7 @@ from wukong.channel.users import (
     daily_limits,
     forgetting,
     moderation,
+    moderators,
     preferences,
     presence,
     reports,

@@ -40,7 +40,7 @@ async def test_in_a_chat_of_two_the_peer_has_read_or_not_and_clients_get_a_hint_
 
 
 async def test_readers_come_in_pages_and_large_channels_get_no_counts(api: Api, monkeypatch) -> None:
-    monkeypatch.setattr(extras, "_USERS_PER_READ", 2)
+    monkeypatch.setattr("wukong.api.data.members._USERS_PER_READ", 2)
     await api.post("/channel", GROUP | {"subscribers": list("abcdefg")})
     message = await send_text(api)
     for uid in "abdefg":

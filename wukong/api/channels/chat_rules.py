@@ -11,12 +11,12 @@ from msgspec import UNSET, UnsetType
 from wukong.api.chats import rule_shapes
 from wukong.api.chats.rule_shapes import History, RulesShape, Who, shape_rules
 from wukong.api.data.channel_names import check_real_type, parse_operator_channel
+from wukong.api.data.members import user_pages
 from wukong.api.data.slots import Slots, check_id, check_new_id
 from wukong.api.http.body import Uint8
 from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
 from wukong.api.http.request import CHANNEL_ID_MISSING, refuse_if
 from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, get, ok_with_hint, post
-from wukong.api.messages.extras import user_pages
 from wukong.channel.commands import SetChatData, SetChatRules, SetModerators
 from wukong.channel.formats import CHAT_RULES_FORMAT
 from wukong.channel.ids import ChannelId, has_reserved_characters, split_pair

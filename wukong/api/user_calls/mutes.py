@@ -13,7 +13,7 @@ from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ChatFields
 from wukong.channel.commands import MuteAsModerator
 from wukong.channel.formats import CHAT_RULES_FORMAT
-from wukong.channel.members.moderators import check_mute
+from wukong.channel.users.moderators import check_mute
 from wukong.limits import MAX_MODERATOR_MUTE_S, MAX_STRING_BYTES
 
 

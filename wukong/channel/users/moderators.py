@@ -1,6 +1,6 @@
 """The moderators of a chat, and their mutes (docs/roles.md). Format 10.
 
-The role is part of the member's row, and members.py clears it on every way of leaving.
+The role is part of the member's row, and members/members.py clears it on every way of leaving.
 """
 
 from wukong.channel.commands import MuteAsModerator, SetModerators
