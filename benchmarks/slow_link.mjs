@@ -46,13 +46,24 @@ show("first start: first chats s", await first.until(() => first.client.chats.le
 show("first start: chats in the first page", first.client.chats.length);
 show("first start: all chats s", await first.until(() => first.client.chats.length === chats));
 show("first start: KB received", first.link.passedBytes.down / 1000);
+const openChat = (client) => client.chat("colleague-0");
+openChat(first.client).subscribe(() => {});
+await first.until(() => openChat(first.client).isLoaded);
+await first.client.refresh();
 first.client.stop();
 await first.until(() => storage.chats?.[1].split("\n").length > chats);
 
 await writeFromMany(MISSED_COUNT);
+await writeFromMany(1);
+const [{ messageId }] = openChat(first.client).messages;
+await api.messageRevoke({ channel_id: "alice", channel_type: PERSON, login_uid: "colleague-0", message_id: messageId });
 const later = await start();
+const chat = openChat(later.client);
+chat.subscribe(() => {});
 show("later start: all stored chats s", await later.until(() => later.client.chats.length === chats));
 show("later start: KB received until then", later.link.passedBytes.down / 1000, "0");
-show("later start: up to date s", await later.until(() => later.client.unread === chats + MISSED_COUNT), "5");
+show("later start: list up to date s", await later.until(() => later.client.unread >= chats + MISSED_COUNT), "5");
+const isCurrent = () => chat.messages.length === 3 && chat.messages[0].isRemoved;
+show("later start: open chat up to date s", await later.until(isCurrent), "5");
 show("later start: KB received", later.link.passedBytes.down / 1000);
 later.client.stop();

@@ -1,4 +1,4 @@
-"""The back end in docs/building.md that forwards calls, against a real node that requires tokens."""
+"""The back end in docs/connecting.md that forwards calls, against a real node that requires tokens."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -12,9 +12,9 @@ from tests.support.browser import visiting
 from tests.support.pages import DOCS, ROOT, blocks_of, ports_of, sandbox
 from tests.support.released import text_of
 
-PAGE = (DOCS / "building.md").read_text()
+PAGE = (DOCS / "connecting.md").read_text()
 # The server, and the back end.
-RECIPE = PAGE.partition("## Sign tokens")[0] + PAGE[PAGE.index("```python save forward.py") :]
+RECIPE = PAGE.partition("## Forward calls")[0] + PAGE[PAGE.index("```python save forward.py") : PAGE.index("## Stored")]
 # Sends a message, edits it, and resolves when the chat shows the new words.
 SEND_AND_EDIT = """async (source) => {
     const { WukongClient } = await import(URL.createObjectURL(new Blob([source], { type: "text/javascript" })));

@@ -16,7 +16,7 @@ from tests.compat import js_client
 from tests.scenarios.backups import started as started_server
 from tests.support.browser import AWAY, visiting
 from tests.support.cluster import ClusterProcesses, running_cluster
-from tests.support.pages import NPM_OFFLINE, blocks_of
+from tests.support.pages import DOCS, NPM_OFFLINE, blocks_of
 from tests.support.ports import free_port
 from tests.support.released import released_program
 from tests.support.server import ServerProcess
@@ -34,16 +34,19 @@ def run(project: Path, *command: str, **variables: str) -> None:
 
 @pytest.fixture(scope="module")
 def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A project that has installed the package from the checkout, with the scripts of js/ and the README's files."""
+    """A project that has installed the package from the checkout, with the scripts of js/ and the manual's files."""
     js_client.install()
     parent = tmp_path_factory.mktemp("js")
     (parent / "node_modules").symlink_to(js_client.HERE / "node_modules")
     folder = Path(shutil.copytree(Path(__file__).parent / "js", parent / "project"))
     (folder / "package.json").write_text('{"type": "module"}')
     run(folder, "npm", "install", str(PACKAGE))
-    for block in blocks_of((PACKAGE / "README.md").read_text()):
-        if block.words:
+    for block in blocks_of((PACKAGE / "README.md").read_text() + (DOCS / "connecting.md").read_text()):
+        if block.words[:1] == ("save",):
             (folder / block.words[1]).write_text(block.text)
+    # The server of a test's page sets these values.
+    config = 'export const { uid = "alice", url = "ws://127.0.0.1" } = globalThis as { uid?: string; url?: string };'
+    (folder / "config.ts").write_text(config)
     return folder
 
 
@@ -123,12 +126,14 @@ def test_the_example_for_react_builds_with_vite_and_renders_on_a_server(project:
     (project / "main.jsx").write_text("""
         import { createRoot } from "react-dom/client";
         import { Chat } from "./Chat.tsx";
-        createRoot(root).render(<Chat to="bob" />);
+        import { client } from "./client.ts";
+        createRoot(root).render(<Chat client={client} to="bob" />);
     """)
     (project / "render.jsx").write_text("""
         import { renderToString } from "react-dom/server";
         import { Chat } from "./Chat.tsx";
-        process.exitCode = renderToString(<Chat to="bob" />).includes("<input") ? 0 : 1;
+        import { client } from "./client.ts";
+        process.exitCode = renderToString(<Chat client={client} to="bob" />).includes("<input") ? 0 : 1;
     """)
     run(project, "../node_modules/.bin/vite", "build", "--outDir", "dist/page")
     run(project, "../node_modules/.bin/vite", "build", "--outDir", "dist/server", "--ssr", "render.jsx")
