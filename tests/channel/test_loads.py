@@ -14,14 +14,17 @@ from tests.support.stack import NODE_ID, Stack
 from tests.support.waiting import run_pending, until
 from wukong.channel import loads
 from wukong.channel.commands import (
+    CONVERSATION_OP_CLEAR,
     OP_SET,
     BindBot,
     CloseSession,
+    Guarded,
     OpenSession,
     Pack,
     PutChannel,
     RestoreMessages,
     SendMessage,
+    UpdateConversation,
     decode_entry,
     encode_entry,
 )
@@ -153,7 +156,7 @@ async def test_messages_with_long_topics_are_imported_in_several_commands(stack:
     assert max(len(entry.data) for entry in stack.log.entries) < 257 * KIB
 
 
-@pytest.mark.parametrize("id_chars", [1, 256, 257, 8_000])
+@pytest.mark.parametrize("id_chars", [1, 160, 161, 8_000])
 def test_logins_and_logouts_have_a_load_exactly_if_their_bound_is_not_ordinary(id_chars: int) -> None:
     slot, uid = Slot(token_auth_on=False), "😀" * id_chars
     for number in range(1, 40):
@@ -164,3 +167,10 @@ def test_logins_and_logouts_have_a_load_exactly_if_their_bound_is_not_ordinary(i
             assert (loads.load_of(slot.state, command) == 0) == is_ordinary, number
         slot.do(login)
     assert loads.load_of(slot.state, CloseSession(uid, 1)) > 0
+
+
+@pytest.mark.parametrize("id_chars", [1, 80, 81, 100, 1000])
+def test_a_read_mark_has_a_load_exactly_if_its_bound_is_not_ordinary(id_chars: int) -> None:
+    state, name = Slot().state, "😀" * id_chars
+    command = Guarded(UpdateConversation(ChannelId(2, name), name, CONVERSATION_OP_CLEAR), 1, 1, 0, False)
+    assert (loads.load_of(state, command) == 0) == (bound_of(state, command).size_bytes <= loads.ORDINARY.size_bytes)

@@ -12,6 +12,7 @@ from wukong.channel.commands import (
     OpenSession,
     RestoreMessages,
     SendMessage,
+    UpdateConversation,
 )
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
@@ -39,7 +40,7 @@ LOAD_LIMIT: Final = 4 * MIB
 _ROW_LOAD: Final = 4 * KIB
 _FEW_BOTS: Final = 6
 _FEW_SESSIONS: Final = 8
-_SHORT_IDS_CHARS: Final = 256
+_SHORT_IDS_CHARS: Final = 160
 
 
 def load_of(state: State, command: Command) -> int:
@@ -51,13 +52,15 @@ def load_of(state: State, command: Command) -> int:
 
 
 def _is_usual(state: State, command: Command) -> bool:
-    """Whether a command is a usual message, login or logout. They are too frequent to compute their bounds."""
+    """Whether a command is a usual message, login, logout or read mark, which are too frequent to compute bounds."""
     if type(command) is SendMessage:
         # A plain message writes a small multiple of its own size, which packs limit anyway.
         return command.recipients is None and MENTION_FIELD not in command.payload and len(state.bots) <= _FEW_BOTS
     if type(command) is OpenSession or type(command) is CloseSession:
         id_chars = len(command.uid) + (len(command.device_id) if type(command) is OpenSession else 0)
         return id_chars <= _SHORT_IDS_CHARS and state.sessions.counts.get(command.uid, 0) <= _FEW_SESSIONS
+    if type(command) is Guarded and type(mark := command.command) is UpdateConversation:
+        return len(mark.uid) + len(mark.channel.id) <= _SHORT_IDS_CHARS
     return False
 
 
