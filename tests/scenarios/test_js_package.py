@@ -20,6 +20,7 @@ from tests.support.pages import DOCS, NPM_OFFLINE, blocks_of
 from tests.support.ports import free_port
 from tests.support.released import released_program
 from tests.support.server import ServerProcess
+from wukong.constants import ALL_GRANTS
 
 pytestmark = pytest.mark.timeout(300)
 TOKEN, SECRET = "a-back-end-s-token", "s" * 32
@@ -52,8 +53,7 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
-    grants = ["read", "write", "pin", "members", "presence", "search"]
-    settings = {**SETTINGS, "wukong": {"slotCount": 3, "tokenSecret": SECRET, "userCalls": grants}}
+    settings = {**SETTINGS, "wukong": {"slotCount": 3, "tokenSecret": SECRET, "userCalls": list(ALL_GRANTS)}}
     with running_cluster(tmp_path_factory.mktemp("cluster"), settings=settings, proxied=False) as cluster:
         yield cluster
 
@@ -152,7 +152,7 @@ def test_the_client_works_on_slow_and_silent_networks(project: Path, nodes: Clus
     run(project, "node", "network.test.mjs", **addresses(nodes))
 
 
-@pytest.mark.parametrize("subject", ["outbox", "quotes"])
+@pytest.mark.parametrize("subject", ["outbox", "quotes", "strangers"])
 def test_a_part_of_the_client_works_in_both_ways(project: Path, nodes: ClusterProcesses, subject: str) -> None:
     run(project, "node", f"{subject}.test.mjs", **addresses(nodes), WUKONG_WAYS="connection,forwarded")
 

@@ -35,12 +35,14 @@ export interface Reply extends CheckedContent {
     readonly messageSeq: number;
     readonly fromUid: string;
     /**
-     * "removed": recalled or erased. "missing": the user cannot see such a message. Absent if the reply names no seq.
-     * "copy": the sender's unchecked words, which only a client without chats has.
+     * "removed": recalled or erased. "missing": the user cannot see such a message, or has blocked its sender.
+     * Absent if the reply names no seq. "copy": the sender's unchecked words, which only a client without chats has.
      */
     readonly state?: "loading" | "found" | "removed" | "missing" | "copy";
 }
 export declare function toText(value: unknown): string;
+/** Returns the address if a page can use it in a link without running a script, or else "". */
+export declare function toSafeUrl(value: unknown): string;
 /** localUrl: replaces the address of a file that is being uploaded. */
 export declare function checkContent(content: RawContent | undefined, localUrl?: string): CheckedContent;
 /** Returns which message a content answers, without the sender's copy of it. */

@@ -38,6 +38,8 @@ export interface Message extends CheckedContent {
     /** Recalled by `revoker`, or erased if that is empty. */
     readonly isRemoved: boolean;
     readonly revoker: string;
+    /** The back end has locked it: its sender cannot edit or recall it. Unknown while a message was only pushed. */
+    readonly isLocked?: boolean;
     /** Reactions and pins are up to date while the chat has a subscriber. */
     readonly reactions: readonly {
         uid: string;

@@ -12,6 +12,8 @@ export class Background {
   isRunning = false;
   /** The number of syncs of entries that have begun. */
   syncsCount = 0;
+  /** Answers are used only once this has resolved. */
+  prerequisite: Promise<unknown> | undefined;
   readonly timer = new Timer();
   readonly backoff = new Backoff();
   #calls: Calls;
@@ -34,6 +36,7 @@ export class Background {
   async read<Name extends CallName>(name: Name, body: Bodies[Name], isUrgent = false): Promise<Answers[Name]> {
     if (this.isRunning) {
       const answer = await this.#calls.read(name, body, isUrgent);
+      await this.prerequisite;
       if (this.isRunning) {
         return answer;
       }
@@ -46,10 +49,14 @@ export class Background {
     if (!this.isRunning) {
       return;
     }
-    this.#emit("error", toError(error));
+    this.report(error);
     if (!isRefusal(error) && !this.timer.isRunning) {
       this.timer.start(this.backoff.nextDelayMs(), this.#sync);
     }
+  }
+
+  report(error: unknown): void {
+    this.#emit("error", toError(error));
   }
 
   syncSoon(): void {

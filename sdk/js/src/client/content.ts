@@ -42,8 +42,8 @@ export interface Reply extends CheckedContent {
   readonly messageSeq: number;
   readonly fromUid: string;
   /**
-   * "removed": recalled or erased. "missing": the user cannot see such a message. Absent if the reply names no seq.
-   * "copy": the sender's unchecked words, which only a client without chats has.
+   * "removed": recalled or erased. "missing": the user cannot see such a message, or has blocked its sender.
+   * Absent if the reply names no seq. "copy": the sender's unchecked words, which only a client without chats has.
    */
   readonly state?: "loading" | "found" | "removed" | "missing" | "copy";
 }
@@ -57,7 +57,7 @@ function toCount(value: unknown): number {
 }
 
 /** Returns the address if a page can use it in a link without running a script, or else "". */
-function toSafeUrl(value: unknown): string {
+export function toSafeUrl(value: unknown): string {
   const url = toText(value);
   // React Native's URL doesn't parse. An address is relative if no colon comes before its path, query or fragment.
   return /^(\s*https?:|[^:/?#]*([/?#]|$))/i.test(url) ? url : "";

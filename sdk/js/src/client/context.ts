@@ -5,6 +5,7 @@
  * A module that has to call upwards declares the interface that it needs, as ChatContext does.
  */
 import type { Background } from "./background.js";
+import type { Blocks } from "./blocks.js";
 import type { Calls } from "./calls.js";
 import type { FindNeeds } from "./chats/needs.js";
 import type { Connection } from "./connection.js";
@@ -24,6 +25,7 @@ export interface Context {
   connection: Connection;
   calls: Calls;
   background: Background;
+  blocks: Blocks;
   profiles: Profiles;
   storage: SafeStorage;
   tabs: Tabs;

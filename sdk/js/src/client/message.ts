@@ -40,6 +40,8 @@ export interface Message extends CheckedContent {
   /** Recalled by `revoker`, or erased if that is empty. */
   readonly isRemoved: boolean;
   readonly revoker: string;
+  /** The back end has locked it: its sender cannot edit or recall it. Unknown while a message was only pushed. */
+  readonly isLocked?: boolean;
   /** Reactions and pins are up to date while the chat has a subscriber. */
   readonly reactions: readonly { uid: string; emoji: string }[];
   readonly isPinned: boolean;
@@ -113,6 +115,7 @@ export function parseRow(row: MessageShape, channelId: string, channelType: numb
     isStreaming: Boolean(row.event_meta) && !row.event_meta?.completed && !row.end && !isRemoved,
     streamed: row.stream_data && !isRemoved ? decodeText(row.stream_data) : undefined,
     ...(row.updated_at_ms && { updatedAtMs: row.updated_at_ms }),
+    ...(row.locked && { isLocked: true }),
     ...(row.header.sync_once && { isCommand: true }),
   };
 }

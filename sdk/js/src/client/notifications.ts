@@ -75,7 +75,7 @@ export function onRecv({ connection, list, commands, emit }: Recipients, params:
 }
 
 export function onEvent(
-  { list, emit }: Recipients,
+  { list, blocks, emit }: Recipients,
   { type, data }: EventParams,
   onReady: (ready: Ready) => void,
 ): void {
@@ -87,7 +87,8 @@ export function onEvent(
   const isMessageHint = MESSAGE_HINTS.includes(type);
   if (type === "message_updates.ready") {
     onReady(fields);
-    emit("hints", fields);
+  } else if (type === "blocks_changed") {
+    blocks.refresh();
   } else if (isMessageHint || type === "chat_changed") {
     if (list.isEnabled) {
       void list.chat(channelId, channelType).onHint(type, Number(fields.message_seq));

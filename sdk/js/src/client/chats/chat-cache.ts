@@ -96,7 +96,7 @@ export class ChatCache {
   }
 
   async #restore(): Promise<void> {
-    const { storage, connection, background, profiles } = this.#context;
+    const { storage, connection, background, blocks, profiles } = this.#context;
     const { entries } = this.#list;
     const erasuresCount = this.#erasuresCount;
     const text = await storage.get(this.#key);
@@ -106,8 +106,10 @@ export class ChatCache {
       return;
     }
     this.#text = text;
-    for (const { entry, page, profile } of snapshot.records) {
-      if (entry) {
+    for (const { blocked, entry, page, profile } of snapshot.records) {
+      if (blocked) {
+        blocks.restore(blocked);
+      } else if (entry) {
         const chat = this.#list.chat(entry.channel_id, entry.channel_type);
         chat.restoreEntry(entry);
         this.#restoredTags.set(chat, entry.tag);
@@ -208,9 +210,9 @@ export class ChatCache {
     }
   });
 
-  /** Takes first the entries, then the messages, then the names, each in the order of the list while there is room. */
+  /** Takes first the blocks, then the entries, then the messages, then the names, each in the order of the list while there is room. */
   #build(): string {
-    const { connection, profiles } = this.#context;
+    const { connection, blocks, profiles } = this.#context;
     const { sorted, entries } = this.#list;
     const header = { uid: connection.uid, epoch: entries.epoch, unreadOutside: entries.unreadOutside };
     const lines: string[] = [];
@@ -223,6 +225,10 @@ export class ChatCache {
       }
       return fits;
     };
+    if (blocks.uids.length > 0 && !add(toLine({ blocked: blocks.uids }), ENTRIES_SHARE)) {
+      // Without them, the next start would show what is hidden.
+      return toHeaderLine(header).text;
+    }
     const kept: SavedChat[] = [];
     for (const chat of sorted) {
       const saved = sizeBytes + ENTRY_BYTES < ENTRIES_SHARE * this.#limitBytes ? this.#saveChat(chat) : undefined;

@@ -40,6 +40,7 @@ export interface SavedProfile {
 
 /** A record has one of these fields. A page follows the entry of its chat, and names it. */
 export interface Saved {
+  blocked?: readonly string[];
   entry?: Entry;
   page?: Page & { id: string; type: number };
   profile?: SavedProfile;

@@ -1,0 +1,107 @@
+/** The users whom this user has blocked. The server delivers their messages in groups, so the client hides them. */
+import type { Background } from "./background.js";
+import type { Calls } from "./calls.js";
+import { PERSON } from "./channel.js";
+import { isRefusal } from "./errors.js";
+import { coalesce } from "./util.js";
+
+/** Ten times what a user can block. A back end can add more. */
+const LIMIT_COUNT = 10_000;
+
+export class Blocks {
+  /** Sorted. A new array after every change. */
+  uids: readonly string[] = [];
+  #calls: Calls;
+  #background: Background;
+  #onChange: () => void;
+  #set = new Set<string>();
+  #isKnown = false;
+  #isStale = false;
+  /** Rises with each change that a read in progress may lack. */
+  #changesCount = 0;
+
+  constructor(calls: Calls, background: Background, onChange: () => void) {
+    this.#calls = calls;
+    this.#background = background;
+    this.#onChange = onChange;
+  }
+
+  /** Whether what this user does is hidden in a chat of this type. In a chat of two, the history stays. */
+  hides(uid: string, channelType: number): boolean {
+    return channelType !== PERSON && this.#set.has(uid);
+  }
+
+  async change(uid: string, isBlocked: boolean): Promise<void> {
+    await this.#calls.call(isBlocked ? "block" : "unblock", { uid });
+    this.#changesCount++;
+    this.#replace([...this.uids.filter((each) => each !== uid), ...(isBlocked ? [uid] : [])]);
+  }
+
+  /** Takes the list from the storage, unless the server has been faster. */
+  restore(uids: readonly string[]): void {
+    if (!this.#isKnown) {
+      this.#isKnown = true;
+      this.#replace(uids);
+    }
+  }
+
+  clear(): void {
+    this.#changesCount++;
+    this.#isKnown = this.#isStale = false;
+    this.#replace([]);
+  }
+
+  /** Reads the list again. Until it is known, other reads wait, so that a page never shows what it then has to hide. */
+  refresh(): void {
+    this.#isStale = this.#calls.supports("blocked");
+    const isAwaited = this.#isStale && !this.#isKnown;
+    const read = this.sync();
+    if (isAwaited) {
+      this.#background.prerequisite = read;
+    }
+  }
+
+  /** Reads the list if it is stale. Resolves to false if that has failed. */
+  readonly sync = coalesce(async () => {
+    try {
+      while (this.#isStale) {
+        this.#isStale = false;
+        const changesCount = this.#changesCount;
+        const uids = await this.#read();
+        if (changesCount === this.#changesCount) {
+          this.#isKnown = true;
+          this.#replace(uids);
+        } else {
+          this.#isStale = true;
+        }
+      }
+      return true;
+    } catch (error) {
+      this.#isStale ||= !isRefusal(error);
+      this.#background.retry(error);
+      return false;
+    }
+  });
+
+  async #read(): Promise<string[]> {
+    const uids: string[] = [];
+    let cursor = "";
+    do {
+      const page = await this.#calls.read("blocked", { cursor }, true);
+      uids.push(...page.uids);
+      cursor = page.next;
+    } while (cursor && uids.length < LIMIT_COUNT);
+    if (cursor) {
+      this.#background.report(new Error(`the client hides only the first ${LIMIT_COUNT} blocked users`));
+    }
+    return uids;
+  }
+
+  #replace(uids: readonly string[]): void {
+    if (uids.length !== this.#set.size || uids.some((uid) => !this.#set.has(uid))) {
+      this.uids = [...uids].sort();
+      this.#set = new Set(uids);
+      this.#onChange();
+    }
+  }
+}

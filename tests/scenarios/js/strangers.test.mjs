@@ -1,0 +1,184 @@
+/** Blocks, reports, and the role, rules and data of a chat, as the client shows them. */
+import assert from "node:assert/strict";
+import { after, describe, test } from "node:test";
+import { GROUP, WukongClient } from "wukong-im-client";
+import { api, until } from "./setup.mjs";
+import { MemoryStorage } from "./storages.mjs";
+import { createClient, cut, group, open, person, post, texts, untilSynced } from "./ways.mjs";
+
+const clients = [];
+after(() => {
+  for (const client of clients) {
+    client.stop();
+  }
+});
+
+/** Defines a test for each way. Ann, Ben and Troll are the members of `team`. */
+function scenario(title, body) {
+  for (const way of ["connection", "forwarded"]) {
+    test(`${title} (${way})`, async () => {
+      const suffix = WukongClient.newNumber().slice(0, 8);
+      const [ann, ben, troll, id] = ["ann", "ben", "troll", "team"].map((name) => `${name}-${suffix}`);
+      const team = group(id);
+      const create = async (uid, options) => {
+        const client = await createClient(way, uid, options);
+        clients.push(client);
+        return [client, client.chat(id, GROUP)];
+      };
+      const logIn = async (uid, options) => {
+        const [client, chat] = await create(uid, options);
+        await untilSynced(client, () => client.start());
+        await open(chat);
+        return [client, chat];
+      };
+      await api.channel({ ...team, subscribers: [ann, ben, troll] });
+      await body({ way, ann, ben, troll, team, create, logIn });
+    });
+  }
+}
+
+describe("strangers", { concurrency: 4 }, () => {
+  scenario(
+    "a block hides all that a user does in a group on every device",
+    async ({ ann, ben, troll, team, logIn }) => {
+      await post(team, ben, "hello");
+      await post(team, troll, "insult");
+      const [[phone], [laptop, chat], [, ofBen], [, ofTroll]] = await Promise.all(
+        [ann, ann, ben, troll].map((uid) => logIn(uid)),
+      );
+      await ofBen.send("stop that", { replyTo: ofBen.messages[1] });
+      await ofBen.pin(ofBen.messages[1]);
+      await ofTroll.react(ofTroll.messages[0], "💩");
+      await until(() => chat.pins.length === 1 && chat.messages[0].reactions.length === 1);
+      const delivered = [];
+      laptop.on("message", ({ text }) => delivered.push(text));
+
+      await phone.block(troll);
+      assert.deepEqual(phone.blocked, [troll]);
+      await until(() => laptop.blocked.length === 1);
+      await ofTroll.send("another insult");
+      await until(() => chat.unread === 4);
+      assert.deepEqual(texts(chat.messages), ["hello", "stop that"]);
+      assert.deepEqual([chat.pins, chat.messages[0].reactions, delivered], [[], [], []]);
+      assert.deepEqual([chat.lastMessage.text, chat.lastMessage.reply.text], ["stop that", ""]);
+      assert.deepEqual(texts(await chat.fetchMessages([1, 2])), ["hello"]);
+      await chat.markRead(chat.lastMessage);
+      assert.equal(chat.unread, 0);
+
+      await api.channelBlacklistRemove({ ...person(ann), uids: [troll] });
+      await until(() => chat.messages.length === 4);
+      assert.deepEqual([chat.pins.length, chat.messages[2].reply.text, laptop.blocked], [1, "insult", []]);
+    },
+  );
+
+  scenario("a blocked user's message is refused, and their chat keeps its history", async ({ ann, troll, logIn }) => {
+    const [[client], [ofTroll]] = await Promise.all([logIn(ann), logIn(troll)]);
+    await ofTroll.chat(ann).send("first");
+    await client.block(troll);
+    await assert.rejects(ofTroll.chat(ann).send("second"), { code: 4 });
+    await open(client.chat(troll));
+    await client.unblock(troll);
+    await ofTroll.chat(ann).send("third");
+    await until(() => client.chat(troll).messages.length === 2);
+    assert.deepEqual(texts(client.chat(troll).messages), ["first", "third"]);
+  });
+
+  scenario("a start never shows a hidden message, also from the storage", async ({ ann, ben, troll, team, create }) => {
+    await post(team, ben, "hello");
+    await post(team, troll, "insult");
+    await api.channelBlacklistAdd({ ...person(ann), uids: [troll] });
+    const storage = new MemoryStorage();
+    for (const isCut of [false, true]) {
+      const [client, chat] = await create(ann, { storage, uid: ann });
+      const seen = new Set();
+      chat.subscribe((messages) => {
+        for (const each of [...messages, chat.lastMessage].filter(Boolean)) {
+          seen.add(each.text);
+        }
+      });
+      client.network.isCut = isCut;
+      client.start();
+      await until(() => seen.has("hello") && storage.has("hello"));
+      client.stop();
+      assert.deepEqual([...seen], ["hello"]);
+    }
+  });
+
+  scenario("a block that was made while a device was away comes with its login", async ({ ann, troll, logIn }) => {
+    const [client] = await logIn(ann);
+    cut(client);
+    await api.channelBlacklistAdd({ ...person(ann), uids: [troll] });
+    client.network.isCut = false;
+    await until(() => client.blocked.length === 1);
+    await client.logout();
+    assert.deepEqual(client.blocked, []);
+  });
+
+  scenario("a report reaches the operators", async ({ ann, troll, team, logIn }) => {
+    await post(team, troll, "insult");
+    const [, chat] = await logIn(ann);
+    await chat.report(chat.messages[0], "rude");
+    const reports = (await api.getMessageReports()).filter((each) => each.uid === ann);
+    assert.deepEqual([reports.length, reports[0].from_uid, reports[0].why], [1, troll, "rude"]);
+  });
+
+  scenario("a moderator recalls and mutes until the role ends", async ({ ann, troll, team, logIn }) => {
+    await post(team, troll, "spam");
+    const [[, chat], [, ofTroll]] = await Promise.all([logIn(ann), logIn(troll)]);
+    assert.equal(chat.mayRecall(chat.messages[0]), false);
+    await api.channelModeratorAdd({ ...team, uids: [ann] });
+    await until(() => chat.isModerator);
+    assert.deepEqual([chat.mayRecall(chat.messages[0]), chat.mayEdit(chat.messages[0])], [true, false]);
+    assert.deepEqual((await ofTroll.members()).moderators, [ann]);
+    await chat.recall(chat.messages[0]);
+    await chat.muteMember(troll, 60);
+    await assert.rejects(ofTroll.send("more"), { code: 25 });
+    await chat.unmuteMember(troll);
+    await ofTroll.send("sorry");
+    await api.channelModeratorRemove({ ...team, uids: [ann] });
+    await until(() => !chat.isModerator);
+    await assert.rejects(chat.muteMember(troll, 60), { code: "not_moderator" });
+  });
+
+  scenario("an open chat follows its rules and data", async ({ ann, team, logIn }) => {
+    await post(team, ann, "free");
+    await api.messageSend({ ...team, from_uid: ann, payload: "offer", locked: 1 });
+    const [, chat] = await logIn(ann, { profiles: () => ({}) });
+    const allowed = () => chat.messages.flatMap((each) => [chat.mayEdit(each), chat.mayRecall(each)]);
+    assert.deepEqual([chat.mayPost, chat.mayPin, ...allowed()], [true, true, true, true, false, false]);
+    await api.channelData({ ...team, data: { name: "Bikes", avatar: "javascript:alert(1)", price: 80 } });
+    await api.channelRules({ ...team, post: "moderators", pin: "moderators", recall_seconds: 0 });
+    await until(() => !chat.mayPost && chat.data?.price === 80);
+    assert.deepEqual([chat.mayPin, ...allowed()], [false, false, false, false, false]);
+    assert.deepEqual(chat.profile, { name: "Bikes", avatar: undefined });
+    await assert.rejects(chat.send("hello"), { code: 11 });
+  });
+
+  scenario("a rule on history takes earlier messages out of an open chat and the storage", async (test) => {
+    const { ann, ben, team, logIn } = test;
+    await api.channelSubscriberRemove({ ...team, subscribers: [ann] });
+    const { message_id } = await post(team, ben, "secret");
+    await api.messagePin({ ...team, login_uid: ben, message_id });
+    await api.channelSubscriberAdd({ ...team, subscribers: [ann] });
+    await post(team, ben, "welcome");
+    const storage = new MemoryStorage();
+    const [, chat] = await logIn(ann, { storage, uid: ann });
+    await until(() => chat.pins.length === 1 && storage.has("secret"));
+    await api.channelRules({ ...team, history: "joined" });
+    await until(() => `${texts(chat.messages)}` === "welcome" && chat.pins.length === 0 && !storage.has("secret"));
+    await api.channelRules({ ...team, history: "all" });
+    await until(() => `${texts(chat.messages)}` === "secret,welcome" && chat.pins.length === 1);
+  });
+
+  scenario("a first login makes one pass over the connection, and two through a back end", async (test) => {
+    const [client] = await test.create(test.ann);
+    await new Promise((resolve) => {
+      client.on("hints", resolve);
+      client.start();
+    });
+    await api.channelData({ ...test.team, data: { name: "Bikes" } });
+    await until(() => client.chats.some((chat) => chat.profile.name === "Bikes"));
+    const passes = client.network.bodies.filter((body) => !body.channel_id && !body.chats);
+    assert.equal(passes.length, test.way === "connection" ? 1 : 2);
+  });
+});
