@@ -101,7 +101,8 @@ describe("the stored chats", { concurrency: 4 }, () => {
     const client = await startOffline();
     await open(teamOf(client));
     await goOnline(client);
-    assert.deepEqual(new Set(client.network.calls.filter((name) => name !== "session")), new Set(["sync", "changes"]));
+    const calls = client.network.calls.filter((name) => name !== "session");
+    assert.deepEqual(new Set(calls), new Set(["blocked", "sync", "changes"]));
     assert.equal(client.network.bodies[0].have.length, 12);
     assert.deepEqual([texts(teamOf(client).messages), teamOf(client).messages[0].reactions.length], [ALL, 1]);
   });

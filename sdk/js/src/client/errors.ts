@@ -10,6 +10,7 @@ export const REASONS: Record<number, string> = {
   13: "not on the allow list",
   15: "the server failed; try again",
   19: "banned",
+  23: "clients may not send to this channel type",
   24: "the group was disbanded",
   25: "you are muted",
   90: "slow mode: wait before you send again",
