@@ -136,8 +136,10 @@ describe("the client", { concurrency: true }, () => {
     const sends = [send("ben", LARGE), send("ben", "after"), send("cy", "other")];
     await until(() => link.passedBytes.up > 20_000);
     link.cut();
-    link.upBytesPerS = Infinity;
     link.restore();
+    await sends[2];
+    assert(link.passedBytes.up < LARGE.length);
+    link.upBytesPerS = Infinity;
     await Promise.all(sends);
     assert.deepEqual(stored, ["cy: other", "ben: xxxxx", "ben: after"]);
   });
