@@ -14,6 +14,7 @@ from playwright.async_api import Browser, Page, expect
 from scripts.js_client import PACKAGE, generate
 from tests.compat import js_client
 from tests.scenarios.backups import started as started_server
+from tests.scenarios.backups import wukong
 from tests.support.browser import AWAY, visiting
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.pages import DOCS, NPM_OFFLINE, blocks_of
@@ -163,6 +164,18 @@ def test_the_client_starts_from_its_storage(project: Path, nodes: ClusterProcess
 
 def test_the_client_works_with_the_globals_of_react_native(project: Path, nodes: ClusterProcesses) -> None:
     run(project, "node", "react-native.test.mjs", **addresses(nodes))
+
+
+async def test_the_messages_that_a_restore_has_lost_leave_the_storage(project: Path, tmp_path: Path) -> None:
+    settings = {**SETTINGS, "wukong": {"slotCount": 2, "tokenSecret": SECRET, "userCalls": ["read"]}}
+    old, new = (ServerProcess(tmp_path / name, settings) for name in ("old", "new"))
+    with started_server(old):
+        run(project, "node", "restore.mjs", **addresses([old]), STEP="before the backup")
+        await wukong("backup", tmp_path / "backups", "--api", old.http_url, "--token", TOKEN)
+        run(project, "node", "restore.mjs", **addresses([old]), STEP="after the backup")
+    await wukong("restore", tmp_path / "backups", "--data-dir", new.data_dir)
+    with started_server(new):
+        run(project, "node", "restore.mjs", **addresses([new]), STEP="after the restore")
 
 
 @pytest.mark.parametrize("is_server_released", [False, True], ids=["today's server", "released server"])
