@@ -30,7 +30,7 @@ FAULTS = {
     ),
     "a read mark covers all messages": ("...chat.fields, ...body,", "...chat.fields, ...body, seq: undefined,"),
     "no tab takes over": ("void this.#takeOver(id, tab);", ""),
-    "a discarded message stays stored": ("this.saved.remove(item.action);", "error || this.saved.remove(item.action);"),
+    "only one tab discards": ('end(item, { error: new Refused(0, "disc', 'endHere(item, { error: new Refused(0, "disc'),
     "the storage keeps copies of quotes": ("&& !isIntact ?", "&& false ?"),
 }
 """What is replaced in the built client, and by what."""

@@ -12,13 +12,13 @@ import { Worker } from "node:worker_threads";
 import { GROUP, PERSON, WukongClient } from "wukong-im-client";
 import { createHandler, signToken } from "wukong-im-client/backend";
 import { Link } from "./link.mjs";
-import { api, listen } from "./setup.mjs";
+import { api, listen, until } from "./setup.mjs";
 import { MemoryStorage } from "./storages.mjs";
 import { group, NODES, person, post } from "./ways.mjs";
 
 const SEED = Number(process.env.SEED);
-const STEPS_COUNT = 400;
-const PAUSE_MS = 40;
+const STEPS_COUNT = 250;
+const PAUSE_MS = 60;
 const SETTLE_MS = 45_000;
 const suffix = WukongClient.newNumber().slice(-8);
 const [ANN, BEN] = [`ann-${suffix}`, `ben-${suffix}`];
@@ -52,7 +52,9 @@ const STORAGE = {
   getBlob: (key) => blobs.get(key),
   setBlob: async (key, blob) => void blobs.set(key, new Blob([await blob.arrayBuffer()])),
 };
-const uploadUrl = await listen((request, response) => request.resume().on("end", () => response.end()));
+const uploadUrl = await listen(async (request, response) => {
+  request.resume().on("end", () => setTimeout(() => response.end(), Math.random() * 300));
+});
 const token = await signToken(process.env.WUKONG_SECRET, ANN);
 
 /** What Ann has done, and what her tabs have reported. */
@@ -182,6 +184,8 @@ async function writeAsBen(chat, text) {
 async function removeAsBen(index, isErased) {
   const [{ chat, text, message_id, message_seq }] = ofBen.splice(index, 1);
   removedTexts.push(text);
+  const answer = { type: 1, content: "sorry", reply: { message_id, message_seq, payload: { content: text } } };
+  await asBen(() => post({ ...benSees(chat), client_msg_no: `answer to ${message_id}` }, BEN, answer));
   await asBen(() =>
     isErased && chat !== DIRECT
       ? api.messageErase({ ...benSees(chat), message_seq })
@@ -289,22 +293,29 @@ const STEPS = {
     },
   ],
 };
+const LAST_STEPS = [
+  ...["text", "discard", "file", "text", "edit", "react", "pin", "setSwitch"],
+  ...["markRead", "benRemoves", "benWrites", "reload"],
+];
 const TOTAL_WEIGHT = Object.values(STEPS).reduce((sum, [weight]) => sum + weight, 0);
 
-async function takeStep(step) {
-  if (step === network.nextStep) {
-    changeWeather();
-    network.nextStep += Math.floor(between(10, 40));
-  }
+function pickStep() {
   let rest = random() * TOTAL_WEIGHT;
-  const name = Object.keys(STEPS).find((each) => {
-    rest -= STEPS[each][0];
+  return Object.keys(STEPS).find((name) => {
+    rest -= STEPS[name][0];
     return rest < 0;
   });
+}
+
+let stepsCount = 0;
+
+/** chats: fixes the chats in which Ann acts. */
+async function takeStep(name, chats) {
   counts[name] = (counts[name] ?? 0) + 1;
   const tab = pick(tabs.filter((each) => !each.isFrozen));
   const [chat, own] = [pick(CHATS), pick([TEAM, DIRECT])];
-  await STEPS[name][1]({ tab, chat, own, text: `<${step}>`, share: random(), isOn: random() < 0.5 });
+  await STEPS[name][1]({ tab, chat, own, text: `<${++stepsCount}>`, share: random(), isOn: random() < 0.5, ...chats });
+  await sleep(PAUSE_MS);
 }
 
 // -- checks
@@ -317,6 +328,15 @@ async function assertEventually(read, what) {
     [actual, expected] = await read();
   }
   assert.deepEqual({ [what]: actual }, { [what]: expected });
+}
+
+/** Ends the bad weather, and waits until the outbox has only failed messages. */
+async function settle() {
+  setWeather("good", () => {});
+  await Promise.all(ofOthers);
+  const isWaiting = ([key, text]) => key.startsWith("wukong-outbox") && !text.includes('"failure"');
+  const listWaiting = () => [...[...storage.values].filter(isWaiting), ...blobs.keys()];
+  await assertEventually(() => [listWaiting(), []], "waiting in the storage");
 }
 
 const callAsAnn = (call, [id, type], body) =>
@@ -395,16 +415,30 @@ for (let step = 0; step < STEPS_COUNT; step++) {
   if (step === STEPS_COUNT / 2) {
     console.log("restart");
   }
-  await takeStep(step);
-  await sleep(PAUSE_MS);
+  if (step === network.nextStep) {
+    changeWeather();
+    network.nextStep += Math.floor(between(10, 30));
+  }
+  await takeStep(pickStep());
 }
-setWeather("good", () => {});
-await Promise.all(ofOthers);
+await Promise.all(tabs.map((tab) => tab.run("open", TEAM)));
+await takeStep("text", { own: TEAM });
+await settle();
+
+// Later steps hide some mistakes, such as a read mark that went too far. So the run ends with one step of each kind,
+// and an edit whose answer is lost.
+setWeather("slow", (link) => Object.assign(link, { delayMs: 300 }));
+await takeStep("edit", { own: TEAM, share: 0.99 });
+const lastEdit = model.edits.at(-1);
+const isLastEdit = (row) => contentOf(row).content === lastEdit.text;
+await until(async () => !lastEdit.messageId || hasFailed(lastEdit) || (await readHistory(TEAM)).some(isLastEdit));
+setWeather("cut", (link) => link.cut());
+for (const name of LAST_STEPS) {
+  await takeStep(name, { chat: NEWS, own: TEAM });
+}
+await settle();
 
 const refused = model.messages.filter((each) => each.chat === STRANGERS).map((each) => each.clientMsgNo);
-const listWaiting = () =>
-  [...storage.values].filter(([key, text]) => /^wukong-outbox/.test(key) && !/"failure"/.test(text));
-await assertEventually(() => [[...listWaiting(), ...blobs.keys()], []], "waiting in the storage");
 for (const tab of tabs) {
   await assertEventually(async () => [(await tab.run("listFailed", STRANGERS)).sort(), refused.toSorted()], "failed");
 }
