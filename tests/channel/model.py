@@ -112,6 +112,8 @@ class Model(Rooms, Blocks, Changes, Roles):
         )
         if reason != OK:
             return Reply(reason, message_id)
+        if self._takes_foreign_stream(command):
+            return Reply(28, message_id)
         if not command.trusted and not self.passes_rule(channel, "only_moderators_post", command.from_uid):
             return Reply(11, message_id)
         if self.is_too_early(channel, command):
@@ -463,7 +465,7 @@ class Model(Rooms, Blocks, Changes, Roles):
             channel, seq = self.channel(command.channel), command.message_seq
             if seq > len(channel.chat) or channel.is_gone(False, seq) or channel.chat[seq - 1].message.flags & ERASED:
                 return Reply(256)
-        newest = self.by_number(command.channel, command.client_msg_no, False)
+        newest = self._message_of_events(command)
         if (command.channel, command.client_msg_no) not in self.message_streams and self._is_late(command, newest):
             return Reply(256)
         stream = self.message_streams.get((command.channel, command.client_msg_no), MessageStream())
@@ -502,13 +504,35 @@ class Model(Rooms, Blocks, Changes, Roles):
         earlier = [each.message for each in channel.kept(False) if each.message.message_seq <= forgotten_seq]
         if (stream.message_id, command.client_msg_no) not in [(m.message_id, m.client_msg_no) for m in earlier]:
             stream.message_id = command.message_id or stream.message_id
-        message = self.by_number(command.channel, command.client_msg_no, False)
+        message = self._message_of_events(command)
         uid, message_id = ("", 0) if message is None else (message.from_uid, message.message_id)
         if message is None and self.settings.format >= 2:
             message_id, uid = max(self._unstored(command.channel, command.client_msg_no), default=(0, ""))
         stream.from_uid = stream.from_uid or uid
         stream.message_id = stream.message_id or message_id
         return stream.from_uid or self.settings.system_uid, command.message_id or stream.message_id
+
+    def _streamed(self, channel_id: ChannelId, number: str) -> list[Message]:
+        """Each sender's newest message with a number, if it is streamed. Oldest first, and none before format 10."""
+        channel = self.channel(channel_id)
+        newest = {s.message.from_uid: s.message for s in channel.kept(False) if s.message.client_msg_no == number}
+        found = [each for each in newest.values() if (False, each.message_seq) not in channel.unfindable]
+        streamed = [each for each in found if each.setting & 2 and number and self.settings.format >= 10]
+        return sorted(streamed, key=lambda each: each.message_seq)
+
+    def _message_of_events(self, command: commands.PostEvent) -> Message | None:
+        streamed = self._streamed(command.channel, command.client_msg_no)
+        return streamed[-1] if streamed else self.by_number(command.channel, command.client_msg_no, False)
+
+    def _takes_foreign_stream(self, command: commands.SendMessage) -> bool:
+        number = command.client_msg_no
+        if not command.setting & 2 or command.trusted or command.is_cmd or not number or self.settings.format < 10:
+            return False
+        writers = {each.from_uid for each in self._streamed(command.channel, number)}
+        stream = self.message_streams.get((command.channel, number))
+        if stream is not None and (stream.from_uid or "history_from_joining" in self.channel(command.channel).rules):
+            writers.add(stream.from_uid)
+        return bool(writers - {command.from_uid})
 
     def _is_late(self, command: commands.PostEvent, newest: Message | None) -> bool:
         """Whether the event belongs to a message that was recalled, erased or deleted."""

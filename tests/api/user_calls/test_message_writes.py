@@ -44,6 +44,15 @@ async def test_only_the_back_end_changes_a_locked_message(api: Api) -> None:
     await api.post("/message/revoke", update)
 
 
+async def test_a_locked_message_is_no_repeat_of_one_without_a_lock(api: Api) -> None:
+    await create_group(api, "a", "b")
+    first = await send(api, client_msg_no="locked", locked=1)
+    assert await send(api, client_msg_no="locked", locked=1) == first
+    await send(api, client_msg_no="open")
+    body = {**GROUP, "from_uid": "a", "payload": PAYLOAD, "client_msg_no": "open", "locked": 1}
+    assert (await api.client.post("/message/send", json=body)).status == 409
+
+
 async def test_a_batch_locks_each_of_its_messages(api: Api) -> None:
     await api.post("/message/sendbatch", {"from_uid": "a", "subscribers": ["b", "c"], "payload": PAYLOAD, "locked": 1})
     chats = (await User(api, "a").call("sync"))["chats"]

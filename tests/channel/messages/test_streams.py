@@ -6,11 +6,22 @@ import pytest
 
 from tests.channel.slot import Slot
 from wukong import limits
-from wukong.channel.commands import EVENT_CLOSE, EVENT_DELTA, EVENT_OTHER, EVENT_SNAPSHOT, PostEvent, SendMessage
+from wukong.channel.commands import (
+    EVENT_CLOSE,
+    EVENT_DELTA,
+    EVENT_OTHER,
+    EVENT_SNAPSHOT,
+    PostEvent,
+    PutChannel,
+    RecallMessage,
+    SendMessage,
+    SetChatRules,
+)
+from wukong.channel.formats import OWN_STREAMS_FORMAT
 from wukong.channel.ids import ChannelId
 from wukong.channel.messages.streams import LaneView, read_event_meta, stored_lanes
 from wukong.channel.row_keys import channel_part
-from wukong.constants import NO_PERSIST
+from wukong.constants import NO_PERSIST, SETTING_STREAM
 
 GROUP = ChannelId(2, "g")
 PART = channel_part(GROUP)
@@ -226,3 +237,38 @@ def test_a_lane_keeps_only_the_newest_ids_and_none_after_its_end(monkeypatch: py
     assert [slot.do(events[at]).duplicate for at in (-1, 0)] == [True, False]
     slot.do(event(EVENT_CLOSE))
     assert len(rows(slot, b"T")) == 2  # the text and its state
+
+
+def group_with_troll() -> Slot:
+    slot = Slot(format=OWN_STREAMS_FORMAT)
+    slot.do(PutChannel(GROUP, add=["writer", "troll"]))
+    return slot
+
+
+def send_as(slot: Slot, uid: str, setting: int) -> Any:
+    return slot.do(SendMessage(GROUP, False, from_uid=uid, client_msg_no=NO, payload=b"x", setting=setting))
+
+
+def test_a_member_cannot_show_the_stream_of_another_under_their_own_name() -> None:
+    slot = group_with_troll()
+    assert [send_as(slot, uid, SETTING_STREAM).reason for uid in ("writer", "troll", "writer")] == [1, 28, 1]
+
+
+@pytest.mark.parametrize("is_recalled_first", [False, True])
+def test_a_member_cannot_delete_a_stream_by_recalling_a_message_with_its_number(is_recalled_first: bool) -> None:
+    slot = group_with_troll()
+    send_as(slot, "writer", SETTING_STREAM)
+    copy = send_as(slot, "troll", 0)
+    steps = [delta("text"), RecallMessage(GROUP, copy.message_seq, copy.message_id, "troll")]
+    assert [slot.do(step).reason for step in (steps[::-1] if is_recalled_first else steps)] == [1, 1]
+    assert lanes(slot)["main"].content.data == b"text"
+
+
+@pytest.mark.parametrize(
+    ("writer", "hides_history", "reason"), [("writer", False, 28), ("troll", True, 1), ("", False, 1), ("", True, 28)]
+)
+def test_a_stream_without_a_message_goes_only_to_its_writer(writer: str, hides_history: bool, reason: int) -> None:
+    slot = group_with_troll()
+    slot.do(SetChatRules(GROUP, history_from_joining=hides_history))
+    slot.do(delta("text", from_uid=writer))
+    assert send_as(slot, "troll", SETTING_STREAM).reason == reason

@@ -4,7 +4,7 @@ import { after, describe, test } from "node:test";
 import { GROUP, WukongClient } from "wukong-im-client";
 import { api, until } from "./setup.mjs";
 import { MemoryStorage } from "./storages.mjs";
-import { createClient, cut, group, open, person, post, texts, untilSynced } from "./ways.mjs";
+import { createClient, cut, group, numbers, open, person, post, texts, untilSynced } from "./ways.mjs";
 
 const clients = [];
 after(() => {
@@ -112,6 +112,23 @@ describe("strangers", { concurrency: 4 }, () => {
     await until(() => client.blocked.length === 1);
     await client.logout();
     assert.deepEqual(client.blocked, []);
+  });
+
+  scenario("older pages go on past a blocked user's flood", async ({ ann, ben, troll, team, logIn }) => {
+    await post(team, ben, "hello");
+    await Promise.all(numbers(1, 130).map((text) => post(team, troll, text)));
+    await api.channelBlacklistAdd({ ...person(ann), uids: [troll] });
+    const [, chat] = await logIn(ann);
+    await chat.loadOlder();
+    assert.deepEqual(texts(chat.messages), ["hello"]);
+  });
+
+  scenario("a refused change shows that a pushed message is locked", async ({ ann, team, logIn }) => {
+    const [, chat] = await logIn(ann);
+    await api.messageSend({ ...team, from_uid: ann, payload: "offer", locked: 1 });
+    await until(() => chat.messages.length === 1);
+    await assert.rejects(chat.recall(chat.messages[0]), { code: "message_locked" });
+    assert.equal(chat.mayRecall(chat.messages[0]), false);
   });
 
   scenario("a report reaches the operators", async ({ ann, troll, team, logIn }) => {

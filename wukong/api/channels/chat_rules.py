@@ -177,6 +177,7 @@ def _channel_of(request: ChatBody | ChatQuery) -> ChannelId:
     channel = parse_operator_channel(check_new_id(request.channel_id), request.channel_type)
     ids = split_pair(channel.id) if channel.type in _CHATS_OF_TWO else (channel.id,)
     refuse_if(not all(ids), "channel_id: the chat with an agent is named uid@agent")
+    refuse_if("@" in channel.id and channel.type not in _CHATS_OF_TWO, "channel_type: a chat of two has type 1")
     refuse_if(any(map(has_reserved_characters, ids)), "channel_id: an id has no # or &, and @ only between two uids")
     return channel
 

@@ -9,6 +9,7 @@ from wukong.channel.commands import DIGEST_BYTES, SendMessage
 from wukong.channel.effects import Message
 from wukong.channel.expiring_rows import EXPIRING_BYTES, put_expiring
 from wukong.channel.formats import (
+    OWN_STREAMS_FORMAT,
     PAYLOAD_DIGEST_FORMAT,
     UNSTORED_STREAMS_FORMAT,
 )
@@ -17,7 +18,7 @@ from wukong.channel.messages.tombstones import find_tombstone, put_tombstone
 from wukong.channel.replies import Reply
 from wukong.channel.row_keys import channel_part, prefix_end, seq_part
 from wukong.channel.state import State
-from wukong.constants import NO_PERSIST
+from wukong.constants import NO_PERSIST, SETTING_STREAM
 
 # Row of a stored message: its seq (8 bytes), preceded by the digest of the sender's payload if a pre-send hook changed
 # it. For messages that are not stored, see `remember_unstored`.
@@ -168,6 +169,22 @@ def message_by_client_number(state: State, part: bytes, client_msg_no: str, *, i
     return stored_message(state, part, is_cmd, max(seqs)) if seqs else None
 
 
+def streamed_by_client_number(state: State, part: bytes, client_msg_no: str) -> list[Message]:
+    """Each sender's newest stored message with this client_msg_no, if that is streamed. Oldest first."""
+    seqs = sorted(seqs_by_client_number(state, part, client_msg_no))
+    found = (stored_message(state, part, False, seq) for seq in seqs)
+    return [message for message in found if message is not None and message.setting & SETTING_STREAM]
+
+
+def message_of_events(state: State, part: bytes, client_msg_no: str) -> Message | None:
+    """The stored message that stream events with this client_msg_no are meant for.
+
+    Every member learns the number of a streamed message, and could send a newer message with it."""
+    if state.settings.format >= OWN_STREAMS_FORMAT and (found := streamed_by_client_number(state, part, client_msg_no)):
+        return found[-1]
+    return message_by_client_number(state, part, client_msg_no)
+
+
 def is_number_in_use(state: State, part: bytes, client_msg_no: str) -> bool:
     """Whether some sender's newest message with this client_msg_no is stored and not recalled."""
     seqs = seqs_by_client_number(state, part, client_msg_no)
@@ -187,10 +204,10 @@ def seqs_by_client_number(state: State, part: bytes, client_msg_no: str, *, is_c
 
 
 def sender_by_client_number(state: State, part: bytes, client_msg_no: str) -> tuple[str, int]:
-    """Sender and id of the newest message with this client_msg_no, for stream events that omit them. Or ("", 0).
+    """Sender and id of the message with this client_msg_no, for stream events that omit them. Or ("", 0).
 
     Stored messages come first, then unstored ones that are still remembered."""
-    message = message_by_client_number(state, part, client_msg_no)
+    message = message_of_events(state, part, client_msg_no)
     if message is not None:
         return message.from_uid, message.message_id
     if not client_msg_no or state.settings.format < UNSTORED_STREAMS_FORMAT:

@@ -13,6 +13,7 @@ export const REASONS: Record<number, string> = {
   23: "clients may not send to this channel type",
   24: "the group was disbanded",
   25: "you are muted",
+  28: "another sender's stream has this clientMsgNo",
   90: "slow mode: wait before you send again",
 };
 

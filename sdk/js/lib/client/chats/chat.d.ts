@@ -78,7 +78,7 @@ export declare class Chat {
     report({ messageId }: StoredMessage, why?: string): Promise<void>;
     get isModerator(): boolean;
     get rules(): Rules;
-    /** Whether the rules let the user send. A mute or a block can still refuse a message. */
+    /** Whether the chat and its rules let the user send. A mute or a block can still refuse a message. */
     get mayPost(): boolean;
     get mayPin(): boolean;
     mayEdit(message: Message): boolean;
