@@ -78,6 +78,7 @@ async def main(tcp: str, user_token: str | None, uid: str, positions: Path | Non
     closing = asyncio.create_task(close_at_signal(bot))
     with contextlib.suppress(im.ClientClosed):
         async with bot:
+            save(positions, bot)
             async for message in bot:
                 await answer(bot, message)
                 save(positions, bot)

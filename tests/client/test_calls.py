@@ -226,6 +226,13 @@ async def test_a_new_client_continues_at_its_positions_and_with_unread_messages(
     assert sorted(await scene.texts(2)) == ["two", "unread"]
 
 
+async def test_an_answer_before_a_crash_hides_no_message_of_a_chat_that_the_stored_positions_lack(scene: Scene) -> None:
+    other = await scene.new_group("first", "second")
+    await scene.admin.send_message(other, GROUP, "answer", from_uid=scene.ben)
+    await scene.connect(positions={(scene.group, GROUP): 0}, epoch="0", start="unread")
+    assert await scene.texts(3) == ["first", "second", "answer"]
+
+
 async def test_missed_commands_arrive_once_although_an_acknowledgement_gets_no_answer(scene: Scene) -> None:
     await scene.connect()
     commands = [str(number) for number in range(150)]

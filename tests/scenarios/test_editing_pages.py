@@ -121,7 +121,7 @@ async def test_the_demo_explains_why_an_edit_failed_and_keeps_its_text(tmp_path:
         await expect(line(ann, "from another device")).to_be_visible()
         await save("one?", "edited elsewhere")
         await visit.page.route("**/edit", lose_answer, times=1)
-        await save("one?", "has not confirmed")
+        # The outbox repeats an edit whose answer is lost.
         await field.press("Enter")
         await expect(field).to_have_count(0)
 

@@ -186,8 +186,9 @@ def test_the_client_works_with_the_released_back_end(project: Path, tmp_path: Pa
     if is_server_released:
         server.program = program
     with started_server(server):
-        for script in ("client.test.mjs", "offline.test.mjs", "outbox.test.mjs", "quotes.test.mjs"):
-            run(project, "node", script, **addresses([server]), WUKONG_WAYS="released")
+        # The tests of the outbox check their results with /user/call, which version 0.4 lacks.
+        for subject in ("client", "offline", "quotes", *(() if is_server_released else ("outbox",))):
+            run(project, "node", f"{subject}.test.mjs", **addresses([server]), WUKONG_WAYS="released")
 
 
 async def test_a_page_follows_the_network_keeps_its_outbox_and_uploads_a_picture(

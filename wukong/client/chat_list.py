@@ -1,6 +1,6 @@
 """The user's list of chats, kept with the call `sync`, and the seq at which the client starts each of them.
 
-- A chat of the first list starts as the application's `start` says.
+- A chat of the first list starts as the application's `start` says, or at its beginning if stored positions lack it.
 - A chat that enters the list later starts at its first message that is unread, or was sent since the first login.
 - After a restore, a chat starts at its first message that is newer than all from before the restore.
 """
@@ -72,6 +72,8 @@ class ChatList:
         self.epoch = epoch
         self._entries: dict[BufferKey, _Entry] = {}
         self._has_listed = False
+        # Positions with an epoch come from an earlier client, and name all chats unless its list had reached its limit.
+        self._knows_old_chats = epoch is not None and len(buffer.channels) < NEWEST_LIMIT_COUNT
         # The server's time at the first login.
         self._since_s = 0
         # The highest message id that the client has seen. Ids rise with time, also across a restore.
@@ -139,7 +141,10 @@ class ChatList:
                 return min(position, entry.last_seq)
             return await self._rewind(key, entry, position, lambda message: message.message_id > newest_id)
         if not self._has_listed:
-            return entry.last_seq if self._start == "now" else read_seq
+            if self._start == "now":
+                return entry.last_seq
+            # An answer moves the read position, also past the questions that the application has not handled yet.
+            return min(entry.begin_seq, read_seq) if self._knows_old_chats else read_seq
         # The chat may be an old one that has returned, or a new one that the user has read on another device.
         return await self._rewind(key, entry, read_seq, lambda message: message.timestamp >= self._since_s)
 

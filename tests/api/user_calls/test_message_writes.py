@@ -53,6 +53,17 @@ async def test_a_locked_message_is_no_repeat_of_one_without_a_lock(api: Api) -> 
     assert (await api.client.post("/message/send", json=body)).status == 409
 
 
+async def test_a_read_mark_from_another_epoch_marks_nothing(api: Api) -> None:
+    await create_group(api, "a", "b")
+    await send(api)
+    user = User(api, "b")
+    assert (await user.refusal("read", **GROUP, seq=1, epoch="7"))[:2] == (409, "content_epoch_conflict")
+    answer = await user.call("sync")
+    assert answer["chats"][0]["unread"] == 1
+    await user.call("read", **GROUP, seq=1, epoch=answer["epoch"])
+    assert (await user.call("sync"))["chats"][0]["unread"] == 0
+
+
 async def test_a_batch_locks_each_of_its_messages(api: Api) -> None:
     await api.post("/message/sendbatch", {"from_uid": "a", "subscribers": ["b", "c"], "payload": PAYLOAD, "locked": 1})
     chats = (await User(api, "a").call("sync"))["chats"]

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 import { GROUP, WukongClient } from "wukong-im-client";
-import { createBackend } from "wukong-im-client/backend";
+import { createBackend, signToken } from "wukong-im-client/backend";
 import { api, until } from "./setup.mjs";
 import { MemoryStorage } from "./storages.mjs";
 import { createClient, cut, group, NODES, numbers, open, person, post, texts, untilSynced } from "./ways.mjs";
@@ -92,6 +92,36 @@ describe("the stored chats", { concurrency: 4 }, () => {
     assert.deepEqual([texts(chat.messages), texts(chat.pins), chat.firstUnreadSeq], [ALL, ["text two"], 1]);
     assert.deepEqual(...[chat, teamOf(first)].map((each) => JSON.parse(JSON.stringify(each.messages))));
     assert.deepEqual(texts(client.chat(ben).messages), ["hello", "only pushed"]);
+  });
+
+  scenario("a waiting message takes the room of the chats in a full storage", ONE_WAY, async (given) => {
+    const { storage, visit, startOffline, teamOf } = given;
+    await visit();
+    const client = await startOffline();
+    storage.intercept = (name) => assert(name !== "setItem" || !storage.chats, "full");
+    teamOf(client).send("precious").catch(String);
+    await until(() => storage.has("precious"));
+  });
+
+  scenario("a message that the storage has refused is kept with the next one", ONE_WAY, async (given) => {
+    const { storage, visit, startOffline, teamOf } = given;
+    await visit();
+    const client = await startOffline();
+    let refusedCount = 0;
+    storage.intercept = (name) => assert(name !== "setItem" || ++refusedCount > 2, "full");
+    teamOf(client).send("earlier").catch(String);
+    await until(() => refusedCount === 2);
+    teamOf(client).send("later").catch(String);
+    await until(() => storage.has("earlier") && storage.has("later"));
+  });
+
+  scenario("a tab stops when its function returns the token of another user", ONE_WAY, async ({ ann, ben, logIn }) => {
+    let user = ann;
+    const token = () => signToken(process.env.WUKONG_SECRET, user);
+    const first = await logIn({ token });
+    user = ben;
+    await logIn({ uid: ben, token });
+    await until(() => first.state === "stopped");
   });
 
   scenario("the next start sends only tags and cursors", WITH_SYNC, async (given) => {

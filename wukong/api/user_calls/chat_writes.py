@@ -1,7 +1,9 @@
 """The calls `read`, `unread` and `set_chat`, which change the user's own state in a chat."""
 
+from wukong.api.chats.actor import refuse_if_restored
 from wukong.api.http.request import refuse_if
 from wukong.api.http.route import OK, Ok
+from wukong.api.messages.changed_message import read_decimal
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ChatFields, Number, Switch
 from wukong.api.user_calls.read_counts import SMALL_CHAT_COUNT
@@ -11,6 +13,7 @@ from wukong.channel.users.chat_switches import CHAT_SWITCHES, requested_switches
 
 class MarkFields(ChatFields, kw_only=True):
     seq: Number | None = None
+    epoch: str | None = None
 
 
 @with_switches(Switch, None)
@@ -22,6 +25,7 @@ class SetChatFields(ChatFields, kw_only=True):
 
 
 async def read(call: Call, fields: MarkFields) -> Ok:
+    refuse_if_restored(call.slots, None if fields.epoch is None else read_decimal(fields.epoch, "epoch"))
     channel = call.channel_of(fields)
     head = call.slots.local_head(channel)
     is_small = head is None or head.members <= SMALL_CHAT_COUNT

@@ -171,6 +171,24 @@ export class ChatCache {
     }
   }
 
+  /** Removes the copy from a full storage, and writes a smaller one later. Resolves to whether there was one. */
+  async makeRoom(): Promise<boolean> {
+    const text = this.#text;
+    if (text !== undefined) {
+      this.#text = undefined;
+      await this.#shrinkFrom(text);
+    }
+    return text !== undefined;
+  }
+
+  async #shrinkFrom(text: string): Promise<void> {
+    await this.#context.storage.remove(this.#key);
+    this.#limitBytes = Math.max(countBytes(text) / 2, SMALLEST_BYTES);
+    this.#saved = new WeakMap();
+    this.#canSave &&= countBytes(text) > SMALLEST_BYTES;
+    this.onChange();
+  }
+
   /** Reads the newest messages of the most recent chats, unless the copy has them as they are. One read at a time. */
   readonly preload = coalesce(async () => {
     for (const chat of this.#canSave ? this.#list.sorted.slice(0, PRELOAD_COUNT) : []) {
@@ -202,11 +220,7 @@ export class ChatCache {
     this.#text = isWritten ? text : undefined;
     if (!isWritten) {
       // The previous copy may have what was erased since, and unsent messages need the room more.
-      await storage.remove(this.#key);
-      this.#limitBytes = Math.max(countBytes(text) / 2, SMALLEST_BYTES);
-      this.#saved = new WeakMap();
-      this.#canSave &&= countBytes(text) > SMALLEST_BYTES;
-      this.onChange();
+      await this.#shrinkFrom(text);
     }
   });
 

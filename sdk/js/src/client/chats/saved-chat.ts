@@ -27,7 +27,9 @@ export function saveChat(chat: Chat, entry: Entry, isOutdated: boolean, limitByt
   const readContent: ReadContent = (message) => {
     const { content, reply } = message;
     const original = isCurrent && store.findOriginal(message);
-    const isIntact = original && original.version === 0 && original.messageSeq >= entry.first_seq;
+    // After a restore, another message may have the seq.
+    const isSame = original && original.messageId === reply?.messageId;
+    const isIntact = isSame && original.version === 0 && original.messageSeq >= entry.first_seq;
     return reply?.messageSeq && !isIntact ? { ...content, reply: { ...content.reply, payload: undefined } } : content;
   };
   const isEdited = (store.find(entry.last_seq)?.version ?? 0) > Number(entry.message?.version ?? 0);

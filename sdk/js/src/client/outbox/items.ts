@@ -30,6 +30,8 @@ export interface Outcome {
 }
 
 export class Items {
+  /** The storage has refused these. */
+  #unsaved = new WeakSet<Item>();
   messagesCount = 0;
   #context: OutboxContext;
   #advance: (queue: Queue) => void;
@@ -134,9 +136,26 @@ export class Items {
   /** Writes the action to the storage, and tells the other tabs. */
   save(item: Item): void {
     if (this.saved && item.chat) {
-      item.saving = this.saved.save(item.action);
+      item.saving = this.#write(this.saved, item);
       this.#context.tabs.post("saved", { action: item.action });
     }
+  }
+
+  /** In a full storage, the action takes the room of the stored chats, which the server can send again. */
+  async #write(saved: SavedActions, item: Item): Promise<boolean> {
+    const isSaved =
+      (await saved.save(item.action)) ||
+      ((await this.#context.list.cache.makeRoom()) && this.has(item) && (await saved.save(item.action)));
+    if (!isSaved) {
+      this.#unsaved.add(item);
+      return false;
+    }
+    this.#unsaved.delete(item);
+    // Otherwise a reload would send this action without the earlier ones.
+    for (const earlier of this.findQueue(item.action).items.filter((each) => this.#unsaved.delete(each))) {
+      this.save(earlier);
+    }
+    return true;
   }
 
   advance(item: Item): void {

@@ -82,7 +82,8 @@ export class SavedActions {
     const key = this.#toKey(FILES, id);
     const stored = await (this.#storage.hasBlobs ? this.#storage.getBlob(key) : this.#storage.get(key));
     try {
-      return stored ? new File([typeof stored === "string" ? decodeBytes(stored) : stored], name, { type }) : undefined;
+      const bytes = typeof stored === "string" ? decodeBytes(stored) : stored;
+      return bytes ? new File([bytes], name, { type }) : undefined;
     } catch {
       // The value is damaged.
       return undefined;
