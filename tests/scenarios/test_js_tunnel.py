@@ -19,7 +19,7 @@ CLIENT = PACKAGE / "wukong-client.js"
 FAULTS = {
     "a text overtakes a file": ("ahead.hasUnsent = true;", ""),
     "changes overtake each other": (" && this.#isFirst(item)", ""),
-    "changes are not stored": ("item.saving = this.saved.save(", "item.saving = item.isMessage() && this.saved.save("),
+    "changes are not stored": ("item.saving = this.#write(", "item.saving = item.isMessage() && this.#write("),
     "a resend has a new number": (
         "channelType, clientMsgNo, payload },",
         "channelType, clientMsgNo: `${Math.random()}`, payload },",
