@@ -329,7 +329,8 @@ async def test_ai_bot_alternates_roles_and_survives_refusals(node: ServerProcess
             while True:
                 page = await admin.sync_messages("bea", "helper", 1)
                 found = [each.text for each in page.messages if each.from_uid == "helper"]
-                if len(found) == count and found[-1]:
+                # The answer is streamed in two pieces.
+                if len(found) == count and found[-1] not in ("", "answer to "):
                     return found
                 await asyncio.sleep(0.05)
 

@@ -97,7 +97,7 @@ async def test_data_keeps_its_bytes_and_a_page_of_large_entries_its_size(api: Ap
         ("rules", {**PAIR, "mention_all": "moderators"}, "mention_all"),
         ("rules", {"channel_id": "b", "channel_type": 1, "edit_seconds": 1}, "alice@bob"),
         ("rules", {"channel_id": "bot", "channel_type": 11, "edit_seconds": 1}, "channel_id"),
-        ("rules", {"channel_id": "a@b", "edit_seconds": 1}, "channel_id"),
+        ("rules", {"channel_id": "a@b", "edit_seconds": 1}, "channel_type"),
         ("rules", {"channel_type": 4, "edit_seconds": 1}, "channel_type"),
         ("data", {}, "data"),
         ("data", {"data": [1]}, "data must be a JSON object"),

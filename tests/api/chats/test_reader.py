@@ -65,6 +65,7 @@ OTHER_READERS = {
     "data/": "routes call it with the reader or for operators",
     "admin/": "for operators",
     "explain/": "for operators",
+    "messages/messages.py": "checks the lock of a repeated message, and returns none",
     "messages/search.py": "for operators",
     "v2_console/stored_data.py": "for operators",
     "plugins/calls.py": "operators install plugins",
