@@ -106,10 +106,9 @@ export class ChatCache {
       return;
     }
     this.#text = text;
-    for (const { blocked, entry, page, profile } of snapshot.records) {
-      if (blocked) {
-        blocks.restore(blocked);
-      } else if (entry) {
+    blocks.restore(snapshot.records.find((each) => each.blocked)?.blocked ?? []);
+    for (const { entry, page, profile } of snapshot.records) {
+      if (entry) {
         const chat = this.#list.chat(entry.channel_id, entry.channel_type);
         chat.restoreEntry(entry);
         this.#restoredTags.set(chat, entry.tag);
