@@ -36,6 +36,7 @@ from wukong.client import (
     connect,
     sign_token,
 )
+from wukong.limits import MAX_BLOCKS_PER_DAY
 
 GROUP, PERSON = ChannelType.GROUP, ChannelType.PERSON
 SECRET = "a secret that signs the tokens of this test"
@@ -523,3 +524,15 @@ async def test_after_a_restore_messages_with_reused_seqs_arrive_and_older_ones_d
             # Stored positions don't say which messages are new, so the unread ones arrive.
             await scene.connect(**stored)
             assert await scene.texts(6) == ["kept 2", *new, "the end"]
+
+
+async def test_a_daily_limit_is_raised_instead_of_awaited(tmp_path: Path) -> None:
+    settings = {**SETTINGS, "wukong": {**SETTINGS["wukong"], "userCalls": ["read", "block"]}}
+    with running(tmp_path, settings) as node:
+        async with scene_on(node) as scene:
+            for number in range(MAX_BLOCKS_PER_DAY):
+                await scene.admin.user_call(scene.ben, "block", {"uid": f"troll-{number}"}, grants=["block"])
+            client = await scene.connect()
+            with pytest.raises(ApiRefused) as refusal:
+                await client.call("block", {"uid": "another"})
+            assert refusal.value.code == "daily_limit"

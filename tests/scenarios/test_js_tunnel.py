@@ -33,7 +33,7 @@ FAULTS = {
     "only one tab discards": ('end(item, { error: new Refused(0, "disc', 'endHere(item, { error: new Refused(0, "disc'),
     "the storage keeps copies of quotes": ("&& !isIntact ?", "&& false ?"),
 }
-"""What is replaced in the built client, and by what."""
+"""Planted faults by name: a piece of the built client, and its faulty replacement."""
 
 
 def run_in_tunnel(folder: Path, directory: Path, **variables: str) -> tuple[int, str]:

@@ -98,7 +98,8 @@ class Caller:
         async with self._turns:
             while True:
                 answer = await self._send(name, body)
-                if answer.status != 429:
+                # A daily limit may last for hours, so the application has to learn of it.
+                if answer.status != 429 or answer.code == "daily_limit":
                     return answer
                 await asyncio.sleep(max(answer.retry_after_ms, CALL_RETRY_AFTER_MS) / SECOND_MS)
 

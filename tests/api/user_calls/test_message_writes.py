@@ -1,4 +1,4 @@
-"""What limits a user's changes of messages beside the table of permissions."""
+"""Locks, sizes, slow mode and rate limits for a user's changes of messages."""
 
 from base64 import b64encode
 from typing import Any

@@ -466,8 +466,9 @@ describe("the client", { concurrency: 4 }, () => {
     });
     client.start();
     await until(() => client.chats.length === 451);
-    // The first page is shorter if a busy machine looks like a slow network.
-    assert.deepEqual([first[0] > 0 && first[0] <= 200, first[1]], [true, 450]);
+    // A busy machine can look like a slow network. Then the second request has a size too, and no longer fills the page.
+    const isSlow = client.network.bodies[1].page_bytes !== undefined;
+    assert.deepEqual([isSlow ? first[0] < 200 : first[0], first[1]], [isSlow || 200, 450]);
     assert.deepEqual([client.unread, client.hasMoreChats, texts], [450, false, []]);
     assert(client.network.bodies.at(-1).chats);
   });

@@ -22,7 +22,7 @@ def _named_rules(command: SetChatRules) -> dict[str, int]:
 
 
 def _suits_channel_type(c: SetChatRules) -> bool:
-    """Nobody joins or moderates a chat of two."""
+    """Whether the channel's type can have these rules. Nobody joins or moderates a chat of two."""
     is_for_groups = (
         c.history_from_joining or c.only_moderators_post or c.only_moderators_pin or c.only_moderators_mention_all
     )

@@ -1,4 +1,4 @@
-"""What a user may not see of a chat: after leaving, before joining, or of a uid's former holder (docs/design/state.md).
+"""Visibility of messages after leaving, before joining, and for a uid's next holder (docs/design/state.md).
 
 ChatView combines this with the rules of a dialect.
 """
