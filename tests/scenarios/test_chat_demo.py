@@ -24,6 +24,7 @@ from tests.scenarios.demo_page import (
 )
 from tests.support.browser import AWAY, PHONE, visiting
 from tests.support.http import Api
+from wukong.client import ChannelType, text_payload
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -205,6 +206,49 @@ async def test_markup_and_unknown_contents_stay_text_and_only_web_addresses_beco
         await expect(ann.locator(".words a")).to_have_attribute("href", "https://example.com/a?b=1")
         await expect(line(window(visit, "ben"), "plan")).to_be_visible()
         await expect(visit.page.locator("i, a[href^=javascript]")).to_have_count(0)
+        assert visit.complaints == []
+
+
+async def test_keys_that_an_input_method_uses_neither_send_nor_cancel_nor_edit(
+    tmp_path: Path, browser: Browser
+) -> None:
+    async def press_in_input_method(key: str) -> None:
+        # As Chrome and as Safari report it.
+        for marks in ({"isComposing": True}, {"keyCode": 229}):
+            await field.dispatch_event("keydown", {"key": key, **marks})
+
+    async with running(tmp_path) as (_, url), visiting(browser) as visit:
+        await visit.page.goto(f"{url}?users=ann,ben")
+        ann, ben = window(visit, "ann"), window(visit, "ben")
+        field = ann.locator(".composer textarea")
+        await say(ann, "first")
+        await expect(line(ann, "first")).to_contain_text("Read")
+        await press_in_input_method("ArrowUp")
+        await field.fill("你好")
+        await press_in_input_method("Enter")
+        await say(ann, "你好吗")
+        await expect(ben.locator(".words")).to_have_text(["first", "你好吗"])
+
+        await choose(line(ann, "first"), "Reply")
+        await press_in_input_method("Escape")
+        await say(ann, "answer")
+        await expect(line(ben, "answer")).to_contain_text("first")
+        assert visit.complaints == []
+
+
+async def test_punctuation_ends_a_mention_and_only_the_first_hundred_are_marked(
+    tmp_path: Path, browser: Browser
+) -> None:
+    async with running(tmp_path) as (server, url), operator(server) as admin, visiting(browser) as visit:
+        await visit.page.goto(f"{url}?users=ann,ben")
+        ann, ben = window(visit, "ann"), window(visit, "ben")
+        await say(ann, '谢谢，@ben (@ben) （@ben）好 “@ben”好 "@ben" [@ben] ann@example.com')
+        await expect(line(ben, "谢谢").locator(".mention")).to_have_text(["@ben"] * 6)
+
+        words = "@a " * 20_000 + "the end"
+        await admin.send_message("demo-ben", ChannelType.PERSON, text_payload(words), from_uid="demo-ann")
+        await expect(line(ben, "the end").locator(".words")).to_have_text(words)
+        await expect(line(ben, "the end").locator(".mention")).to_have_count(100)
         assert visit.complaints == []
 
 

@@ -1,6 +1,6 @@
 // The field for a new message, a reply or an edit.
 import { toContent, toPlainText } from "./content.js";
-import { Icon, IconButton, onEscape } from "./controls.js";
+import { Icon, IconButton, isForInputMethod, onEscape } from "./controls.js";
 import { t } from "./i18n.js";
 import { displayName } from "./names.js";
 import { redraw } from "./redraw.js";
@@ -74,8 +74,11 @@ export function Composer({ user, chat }) {
     redraw();
   };
   const onKeyDown = (event) => {
+    if (isForInputMethod(event)) {
+      return;
+    }
     const edited = event.key === "ArrowUp" && !text && chat.messages.findLast((each) => user.canEdit(each));
-    if (event.key === "Enter" && !event.shiftKey && !event.isComposing) {
+    if (event.key === "Enter" && !event.shiftKey) {
       submit(event);
     } else if (edited) {
       event.preventDefault();

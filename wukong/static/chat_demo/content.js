@@ -5,9 +5,12 @@ import { html } from "./view.js";
 
 /** Punctuation at the end belongs to the sentence, except the bracket of an address such as /wiki/Go_(game). */
 const LINK = /https?:\/\/[!#-;=?-~]*[\w/#=&%+~-](?:(?<=\(\w+)\))?/;
-const MENTION = /(?<!\w)@[^\s@#&,，。！？：；、]*[^\s@#&,，。！？：；、.!?:;)]/;
+/** No space follows Chinese punctuation, so it ends a name wherever it stands. */
+const MENTION = /(?<!\w)@[^\s@#&,，。！？：；、（）“”「」【】]*[^\s@#&,，。！？：；、（）“”「」【】.!?:;)\]"']/;
 const LINK_OR_MENTION = new RegExp(`(${LINK.source}|${MENTION.source})`, "g");
 const EVERYBODY = ["@all", "@所有人"];
+/** Of one message. Each is an element, and thousands would block the page. */
+const MAX_LINKS_AND_MENTIONS = 100;
 const DAY_MS = 86_400_000;
 
 /** Returns the content of a text message, with the users whom it mentions. */
@@ -42,12 +45,15 @@ export function RichText({ message }) {
     return html`<${Link} url=${attachment.url}>${text}<//>`;
   }
   // split() puts the matches at the odd positions.
-  return text.split(LINK_OR_MENTION).map((part, index) => {
+  const parts = text.split(LINK_OR_MENTION, 2 * MAX_LINKS_AND_MENTIONS);
+  const rest = text.slice(parts.join("").length);
+  const marked = parts.map((part, index) => {
     if (index % 2 === 0) {
       return part;
     }
     return part.startsWith("@") ? html`<b class="mention">${part}</b>` : html`<${Link} url=${part}>${part}<//>`;
   });
+  return [...marked, rest];
 }
 
 const toDate = (timestamp) => new Date(timestamp * 1000);

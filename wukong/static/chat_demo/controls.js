@@ -4,6 +4,7 @@ import { withoutPrefix } from "./names.js";
 import { html } from "./view.js";
 
 const AVATAR_COLOURS_COUNT = 6;
+const INPUT_METHOD_KEY_CODE = 229;
 const circle = (x, y, r) => `M${x - r} ${y}a${r} ${r} 0 1 0 ${2 * r} 0a${r} ${r} 0 1 0 ${-2 * r} 0`;
 
 /** SVG paths on a grid of 20 by 20. */
@@ -77,9 +78,12 @@ export function Form({ user, kind, onSubmit, children }) {
   return html`<form class="form ${kind}" onSubmit=${submit}>${children}</form>`;
 }
 
+/** Safari ends the composition before it reports the key that ended it, so there only the key's code tells. */
+export const isForInputMethod = (event) => event.isComposing || event.keyCode === INPUT_METHOD_KEY_CODE;
+
 /** Returns a handler of keydown. In an input method, Escape only ends the composition. */
 export const onEscape = (action) => (event) => {
-  if (event.key === "Escape" && !event.isComposing) {
+  if (event.key === "Escape" && !isForInputMethod(event)) {
     action();
   }
 };
