@@ -224,6 +224,45 @@ describe("the client", { concurrency: 4 }, () => {
     await until(() => phone.chats.length === 1);
   });
 
+  for (const isPass of [false, true]) {
+    const title = `a message that overtakes the news of a deletion keeps its chat listed (pass: ${isPass})`;
+    scenario(title, ["forwarded"], async ({ ann, ben, logIn }) => {
+      await post(person(ann), ben, "first");
+      const [phone, laptop] = [await logIn(ann), await logIn(ann)];
+      const chat = phone.chat(ben);
+      let isOvertaken = false;
+      phone.network.drops = (frame) => isPass && frame.method === "event";
+      phone.network.interceptAnswer = async (name, answer) => {
+        if (name === "sync" && answer.gone.length > 0 && !isOvertaken) {
+          await post(person(ann), ben, "second");
+          await until(() => chat.lastMessage.text === "second");
+          isOvertaken = true;
+        }
+      };
+      await laptop.chat(ben).delete();
+      if (isPass) {
+        await phone.refresh();
+      }
+      await until(() => isOvertaken);
+      await takeCalls(phone);
+      await until(() => ids(phone).includes(ben) && chat.unread === 1);
+    });
+  }
+
+  scenario("an own message that a read finds first lists its chat", WITH_SYNC, async ({ ann, ben, logIn }) => {
+    await post(person(ann), ben, "first");
+    const [client, other] = [await logIn(ann), await logIn(ben)];
+    const chat = client.chat(ben);
+    await Promise.all([open(chat), open(other.chat(ann))]);
+    await chat.delete();
+    client.network.drops = (frame) => frame.result?.messageSeq > 0;
+    const sent = chat.send("second");
+    await until(() => other.chat(ann).lastMessage.text === "second");
+    await other.chat(ann).react(other.chat(ann).lastMessage, "a");
+    await sent;
+    await until(() => ids(client).includes(ben) && chat.lastMessage.state === "sent");
+  });
+
   scenario("each switch shows at once and on a second device", WITH_SYNC, async ({ ann, logIn, teamOf }) => {
     const [phone, laptop] = [await logIn(ann), await logIn(ann)];
     const [chat, other] = [teamOf(phone), teamOf(laptop)];

@@ -22,6 +22,8 @@ class Network {
   calls = [];
   drops = () => false;
   intercept = () => {};
+  /** May delay the answer to a forwarded call. */
+  interceptAnswer = () => {};
   bodies = [];
   #held;
 
@@ -85,6 +87,7 @@ class Network {
       await this.#held;
       await this.intercept(name, body);
       const answer = await backend(name, body);
+      await this.interceptAnswer(name, answer);
       check();
       return answer;
     };

@@ -226,7 +226,7 @@ export class EntrySync {
     this.#takeRest(page ?? {}, isExtending);
     this.#since = Math.max(this.#since, page ? 1 : connection.now, ...timestamps().map((each) => each - CLOCK_SKEW_S));
     if (page && !page.more) {
-      this.#dropGone(page, untagged);
+      this.#dropGone(page, untagged, syncNumber);
       const hasUnreadBeyond = this.#startsUnread && Boolean(page.unread_beyond);
       if (hasUnreadBeyond) {
         emit("error", new Error(`${TOO_MANY_CHATS}, so older unread ones are left out`));
@@ -276,7 +276,7 @@ export class EntrySync {
     }
   }
 
-  #dropGone(page: SyncAnswer, untagged: Set<Chat>): void {
+  #dropGone(page: SyncAnswer, untagged: Set<Chat>, syncNumber: number): void {
     const gone = new Set<string | undefined>(page.gone);
     const displaced = new Set<string | undefined>(page.displaced);
     for (const chat of this.#list.all) {
@@ -285,7 +285,7 @@ export class EntrySync {
         continue;
       }
       if (!chat.isOpen || !this.#isPartial) {
-        chat.onGone(displaced.has(entry.tag));
+        chat.onMissing(syncNumber, displaced.has(entry.tag));
       } else if (displaced.has(entry.tag)) {
         // An open chat keeps its entry outside the list.
         this.#unread.beyond -= countUnread(chat);
@@ -347,7 +347,7 @@ export class EntrySync {
     this.#applyEntries(page, positions, 0);
     for (const chat of done) {
       if (gone.has(chat.entry.tag)) {
-        chat.onGone();
+        chat.onMissing(syncNumber);
       }
     }
     for (const [chat, unreadBefore] of outside) {
