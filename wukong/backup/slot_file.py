@@ -8,7 +8,6 @@ changed, missing, repeated or exchanged, and whether the file was truncated. Num
     tail    the same with magic `TAIL` and no codec; data: pairs and bytes of the whole file (two u64)
 """
 
-import os
 import struct
 import zlib
 from collections.abc import Iterator
@@ -18,6 +17,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 from wukong.backup.framing import FRAME_LIMIT_BYTES, Pair, decode_pairs
 from wukong.errors import DataError
+from wukong.util.process import sync_file
 
 VERSION: Final = 1
 ROWS: Final = 1
@@ -86,7 +86,7 @@ class SlotWriter:
         totals = _TOTALS.pack(self._pairs, self._bytes)
         self._write_part(_PART.pack(_TAIL, len(totals), len(totals), 0, _PLAIN), totals)
         self._file.flush()
-        os.fsync(self._file.fileno())
+        sync_file(self._file.fileno())
         self._file.close()
         return FileSummary(self._pairs, self._bytes, self._size, self._file_digest.hexdigest())
 

@@ -20,6 +20,7 @@ import msgspec
 from wukong.dispatch.session_registry import LocalSession
 from wukong.limits import DAY_MS, MIB, SECOND_MS
 from wukong.util.clock import Clock, Throttle
+from wukong.util.process import sync_file_data
 
 log = logging.getLogger(__name__)
 
@@ -180,7 +181,7 @@ class LoginHistory:
                         os.pwrite(file.fileno(), b" " * (end - start), block.start + start)
                         is_changed = True
                 if is_changed:
-                    os.fdatasync(file.fileno())
+                    sync_file_data(file.fileno())
 
     def _files(self) -> list[Path]:
         """List the files from the oldest to the newest. Each is named by the time of its creation."""

@@ -6,6 +6,7 @@ import logging
 import os
 import socket
 import struct
+import sys
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
@@ -25,7 +26,9 @@ FROZEN_S: Final = 10.0
 _FIRST_SEND_NUMBER: Final = 1 << 32
 """Requests to check a message have numbers of their own, so that late answers are recognised."""
 # Of a Unix socket.
-_PATH_LIMIT_BYTES: Final = 107
+_PATH_LIMIT_BYTES: Final = 107 if sys.platform == "linux" else 103
+_SOL_LOCAL: Final = 0  # <sys/un.h> of macOS
+_LOCAL_PEERPID: Final = 2
 _MESSAGE_TYPES: Final = {schema.PERSIST_AFTER: 2, schema.RECEIVE: 3}
 """The calls that can be sent as a message, which has no response."""
 
@@ -152,6 +155,11 @@ class PluginConnection(asyncio.Protocol):
 
 
 def _peer_pid(connection: socket.socket) -> int:
+    if sys.platform == "darwin":
+        try:
+            return connection.getsockopt(_SOL_LOCAL, _LOCAL_PEERPID)
+        except OSError:  # the plugin has closed the connection already
+            return 0
     if not hasattr(socket, "SO_PEERCRED"):
         return 0
     raw = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))

@@ -8,11 +8,12 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.support.server import ServerProcess
 from wukong.api.access.secret_files import OPERATOR_TOKEN_FILE
-from wukong.cli.common import local_server
+from wukong.cli.common import listening_sockets, local_server
 from wukong.cli.common.local_server import find_config_file, find_local_token
 
 LISTENER = """
@@ -23,6 +24,12 @@ listener = socket.create_server(("127.0.0.1", 0))
 print(listener.getsockname()[1], flush=True)
 sys.stdin.read()
 """
+
+
+@pytest.fixture(autouse=True, params=["Linux", "without /proc"])
+def system(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param != "Linux":
+        monkeypatch.setattr(listening_sockets, "PROC", tmp_path / "missing")
 
 
 @pytest.fixture
@@ -57,6 +64,15 @@ def test_other_listening_process_gets_no_token(listener: Callable[..., str]) -> 
     proof = find_local_token(listener())
     assert (proof.url, proof.token) == ("", "")
     assert "process" in proof.advice and "--token" in proof.advice
+
+
+def test_invisible_server_gets_no_token_and_the_advice_names_the_option(
+    node: ServerProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """macOS hides the sockets of other users."""
+    monkeypatch.setattr(local_server, "listening_sockets", lambda port: [])
+    proof = find_local_token(node.http_url)
+    assert proof.token == "" and "--token" in proof.advice
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
@@ -119,8 +135,6 @@ def test_config_file_in_a_container_is_ignored(
     node: ServerProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_here: bool
 ) -> None:
     """The same path is another file in the container."""
-    (tmp_path / "cmdline").write_text("wukong\0serve\0--config\0/etc/wk.yaml\0")
-    (tmp_path / "cwd").symlink_to("/")
-    (tmp_path / "root").symlink_to("/" if is_here else tmp_path)
-    monkeypatch.setattr(local_server, "find_process", lambda names: tmp_path)
+    monkeypatch.setattr(psutil.Process, "cmdline", lambda self: ["wukong", "serve", "--config", "/etc/wk.yaml"])
+    monkeypatch.setattr(local_server, "root_directory", lambda pid: Path("/") if is_here else tmp_path)
     assert find_config_file(node.http_url) == (Path("/etc/wk.yaml") if is_here else None)

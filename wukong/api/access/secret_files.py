@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from wukong.errors import DataError
+from wukong.util.process import sync_file
 
 OPERATOR_TOKEN_FILE: Final = "operator.token"
 SECRET_BYTES: Final = 32
@@ -39,7 +40,7 @@ def load_or_create_secret(path: Path, *, accept_readable: bool = False) -> str:
     with os.fdopen(handle, "w") as file:
         file.write(secret)
         file.flush()
-        os.fsync(handle)
+        sync_file(handle)
         if os.fstat(handle).st_mode & _OTHER_USERS:
             log.warning("%s is readable by other users, because its file system does not support permissions", path)
     return secret

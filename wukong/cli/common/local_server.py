@@ -16,18 +16,19 @@ from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from wukong.api.access.secret_files import OPERATOR_TOKEN_FILE
-from wukong.cli.common.procfs import (
+from wukong.cli.common.listening_sockets import (
     ListeningSocket,
     describe_process,
-    find_process,
+    first_pid,
     listening_sockets,
     open_files,
+    root_directory,
     user_name,
 )
 from wukong.config import load_config
 from wukong.errors import ConfigError
 
-_LOCK: Final = "/lock"
+_LOCK: Final = "lock"
 _TOKEN_LIMIT_BYTES: Final = 256
 _TOKEN_HINT: Final = "or give the server's managerToken with --token or WUKONG_TOKEN"
 
@@ -49,7 +50,8 @@ def find_local_token(url: str) -> LocalToken:
     The server is the process that listens at the URL. Blocks for some milliseconds.
     """
     hints = []
-    for address, sockets in _local_sockets(url):
+    # The advice for an address with a visible socket is the more exact one.
+    for address, sockets in sorted(_local_sockets(url), key=lambda found: not found[1]):
         token, advice = _find_token(sockets)
         if token:
             parts = urlsplit(url)
@@ -65,15 +67,17 @@ def find_config_file(url: str) -> Path | None:
     It is the --config of that `wukong serve` process; None if it is not found.
     Blocks for some milliseconds.
     """
+    import psutil
+
     for _, sockets in _local_sockets(url):
-        if (process := find_process({item.name for item in sockets})) is None:
+        if not (pid := first_pid(sockets)):
             continue
         try:
-            if not (process / "root").samefile("/"):
+            if not root_directory(pid).samefile("/"):
                 continue  # in a container, which has other files at the same paths
-            arguments = (process / "cmdline").read_text().split("\0")
-            directory = (process / "cwd").readlink()
-        except (OSError, UnicodeDecodeError):
+            process = psutil.Process(pid)
+            arguments, directory = [*process.cmdline(), ""], Path(process.cwd())
+        except (OSError, psutil.Error):
             continue
         for argument, following in pairwise(arguments[arguments.index("serve") :] if "serve" in arguments else ()):
             name, _, value = argument.partition("=")
@@ -83,7 +87,7 @@ def find_config_file(url: str) -> Path | None:
 
 
 def _local_sockets(url: str) -> Iterator[tuple[IpAddress, list[ListeningSocket]]]:
-    """Yield each local address that the URL resolves to, with the listening sockets that serve it."""
+    """Yield each local address that the URL resolves to, with the visible listening sockets that serve it."""
     try:
         parts = urlsplit(url)
         port = parts.port or 80
@@ -93,8 +97,8 @@ def _local_sockets(url: str) -> Iterator[tuple[IpAddress, list[ListeningSocket]]
     if parts.scheme != "http":
         return
     for address in dict.fromkeys(_parse_address(str(item[4][0])) for item in found):
-        if _is_local(address) and (sockets := _accepting_sockets(address, listening_sockets(port))):
-            yield address, sockets
+        if _is_local(address):
+            yield address, _accepting_sockets(address, listening_sockets(port))
 
 
 def _parse_address(text: str) -> IpAddress:
@@ -134,18 +138,19 @@ def _accepting_sockets(address: IpAddress, sockets: list[ListeningSocket]) -> li
 
 
 def _find_token(sockets: list[ListeningSocket]) -> tuple[str, str]:
-    uid = sockets[0].uid
-    process = find_process({item.name for item in sockets})
-    if process is None:
+    if not sockets:
+        return "", f"call this as the server's user, or in its container, {_TOKEN_HINT}"
+    uid, pid = sockets[0].uid, first_pid(sockets)
+    if not pid:
         # A process of another user, or hidden from this container: try the default data directory.
         if token := _read_token(_default_data_dir(), uid):
             return token, ""
         user = user_name(uid)
         return "", f"the server there runs as {user}: call this as {user}, or in its container, {_TOKEN_HINT}"
-    for file in open_files(process):
-        if file.endswith(_LOCK) and (token := _read_token(Path(f"{process}/root{file.removesuffix(_LOCK)}"), uid)):
+    for file in open_files(pid):
+        if file.name == _LOCK and (token := _read_token(file.parent, uid)):
             return token, ""
-    return "", f"{describe_process(process)} listens there: call this where the server itself runs, {_TOKEN_HINT}"
+    return "", f"{describe_process(pid)} listens there: call this where the server itself runs, {_TOKEN_HINT}"
 
 
 def _default_data_dir() -> Path:

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from wukong.cli.common.output import os_errors_at
+from wukong.util.process import sync_file
 
 
 def write_if_absent(file: Path, value: str) -> bool:
@@ -31,7 +32,7 @@ def write_private_file(file: Path, value: str, publish: Callable[[Path, Path], o
             with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as output:
                 output.write(value + "\n")
                 output.flush()
-                os.fsync(output.fileno())
+                sync_file(output.fileno())
             publish(temporary, file)
         finally:
             temporary.unlink(missing_ok=True)

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from rich.filesize import decimal
 
-from wukong.cli.common.procfs import user_name
+from wukong.cli.common.listening_sockets import user_name
 from wukong.cli.container.storage import nearest_existing
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult, not_checked
 from wukong.config import Config

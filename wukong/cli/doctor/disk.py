@@ -12,6 +12,7 @@ from rich.filesize import decimal
 from wukong.cli.container.storage import IN_MEMORY, current_mounts, find_mount, nearest_existing
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult, not_checked
 from wukong.store.disk_usage import DiskLevel, DiskUsage, disk_level, read_disk_usage, reserve_bytes_for
+from wukong.util.process import sync_file
 
 CHECK: Final = "disk"
 
@@ -97,7 +98,7 @@ def _check_write_latency(directory: Path, existing: Path) -> CheckResult:
             while len(latencies_s) < PROBES and sum(latencies_s) < PROBE_TIMEOUT_S:
                 started = time.perf_counter()
                 file.write(bytes(PROBE_BYTES))
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
                 latencies_s.append(time.perf_counter() - started)
     except OSError as error:
         text = f"a test write in {existing} failed: {error.strerror}"

@@ -4,7 +4,7 @@ import errno
 import socket
 from typing import Final, NamedTuple
 
-from wukong.cli.common.procfs import describe_process, find_process, listening_sockets
+from wukong.cli.common.listening_sockets import describe_process, first_pid, listening_sockets
 from wukong.cli.doctor.check_result import ERROR, OK, WARNING, CheckResult
 from wukong.config import Address, Config
 from wukong.config.keys import DemoConfig, ManagerConfig
@@ -95,5 +95,5 @@ def _accepts_connections(address: Address) -> bool:
 
 def describe_port_owner(port: int) -> str:
     """Return the process that listens on a port, as "process 123 (nginx)", or "" if it is not visible."""
-    process = find_process({listening.name for listening in listening_sockets(port)})
-    return "" if process is None else describe_process(process)
+    pid = first_pid(listening_sockets(port))
+    return describe_process(pid) if pid else ""

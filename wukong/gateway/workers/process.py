@@ -9,8 +9,10 @@ import os
 import socket
 import ssl
 import sys
+import tempfile
 import time
 from contextlib import ExitStack, suppress
+from pathlib import Path
 from typing import Final
 
 import uvloop
@@ -51,9 +53,12 @@ def _load_certificate(certificate: messages.Certificate) -> ssl.SSLContext:
         names = []
         for pem in (certificate.chain, certificate.key):
             # The ssl module loads certificates from files only.
-            file = files.enter_context(open(os.memfd_create("pem"), "wb", buffering=0))
-            file.write(pem)
-            names.append(f"/proc/self/fd/{file.fileno()}")
+            if sys.platform == "linux":
+                in_memory = files.enter_context(open(os.memfd_create("pem"), "wb"))
+                names.append(f"/proc/self/fd/{in_memory.fileno()}")
+            else:
+                names.append(files.enter_context(tempfile.NamedTemporaryFile()).name)
+            Path(names[-1]).write_bytes(pem)
         return load_tls_context(*names)
 
 

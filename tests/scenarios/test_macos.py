@@ -1,0 +1,124 @@
+"""The server on a stand-in for macOS: Linux without the functions and files that macOS lacks."""
+
+import asyncio
+import errno
+import fcntl
+import os
+import re
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.support.certificates import write_certificate
+from tests.support.server import ROOT, ServerProcess
+from wukong.client import connect
+from wukong.gateway.messages import Certificate
+from wukong.gateway.workers.process import _load_certificate
+from wukong.limits import MIB
+from wukong.store.rocks import RocksStore
+from wukong.util import process
+
+F_FULLFSYNC = 51
+WITHOUT_LINUX = """
+import os, socket, sys
+del os.fdatasync, os.memfd_create, os.sched_getaffinity, socket.SO_PEERCRED
+
+def hide_procfs(event, arguments):
+    if event in ("open", "os.listdir", "os.scandir") and str(arguments[0]).startswith(("/proc/", "/sys/")):
+        # psutil has other sources on macOS.
+        if "psutil" not in sys._getframe(1).f_code.co_filename:
+            raise FileNotFoundError(arguments[0])
+
+sys.addaudithook(hide_procfs)
+"""
+
+
+async def test_a_command_finds_the_operator_token_and_forgets_a_user(tmp_path: Path) -> None:
+    server = ServerProcess(tmp_path)
+    server.before = WITHOUT_LINUX
+    await asyncio.to_thread(server.start)
+    try:
+        async with connect(server.ws_url, "bob"):
+            pass
+        program = f"{WITHOUT_LINUX}\nfrom wukong.__main__ import main\nmain()"
+        arguments = ["erase", "bob", "--forget", "--yes", "--api", server.http_url]
+        command = await asyncio.create_subprocess_exec(sys.executable, "-c", program, *arguments, cwd=ROOT)
+        assert await command.wait() == 0
+    finally:
+        server.kill()
+    assert server.complaints() == []
+
+
+@pytest.fixture
+def syncs(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Give Python the sync functions that it has on macOS, and return the list of their calls."""
+    calls: list[str] = []
+
+    def control(fd: int, command: int) -> None:
+        assert command == F_FULLFSYNC
+        calls.append("full")
+
+    monkeypatch.delattr(os, "fdatasync")
+    monkeypatch.setattr(os, "fsync", lambda fd: calls.append("plain"))
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", F_FULLFSYNC, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", control)
+    return calls
+
+
+def test_files_and_directories_are_synced_through_the_cache_of_the_drive(syncs: list[str], tmp_path: Path) -> None:
+    with (tmp_path / "file").open("wb") as file:
+        process.sync_file(file.fileno())
+        process.sync_file_data(file.fileno())
+    process.fsync_directory(tmp_path)
+    assert syncs == ["full"] * 3
+
+
+def test_the_store_is_synced_through_the_cache_of_the_drive(syncs: list[str], tmp_path: Path) -> None:
+    store = RocksStore(tmp_path / "db")
+    store.flush()
+    assert syncs == ["full"]
+    store.close()
+
+
+def test_a_plain_sync_replaces_an_unsupported_full_sync_but_not_a_failed_one(
+    syncs: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    errors = iter([errno.ENOTSUP, errno.EIO])
+
+    def fail(fd: int, command: int) -> None:
+        raise OSError(next(errors), "the sync failed")
+
+    monkeypatch.setattr(fcntl, "fcntl", fail)
+    process.sync_file(0)
+    with pytest.raises(OSError, match="the sync failed"):
+        process.sync_file(0)
+    assert syncs == ["plain"]
+
+
+def test_only_one_module_calls_the_sync_functions_of_the_system() -> None:
+    callers = [path for path in (ROOT / "wukong").rglob("*.py") if re.search(r"os\.f(data)?sync\b", path.read_text())]
+    assert callers == [Path(process.__file__)]
+
+
+def test_the_resident_memory_is_the_present_one_in_bytes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(process, "_STATM", tmp_path / "missing")
+    peak = b"x" * 100 * MIB
+    del peak
+    assert process.resident_bytes() == pytest.approx(psutil.Process().memory_info().rss, abs=50 * MIB)
+
+
+def test_a_node_has_no_gateway_workers_unless_they_are_configured(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(process, "available_cpus", lambda root: 8)
+    monkeypatch.setattr(sys, "platform", "darwin")
+    assert [process.gateway_worker_count(configured)[0] for configured in (None, 2)] == [0, 2]
+
+
+@pytest.mark.parametrize("platform", ["linux", "darwin"])
+def test_a_gateway_worker_loads_its_certificate(platform: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    chain, key = write_certificate(tmp_path)
+    if platform == "darwin":
+        monkeypatch.delattr(os, "memfd_create")
+    monkeypatch.setattr(sys, "platform", platform)
+    _load_certificate(Certificate(chain.read_bytes(), key.read_bytes()))
