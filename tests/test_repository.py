@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
+from packaging.version import Version
 
 from wukong.config import Key, config_keys, load_config
 from wukong.config.sources import collect_settings
@@ -157,7 +158,8 @@ def test_the_lock_file_has_exactly_what_the_project_needs() -> None:
     for line in (ROOT / "requirements.lock").read_text().splitlines():
         if not line.startswith("#"):
             requirement = Requirement(line)
-            locked[canonicalize_name(requirement.name)] = requirement
+            if not requirement.marker or requirement.marker.evaluate():
+                locked[canonicalize_name(requirement.name)] = requirement
     extras = PROJECT["optional-dependencies"]
     waiting = [
         Requirement(line) for line in [*PROJECT["dependencies"], *(line for rows in extras.values() for line in rows)]
@@ -176,8 +178,14 @@ def test_the_lock_file_has_exactly_what_the_project_needs() -> None:
         below = [Requirement(line) for line in distribution(name).requires or ()]
         for extra in ("", *wanted.extras):
             waiting += [row for row in below if not row.marker or row.marker.evaluate({"extra": extra})]
-    here = {name for name, requirement in locked.items() if not requirement.marker or requirement.marker.evaluate()}
-    assert needed == here
+    assert needed == set(locked)
+
+
+def test_the_lock_file_gives_intel_macs_a_cryptography_with_wheels() -> None:
+    rows = [Requirement(row) for row in re.findall(r"^cryptography.*", (ROOT / "requirements.lock").read_text(), re.M)]
+    intel_mac = {"sys_platform": "darwin", "platform_machine": "x86_64"}
+    (chosen,) = [row for row in rows if not row.marker or row.marker.evaluate(intel_mac)]
+    assert Version(str(chosen.specifier).removeprefix("==")).major < 49
 
 
 def test_the_package_data_includes_every_file_of_the_package() -> None:
