@@ -7,6 +7,7 @@ from pathlib import Path
 import jwt
 
 from .config import ApnsConfig
+from .http2 import Http2Transport
 from .notification import Notification, encode_json
 from .vendor import Device, Outcome, Result, create_http_client, failure, parse_error
 
@@ -21,7 +22,7 @@ class Apns:
         self._config = config
         self._key = Path(config.key_file).read_text()
         self._renew_token()
-        self.http = create_http_client(http2=True)
+        self.http = create_http_client(Http2Transport())
         self.queues = ["apns"]
 
     def choose_queue(self, device: Device) -> str:
@@ -36,13 +37,9 @@ class Apns:
         headers = {
             "authorization": f"bearer {self._token}",
             "apns-topic": self._config.bundle_id,
-            "apns-push-type": "alert",
-            "apns-priority": "10",
-            "apns-expiration": str(notification.expires_at),
-            # If a response is lost and the request is repeated, the phone shows one notification.
-            "apns-collapse-id": notification.message_id,
+            **build_apple_headers(notification),
         }
-        aps = {"alert": {"title": notification.title, "body": notification.text}, "sound": "default"}
+        aps = {"alert": {"title": notification.title, "body": notification.text}, **build_apple_sound(notification)}
         body = encode_json({"aps": aps, **notification.data})
         response = await self.http.post(f"{self._config.url}/3/device/{device.address}", headers=headers, content=body)
         match response.status_code, parse_error(response):
@@ -66,3 +63,18 @@ class Apns:
         self._issued_at = int(time.time())
         claims = {"iss": self._config.team_id, "iat": self._issued_at}
         self._token = jwt.encode(claims, self._key, algorithm="ES256", headers={"kid": self._config.key_id})
+
+
+def build_apple_headers(notification: Notification) -> dict[str, str]:
+    return {
+        "apns-push-type": "alert",
+        "apns-priority": "10",
+        "apns-expiration": str(notification.expires_at),
+        # If a response is lost and the request is repeated, the phone shows one notification.
+        "apns-collapse-id": notification.message_id,
+    }
+
+
+def build_apple_sound(notification: Notification) -> dict[str, str]:
+    """Return keys of `aps`. An iPhone rings only if they name a sound, and a passive one leaves its screen dark."""
+    return {"interruption-level": "passive"} if notification.is_silent else {"sound": "default"}

@@ -30,6 +30,8 @@ class WebPushConfig(Struct, forbid_unknown_fields=True):
     contact: str
     hosts: tuple[str, ...] = (
         "fcm.googleapis.com",
+        # Chromium, and Chrome outside its stable channel.
+        "jmt17.google.com",
         "*.push.services.mozilla.com",
         "*.push.apple.com",
         "*.notify.windows.com",

@@ -3,18 +3,23 @@
 import asyncio
 import re
 from functools import partial
+from typing import Any
 
 import httpx
 from google.auth.transport.requests import Request
 from google.oauth2.service_account import Credentials
 
+from .apns import build_apple_headers, build_apple_sound
 from .config import FcmConfig
 from .notification import Notification, encode_json
 from .vendor import TIMEOUT_S, Device, Outcome, Result, create_http_client, failure, parse_error, remaining_s
+from .webpush import build_browser_headers, build_browser_options
 
 SCOPE = "https://www.googleapis.com/auth/firebase.messaging"
 # Google's documentation names this delay for a 429 without Retry-After.
 QUOTA_WAIT_S = 60
+# From Android 8 on, only the channel decides the sound. The app creates this one with IMPORTANCE_LOW.
+SILENT_CHANNEL_ID = "silent"
 
 
 class Fcm:
@@ -31,27 +36,10 @@ class Fcm:
         return "fcm"
 
     async def send(self, device: Device, notification: Notification) -> Result:
-        message = {
-            "token": device.address,
-            "notification": {"title": notification.title, "body": notification.text},
-            "data": notification.data,
-            # If a response is lost and the request is repeated, the tag or collapse id makes it one notification.
-            # `collapse_key` is not for that: FCM keeps only four different ones for a device.
-            "android": {
-                "priority": "high",
-                "ttl": f"{remaining_s(notification)}s",
-                "notification": {"tag": notification.message_id},
-            },
-            "apns": {
-                "headers": {
-                    "apns-collapse-id": notification.message_id,
-                    "apns-expiration": str(notification.expires_at),
-                }
-            },
-        }
+        body = encode_json({"message": build_message(device, notification)})
         token = await self._get_access_token()
         headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json; charset=UTF-8"}
-        response = await self.http.post(self._url, headers=headers, content=encode_json({"message": message}))
+        response = await self.http.post(self._url, headers=headers, content=body)
         match response.status_code, find_error_code(response):
             case 200, _:
                 return Result(Outcome.SENT)
@@ -73,6 +61,29 @@ class Fcm:
             if not self._credentials.valid:
                 await asyncio.to_thread(self._credentials.refresh, partial(Request(), timeout=TIMEOUT_S))
             return str(self._credentials.token)
+
+
+def build_message(device: Device, notification: Notification) -> dict[str, Any]:
+    """A token can belong to an Android phone, an iPhone or a browser. FCM adds the text to the block of its kind."""
+    silence = {"channel_id": SILENT_CHANNEL_ID, "notification_priority": "PRIORITY_LOW"}
+    android_sound = silence if notification.is_silent else {"sound": "default"}
+    return {
+        "token": device.address,
+        "notification": {"title": notification.title, "body": notification.text},
+        "data": notification.data,
+        "android": {
+            "priority": "high",
+            "ttl": f"{remaining_s(notification)}s",
+            # If a response is lost and the request is repeated, the tag makes it one notification.
+            # `collapse_key` is not for that: FCM keeps only four different ones for a device.
+            "notification": {"tag": notification.message_id, **android_sound},
+        },
+        "apns": {"headers": build_apple_headers(notification), "payload": {"aps": build_apple_sound(notification)}},
+        "webpush": {
+            "headers": build_browser_headers(notification),
+            "notification": build_browser_options(notification),
+        },
+    }
 
 
 def find_error_code(response: httpx.Response) -> str | None:

@@ -19,6 +19,7 @@ CHANNEL_ID_BYTES = 1000
 
 class Header(Struct):
     no_persist: int = 0
+    red_dot: int = 1
     sync_once: int = 0
 
 
@@ -49,6 +50,7 @@ class Notification(Struct):
     text: str
     data: dict[str, str]
     expires_at: int
+    is_silent: bool = False
 
 
 def select_recipients(event: OfflineEvent) -> set[str]:
@@ -85,6 +87,8 @@ def build_notification(event: OfflineEvent) -> Notification:
         text=shorten(text, TEXT_BYTES),
         data=data,
         expires_at=event.timestamp + min(event.expire or LIFETIME_S, LIFETIME_S),
+        # Such a message is still shown, because it counts as unread, and 0 is the default of /message/send.
+        is_silent=not event.header.red_dot,
     )
 
 

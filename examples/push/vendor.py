@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from .notification import Notification
 
-# For each step of a request, such as connecting or reading.
+# For each step of a request, such as connecting or reading. With HTTP/2, for the whole request.
 TIMEOUT_S = 15
 # Apple asks for connections that stay open; httpx would close them after 5 idle seconds.
 IDLE_CONNECTION_S = 600
@@ -65,11 +65,11 @@ class Vendor(Protocol):
         """Make one attempt. An exception counts as RETRY."""
 
 
-def create_http_client(*, http2: bool = False) -> httpx.AsyncClient:
+def create_http_client(transport: httpx.AsyncBaseTransport | None = None) -> httpx.AsyncClient:
     """The client follows no redirects, which could lead to a host that is not allowed."""
     # The workers limit the number of connections.
     limits = httpx.Limits(max_connections=None, max_keepalive_connections=100, keepalive_expiry=IDLE_CONNECTION_S)
-    return httpx.AsyncClient(http1=not http2, http2=http2, timeout=TIMEOUT_S, limits=limits, follow_redirects=False)
+    return httpx.AsyncClient(transport=transport, timeout=TIMEOUT_S, limits=limits, follow_redirects=False)
 
 
 def remaining_s(notification: Notification) -> int:

@@ -5,6 +5,7 @@ import time
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from pathlib import Path
+from typing import Any
 
 import httpx
 import msgspec
@@ -53,12 +54,10 @@ class WebPush:
             "Authorization": self._sign_cached(origin, now - now % TOKEN_RENEWAL_S),
             "Content-Encoding": "aes128gcm",
             "Content-Type": "application/octet-stream",
-            "TTL": str(remaining_s(notification)),
-            "Urgency": "high",
-            # A repeated request replaces the first one while that waits. 32 digits are valid base64url.
-            "Topic": notification.message_id.zfill(32),
+            **build_browser_headers(notification),
         }
-        content = encode_json({"title": notification.title, "body": notification.text, "data": notification.data})
+        shown = {"title": notification.title, "body": notification.text, "data": notification.data}
+        content = encode_json(shown | build_browser_options(notification))
         response = await self.http.post(device.address, headers=headers, content=encrypt(device, content))
         match response.status_code:
             case 200 | 201 | 202:
@@ -76,6 +75,20 @@ class WebPush:
     def _sign(self, origin: str, issued_at: int) -> str:
         claims = {"aud": origin, "sub": self._config.contact, "exp": issued_at + TOKEN_LIFETIME_S}
         return str(self._vapid.sign(claims)["Authorization"])
+
+
+def build_browser_headers(notification: Notification) -> dict[str, str]:
+    return {
+        "TTL": str(remaining_s(notification)),
+        "Urgency": "high",
+        # A repeated request replaces the first one while that waits. 32 digits are valid base64url.
+        "Topic": notification.message_id.zfill(32),
+    }
+
+
+def build_browser_options(notification: Notification) -> dict[str, Any]:
+    """Return options of `showNotification`. With the tag, a repeat also replaces a notification that is shown."""
+    return {"tag": notification.message_id, "silent": notification.is_silent}
 
 
 def encrypt(device: Device, content: bytes) -> bytes:

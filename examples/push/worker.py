@@ -82,7 +82,8 @@ class Worker:
                 return await self._vendor.send(job.device, job.notification)
         # The libraries raise many kinds of errors for a broken connection, and none of them may stop the queue.
         except Exception as error:
-            return Result(Outcome.RETRY, repr(error))
+            # An error can quote the URL, and the log must not contain a device's address.
+            return Result(Outcome.RETRY, repr(error).replace(job.device.address, "ADDRESS"))
 
 
 async def prune_regularly(store: Store) -> None:

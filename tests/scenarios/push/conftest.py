@@ -9,9 +9,11 @@ from pathlib import Path
 from typing import Any
 
 import aiohttp
+import httpx
 import pytest
 
 from examples.push import worker
+from examples.push.http2 import Http2Transport
 from tests.scenarios.push.environment import PushEnvironment
 from tests.scenarios.push.vendors import Keys
 
@@ -25,7 +27,7 @@ def vendor_keys(tmp_path_factory: pytest.TempPathFactory) -> Keys:
 def only_loopback(monkeypatch: pytest.MonkeyPatch, vendor_keys: Keys) -> Iterator[None]:
     """Fail if a library tries one of its default addresses, before anything leaves the process."""
     foreign: list[object] = []
-    resolve, connect = socket.getaddrinfo, socket.socket.connect
+    resolve, connect, send = socket.getaddrinfo, socket.socket.connect, Http2Transport.handle_async_request
 
     def check(host: object) -> None:
         if host not in ("127.0.0.1", b"127.0.0.1"):
@@ -41,6 +43,12 @@ def only_loopback(monkeypatch: pytest.MonkeyPatch, vendor_keys: Keys) -> Iterato
             check(address[0])
         connect(self, address)
 
+    # This transport opens its sockets outside Python.
+    async def checked_send(self: Http2Transport, request: httpx.Request) -> httpx.Response:
+        check(request.url.host)
+        return await send(self, request)
+
+    monkeypatch.setattr(Http2Transport, "handle_async_request", checked_send)
     monkeypatch.setattr(socket, "getaddrinfo", checked_resolve)
     monkeypatch.setattr(socket.socket, "connect", checked_connect)
     monkeypatch.setenv("no_proxy", "*")

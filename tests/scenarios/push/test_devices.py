@@ -102,6 +102,7 @@ async def test_by_default_only_endpoints_of_the_known_push_services_pass(environ
 
     known = [
         "https://fcm.googleapis.com/fcm/send/dx-1:APA91b_x",
+        "https://jmt17.google.com/fcm/send/dx-1:APA91b_x",
         "https://updates.push.services.mozilla.com/wpush/v2/gAAAAA==",
         "https://web.push.apple.com/QGu-x",
         "https://wns2-par02p.notify.windows.com/w/?token=BQYAAA%2b%2f%3d",
@@ -117,6 +118,7 @@ async def test_by_default_only_endpoints_of_the_known_push_services_pass(environ
         "https://example.invalid\\.push.apple.com/a",
         "https://example.invalid#.push.apple.com/a",
         "https://example.invalid?.push.apple.com/a",
+        "https://sites.google.com/fcm/send/a",
         "https://notpush.apple.com/a",
         "https://web.push.apple.com/a\n",
         "https://web.push.apple.com/a#b",

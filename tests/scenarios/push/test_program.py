@@ -95,6 +95,16 @@ async def test_messages_of_a_real_server_reach_all_vendors_even_if_the_service_i
         assert sorted(shown) == [("noon?", "alice"), ("中午？🍜", "lunch")]
 
 
+async def test_a_system_message_of_a_real_server_rings_only_with_a_red_dot(environment: PushEnvironment) -> None:
+    await environment.start()
+    shown = environment.apns.shown[(await environment.register("apns"))["address"]]
+    async with running_wukong(environment.directory, f"{environment.url}/webhook") as admin:
+        for text, red_dot in (("loud", True), ("silent", False)):
+            await admin.send_message("bob", ChannelType.PERSON, {"type": 1, "content": text}, red_dot=red_dot)
+        await until(lambda: len(shown) == 2)
+    assert {each.text: each.rings for each in shown} == {"loud": True, "silent": False}
+
+
 async def test_a_chat_that_is_muted_on_a_real_server_notifies_only_of_mentions(environment: PushEnvironment) -> None:
     await environment.start()
     devices = [await environment.register("apns", uid) for uid in ("bob", "carol")]

@@ -3,11 +3,16 @@
 import asyncio
 from email.utils import formatdate
 
+import httpx
 import pytest
 
 from examples.push import worker
+from examples.push.apns import Apns
+from examples.push.config import ApnsConfig
+from examples.push.notification import Notification
+from examples.push.vendor import Device, Outcome
 from tests.scenarios.push.environment import VENDORS, PushEnvironment, offline_event
-from tests.scenarios.push.vendors import Reply, Shown, fcm_error
+from tests.scenarios.push.vendors import Keys, Reply, Shown, fcm_error
 from tests.support.waiting import until
 
 DAY_S = 24 * 3600
@@ -23,6 +28,27 @@ async def test_a_device_gets_the_sender_the_text_and_the_chat(push: PushEnvironm
     assert push.vendors[vendor].shown[device["address"]] == [
         Shown("alice", "中午？🍜", {"message_id": first, "channel_id": "alice", "channel_type": "1"}, first, DAY_S),
         Shown("alice", "noon?", {"message_id": second, "channel_id": "lunch", "channel_type": "2"}, second, 600),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("vendor", "platform"), [("apns", ""), ("webpush", ""), ("fcm", "android"), ("fcm", "iphone"), ("fcm", "browser")]
+)
+async def test_every_kind_of_device_rings_once_for_a_red_dot_and_shows_other_messages_silently(
+    push: PushEnvironment, vendor: str, platform: str
+) -> None:
+    device = await push.register(vendor)
+    push.fcm.platforms[device["address"]] = platform
+    mention = {"content": "mention", "mention": {"uids": ["bob"]}}
+    loud, silent = offline_event("loud"), offline_event("silent", header={"red_dot": 0})
+    muted, mentioned = offline_event("muted", muted_uids=["bob"]), offline_event(mention, muted_uids=["bob"])
+    for event in (loud, loud, silent, silent, muted, mentioned):
+        await push.deliver(event)
+    shown = push.vendors[vendor].shown[device["address"]]
+    assert [(each.text, each.rings, each.collapse_id, each.lifetime_s) for each in shown] == [
+        ("loud", True, loud["message_idstr"], DAY_S),
+        ("silent", False, silent["message_idstr"], DAY_S),
+        ("mention", True, mentioned["message_idstr"], DAY_S),
     ]
 
 
@@ -48,6 +74,42 @@ async def test_apns_gets_many_notifications_over_one_connection(push: PushEnviro
     await push.deliver(offline_event("中" * 600, to_uids=uids))
     assert [push.apns.texts(device) for device in devices] == [["中" * 600]] * 60
     assert len(push.apns.connections) == 1
+
+
+@pytest.mark.parametrize("change", ["fewer streams", "shutdown"])
+async def test_a_change_of_the_connection_to_apns_amid_requests_delays_and_repeats_nothing(
+    push: PushEnvironment, change: str
+) -> None:
+    dead, *devices = [await push.register("apns") for _ in range(worker.PARALLEL_REQUESTS)]
+    push.apns.replies[dead["address"]] = [Reply(410, {"reason": "Unregistered"})]
+    push.apns.is_responding.clear()
+    assert await push.post_event(offline_event("1")) == 200
+    await until(lambda: push.apns.request_count == worker.PARALLEL_REQUESTS)
+    if change == "shutdown":
+        push.apns.announce_shutdown()
+    else:
+        push.apns.limit_streams(1)
+    push.apns.is_responding.set()
+    await push.advance(0)
+    await push.deliver(offline_event("2"))
+    assert [push.apns.texts(device) for device in devices] == [["1", "2"]] * len(devices)
+    assert push.count("jobs") == 0
+
+
+async def test_a_connection_to_apns_that_has_become_silent_is_replaced(push: PushEnvironment) -> None:
+    vendor = Apns(ApnsConfig(**push.apns.write_config(push.directory)))
+    device = Device(push.apns.create_device()["address"])
+    notification = Notification("1", "alice", "noon?", {}, int(push.now) + 60)
+    async with vendor.http:
+        await vendor.send(device, notification)
+        (writer,) = push.apns.connections
+        assert isinstance(writer.transport, asyncio.Transport)
+        writer.transport.pause_reading()
+        usual_timeout, vendor.http.timeout = vendor.http.timeout, httpx.Timeout(0.01)
+        with pytest.raises(httpx.ReadTimeout):
+            await vendor.send(device, notification)
+        vendor.http.timeout = usual_timeout
+        assert (await vendor.send(device, notification)).outcome is Outcome.SENT
 
 
 @pytest.mark.parametrize(("vendor", "step_s", "token_count"), [("apns", 15 * 60, 3), ("webpush", 3 * 3600, 5)])
@@ -204,6 +266,17 @@ async def test_a_broken_connection_to_apns_is_replaced_and_the_token_is_kept(pus
     await push.deliver(offline_event("2"))
     await push.advance(15)
     assert (push.apns.texts(device), len(push.apns.connections), len(push.apns.tokens)) == (["1", "2"], 2, 1)
+
+
+async def test_a_certificate_that_the_system_does_not_trust_is_refused_and_the_log_omits_the_token(
+    push: PushEnvironment, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", str(Keys(push.directory).certificate_file))
+    await push.start()
+    device = await push.register("apns")
+    await push.deliver(offline_event())
+    assert (push.apns.request_count, "certificate" in caplog.text) == (0, True)
+    assert device["address"] not in caplog.text
 
 
 async def test_a_request_without_a_response_is_repeated_with_the_same_collapse_id(

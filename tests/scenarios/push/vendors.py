@@ -30,6 +30,9 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.events import DataReceived, RequestReceived, StreamEnded
+from h2.exceptions import ProtocolError
+from h2.settings import SettingCodes
+from hyperframe.frame import GoAwayFrame
 
 PAYLOAD_LIMIT_BYTES = 4096
 # PyJWT reads the real time, which the tests replace.
@@ -52,6 +55,7 @@ class Shown:
     data: dict[str, str]
     collapse_id: str
     lifetime_s: float
+    rings: bool = True
 
 
 def pem_of(key: Any) -> bytes:
@@ -139,6 +143,36 @@ class VendorServer:
         return web.json_response(reply.body, status=reply.status, headers=reply.headers)
 
 
+def show_on_iphone(headers: Mapping[str, str], payload: dict[str, Any]) -> Shown:
+    assert headers["apns-push-type"] == "alert"
+    assert headers["apns-priority"] in ("1", "5", "10")
+    collapse_id, lifetime_s = headers["apns-collapse-id"], int(headers["apns-expiration"]) - time.time()
+    assert len(collapse_id.encode()) <= 64
+    aps = payload.pop("aps")
+    assert aps.keys() <= {"alert", "sound", "interruption-level"}
+    rings = "sound" in aps
+    assert aps.get("interruption-level", "active") == ("active" if rings else "passive")
+    return Shown(aps["alert"]["title"], aps["alert"]["body"], payload, collapse_id, lifetime_s, rings)
+
+
+def show_on_android(block: dict[str, Any], title: str, text: str, data: dict[str, str]) -> Shown:
+    """The app has the manual's channel `silent`. Before Android 8, there are no channels, and `sound` decides."""
+    assert re.fullmatch(r"\d+s", block["ttl"])
+    options = block["notification"]
+    rings = options.get("channel_id") != "silent"
+    assert ("sound" in options) == rings
+    return Shown(title, text, data, options["tag"], int(block["ttl"][:-1]), rings)
+
+
+def show_in_browser(headers: Mapping[str, str], options: dict[str, Any]) -> Shown:
+    assert headers["TTL"].isdecimal()
+    assert headers["Urgency"] in ("very-low", "low", "normal", "high")
+    assert re.fullmatch(r"[A-Za-z0-9_-]{1,32}", headers["Topic"])
+    assert headers["Topic"].lstrip("0") == options["tag"]
+    rings = not options.get("silent")
+    return Shown(options["title"], options["body"], options["data"], options["tag"], int(headers["TTL"]), rings)
+
+
 class ApnsServer(VendorServer):
     """Speaks only HTTP/2 over TLS."""
 
@@ -146,7 +180,7 @@ class ApnsServer(VendorServer):
 
     def __init__(self, keys: Keys) -> None:
         super().__init__(keys)
-        self.connections: list[asyncio.StreamWriter] = []
+        self.connections: dict[asyncio.StreamWriter, H2Connection] = {}
         self._last_issued_at = 0
 
     def write_config(self, directory: Path) -> dict[str, Any]:
@@ -168,15 +202,9 @@ class ApnsServer(VendorServer):
             assert claims["iat"] - self._last_issued_at >= 1200, "TooManyProviderTokenUpdates"
             self.tokens.append(token)
             self._last_issued_at = claims["iat"]
-        assert (headers["apns-topic"], headers["apns-push-type"]) == ("com.example.chat", "alert")
-        assert headers["apns-priority"] in ("1", "5", "10")
-        assert len(headers["apns-collapse-id"].encode()) <= 64
+        assert headers["apns-topic"] == "com.example.chat"
         assert len(body) <= PAYLOAD_LIMIT_BYTES
-        data = json.loads(body)
-        alert, lifetime_s = data.pop("aps")["alert"], int(headers["apns-expiration"]) - time.time()
-        return path.rpartition("/")[2], Shown(
-            alert["title"], alert["body"], data, headers["apns-collapse-id"], lifetime_s
-        )
+        return path.rpartition("/")[2], show_on_iphone(headers, json.loads(body))
 
     async def start(self, stack: AsyncExitStack) -> None:
         tasks = await stack.enter_async_context(asyncio.TaskGroup())
@@ -193,20 +221,33 @@ class ApnsServer(VendorServer):
         for writer in self.connections:
             writer.transport.abort()
 
+    def limit_streams(self, count: int) -> None:
+        for writer, connection in self.connections.items():
+            connection.update_settings({SettingCodes.MAX_CONCURRENT_STREAMS: count})
+            writer.write(connection.data_to_send())
+
+    def announce_shutdown(self) -> None:
+        """Send GOAWAY, but still answer the requests in progress, which h2's own method would prevent."""
+        for writer, connection in self.connections.items():
+            writer.write(GoAwayFrame(last_stream_id=connection.highest_inbound_stream_id).serialize())
+
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.connections.append(writer)
         assert writer.get_extra_info("ssl_object").selected_alpn_protocol() == "h2"
         # Apple limits the renewal of tokens for each connection.
         self._last_issued_at = 0
         connection = H2Connection(H2Configuration(client_side=False, header_encoding="utf-8"))
         connection.initiate_connection()
+        self.connections[writer] = connection
         requests: dict[int, tuple[dict[str, str], bytearray]] = {}
 
         async def answer(stream_id: int) -> None:
             headers, body = requests.pop(stream_id)
             reply = await self.respond(headers[":path"], headers, bytes(body))
-            connection.send_headers(stream_id, [(":status", str(reply.status)), *reply.headers.items()])
-            connection.send_data(stream_id, json.dumps(reply.body).encode() if reply.body else b"", end_stream=True)
+            content = json.dumps(reply.body).encode() if reply.body else b""
+            # After a timeout, the client has reset the stream or closed the connection.
+            with suppress(ProtocolError):
+                connection.send_headers(stream_id, [(":status", str(reply.status)), *reply.headers.items()])
+                connection.send_data(stream_id, content, end_stream=True)
             writer.write(connection.data_to_send())
 
         async with asyncio.TaskGroup() as answers:
@@ -239,6 +280,8 @@ class FcmServer(VendorServer):
         super().__init__(keys)
         self.token_lifetime_s = 3600
         self.is_account_disabled = False
+        # By address: "android", "iphone" or "browser".
+        self.platforms: dict[str, str] = defaultdict(lambda: "android")
 
     def write_config(self, directory: Path) -> dict[str, Any]:
         account = {"type": "service_account", "project_id": "chat-1", "client_email": self.ACCOUNT}
@@ -269,15 +312,24 @@ class FcmServer(VendorServer):
         assert headers["Content-Type"].startswith("application/json")
         message = json.loads(body)["message"]
         assert message.keys() <= {"token", "notification", "data", "android", "apns", "webpush", "fcm_options"}
-        notification, data, android = message["notification"], message["data"], message["android"]
+        notification, data = message["notification"], message["data"]
         assert len(json.dumps([notification, data], ensure_ascii=False).encode()) <= PAYLOAD_LIMIT_BYTES
         for key, value in data.items():
             assert isinstance(value, str)
             assert not re.match(r"from$|message_type$|google|gcm", key), "a reserved key"
-        assert re.fullmatch(r"\d+s", android["ttl"])
-        tag, lifetime_s = android["notification"]["tag"], int(android["ttl"][:-1])
-        assert message["apns"]["headers"]["apns-collapse-id"] == tag
-        return message["token"], Shown(notification["title"], notification["body"], data, tag, lifetime_s)
+        return message["token"], self._show(message)
+
+    def _show(self, message: dict[str, Any]) -> Shown:
+        """Merge the common fields with the block for the device's platform."""
+        notification, data = message["notification"], message["data"]
+        match self.platforms[message["token"]]:
+            case "iphone":
+                aps = {"alert": notification, **message["apns"]["payload"]["aps"]}
+                return show_on_iphone(message["apns"]["headers"], {"aps": aps, **data})
+            case "browser":
+                options = {**notification, "data": data, **message["webpush"]["notification"]}
+                return show_in_browser(message["webpush"]["headers"], options)
+        return show_on_android(message["android"], notification["title"], notification["body"], data)
 
 
 class WebPushServer(VendorServer):
@@ -313,13 +365,9 @@ class WebPushServer(VendorServer):
         if vapid[1] not in self.tokens:
             self.tokens.append(vapid[1])
         assert headers["Content-Encoding"] == "aes128gcm"
-        assert headers["TTL"].isdecimal()
-        assert headers["Urgency"] in ("very-low", "low", "normal", "high")
-        assert re.fullmatch(r"[A-Za-z0-9_-]{1,32}", headers["Topic"])
         assert len(body) <= PAYLOAD_LIMIT_BYTES
         content = json.loads(decrypt(body, *self._subscriptions[path]))
-        topic, lifetime_s = headers["Topic"].lstrip("0"), int(headers["TTL"])
-        return self.url + path, Shown(content["title"], content["body"], content["data"], topic, lifetime_s)
+        return self.url + path, show_in_browser(headers, content)
 
 
 def decrypt(body: bytes, key: ec.EllipticCurvePrivateKey, auth_secret: bytes) -> bytes:
