@@ -565,6 +565,45 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual(ids(await logIn(ann, { unreadOnly: true })).sort(), senders.sort());
   });
 
+  scenario("a bot's answer before a crash hides no question", WITH_SYNC, async ({ ann, ben, create, logIn }) => {
+    const restart = async (positions) => {
+      const bot = await create(ann, { start: "unread", positions });
+      const questions = [];
+      bot.on("message", ({ fromUid, text }) => fromUid === ben && questions.push(text));
+      await untilSynced(bot, () => bot.start());
+      bot.stop();
+      return questions;
+    };
+    const first = await logIn(ann, { start: "unread" });
+    first.stop();
+    // A client that has not connected yet passes on what it was given.
+    const { positions } = await create(ann, { start: "unread", positions: first.positions });
+    await post(person(ann), ben, "one");
+    await post(person(ann), ben, "two");
+    await post(person(ben), ann, "the answer to one");
+    assert.deepEqual(await restart(positions), ["one", "two"]);
+    assert.deepEqual(await restart({}), []);
+  });
+
+  scenario("a bot repeats no chat that is older than its positions", WITH_SYNC, async ({ ann, ben, create }) => {
+    await post(person(ann), ben, "old");
+    await post(person(ben), ann, "the answer");
+    const { timestamp } = (await api.conversationSync({ uid: ann, msg_count: 1 })).find(
+      (each) => each.channel_id === ben,
+    );
+    // Timestamps are whole seconds, so the chat needs a message of a later one.
+    await until(() => Date.now() / 1000 > timestamp + 1);
+    await post(person(ann), ben, "new");
+    const bot = await create(ann, { start: "unread", positions: { "0:since": timestamp + 1 } });
+    const received = [];
+    bot.on("message", ({ text }) => received.push(text));
+    // Nor may the positions lead the next bot to the beginning, while this one still reads the chat's age.
+    const stored = new Set();
+    bot.network.drops = bot.network.intercept = () => void stored.add(bot.positions[`1:${ben}`]);
+    await untilSynced(bot, () => bot.start());
+    assert.deepEqual([received, stored.has(0)], [["new"], false]);
+  });
+
   scenario("stale chats are synced by name in one call", WITH_SYNC, async ({ ann, ben, logIn }) => {
     const client = await logIn(ann);
     client.network.bodies = [];

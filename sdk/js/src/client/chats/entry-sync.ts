@@ -45,6 +45,8 @@ export class EntrySync {
   epoch: string | undefined;
   /** The next sync makes a pass as after a login. */
   isAllStale = false;
+  /** With the start "unread": the `firstSince` of the client whose positions this one has. */
+  earlierSince: number | undefined;
   #context: Context;
   #list: Chats;
   #queue = new TaskQueue();
@@ -69,6 +71,7 @@ export class EntrySync {
   #recountTimer = new Timer();
   /** Chats that began after this unix second are new, and are delivered from their beginning. 0 before the first sync. */
   #since = 0;
+  #ownFirstSince: number | undefined;
   /** Chats without an entry that are known to be older than this client. */
   #old = new WeakSet<Chat>();
   /** The number of the last sync before the login, and of the last pass that has found all chats with missed messages. */
@@ -87,6 +90,11 @@ export class EntrySync {
 
   get since(): number {
     return this.#since;
+  }
+
+  /** With the start "unread": a chat that began after this unix second and has no position has delivered nothing. */
+  get firstSince(): number | undefined {
+    return this.#startsUnread ? (this.earlierSince ?? this.#ownFirstSince) : undefined;
   }
 
   get hasMore(): boolean {
@@ -225,6 +233,7 @@ export class EntrySync {
     this.#hasNames = Boolean(page?.rest);
     this.#takeRest(page ?? {}, isExtending);
     this.#since = Math.max(this.#since, page ? 1 : connection.now, ...timestamps().map((each) => each - CLOCK_SKEW_S));
+    this.#ownFirstSince ??= this.#since;
     if (page && !page.more) {
       this.#dropGone(page, untagged, syncNumber);
       const hasUnreadBeyond = this.#startsUnread && Boolean(page.unread_beyond);
@@ -423,13 +432,15 @@ export class EntrySync {
   /** Returns the seq after which a chat without a position delivers its messages. */
   #findStart(chat: Chat, { begin_seq, first_seq, last_seq, read_seq, timestamp }: Entry, oldUntil: number): number {
     const readSeq = Math.min(read_seq, last_seq);
-    if (timestamp <= oldUntil || timestamp < this.#since || this.#old.has(chat)) {
+    // An earlier client's answer may have moved the read position past questions that it had not handled yet.
+    const since = this.earlierSince ?? this.#since;
+    if (timestamp < since || (!this.earlierSince && (timestamp <= oldUntil || this.#old.has(chat)))) {
       return this.#startsUnread ? readSeq : last_seq;
     }
     const beginSeq = Math.min(Math.max(begin_seq, first_seq - 1), last_seq);
     // The list has a limit, so an old chat returns to it with a new message.
     if (readSeq > beginSeq && chat.store.position === undefined) {
-      chat.reader.skipIfOld(this.#since, readSeq);
+      chat.reader.skipIfOld(since, readSeq);
     }
     return beginSeq;
   }
