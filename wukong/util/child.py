@@ -12,15 +12,18 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
 import msgspec
 
-from wukong.limits import MIB
 from wukong.util import process
 from wukong.util.pipe import Pipe
 
 HEARTBEAT_INTERVAL_S: Final = 1.0
+PIPE_LIMIT_BYTES: Final = 1 << 20
+_LAST_READ_TIMEOUT_S: Final = 1.0
+"""Time for the node to read the last messages of a child that exits."""
 
 T = TypeVar("T")
 
@@ -48,7 +51,13 @@ class _LogHandler(logging.Handler):
         self._send = send
 
     def emit(self, record: logging.LogRecord) -> None:
-        self._send(LogRecord(record.name, record.levelno, self.format(record)))
+        try:
+            # A file name may contain surrogates, which the pipe cannot encode.
+            text = self.format(record).encode(errors="backslashreplace").decode()
+        except Exception:
+            self.handleError(record)
+        else:
+            self._send(LogRecord(record.name, record.levelno, text))
 
 
 class Parent(Generic[T]):
@@ -57,10 +66,13 @@ class Parent(Generic[T]):
     message_type: the union of the structs that the node sends. arguments: those of the supervisor. sockets: see
     `Child`."""
 
-    def __init__(self, message_type: Any, on_message: Callable[[T], None], *, pipe_limit_bytes: int = MIB) -> None:
+    def __init__(
+        self, message_type: Any, on_message: Callable[[T], None], *, pipe_limit_bytes: int = PIPE_LIMIT_BYTES
+    ) -> None:
         process.end_only_with_parent()
         process.configure_process()
         self.arguments = sys.argv[3:]
+        self._pipe_socket = socket.socket(fileno=int(sys.argv[1]))
         self.sockets = socket.socket(fileno=int(sys.argv[2]))
         self.sockets.setblocking(False)
         self.pipe: Pipe[T] = Pipe(
@@ -75,16 +87,25 @@ class Parent(Generic[T]):
 
     async def connect(self) -> None:
         """Begin to receive the node's messages, and to send heartbeats and log records."""
-        await self._loop.create_unix_connection(lambda: self.pipe, sock=socket.socket(fileno=int(sys.argv[1])))
-        logging.basicConfig(handlers=[_LogHandler(self._send_record)])
+        # A duplicate, because `exit` needs the socket after the transport has closed its own.
+        await self._loop.create_unix_connection(lambda: self.pipe, sock=self._pipe_socket.dup())
+        logging.basicConfig(handlers=[_LogHandler(self._send_record)], force=True)
         self._keep_beating()
 
     def send_heartbeat(self) -> None:
         self.send(Heartbeat(time.process_time(), process.resident_bytes()))
 
     def exit(self, status: int) -> NoReturn:
-        """Write what waits for the node, such as the log record of a failure, and end this process at once."""
+        """Write what waits for the node, such as the log record of a failure, and end this process.
+
+        The event loop does not run again, so what the socket has no room for is lost."""
         self.pipe.close()
+        # Keep reading until the node closes its end: after a failed write, it would drop what it has not read yet.
+        with suppress(OSError):
+            self._pipe_socket.shutdown(socket.SHUT_WR)
+            self._pipe_socket.settimeout(_LAST_READ_TIMEOUT_S)
+            while self._pipe_socket.recv(PIPE_LIMIT_BYTES):
+                pass
         os._exit(status)
 
     def _keep_beating(self) -> None:
