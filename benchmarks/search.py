@@ -85,8 +85,8 @@ class Bench:
     def search_pid(self) -> int:
         process = self.feed._process
         assert process is not None
-        assert process._starting is not None
-        return process._starting.result().pid
+        assert process.child.pid is not None
+        return process.child.pid
 
     async def until_complete(self) -> None:
         """All that was written can be found."""

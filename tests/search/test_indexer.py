@@ -23,6 +23,7 @@ from wukong.search import index as index_module
 from wukong.search import indexer as indexer_module
 from wukong.search.messages import SearchQuery
 from wukong.search.tokenizer import parse_query
+from wukong.util import supervisor
 from wukong.util.clock import cancel_and_wait
 
 WORDS = ["lunch", "noon", "北京", "上海", "火车", "학교"]
@@ -46,7 +47,7 @@ async def test_searches_find_what_a_plain_scan_finds_after_random_events(
     # Scan the channels in many small steps.
     monkeypatch.setattr(indexer_module, "_CHANNELS_PER_PAGE", 1)
     monkeypatch.setattr(indexer_module, "_MESSAGES_PER_PAGE", 3)
-    monkeypatch.setattr(indexer_module, "RESTART_DELAYS_S", (0.0,))
+    monkeypatch.setattr(supervisor, "RESTART_DELAYS_S", (0.0,))
     stored: list[tuple[ChannelId, int, str, str]] = []  # channel, seq, sender, text; as they came
     since: dict[tuple[str, str], int] = {}  # (group, member) -> the last seq before they joined
     last = dict.fromkeys(GROUPS, 0)
@@ -75,8 +76,8 @@ async def test_searches_find_what_a_plain_scan_finds_after_random_events(
             group, seq, uid, _ = random.choice(stored)
             await env.stack.execute(group.id, EraseMessages(group, False, uid, [seq]))
             stored = [each for each in stored if each[:2] != (group, seq)]
-        elif step < 0.76 and env.feed._process is not None:
-            os.kill(env.feed._process._starting.result().pid, signal.SIGKILL)  # type: ignore[union-attr]
+        elif step < 0.76 and env.feed._process is not None and (pid := env.feed._process.child.pid):
+            os.kill(pid, signal.SIGKILL)
             await until(lambda: env.feed._process is None)
         elif step < 0.77:
             env.feed.rebuild_slot(random.randrange(4))

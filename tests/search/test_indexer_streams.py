@@ -50,6 +50,6 @@ async def test_text_that_was_streamed_while_the_search_process_was_down_is_found
     with monkeypatch.context() as patch:
         patch.setattr(env.feed, "_process", None)
         await stream(env, "noon")
-    await process.stop()
+    process.child.end("the test replaces it")
     await until(lambda: env.feed._process not in (None, process))
     await env.until_found(FOUND, "noon")

@@ -1,28 +1,67 @@
-"""Start and stop of the search process."""
+"""Start and end of the search process."""
 
+import asyncio
+import os
 import re
-import subprocess
+import signal
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from tests.support.waiting import TIMEOUT_S, until
 from wukong.errors import Unavailable
-from wukong.search import process_client
 from wukong.search.index import Index
-from wukong.search.messages import IndexedMessage
+from wukong.search.messages import IndexedMessage, LastSeqsRequest
+from wukong.search.process_client import SearchProcess, keep_search_process
+from wukong.util.clock import cancel_and_wait
 
 
-async def test_a_process_that_cannot_be_started_can_be_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse(*_: object, **__: object) -> None:
-        raise BlockingIOError("too many processes")
+@asynccontextmanager
+async def opened_process(directory: Path) -> AsyncIterator[SearchProcess]:
+    """The first process that opens the index."""
+    opened: list[SearchProcess] = []
 
-    monkeypatch.setattr(subprocess, "Popen", refuse)
-    process = process_client.SearchProcess()
-    with pytest.raises(OSError, match="too many"):
-        await process.open(tmp_path)
-    await process.stop()
-    assert process.closed.done()
+    async def use(process: SearchProcess) -> None:
+        opened.append(process)
+        await asyncio.Event().wait()
+
+    keeping = asyncio.create_task(keep_search_process(directory, use))
+    try:
+        await until(lambda: opened and opened[0].child.pid)
+        yield opened[0]
+    finally:
+        await cancel_and_wait([keeping])
+
+
+async def test_the_process_has_a_low_priority_and_its_requests_fail_when_it_is_killed(tmp_path: Path) -> None:
+    async with opened_process(tmp_path / "search") as process:
+        pid = process.child.pid
+        assert pid is not None
+        assert os.getpriority(os.PRIO_PROCESS, pid) == min(19, os.nice(0) + 5)
+        os.kill(pid, signal.SIGKILL)
+        for _ in ("in progress", "afterwards"):
+            with pytest.raises(Unavailable, match="has ended"):
+                await process.request(lambda number: LastSeqsRequest(number, []), TIMEOUT_S)
+
+
+async def test_the_log_of_the_node_says_why_an_index_cannot_be_opened(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    obstacle = tmp_path / "search"
+    obstacle.touch()
+
+    async def use(process: SearchProcess) -> None:
+        await asyncio.Event().wait()
+
+    keeping = asyncio.create_task(keep_search_process(obstacle, use))
+    try:
+        await until(lambda: "the search process has ended" in caplog.text)
+    finally:
+        await cancel_and_wait([keeping])
+    assert re.search(r"the search index failed\nTraceback.*FileExistsError", caplog.text, re.DOTALL)
 
 
 DAMAGES = {
@@ -46,13 +85,5 @@ async def test_an_index_that_cannot_be_read_is_rebuilt(tmp_path: Path, damage: s
         file.unlink()
         if change is not None:
             file.write_bytes(change(content))
-    since = []
-    for _ in range(2):  # the node tries again
-        process = process_client.SearchProcess()
-        try:
-            since.append((await process.open(directory)).since)
-        except Unavailable:
-            assert not since
-        finally:
-            await process.stop()
-    assert since[:1] == [[]]
+    async with opened_process(directory) as process:
+        assert process.since == []

@@ -14,6 +14,7 @@ import pytest
 from tests.support.waiting import until
 from tests.support.webhooks import Request, webhook_receiver
 from tests.webhook.backend import OFFLINE_EVENT, WebhookEnvironment
+from wukong.util import supervisor
 from wukong.util.clock import cancel_and_wait
 from wukong.util.process import start_module
 from wukong.webhook import process_client
@@ -28,16 +29,15 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[subprocess.Popen[bytes] | N
     def start(name: str, pipes: Iterable[socket.socket]) -> subprocess.Popen[bytes]:
         if not processes:
             processes.append(None)
-            next(iter(pipes)).close()
             raise OSError(errno.ENOMEM, "no memory")
         processes.append(process := start_module(name, pipes))
         return process
 
-    monkeypatch.setattr(process_client, "start_module", start)
-    monkeypatch.setattr(process_client, "RESTART_FIRST_S", 0.01)
-    monkeypatch.setattr(process_client, "PING_INTERVAL_S", 0.01)
-    monkeypatch.setattr(process_client, "PINGS_LIMIT_COUNT", 10_000)
-    monkeypatch.setattr(process_client, "START_PINGS_LIMIT_COUNT", 10_000)
+    monkeypatch.setattr(supervisor, "start_module", start)
+    monkeypatch.setattr(supervisor, "RESTART_DELAYS_S", (0.01,))
+    monkeypatch.setattr(supervisor, "HEARTBEAT_INTERVAL_S", 0.01)
+    monkeypatch.setattr(supervisor, "HUNG_HEARTBEATS", 10_000)
+    monkeypatch.setattr(supervisor, "HUNG_AT_START_HEARTBEATS", 10_000)
     return processes
 
 
@@ -66,9 +66,11 @@ async def test_a_failed_process_is_replaced_and_its_requests_are_repeated_withou
             await env.send()
             await until(lambda: arrived)
             assert started[1] is not None
+            child = process._child
+            assert child is not None
             started[1].send_signal(number)
-            while number is signal.SIGSTOP and started[1].returncode is None:
-                process._pings_left = min(process._pings_left, 2)  # a short limit for this process only
+            while number is signal.SIGSTOP and not child.ended.done():
+                child.missed_heartbeats = supervisor.HUNG_HEARTBEATS  # a short limit for this process only
                 await asyncio.sleep(0.001)
             await env.send()
             may_answer.set()
@@ -83,9 +85,10 @@ async def test_a_failed_process_is_replaced_and_its_requests_are_repeated_withou
     assert arrived[0].headers["x-wukong-id"] == arrived[1].headers["x-wukong-id"]
     assert (env.sender.totals.delivered, env.sender.totals.dropped) == ({OFFLINE_EVENT: 2}, {})
     assert [each.returncode is not None for each in started if each] == [True, True]
-    assert [record.getMessage().partition(";")[0] for record in caplog.records] == [
-        "the webhook process cannot be started (no memory)",
-        f"the webhook process {'does not answer' if number is signal.SIGSTOP else 'has ended with status -9'}",
+    reason = "it stopped responding" if number is signal.SIGSTOP else "it has exited with status -9"
+    assert [record.getMessage().partition(". Another")[0] for record in caplog.records] == [
+        f"the webhook process has ended: it could not be started: [Errno {errno.ENOMEM}] no memory",
+        f"the webhook process has ended: {reason}",
     ]
 
 
@@ -94,7 +97,7 @@ async def test_the_node_sends_a_body_itself_without_a_process_or_without_room_in
         process = WebhookProcess()
         transport = process.add_back_end(receiver.address, connections=4)
         await transport.post("msg.notify", b"[0]", {})
-        process.is_ready, process._pipe = True, Mock()  # a process that never answers
+        process._child = Mock(has_started=True, ended=asyncio.Future())  # a process that never answers
         waiting = asyncio.create_task(transport.post("msg.notify", bytes(process_client.BODIES_LIMIT_BYTES), {}))
         await until(lambda: process.bodies_bytes)
         await transport.post("msg.notify", b"[]", {})

@@ -9,7 +9,6 @@ or a checkpoint. The index marks unfinished streams, so that they are read again
 
 import asyncio
 import contextlib
-import logging
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -51,11 +50,9 @@ from wukong.search.messages import (
     SearchResult,
     StreamingRequest,
 )
-from wukong.search.process_client import SearchProcess
-from wukong.util.clock import Clock, TimeSlice, cancel_and_wait
+from wukong.search.process_client import SearchProcess, keep_search_process
+from wukong.util.clock import Clock, TimeSlice
 from wukong.util.metrics import MetricSpec, gauge
-
-log = logging.getLogger(__name__)
 
 PAYLOAD_LIMIT_BYTES: Final = 64 * KIB
 """Larger payloads are pictures and files. Their texts are not indexed."""
@@ -69,7 +66,6 @@ MARGIN_S: Final = 120
 SEARCH_TIMEOUT_S: Final = 10.0
 INDEXING_TIMEOUT_S: Final = 300.0
 """For requests of the indexer itself: on a busy machine they wait behind many writes."""
-RESTART_DELAYS_S: Final = (0.0, 1.0, 5.0, 30.0, 60.0)
 STREAMS_LIMIT_COUNT: Final = 10_000
 """Grown streams that are remembered, and unfinished ones that are read again after more have grown, or at the start."""
 _CHANNELS_PER_PAGE: Final = 256
@@ -427,41 +423,23 @@ class Indexer:
 
     async def run(self) -> None:
         """Run and restart the search process until cancelled: from the first search, or at once if an index exists."""
-        delays: Sequence[float] = RESTART_DELAYS_S
         await self._is_needed.wait()
         self._complete_at = self._clock.monotonic()
-        while True:
-            started_at = self._clock.monotonic()
-            process = SearchProcess()
-            try:
-                await self._run_process(await process.open(self._directory))
-            except (OSError, Unavailable) as error:
-                if self._clock.monotonic() - started_at > RESTART_DELAYS_S[-1]:
-                    delays = RESTART_DELAYS_S
-                log.warning("the search process ended: %s. Another one starts in %g s", error, delays[0])
-            finally:
-                self._process = None
-                self._new_messages.clear()
-                await process.stop()
-            await asyncio.sleep(delays[0])
-            delays = delays[1:] or delays
+        await keep_search_process(self._directory, self._use_process)
 
-    async def _run_process(self, process: SearchProcess) -> None:
-        """Keep the index up to date until the process ends. Raises Unavailable then."""
+    async def _use_process(self, process: SearchProcess) -> None:
+        """Keep the index up to date until cancelled. Raises Unavailable if the process does not answer."""
         self._process = process
         self._replayed.clear()
         self._may_miss_events = True
         for number, slot in enumerate(self._slots):
             slot.since_s = process.since[number] if number < len(process.since) else 0
             self._restart_scan(slot)
-        follower = asyncio.ensure_future(self._follow(process))
         try:
-            await asyncio.wait([process.closed, follower], return_when=asyncio.FIRST_COMPLETED)
-            if follower.done():
-                follower.result()
-            raise Unavailable("it has exited")
+            await self._follow(process)
         finally:
-            await cancel_and_wait([follower])
+            self._process = None
+            self._new_messages.clear()
 
     async def _follow(self, process: SearchProcess) -> None:
         """Scan for missing messages when needed, and send the search process regular checkpoints, until cancelled."""

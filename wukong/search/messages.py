@@ -100,19 +100,19 @@ ToSearch = AddMessage | DeleteMessages | CompleteUntil | SearchRequest | LastSeq
 # To the node ---------------------------------------------------------------------------------------------------------
 
 
-class Opened(_Message, tag=1):
+class Opened(_Message, tag=True):
     """First message of the search process: the index is open."""
 
     since: list[int]
     """See Index."""
 
 
-class SearchResult(_Message, tag=2):
+class SearchResult(_Message, tag=True):
     number: int
     hits: list[Hit]
 
 
-class LastSeqsResult(_Message, tag=3):
+class LastSeqsResult(_Message, tag=True):
     number: int
     seqs: list[int]
 

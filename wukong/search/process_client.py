@@ -1,78 +1,50 @@
 """Client of the search process, used by its node."""
 
 import asyncio
-import contextlib
 import itertools
-import socket
-import subprocess
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Any, Final
 
 from wukong.errors import Unavailable
 from wukong.limits import MIB
 from wukong.search.messages import Opened, ToNode
-from wukong.util.pipe import Pipe
-from wukong.util.process import start_module
+from wukong.util.supervisor import Child, Supervisor
 
-START_TIMEOUT_S: Final = 60.0
 PIPE_LIMIT_BYTES: Final = 2 * MIB
 """About a second of indexing. Search requests wait behind it."""
 _REQUEST_LIMIT_COUNT: Final = 20_000
 _STOP_TIMEOUT_S: Final = 2.0
+_STABLE_RUN_S: Final = 60.0
+"""Longer than the time to the first commit, at which a full disk ends the process. Each start costs the node a scan."""
 
 
 class SearchProcess:
-    """The node's handle on its search process: starts and stops it, and sends it index updates and searches."""
+    """The node's handle on one search process: sends it index updates and searches."""
 
-    def __init__(self) -> None:
-        # Done when the process has ended.
-        self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+    def __init__(self, child: Child[ToNode]) -> None:
+        self.child = child
+        self.send = child.send
         # Index.since when the index was opened.
         self.since: list[int] = []
-        self._opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self.is_open = asyncio.Event()
         self._answers: dict[int, asyncio.Future[Any]] = {}  # any: one of ToNode
         self._numbers = itertools.count(1)
-        self._starting: asyncio.Future[subprocess.Popen[bytes]] | None = None
-        self._pipe = Pipe(
-            ToNode,
-            self._handle_message,
-            on_closed=self._handle_closed,
-            on_full_changed=lambda: None,
-            limit_bytes=PIPE_LIMIT_BYTES,
-        )
-        self.send = self._pipe.send
+        child.on_message = self._handle_message
+        child.ended.add_done_callback(lambda _: self._fail_requests())
 
     @property
     def is_full(self) -> bool:
-        return self._pipe.is_full
-
-    async def open(self, directory: Path) -> Self:
-        """Start the process and open the index. Raises OSError or Unavailable. Call `stop` in any case."""
-        own_end, other_end = socket.socketpair()
-        try:
-            starting = asyncio.to_thread(start_module, "wukong.search.process", [other_end], str(directory))
-            self._starting = asyncio.ensure_future(starting)
-            await asyncio.shield(self._starting)  # `stop` needs the process even if this is cancelled
-            await asyncio.get_running_loop().create_unix_connection(lambda: self._pipe, sock=own_end)
-        except BaseException:
-            own_end.close()
-            raise
-        await asyncio.wait([self._opened, self.closed], timeout=START_TIMEOUT_S, return_when=asyncio.FIRST_COMPLETED)
-        if not self._opened.done():
-            raise Unavailable(f"the index in {directory} could not be opened")
-        return self
+        return self.child.pipe.is_full
 
     def _handle_message(self, message: ToNode) -> None:
         if isinstance(message, Opened):
             self.since = message.since
-            self._opened.set_result(None)
+            self.is_open.set()
         elif (answer := self._answers.get(message.number)) is not None and not answer.done():
             answer.set_result(message)
 
-    def _handle_closed(self) -> None:
-        if not self.closed.done():
-            self.closed.set_result(None)
+    def _fail_requests(self) -> None:
         for answer in self._answers.values():
             if not answer.done():
                 answer.set_exception(Unavailable("the search index has ended; try again in a moment"))
@@ -81,7 +53,7 @@ class SearchProcess:
         """Send a request to the search process and wait for its answer. Raises Unavailable.
 
         make_request creates the request from its number."""
-        if self.closed.done() or len(self._answers) >= _REQUEST_LIMIT_COUNT:
+        if self.child.ended.done() or len(self._answers) >= _REQUEST_LIMIT_COUNT:
             raise Unavailable("the search index has ended, or has too much to answer; try again in a moment")
         number = next(self._numbers)
         answer = self._answers[number] = asyncio.get_running_loop().create_future()
@@ -94,26 +66,29 @@ class SearchProcess:
         finally:
             del self._answers[number]
 
-    async def stop(self) -> None:
-        """Stop the search process, at shutdown or before it is restarted; kill it after two seconds.
 
-        The next one indexes again what was not written yet."""
-        self._pipe.close()
-        self._handle_closed()
-        if self._starting is None:
-            return
-        stopped = asyncio.ensure_future(self._wait_or_kill(self._starting))
+async def keep_search_process(directory: Path, use: Callable[[SearchProcess], Awaitable[None]]) -> None:
+    """Keep a search process running until cancelled.
+
+    use: called for each process that has opened the index, and cancelled at its end. If it raises, the process is
+    replaced."""
+
+    async def serve(child: Child[ToNode]) -> None:
+        process = SearchProcess(child)
+        await process.is_open.wait()
         try:
-            await asyncio.shield(stopped)
-        except asyncio.CancelledError:
-            await stopped
-            raise
+            await use(process)
+        except Unavailable as error:
+            child.end(str(error))
 
-    async def _wait_or_kill(self, starting: asyncio.Future[subprocess.Popen[bytes]]) -> None:
-        with contextlib.suppress(OSError):  # the process could not be started
-            process = await starting
-            try:
-                await asyncio.to_thread(process.wait, _STOP_TIMEOUT_S)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                await asyncio.to_thread(process.wait)
+    supervisor: Supervisor[ToNode] = Supervisor(
+        "the search process",
+        "wukong.search.process",
+        ToNode,
+        arguments=[str(directory)],
+        pipe_limit_bytes=PIPE_LIMIT_BYTES,
+        may_block=True,
+        exit_timeout_s=_STOP_TIMEOUT_S,
+        stable_run_s=_STABLE_RUN_S,
+    )
+    await supervisor.run(serve)

@@ -30,20 +30,10 @@ class ReloadCertificates(_Message):
     """Asks the process to trust the certificate authorities that were installed since its start."""
 
 
-class Ping(_Message):
-    """Asks for a `Pong`, which shows that the process is not frozen."""
-
-
-class Pong(_Message):
-    cpu_s: float
-    memory_bytes: int
-
-
 class Result(_Message):
     number: int
     outcome: Outcome = Outcome.DELIVERED
     error: str = ""
 
 
-ToProcess = AddBackEnd | Post | ReloadCertificates | Ping
-ToNode = Result | Pong
+ToProcess = AddBackEnd | Post | ReloadCertificates

@@ -1,32 +1,18 @@
-"""Client of the webhook process, used by its node: starts it, replaces it if it fails, and passes requests to it."""
+"""Client of the webhook process, used by its node: keeps one running, and passes requests to it."""
 
 import asyncio
 import itertools
-import logging
-import socket
-import subprocess
 from collections.abc import Mapping
 from typing import Final
 
 from wukong.limits import MIB
-from wukong.util.clock import cancel_and_wait, wait_for_event
-from wukong.util.pipe import Pipe
-from wukong.util.process import ChildUsage, start_module
-from wukong.webhook.messages import AddBackEnd, Ping, Pong, Post, ReloadCertificates, Result, ToNode
+from wukong.util.clock import cancel_and_wait
+from wukong.util.supervisor import Child, Supervisor
+from wukong.webhook.messages import AddBackEnd, Post, ReloadCertificates, Result
 from wukong.webhook.transport import DeliveryFailed, HttpTransport, Outcome
-
-log = logging.getLogger(__name__)
 
 # Of the requests in progress in the process, which needs up to four times as much memory for them.
 BODIES_LIMIT_BYTES: Final = 2 * MIB
-PING_INTERVAL_S: Final = 1.0
-# A process that leaves this many pings in a row unanswered is frozen. Pings are counted instead of seconds, so that a
-# pause of the whole machine is no reason to replace it.
-PINGS_LIMIT_COUNT: Final = 10
-START_PINGS_LIMIT_COUNT: Final = 60
-# Before the next process is started. It doubles while processes end before their first answer.
-RESTART_FIRST_S: Final = 0.5
-RESTART_LIMIT_S: Final = 30.0
 
 
 class WebhookProcess:
@@ -36,17 +22,18 @@ class WebhookProcess:
         self._loop = asyncio.get_running_loop()
         self.bodies_bytes = 0
         """Size of the bodies that `post` is sending."""
-        self.is_ready = False
-        """True from the first answer of a process until it fails."""
-        self.usage = ChildUsage()
-        # What the present process has reported last.
-        self._reported_cpu_s = 0.0
+        self._supervisor: Supervisor[Result] = Supervisor("the webhook process", "wukong.webhook.process", Result)
+        self.usage = self._supervisor.usage
         self._back_ends: list[AddBackEnd] = []
         self._numbers = itertools.count(1)
         self._results: dict[int, asyncio.Future[Result]] = {}
-        self._pipe: Pipe[ToNode] | None = None
-        self._pings_left = 0
-        self._supervisor: asyncio.Task[None] | None = None
+        self._child: Child[Result] | None = None
+        self._supervising: asyncio.Task[None] | None = None
+
+    @property
+    def is_ready(self) -> bool:
+        """True from the first heartbeat of a process until it fails."""
+        return self._child is not None and self._child.has_started and not self._child.ended.done()
 
     def add_back_end(self, address: str, *, connections: int) -> "ProcessTransport":
         """Return the transport for a back end's URL. Call it before `start`."""
@@ -56,91 +43,44 @@ class WebhookProcess:
     def start(self) -> None:
         """Start the process, unless there is no back end, and keep one running until `stop`."""
         if self._back_ends:
-            self._supervisor = self._loop.create_task(self._supervise(), name="webhook process")
+            self._supervising = self._loop.create_task(self._supervisor.run(self._serve), name="webhook process")
 
     async def stop(self) -> None:
-        await cancel_and_wait([self._supervisor])
+        await cancel_and_wait([self._supervising])
 
     def reload_certificates(self) -> None:
-        if self._pipe is not None:
-            self._pipe.send(ReloadCertificates())
+        if self._child is not None:
+            self._child.send(ReloadCertificates())
 
     async def post(self, back_end: int, event: str, body: bytes, headers: Mapping[str, str]) -> None:
         """Have the process send a request once. Call it only while `is_ready`. Raises DeliveryFailed."""
-        assert self._pipe is not None
+        assert self._child is not None
         self.bodies_bytes += len(body)
         try:
             number = next(self._numbers)
             answer = self._results[number] = self._loop.create_future()
-            self._pipe.send(Post(number, back_end, event, body, dict(headers)))
+            self._child.send(Post(number, back_end, event, body, dict(headers)))
             result = await answer
         finally:
             self.bodies_bytes -= len(body)
         if result.outcome is not Outcome.DELIVERED:
             raise DeliveryFailed(result.error, result.outcome)
 
-    def _handle_message(self, message: ToNode) -> None:
-        if isinstance(message, Pong):
-            if self._pipe is not None:
-                self._pings_left = PINGS_LIMIT_COUNT
-                self.is_ready = True
-                self.usage.cpu_s += message.cpu_s - self._reported_cpu_s
-                self._reported_cpu_s, self.usage.memory_bytes = message.cpu_s, message.memory_bytes
-        elif (answer := self._results.pop(message.number, None)) is not None and not answer.done():
-            answer.set_result(message)
+    def _handle_result(self, result: Result) -> None:
+        if (answer := self._results.pop(result.number, None)) is not None and not answer.done():
+            answer.set_result(result)
 
-    async def _supervise(self) -> None:
-        delay_s = RESTART_FIRST_S
-        while True:
-            try:
-                why = await self._run_process()
-            except OSError as error:
-                why = f"cannot be started ({error.strerror})"
-            finally:
-                delay_s = RESTART_FIRST_S if self.is_ready else min(2 * delay_s, RESTART_LIMIT_S)
-                self.is_ready = False
-                self._reported_cpu_s = self.usage.memory_bytes = 0
-                self._pipe = None
-                for number in list(self._results):
-                    self._handle_message(Result(number, Outcome.INTERRUPTED, "the webhook process has failed"))
-            log.error("the webhook process %s; starting another one in %g s", why, delay_s)
-            await asyncio.sleep(delay_s)
-
-    async def _run_process(self) -> str:
-        """Start a process and watch it until it ends or freezes. Returns what happened, for the log. Raises OSError."""
-        closed = asyncio.Event()
-        pipe: Pipe[ToNode] = Pipe(
-            ToNode, self._handle_message, on_closed=closed.set, on_full_changed=lambda: None, limit_bytes=MIB
-        )
-        own_end, other_end = socket.socketpair()
-        starting = self._loop.run_in_executor(None, start_module, "wukong.webhook.process", [other_end])
+    async def _serve(self, child: Child[Result]) -> None:
+        """Use a process for requests until cancelled at its end. Those in progress then fail."""
+        self._child, child.on_message = child, self._handle_result
+        for back_end in self._back_ends:
+            child.send(back_end)
         try:
-            await self._loop.create_unix_connection(lambda: pipe, sock=own_end)
-            await asyncio.shield(starting)
-            self._pipe, self._pings_left = pipe, START_PINGS_LIMIT_COUNT
-            for back_end in self._back_ends:
-                pipe.send(back_end)
-            while self._pings_left and not closed.is_set():
-                self._pings_left -= 1
-                pipe.send(Ping())
-                await wait_for_event(closed, PING_INTERVAL_S)
-            is_frozen = not closed.is_set()
+            await asyncio.Event().wait()
         finally:
-            pipe.abort()
-            killing = asyncio.ensure_future(_kill(starting))
-            try:
-                await asyncio.shield(killing)
-            except asyncio.CancelledError:
-                await asyncio.wait([killing])
-                raise
-        return "does not answer" if is_frozen else f"has ended with status {killing.result()}"
-
-
-async def _kill(starting: asyncio.Future[subprocess.Popen[bytes]]) -> int:
-    """Kill a process, which has nothing to save, and return its exit status."""
-    process = await starting
-    process.kill()
-    return await asyncio.to_thread(process.wait)
+            self._child = None
+            for number in list(self._results):
+                self._handle_result(Result(number, Outcome.INTERRUPTED, "the webhook process has failed"))
 
 
 class ProcessTransport:
