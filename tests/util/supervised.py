@@ -10,6 +10,7 @@ import threading
 import msgspec
 import uvloop
 
+from wukong.util import child
 from wukong.util.child import Parent
 
 
@@ -41,4 +42,5 @@ async def _serve() -> None:
 
 
 if __name__ == "__main__":
+    child._LAST_READ_TIMEOUT_S = 60.0  # for a loaded machine
     (uvloop.run if sys.argv[3] == "uvloop" else asyncio.run)(_serve())

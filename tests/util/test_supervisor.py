@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import os
+import select
 import signal
 import socket
 import subprocess
@@ -13,7 +14,6 @@ from contextlib import suppress
 
 import psutil
 import pytest
-import uvloop
 
 from tests.support.waiting import TIMEOUT_S, run_pending, until
 from tests.util.supervised import Text
@@ -126,25 +126,22 @@ async def test_a_killed_child_is_replaced_and_its_cpu_time_still_counts(
     assert first_cpu_s > 0
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs POLLRDHUP")
 @pytest.mark.parametrize("loop_name", ["asyncio", "uvloop"])
-def test_the_last_log_record_of_a_child_arrives_although_the_node_keeps_writing(
-    loop_name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+async def test_the_last_log_record_of_a_child_arrives_although_the_node_writes_before_it_reads(
+    node: Node, loop_name: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    async def scenario() -> None:
-        node = Node(monkeypatch)
-        node.supervisor.arguments = [loop_name]
-        try:
-            child = await node.start()
-            child.send(Text("fail"))
-            while not child.ended.done():
-                child.send(Text("nothing"))
-                await asyncio.sleep(0)
-            await node.until_failed()
-        finally:
-            await cancel_and_wait([node.running])
-
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop if loop_name == "uvloop" else asyncio.new_event_loop) as run:
-        run.run(scenario())
+    node.supervisor.arguments = [loop_name]
+    child = await node.start()
+    child.send(Text("fail"))
+    child.pipe._flush()
+    # Blocks the event loop until the child has written its last message.
+    poll = select.poll()
+    poll.register(child.pipe._transport.get_extra_info("socket"), select.POLLRDHUP)
+    assert poll.poll(1000 * TIMEOUT_S)
+    child.send(Text("nothing"))
+    child.pipe._flush()
+    await node.until_failed()
     assert caplog.messages == [
         r"cannot read file\udcff",
         "the child has ended: it has exited with status 3. Another one starts in 0 s",
