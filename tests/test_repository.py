@@ -87,28 +87,74 @@ def test_the_sample_configuration_has_known_keys_and_comments_out_their_defaults
             assert key.value_type.read(setting.raw) == key.default, key.path
 
 
-@pytest.mark.parametrize(
-    ("versions", "taken"),
-    [
-        ({"python3": (3, 15), "python3.14": (3, 14), "python3.12": (3, 12)}, "python3.14"),
-        ({"python3": (3, 12), "python3.14": (3, 14)}, "python3"),
-        ({"python3": (3, 15)}, "Wukong needs Python 3.11 to 3.14; found: Python 3.15"),
-        ({"python3": (3, 9)}, "Wukong needs Python 3.11 to 3.14; found: Python 3.9"),
-    ],
-)
-def test_setup_selects_a_supported_python(versions: dict[str, tuple[int, int]], taken: str, tmp_path: Path) -> None:
+def find_python(
+    folder: Path, versions: dict[str, tuple[int, int]], *tools: str, **variables: str
+) -> subprocess.CompletedProcess[str]:
+    """Run the function of scripts/setup on a machine that has only these Pythons and tools."""
     for name, version in versions.items():
         stub = f'#!/bin/sh\n[ "$1" = -c ] || {{ echo "Python {version[0]}.{version[1]}"; exit; }}\n'
-        stub += f'exec {sys.executable} -c "import sys; sys.version_info = {version}; $(echo "$2" | cut -d";" -f2-)"\n'
-        (tmp_path / name).write_text(stub)
-        (tmp_path / name).chmod(0o755)
-    function = re.search(r"^find_python\(\) \{.*?^\}", (ROOT / "scripts/setup").read_text(), re.MULTILINE | re.DOTALL)
-    assert function is not None
-    for tool in ("cut", "sh"):
-        (tmp_path / tool).symlink_to(shutil.which(tool) or "")
-    bash = [shutil.which("bash") or "", "-c", f"{function[0]}\nfind_python"]
-    found = subprocess.run(bash, env={"PATH": str(tmp_path)}, capture_output=True, text=True, timeout=60, check=False)
-    assert (found.stdout + found.stderr).splitlines()[0].startswith(taken)
+        stub += f'exec {sys.executable} -c "import sys; sys.version_info = {version}; ${{2#*; }}"\n'
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(stub)
+        (folder / name).chmod(0o755)
+    for tool in tools:
+        (folder / tool).touch(0o755)
+    functions = re.findall(r"^\w+\(\) \{.*?^\}", (ROOT / "scripts/setup").read_text(), re.MULTILINE | re.DOTALL)
+    bash = [shutil.which("bash") or "", "-euc", "\n".join([*functions, "find_python"])]
+    environment = {"PATH": str(folder), "HOME": str(folder), **variables}
+    return subprocess.run(bash, env=environment, capture_output=True, text=True, timeout=60, check=False)
+
+
+@pytest.mark.parametrize(
+    ("versions", "named", "taken"),
+    [
+        ({"python3": (3, 15), "python3.14": (3, 14), "python3.12": (3, 12)}, "", "python3.14"),
+        ({"python3": (3, 12), "python3.14": (3, 14)}, "", "python3"),
+        ({"python3": (3, 12), "my python": (3, 11)}, "my python", "my python"),
+        ({"python3": (3, 9), ".local/bin/python3.14": (3, 14)}, "", ".local/bin/python3.14"),
+    ],
+)
+def test_setup_selects_a_supported_python(
+    versions: dict[str, tuple[int, int]], named: str, taken: str, tmp_path: Path
+) -> None:
+    assert find_python(tmp_path, versions, PYTHON=named).stdout.removeprefix(f"{tmp_path}/") == f"{taken}\n"
+
+
+@pytest.mark.parametrize(
+    ("versions", "tools", "named", "found", "command"),
+    [
+        ({"python3": (3, 9)}, ["brew"], "", "Python 3.9", "brew install python@3.14"),
+        ({"python3": (3, 15)}, ["uv"], "", "Python 3.15", "uv python install 3.14"),
+        ({"python3": (3, 9)}, ["dnf"], "", "Python 3.9", "sudo dnf install python3.12"),
+        ({}, [], "", "none", "curl .* && ~/.local/bin/uv python install 3.14"),
+        ({"python3": (3, 12), "old": (3, 9)}, [], "old", "Python 3.9", "unset PYTHON"),
+        ({"old": (3, 9)}, ["uv"], "old", "Python 3.9", "unset PYTHON; uv python install 3.14"),
+    ],
+)
+def test_without_a_supported_python_setup_names_the_command_that_fixes_it(
+    versions: dict[str, tuple[int, int]], tools: list[str], named: str, found: str, command: str, tmp_path: Path
+) -> None:
+    ended = find_python(tmp_path, versions, *tools, PYTHON=named)
+    problem, fix, _ = ended.stderr.splitlines()
+    assert (ended.returncode, ended.stdout) == (1, "")
+    assert problem.startswith(f"Wukong needs Python 3.11 to 3.14; found: {found}")
+    assert re.fullmatch(command, fix.strip())
+
+
+def test_scripts_need_nothing_that_the_bash_and_the_tools_of_macos_lack() -> None:
+    """scripts/test-compose starts a Docker engine, so it is for Linux only."""
+    bash_4 = r"\b(mapfile|readarray|coproc|wait -n|(declare|local) -[An])\b|\[-\d+\]|\$\{\w+(,,|\^\^|@Q)|\|&|&>>"
+    gnu = r"\b(realpath -m|sed -i|stat -c|date -d|grep -P|nproc|timeout \d)|\bsed .*\\\|"
+    scripts = [path for path in (ROOT / "scripts").iterdir() if path.is_file() and not path.suffix]
+    found = {path.name: re.search(f"{bash_4}|{gnu}", path.read_text()) for path in scripts}
+    assert {name: match[0] for name, match in found.items() if match and name != "test-compose"} == {}
+
+
+def test_on_a_python_that_is_too_old_the_command_names_a_fix() -> None:
+    code = "import sys; sys.version_info = (3, 9); sys.modules['wukong.cli'] = None\n"
+    code += "from wukong.__main__ import main; main()"
+    ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False)
+    assert ended.stderr.startswith("wukong: needs Python 3.11 to 3.14") and "`scripts/serve`" in ended.stderr
 
 
 def test_on_a_python_that_is_too_new_the_server_names_the_supported_versions() -> None:
@@ -130,6 +176,7 @@ main()
         cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert ended.stderr.splitlines()[-1].startswith("wukong: the server needs Python 3.11 to 3.14")
+    assert "`scripts/serve`" in ended.stderr
 
 
 def test_no_file_contains_a_machine_specific_path() -> None:
