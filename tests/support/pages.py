@@ -8,7 +8,8 @@ The words behind a block's language say what a test does with it. Blocks of a pa
     save NAME    write it into the folder under this name
 
 A `text` block behind a block that is run holds lines of its output, in order; … stands for anything. The ports of the
-defaults, 5001 to 5499 on 127.0.0.1, are moved to free ones, in blocks and in what is expected.
+defaults, 5001 to 5499 on 127.0.0.1, are moved to free ones, in blocks and in what is expected. A block with another
+local address, such as localhost:5001, is refused: it would reach a server that is not the test's.
 """
 
 import contextlib
@@ -31,6 +32,7 @@ DEFAULT_BASE_PORT = 5000
 NPM_OFFLINE = {"npm_config_offline": "true", "npm_config_audit": "false", "npm_config_update_notifier": "false"}
 
 _PORT = re.compile(r"(127\.0\.0\.1:|\bport=|--port )(5[0-4]\d\d)\b")
+_LOCAL_ADDRESS = re.compile(r"(?:\blocalhost|\b127(?:\.\d+){3}|\b0\.0\.0\.0|\[::1?\]):\d+", re.IGNORECASE)
 _RUN_TIMEOUT_S = 90.0
 _READY_TIMEOUT_S = 60.0
 _STOP_TIMEOUT_S = 20.0
@@ -128,6 +130,11 @@ def ports_of(page: str) -> set[int]:
     return {5001, 5100, 5172, 5200, 5300, 5400, *(int(port) for _, port in _PORT.findall(page))}
 
 
+def unmovable_addresses(text: str) -> list[str]:
+    """Return the local addresses in a block that a sandbox cannot move to its own ports."""
+    return [address for address in _LOCAL_ADDRESS.findall(text) if not _PORT.fullmatch(address)]
+
+
 def contains_lines(lines: tuple[str, ...], output: str) -> bool:
     """Return whether the output has all lines, in this order. … matches anything within a line."""
     position = 0
@@ -213,6 +220,8 @@ class Sandbox:
 
     def do(self, block: Block) -> None:
         """Run, serve or save a block, according to its words. Raises PageFailed."""
+        if block.words and (addresses := unmovable_addresses(block.text)):
+            raise PageFailed(f"line {block.line}: write 127.0.0.1 with a port from 5001 to 5499, not {addresses[0]}")
         match block.words:
             case ("run",):
                 self._run(block)
