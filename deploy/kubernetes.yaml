@@ -103,6 +103,8 @@ spec:
               valueFrom: {secretKeyRef: {name: wukong, key: manager-token}}
             # Everybody reaches the port of clients. Your back end gives them tokens: POST /user/token.
             - {name: WK_TOKENAUTHON, value: "true"}
+            # Without 3, 6 and 11, through which strangers and blocked users can write: docs/security.md.
+            - {name: WK_WUKONG_CLIENTCHANNELTYPES, value: 1 2 4 5 7 8 9 10 12}
             # Whoever reaches it can be any of its users.
             - {name: WK_DEMO_ON, value: "false"}
             # A node serves on while balancers in front of the cluster hear that it stops, as a preStop hook would make it.

@@ -21,6 +21,7 @@ from wukong.cli.config import _FIRST_FILE
 from wukong.cli.container.entrypoint import require_tokens_if_published
 from wukong.client import connect, text_payload
 from wukong.config import load_config
+from wukong.constants import OPEN_CHANNEL_TYPES, ChannelType
 
 TOKEN = "an-operator-s-token"
 NGINX = (ROOT / "deploy/nginx.conf").read_text()
@@ -95,6 +96,27 @@ def test_compose_requires_tokens_where_other_machines_reach_the_ports(
     environ |= {"WK_CLUSTER_SECRET": "s" * 32}
     config, _ = load_config(None, require_tokens_if_published(environ), local_defaults=False)
     assert config.token_auth_on is is_required
+
+
+def test_the_samples_allow_the_channel_types_of_a_first_configuration() -> None:
+    wanted = [str(int(each)) for each in ChannelType if each not in OPEN_CHANNEL_TYPES]
+    for name in ("deploy/demo.yml", "deploy/kubernetes.yaml"):
+        (listed,) = re.findall(r"WK_WUKONG_CLIENTCHANNELTYPES\D+([\d ]+)", (ROOT / name).read_text())
+        assert listed.split() == wanted
+
+
+@pytest.mark.parametrize(("listed", "allowed"), [("", None), ("1 2", (1, 2))])
+def test_compose_limits_the_channel_types_only_on_request(listed: str, allowed: tuple[int, ...] | None) -> None:
+    environ = compose_environment(WUKONG_CLIENT_CHANNEL_TYPES=listed) | {"WK_CLUSTER_SECRET": "s" * 32}
+    del environ["WK_CLUSTER_SECRET_FILE"]
+    assert load_config(None, environ, local_defaults=True)[0].wukong.client_channel_types == allowed
+
+
+def test_the_workflow_tests_the_oldest_and_the_newest_python_of_the_readme() -> None:
+    job = yaml.safe_load((ROOT / ".github/workflows/check.yml").read_text())["jobs"]["check"]
+    assert "Python {} to {}".format(*job["strategy"]["matrix"]["python"]) in (ROOT / "README.md").read_text()
+    (step,) = [step for step in job["steps"] if step.get("run") == ".ci/run"]
+    assert step["env"] == {"PYTHON": "python${{ matrix.python }}"}
 
 
 def test_only_one_job_of_the_release_builds_source_packages() -> None:

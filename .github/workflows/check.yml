@@ -14,6 +14,10 @@ concurrency:
 
 jobs:
   check:
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.14"] # the oldest and the newest that Wukong supports
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
@@ -22,5 +26,50 @@ jobs:
           fetch-depth: 0 # tests upgrade from earlier versions
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.11"
+          python-version: ${{ matrix.python }}
       - run: .ci/run
+        env:
+          PYTHON: python${{ matrix.python }} # otherwise the script prefers the distribution's
+      - name: Look for functions that macOS lacks
+        run: .venv/bin/mypy --platform darwin
+
+  macos:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, macos-15-intel]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.14"
+      - name: Install, with the bash that every Mac has
+        run: /bin/bash scripts/serve --help
+      - name: Start the demo, chat, and run a command that needs the operator's token
+        run: |
+          /bin/bash scripts/serve &
+          server=$!
+          curl --fail --silent --show-error --retry 60 --retry-delay 1 --retry-all-errors --output /dev/null http://127.0.0.1:5172/chatdemo/
+          .venv/bin/python examples/quickstart.py
+          /bin/bash scripts/demo-missed-subscriber --count 40
+          .venv/bin/wukong erase bob --forget --yes
+          kill "$server"
+          wait "$server"
+
+  docker:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      # Check the files out as Git does on Windows.
+      - run: git config --global core.autocrlf true && git config --global core.symlinks false
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.14"
+      - run: docker compose -f deploy/demo.yml up --build --wait
+      - run: curl --fail --silent --show-error http://127.0.0.1:5172/chatdemo/wukong-client.js | cmp - sdk/js/wukong-client.js
+      - run: scripts/demo-missed-subscriber --count 40
+      - if: failure()
+        run: docker compose -f deploy/demo.yml logs
