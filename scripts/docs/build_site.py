@@ -14,15 +14,19 @@ from pathlib import Path
 from typing import NamedTuple
 
 from scripts import api_docs
+from scripts.docs.tables import label_tables
 from tests.support.pages import ROOT, anchor_of, anchors_of, chinese_of, english_of
 
 DOCS = ROOT / "docs"
+INDEX = DOCS / "README.md"
+HOME = DOCS / "index.md"
 HERE = Path(__file__).parent
 GENERATOR = HERE / ".venv/bin/zensical"
 REFERENCE = "api-reference.html"
 IMAGES = {".png", ".jpg", ".svg"}
 UNTRANSLATED = '!!! note "本页暂无中文版，以下是英文原文。"'
 NOT_SEARCHED = "---\nsearch:\n  exclude: true\n---\n\n"
+HOME_SETTINGS = "---\ntitle: Wukong\nhide: [toc, path, footer]\n---\n\n"
 
 _BLOCK = re.compile(r"(^```.*?^```$)", re.MULTILINE | re.DOTALL)
 _CODE_OR_LINK = re.compile(r"`[^`\n]*`|\]\((?!\w+:)([^)\s#]+)(#[^)\s]*)?\)")
@@ -37,12 +41,13 @@ class Language(NamedTuple):
     name: str
     folder: str
     """Of its pages in the site."""
+    home_link: str
     reference_heading: str
     reference_link: str
 
 
-ENGLISH = Language("en", "English", "", "All routes", "Open the API reference")
-CHINESE = Language("zh", "中文", "zh/", "全部接口", "打开 API 参考")
+ENGLISH = Language("en", "English", "", "Overview", "All routes", "Open the API reference")
+CHINESE = Language("zh", "中文", "zh/", "概览", "全部接口", "打开 API 参考")
 
 
 def site_path(file: Path) -> Path:
@@ -59,12 +64,12 @@ def site_path(file: Path) -> Path:
 
 
 def link_target(page: Path, link: str) -> Path:
-    """Return the file that a link names. A folder stands for its README."""
+    """Return the file that a link names. A folder stands for its README, and the home page for the index."""
     target = (page.parent / link).resolve()
     target = target / "README.md" if target.is_dir() else target
     if not target.is_file() or not target.is_relative_to(ROOT):
         sys.exit(f"{page.relative_to(ROOT)}: {link} is neither a file of the repository nor a folder with a README.md")
-    return target
+    return HOME if english_of(target) == INDEX else target
 
 
 def heading_anchors(page: str) -> list[list[str]]:
@@ -77,6 +82,15 @@ def source_page(file: Path) -> str:
     """Show a source file as a page, so that links to it need no address of the repository."""
     language = {".conf": "nginx", ".service": "ini", ".cfg": "text"}.get(file.suffix, file.suffix[1:])
     return f"{NOT_SEARCHED}# `{file.relative_to(ROOT)}`\n\n``````{language}\n{file.read_text()}``````\n"
+
+
+def home_page(text: str) -> str:
+    """Wrap the introduction, the picture and each section, which site.css arranges in a grid."""
+    # The commands' output is there for the tests, and would push the client off the screen.
+    text = re.sub(r"^```text$.*?^```$", "", text, flags=re.MULTILINE | re.DOTALL)
+    parts = re.split(r"^(?=!\[|## )", text, flags=re.MULTILINE)
+    sections = "".join(f"<section markdown>\n\n{part}\n</section>\n" for part in parts)
+    return f'{HOME_SETTINGS}<div class="home" markdown>\n{sections}</div>\n'
 
 
 def route_list(language: Language) -> str:
@@ -96,16 +110,17 @@ def route_list(language: Language) -> str:
 
 
 class SiteSources:
-    """Writes one language's input for the generator: the index, and every file that it reaches through links."""
+    """Writes one language's input for the generator: the pages of the menu, and every file that they link to."""
 
     def __init__(self, language: Language, folder: Path) -> None:
         self._language = language
         self._folder = folder
-        self._waiting = [DOCS / "README.md"]
+        self._waiting = [HOME]
 
     def write(self, other: Language) -> None:
         shutil.copytree(HERE / "theme", self._folder / "theme")
         pages = self._folder / "docs"
+        menu = self._navigation()
         while self._waiting:
             file = self._translation(self._waiting.pop())
             copy = pages / site_path(file)
@@ -125,7 +140,7 @@ class SiteSources:
         # Only the page for unknown addresses needs this, because its links cannot be relative.
         if url := os.environ.get("SITE_URL"):
             settings["site_url"] = f"{url.rstrip('/')}/{self._language.folder}"
-        settings["nav"] = self._navigation()
+        settings["nav"] = menu
         link = {"code": other.code, "name": other.name, "root": other.folder or "../"}
         # The header shows the switch if `alternate` is set. A list would make each page request a sitemap.
         settings["extra"] = {"alternate": True, "other_language": link}
@@ -138,13 +153,15 @@ class SiteSources:
         return chinese_of(english) if self._language is CHINESE and chinese_of(english).exists() else english
 
     def _navigation(self) -> list[object]:
-        """Return the menu, which has the sections and links of the index."""
-        index = self._translation(DOCS / "README.md")
-        introduction, *sections = index.read_text().split("\n## ")
-        menu: list[object] = [{introduction.splitlines()[0].removeprefix("# "): "index.md"}]
+        """Return the menu, which has the sections and links of the index, and queue its pages."""
+        index = self._translation(INDEX)
+        _, *sections = index.read_text().split("\n## ")
+        menu: list[object] = [{self._language.home_link: site_path(HOME).as_posix()}]
         for section in sections:
             links = re.findall(r"^- \[(.+?)\]\((.+?)\)", section, re.MULTILINE)
-            items = [{title: site_path(link_target(index, link)).as_posix()} for title, link in links]
+            targets = {title: link_target(index, link) for title, link in links}
+            self._waiting += targets.values()
+            items = [{title: site_path(target).as_posix()} for title, target in targets.items()]
             menu.append({section.splitlines()[0]: items})
         return menu
 
@@ -178,6 +195,8 @@ class SiteSources:
         text = "".join(
             adapt_block(part) if part.startswith("```") else adapt_prose(part) for part in _BLOCK.split(text)
         )
+        if english_of(file) == HOME:
+            text = home_page(text)
         if english_of(file) == DOCS / "api.md":
             text += route_list(self._language)
         if self._language is CHINESE and file == english_of(file):
@@ -196,8 +215,12 @@ def build_site(output: Path) -> None:
             sys.exit(f"the site has errors; the lines above name the pages' copies in {folder}/docs")
         shutil.move(folder / "site", output / "site" / language.folder)
     for page in (output / "site").rglob("*.html"):
-        if page.is_file() and (resource := _FOREIGN_RESOURCE.search(page.read_text())):
+        if not page.is_file():
+            continue
+        html = page.read_text()
+        if resource := _FOREIGN_RESOURCE.search(html):
             sys.exit(f"{page} loads from another host, which readers may be unable to reach: {resource[0]}")
+        page.write_text(label_tables(html))
 
 
 if __name__ == "__main__":

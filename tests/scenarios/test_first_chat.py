@@ -1,4 +1,4 @@
-"""The chat page of the quick start, and its way to production in docs/building.md, as a reader follows them."""
+"""The home page, the chat page of the quick start, and its way to production, as a reader follows them."""
 
 import asyncio
 import re
@@ -10,11 +10,15 @@ import pytest
 from playwright.async_api import Browser, expect
 
 from tests.cli.cluster.dev_process import free_base_port
+from tests.compat import js_client
+from tests.scenarios.demo_page import line, open_chat, say, window
 from tests.support.browser import visiting
 from tests.support.pages import DOCS, blocks_of, ports_of, sandbox
+from tests.support.waiting import until
 from wukong.client import LoginRefused, connect
 
 pytestmark = pytest.mark.timeout(300)
+HOME = (DOCS / "index.md").read_text()
 QUICK_START = (DOCS / "quickstart.md").read_text().partition("## Send from a back end")[0]
 BUILDING = (DOCS / "building.md").read_text().partition("## Manage members")[0]
 
@@ -34,6 +38,22 @@ async def chat_in_two_browsers(browser: Browser, url: str) -> None:
         for each in (alice, bob):
             await expect(each.page.get_by_role("listitem")).to_have_text(["alice: noon?", "bob: <b>好</b>"])
         assert alice.complaints == bob.complaints == []
+
+
+async def test_the_client_of_the_home_page_chats_with_alice_in_the_demo(tmp_path: Path, browser: Browser) -> None:
+    js_client.install()
+    server, client = blocks_of(HOME)
+    assert len(client.text.splitlines()) == 10
+    with sandbox(tmp_path, free_base_port(1, ports_of(HOME))) as place:
+        await asyncio.to_thread(place.do, server)
+        async with visiting(browser) as visit:
+            await visit.page.goto(place.moved("http://127.0.0.1:5172/chatdemo/"))
+            alice = window(visit, "alice")
+            await open_chat(alice, "Carol")
+            await asyncio.to_thread(place.do, client)
+            await expect(line(alice, "Hello from Node")).to_be_visible()
+            await say(alice, "Hello from the demo")
+            await until(lambda: "Hello from the demo" in place.logs())
 
 
 async def test_two_people_chat_with_only_a_server_and_a_file(tmp_path: Path, browser: Browser) -> None:

@@ -272,7 +272,7 @@ class Sandbox:
             raise PageFailed(f"line {block.line}: no end within {_RUN_TIMEOUT_S} s\n{output}") from None
         output = done.stdout.decode(errors="replace")
         if done.returncode != 0:
-            raise PageFailed(f"line {block.line}: exit status {done.returncode}\n{output}\n{self._logs()}")
+            raise PageFailed(f"line {block.line}: exit status {done.returncode}\n{output}\n{self.logs()}")
         self._compare(block, output)
 
     def _serve(self, block: Block) -> None:
@@ -292,7 +292,7 @@ class Sandbox:
         deadline = time.monotonic() + _READY_TIMEOUT_S
         while not self._has_expected_output(block, log.read_text(errors="replace")):
             if process.poll() is not None or time.monotonic() > deadline:
-                raise PageFailed(f"line {block.line}: it does not say what the page says\n{self._logs()}")
+                raise PageFailed(f"line {block.line}: it does not say what the page says\n{self.logs()}")
             time.sleep(_POLL_S)
 
     def _has_expected_output(self, block: Block, output: str) -> bool:
@@ -303,7 +303,7 @@ class Sandbox:
             wanted = "\n".join(map(self.moved, block.output))
             raise PageFailed(f"line {block.line}: the page says\n{wanted}\nand it says\n{output}")
 
-    def _logs(self) -> str:
+    def logs(self) -> str:
         return "\n".join(f"--- {log.name}\n{log.read_text(errors='replace')[-4_000:]}" for _, log in self._started)
 
     def end(self) -> None:
