@@ -12,28 +12,21 @@ from typing import Any
 
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import (
-    CHECK_USER,
+    EVENT_CLOSE,
+    EVENT_DELTA,
+    EVENT_FINISH,
+    EVENT_TYPES,
     Command,
-    ForgetInChannel,
-    ImportMembers,
-    ImportMessages,
-    MuteAsModerator,
-    MuteInChannel,
     Pack,
-    PinMessage,
+    PostEvent,
     PutCopy,
-    RecallMessage,
-    SendMessage,
-    SetChatData,
-    SetChatRules,
-    SetModerators,
     decode_entry,
     encode_command,
     encode_entry,
     encode_pack,
 )
 from wukong.channel.copies import COPY_SETTINGS
-from wukong.channel.effects import ChatChanged, Message
+from wukong.channel.effects import ChatChanged
 from wukong.channel.ids import ChannelId
 from wukong.channel.machine import apply_pack
 from wukong.channel.rows import Settings, encode
@@ -77,35 +70,33 @@ CHAPTERS = (
     "golden_v10_sending.json",
     "golden_v10_blocks.json",
     "golden_v10_roles.json",
+    "golden_v10_streams.json",
 )
-_TEAM, _PAIR = ChannelId(2, "guild"), ChannelId(1, "pia@rex")
-_ALL = b'{"mention":{"all":1}}'
+_GROUP = ChannelId(2, "drafts")
 
 
 def _settings(version: int, log_format: int) -> PutCopy:
     return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=log_format)))
 
 
-def _changes(seq: int, *, as_moderator: bool) -> list[Command]:
-    target = _TEAM, seq, seq, "pia"
-    return [PinMessage(*target, True, CHECK_USER, as_moderator), RecallMessage(*target, CHECK_USER, as_moderator)]
+def _stream(number: str, *, once: bool) -> list[Command]:
+    """A draft, an end with another text, and a delta for a new lane after the stream has finished."""
+    events = [
+        ("main", EVENT_DELTA, "é"),
+        ("main", EVENT_DELTA, "draft"),
+        ("main", EVENT_CLOSE, "final"),
+        ("__finish__", EVENT_FINISH, None),
+        ("late", EVENT_DELTA, "x"),
+    ]
+    return [
+        PostEvent(_GROUP, number, key, f"e{index}", EVENT_TYPES[kind], kind, _GROUP.id, text=text, once=once)
+        for index, (key, kind, text) in enumerate(events)
+    ]
 
 
-_SETTINGS: list[Command] = [
-    SetModerators(_TEAM, ["pia", "rex"], True),
-    SetChatRules(_TEAM, True, True, True, True, 0, 60),
-    SetChatData(_TEAM, b'{"name":"Guild"}'),
-    MuteAsModerator(_TEAM, "sam", "pia", 60),
-]
 NEW: list[list[Command]] = [
-    [_settings(5, 9), ImportMessages(_TEAM, False, [Message(n, n, 0, 0, "sam", "", 1, b"") for n in (1, 2, 3)])],
-    [ImportMembers(_TEAM, ["pia", "rex", "sam", "tom"]), *_SETTINGS, *_changes(1, as_moderator=True)],
-    [_settings(6, 10), *_SETTINGS, *_changes(2, as_moderator=True), *_changes(3, as_moderator=False)],
-    [SetModerators(_TEAM, ["tom", "uma"], True), SetModerators(_TEAM, ["rex"], False), SetChatRules(_TEAM)],
-    [SendMessage(_TEAM, False, uid, _ALL, trusted=each) for uid in ("pia", "rex") for each in (False, True)],
-    [MuteInChannel(_TEAM, "tom", True, 1 << 41), *(MuteAsModerator(_TEAM, uid, "pia", 0) for uid in ("rex", "tom"))],
-    [SetChatRules(_PAIR, edit_s=5), SetChatRules(_PAIR, False, False, False, False, -1, -1), SetChatData(_PAIR, b"{}")],
-    [ForgetInChannel(_PAIR, "rex"), SetChatData(_PAIR, b"")],
+    [_settings(7, 9), *_stream("old", once=True)],
+    [_settings(8, 10), *_stream("v2", once=False), *_stream("v3", once=True)],
 ]
 
 

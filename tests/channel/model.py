@@ -476,6 +476,9 @@ class Model(Rooms, Blocks, Changes, Roles):
         if once and (lane.ended or (command.kind < 4 and command.event_id in lane.seen_ids)):
             author = self._take_author(replace(stream), command)
             return Reply(duplicate=True, event=PostedEvent(lane.seq, lane.status, *author))
+        if once and self.settings.format >= 10 and stream.finished and old_lane is None:
+            author = self._take_author(replace(stream), command)
+            return Reply(duplicate=True, event=PostedEvent(stream.seq, "closed", *author))
         if is_delta and (stream.finished or lane.ended):
             return Reply(256)
         is_full = len(set(stream.lanes) - {"__finish__"}) >= limits.MAX_EVENT_LANES
@@ -559,7 +562,7 @@ class Model(Rooms, Blocks, Changes, Roles):
             lane.text, lane.shape, lane.json = ("" if lane.json else lane.text) + text, lane.shape, b""
         elif command.kind == 2 and text is None and not lane.text and command.payload:
             lane.text, lane.shape, lane.json = "", b"", command.payload
-        elif command.kind == 3 or (ends and lane.content is None):
+        elif command.kind == 3 or (ends and (lane.content is None or (command.once and self.settings.format >= 10))):
             data = own or (b"" if ends else command.payload)
             if text is not None:
                 lane.text, lane.shape, lane.json = text, own, b""

@@ -1,5 +1,8 @@
 """Delivery of messages and events to sessions."""
 
+import json
+from typing import Any
+
 import pytest
 
 from tests.channel.slot import Slot
@@ -43,6 +46,26 @@ def test_an_event_in_a_chat_of_two_is_delivered_to_both(env: DispatchEnvironment
         env.connect(number, uid)
     env.dispatcher.run([event_push(ChannelId(1, "a@b"))])
     assert [sorted(sessions) for _, sessions in env.gateway.events] == [[0, 1]]
+
+
+def test_with_the_api_of_v3_public_events_have_the_other_users_uid_and_their_offset(env: DispatchEnvironment) -> None:
+    slot, chat = Slot(format=10, api_version=3), ChannelId(1, "a@b")
+    env.dispatcher._state_of = lambda _: slot.state
+    env.connect(0, "a")
+    env.connect(1, "b")
+    slot.do(SendMessage(chat, False, "a", b"", "n", setting=SETTING_STREAM, trusted=True))
+    for text, lane, visibility in (("é", "main", ""), ("secret", "tool", "private"), ("x", "main", "public")):
+        fields: dict[str, Any] = {"visibility": visibility, "text": text, "once": True}
+        slot.do(PostEvent(chat, "n", lane, text, "stream.delta", EVENT_DELTA, "b", **fields))
+    env.dispatcher.run([effect for effect in slot.effects() if isinstance(effect, EventPush)])
+    names = "event_id", "channel_id", "message_seq", "text_offset"
+    pushed = [(*map(json.loads(each.packet.data).get, names), *sessions) for each, sessions in env.gateway.events]
+    assert sorted(pushed) == [
+        ("x", "a", "1", 2, 1),
+        ("x", "b", "1", 2, 0),
+        ("é", "a", "1", 0, 1),
+        ("é", "b", "1", 0, 0),
+    ]
 
 
 def test_the_next_holder_of_a_uid_gets_no_events_of_an_earlier_stream(env: DispatchEnvironment) -> None:

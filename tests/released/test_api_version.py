@@ -1,16 +1,20 @@
 """`wukong.apiVersion: 3` on real servers: in a new cluster, and with the data of a released version."""
 
+import asyncio
+import json
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
+import aiohttp
 import pytest
 
 from tests.released.write import DATA, SETTINGS
 from tests.support.cluster import ClusterProcesses, merged
 from tests.support.http import ApiError, open_api
 from tests.support.server import ServerProcess
+from wukong.client import Client
 
 VERSION_3 = {"wukong": {"apiVersion": 3}}
 
@@ -32,6 +36,31 @@ async def test_a_new_cluster_follows_v3_from_its_first_request_but_commands_do_n
         assert cluster.complaints() == []
     finally:
         cluster.close()
+
+
+async def test_a_live_notice_names_the_system_account_but_the_python_client_shows_it_as_fetched_ones(
+    tmp_path: Path,
+) -> None:
+    server = ServerProcess(tmp_path, VERSION_3)
+    server.start()
+    try:
+        async with (
+            asyncio.timeout(60),
+            open_api(server.http_url) as api,
+            aiohttp.ClientSession() as session,
+            session.ws_connect(server.ws_url) as socket,
+            Client(server.ws_url, uid="b", token="t") as client,
+        ):
+            await socket.send_json({"id": "1", "method": "connect", "params": {"uid": "c", "token": "t"}})
+            await socket.receive()
+            for uid in "bc":
+                await api.post("/message/send", {"channel_id": uid, "channel_type": 1, "payload": "e30="})
+            pushed = json.loads((await socket.receive()).data)["params"]
+            assert (pushed["channelId"], pushed["fromUid"]) == ("____system", "____system")
+            message = await anext(aiter(client))
+            assert (message.channel_id, message.from_uid) == ("", "")
+    finally:
+        server.kill()
 
 
 async def test_a_node_with_older_data_refuses_the_setting_until_its_upgrade(tmp_path: Path) -> None:

@@ -101,7 +101,7 @@ class FanOut(msgspec.Struct, frozen=True, gc=False):
     session: int
 
 
-class EventPush(msgspec.Struct, frozen=True, gc=False):
+class EventPush(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     """Effect: push an event of a streamed message to the channel's connected members at this log position.
 
     It is not repeated."""
@@ -123,6 +123,8 @@ class EventPush(msgspec.Struct, frozen=True, gc=False):
     """Milliseconds."""
     payload: bytes
     """JSON, or empty."""
+    text_offset: int | None = None
+    """Of a delta by the rules of v3: the size in bytes of the lane's text before it."""
 
 
 class MembersChanged(msgspec.Struct, frozen=True, gc=False):

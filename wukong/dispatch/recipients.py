@@ -27,13 +27,13 @@ def includes_members(channel: ChannelId, explicit: Iterable[str] | None) -> bool
     return explicit is None and channel.type not in (PERSON, AGENT)
 
 
-def recv_fields_for_others(effect: FanOut) -> tuple[str, str, int]:
+def recv_fields_for_others(effect: FanOut, *, names_system_account: bool = False) -> tuple[str, str, int]:
     """Return (from_uid, channel_id, flags) of the RECV for all users but the sender."""
     message, channel = effect.message, effect.channel
-    from_uid = "" if message.from_uid == SYSTEM_UID else message.from_uid
+    from_uid = "" if message.from_uid == SYSTEM_UID and not names_system_account else message.from_uid
     flags = message.flags & _PUSHED_FLAGS
     if channel.type == PERSON:
-        # The receiver sees the sender as the channel; from the system account both are empty.
+        # The receiver sees the sender as the channel.
         return from_uid, from_uid, flags
     if channel.type == AGENT:
         return from_uid, split_pair(channel.id)[1], flags
@@ -64,6 +64,14 @@ class _EventData(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     payload: msgspec.Raw | None = None
 
 
+class _V3EventData(_EventData, frozen=True, gc=False, kw_only=True):
+    event_id: str
+    event_type: str
+    timestamp: int
+    message_seq: str | None = None
+    text_offset: int | None = None
+
+
 _encode_data = msgspec.json.Encoder().encode
 
 
@@ -71,17 +79,33 @@ def encode_event_data(effect: EventPush) -> bytes:
     """Encode the JSON data of an EVENT that updates a streamed message.
 
     All recipients see the channel_id of the request."""
+    return _encode_data(_event_data(effect, effect.shown_id))
+
+
+def encode_v3_event_data(effect: EventPush, channel_id: str, message_seq: int | None) -> bytes:
+    """As `encode_event_data`, with the fields that apps of WuKongIM v3 read. message_seq: None if it is not stored."""
     return _encode_data(
-        _EventData(
-            effect.client_msg_no,
-            effect.shown_id,
-            effect.channel.type,
-            effect.from_uid,
-            effect.message_id,
-            effect.event_key,
-            effect.seq,
-            effect.status,
-            effect.visibility,
-            msgspec.Raw(effect.payload) if effect.payload else None,
+        _V3EventData(
+            *msgspec.structs.astuple(_event_data(effect, channel_id)),
+            event_id=effect.event_id,
+            event_type=effect.event_type,
+            timestamp=effect.occurred_at,
+            message_seq=None if message_seq is None else str(message_seq),
+            text_offset=effect.text_offset,
         )
+    )
+
+
+def _event_data(effect: EventPush, channel_id: str) -> _EventData:
+    return _EventData(
+        effect.client_msg_no,
+        channel_id,
+        effect.channel.type,
+        effect.from_uid,
+        effect.message_id,
+        effect.event_key,
+        effect.seq,
+        effect.status,
+        effect.visibility,
+        msgspec.Raw(effect.payload) if effect.payload else None,
     )

@@ -49,7 +49,7 @@ STATES = {
     "all were removed": ([JOIN, say(), commands.RemoveAllMembers(GROUP)], (True, True, False), (1, 1, 1)),
     "denied": (
         [JOIN, say(), commands.UpdateList(GROUP, commands.LIST_DENY, commands.OP_ADD, ["bob"])],
-        (False, False, False),
+        (False, True, False),
         (1, 1, 1),
     ),
     "a visitor": ([say(VISIT)], (False, False, True), (1, 1, 1)),

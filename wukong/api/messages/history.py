@@ -96,7 +96,9 @@ class MaxSeqShape(msgspec.Struct):
 
 class HistoryItem(HistoryBody):
     start_message_seq: Annotated[
-        Uint64, "First message_seq of the page; 0: the newest, or with pull_mode 1 the oldest"
+        Uint64,
+        "First message_seq of the page; 0: the newest. With pull_mode 1, the oldest, except with wukong.apiVersion 3 "
+        "and no end",
     ] = 0
     login_uid: Annotated[str, "No effect: the request names the reader"] = ""
     uid: Annotated[str, "No effect: the request names the reader"] = ""
@@ -174,7 +176,9 @@ class History:
             key_count > MAX_HISTORY_MESSAGES, f"{key_count} messages requested; the limit is {MAX_HISTORY_MESSAGES}"
         )
         chat = await self._open(body, actor)
-        shapes = (shape async for _, shape in _shapes_with_extras(self._slots, chat, _find_all(chat, body), body))
+        found = _find_in_order(chat, body) if dialect is V3 else _find_all(chat, body)
+        pairs = _shapes_with_extras(self._slots, chat, found, body)
+        shapes = (with_sender(shape, message, dialect) async for message, shape in pairs)
         if dialect.names_peer or (body.uid and body.login_uid):
             shapes = (with_channel_id(shape, body.channel_id) async for shape in shapes)
         return await responses.stream_list(request, shapes, "messages", lambda: _range(0, 0, more=False))
@@ -204,7 +208,8 @@ class History:
     def _shape(self, chat: ChatReader, message: Message | None) -> MessageShape | SoftStatus:
         if message is None:
             return SoftStatus(404)
-        return shape_message(chat.channel, message, self._slots.settings, is_cmd=chat.is_cmd)
+        shape = shape_message(chat.channel, message, self._slots.settings, is_cmd=chat.is_cmd)
+        return with_sender(shape, message, chat.access.dialect)
 
     # -- history --
 
@@ -231,7 +236,9 @@ class History:
         chat = await self._open(body, actor)
         cut = partial(v3_page, chat.first_seq) if is_v3_page else v2_page
         start, end = body.start_message_seq, body.end_message_seq
-        page = cut(chat.last_seq, start=start, end=end, limit=body.limit, newer=body.pull_mode == NEWER)
+        is_newest_page = dialect is V3 and start == end == 0
+        newer = body.pull_mode == NEWER and not is_newest_page
+        page = cut(chat.last_seq, start=start, end=end, limit=body.limit, newer=newer)
         return HistoryPage(self._slots, chat, page, body, dialect)
 
     @get("/channel/max_message_seq", example=EXAMPLE_GROUP, missing=_NO_CHANNEL)
@@ -298,6 +305,14 @@ async def _find_all(chat: ChatReader, body: FindBody) -> AsyncIterator[list[Mess
             if (message := find(key)) is not None:
                 yield [message]
             await time_slice.yield_if_expired()
+
+
+async def _find_in_order(chat: ChatReader, body: FindBody) -> AsyncIterator[list[Message]]:
+    """Yield each requested message once, by ascending seq. Only their seqs are kept in memory."""
+    others = _find_all(chat, msgspec.structs.replace(body, message_seqs=[]))
+    seqs = {message.message_seq async for [message] in others}.union(body.message_seqs)
+    async for piece in _find_all(chat, FindBody(message_seqs=sorted(seqs))):
+        yield piece
 
 
 async def _shapes_with_extras(

@@ -12,7 +12,7 @@ import msgspec
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId, implicit_members, peer_of, split_pair
 from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS, count_unread
-from wukong.channel.messages.dialects import Dialect, EmptyChats, HistoryStart, ListedBy
+from wukong.channel.messages.dialects import Checks, Dialect, EmptyChats, HistoryStart, ListedBy
 from wukong.channel.messages.mentions import newest_mention
 from wukong.channel.messages.messages import imported_seq, last_sent_seq, stored_message
 from wukong.channel.messages.removed_seqs import count_removed
@@ -74,7 +74,7 @@ class ChatView(msgspec.Struct, gc=False):
     @property
     def is_hidden_by_denylist(self) -> bool:
         """Whether the user is on the channel's denylist. A block hides no chat of two."""
-        if self.head is None or not self.head.denied:
+        if self.head is None or not self.head.denied or self.dialect.lists_denied:
             return False
         chats_of_two = (PERSON, AGENT) if self.dialect.listed_by is ListedBy.MEMBERSHIP else (PERSON,)
         return self.channel.type not in chats_of_two and is_denied(self.state, self.channel, self.uid)
@@ -98,8 +98,11 @@ class ChatView(msgspec.Struct, gc=False):
 
     def lists_message_after(self, seq: int) -> bool:
         """Whether the user's list has the chat with a stored message after this seq."""
+        if self.dialect.checks is Checks.MEMBERSHIP and self.has_ended:
+            return False  # the history would refuse the user
         if (head := self.head) is not None:
-            seq = max(seq, (self.oldest_seq if head.limits_history else head.first_seq) - 1)
+            begins_at_joining = head.limits_history or self.dialect.history_start is HistoryStart.JOINING
+            seq = max(seq, (self.oldest_seq if begins_at_joining else head.first_seq) - 1)
         return max(seq, self.deleted_seq) < self.last_seq and self.is_listable
 
     @property
@@ -128,9 +131,13 @@ class ChatView(msgspec.Struct, gc=False):
 
     @property
     def oldest_seq(self) -> int:
-        """The first message that exists for the user. Retention has deleted earlier ones, or they are hidden."""
+        """The first message that exists for the user.
+
+        Retention has deleted earlier ones, or the chat's rules or the dialect hide them."""
         if not self._oldest_seq:
-            self._oldest_seq = max(1 if self.head is None else self.head.first_seq, self.visibility.first_seq)
+            stored_seq = 1 if self.head is None else self.head.first_seq
+            joined_seq = self._joined_seq if self.dialect.history_start is HistoryStart.JOINING else 0
+            self._oldest_seq = max(stored_seq, self.visibility.first_seq, joined_seq + 1)
         return self._oldest_seq
 
     @property
@@ -155,10 +162,7 @@ class ChatView(msgspec.Struct, gc=False):
     @property
     def first_seq(self) -> int:
         """The first message of the user's history."""
-        start = self.dialect.history_start
-        if start is HistoryStart.OLDEST:
-            return self.oldest_seq
-        return max(self.undeleted_seq, self._joined_seq + 1) if start is HistoryStart.JOINING else self.undeleted_seq
+        return self.oldest_seq if self.dialect.history_start is HistoryStart.OLDEST else self.undeleted_seq
 
     @property
     def _joined_seq(self) -> int:

@@ -56,6 +56,8 @@ class Dialect(NamedTuple):
     lists_opened_chats: bool
     """An empty or deleted chat is listed once the user has opened it."""
     lists_system_chat: bool
+    lists_denied: bool
+    """A group stays in the list of a member who is on its denylist."""
     names_system_account: bool
     """The history and the lists have its uid as the sender, not an empty text."""
     names_peer: bool
@@ -66,7 +68,7 @@ class Dialect(NamedTuple):
     """Erased and recalled messages count as unread."""
 
 
-# apply judges a user's commands by the first six rows of CALLS, so a change there needs a new log format.
+# apply judges a user's commands by the first seven rows of CALLS, so a change there needs a new log format.
 # fmt: off
 _TABLE: Final[dict[str, tuple[Any, Any, Any]]] = {
     #                        V2                     V3                     CALLS
@@ -76,6 +78,7 @@ _TABLE: Final[dict[str, tuple[Any, Any, Any]]] = {
     "empty_chats":          (EmptyChats.ALL,        EmptyChats.NONE,       EmptyChats.JOINED),
     "lists_opened_chats":   (True,                  True,                  False),
     "lists_system_chat":    (False,                 True,                  True),
+    "lists_denied":         (False,                 True,                  False),
     "names_system_account": (False,                 True,                  False),
     "names_peer":           (False,                 True,                  False),
     "accepts_both_uids":    (False,                 True,                  False),

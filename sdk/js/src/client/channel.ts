@@ -6,7 +6,7 @@ export const AGENT = 11;
 /** Live rooms have no entry in the list of chats. */
 export const LIVE_TYPES = [8, 9];
 
-const SYSTEM_UID = "____system";
+export const SYSTEM_UID = "____system";
 
 /** The fields that name a chat in a call. */
 export interface ChannelFields {

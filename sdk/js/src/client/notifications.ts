@@ -1,5 +1,5 @@
 /** Passes what the server pushes to the chats and to the program: messages, hints, and parts of streams. */
-import { AGENT } from "./channel.js";
+import { AGENT, SYSTEM_UID, toChatId } from "./channel.js";
 import type { ChatList } from "./chats/chat-list.js";
 import type { Commands } from "./commands.js";
 import { checkCopy } from "./content.js";
@@ -48,7 +48,10 @@ interface EventData extends Ready {
 }
 
 export function onRecv({ connection, list, commands, emit }: Recipients, params: RecvParams): void {
-  const { messageId, messageSeq, clientMsgNo = "", channelId, channelType, fromUid, timestamp } = params;
+  const { messageId, messageSeq, clientMsgNo = "", channelType, timestamp } = params;
+  // With `wukong.apiVersion` 3 the server names the system account. Fetched messages never do, and must match.
+  const channelId = toChatId(params.channelId, channelType, connection.uid);
+  const fromUid = params.fromUid === SYSTEM_UID ? "" : params.fromUid;
   const isCommand = params.header?.syncOnce;
   const message = createMessage({
     messageId,
