@@ -133,7 +133,7 @@ def match(expected: Json, got: Json, scope: Scope, path: str = "$") -> list[str]
 
 
 EXTRA_FIELDS = {
-    *(f"$.body.{name}" for name in ("hint", "error", "reason", "message_id", "message_seq")),
+    *(f"$.body.{name}" for name in ("hint", "error", "reason", "message_id", "message_seq", "client_msg_no")),
     *(f"$.body.data.{name}" for name in ("message_idstr", "message_seq", "recipients")),
 }
 """Response fields that Wukong adds to those of WuKongIM v2.2.5."""
