@@ -2,6 +2,7 @@
 
     python -m benchmarks.cold_starts                       this checkout
     python -m benchmarks.cold_starts --against 4b38d538    in turns with an earlier commit
+    python -m benchmarks.cold_starts --workers 4           with workers; an earlier commit runs without
 
 It fills the site of benchmarks/day.py, and adds nine copies of its users, chats and messages under other ids. In each
 round, a node starts on these 10 million rows, and their files are dropped from the page cache. Then each app starts
@@ -16,15 +17,16 @@ import shutil
 import statistics
 import tempfile
 import time
+import urllib.request
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 
-import aiohttp
 import uvloop
 
-from benchmarks.day import Apps, thread_cpu_s
+from benchmarks.cpu_time import CpuMeter
+from benchmarks.day import Apps
 from benchmarks.day_site import Clients, PushBackEnd, Site, run_jobs
 from benchmarks.figures import format_figures, format_names, medians
 from benchmarks.servers import Server, compared_servers, serving
@@ -68,20 +70,27 @@ def read_kib(task: str) -> float:
     return int(counters["read_bytes"]) / 1024
 
 
+def upgrade_log_format(server: Server, data: Path, back_end: PushBackEnd) -> None:
+    """Workers may need a newer format than an earlier commit has left."""
+    with serving(server, 1, f"tokenAuthOn: true\n{back_end.config}", data, workers=0) as node:
+        headers = {"token": next(data.rglob("operator.token")).read_text().strip()}
+        urllib.request.urlopen(urllib.request.Request(f"{node.urls[0]}/cluster/upgrade", b"{}", headers)).close()
+
+
 @asynccontextmanager
-async def clients_of(server: Server, data: Path, back_end: PushBackEnd) -> AsyncIterator[Clients]:
-    with serving(server, 1, f"tokenAuthOn: true\n{back_end.config}", data) as target:
-        async with aiohttp.ClientSession() as http:
-            yield Clients(target, http, back_end)
+async def clients_of(server: Server, data: Path, back_end: PushBackEnd, workers: int = 0) -> AsyncIterator[Clients]:
+    with serving(server, 1, f"tokenAuthOn: true\n{back_end.config}", data, workers=workers) as target:
+        async with Clients(target, back_end) as clients:
+            yield clients
 
 
 async def measure(site: Site, clients: Clients, apps: Apps) -> dict[str, float]:
     waits_ms: list[float] = []
     starts_ms: list[float] = []
-    (pid,) = clients.pids
+    pids = [*clients.nodes.pids, *clients.nodes.worker_pids()]
 
     def counters() -> list[float]:
-        return [read_kib(str(pid)), read_kib(f"{pid}/task/{pid}"), 1e6 * thread_cpu_s(pid, pid)]
+        return [sum(read_kib(str(pid)) for pid in pids), sum(read_kib(f"{pid}/task/{pid}") for pid in pids)]
 
     async def start(uid: str) -> None:
         started = time.monotonic()
@@ -89,7 +98,7 @@ async def measure(site: Site, clients: Clients, apps: Apps) -> dict[str, float]:
         starts_ms.append(1e3 * (time.monotonic() - started))
 
     with closing(await clients.connect(site.online[0])) as sender, closing(await clients.connect(site.online[1])):
-        before = counters()
+        before, meter = counters(), CpuMeter(clients.nodes)
         starting = asyncio.ensure_future(run_jobs((partial(start, uid) for uid in site.peers), APPS_AT_ONCE))
         while not starting.done():
             sent = time.monotonic()
@@ -97,14 +106,14 @@ async def measure(site: Site, clients: Clients, apps: Apps) -> dict[str, float]:
             waits_ms.append(1e3 * (time.monotonic() - sent))
             await asyncio.sleep(MESSAGE_PAUSE_S)
         await starting
-        all_kib, loop_kib, loop_us = (
-            (now - then) / len(starts_ms) for now, then in zip(counters(), before, strict=True)
-        )
+        all_kib, loop_kib = ((now - then) / len(starts_ms) for now, then in zip(counters(), before, strict=True))
+        cpu = meter.read()
     waits_ms.sort()
     return {
         "KiB read for a start": all_kib,
-        "  by the event loop": loop_kib,
-        "its CPU, with messages, µs": loop_us,
+        "  by event loops": loop_kib,
+        "core's CPU with messages, µs": 1e6 * max(cpu.cores_s) / len(starts_ms),
+        "busiest worker's, µs": 1e6 * max(cpu.workers_s, default=0.0) / len(starts_ms),
         "start, median, µs": 1e3 * statistics.median(starts_ms),
         "message, median, µs": 1e3 * statistics.median(waits_ms),
         "message, p99, µs": 1e3 * waits_ms[len(waits_ms) * 99 // 100],
@@ -124,7 +133,10 @@ async def compare(servers: list[Server], folder: Path, back_end: PushBackEnd, op
 
     async def measure_copy(server: Server) -> dict[str, float]:
         shutil.copytree(filled, used)
-        async with clients_of(server, used, back_end) as apps.clients:
+        workers = options.workers if server is servers[0] else 0
+        if workers:
+            upgrade_log_format(server, used, back_end)
+        async with clients_of(server, used, back_end, workers) as apps.clients:
             drop_from_page_cache(used)
             figures = await measure(site, apps.clients, apps)
         shutil.rmtree(used)
@@ -140,6 +152,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--against", metavar="COMMIT", help="an earlier commit of this repository")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--workers", type=int, default=0, help="of this checkout's node")
     parser.add_argument("--scale", type=float, default=1, help="below 1: fewer apps, groups and messages")
     parser.add_argument("--copies", type=int, default=9, choices=range(16), metavar="0..15", help="of the site's rows")
     options = parser.parse_args()

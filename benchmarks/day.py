@@ -26,15 +26,13 @@ import random
 import resource
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import AsyncExitStack, ExitStack, closing
 from functools import partial
-from pathlib import Path
 from typing import Any, NamedTuple
 
-import aiohttp
-import psutil
 import uvloop
 
+from benchmarks.cpu_time import CpuMeter
 from benchmarks.day_site import PHONE, WEB, CallClient, Clients, Job, PushBackEnd, Site, run_jobs
 from benchmarks.figures import format_figures, format_names, medians
 from benchmarks.servers import Nodes, compared_servers, serving
@@ -83,11 +81,6 @@ class Cost(NamedTuple):
 
     all_us: float
     main_us: float
-
-
-def thread_cpu_s(pid: int, thread_id: int) -> float:
-    """CPU time of a thread from the scheduler's count, because psutil's has steps of 10 ms."""
-    return int(Path(f"/proc/{pid}/task/{thread_id}/schedstat").read_text().split()[0]) / 1e9
 
 
 class Apps:
@@ -205,9 +198,12 @@ class Day:
         clubs = list(itertools.islice(clients.new_ids, 50))
         await run_jobs(partial(clients.post, "/channel", channel_id=club, channel_type=GROUP) for club in clubs)
         self._operations = self._list_operations(itertools.cycle(clubs))
-        before, started = self._cpu_s(), time.monotonic()
-        await asyncio.sleep(1 + 4 * site.scale)
-        self._idle_rates = [spent_s / (time.monotonic() - started) for spent_s in self._spent_s(before)]
+
+    async def measure_idle(self) -> None:
+        """Measure what `measure` subtracts."""
+        meter, started = CpuMeter(self._clients.nodes), time.monotonic()
+        await asyncio.sleep(1 + 4 * self._site.scale)
+        self._idle_rates = [spent_s / (time.monotonic() - started) for spent_s in self._spent_s(meter)]
 
     def _list_operations(self, clubs: Iterator[str]) -> dict[str, Job]:
         site, clients, connections = self._site, self._clients, self._connections
@@ -258,32 +254,39 @@ class Day:
                 connection.ping()
                 await asyncio.sleep(PING_INTERVAL_S / len(everybody))
 
-    def _cpu_s(self) -> list[float]:
-        """CPU time so far: of all processes, then of each node's main thread."""
-        nodes = [psutil.Process(pid) for pid in self._clients.pids]
-        processes = [each for node in nodes for each in (node, *node.children())]
-        all_s = sum(thread_cpu_s(each.pid, thread.id) for each in processes for thread in each.threads())
-        return [all_s, *(thread_cpu_s(node.pid, node.pid) for node in nodes)]
+    @staticmethod
+    def _spent_s(meter: CpuMeter) -> list[float]:
+        """CPU time of all processes, then of each main thread."""
+        cpu = meter.read()
+        return [sum(cpu.threads_s), *cpu.cores_s, *cpu.workers_s]
 
-    def _spent_s(self, before: list[float]) -> list[float]:
-        return [now - then for now, then in zip(self._cpu_s(), before, strict=True)]
+    def mix(self, user_days: float, seed: int = 4) -> list[Job]:
+        """The operations of this many daily users, in random order."""
+        jobs = [self._operations[name] for name, share in DAY.items() for _ in range(round(user_days * share.per_day))]
+        random.Random(seed).shuffle(jobs)
+        return jobs
+
+    async def remember_apps(self, times: int = 1) -> None:
+        """Bring all apps up to date. times: each syncs this often, over consecutive connections."""
+        await run_jobs(partial(self._apps.remember, uid) for uid in self._site.peers for _ in range(times))
+
+    def check_connections(self) -> None:
+        if any(connection.closed for connection in self._connections.values()):
+            raise SystemExit("the server has closed connections of users who are online")
 
     async def measure(self, case: str) -> Cost:
         count = math.ceil(self._site.scale * (DAILY_USERS_COUNT if case == "day" else DAY[case].count))
-        counts = {name: round(count * share.per_day) for name, share in DAY.items()} if case == "day" else {case: count}
-        jobs = [self._operations[name] for name, times in counts.items() for _ in range(times)]
-        random.Random(4).shuffle(jobs)
-        if "start_50" in counts or "start_200" in counts:
-            await run_jobs(partial(self._apps.remember, uid) for uid in self._site.peers)
+        jobs = self.mix(count) if case == "day" else [self._operations[case]] * count
+        if case in ("day", "start_50", "start_200"):
+            await self.remember_apps()
             await self._clients.wait_for_webhooks()
-        before, started = self._cpu_s(), time.monotonic()
+        meter, started = CpuMeter(self._clients.nodes), time.monotonic()
         await run_jobs(jobs)
         await asyncio.sleep(1)  # for the webhooks that are sent in batches
         seconds = time.monotonic() - started
-        spent = zip(self._spent_s(before), self._idle_rates, strict=True)
+        spent = zip(self._spent_s(meter), self._idle_rates, strict=True)
         all_us, *main_us = (1e6 * (spent_s - rate * seconds) / count for spent_s, rate in spent)
-        if any(connection.closed for connection in self._connections.values()):
-            raise SystemExit("the server has closed connections of users who are online")
+        self.check_connections()
         return Cost(all_us, max(main_us))
 
     def close(self) -> None:
@@ -298,11 +301,12 @@ def show(name: str, columns: list[list[float]]) -> None:
 
 async def compare(targets: list[tuple[Nodes, PushBackEnd]], options: argparse.Namespace) -> None:
     site, days, heartbeats = Site(options.scale), list[Day](), []
-    async with aiohttp.ClientSession() as http:
+    async with AsyncExitStack() as stack:
         for target, back_end in targets:
-            clients = Clients(target, http, back_end)
+            clients = await stack.enter_async_context(Clients(target, back_end))
             days.append(Day(site, clients, (CallingApps if options.calls and not days else Apps)(site, clients)))
             await days[-1].prepare()
+            await days[-1].measure_idle()
             heartbeats.append(asyncio.create_task(days[-1].keep_alive()))
         for case in options.only.split(",") if options.only else [*DAY, "day"]:
             rounds = [[await day.measure(case) for day in days] for _ in range(options.rounds)]

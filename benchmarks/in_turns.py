@@ -3,6 +3,7 @@
     python -m benchmarks.in_turns                      this checkout alone
     python -m benchmarks.in_turns --against 02b94c1    beside another commit
     python -m benchmarks.in_turns --against /usr/local/bin/wukongim --nodes 3
+    python -m benchmarks.in_turns --against 9b45add7 --workers 2 --only "in flight"
 
 Figures of two hours differ by more than half on one machine, so only the ratios of one run say something. Each case of
 each round has a fresh server (or a cluster of three, with --nodes 3) on an empty folder, first one, then the other, and
@@ -11,6 +12,9 @@ row shows the medians of the rounds, their ratio, and the lowest and highest rat
 
 In the cases with a webhook, each message causes a `msg.offline` request, because without `tokenAuthOn` no user counts
 as online. Their CPU per message is that of all processes of the server, until the back end has got the last request.
+
+With --workers, both servers run that many on each node. The pairs then also show the CPU time per message of the core's
+main thread and of the busiest thread of any process, and compare this checkout's busiest thread with the other's core.
 """
 
 import argparse
@@ -21,6 +25,7 @@ import subprocess
 import sys
 from typing import NamedTuple
 
+from benchmarks.cpu_time import CpuMeter
 from benchmarks.figures import format_figures, format_names, medians, ratios
 from benchmarks.servers import ROOT, BackEnd, Nodes, Server, compared_servers, serving
 from wukong.cli.bench.metrics import ServerProcesses
@@ -35,14 +40,12 @@ class Case(NamedTuple):
     has_webhook: bool = False
 
 
+FLOOD_FIGURES = ("acked_per_s", "ack_p50_ms", "server_us_per_msg")
+CORE, BUSIEST = "core_us_per_msg", "busiest_thread_us_per_msg"
 CASES = (
-    Case("100 pairs, 1 in flight", "closed --pairs 100 --window 1", ("acked_per_s", "ack_p50_ms", "server_us_per_msg")),
-    Case(
-        "100 pairs, 10 in flight", "closed --pairs 100 --window 10", ("acked_per_s", "ack_p50_ms", "server_us_per_msg")
-    ),
-    Case(
-        "webhook, 100 pairs", "closed --pairs 100 --window 1", ("acked_per_s", "ack_p50_ms", "server_us_per_msg"), True
-    ),
+    Case("100 pairs, 1 in flight", "closed --pairs 100 --window 1", FLOOD_FIGURES),
+    Case("100 pairs, 10 in flight", "closed --pairs 100 --window 10", FLOOD_FIGURES),
+    Case("webhook, 100 pairs", "closed --pairs 100 --window 1", FLOOD_FIGURES, True),
     Case("webhook, 100 messages/s", "closed --pairs 10 --rate 100", ("ack_p50_ms", "server_us_per_msg"), True),
     Case("20 messages/s", "latency --rate 20", ("ack_p50_ms", "recv_p50_ms", "recv_p99_ms")),
     Case("2000 logins", "storm --connections 2000 --concurrency 50", ("logins_per_s", "server_us_per_login")),
@@ -59,9 +62,9 @@ def generate_load(case: Case, server: Server, target: Nodes) -> dict[str, float]
     return json.loads(done.stdout)["median"]
 
 
-def measure_with_webhook(case: Case, server: Server, nodes: int) -> dict[str, float]:
+def measure_with_webhook(case: Case, server: Server, options: argparse.Namespace) -> dict[str, float]:
     """The generator's figures, with the CPU time until the back end has got all messages."""
-    with BackEnd() as back_end, serving(server, nodes, back_end.config) as target:
+    with BackEnd() as back_end, serving(server, options.nodes, back_end.config, workers=options.workers) as target:
         processes = ServerProcesses(target.pids)
         before_s = processes.cpu_s()
         found = generate_load(case, server, target)
@@ -72,22 +75,30 @@ def measure_with_webhook(case: Case, server: Server, nodes: int) -> dict[str, fl
         return found | {"server_us_per_msg": 1e6 * (processes.cpu_s() - before_s) / count}
 
 
-def measure(case: Case, server: Server, nodes: int) -> dict[str, float]:
+def measure(case: Case, server: Server, options: argparse.Namespace) -> dict[str, float]:
     if case.has_webhook:
-        found = measure_with_webhook(case, server, nodes)
-    else:
-        with serving(server, nodes) as target:
-            found = generate_load(case, server, target)
-    return {figure: found[figure] for figure in case.figures if found.get(figure) is not None}
+        return measure_with_webhook(case, server, options)
+    with serving(server, options.nodes, workers=options.workers) as target:
+        if options.workers is None or case.figures != FLOOD_FIGURES:
+            return generate_load(case, server, target)
+        meter = CpuMeter(target)
+        found, cpu = generate_load(case, server, target), meter.read()
+    return found | {CORE: 1e6 * max(cpu.cores_s) / found["acked"], BUSIEST: 1e6 * max(cpu.threads_s) / found["acked"]}
+
+
+def show_row(case: Case, name: str, values: list[list[float]]) -> None:
+    row = f"{case.name:24} {name:26}{format_figures(medians(values), 1)}"
+    if len(values[0]) == 2 and (found := ratios(values)):
+        row += f"   {found[0]:.2f} to {found[-1]:.2f}"
+    print(row, flush=True)
 
 
 def show(case: Case, rounds: list[list[dict[str, float]]]) -> None:
-    for figure in case.figures:
-        values = [[run.get(figure, 0.0) for run in runs] for runs in rounds]
-        row = f"{case.name:24} {figure:26}{format_figures(medians(values), 1)}"
-        if len(values[0]) == 2 and (found := ratios(values)):
-            row += f"   {found[0]:.2f} to {found[-1]:.2f}"
-        print(row, flush=True)
+    has_threads = CORE in rounds[0][0]
+    for figure in (*case.figures, CORE, BUSIEST) if has_threads else case.figures:
+        show_row(case, figure, [[run.get(figure) or 0.0 for run in runs] for runs in rounds])
+    if has_threads and len(rounds[0]) == 2:
+        show_row(case, "busiest, to other's core", [[this[BUSIEST], other[CORE]] for this, other in rounds])
 
 
 def main() -> None:
@@ -95,6 +106,7 @@ def main() -> None:
     parser.add_argument("--against", metavar="SERVER", help="a commit, or the program of another server")
     parser.add_argument("--nodes", type=int, default=1, choices=(1, 3))
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--workers", type=int, help="of each node of both servers, which must be Wukong")
     parser.add_argument("--only", default="", help="parts of cases' names, separated by commas")
     options = parser.parse_args()
     words = options.only.split(",")
@@ -104,7 +116,7 @@ def main() -> None:
         print(f"{'':51}{names}{'   of the rounds' if options.against else ''}")
         for case in CASES:
             if any(word in case.name for word in words):
-                rounds = [[measure(case, server, options.nodes) for server in servers] for _ in range(options.rounds)]
+                rounds = [[measure(case, server, options) for server in servers] for _ in range(options.rounds)]
                 show(case, rounds)
 
 

@@ -1,8 +1,11 @@
 """Short runs of the benchmarks that the documentation names."""
 
+import json
+import os
 import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -10,7 +13,7 @@ from tests.support.server import ROOT
 
 SHORT_OPTIONS = {
     "catching_up": "--messages 100 --down-s 0 --rate 50 --pairs 2 --window-s 0.4",
-    "cold_starts": "--scale 0.005 --rounds 1 --copies 1",
+    "cold_starts": "--scale 0.005 --rounds 1 --copies 1 --workers 1",
     "day": "--scale 0.005 --rounds 1 --only day --calls",
     "edits": "--edits 200 --repeat 1",
     "failover": "--kills 1 --freezes 0 --stops 0 --flaps 0 --slots 2",
@@ -18,11 +21,40 @@ SHORT_OPTIONS = {
     "growth": "--messages 2000 --members 100 --repeat 1",
     "in_turns": "--rounds 1 --only logins",
     "long_lists": "--chats 300 --members 200 --rounds 1 --seconds 0.3",
+    "peak_hour": "1x1 --scale 0.005 --rounds 1 --user-days 2 --slow-down 2",
     "receipts": "--members 20 --messages 100 --repeat 2",
     "restart": "--messages 3000 --repeat 1",
     "search": "--messages 500 --repeat 1",
     "slow_link": "--chats 20 --kbits 1000 --delay-ms 10",
 }
+
+TIMERS = """
+import asyncio, json, time, uvloop
+
+async def measure():
+    loop, found = asyncio.get_running_loop(), []
+    clocks = (time.perf_counter, time.monotonic, loop.time, time.time)
+    def call_at(delay, callback):
+        loop.call_at(loop.time() + delay, callback)
+
+    for schedule in (loop.call_later, call_at):
+        before, fired = [clock() for clock in clocks], asyncio.Event()
+        schedule(0.002, fired.set)
+        await fired.wait()
+        found.append([clock() - then for clock, then in reversed(list(zip(clocks, before)))])
+    return found
+
+print(json.dumps(uvloop.run(measure())))
+"""
+
+
+def test_slow_motion_slows_clocks_and_timers_by_its_factor(tmp_path: Path) -> None:
+    (tmp_path / "factor").write_text("0 100")
+    environ = {"SLOW_MOTION_FILE": str(tmp_path / "factor"), "PYTHONPATH": str(ROOT / "benchmarks/slow_motion")}
+    done = subprocess.run([sys.executable, "-c", TIMERS], env=os.environ | environ, capture_output=True, check=True)
+    for *slowed_s, real_s in json.loads(done.stdout):
+        assert real_s > 0.1
+        assert all(0.001 < each_s < real_s / 99 for each_s in slowed_s)
 
 
 def test_every_documented_benchmark_is_run_here() -> None:
