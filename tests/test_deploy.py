@@ -226,12 +226,12 @@ async def test_the_nginx_sample_proxies_clients_back_ends_and_operators(proxied:
     tls = ssl.create_default_context()
     tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), headers={"token": TOKEN}) as session:
-        await until_served(session, f"{site}/api/health")
+        await until_served(session, f"{site}/wukong/health")
         for uid in ("alice", "bob"):
             body = {"uid": uid, "token": f"of-{uid}", "device_flag": 0, "device_level": 0}
-            async with session.post(f"{site}/api/user/token", json=body) as answer:
+            async with session.post(f"{site}/wukong/user/token", json=body) as answer:
                 assert answer.status == 200
-        async with session.get(f"{site}/api/route") as answer:
+        async with session.get(f"{site}/wukong/route") as answer:
             route = await answer.json()
         assert route["ws_addr"] == f"wss://127.0.0.1:{proxied.https}/ws"
         async with (

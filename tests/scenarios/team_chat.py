@@ -9,11 +9,11 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 
 from tests.support.server import ROOT, FixedPorts, free_ports
+from wukong.constants import ALL_GRANTS
 
 EXAMPLE = ROOT / "examples/team-chat"
 SEAWEEDFS = "seaweedfs=4.18"
@@ -31,11 +31,6 @@ BACK_ENDS = {
     ],
     "python": [sys.executable, str(EXAMPLE / "backend/python/server.py")],
 }
-
-
-class App(NamedTuple):
-    server: FixedPorts
-    url: str
 
 
 def run(*command: str | Path, cwd: Path = ROOT) -> None:
@@ -96,21 +91,48 @@ def running_storage(folder: Path) -> Iterator[str]:
         yield f"http://127.0.0.1:{ports['s3.port']}"
 
 
+class App:
+    """A back end on a port of its own. built: the folder of `build`. variables: added to those for the server."""
+
+    def __init__(self, language: str, built: Path, folder: Path, server: FixedPorts, **variables: str) -> None:
+        self.language, self.built, self.folder, self.server = language, built, folder, server
+        [self._port] = free_ports(1)
+        self.url = f"http://127.0.0.1:{self._port}"
+        self._variables = {"PORT": str(self._port), "PYTHONPATH": str(built / "packages"), "COOKIE_SECRET": "fixed"}
+        self._variables |= {"WUKONG_API": server.http_url, "WUKONG_WS": server.ws_url, "WUKONG_TOKEN": TOKEN}
+        self._variables |= {"WUKONG_SECRET": SECRET, **variables}
+        self._process = contextlib.ExitStack()
+        (folder / "dist").symlink_to(built / "dist")
+
+    def start(self) -> None:
+        self._process.enter_context(listening(BACK_ENDS[self.language], self._port, self.folder, self._variables))
+
+    def kill(self) -> None:
+        self._process.close()
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator["App"]:
+        self.start()
+        try:
+            yield self
+        finally:
+            self.kill()
+
+
+def bucket_variables(storage_url: str) -> dict[str, str]:
+    return {**CREDENTIALS, "S3_ENDPOINT": storage_url, "S3_BUCKET": "team-chat"}
+
+
 @contextlib.contextmanager
-def running_app(language: str, built: Path, folder: Path, storage_url: str = "") -> Iterator[App]:
-    """Start a server that checks tokens, and a back end. built: the folder of `build`."""
-    calls = ["read", "write", "pin", "members", "presence", "search"]
-    settings = {"tokenAuthOn": True, "managerToken": TOKEN, "wukong": {"tokenSecret": SECRET, "userCalls": calls}}
-    server = FixedPorts(folder, settings)
+def running_app(language: str, built: Path, folder: Path, storage_url: str = "", api_version: int = 2) -> Iterator[App]:
+    """Start a server that checks tokens, and a back end."""
+    own = {"tokenSecret": SECRET, "userCalls": list(ALL_GRANTS), "apiVersion": api_version}
+    server = FixedPorts(folder, {"tokenAuthOn": True, "managerToken": TOKEN, "wukong": own})
     server.start()
-    [port] = free_ports(1)
-    variables = {"PORT": str(port), "PYTHONPATH": str(built / "packages"), "WUKONG_SECRET": SECRET}
-    variables |= {"WUKONG_API": server.http_url, "WUKONG_WS": server.ws_url, "WUKONG_TOKEN": TOKEN}
-    if storage_url:
-        variables |= {**CREDENTIALS, "S3_ENDPOINT": storage_url, "S3_BUCKET": "team-chat"}
+    variables = bucket_variables(storage_url) if storage_url else {}
     try:
-        with listening(BACK_ENDS[language], port, built, variables):
-            yield App(server, f"http://127.0.0.1:{port}")
+        with App(language, built, folder, server, **variables).running() as app:
+            yield app
     finally:
         server.kill()
     assert server.complaints() == []

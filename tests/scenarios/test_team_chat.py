@@ -1,7 +1,9 @@
 """examples/team-chat: one suite for both back ends, and the page in two browsers. The storage is a real SeaweedFS."""
 
 import asyncio
+import base64
 import contextlib
+import io
 import json
 import re
 from collections.abc import AsyncIterator, Iterator
@@ -11,21 +13,40 @@ from typing import Any
 import aiohttp
 import jwt
 import pytest
-from playwright.async_api import Browser, Locator, Page, expect
+from playwright.async_api import Browser, Locator, Page, Route, expect
 from yarl import URL
 
 from tests.scenarios.example_page import say
-from tests.scenarios.team_chat import BACK_ENDS, EXAMPLE, SECRET, TOKEN, App, build, running_app, running_storage
-from tests.support.browser import AWAY, PHONE, Visit, visiting
+from tests.scenarios.team_chat import (
+    BACK_ENDS,
+    EXAMPLE,
+    SECRET,
+    TOKEN,
+    App,
+    bucket_variables,
+    build,
+    running_app,
+    running_storage,
+)
+from tests.support.browser import AWAY, PHONE, TIMEOUT_S, Visit, visiting
 from tests.support.server import ROOT
 from wukong.client import AdminClient, ChannelType, text_payload
+from wukong.constants import SYSTEM_UID
 
 pytestmark = pytest.mark.timeout(600)
 
 GROUP = ChannelType.GROUP
+GENERAL = {"channel_id": "general", "channel_type": GROUP}
 LIMIT_BYTES = 10 << 20
+FOLDER_LIMIT_BYTES = 1 << 30
 PICTURE = EXAMPLE / "screenshot.png"
 MARKUP = "<img src=x onerror=window.hasRun=1>"
+TEAM = json.loads((EXAMPLE / "backend/team.json").read_bytes())
+WELCOME = [each["text"] for each in TEAM["channels"][0]["welcome"]]
+SET_HIDDEN = """(value) => {
+    Object.defineProperty(document, "hidden", { value, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+}"""
 SCRIPTS = {
     "text/html": b"<script>window.hasRun = 1</script>",
     "image/svg+xml": b'<svg xmlns="http://www.w3.org/2000/svg"><script>window.hasRun = 1</script></svg>',
@@ -46,14 +67,16 @@ def storage_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module", params=BACK_ENDS)
-def app(
-    request: pytest.FixtureRequest, built: Path, storage_url: str, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[App]:
-    with running_app(request.param, built, tmp_path_factory.mktemp("app"), storage_url) as running:
+def app(request: pytest.FixtureRequest, built: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
+    with running_app(request.param, built, tmp_path_factory.mktemp("app")) as running:
         yield running
 
 
 # -- the back ends --
+
+
+def another_back_end(app: App, folder: Path, **variables: str) -> contextlib.AbstractContextManager[App]:
+    return App(app.language, app.built, folder, app.server, **variables).running()
 
 
 @contextlib.asynccontextmanager
@@ -70,9 +93,14 @@ async def post(session: aiohttp.ClientSession, route: str, status: int = 200, **
         return await response.json()
 
 
-async def put(target: dict[str, Any], content: bytes, changed_headers: dict[str, str] | None = None) -> int:
+async def put(
+    session: aiohttp.ClientSession,
+    target: dict[str, Any],
+    content: bytes,
+    changed_headers: dict[str, str] | None = None,
+) -> int:
     url, headers = URL(target["uploadUrl"], encoded=True), target["headers"] | (changed_headers or {})
-    async with aiohttp.request("PUT", url, data=content, headers=headers) as response:
+    async with session.put(url, data=content, headers=headers) as response:
         return response.status
 
 
@@ -80,7 +108,7 @@ async def test_a_login_gives_tokens_until_the_logout(app: App) -> None:
     async with user(app, " Zoë ") as zoe, AdminClient(app.server.http_url, TOKEN) as admin:
         session = await post(zoe, "session")
         assert jwt.decode(session.pop("token"), SECRET, ["HS256"])["sub"] == "zoë"
-        assert session == {"uid": "zoë", "url": app.server.ws_url, "canUpload": True}
+        assert session == {"uid": "zoë", "url": app.server.ws_url}
         assert "zoë" in await admin.subscribers("general")
         await post(zoe, "logout")
         await post(zoe, "session", 401)
@@ -113,7 +141,20 @@ async def test_bad_input_gets_an_error_for_the_user(app: App) -> None:
                 assert response.status == 400
 
 
-async def test_only_members_change_the_members_of_a_channel(app: App) -> None:
+async def test_logins_set_up_the_channels_once_and_make_only_alice_a_moderator(app: App) -> None:
+    async with user(app) as alice, user(app) as bob, AdminClient(app.server.http_url, TOKEN) as admin:
+        for channel in ("general", "announcements"):
+            await admin.remove_subscribers(channel, GROUP, await admin.subscribers(channel) or ["nobody"])
+        await asyncio.gather(post(alice, "login", name="alice"), post(bob, "login", name="bob"))
+        assert len((await admin.user_call("bob", "history", GENERAL))["messages"]) == len(WELCOME)
+        assert await admin.moderators("general") == await admin.moderators("announcements") == ["alice"]
+        assert (await admin.rules("announcements"))["post"] == "moderators"
+        await admin.set_rules("announcements", post="members")
+        await post(bob, "login", name="bob")
+        assert (await admin.rules("announcements"))["post"] == "members"
+
+
+async def test_members_add_others_and_leave_but_only_moderators_remove_others(app: App) -> None:
     async with user(app, "alice") as alice, user(app, "bob") as bob, AdminClient(app.server.http_url, TOKEN) as admin:
         channel = (await post(alice, "channels", name="Launch"))["channel"]
         assert (await post(bob, "channels", name="launch"))["channel"] != channel
@@ -121,35 +162,95 @@ async def test_only_members_change_the_members_of_a_channel(app: App) -> None:
         await post(bob, "members/remove", 403, channel=channel, uid="alice")
         assert await admin.subscribers(channel) == ["alice"]
         await post(alice, "members/add", channel=channel, name="Bob")
-        await post(bob, "members/remove", channel=channel, uid="alice")
+        await post(bob, "members/add", channel=channel, name="Carol")
+        await post(bob, "members/remove", 403, channel=channel, uid="carol")
+        await admin.add_moderators(channel, GROUP, ["bob"])
+        await post(bob, "members/remove", 403, channel=channel, uid="alice")
+        await post(bob, "members/remove", channel=channel, uid="carol")
+        await post(alice, "members/remove", channel=channel, uid="alice")
         await post(alice, "members/add", 403, channel=channel, name="alice")
         assert await admin.subscribers(channel) == ["bob"]
 
 
-@pytest.mark.parametrize("content_type", ["image/png", *SCRIPTS])
-async def test_the_storage_takes_only_the_signed_file_and_shows_only_pictures(app: App, content_type: str) -> None:
-    content, name = SCRIPTS.get(content_type) or PICTURE.read_bytes(), 'Zoë\'s "plan"; (1).x'
+async def check_files(app: App) -> None:
+    """Both kinds of storage take only the signed file, and show only pictures."""
+    name = '../Zoë\'s "plan"; (1).x'
     async with user(app, "alice") as alice, user(app, "bob") as bob, user(app) as stranger:
-        target = await post(alice, "uploads", name=name, type=content_type, size=len(content))
-        assert await put(target, content + b"more") == 403
-        assert await put(target, content, {"Content-Type": "text/html"}) == 403
-        assert await put(target, content, {"Content-Disposition": "inline"}) == 403
-        assert await put(target, content) == 200
+        for content_type, content in {"image/png": PICTURE.read_bytes(), **SCRIPTS}.items():
+            target = await post(alice, "uploads", name=name, type=content_type, size=len(content))
+            assert await put(alice, target, content + b"more") == 403
+            assert await put(alice, target, content, {"Content-Type": "text/html"}) == 403
+            assert await put(alice, target, content, {"Content-Disposition": "inline"}) == 403
+            assert await put(alice, target, content) == 200
 
-        async with stranger.get(target["url"]) as response:
-            assert response.status == 401
-        async with bob.get(target["url"], allow_redirects=False) as response:
-            signed = URL(response.headers["Location"], encoded=True)
-        async with aiohttp.request("GET", signed) as response:
-            assert await response.read() == content
-            assert response.content_disposition is not None
-            assert response.content_disposition.filename == name
-            served_as = (response.content_type, response.content_disposition.type)
-        assert served_as == (
-            ("application/octet-stream", "attachment") if content_type in SCRIPTS else ("image/png", "inline")
-        )
-        async with aiohttp.request("GET", signed.with_query(None)) as response:
-            assert response.status == 403
+            async with stranger.get(target["url"]) as response:
+                assert response.status == 401
+            async with bob.get(target["url"], allow_redirects=False) as response:
+                address = URL(response.headers.get("Location", target["url"]), encoded=True)
+            async with bob.get(address) as response:
+                assert await response.read() == content
+                assert response.content_disposition is not None
+                assert response.content_disposition.filename == name
+                served_as = (response.content_type, response.content_disposition.type)
+            assert served_as == (
+                ("application/octet-stream", "attachment") if content_type in SCRIPTS else ("image/png", "inline")
+            )
+            async with stranger.get(address.with_query(None)) as response:
+                assert response.status in (401, 403)
+
+
+async def test_a_bucket_takes_only_the_signed_file_and_shows_only_pictures(
+    app: App, storage_url: str, tmp_path: Path
+) -> None:
+    with another_back_end(app, tmp_path, **bucket_variables(storage_url)) as with_bucket:
+        await check_files(with_bucket)
+
+
+async def test_the_bucket_can_be_in_the_host_name(app: App, tmp_path: Path) -> None:
+    variables = bucket_variables("https://storage.invalid")  # signing an address sends nothing to it
+    with another_back_end(app, tmp_path, **variables, S3_ADDRESSING_STYLE="virtual") as with_bucket:
+        async with user(with_bucket, "alice") as alice:
+            target = await post(alice, "uploads", name="a", type="", size=1)
+            async with alice.get(target["url"], allow_redirects=False) as response:
+                download_url = response.headers["Location"]
+    for url in (target["uploadUrl"], download_url):
+        assert url.startswith(f"https://team-chat.storage.invalid/{target['url'].removeprefix('/files/')}?")
+
+
+async def test_the_folder_takes_only_the_signed_file_and_shows_only_pictures(app: App) -> None:
+    await check_files(app)
+    assert all(re.fullmatch(r"[0-9a-f]{32}\.(bin|json)", each.name) for each in (app.folder / "uploads").iterdir())
+
+
+async def test_a_file_in_the_folder_never_changes_and_has_no_origin(app: App) -> None:
+    async with user(app, "alice") as alice, user(app) as stranger:
+        target = await post(alice, "uploads", name="a", type="image/png", size=LIMIT_BYTES)
+        async with alice.get(target["url"]) as response:
+            assert response.status == 404
+        small = await post(alice, "uploads", name="a", type="image/png", size=1)
+        assert await put(stranger, small, b"1") == 401
+        for other_url in (small["url"], small["uploadUrl"].replace(small["url"], target["url"])):
+            assert await put(alice, small | {"uploadUrl": other_url}, b"1") == 403
+        assert [await put(alice, small, content) for content in (b"1", b"2")] == [200, 409]
+        async with alice.get(small["url"]) as response:
+            assert await response.read() == b"1"
+            assert response.headers["Content-Security-Policy"] == "sandbox"
+            assert response.headers["X-Content-Type-Options"] == "nosniff"
+        async with alice.put(
+            target["uploadUrl"], data=io.BytesIO(bytes(LIMIT_BYTES)), headers=target["headers"]
+        ) as response:
+            assert response.status == 200
+
+
+async def test_a_full_folder_refuses_files_and_names_its_limit(app: App, tmp_path: Path) -> None:
+    (tmp_path / "uploads").mkdir()
+    with (tmp_path / "uploads/earlier.bin").open("wb") as sparse:
+        sparse.truncate(FOLDER_LIMIT_BYTES - 100_000)
+    with another_back_end(app, tmp_path) as nearly_full:
+        async with user(nearly_full, "alice") as alice:
+            targets = [await post(alice, "uploads", name="a", type="", size=60_000) for _ in range(2)]
+            assert [await put(alice, target, bytes(60_000)) for target in targets] == [200, 409]
+            assert "1 GB" in (await post(alice, "uploads", 409, name="a", type="", size=60_000))["error"]
 
 
 def test_no_lock_file_names_a_registry() -> None:
@@ -168,6 +269,7 @@ async def log_in(visit: Visit, app: App, name: str) -> Page:
     await page.get_by_label("Your first name").fill(name)
     await page.keyboard.press("Enter")
     await expect(page.get_by_role("button", name="Members")).to_be_visible()
+    await expect(page.get_by_role("status", include_hidden=True)).to_be_empty()
     return page
 
 
@@ -188,10 +290,36 @@ async def act(page: Page, words: str, action: str) -> None:
     await button(message(page, words), action).click()
 
 
+async def manage(page: Page, name: str, action: str) -> None:
+    """Choose an action in the list of members."""
+    row = page.get_by_role("group").filter(has_text=name)
+    if await row.get_attribute("open") is None:
+        await row.locator("summary").click()
+    await button(row, action).click()
+
+
+async def open_chat(page: Page, name: str) -> None:
+    if page.viewport_size == {"width": PHONE[0], "height": PHONE[1]}:
+        await button(page, "Chats").click()
+    await page.get_by_role("navigation").get_by_role("link", name=name).click()
+    await expect(page.get_by_role("heading", level=1)).to_have_text(name)
+
+
 async def attach(page: Page, name: str, content_type: str, content: bytes) -> None:
     async with page.expect_file_chooser() as opening:
         await button(page, "Attach files").click()
     await (await opening.value).set_files({"name": name, "mimeType": content_type, "buffer": content})
+
+
+async def wait_until_stored(page: Page, words: str) -> None:
+    """Wait until IndexedDB has a text message, as JSON or as a payload in base64."""
+    payload = base64.b64encode(text_payload(words)).decode()
+    async with asyncio.timeout(TIMEOUT_S):
+        while True:
+            stored = json.dumps(await page.context.storage_state(indexed_db=True)).replace("\\", "")
+            if payload in stored or f'"{words}"' in stored:
+                return
+            await asyncio.sleep(0.1)
 
 
 async def check_page(*visits: Visit) -> None:
@@ -209,6 +337,8 @@ async def two_users(browser: Browser, app: App) -> AsyncIterator[tuple[Visit, Vi
         visiting(browser, size=PHONE, theme="dark") as bob,
         AdminClient(app.server.http_url, TOKEN) as admin,
     ):
+        # A channel with members gets no welcome.
+        await admin.create_channel("general", subscribers=["alice", "bob"])
         await log_in(bob, app, "Bob")
         await log_in(alice, app, "Alice")
         yield alice, bob, admin
@@ -265,7 +395,7 @@ async def test_two_users_talk_reply_edit_react_search_mute_and_part(
             await button(alice, "Members").click()
             await alice.get_by_label("First name").fill("Bob")
             await alice.keyboard.press("Enter")
-            await expect(button(alice, "Remove Bob")).to_be_visible()
+            await expect(alice.get_by_role("group").filter(has_text="Bob")).to_be_visible()
             for words in ("the rocket is ready", *map(str, range(120))):
                 await admin.send_message(channel, GROUP, text_payload(words), from_uid="carol")
             await button(bob, "Chats").click()
@@ -290,24 +420,23 @@ async def test_two_users_talk_reply_edit_react_search_mute_and_part(
             await say(alice, "@bob, look")
             await bob.get_by_role("link", name=re.compile(r"launch @ \d+ unread")).click()
 
-            await button(alice, "Remove Bob").click()
-            await expect(bob.get_by_role("alert")).to_contain_text("You are not a member of #launch")
+            await manage(alice, "Bob", "Remove")
+            await expect(bob.get_by_role("alert")).to_contain_text("You are not a member of this channel")
             await expect(bob.get_by_role("article")).to_have_count(0)
             await button(bob, "Chats").click()
-            await expect(bob.get_by_role("link")).to_have_text(["general", re.compile("Alice")])
+            await expect(bob.get_by_role("link")).to_have_text(["announcements", "general", re.compile("Alice")])
             await button(alice, "Log out").click()
             await expect(alice.get_by_label("Your first name")).to_be_focused()
             await check_page(wide, narrow)
 
 
 @pytest.mark.parametrize("language", BACK_ENDS)
-async def test_without_storage_unsent_messages_survive_a_refusal_a_reload_and_a_killed_server(
+async def test_the_page_loads_without_a_network_and_sends_what_the_user_has_done_meanwhile(
     browser: Browser, built: Path, tmp_path: Path, language: str
 ) -> None:
     with running_app(language, built, tmp_path) as app:
         async with two_users(browser, app) as (wide, narrow, admin):
             alice, bob = wide.page, narrow.page
-            await expect(button(alice, "Attach files")).to_have_count(0)
             await admin.mute("alice", "general", GROUP)
             await say(alice, "one")
             await expect(alice.get_by_role("alert")).to_contain_text("Not sent")
@@ -319,27 +448,41 @@ async def test_without_storage_unsent_messages_survive_a_refusal_a_reload_and_a_
 
             wide.forgive(AWAY)
             narrow.forgive(AWAY)
+            await alice.evaluate("() => navigator.serviceWorker.ready")
+            # The stored outbox may still have "one", so only a later message shows that the stored chats have it.
+            await expect(message(alice, "one")).to_contain_text("Read by 1")
+            await admin.send_message("announcements", GROUP, text_payload("later"), from_uid=SYSTEM_UID)
+            await wait_until_stored(alice, "later")
             await asyncio.to_thread(app.server.kill)
+            app.kill()
             await expect(alice.get_by_role("status")).to_contain_text("Connecting")
             await say(alice, "two")
+            await act(alice, "one", "Edit")
+            await say(alice, "first")
+            await expect(button(alice, "Send")).to_be_visible()
+            await attach(alice, "screen.png", "image/png", PICTURE.read_bytes())
             await say(alice, "three")
+            await wait_until_stored(alice, "three")
             await alice.reload()
-            await expect(texts(alice)).to_have_text(["two", "three"])
+            await expect(texts(alice)).to_have_text(["first (edited)", "two", "three"])
+            await expect(alice.get_by_role("link", name="announcements")).to_be_visible()
             await expect(message(alice, "three")).to_contain_text("Sending")
             await check_page(wide)
             await asyncio.to_thread(app.server.start)
+            await asyncio.to_thread(app.start)
             for page in (alice, bob):
-                await expect(texts(page)).to_have_text(["one", "two", "three"])
+                await expect(texts(page)).to_have_text(["first (edited)", "two", "three"])
                 await expect(page.get_by_role("status", include_hidden=True)).to_be_empty()
+            await expect(bob.get_by_alt_text("screen.png")).to_have_js_property("naturalWidth", 1280)
             await expect(message(alice, "three")).to_contain_text("Read by 1")
             assert wide.complaints == narrow.complaints == []
 
 
 async def test_markup_and_scripts_in_names_messages_and_files_stay_text(
-    browser: Browser, built: Path, storage_url: str, tmp_path: Path
+    browser: Browser, built: Path, tmp_path: Path
 ) -> None:
     words = f"{MARKUP} javascript:alert(1) [a](javascript:alert(1)) {'w' * 200} http://127.0.0.1/plan."
-    with running_app("python", built, tmp_path, storage_url) as app:
+    with running_app("python", built, tmp_path) as app:
         async with two_users(browser, app) as (wide, narrow, admin):
             alice, bob = wide.page, narrow.page
             await admin.create_channel(MARKUP, subscribers=["alice"])
@@ -364,3 +507,213 @@ async def test_markup_and_scripts_in_names_messages_and_files_stay_text(
                 await expect(page.get_by_role("main").locator("img")).to_have_count(0)
                 assert await page.evaluate("() => window.hasRun") is None
             await check_page(wide, narrow)
+
+
+async def test_a_moderator_announces_deletes_and_mutes_and_a_user_reports_and_blocks(
+    browser: Browser, built: Path, tmp_path: Path
+) -> None:
+    with running_app("node", built, tmp_path) as app:
+        async with two_users(browser, app) as (wide, narrow, admin):
+            alice, bob = wide.page, narrow.page
+            await say(bob, "Buy my coins")
+            alice.once("dialog", lambda dialog: dialog.accept())
+            await act(alice, "coins", "Delete")
+            await expect(bob.get_by_role("article")).to_contain_text("deleted by a moderator")
+            await button(alice, "Members").click()
+            await expect(alice.get_by_role("group").filter(has_text="Moderator")).to_contain_text("Alice")
+            await manage(alice, "Bob", "Mute for an hour")
+            await expect(alice.get_by_role("alert")).to_contain_text("Bob is muted")
+            await say(bob, "Sorry")
+            await expect(bob.get_by_role("alert")).to_contain_text("you are muted")
+            await check_page(wide)
+            await manage(alice, "Bob", "End the mute")
+            await expect(alice.get_by_role("alert")).to_contain_text("Bob can write again")
+            await button(bob, "Retry").click()
+            await expect(texts(alice)).to_have_text(["Sorry"])
+
+            for page in (alice, bob):
+                await open_chat(page, "announcements")
+            await expect(bob.get_by_text("Only moderators post here. You can react.")).to_be_visible()
+            await expect(bob.get_by_role("textbox")).to_have_count(0)
+            await say(alice, "The office is closed on Friday, because the whole team is invited to the lake")
+            await message(bob, "Friday").click()
+            actions = message(bob, "Friday").locator(".actions")
+            await expect(actions.get_by_role("button")).to_have_count(4)  # three reactions and the report
+            words, bar = await message(bob, "Friday").locator(".text").bounding_box(), await actions.bounding_box()
+            assert words and bar and bar["y"] >= words["y"] + words["height"]
+            await button(actions, "React with 🎉").click()
+            await expect(button(alice, "🎉 1")).to_be_visible()
+
+            await act(bob, "Friday", "Report")
+            await bob.get_by_label("What is wrong?").fill("I cannot swim")
+            await check_page(narrow)
+            await bob.keyboard.press("Enter")
+            await expect(bob.get_by_role("alert")).to_contain_text("Thank you")
+            assert [(each.uid, each.why) for each in await admin.complaints()] == [("bob", "I cannot swim")]
+            await button(bob, "Dismiss").click()
+
+            await open_chat(bob, "Alice")
+            await button(bob, "Block").click()
+            await expect(bob.get_by_text("You have blocked Alice.")).to_be_visible()
+            await open_chat(alice, "Bob")
+            await say(alice, "Why?")
+            await expect(message(alice, "Why?")).to_contain_text("Not sent")
+            await open_chat(bob, "announcements")
+            await expect(texts(bob)).to_have_count(1)
+            await button(bob, "Members").click()
+            await manage(bob, "Alice", "Unblock")
+            await expect(bob.get_by_role("group").get_by_role("button")).to_have_text(["Block"])
+            await button(bob, "Close").click()
+            await expect(message(bob, "Friday")).to_be_visible()
+            await check_page(wide, narrow)
+
+
+@pytest.mark.parametrize(("language", "api_version"), [("node", 3), ("python", 2)])
+async def test_the_page_opens_with_a_welcome_and_each_badge_can_be_cleared(
+    browser: Browser, built: Path, tmp_path: Path, language: str, api_version: int
+) -> None:
+    with running_app(language, built, tmp_path, api_version=api_version) as app:
+        async with visiting(browser) as visit, AdminClient(app.server.http_url, TOKEN) as admin:
+            page = await log_in(visit, app, "Alice")
+            await expect(texts(page)).to_have_text(WELCOME)
+            await admin.create_channel("Club", ChannelType.COMMUNITY, subscribers=["alice"])
+            for name, channel, channel_type in (("Team chat", "alice", 1), ("Club", "Club", ChannelType.COMMUNITY)):
+                await admin.send_message(
+                    channel, channel_type, text_payload("Your password expires"), from_uid=SYSTEM_UID
+                )
+                await expect(page).to_have_title(re.compile(r"\(1\) "))
+                await open_chat(page, name)
+                await expect(page.get_by_role("article", name="Team chat")).to_contain_text("Your password expires")
+                await expect(page).to_have_title(re.compile(f"^#?{name} · "))
+            await open_chat(page, "Team chat")
+            await admin.send_message("alice", 1, text_payload("It has expired"), from_uid=SYSTEM_UID)
+            await expect(page.get_by_role("article", name="Team chat")).to_have_count(2)
+            await page.reload()
+            await expect(texts(page)).to_have_text(["Your password expires", "It has expired"])
+            await expect(page.get_by_role("textbox")).to_have_count(0)
+            await check_page(visit)
+
+
+@pytest.fixture(scope="module")
+def shared_app(built: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
+    with running_app("python", built, tmp_path_factory.mktemp("shared")) as running:
+        yield running
+
+
+async def test_unread_messages_stay_unread_until_the_user_has_scrolled_to_them(
+    browser: Browser, shared_app: App
+) -> None:
+    async with visiting(browser) as visit, AdminClient(shared_app.server.http_url, TOKEN) as admin:
+
+        async def send(first: int, last: int) -> None:
+            for number in range(first, last + 1):
+                await admin.send_message("Busy", GROUP, text_payload(f"<{number}>"), from_uid="bob")
+
+        async def expect_list_at(number: int, unread: int) -> None:
+            await expect(message(page, f"<{number}>")).to_be_in_viewport()
+            await expect(button(page, "Latest messages")).to_be_visible()
+            await expect(page).to_have_title(f"({unread}) #Busy · Team chat")
+
+        await admin.create_channel("Busy", subscribers=["ivan", "bob"])
+        await send(1, 120)
+        page = await log_in(visit, shared_app, "Ivan")
+        await open_chat(page, "Busy")
+        await expect_list_at(1, unread=120)
+        await expect(page.get_by_text("New messages", exact=True)).to_be_in_viewport()
+
+        # The next page continues where the user has read to.
+        shown = await texts(page).count()
+        await button(page, "Show newer messages").scroll_into_view_if_needed()
+        await expect(page).to_have_title(f"({120 - shown}) #Busy · Team chat")
+        await button(page, "Show newer messages").click()
+        await expect_list_at(shown + 1, unread=120 - shown)
+        await button(page, "Latest messages").click()
+        await expect(message(page, "<120>")).to_be_in_viewport()
+        await expect(page).to_have_title("#Busy · Team chat")
+
+        # Messages arrive while the open chat is in a hidden tab.
+        await page.evaluate(SET_HIDDEN, True)
+        await send(121, 160)
+        await expect(message(page, "<160>")).to_be_attached()
+        await page.evaluate(SET_HIDDEN, False)
+        await expect_list_at(121, unread=40)
+        await button(page, "Latest messages").click()
+        await expect(page).to_have_title("#Busy · Team chat")
+
+        # They arrive while the page is closed, which then starts with its stored messages.
+        await wait_until_stored(page, "<160>")
+        address = page.url
+        await page.goto("about:blank")
+        await admin.user_call("ivan", "read", {"channel_id": "Busy", "channel_type": GROUP, "seq": 160})
+        await send(161, 280)
+        await page.goto(address)
+        await expect_list_at(161, unread=120)
+
+        # The user reads on another device, so the stored read position is out of date.
+        await wait_until_stored(page, "<280>")
+        await page.goto("about:blank")
+        await admin.user_call("ivan", "read", {"channel_id": "Busy", "channel_type": GROUP, "seq": 210})
+        await page.goto(address)
+        await expect_list_at(211, unread=70)
+        assert visit.complaints == []
+
+
+async def test_mentions_follow_punctuation_and_are_limited(browser: Browser, shared_app: App) -> None:
+    async with visiting(browser) as visit, AdminClient(shared_app.server.http_url, TOKEN) as admin:
+        page = await log_in(visit, shared_app, "Erin")
+        many = [f"u{number}" for number in range(10_000)]
+        for words, marked, mention in (
+            ("谢谢，@Bob (@carol) 请看@小明。@bob", 4, {"uids": ["bob", "carol", "小明"]}),
+            ("zoë@example.com http://127.0.0.1/@bob，@all", 1, {"uids": [], "all": 1}),
+            (" ".join(f"@{uid}" for uid in many), 100, {"uids": many[:100]}),
+        ):
+            await say(page, words)
+            last = page.get_by_role("article").last
+            await expect(last.locator(".text")).to_have_text(words)
+            await expect(last).to_contain_text("Sent")
+            await expect(last.locator("mark")).to_have_count(marked)
+            stored = (await admin.user_call("erin", "history", GENERAL))["messages"][-1]
+            assert json.loads(base64.b64decode(stored["payload"]))["mention"] == mention
+
+
+async def test_keys_of_an_input_method_neither_send_nor_close(browser: Browser, shared_app: App) -> None:
+    async with visiting(browser) as visit:
+        page = await log_in(visit, shared_app, "Frank")
+        await button(page, "Members").click()
+        field = page.get_by_label("Message", exact=True)
+        await field.fill("你好")
+        # Safari reports the key with the code 229 after the composition has ended.
+        for fields in ({"keyCode": 229}, {"isComposing": True}):
+            await field.dispatch_event("keydown", {"key": "Enter", **fields})
+            await page.get_by_label("First name").dispatch_event("keydown", {"key": "Escape", **fields})
+        await field.press_sequentially("!")
+        await field.press("Enter")
+        await expect(message(page, "你好")).to_contain_text("你好!")
+        await expect(page.get_by_label("First name")).to_be_visible()
+
+
+async def test_only_an_ended_login_shows_the_login_form(browser: Browser, shared_app: App) -> None:
+    async with visiting(browser, forgiven=["50[23].*/api/", "401.*/api/session"]) as visit:
+        page = visit.page
+
+        async def fail(route: Route) -> None:
+            await route.fulfill(status=502, body="Bad Gateway")
+
+        await page.context.request.post(f"{shared_app.url}/api/login", data={"name": "Grace"})
+        for start in (lambda: page.goto(shared_app.url), page.reload):  # without a stored account, and with one
+            await page.route("**/api/session", fail, times=1)
+            async with page.expect_response(lambda response: response.status == 502):
+                await start()
+            await expect(page.get_by_role("status", include_hidden=True)).to_be_empty()
+        await page.route("**/api/uploads", fail, times=1)
+        await attach(page, "notes.txt", "text/plain", b"notes")
+        await expect(page.get_by_role("link", name="notes.txt")).to_be_visible()
+
+        # The cookie is now that of another user, and then gone.
+        await page.context.request.post(f"{shared_app.url}/api/login", data={"name": "Heidi"})
+        await page.reload()
+        await expect(page.get_by_role("navigation").locator("footer")).to_contain_text("Heidi")
+        await page.context.clear_cookies()
+        await page.reload()
+        await expect(page.get_by_label("Your first name")).to_be_visible()
+        assert visit.complaints == []

@@ -1,33 +1,42 @@
 /** The Wukong client, and the hooks with which components follow it. The client holds all state of the chats. */
 import { createContext, use, useSyncExternalStore } from "react";
-import { type Chat, GROUP, type Message, WukongClient } from "wukong-im-client";
-import { fetchSession, post, type Session } from "./backend";
+import { ActionFailed, type Chat, type Message, PERSON, WukongClient } from "wukong-im-client";
+import { createIndexedDbStorage } from "wukong-im-client/indexeddb";
+import { post } from "./backend";
+import { showError } from "./components/Toast";
+import { type Account, fetchSession } from "./session";
 
-export function startClient({ uid, url }: Session): WukongClient {
+/** onEnd: the login has expired, or the user has logged out in another tab. */
+export function startClient({ uid, url }: Account, onEnd: () => void): WukongClient {
   const client = new WukongClient({
     url,
     uid,
     token: async () => {
       const session = await fetchSession();
+      if (session && session.url !== url) {
+        location.reload(); // the stored address is out of date
+      }
       // Another user may have logged in from another tab.
       return session?.uid === uid ? session.token : null;
     },
     keepFailed: true,
     // A reply only names its original, so a deleted message leaves no copy on the server.
     quoteCopy: false,
-    storage: localStorage,
-    // A real app fetches names and avatars from its back end here.
-    profiles: (ids, type) => Object.fromEntries(ids.map((id) => [id, { name: nameOf(id, type) }])),
+    // It has the chats and what waits to be sent, so the page works without a network.
+    storage: createIndexedDbStorage(),
+    // A real app fetches names and avatars from its back end here. Channels have their names in `chat.data`.
+    profiles: (ids, type) => Object.fromEntries(ids.map((id) => [id, { name: type === PERSON ? capitalize(id) : id }])),
     upload: ({ name, type, size }) => post("uploads", { name, type, size }),
   });
-  client.on("state", ({ error }) => error?.status === 401 && location.reload());
+  client.on("state", ({ error }) => error?.status === 401 && onEnd());
+  // An action from before a reload has no promise that could report its failure.
+  client.on("error", (error) => error instanceof ActionFailed && showError(error));
   client.start();
   return client;
 }
 
-function nameOf(id: string, type: number): string {
-  // The back end appends a random part to the ids of channels.
-  return type === GROUP ? id.replace(/\.[0-9a-f]{16}$/, "") : id.charAt(0).toUpperCase() + id.slice(1);
+function capitalize(uid: string): string {
+  return uid.charAt(0).toUpperCase() + uid.slice(1);
 }
 
 export const ClientContext = createContext<WukongClient | undefined>(undefined);

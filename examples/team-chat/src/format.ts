@@ -1,5 +1,8 @@
 /** Texts for times, sizes and messages. */
-import { type Chat, GROUP, type Reply } from "wukong-im-client";
+import { type Chat, PERSON, type Profile, type Reply } from "wukong-im-client";
+
+/** The uid of the system account, which sends what the back end sends without `from_uid`. */
+export const SYSTEM = "";
 
 const DAY_MS = 86_400_000;
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
@@ -19,8 +22,13 @@ export function formatSize(bytes: number): string {
   return bytes < 1 << 20 ? `${Math.ceil(bytes / 1024)} KB` : `${(bytes / (1 << 20)).toFixed(1)} MB`;
 }
 
+/** Only the system account has no name. */
+export function nameOf(profile: Profile): string {
+  return profile.name || "Team chat";
+}
+
 export function titleOf(chat: Chat): string {
-  return chat.type === GROUP ? `#${chat.profile.name}` : chat.profile.name;
+  return chat.type === PERSON ? nameOf(chat.profile) : `#${chat.profile.name}`;
 }
 
 /** Describes a message or a quote in one line. */

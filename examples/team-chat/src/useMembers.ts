@@ -8,6 +8,7 @@ const SHOWN_LIMIT_COUNT = 100;
 export interface Member {
   uid: string;
   isOnline: boolean;
+  isModerator: boolean;
 }
 
 /** Returns the first members of a channel, and a function that reloads them. It polls, because the server pushes neither. */
@@ -22,10 +23,11 @@ export function useMembers(chat: Chat): [Member[], () => void] {
     }
     let isCurrent = true;
     async function load() {
-      const uids = (await chat.members()).uids.slice(0, SHOWN_LIMIT_COUNT);
+      const { uids: page, moderators = [] } = await chat.members();
+      const uids = page.slice(0, SHOWN_LIMIT_COUNT);
       const online = (await chat.presence(uids)).filter((each) => each.isOnline).map((each) => each.uid);
       if (isCurrent) {
-        setMembers(uids.map((uid) => ({ uid, isOnline: online.includes(uid) })));
+        setMembers(uids.map((uid) => ({ uid, isOnline: online.includes(uid), isModerator: moderators.includes(uid) })));
       }
     }
     // The next poll repeats one that has failed.

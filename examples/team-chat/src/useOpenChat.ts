@@ -7,7 +7,8 @@ import { useClient } from "./client";
 export const GENERAL = "general";
 
 export function linkTo({ id, type }: Pick<Chat, "id" | "type">): string {
-  return `#${new URLSearchParams({ [type === PERSON ? "person" : "channel"]: id })}`;
+  const link = `#${new URLSearchParams({ [type === PERSON ? "person" : "channel"]: id })}`;
+  return type === PERSON || type === GROUP ? link : `${link}&type=${type}`;
 }
 
 function subscribe(listener: () => void): () => void {
@@ -19,5 +20,8 @@ export function useOpenChat(): Chat {
   const client = useClient();
   const fields = new URLSearchParams(useSyncExternalStore(subscribe, () => location.hash.slice(1)));
   const person = fields.get("person");
-  return person ? client.chat(person, PERSON) : client.chat(fields.get("channel") || GENERAL, GROUP);
+  // The id of the chat with the system account is empty.
+  return person === null
+    ? client.chat(fields.get("channel") || GENERAL, Number(fields.get("type")) || GROUP)
+    : client.chat(person, PERSON);
 }

@@ -161,6 +161,26 @@ describe("the stored chats", { concurrency: 4 }, () => {
     });
   }
 
+  for (const [where, firstUnreadSeq] of Object.entries({ "on another device": 4, "on this device": 1, nowhere: 1 })) {
+    scenario(`the first sync puts the stored line at ${firstUnreadSeq} if read ${where}`, WITH_SYNC, async (given) => {
+      const { ann, ben, team, visit, startOffline, teamOf } = given;
+      await visit();
+      const client = await startOffline();
+      const chat = teamOf(client);
+      await open(chat);
+      assert.equal(chat.firstUnreadSeq, 1);
+      const marking = where === "on this device" && chat.markRead();
+      if (where !== "nowhere") {
+        await api.conversationsClearUnread({ ...team, uid: ann });
+      }
+      await post(team, ben, "text four");
+      await goOnline(client);
+      await marking;
+      await until(() => chat.messages.length === 4);
+      assert.equal(chat.firstUnreadSeq, firstUnreadSeq);
+    });
+  }
+
   /** Each removes "text one" from what Ann may read. */
   const removals = {
     erased: ({ team }) => api.messageErase({ ...team, message_seq: 1 }),

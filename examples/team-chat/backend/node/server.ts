@@ -3,7 +3,9 @@ import { randomBytes } from "node:crypto";
 import cookieSession from "cookie-session";
 import express, { type ErrorRequestHandler, type Request } from "express";
 import { ApiError, signToken, WukongApi } from "wukong-im-client/backend";
-import { HAS_STORAGE, signDownload, signUpload, UPLOAD_LIMIT_BYTES } from "./storage.js";
+import team from "../team.json" with { type: "json" };
+import { files } from "./files.js";
+import { authenticate, Refusal, readName, readText } from "./requests.js";
 
 const { env } = process;
 const PORT = Number(env.PORT || 8080);
@@ -11,42 +13,24 @@ const PORT = Number(env.PORT || 8080);
 const TOKEN_SECRET = env.WUKONG_SECRET || randomBytes(32).toString("hex");
 const COOKIE_SECRET = env.COOKIE_SECRET || randomBytes(32).toString("hex");
 const GROUP = 2;
-const NAME = /^[\p{L}\p{N}][\p{L}\p{N}-]{0,31}$/u;
 const POLICY = "script-src 'self'; object-src 'none'; base-uri 'none'; frame-ancestors 'none'";
 
 const wukong = new WukongApi({ url: env.WUKONG_API, token: env.WUKONG_TOKEN });
 
-/** An error whose text is meant for the user. */
-class Refusal extends Error {
-  constructor(
-    readonly status: number,
-    text: string,
-  ) {
-    super(text);
+/** Creates a channel of team.json, unless it has members. */
+async function setUpChannel({ id, rules, data, welcome }: (typeof team.channels)[number]) {
+  const channel = { channel_id: id, channel_type: GROUP };
+  const { subscribers, next } = await wukong.getChannelSubscribers({ ...channel, limit: 1 });
+  if (subscribers.length > 0 || next) {
+    return;
   }
-}
-
-function authenticate(request: Request): string {
-  if (!request.session?.uid) {
-    throw new Refusal(401, "Log in first.");
+  await wukong.channelRules({ ...channel, ...(rules as object) });
+  await wukong.channelData({ ...channel, data });
+  await wukong.channel({ ...channel, subscribers: team.colleagues });
+  for (const [index, { from, text }] of welcome.entries()) {
+    // With this number, two logins at once send the message once.
+    await wukong.messageSend({ ...channel, from_uid: from, payload: text, client_msg_no: `welcome-${id}-${index}` });
   }
-  return request.session.uid;
-}
-
-function readText(request: Request, field: string): string {
-  const text = request.body?.[field];
-  if (typeof text !== "string" || text.length > 255) {
-    throw new Refusal(400, `Send ${field} as a text of up to 255 characters.`);
-  }
-  return text;
-}
-
-function readName(request: Request): string {
-  const name = readText(request, "name").trim().toLowerCase();
-  if (!NAME.test(name)) {
-    throw new Refusal(400, "Use up to 32 letters, digits and hyphens, without spaces.");
-  }
-  return name;
 }
 
 /** Returns the channel that the request names. Wukong refuses the call unless the user is a member. */
@@ -68,13 +52,20 @@ app.use((request, response, next) => {
   next();
 });
 app.use(express.static("dist"));
-app.use(express.json());
+app.use("/api", express.json());
 app.use(cookieSession({ name: "team-chat", secret: COOKIE_SECRET, sameSite: "lax" }));
+app.use(files);
 
 // This accepts any name without a password. Put your own login here.
 app.post("/api/login", async (request, response) => {
   const uid = readName(request);
-  await wukong.channelSubscriberAdd({ channel_id: "general", channel_type: GROUP, subscribers: [uid] });
+  for (const channel of team.channels) {
+    await setUpChannel(channel);
+    await wukong.channelSubscriberAdd({ channel_id: channel.id, channel_type: GROUP, subscribers: [uid] });
+    if (uid === team.moderator) {
+      await wukong.channelModeratorAdd({ channel_id: channel.id, uids: [uid] });
+    }
+  }
   request.session = { uid };
   response.json({});
 });
@@ -87,14 +78,17 @@ app.post("/api/logout", (request, response) => {
 app.post("/api/session", async (request, response) => {
   const uid = authenticate(request);
   const url = env.WUKONG_WS || "ws://127.0.0.1:5200";
-  response.json({ uid, url, token: await signToken(TOKEN_SECRET, uid), canUpload: HAS_STORAGE });
+  response.json({ uid, url, token: await signToken(TOKEN_SECRET, uid) });
 });
 
 app.post("/api/channels", async (request, response) => {
   const uid = authenticate(request);
+  const name = readName(request);
   // With the random part, a user cannot enter an existing channel by creating one of the same name.
-  const channel = `${readName(request)}.${randomBytes(8).toString("hex")}`;
+  const channel = `${name}.${randomBytes(8).toString("hex")}`;
+  await wukong.channelData({ channel_id: channel, data: { name } });
   await wukong.channel({ channel_id: channel, channel_type: GROUP, subscribers: [uid] });
+  await wukong.channelModeratorAdd({ channel_id: channel, uids: [uid] });
   response.json({ channel });
 });
 
@@ -104,28 +98,17 @@ app.post("/api/members/add", async (request, response) => {
 });
 
 app.post("/api/members/remove", async (request, response) => {
-  await wukong.channelSubscriberRemove({ ...(await readOwnChannel(request)), subscribers: [readText(request, "uid")] });
+  const channel = await readOwnChannel(request);
+  const [uid, member] = [authenticate(request), readText(request, "uid")];
+  if (member !== uid) {
+    const moderators = await wukong.getChannelModerators(channel);
+    if (!moderators.includes(uid) || moderators.includes(member)) {
+      throw new Refusal(403, "Only moderators remove members, and not other moderators.");
+    }
+  }
+  await wukong.channelSubscriberRemove({ ...channel, subscribers: [member] });
   response.json({});
 });
-
-if (HAS_STORAGE) {
-  app.post("/api/uploads", async (request, response) => {
-    authenticate(request);
-    const size = request.body?.size;
-    if (!Number.isInteger(size) || size < 1 || size > UPLOAD_LIMIT_BYTES) {
-      throw new Refusal(400, `Choose a file that is not empty, and at most ${UPLOAD_LIMIT_BYTES >> 20} MB.`);
-    }
-    const key = randomBytes(16).toString("hex");
-    const target = await signUpload(key, readText(request, "name"), readText(request, "type"), size);
-    // Messages get this address, because a signed one expires.
-    response.json({ ...target, url: `/files/${key}` });
-  });
-
-  app.get(/^\/files\/(?<key>[0-9a-f]{32})$/, async (request, response) => {
-    authenticate(request);
-    response.redirect(await signDownload(String(request.params.key)));
-  });
-}
 
 app.use(((error, _request, response, _next) => {
   if (error instanceof Refusal) {

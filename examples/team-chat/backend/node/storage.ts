@@ -2,31 +2,28 @@
 import { GetObjectCommand, PutObjectCommand, S3Client } from "@aws-sdk/client-s3";
 import { getSignedUrl } from "@aws-sdk/s3-request-presigner";
 
-const { S3_BUCKET, S3_ENDPOINT, AWS_REGION } = process.env;
+const { S3_BUCKET, S3_ENDPOINT, S3_ADDRESSING_STYLE, AWS_REGION } = process.env;
 const LIFETIME_S = 300;
-// SVG is missing because it can contain scripts.
-const PICTURE_TYPES = ["image/png", "image/jpeg", "image/gif", "image/webp", "image/avif"];
+const STYLE = S3_ADDRESSING_STYLE || (S3_ENDPOINT ? "path" : "virtual");
+if (STYLE !== "path" && STYLE !== "virtual") {
+  throw new Error("S3_ADDRESSING_STYLE must be path or virtual");
+}
 
-export const HAS_STORAGE = Boolean(S3_BUCKET);
-export const UPLOAD_LIMIT_BYTES = 10 << 20;
+export const HAS_BUCKET = Boolean(S3_BUCKET);
+
+/** A file is stored with these headers, and served with them. */
+export type FileHeaders = Record<"Content-Type" | "Content-Disposition", string>;
 
 const s3 = new S3Client({
   endpoint: S3_ENDPOINT || undefined,
   region: AWS_REGION || "us-east-1",
-  forcePathStyle: Boolean(S3_ENDPOINT),
+  forcePathStyle: STYLE === "path",
   // The default would sign the checksum of an empty file.
   requestChecksumCalculation: "WHEN_REQUIRED",
 });
 
 /** The signature covers the size and both headers, so the storage refuses an upload with other values. */
-export async function signUpload(key: string, name: string, type: string, size: number) {
-  // Browsers show only pictures. They download all other files, so HTML and SVG never run.
-  const isPicture = PICTURE_TYPES.includes(type);
-  const encodedName = encodeURIComponent(name).replace(/['()*]/g, (sign) => `%${sign.charCodeAt(0).toString(16)}`);
-  const headers = {
-    "Content-Type": isPicture ? type : "application/octet-stream",
-    "Content-Disposition": `${isPicture ? "inline" : "attachment"}; filename*=UTF-8''${encodedName}`,
-  };
+export function signUpload(key: string, headers: FileHeaders, size: number): Promise<string> {
   const command = new PutObjectCommand({
     Bucket: S3_BUCKET,
     Key: key,
@@ -35,7 +32,7 @@ export async function signUpload(key: string, name: string, type: string, size: 
     ContentDisposition: headers["Content-Disposition"],
   });
   const signableHeaders = new Set(["content-length", "content-type", "content-disposition"]);
-  return { uploadUrl: await getSignedUrl(s3, command, { expiresIn: LIFETIME_S, signableHeaders }), headers };
+  return getSignedUrl(s3, command, { expiresIn: LIFETIME_S, signableHeaders });
 }
 
 export function signDownload(key: string): Promise<string> {

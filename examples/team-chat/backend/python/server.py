@@ -1,16 +1,17 @@
 """The back end in Python: it logs users in, signs tokens and uploads, and manages members. Messages never pass it."""
 
-import asyncio
-import hmac
+import json
 import logging
 import os
-import re
 import secrets
-from urllib.parse import quote, unquote
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
 
+import files
 from aiohttp import web
 from aiohttp.typedefs import Handler
-from storage import HAS_STORAGE, UPLOAD_LIMIT_BYTES, sign_download, sign_upload
+from readers import authenticate, read_name, read_text, sign_cookie
 
 try:
     from wukong.client import AdminClient, ApiError, ApiRefused, ChannelType, sign_token
@@ -21,8 +22,7 @@ env = os.environ.get
 PORT = int(env("PORT") or 8080)
 # Only a server without a configuration file accepts tokens with a random secret.
 TOKEN_SECRET = env("WUKONG_SECRET") or secrets.token_hex(32)
-COOKIE_SECRET = env("COOKIE_SECRET") or secrets.token_hex(32)
-NAME = re.compile(r"[^\W_](?:[^\W_]|-){0,31}")
+TEAM = json.loads((Path(__file__).parent.parent / "team.json").read_bytes())
 POLICY = "script-src 'self'; object-src 'none'; base-uri 'none'; frame-ancestors 'none'"
 
 wukong = AdminClient(env("WUKONG_API") or "http://127.0.0.1:5001", env("WUKONG_TOKEN"), api_version=2)
@@ -30,34 +30,21 @@ routes = web.RouteTableDef()
 log = logging.getLogger(__name__)
 
 
-def sign_cookie(text: str) -> str:
-    return hmac.new(COOKIE_SECRET.encode(), text.encode(), "sha256").hexdigest()
-
-
-def authenticate(request: web.Request) -> str:
-    signature, _, name = request.cookies.get("team-chat", "").partition(".")
-    if not hmac.compare_digest(signature.encode(), sign_cookie(name).encode()):
-        raise web.HTTPUnauthorized(text="Log in first.")
-    return unquote(name)
-
-
-async def read_field(request: web.Request, field: str) -> object:
-    body = await request.json()
-    return body.get(field) if isinstance(body, dict) else None
-
-
-async def read_text(request: web.Request, field: str) -> str:
-    text = await read_field(request, field)
-    if not isinstance(text, str) or len(text) > 255:
-        raise web.HTTPBadRequest(text=f"Send {field} as a text of up to 255 characters.")
-    return text
-
-
-async def read_name(request: web.Request) -> str:
-    name = (await read_text(request, "name")).strip().lower()
-    if not NAME.fullmatch(name):
-        raise web.HTTPBadRequest(text="Use up to 32 letters, digits and hyphens, without spaces.")
-    return name
+async def set_up_channel(channel: dict[str, Any]) -> None:
+    """Create a channel of team.json, unless it has members."""
+    channel_id = channel["id"]
+    page = await wukong.subscribers_page(channel_id, limit=1)
+    if page.subscribers or page.next:
+        return
+    await wukong.set_rules(channel_id, **channel["rules"])
+    await wukong.set_data(channel_id, ChannelType.GROUP, channel["data"])
+    await wukong.create_channel(channel_id, subscribers=TEAM["colleagues"])
+    for index, message in enumerate(channel["welcome"]):
+        # With this number, two logins at once send the message once.
+        number, content = f"welcome-{channel_id}-{index}", {"type": 1, "content": message["text"]}
+        await wukong.send_message(
+            channel_id, ChannelType.GROUP, content, from_uid=message["from"], client_msg_no=number
+        )
 
 
 async def read_own_channel(request: web.Request) -> str:
@@ -71,7 +58,11 @@ async def read_own_channel(request: web.Request) -> str:
 async def log_in(request: web.Request) -> web.Response:
     """This accepts any name without a password. Put your own login here."""
     uid = await read_name(request)
-    await wukong.add_subscribers("general", ChannelType.GROUP, [uid])
+    for channel in TEAM["channels"]:
+        await set_up_channel(channel)
+        await wukong.add_subscribers(channel["id"], ChannelType.GROUP, [uid])
+        if uid == TEAM["moderator"]:
+            await wukong.add_moderators(channel["id"], ChannelType.GROUP, [uid])
     response = web.json_response({})
     response.set_cookie("team-chat", f"{sign_cookie(quote(uid))}.{quote(uid)}", httponly=True, samesite="Lax")
     return response
@@ -87,15 +78,17 @@ async def log_out(request: web.Request) -> web.Response:
 @routes.post("/api/session")
 async def read_session(request: web.Request) -> web.Response:
     uid, url = authenticate(request), env("WUKONG_WS") or "ws://127.0.0.1:5200"
-    return web.json_response({"uid": uid, "url": url, "token": sign_token(TOKEN_SECRET, uid), "canUpload": HAS_STORAGE})
+    return web.json_response({"uid": uid, "url": url, "token": sign_token(TOKEN_SECRET, uid)})
 
 
 @routes.post("/api/channels")
 async def create_channel(request: web.Request) -> web.Response:
-    uid = authenticate(request)
+    uid, name = authenticate(request), await read_name(request)
     # With the random part, a user cannot enter an existing channel by creating one of the same name.
-    channel = f"{await read_name(request)}.{secrets.token_hex(8)}"
+    channel = f"{name}.{secrets.token_hex(8)}"
+    await wukong.set_data(channel, ChannelType.GROUP, {"name": name})
     await wukong.create_channel(channel, subscribers=[uid])
+    await wukong.add_moderators(channel, ChannelType.GROUP, [uid])
     return web.json_response({"channel": channel})
 
 
@@ -107,34 +100,14 @@ async def add_member(request: web.Request) -> web.Response:
 
 @routes.post("/api/members/remove")
 async def remove_member(request: web.Request) -> web.Response:
-    channel = await read_own_channel(request)
-    await wukong.remove_subscribers(channel, ChannelType.GROUP, [await read_text(request, "uid")])
+    channel, member = await read_own_channel(request), await read_text(request, "uid")
+    uid = authenticate(request)
+    if member != uid:
+        moderators = await wukong.moderators(channel)
+        if uid not in moderators or member in moderators:
+            raise web.HTTPForbidden(text="Only moderators remove members, and not other moderators.")
+    await wukong.remove_subscribers(channel, ChannelType.GROUP, [member])
     return web.json_response({})
-
-
-if HAS_STORAGE:
-
-    @routes.post("/api/uploads")
-    async def create_upload(request: web.Request) -> web.Response:
-        authenticate(request)
-        size = await read_field(request, "size")
-        if type(size) is not int or not 1 <= size <= UPLOAD_LIMIT_BYTES:
-            text = f"Choose a file that is not empty, and at most {UPLOAD_LIMIT_BYTES >> 20} MB."
-            raise web.HTTPBadRequest(text=text)
-        key, name, content_type = (
-            secrets.token_hex(16),
-            await read_text(request, "name"),
-            await read_text(request, "type"),
-        )
-        target = await asyncio.to_thread(sign_upload, key, name, content_type, size)
-        # Messages get this address, because a signed one expires.
-        return web.json_response({**target, "url": f"/files/{key}"})
-
-    @routes.get("/files/{key:[0-9a-f]{32}}")
-    async def open_file(request: web.Request) -> web.Response:
-        authenticate(request)
-        url = await asyncio.to_thread(sign_download, request.match_info["key"])
-        return web.Response(status=302, headers={"Location": url})
 
 
 @routes.get("/")
@@ -170,5 +143,5 @@ async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
 
 if __name__ == "__main__":
     app = web.Application(middlewares=[guard])
-    app.add_routes([*routes, web.static("/", "dist")])
+    app.add_routes([*routes, *files.routes, web.static("/", "dist")])
     web.run_app(app, host="127.0.0.1", port=PORT)

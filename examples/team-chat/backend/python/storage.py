@@ -4,7 +4,6 @@ The functions can block while boto3 renews its credentials, so call them in a th
 """
 
 import os
-from urllib.parse import quote
 
 import boto3
 from botocore.config import Config
@@ -13,26 +12,18 @@ BUCKET = os.environ.get("S3_BUCKET")
 ENDPOINT = os.environ.get("S3_ENDPOINT") or None
 REGION = os.environ.get("AWS_REGION") or "us-east-1"
 LIFETIME_S = 300
-# SVG is missing because it can contain scripts.
-PICTURE_TYPES = ("image/png", "image/jpeg", "image/gif", "image/webp", "image/avif")
+STYLE = os.environ.get("S3_ADDRESSING_STYLE") or ("path" if ENDPOINT else "virtual")
+if STYLE not in ("path", "virtual"):
+    raise SystemExit("S3_ADDRESSING_STYLE must be path or virtual")
 
-HAS_STORAGE = bool(BUCKET)
-UPLOAD_LIMIT_BYTES = 10 << 20
-
-if HAS_STORAGE:
+if BUCKET:
     # The older kind of signature, which is the default for addresses, does not cover the size.
-    config = Config(signature_version="s3v4", s3={"addressing_style": "path" if ENDPOINT else "virtual"})
+    config = Config(signature_version="s3v4", s3={"addressing_style": STYLE})
     s3 = boto3.client("s3", endpoint_url=ENDPOINT, region_name=REGION, config=config)
 
 
-def sign_upload(key: str, name: str, content_type: str, size: int) -> dict[str, object]:
+def sign_upload(key: str, headers: dict[str, str], size: int) -> str:
     """The signature covers the size and both headers, so the storage refuses an upload with other values."""
-    # Browsers show only pictures. They download all other files, so HTML and SVG never run.
-    is_picture = content_type in PICTURE_TYPES
-    headers = {
-        "Content-Type": content_type if is_picture else "application/octet-stream",
-        "Content-Disposition": f"{'inline' if is_picture else 'attachment'}; filename*=UTF-8''{quote(name, safe='')}",
-    }
     fields = {
         "Bucket": BUCKET,
         "Key": key,
@@ -40,7 +31,7 @@ def sign_upload(key: str, name: str, content_type: str, size: int) -> dict[str, 
         "ContentType": headers["Content-Type"],
         "ContentDisposition": headers["Content-Disposition"],
     }
-    return {"uploadUrl": s3.generate_presigned_url("put_object", fields, LIFETIME_S), "headers": headers}
+    return s3.generate_presigned_url("put_object", fields, LIFETIME_S)
 
 
 def sign_download(key: str) -> str:

@@ -1,36 +1,40 @@
-import { Bell, BellOff, Hash, Menu, Pin, Users } from "lucide-react";
+import { Bell, BellOff, Menu, Pin, Users } from "lucide-react";
 import { useState } from "react";
-import { type Chat, GROUP } from "wukong-im-client";
+import { type Chat, type Message, PERSON } from "wukong-im-client";
 import { useClient, useMessages } from "../client";
-import { summarize, titleOf } from "../format";
-import { Avatar } from "./Avatar";
+import { nameOf, SYSTEM, summarize } from "../format";
+import { BlockButton } from "./BlockButton";
+import { ChatIcon } from "./ChatIcon";
 import { Composer, type Intent } from "./Composer";
 import { IconButton } from "./IconButton";
 import { MessageList } from "./MessageList";
 import { showError } from "./Toast";
 import type { Jump } from "./Workspace";
 
+const OFFLINE_TEXT = "Connecting… You can read and write meanwhile.";
 const CONNECTION_TEXTS = {
   connected: "",
-  connecting: "Connecting… Your messages will be sent when the connection is back.",
-  waiting: "Connecting… Your messages will be sent when the connection is back.",
+  connecting: OFFLINE_TEXT,
+  waiting: OFFLINE_TEXT,
   stopped: "You were disconnected. Reload the page to continue.",
 };
 
 interface Props {
   chat: Chat;
-  canUpload: boolean;
   jump: Jump | undefined;
   onJump: (messageSeq: number) => void;
   onMenu: () => void;
   onMembers: () => void;
+  onReport: (message: Message) => void;
 }
 
-export function ChatView({ chat, canUpload, jump, onJump, onMenu, onMembers }: Props) {
+export function ChatView({ chat, jump, onJump, onMenu, onMembers, onReport }: Props) {
   const client = useClient();
   const messages = useMessages(chat);
   const [intent, setIntent] = useState<Intent>();
   const pin = chat.pins.at(-1);
+  const topic = chat.data?.topic;
+  const readOnlyText = explainReadOnly(chat, client.blocked);
 
   return (
     <main className="chat">
@@ -42,8 +46,10 @@ export function ChatView({ chat, canUpload, jump, onJump, onMenu, onMembers }: P
           data-unread={client.unread > 0}
           onClick={onMenu}
         />
-        {chat.type === GROUP ? <Hash /> : <Avatar uid={chat.id} />}
-        <h1 className="name">{chat.profile.name}</h1>
+        <ChatIcon chat={chat} />
+        <h1 className="name">{nameOf(chat.profile)}</h1>
+        <p className="topic name">{typeof topic === "string" && topic}</p>
+        {chat.type === PERSON && <BlockButton uid={chat.id} />}
         {chat.memberCount > 0 && <IconButton icon={Users} label="Members" onClick={onMembers} />}
         {(chat.memberCount > 0 || chat.lastMessage) && (
           <IconButton
@@ -63,15 +69,39 @@ export function ChatView({ chat, canUpload, jump, onJump, onMenu, onMembers }: P
       )}
       {chat.error ? (
         <div className="notice" role="alert">
-          <h2>You are not a member of {titleOf(chat)}</h2>
+          <h2>You are not a member of this channel</h2>
           <p>Ask a member to add you.</p>
         </div>
       ) : (
         <>
-          <MessageList chat={chat} messages={messages} jump={jump} onJump={onJump} onIntent={setIntent} />
-          <Composer chat={chat} canUpload={canUpload} intent={intent} onIntent={setIntent} />
+          <MessageList
+            chat={chat}
+            messages={messages}
+            jump={jump}
+            onJump={onJump}
+            onIntent={readOnlyText ? undefined : setIntent}
+            onReport={onReport}
+          />
+          {readOnlyText ? (
+            <p className="read-only">{readOnlyText}</p>
+          ) : (
+            <Composer chat={chat} intent={intent} onIntent={setIntent} />
+          )}
         </>
       )}
     </main>
   );
+}
+
+/** Returns why the chat has no field for messages, or nothing if it has one. */
+function explainReadOnly(chat: Chat, blocked: readonly string[]): string | undefined {
+  if (chat.type === PERSON && chat.id === SYSTEM) {
+    return "These notices take no replies.";
+  }
+  if (chat.type === PERSON && blocked.includes(chat.id)) {
+    return `You have blocked ${chat.profile.name}.`;
+  }
+  if (!chat.mayPost) {
+    return chat.isDisbanded ? "This channel was closed." : "Only moderators post here. You can react.";
+  }
 }

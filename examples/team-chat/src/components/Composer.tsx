@@ -2,9 +2,10 @@ import { Check, Paperclip, SendHorizontal, X } from "lucide-react";
 import { type KeyboardEvent, useEffect, useRef, useState } from "react";
 import { BackendError, type Chat, type Message } from "wukong-im-client";
 import { useClient } from "../client";
-import { summarize, titleOf } from "../format";
+import { nameOf, summarize, titleOf } from "../format";
+import { isComposing } from "../keys";
+import { toContent } from "../text";
 import { IconButton } from "./IconButton";
-import { MENTION } from "./RichText";
 import { showError } from "./Toast";
 
 /** The message that the user answers or edits. */
@@ -15,7 +16,6 @@ export interface Intent {
 
 interface Props {
   chat: Chat;
-  canUpload: boolean;
   intent: Intent | undefined;
   onIntent: (intent: Intent | undefined) => void;
 }
@@ -23,12 +23,7 @@ interface Props {
 /** Unfinished texts stay while the user looks at other chats. */
 const drafts = new WeakMap<Chat, string>();
 
-function toContent(text: string) {
-  const uids = (text.match(MENTION) ?? []).map((mention) => mention.slice(1).toLowerCase());
-  return { type: 1, content: text, mention: uids.length > 0 ? { uids } : undefined };
-}
-
-export function Composer({ chat, canUpload, intent, onIntent }: Props) {
+export function Composer({ chat, intent, onIntent }: Props) {
   const client = useClient();
   const field = useRef<HTMLTextAreaElement>(null);
   const picker = useRef<HTMLInputElement>(null);
@@ -54,10 +49,10 @@ export function Composer({ chat, canUpload, intent, onIntent }: Props) {
   }, [intent]);
 
   useEffect(() => {
-    if (replyTo?.isRemoved) {
+    if (subject?.isRemoved) {
       onIntent(undefined);
     }
-  }, [replyTo, onIntent]);
+  }, [subject, onIntent]);
 
   function onChange(text: string) {
     if (edited) {
@@ -73,20 +68,16 @@ export function Composer({ chat, canUpload, intent, onIntent }: Props) {
     setCorrection(undefined);
   }
 
-  async function saveEdit(message: Message) {
-    try {
-      // The type stays, or a new caption would turn a picture into a text.
-      await chat.edit(message, { ...message.content, ...toContent(text.trim()), type: message.content.type ?? 1 });
-      endIntent();
-    } catch (error) {
-      const current = chat.messages.find((each) => each.key === message.key);
-      if (current && error instanceof BackendError && error.code === "version_conflict") {
-        onIntent({ kind: "edit", message: current });
-        showError(new Error("This message was edited on another device. Save again to replace that version."));
-      } else {
-        showError(error as Error);
-      }
-    }
+  /** The edit shows at once and waits in the client's outbox. If it fails, the user gets their text back. */
+  function saveEdit(message: Message) {
+    // The type stays, or a new caption would turn a picture into a text.
+    const content = { ...message.content, ...toContent(text.trim()), type: message.content.type ?? 1 };
+    chat.edit(message, content).catch((error) => {
+      const isConflict = error instanceof BackendError && error.code === "version_conflict";
+      showError(isConflict ? new Error("This message was edited elsewhere. Save again to replace that.") : error);
+      setCorrection({ key: message.key, text });
+      onIntent({ kind: "edit", message: chat.messages.find((each) => each.key === message.key) ?? message });
+    });
   }
 
   function submit() {
@@ -99,8 +90,8 @@ export function Composer({ chat, canUpload, intent, onIntent }: Props) {
       // With the option `keepFailed`, the message itself shows a failure.
       chat.send(toContent(text.trim()), { replyTo });
       setDraft("");
-      endIntent();
     }
+    endIntent();
   }
 
   function sendFiles(files: FileList | null) {
@@ -111,8 +102,7 @@ export function Composer({ chat, canUpload, intent, onIntent }: Props) {
   }
 
   function onKeyDown(event: KeyboardEvent) {
-    // Input methods, such as those for Chinese, use these keys themselves.
-    if (event.nativeEvent.isComposing) {
+    if (isComposing(event)) {
       return;
     }
     if (event.key === "Enter" && !event.shiftKey) {
@@ -127,7 +117,7 @@ export function Composer({ chat, canUpload, intent, onIntent }: Props) {
     <div className="composer">
       {intent && (
         <div className="intent">
-          <b>{edited ? "Editing" : `Replying to ${client.profile(intent.message.fromUid).name}`}</b>
+          <b>{edited ? "Editing" : `Replying to ${nameOf(client.profile(intent.message.fromUid))}`}</b>
           <span className="name">{summarize(replyTo ?? intent.message)}</span>
           <IconButton icon={X} label="Cancel" onClick={endIntent} />
         </div>
@@ -141,11 +131,9 @@ export function Composer({ chat, canUpload, intent, onIntent }: Props) {
           value={text}
           onChange={(event) => onChange(event.target.value)}
           onKeyDown={onKeyDown}
-          onPaste={(event) => canUpload && !edited && sendFiles(event.clipboardData.files)}
+          onPaste={(event) => !edited && sendFiles(event.clipboardData.files)}
         />
-        {canUpload && !edited && (
-          <IconButton icon={Paperclip} label="Attach files" onClick={() => picker.current?.click()} />
-        )}
+        {!edited && <IconButton icon={Paperclip} label="Attach files" onClick={() => picker.current?.click()} />}
         <input
           ref={picker}
           type="file"

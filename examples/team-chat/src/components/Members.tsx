@@ -1,39 +1,66 @@
-import { LogOut, UserMinus } from "lucide-react";
+import { ChevronDown, LogOut, Mic, MicOff, UserMinus } from "lucide-react";
 import type { Chat } from "wukong-im-client";
 import { post } from "../backend";
 import { useClient } from "../client";
-import { useMembers } from "../useMembers";
+import { type Member, useMembers } from "../useMembers";
 import { Avatar } from "./Avatar";
+import { BlockButton } from "./BlockButton";
 import { FieldForm } from "./FieldForm";
-import { IconButton } from "./IconButton";
 import { Panel } from "./Panel";
-import { showError } from "./Toast";
+import { showError, showNotice } from "./Toast";
+
+const MUTE_S = 3_600;
 
 export function Members({ chat, onClose }: { chat: Chat; onClose: () => void }) {
-  const client = useClient();
   const [members, reload] = useMembers(chat);
   const add = (name: string) => post("members/add", { channel: chat.id, name }).then(reload);
-  const remove = (uid: string) => post("members/remove", { channel: chat.id, uid }).then(reload, showError);
 
   return (
     <Panel title="Members" onClose={onClose}>
       <FieldForm label="First name" action="Add" onSubmit={add} />
-      <ul>
-        {members.map(({ uid, isOnline }) => {
-          const { name } = client.profile(uid);
-          return (
-            <li key={uid} className="member">
-              <Avatar uid={uid} isOnline={isOnline} />
-              <span className="name">{name}</span>
-              {uid === client.uid ? (
-                <IconButton icon={LogOut} label="Leave" onClick={() => confirm("Leave this channel?") && remove(uid)} />
-              ) : (
-                <IconButton icon={UserMinus} label={`Remove ${name}`} onClick={() => remove(uid)} />
-              )}
-            </li>
-          );
-        })}
-      </ul>
+      {members.map((member) => (
+        <MemberRow key={member.uid} chat={chat} member={member} onChange={reload} />
+      ))}
     </Panel>
+  );
+}
+
+function MemberRow({ chat, member, onChange }: { chat: Chat; member: Member; onChange: () => void }) {
+  const client = useClient();
+  const { uid } = member;
+  const { name } = client.profile(uid);
+  const remove = () => post("members/remove", { channel: chat.id, uid }).then(onChange, showError);
+  const mute = () => chat.muteMember(uid, MUTE_S).then(() => showNotice(`${name} is muted for an hour.`), showError);
+  const unmute = () => chat.unmuteMember(uid).then(() => showNotice(`${name} can write again.`), showError);
+
+  return (
+    <details className="member" name="member">
+      <summary>
+        <Avatar uid={uid} isOnline={member.isOnline} />
+        <span className="name">{name}</span>
+        {member.isModerator && <span className="tag">Moderator</span>}
+        {client.blocked.includes(uid) && <span className="tag bad">Blocked</span>}
+        <ChevronDown />
+      </summary>
+      {uid === client.uid && (
+        <button type="button" className="option" onClick={() => confirm("Leave this channel?") && remove()}>
+          <LogOut /> Leave
+        </button>
+      )}
+      <BlockButton uid={uid} />
+      {chat.isModerator && !member.isModerator && (
+        <>
+          <button type="button" className="option" onClick={mute}>
+            <MicOff /> Mute for an hour
+          </button>
+          <button type="button" className="option" onClick={unmute}>
+            <Mic /> End the mute
+          </button>
+          <button type="button" className="option" onClick={remove}>
+            <UserMinus /> Remove
+          </button>
+        </>
+      )}
+    </details>
   );
 }

@@ -1,7 +1,8 @@
-import { Check, CheckCheck, CircleAlert, Clock, Pencil, Pin, PinOff, Reply, Trash2 } from "lucide-react";
-import { type Chat, GROUP, type Message } from "wukong-im-client";
+import { Check, CheckCheck, CircleAlert, Clock, Flag, Pencil, Pin, PinOff, Reply, Trash2 } from "lucide-react";
+import { type FocusEvent, type MouseEvent, useEffect, useRef } from "react";
+import { type Chat, type Message, PERSON } from "wukong-im-client";
 import { useClient } from "../client";
-import { describeQuote, formatTime } from "../format";
+import { describeQuote, formatTime, nameOf, SYSTEM } from "../format";
 import { Attachment } from "./Attachment";
 import { Avatar } from "./Avatar";
 import type { Intent } from "./Composer";
@@ -16,25 +17,43 @@ interface MessageProps {
   message: Message;
 }
 
-interface Props extends MessageProps {
+export interface Handlers {
+  onJump: (messageSeq: number) => void;
+  /** Absent if the user cannot write in the chat. */
+  onIntent: ((intent: Intent) => void) | undefined;
+  onReport: (message: Message) => void;
+}
+
+interface Props extends MessageProps, Handlers {
   hasHeader: boolean;
   isLast: boolean;
   isHighlighted: boolean;
-  onJump: (messageSeq: number) => void;
-  onIntent: (intent: Intent) => void;
+  isSelected: boolean;
+  onSelect: (isSelected: boolean) => void;
 }
 
-export function MessageItem({ chat, message, hasHeader, isLast, isHighlighted, onJump, onIntent }: Props) {
+export function MessageItem(props: Props) {
+  const { chat, message, hasHeader, isLast, isHighlighted, isSelected, onSelect, onJump } = props;
   const client = useClient();
-  const { reply, fromUid } = message;
-  const author = client.profile(fromUid).name || "System";
+  const { reply, fromUid, revoker } = message;
+  const author = nameOf(client.profile(fromUid));
+
+  // A tap shows the actions, and the next tap hides them. A click by the keyboard has no `detail`.
+  const onClick = ({ target, detail }: MouseEvent) =>
+    detail > 0 && onSelect(!isSelected && !(target as Element).closest("a, button"));
+  const onFocus = ({ target }: FocusEvent) => target.matches(":focus-visible") && onSelect(true);
+
   return (
+    // biome-ignore lint/a11y/useKeyWithClickEvents: with a keyboard, the focus shows the actions
     <article
       className={`message ${message.state}`}
       aria-label={author}
       aria-current={isHighlighted}
       data-seq={message.messageSeq}
+      data-selected={isSelected}
       tabIndex={isLast ? 0 : -1}
+      onClick={onClick}
+      onFocus={onFocus}
     >
       {hasHeader && (
         <header>
@@ -44,12 +63,12 @@ export function MessageItem({ chat, message, hasHeader, isLast, isHighlighted, o
         </header>
       )}
       {message.isRemoved ? (
-        <p className="removed">This message was deleted</p>
+        <p className="removed">This message was deleted{revoker && revoker !== fromUid && " by a moderator"}</p>
       ) : (
         <>
           {reply && (
             <button type="button" className="quote" onClick={() => onJump(reply.messageSeq)}>
-              <b>{client.profile(reply.fromUid).name}</b> {describeQuote(reply)}
+              {reply.state === "found" && <b>{nameOf(client.profile(reply.fromUid))}</b>} {describeQuote(reply)}
             </button>
           )}
           {message.text && (
@@ -61,7 +80,7 @@ export function MessageItem({ chat, message, hasHeader, isLast, isHighlighted, o
           <Attachment message={message} />
           <Reactions chat={chat} message={message} />
           {fromUid === client.uid && (isLast || message.state !== "sent") && <Delivery chat={chat} message={message} />}
-          {message.state === "sent" && <Actions chat={chat} message={message} onIntent={onIntent} />}
+          {message.state === "sent" && <Actions {...props} />}
         </>
       )}
     </article>
@@ -118,7 +137,7 @@ function Delivery({ chat, message }: MessageProps) {
   }
   return message.readCount > 0 ? (
     <p className="delivery read">
-      <CheckCheck /> {chat.type === GROUP ? `Read by ${message.readCount}` : "Read"}
+      <CheckCheck /> {chat.type === PERSON ? "Read" : `Read by ${message.readCount}`}
     </p>
   ) : (
     <p className="delivery">
@@ -127,35 +146,45 @@ function Delivery({ chat, message }: MessageProps) {
   );
 }
 
-/** The styles show these while the message is hovered or has the focus, which a tap also gives it. */
-function Actions({ chat, message, onIntent }: MessageProps & Pick<Props, "onIntent">) {
-  const { uid } = useClient();
-  const isOwn = message.fromUid === uid;
+/** The client knows what the user's role and the chat's rules allow. The server checks that again. */
+function Actions({ chat, message, isSelected, onIntent, onReport }: Props) {
+  const client = useClient();
+  const bar = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    if (isSelected) {
+      bar.current?.scrollIntoView({ block: "nearest" });
+    }
+  }, [isSelected]);
+
+  const mayReport = message.fromUid !== client.uid && message.fromUid !== SYSTEM && client.supports("report");
   const togglePin = () => (message.isPinned ? chat.unpin(message) : chat.pin(message)).catch(showError);
   const recall = () => confirm("Delete this message for everyone?") && chat.recall(message).catch(showError);
   return (
-    <div className="actions">
+    <div className="actions" ref={bar}>
       {EMOJIS.map((emoji) => (
         <button
           key={emoji}
           type="button"
           className="icon-button"
           aria-label={`React with ${emoji}`}
-          onClick={() => toggleReaction({ chat, message }, uid, emoji)}
+          onClick={() => toggleReaction({ chat, message }, client.uid, emoji)}
         >
           {emoji}
         </button>
       ))}
-      <IconButton icon={Reply} label="Reply" onClick={() => onIntent({ kind: "reply", message })} />
-      <IconButton
-        icon={message.isPinned ? PinOff : Pin}
-        label={message.isPinned ? "Unpin" : "Pin"}
-        onClick={togglePin}
-      />
-      {isOwn && message.text && (
+      {onIntent && <IconButton icon={Reply} label="Reply" onClick={() => onIntent({ kind: "reply", message })} />}
+      {chat.mayPin && (
+        <IconButton
+          icon={message.isPinned ? PinOff : Pin}
+          label={message.isPinned ? "Unpin" : "Pin"}
+          onClick={togglePin}
+        />
+      )}
+      {onIntent && message.text && chat.mayEdit(message) && (
         <IconButton icon={Pencil} label="Edit" onClick={() => onIntent({ kind: "edit", message })} />
       )}
-      {isOwn && <IconButton icon={Trash2} label="Delete" onClick={recall} />}
+      {chat.mayRecall(message) && <IconButton icon={Trash2} label="Delete" onClick={recall} />}
+      {mayReport && <IconButton icon={Flag} label="Report" onClick={() => onReport(message)} />}
     </div>
   );
 }

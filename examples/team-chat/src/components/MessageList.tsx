@@ -1,62 +1,35 @@
 import { ArrowDown } from "lucide-react";
-import { Fragment, type KeyboardEvent, useEffect, useEffectEvent, useRef, useState } from "react";
+import { Fragment, type KeyboardEvent, useEffect, useRef, useState } from "react";
 import type { Chat, Message } from "wukong-im-client";
-import { useClient } from "../client";
 import { formatDay, titleOf } from "../format";
-import type { Intent } from "./Composer";
-import { MessageItem } from "./MessageItem";
+import { isScrolledToEnd, useReadMarks } from "../useReadMarks";
+import { type Handlers, MessageItem } from "./MessageItem";
 import { showError } from "./Toast";
 import type { Jump } from "./Workspace";
 
 const GROUPING_S = 300;
-const END_MARGIN_PX = 60;
 
-interface Props {
+interface Props extends Handlers {
   chat: Chat;
   messages: readonly Message[];
   jump: Jump | undefined;
-  onJump: (messageSeq: number) => void;
-  onIntent: (intent: Intent) => void;
 }
 
-export function MessageList({ chat, messages, jump, onJump, onIntent }: Props) {
-  const client = useClient();
+export function MessageList({ chat, messages, jump, ...handlers }: Props) {
   const list = useRef<HTMLDivElement>(null);
   const [isAtEnd, setAtEnd] = useState(true);
   const [focused, setFocused] = useState<{ seq: number }>();
+  const [selectedKey, setSelectedKey] = useState<string>();
   const last = messages.at(-1);
-
-  // The style `column-reverse` keeps the list at its end, where `scrollTop` is 0.
-  const isScrolledToEnd = () => (list.current?.scrollTop ?? 0) > -END_MARGIN_PX;
-
-  const markReadIfSeen = useEffectEvent(() => {
-    const isVisible = !document.hidden && list.current?.offsetParent;
-    if ((chat.unread > 0 || chat.isMarkedUnread) && chat.isLoaded && !chat.hasNewer && isVisible && isScrolledToEnd()) {
-      chat.markRead().catch(() => {}); // the next render tries again
-    }
-  });
-
-  useEffect(() => {
-    if (chat.isLoaded) {
-      list.current?.querySelector(".divider.new")?.scrollIntoView({ block: "center" });
-    }
-  }, [chat.isLoaded]);
-
-  useEffect(() => {
-    if (client.state === "connected") {
-      markReadIfSeen();
-    }
-  });
-
-  useEffect(() => {
-    const listener = () => markReadIfSeen();
-    document.addEventListener("visibilitychange", listener);
-    return () => document.removeEventListener("visibilitychange", listener);
-  }, []);
+  // The message with exactly this seq may have been deleted or hidden.
+  const firstUnread = chat.firstUnreadSeq > 0 && messages.find((each) => each.messageSeq >= chat.firstUnreadSeq);
 
   useEffect(() => {
     if (jump) {
-      chat.jumpTo(jump).then(() => setFocused({ seq: jump.messageSeq }), showError);
+      chat
+        .jumpTo(jump)
+        .catch(showError)
+        .then(() => setFocused({ seq: jump.messageSeq }));
     }
   }, [chat, jump]);
 
@@ -65,6 +38,8 @@ export function MessageList({ chat, messages, jump, onJump, onIntent }: Props) {
     element?.scrollIntoView({ block: "center" });
     element?.focus({ preventScroll: true });
   }, [focused]);
+
+  useReadMarks({ chat, messages, list, hasJump: Boolean(jump), isJumping: Boolean(jump && !focused) });
 
   const sendingKey = last?.state === "sending" ? last.key : undefined;
   useEffect(() => {
@@ -78,14 +53,24 @@ export function MessageList({ chat, messages, jump, onJump, onIntent }: Props) {
     setFocused(last && { seq: last.messageSeq });
   }
 
+  function onScroll(element: HTMLElement) {
+    // Chromium can round the end to 1, and the list follows new messages only at 0.
+    if (element.scrollTop > 0 && element.scrollTop <= 1) {
+      element.scrollTop = 0;
+    }
+    setAtEnd(isScrolledToEnd(element));
+  }
+
   function jumpToEnd() {
     chat.jumpToEnd();
     list.current?.scrollTo({ top: 0 });
+    // The user has chosen to skip the unread messages.
+    chat.markRead().catch(showError);
   }
 
   return (
     <div className="history">
-      <div className="scroller" ref={list} onScroll={() => setAtEnd(isScrolledToEnd())}>
+      <div className="scroller" ref={list} onScroll={(event) => onScroll(event.currentTarget)}>
         <div role="log" aria-label="Messages" aria-busy={!chat.isLoaded} onKeyDown={moveFocus}>
           {chat.hasOlder && (
             <button type="button" className="more" onClick={() => chat.loadOlder().catch(showError)}>
@@ -102,7 +87,7 @@ export function MessageList({ chat, messages, jump, onJump, onIntent }: Props) {
             const previous = messages[index - 1];
             const day = formatDay(message.timestamp);
             const isNewDay = !previous || formatDay(previous.timestamp) !== day;
-            const isFirstUnread = message.messageSeq > 0 && message.messageSeq === chat.firstUnreadSeq;
+            const isFirstUnread = message === firstUnread;
             const continues =
               previous?.fromUid === message.fromUid && message.timestamp - previous.timestamp < GROUPING_S;
             return (
@@ -115,8 +100,9 @@ export function MessageList({ chat, messages, jump, onJump, onIntent }: Props) {
                   hasHeader={!continues || isNewDay || isFirstUnread}
                   isLast={message === last}
                   isHighlighted={message.messageSeq === jump?.messageSeq}
-                  onJump={onJump}
-                  onIntent={onIntent}
+                  isSelected={message.key === selectedKey}
+                  onSelect={(isSelected) => setSelectedKey(isSelected ? message.key : undefined)}
+                  {...handlers}
                 />
               </Fragment>
             );

@@ -1,5 +1,6 @@
 import { X } from "lucide-react";
 import { type ReactNode, useEffect, useRef, useState } from "react";
+import { isComposing } from "../keys";
 import { IconButton } from "./IconButton";
 
 interface Props {
@@ -22,7 +23,12 @@ export function Panel({ title, onClose, children }: Props) {
   }
 
   return (
-    <aside ref={panel} className="panel" aria-label={title} onKeyDown={(event) => event.key === "Escape" && close()}>
+    <aside
+      ref={panel}
+      className="panel"
+      aria-label={title}
+      onKeyDown={(event) => event.key === "Escape" && !isComposing(event) && close()}
+    >
       <header className="bar">
         <h2 className="name">{title}</h2>
         <IconButton icon={X} label="Close" onClick={close} />

@@ -1,7 +1,7 @@
 import { useState } from "react";
 import type { Message, SearchPage } from "wukong-im-client";
 import { useClient } from "../client";
-import { formatDay, summarize, titleOf } from "../format";
+import { formatDay, nameOf, summarize, titleOf } from "../format";
 import { FieldForm } from "./FieldForm";
 import { Panel } from "./Panel";
 import { showError } from "./Toast";
@@ -35,7 +35,7 @@ export function Search({ onOpen, onClose }: { onOpen: (hit: Message) => void; on
           <li key={hit.messageId}>
             <button type="button" className="hit" onClick={() => onOpen(hit)}>
               <small className="name">
-                <b>{client.profile(hit.fromUid).name}</b> · {titleOf(client.chat(hit.channelId, hit.channelType))} ·{" "}
+                <b>{nameOf(client.profile(hit.fromUid))}</b> · {titleOf(client.chat(hit.channelId, hit.channelType))} ·{" "}
                 {formatDay(hit.timestamp)}
               </small>
               <span>{summarize(hit)}</span>

@@ -1,11 +1,14 @@
-import { BellOff, Hash, LogOut, Plus, Search } from "lucide-react";
-import { type ReactNode, useState } from "react";
+import { Ban, BellOff, LogOut, Plus, Search } from "lucide-react";
+import { useState } from "react";
 import { type Chat, GROUP, PERSON } from "wukong-im-client";
 import { post } from "../backend";
 import { useClient } from "../client";
+import { nameOf } from "../format";
+import { storeAccount } from "../session";
 import { useMembers } from "../useMembers";
 import { GENERAL, linkTo } from "../useOpenChat";
 import { Avatar } from "./Avatar";
+import { ChatIcon } from "./ChatIcon";
 import { FieldForm } from "./FieldForm";
 import { IconButton } from "./IconButton";
 import { showError } from "./Toast";
@@ -15,18 +18,21 @@ interface Props {
   openChat: Chat;
   onNavigate: () => void;
   onSearch: () => void;
+  onLogout: () => void;
 }
 
-export function Sidebar({ chats, openChat, onNavigate, onSearch }: Props) {
+export function Sidebar({ chats, openChat, onNavigate, onSearch, onLogout }: Props) {
   const client = useClient();
   const [colleagues] = useMembers(client.chat(GENERAL, GROUP));
   const [isCreating, setCreating] = useState(false);
 
-  const channels = chats.filter((chat) => chat.type === GROUP && !chat.error);
+  // Each chat that counts in `client.unread` needs a link, or its badge would stay for ever.
+  const channels = chats.filter((chat) => chat.type !== PERSON && !chat.error);
   channels.sort((one, other) => one.id.localeCompare(other.id));
   const recent = chats.filter((chat) => chat.type === PERSON && chat.lastMessage).map((chat) => chat.id);
-  const people = new Set([...recent, ...colleagues.map((each) => each.uid)]);
-  people.delete(client.uid);
+  const others = colleagues.map((each) => each.uid).filter((uid) => uid !== client.uid);
+  // Blocked users are listed so that the user can unblock them.
+  const people = new Set([...recent, ...others, ...client.blocked]);
 
   async function createChannel(name: string) {
     const { channel } = await post<{ channel: string }>("channels", { name });
@@ -37,16 +43,19 @@ export function Sidebar({ chats, openChat, onNavigate, onSearch }: Props) {
 
   async function logOut() {
     await post("logout");
+    storeAccount(null);
     await client.logout();
-    location.assign("/");
+    location.hash = "";
+    onLogout();
   }
 
-  const renderLink = (chat: Chat, icon: ReactNode) => (
+  const renderLink = (chat: Chat, isOnline = false) => (
     <a key={chat.id} href={linkTo(chat)} aria-current={chat === openChat && "page"} onClick={onNavigate}>
-      {icon}
+      <ChatIcon chat={chat} isOnline={isOnline} />
       <span className={(chat.unread > 0 || chat.isMarkedUnread) && !chat.isMuted ? "name unread" : "name"}>
-        {chat.profile.name}
+        {nameOf(chat.profile)}
       </span>
+      {chat.type === PERSON && client.blocked.includes(chat.id) && <Ban role="img" aria-label="blocked" />}
       <Badge chat={chat} />
     </a>
   );
@@ -71,13 +80,13 @@ export function Sidebar({ chats, openChat, onNavigate, onSearch }: Props) {
           />
         </div>
         {isCreating && <FieldForm label="Channel name" action="Create" autoFocus onSubmit={createChannel} />}
-        {channels.map((chat) => renderLink(chat, <Hash />))}
+        {channels.map((chat) => renderLink(chat))}
         <div className="section">
           <h2>People</h2>
         </div>
         {[...people].map((uid) => {
           const isOnline = colleagues.some((each) => each.uid === uid && each.isOnline);
-          return renderLink(client.chat(uid), <Avatar uid={uid} isOnline={isOnline} />);
+          return renderLink(client.chat(uid), isOnline);
         })}
         {people.size === 0 && <small>Colleagues appear here once they have logged in.</small>}
         {client.hasMoreChats && (

@@ -3,25 +3,36 @@ import { useEffect, useState } from "react";
 import { IconButton } from "./IconButton";
 
 const SHOWN_MS = 8_000;
-let setShownError: ((error: Error) => void) | undefined;
+
+interface Note {
+  text: string;
+  isError: boolean;
+}
+
+let show: ((note: Note) => void) | undefined;
 
 /** Shows why an action has failed: `chat.react(…).catch(showError)`. */
 export function showError(error: Error): void {
-  setShownError?.(error);
+  show?.({ text: error.message, isError: true });
+}
+
+/** Confirms an action that changes nothing on the screen. */
+export function showNotice(text: string): void {
+  show?.({ text, isError: false });
 }
 
 export function Toast() {
-  const [error, setError] = useState<Error>();
+  const [note, setNote] = useState<Note>();
   useEffect(() => {
-    setShownError = setError;
-    const timer = error && setTimeout(() => setError(undefined), SHOWN_MS);
+    show = setNote;
+    const timer = note && setTimeout(() => setNote(undefined), SHOWN_MS);
     return () => clearTimeout(timer);
-  }, [error]);
+  }, [note]);
   return (
-    error && (
-      <div className="toast" role="alert">
-        {error.message}
-        <IconButton icon={X} label="Dismiss" onClick={() => setError(undefined)} />
+    note && (
+      <div className={note.isError ? "toast bad" : "toast"} role="alert">
+        {note.text}
+        <IconButton icon={X} label="Dismiss" onClick={() => setNote(undefined)} />
       </div>
     )
   );

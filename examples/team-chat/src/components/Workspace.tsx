@@ -5,6 +5,7 @@ import { titleOf } from "../format";
 import { linkTo, useOpenChat } from "../useOpenChat";
 import { ChatView } from "./ChatView";
 import { Members } from "./Members";
+import { Report } from "./Report";
 import { Search } from "./Search";
 import { Sidebar } from "./Sidebar";
 import { Toast } from "./Toast";
@@ -16,17 +17,20 @@ export interface Jump {
 }
 
 /** The page of a user who is logged in. Narrow screens show one of its three columns at a time. */
-export function Workspace({ canUpload }: { canUpload: boolean }) {
+export function Workspace({ onLogout }: { onLogout: () => void }) {
   const client = useClient();
   const chats = useChats();
   const chat = useOpenChat();
   const [isMenuOpen, setMenuOpen] = useState(false);
-  const [panel, setPanel] = useState<"search" | "members">();
+  const [panel, setPanel] = useState<"search" | "members" | { reported: Message }>();
   const [jump, setJump] = useState<Jump>();
 
   const title = `${client.unread > 0 ? `(${client.unread}) ` : ""}${titleOf(chat)} · Team chat`;
   useEffect(() => {
     document.title = title;
+    return () => {
+      document.title = "Team chat";
+    };
   }, [title]);
 
   function show(next: typeof panel) {
@@ -50,19 +54,28 @@ export function Workspace({ canUpload }: { canUpload: boolean }) {
 
   return (
     <div className="workspace" data-menu={isMenuOpen}>
-      <Sidebar chats={chats} openChat={chat} onNavigate={onNavigate} onSearch={() => show("search")} />
+      <Sidebar
+        chats={chats}
+        openChat={chat}
+        onNavigate={onNavigate}
+        onSearch={() => show("search")}
+        onLogout={onLogout}
+      />
       <ChatView
         key={linkTo(chat)}
         chat={chat}
-        canUpload={canUpload}
         jump={jump?.chat === chat ? jump : undefined}
         onJump={(messageSeq) => setJump({ chat, messageSeq })}
         onMenu={() => setMenuOpen(true)}
         onMembers={() => show(panel === "members" ? undefined : "members")}
+        onReport={(reported) => show({ reported })}
       />
       {panel === "search" && <Search onOpen={openHit} onClose={() => show(undefined)} />}
       {panel === "members" && chat.memberCount > 0 && (
         <Members key={`members-${chat.id}`} chat={chat} onClose={() => show(undefined)} />
+      )}
+      {typeof panel === "object" && (
+        <Report key={panel.reported.key} message={panel.reported} onClose={() => show(undefined)} />
       )}
       <Toast />
     </div>
