@@ -19,7 +19,7 @@ from wukong.dispatch.delivery_history import DeliveryHistory
 from wukong.fronts.front import Front
 from wukong.fronts.fronts import Fronts
 from wukong.gateway.messages import TCP, WEBSOCKET
-from wukong.gateway.workers.pool import WorkerPool
+from wukong.gateway.pool.pool import GatewayPool
 from wukong.limits import MIB
 from wukong.util.clock import SystemClock
 from wukong.util.clock import cancel_and_wait as cancel_tasks
@@ -46,7 +46,7 @@ class Node:
         )
         self.number = number
         self.deliveries = DeliveryHistory(MIB)
-        self.gateway = WorkerPool(config, clock=SystemClock(), deliveries=self.deliveries)
+        self.gateway = GatewayPool(config, clock=SystemClock(), deliveries=self.deliveries)
         self.sessions = FakeSessions()
         self.sessions.gateway = self.gateway
         self.fronts = Fronts(self.gateway, config, SystemClock())

@@ -32,10 +32,10 @@ LIVE_MARKERS = {
 
 BUGS = """
 import wukong.channel.messages.edits as edits, wukong.webhook.sender as sender
-from wukong.gateway.workers.pool import WorkerPool
+from wukong.gateway.pool.pool import GatewayPool
 edits.replace = lambda message, real=edits.replace, **new: real(message, **new if 'flags' not in new else {})
 sender._is_reaction_deleted = lambda *arguments: False
-WorkerPool.change_content = lambda self, change: None
+GatewayPool.change_content = lambda self, change: None
 """
 
 

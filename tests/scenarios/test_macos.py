@@ -15,7 +15,7 @@ from tests.support.certificates import write_certificate
 from tests.support.server import ROOT, ServerProcess
 from wukong.client import connect
 from wukong.gateway.messages import Certificate
-from wukong.gateway.workers.process import _load_certificate
+from wukong.gateway.pool.process import _load_certificate
 from wukong.limits import MIB
 from wukong.store.rocks import RocksStore
 from wukong.util import process

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 from wukong.config import Config
 from wukong.config.keys import WukongConfig
 from wukong.gateway.core import CoreClient
-from wukong.gateway.messages import StartWorker, ToWorker
-from wukong.gateway.workers.handle import MessageHandler, WorkerProcess
-from wukong.gateway.workers.in_process import InProcessWorker
-from wukong.gateway.workers.pool import WorkerPool
-from wukong.gateway.workers.worker import Worker
+from wukong.gateway.messages import StartWorker, ToGateway
+from wukong.gateway.pool.handle import MessageHandler, WorkerProcess
+from wukong.gateway.pool.local import LocalGateway
+from wukong.gateway.pool.pool import GatewayPool
+from wukong.gateway.pool.runner import Worker
 from wukong.limits import MIB
 from wukong.util.pipe import Pipe
 
@@ -59,7 +59,7 @@ class SimTransport:
     def set_write_buffer_limits(self, high: int) -> None: ...
 
 
-class SimInProcessWorker(InProcessWorker):
+class SimInProcessWorker(LocalGateway):
     def __init__(self, server: "Server", number: int, on_message: MessageHandler) -> None:
         super().__init__(number, on_message, server.clock, self._make_gateway)
         self._server = server
@@ -81,8 +81,8 @@ class SimWorker(WorkerProcess):
 
     async def start(self, begin: StartWorker) -> None:
         await asyncio.sleep(self._server.rng.uniform(0.0, 0.3))
-        other: Pipe[ToWorker] = Pipe(
-            ToWorker, self._handle_message, on_closed=self.die, on_full_changed=lambda: None, limit_bytes=MIB
+        other: Pipe[ToGateway] = Pipe(
+            ToGateway, self._handle_message, on_closed=self.die, on_full_changed=lambda: None, limit_bytes=MIB
         )
         here, there = SimTransport(self._server, other), SimTransport(self._server, self.pipe)
         here.other, there.other = there, here
@@ -91,7 +91,7 @@ class SimWorker(WorkerProcess):
         other.connection_made(there)  # type: ignore[arg-type]
         self._send_config(begin)
 
-    def _handle_message(self, message: ToWorker) -> None:
+    def _handle_message(self, message: ToGateway) -> None:
         if isinstance(message, StartWorker):
             self._remote = Worker(message, self._other, self._server.clock, make_gateway=self._make_gateway)
         elif self._remote is not None:
@@ -109,7 +109,7 @@ class SimWorker(WorkerProcess):
         self._other.abort()
 
 
-class SimWorkers(WorkerPool):
+class SimWorkers(GatewayPool):
     def __init__(self, server: "Server") -> None:
         self._server = server
         retry = server.tuning.retry

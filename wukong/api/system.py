@@ -187,16 +187,16 @@ class Varz:
         return responses.encoded_json_response(await self._nodes.call(node, "varz", args))
 
     async def _answer(self, args: dict[str, Any]) -> bytes:
-        shape = self._shape()
+        shape = await self._shape()
         if args["conn"]:
             page = await self._overview.page(ConnectionsQuery(limit=int(args["limit"]), sort="inMsgDesc"))
             shape.conns = page.connections
         return msgspec.json.encode(shape)
 
-    def _shape(self) -> VarzShape:
+    async def _shape(self) -> VarzShape:
         options, addresses = self._options, self._options.addresses
         return VarzShape(
-            **self._overview.process_stats(),
+            **await self._overview.process_stats(),
             server_name="WuKongIM",
             tcp_addr=addresses.tcp,
             ws_addr=addresses.ws,

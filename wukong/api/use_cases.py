@@ -16,7 +16,7 @@ from wukong.api.data.app_commands import AppCommands
 from wukong.api.data.full_scan import FullScan
 from wukong.api.data.members import Members
 from wukong.api.data.slots import DEFAULT_TIMEOUT_MS, Slots
-from wukong.api.data.text_search import TextSearch
+from wukong.api.data.text_search import SearchIndex, TextSearch
 from wukong.api.explain.delivery_facts import DeliveryFacts
 from wukong.api.explain.explain import MessageExplainer
 from wukong.api.messages.messages import Messages
@@ -32,7 +32,6 @@ from wukong.limits import MAX_PAYLOAD_BYTES
 from wukong.node.node import Node
 from wukong.plugins.service import Plugins
 from wukong.pre_send_hooks.pipeline import PreSendHooks
-from wukong.search.indexer import Indexer
 
 
 class UseCases:
@@ -54,7 +53,7 @@ class UseCases:
         is_command_sync_on: bool = True,
         pushes: DeliveryFacts | None = None,
         probes: LatencyProbes | None = None,
-        indexer: Indexer | None = None,
+        indexer: SearchIndex | None = None,
         pre_send_hooks: PreSendHooks | None = None,
         plugins: Plugins | None = None,
         login_history: LoginHistory | None = None,
@@ -89,5 +88,7 @@ class UseCases:
         self.local_connections = local_connections
         self.login_history = login_history
         pushes = pushes or DeliveryFacts.disabled(local_connections.node_id)
-        self.login_eraser = LoginEraser(self.slots, local_connections.node_id, login_history, pushes.deliveries)
+        self.login_eraser = LoginEraser(
+            self.slots, local_connections.node_id, login_history, pushes.deliveries, local_connections.rpc
+        )
         self.explainer = MessageExplainer(self.slots, pushes)

@@ -12,6 +12,7 @@ import msgspec
 from wukong.channel.commands import EndIncarnation
 from wukong.cluster.reconciler import Context, Reconciler
 from wukong.limits import DEFAULT_NODE_GONE_AFTER_MS
+from wukong.node.origins import node_of
 
 log = logging.getLogger(__name__)
 
@@ -52,10 +53,12 @@ class FailureDetector(Reconciler):
             watched_s = min(self._led_slots.age_s(slot), now - self._live_since)
             if watched_s < timeout_s or self._groups.silence_s(slot) > self._options.majority_timeout_s:
                 continue
-            for node, origin in list(self._replica.states[slot].origins.items()):
+            for number, origin in list(self._replica.states[slot].origins.items()):
+                # A node that responds ends the sessions of its failed workers itself.
+                node = node_of(number)
                 if node == self._peers.node_id or origin.ended or self._peers.silent_s(node) < timeout_s:
                     continue
-                command = EndIncarnation(node, origin.incarnation)
+                command = EndIncarnation(number, origin.incarnation)
                 # The pause also gives a rest to a node that only this one cannot reach.
-                if self._proposer.propose(("gone", slot, node), slot, command, pause_s=timeout_s):
+                if self._proposer.propose(("gone", slot, number), slot, command, pause_s=timeout_s) and number == node:
                     log.warning("slot %d: node %d does not respond; ending its sessions", slot, node)

@@ -12,8 +12,7 @@ def apply_reload(running: Config, loaded: Config) -> tuple[Config, list[str]]:
     config = running
     for key in config_keys():
         old, new = key.value_of(running), key.value_of(loaded)
-        # Without a value, the server has chosen the number of workers when it started.
-        if old == new or (key.path == "wukong.workers" and new is None):
+        if old == new:
             continue
         # Setting or removing cluster.secret changes where the node listens, which needs a restart.
         if key.is_reloadable and (key.path != "cluster.secret" or (old and new)):

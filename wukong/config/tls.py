@@ -1,7 +1,11 @@
 """Loads the TLS certificate and private key of `wssAddr`, with error messages that say what to change."""
 
+import os
 import ssl
+import sys
+import tempfile
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
@@ -39,6 +43,21 @@ def read_certificate(cert_file: str, key_file: str) -> Certificate:
         except (OSError, ValueError) as error:
             raise ConfigError([f"wssConfig.certFile: {cert_file} cannot be read: {error}"]) from error
     raise ConfigError([f"wssConfig.certFile: {cert_file} keeps changing while it is read"])
+
+
+def tls_context_from_pem(chain: bytes, key: bytes) -> ssl.SSLContext:
+    """Build the context of a certificate that another process has read."""
+    with ExitStack() as files:
+        names = []
+        for pem in (chain, key):
+            # The ssl module loads certificates from files only.
+            if sys.platform == "linux":
+                in_memory = files.enter_context(open(os.memfd_create("pem"), "wb"))
+                names.append(f"/proc/self/fd/{in_memory.fileno()}")
+            else:
+                names.append(files.enter_context(tempfile.NamedTemporaryFile()).name)
+            Path(names[-1]).write_bytes(pem)
+        return load_tls_context(*names)
 
 
 def load_tls_context(cert_file: str, key_file: str) -> ssl.SSLContext:

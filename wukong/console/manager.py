@@ -157,7 +157,7 @@ def build_manager_app(
     app.add_routes(
         shared_routes(use_cases, options, cluster=cluster, nodes=nodes, logins=logins, permits=access.permits)
     )
-    app.add_routes(routes_of(Metrics(registry)))
+    app.add_routes(routes_of(Metrics(registry, options.refresh_metrics)))
     app.add_routes(health_routes(options))
     if history is not None:
         app.add_routes(routes_of(history))

@@ -7,7 +7,7 @@ their connection is closed.
 """
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 import msgspec
 
@@ -15,6 +15,10 @@ from wukong.channel.ids import ChannelId
 from wukong.protocol.event_frame import SharedEvent
 from wukong.protocol.packets import Sendack
 from wukong.protocol.recv_frame import RecvView
+
+SESSION_NUMBER_STEP: Final = 128
+"""Largest number of gateways of a node. Gateway i numbers its sessions i, i + 128, …, so that a session's number tells
+its gateway, and workers and fronts can come and go."""
 
 
 class Place(msgspec.Struct, frozen=True, array_like=True, gc=False):

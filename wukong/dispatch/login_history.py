@@ -9,7 +9,7 @@ import logging
 import os
 import re
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -17,6 +17,7 @@ from typing import Any, BinaryIO, Final, NamedTuple
 
 import msgspec
 
+from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 from wukong.dispatch.session_registry import LocalSession
 from wukong.limits import DAY_MS, MIB, SECOND_MS
 from wukong.util.clock import Clock, Throttle
@@ -50,7 +51,8 @@ class LoginRecord(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
     """One line of the login history: a session or a refused login. Times are unix ms, 0 if they do not apply."""
 
     uid: str
-    """Must be the first field, because lines are found by their beginning. If empty, all sessions of the node ended."""
+    """Must be the first field, because lines are found by their beginning. If empty, all sessions of the node ended,
+    or those of the gateway whose number is in `session`."""
     session: int = 0
     device_flag: int = 0
     device_id: str = ""
@@ -75,24 +77,16 @@ class _Block(NamedTuple):
     """One character for the uid of each line."""
 
 
-class LoginHistory:
-    """Writes logins, logouts and refused logins to local files, and finds those of a user for operators."""
+class LoginRecorder:
+    """Collects the lines of logins, logouts and refused logins. A worker passes them to its core's `LoginHistory`.
 
-    def __init__(self, directory: Path, clock: Clock, retention_ms: int) -> None:
-        self._directory = directory
-        self._retention_ms = retention_ms
+    gateway: the number of a worker's gateway; 0 in the core."""
+
+    def __init__(self, clock: Clock, gateway: int = 0) -> None:
         self._clock = clock
+        self._gateway = gateway
         self._lines: list[bytes] = []
         self._buffered_bytes = 0
-        # Built when the first user is forgotten, so that logins cost nothing more. About 3% of the files' size.
-        self._blocks: dict[Path, list[_Block]] = {}
-        self._write_lock = asyncio.Lock()
-        self._find_lock = asyncio.Lock()
-        self._log_throttle = Throttle(clock, 60.0)
-        # Sessions without an end in the files ended with the previous process.
-        self.record_all_ended(NODE_ENDED)
-
-    # -- written for every login --
 
     def record_login(self, session: LocalSession) -> None:
         self._add(_make_record(session))
@@ -105,7 +99,7 @@ class LoginHistory:
 
         At the start, the line ends the sessions that the previous process left open."""
         now_ms = self._clock.now_ms()
-        self._add(LoginRecord(uid="", at_ms=now_ms, ended_ms=now_ms, why=why))
+        self._add(LoginRecord(uid="", session=self._gateway, at_ms=now_ms, ended_ms=now_ms, why=why))
 
     def record_refusal(self, session: LocalSession, why: str) -> None:
         self._add(_make_record(session, refused=True, why=why))
@@ -115,6 +109,38 @@ class LoginHistory:
             line = _encode(record)
             self._lines.append(line)
             self._buffered_bytes += len(line)
+
+    def pop_lines(self) -> list[bytes]:
+        lines, self._lines, self._buffered_bytes = self._lines, [], 0
+        return lines
+
+
+class LoginHistory(LoginRecorder):
+    """Writes the lines to local files, and finds those of a user for operators."""
+
+    def __init__(self, directory: Path, clock: Clock, retention_ms: int) -> None:
+        super().__init__(clock)
+        self.collect_from_workers: Callable[[], Awaitable[None]] | None = None
+        self._directory = directory
+        self._retention_ms = retention_ms
+        # Built when the first user is forgotten, so that logins cost nothing more. About 3% of the files' size.
+        self._blocks: dict[Path, list[_Block]] = {}
+        self._write_lock = asyncio.Lock()
+        self._find_lock = asyncio.Lock()
+        self._log_throttle = Throttle(clock, 60.0)
+        # Sessions without an end in the files ended with the previous process.
+        self.record_all_ended(NODE_ENDED)
+
+    def add_lines(self, lines: list[bytes]) -> None:
+        """Take the lines of a worker."""
+        if self._buffered_bytes < BUFFER_LIMIT_BYTES:
+            self._lines += lines
+            self._buffered_bytes += sum(map(len, lines))
+
+    def record_gateway_ended(self, gateway: int) -> None:
+        """Record in one line that the sessions of a worker have ended with its process."""
+        now_ms = self._clock.now_ms()
+        self._add(LoginRecord(uid="", session=gateway, at_ms=now_ms, ended_ms=now_ms, why=NODE_ENDED))
 
     # -- files --
 
@@ -129,8 +155,7 @@ class LoginHistory:
 
         When it begins a new file, it deletes the files that are too old or over the size limit."""
         async with self._write_lock:
-            lines, self._lines, self._buffered_bytes = self._lines, [], 0
-            if not lines:
+            if not (lines := self.pop_lines()):
                 return
             try:
                 await asyncio.to_thread(self._write, lines, self._clock.now_ms())
@@ -192,6 +217,8 @@ class LoginHistory:
     async def find(self, uid: str, since_ms: int, until_ms: int, *, include_refused: bool = True) -> list[LoginRecord]:
         """Find a user's sessions, and refused logins, in a period. Returns the newest ones, oldest first."""
         async with self._find_lock:
+            if self.collect_from_workers is not None:
+                await self.collect_from_workers()
             await self.flush()
             return await asyncio.to_thread(self._find, uid, since_ms, until_ms, include_refused)
 
@@ -202,18 +229,19 @@ class LoginHistory:
         found: list[LoginRecord] = []
         # Sessions whose last line was read, and not the first one yet.
         unmatched: set[tuple[int, int]] = set()
-        node_end: LoginRecord | None = None  # the end of all sessions that started before it
+        # By gateway, or 0 for all: the end of the sessions that started before it.
+        ends: dict[int, LoginRecord] = {}
         for record in self._read_records(uid, since_ms, until_ms, refused):
             key = record.session, record.at_ms
             if not record.uid:
-                node_end = record
+                ends = (ends if record.session else {}) | {record.session: record}
             elif key in unmatched:
                 unmatched.remove(key)
             else:
                 if record.ended_ms:
                     unmatched.add(key)
-                elif node_end is not None and not record.refused:
-                    record.ended_ms, record.why = node_end.ended_ms, node_end.why
+                elif (end := ends.get(record.session % SESSION_NUMBER_STEP, ends.get(0))) and not record.refused:
+                    record.ended_ms, record.why = end.ended_ms, end.why
                 if record.at_ms <= until_ms and _last_ms(record) >= since_ms:
                     found.append(record)
                     if len(found) == RESULTS_LIMIT_COUNT:

@@ -74,11 +74,11 @@ class PreSendQueue:
         self.is_full = False
         # There are hooks, or messages that wait for one. Otherwise SENDs need not pass through here.
         self.is_active = False
-        hooks.on_change = self._update
+        hooks.on_change.append(self._update)
         self._update()
 
     def _update(self) -> None:
-        self.is_active = bool(self._hooks.hooks or self._queues)
+        self.is_active = bool(self._hooks.scopes or self._queues)
         self.is_full = self._count >= PENDING_LIMIT_COUNT or self._size_bytes >= PENDING_LIMIT_BYTES
         if self._relief_callbacks and not self.is_full:
             callbacks, self._relief_callbacks = self._relief_callbacks, []

@@ -83,20 +83,20 @@ class Front:
 
     @property
     def connection_count(self) -> int:
-        worker = self.node_link.worker if self.node_link is not None else None
-        return worker.gateway.connection_count if worker is not None else 0
+        runner = self.node_link.runner if self.node_link is not None else None
+        return runner.gateway.connection_count if runner is not None else 0
 
     @property
     def is_open(self) -> bool:
         return not self._listeners.is_closed and self._listeners.are_open
 
     def _accept_socket(self, listener_kind: int, client_socket: socket.socket) -> None:
-        worker = self.node_link.worker if self.node_link is not None else None
-        if worker is None:
+        runner = self.node_link.runner if self.node_link is not None else None
+        if runner is None:
             client_socket.close()
             return
-        worker.tls_context = self._certificate.context if self._certificate is not None else None
-        worker.accept_socket(listener_kind, client_socket)
+        runner.tls_context = self._certificate.context if self._certificate is not None else None
+        runner.accept_socket(listener_kind, client_socket)
 
     # Nodes
 
@@ -133,7 +133,7 @@ class Front:
         finally:
             self._listeners.close()
             node_link.link.abort()
-        if node_link.worker is None:
+        if node_link.runner is None:
             self.problem = f"node {seed.node_id}: {node_link.link.error or node_link.problem}"
             self._link_context.log.write(
                 logging.WARNING, ("home", seed.node_id), f"no clients are served. {self.problem}"
@@ -148,8 +148,8 @@ class Front:
         """Until the link to a node ends, run its timers, and keep client ports open while the node takes clients."""
         while not node_link.link.lost.is_set():
             node_link.changed.clear()
-            if node_link.worker is not None:
-                node_link.worker.core.check_congestion()
+            if node_link.runner is not None:
+                node_link.runner.core.check_congestion()
             if node_link.is_serving:
                 if self.problem:
                     self.problem = ""

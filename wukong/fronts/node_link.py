@@ -1,8 +1,8 @@
-"""A front's link to its node, and the gateway worker that serves clients over it."""
+"""A front's link to its node, and the gateway that serves clients over it."""
 
 import asyncio
-import pickle
 from collections.abc import Callable
+from itertools import count
 from typing import Final
 
 import msgspec
@@ -15,8 +15,8 @@ from wukong.config import Config
 from wukong.fronts.handshake import Addresses, Hello, Refused, Welcome, apply_client_config, message_schemas
 from wukong.fronts.message_pipe import MessagePipe
 from wukong.gateway import messages
-from wukong.gateway.messages import HEARTBEAT_INTERVAL_S, FromFront, ToCore, ToFront, ToWorker
-from wukong.gateway.workers.worker import Worker
+from wukong.gateway.messages import HEARTBEAT_INTERVAL_S, FromFront, ToCore, ToFront, ToGateway
+from wukong.gateway.pool.runner import GatewayRunner
 from wukong.protocol.edit_hints import ready_event
 from wukong.protocol.jsonrpc import encode_error
 from wukong.util.clock import Clock
@@ -30,10 +30,10 @@ _NO_ANSWER: Final = "it does not answer; versions before 0.3 do not support fron
 class _NodeTransport:
     """Sends a front's messages to its node, with times as ages, because the node's monotonic clock differs."""
 
-    def __init__(self, pipe: MessagePipe, clock: Clock, welcome: Welcome, reply: Callable[[ToWorker], None]) -> None:
+    def __init__(self, pipe: MessagePipe, clock: Clock, welcome: Welcome, reply: Callable[[ToGateway], None]) -> None:
         self._pipe = pipe
         self._welcome = welcome
-        # Answers the worker in place of a node that does not understand its request.
+        # Answers the gateway in place of a node that does not understand its request.
         self._reply = reply
         self._monotonic = clock.monotonic
         self.close = pipe.close
@@ -59,15 +59,15 @@ class _NodeTransport:
 
 
 class NodeLink:
-    """A front's link to one node: does the handshake, then runs a gateway worker on the node's messages.
+    """A front's link to one node: does the handshake, then runs a gateway on the node's messages.
 
-    worker: serves the clients; None until the node has accepted the front. is_draining: the node has released this
-    front. changed: set on every change of state. problem: why there is no worker."""
+    runner: serves the clients; None until the node has accepted the front. is_draining: the node has released this
+    front. changed: set on every change of state. problem: why there is no runner."""
 
     def __init__(self, node: int, shared: LinkContext, config: Config, addresses: Addresses, clock: Clock) -> None:
         self.link = Outgoing(shared, self, node)
         self.link.role = handshake.FRONT
-        self.worker: Worker | None = None
+        self.runner: GatewayRunner | None = None
         self.is_draining = False
         self.changed = asyncio.Event()
         self.problem = "it has closed the connection"
@@ -78,14 +78,14 @@ class NodeLink:
 
     @property
     def is_serving(self) -> bool:
-        return self.worker is not None and not self.is_draining and self.link.is_up
+        return self.runner is not None and not self.is_draining and self.link.is_up
 
     async def stop(self, timeout_s: float) -> None:
         """Disconnect the front's clients so that they reconnect, and close the link: at shutdown or when it ends."""
         self.is_draining = True
-        if self.worker is not None:
-            await self.worker.gateway.stop(timeout_s)
-            self.worker.cancel_tasks()
+        if self.runner is not None:
+            await self.runner.gateway.stop(timeout_s)
+            self.runner.cancel_tasks()
         self.link.close()
 
     # ConnectionOwner of wukong.cluster.links
@@ -116,22 +116,20 @@ class NodeLink:
             self.problem = answer.why
             self.link.close()
             return
-        config_message = messages.StartWorker(
-            pickle.dumps(apply_client_config(self._config, answer.keys)), answer.step, answer.first
-        )
-        transport = _NodeTransport(self._pipe, self._clock, answer, self._pass_to_worker)
+        config, numbers = apply_client_config(self._config, answer.keys), count(answer.first, answer.step)
+        transport = _NodeTransport(self._pipe, self._clock, answer, self._pass_to_gateway)
         # A longer interval, because each batch costs the node as much as a chat message.
-        self.worker = Worker(config_message, transport, self._clock, marks_interval_s=HEARTBEAT_INTERVAL_S)
+        self.runner = GatewayRunner(config, numbers, transport, self._clock, marks_interval_s=HEARTBEAT_INTERVAL_S)
         self._pipe.on_message = self._handle_message
         self.changed.set()
 
-    def _pass_to_worker(self, message: ToWorker) -> None:
-        assert self.worker is not None
-        self.worker.handle_message(message)
+    def _pass_to_gateway(self, message: ToGateway) -> None:
+        assert self.runner is not None
+        self.runner.handle_message(message)
 
     def _handle_message(self, body: bytes) -> None:
         message = _message_decoder.decode(body)
         if isinstance(message, messages.Stop):
             self.is_draining = True
             self.changed.set()
-        self._pass_to_worker(message)
+        self._pass_to_gateway(message)

@@ -1,4 +1,4 @@
-"""Messages between the core and its gateway workers. Encoded as arrays, because most are sent once per chat message."""
+"""Messages between a gateway and what is behind it. Encoded as arrays, because most are sent once per chat message."""
 
 import logging
 from typing import Final
@@ -26,7 +26,7 @@ class _Message(msgspec.Struct, array_like=True, gc=False):
 
 
 class SendRequest(_Message, tag=1):
-    """Worker to core: a client's SEND. received_at: monotonic time in seconds; from a front: its age."""
+    """Gateway to core: a client's SEND. received_at: monotonic time in seconds; from a front: its age."""
 
     session: int
     received_at: float
@@ -34,28 +34,28 @@ class SendRequest(_Message, tag=1):
 
 
 class LoginRequest(_Message, tag=2):
-    """Worker to core: a client requests a login. The core answers with `LoginResult`."""
+    """Gateway to core: a client requests a login. The core answers with `LoginResult`."""
 
     session: int
     login: Login
 
 
 class SessionClosed(_Message, tag=3):
-    """Worker to core: a session has ended, because its socket is closed or closing."""
+    """Gateway to core: a session has ended, because its socket is closed or closing."""
 
     session: int
     why: str
 
 
 class CommandAcknowledged(_Message, tag=4):
-    """Worker to core: a client acknowledged a command message with a RECVACK."""
+    """Gateway to core: a client acknowledged a command message with a RECVACK."""
 
     session: int
     place: Place
 
 
 class DeliveryMarks(_Message, tag=5):
-    """Worker to core: a batch of RECVACKs and retransmissions for the delivery history.
+    """Gateway to core: a batch of RECVACKs and retransmissions for the delivery history.
 
     moved_ms: what to add to its times to get the core's monotonic clock."""
 
@@ -65,7 +65,7 @@ class DeliveryMarks(_Message, tag=5):
 
 
 class QueryResult(_Message, tag=6):
-    """Worker to core: the reply to a `ConnectionsQuery` or a `FlushQuery`.
+    """Gateway to core: the reply to a `ConnectionsQuery` or a `FlushQuery`.
 
     query_id: the id in that query."""
 
@@ -73,18 +73,10 @@ class QueryResult(_Message, tag=6):
     infos: list[ConnectionInfo | None] = []
 
 
-class LogRecord(_Message, tag=7):
-    """Worker to core: a log record of a worker process, which the core writes to the node's log."""
-
-    logger: str
-    level: int
-    text: str
-
-
 class Heartbeat(_Message, tag=8):
-    """Worker to core: a sign of life with the worker's metrics, sent every HEARTBEAT_INTERVAL_S.
+    """Gateway to core: a sign of life with the gateway's metrics, sent every HEARTBEAT_INTERVAL_S.
 
-    counters, totals: since the previous heartbeat. arrived: sockets received since the worker's start."""
+    counters, totals: since the previous heartbeat. arrived: sockets received since the gateway's start."""
 
     counters: Counters
     totals: Totals
@@ -93,13 +85,14 @@ class Heartbeat(_Message, tag=8):
     unauthenticated: int
     sessions_to_write: int
     unacknowledged: int
-    cpu_s: float
-    memory_bytes: int
+    cpu_s: float = 0.0
+    memory_bytes: int = 0
+    """These two are always 0. They keep the positions of the fields for fronts and nodes of version 0.5."""
     out_of_files: bool = False
 
 
 class HintsRequested(_Message, tag=9):
-    """Worker to core: a client switches its hints about changed messages on or off. A `PushEvent` answers."""
+    """Gateway to core: a client switches its hints about changed messages on or off. A `PushEvent` answers."""
 
     session: int
     enabled: bool
@@ -108,7 +101,7 @@ class HintsRequested(_Message, tag=9):
 
 
 class CallRequest(_Message, tag=10):
-    """Worker to core: a client's call, with its body as JSON. The core answers with `CallResponse`."""
+    """Gateway to core: a client's call, with its body as JSON. The core answers with `CallResponse`."""
 
     session: int
     request_id: str
@@ -117,7 +110,7 @@ class CallRequest(_Message, tag=10):
 
 
 class Unacknowledged(_Message, tag=11):
-    """Worker to core: a session has not acknowledged these messages of a channel. Only if `CoreStatus` asks for it.
+    """Gateway to core: a session has not acknowledged these messages of a channel. Only if `CoreStatus` asks for it.
 
     channel_id: as it is stored. seqs: oldest first. is_repeat: they were reported at their deadline already."""
 
@@ -131,13 +124,13 @@ class Unacknowledged(_Message, tag=11):
 
 FromFront = SendRequest | LoginRequest | SessionClosed | CommandAcknowledged | DeliveryMarks | QueryResult | Heartbeat
 """Messages that every node understands from a front. The node's `Welcome` announces newer ones."""
-ToCore = FromFront | HintsRequested | CallRequest | Unacknowledged | LogRecord
+ToCore = FromFront | HintsRequested | CallRequest | Unacknowledged
 
-# To a worker ---------------------------------------------------------------------------------------------------------
+# To a gateway ---------------------------------------------------------------------------------------------------------
 
 
 class Push(_Message, tag=1):
-    """Core to worker: deliver a message as a RECV to the listed sessions.
+    """Core to gateway: deliver a message as a RECV to the listed sessions.
 
     place: position of a command message in its channel. stored_id: the channel's, if it is not channel_id."""
 
@@ -152,14 +145,14 @@ class Push(_Message, tag=1):
 
 
 class SendResult(_Message, tag=2):
-    """Core to worker: send a session the SENDACK for one of its SENDs."""
+    """Core to gateway: send a session the SENDACK for one of its SENDs."""
 
     session: int
     packet: Sendack
 
 
 class PushEvent(_Message, tag=3):
-    """Core to worker: deliver an EVENT packet to the listed sessions."""
+    """Core to gateway: deliver an EVENT packet to the listed sessions."""
 
     sessions: list[int]
     event: Event
@@ -168,14 +161,14 @@ class PushEvent(_Message, tag=3):
 
 
 class LoginResult(_Message, tag=4):
-    """Core to worker: the result of a login. reason: for the CONNACK; 0 if the outcome is unknown."""
+    """Core to gateway: the result of a login. reason: for the CONNACK; 0 if the outcome is unknown."""
 
     session: int
     reason: int
 
 
 class EndSession(_Message, tag=5):
-    """Core to worker: close a kicked or replaced session's socket, after a DISCONNECT unless the reason is 0."""
+    """Core to gateway: close a kicked or replaced session's socket, after a DISCONNECT unless the reason is 0."""
 
     session: int
     reason: int
@@ -184,13 +177,13 @@ class EndSession(_Message, tag=5):
 
 
 class DropSession(_Message, tag=6):
-    """Core to worker: close a client's socket without a DISCONNECT, so that its SDK reconnects."""
+    """Core to gateway: close a client's socket without a DISCONNECT, so that its SDK reconnects."""
 
     session: int
 
 
 class CoreStatus(_Message, tag=7):
-    """Core to worker: whether SENDs must be held because of congestion, the logging level, and what to report.
+    """Core to gateway: whether SENDs must be held because of congestion, the logging level, and what to report.
 
     Sent at the start and on every change."""
 
@@ -200,26 +193,26 @@ class CoreStatus(_Message, tag=7):
 
 
 class CloseAll(_Message, tag=8):
-    """Core to worker: disconnect all clients, because the node has ended all sessions: they may miss messages.
+    """Core to gateway: disconnect all clients, because the node has ended all sessions: they may miss messages.
 
     The cluster has expired or removed the node, a snapshot was installed, or delivering messages failed."""
 
 
 class CloseSome(_Message, tag=9):
-    """Core to worker: disconnect `count` clients, so that they move away from a node that cannot serve them."""
+    """Core to gateway: disconnect `count` clients, so that they move away from a node that cannot serve them."""
 
     count: int
 
 
 class ConnectionsQuery(_Message, tag=10):
-    """Core to worker: request address and traffic counters of the listed sessions. `QueryResult` replies."""
+    """Core to gateway: request address and traffic counters of the listed sessions. `QueryResult` replies."""
 
     query_id: int
     sessions: list[int]
 
 
 class FlushQuery(_Message, tag=11):
-    """Core to worker: reply with a `QueryResult` once the frames queued now are written, to time a sampled message.
+    """Core to gateway: reply with a `QueryResult` once the frames queued now are written, to time a sampled message.
 
     Clients that do not read are not waited for."""
 
@@ -227,48 +220,31 @@ class FlushQuery(_Message, tag=11):
 
 
 class Stop(_Message, tag=12):
-    """Core to worker: disconnect all clients within timeout_s and end; at shutdown, or to release a front.
+    """Core to gateway: disconnect all clients within timeout_s and end; at shutdown, or to release a front.
 
     A released front connects to a node again."""
 
     timeout_s: float
 
 
-class StartWorker(_Message, tag=13):
-    """Core to worker: the first message, with the node's configuration and the worker's session numbers.
-
-    config: the node's `Config`, pickled. Sessions are numbered first, first + step, …"""
-
-    config: bytes
-    step: int
-    first: int
-
-
 class DropUnauthenticated(_Message, tag=14):
-    """Core to worker: disconnect the oldest `count` connections without a login, as the node is over their limit."""
+    """Core to gateway: disconnect the oldest `count` connections without a login, as the node is over their limit."""
 
     count: int
 
 
 class DropPendingLogins(_Message, tag=15):
-    """Core to worker: disconnect clients whose login is still pending, because the node stops serving."""
-
-
-class Certificate(_Message, tag=16):
-    """Core to worker: use this TLS certificate and key (PEM) for new wss connections."""
-
-    chain: bytes
-    key: bytes
+    """Core to gateway: disconnect clients whose login is still pending, because the node stops serving."""
 
 
 class ChangeContent(_Message, tag=17):
-    """Core to worker: messages were edited or deleted, so their old content must no longer be sent."""
+    """Core to gateway: messages were edited or deleted, so their old content must no longer be sent."""
 
     change: ContentChange
 
 
 class CallResponse(_Message, tag=18):
-    """Core to worker: send a session the response to one of its calls. frame: JSON-RPC. status: as in HTTP."""
+    """Core to gateway: send a session the response to one of its calls. frame: JSON-RPC. status: as in HTTP."""
 
     session: int
     frame: bytes
@@ -293,4 +269,4 @@ ToFront = (
     | DropPendingLogins
 )
 """Messages that every front understands. Its `Hello` lists newer ones."""
-ToWorker = ToFront | ChangeContent | CallResponse | StartWorker | Certificate
+ToGateway = ToFront | ChangeContent | CallResponse

@@ -14,7 +14,7 @@ class Backpressure:
 
     def __init__(self, limit_count: int, limit_bytes: int) -> None:
         self._limit_count = limit_count
-        self._limit_bytes = self._default_limit_bytes = limit_bytes
+        self.limit_bytes = self._default_limit_bytes = limit_bytes
         self._refusal_reason = ""
         self._refused_disk_use = DiskUse.GROWTH
         """While there is a reason, commands with this disk use or more are refused."""
@@ -26,7 +26,7 @@ class Backpressure:
         """Whether new messages must wait to be proposed: too many commands are in flight, or disks are full."""
 
     def _update(self) -> None:
-        is_over_limit = self.count >= self._limit_count or self._size_bytes >= self._limit_bytes
+        is_over_limit = self.count >= self._limit_count or self._size_bytes >= self.limit_bytes
         self.congested = is_over_limit or bool(self._refusal_reason)
 
     def raise_if_refused(self, command: Command) -> None:
@@ -35,14 +35,14 @@ class Backpressure:
         Nothing is refused without congestion."""
         if self._refusal_reason and command.present_disk_use() >= self._refused_disk_use:
             raise NotProposed(self._refusal_reason)
-        if self.count >= 2 * self._limit_count or self._size_bytes >= 2 * self._limit_bytes:
+        if self.count >= 2 * self._limit_count or self._size_bytes >= 2 * self.limit_bytes:
             raise NotProposed("too many changes are waiting for the log; try again")
 
     def add(self, size_bytes: int) -> None:
         """Count a command of size_bytes as in flight, when it is proposed."""
         self.count += 1
         self._size_bytes += size_bytes
-        if self.count >= self._limit_count or self._size_bytes >= self._limit_bytes:
+        if self.count >= self._limit_count or self._size_bytes >= self.limit_bytes:
             self.congested = True
 
     def remove(self, count: int, size_bytes: int) -> None:
@@ -69,11 +69,16 @@ class Backpressure:
         self._update()
         self.notify_relieved()
 
+    @property
+    def refusal(self) -> tuple[str, bool]:
+        """The arguments of the last `refuse_growth`."""
+        return self._refusal_reason, self._refused_disk_use == DiskUse.ROW
+
     def lower_limit(self, size_bytes: int) -> None:
         """Set the limit of bytes in flight to this node's share of the free disk space, whenever that is reassessed.
 
         The limit may rise again, but never above its default."""
-        self._limit_bytes = min(self._default_limit_bytes, size_bytes)
+        self.limit_bytes = min(self._default_limit_bytes, size_bytes)
         self._update()
 
     def call_when_uncongested(self, callback: Callable[[], None]) -> None:

@@ -7,7 +7,7 @@ thread. See docs/retention.md.
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -47,7 +47,8 @@ class Compactor:
     """Background task that compacts the key ranges of deleted messages.
 
     compact: blocking function of the store; raises OSError or DataError. prefix: key prefix of a slot's current rows.
-    is_disk_low: if true, even small ranges are compacted. Pending ranges are kept in memory and lost at a restart.
+    is_disk_low: if true, even small ranges are compacted. wait_until_written: until the store has the deletions.
+    Pending ranges are kept in memory and lost at a restart.
     """
 
     def __init__(
@@ -58,12 +59,14 @@ class Compactor:
         delay_s: float = DELAY_S,
         min_bytes: int = MIN_BYTES,
         is_disk_low: Callable[[], bool] = lambda: False,
+        wait_until_written: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._compact = compact
         self._prefix = prefix
         self._delay_s = delay_s
         self._min_bytes = min_bytes
         self._is_disk_low = is_disk_low
+        self._wait_until_written = wait_until_written
         # One range per slot and log, so at most two per slot.
         self._ranges: dict[tuple[int, bool], _Range] = {}
         self._range_due = asyncio.Event()
@@ -93,6 +96,8 @@ class Compactor:
             for key in [key for key, found in self._ranges.items() if self._is_worthwhile(found)]:
                 slot, _ = key
                 found = self._ranges.pop(key)
+                if self._wait_until_written is not None:
+                    await self._wait_until_written()
                 prefix = self._prefix(slot)
                 try:
                     await asyncio.to_thread(self._compact, prefix + found.first, prefix + found.last + b"\x00")

@@ -1,4 +1,4 @@
-"""Queue of command packs that other nodes have sent for slots led by this node, until the next log entry is written."""
+"""Queue of command packs that workers and other nodes have sent for led slots, until the next log entry."""
 
 import logging
 from collections import deque
@@ -12,6 +12,7 @@ from wukong.channel.rows import encode
 from wukong.channel.rules.validation import is_valid_pack
 from wukong.channel.state import State
 from wukong.limits import MIB
+from wukong.node.origins import node_of
 from wukong.node.proposal_queue import PACK_COMMANDS
 
 log = logging.getLogger(__name__)
@@ -52,7 +53,7 @@ class ForwardedPacks:
         except ValueError:
             log.error("node %d sent a pack for slot %d that cannot be read", from_node, slot)
             return False
-        if decoded.node != from_node or not is_valid_pack(decoded):
+        if node_of(decoded.node) != from_node or not is_valid_pack(decoded):
             return False
         if decoded.now_ms > now_ms + PACK_MAX_AHEAD_MS:
             if slot not in self._clock_errors_logged:

@@ -61,6 +61,18 @@ class HookConfig(NamedTuple):
     includes_api: bool
 
 
+class HookScope(NamedTuple):
+    """Which messages a pre-send hook checks. The fields are those of `PreSendHook`."""
+
+    channel_types: frozenset[int]
+    includes_api: bool
+
+    def includes(self, request: HookRequest) -> bool:
+        return (not self.channel_types or request.channel_type in self.channel_types) and (
+            self.includes_api or request.session != 0 or request.is_user_change
+        )
+
+
 @dataclass(eq=False)
 class PreSendHook:
     """Calls one pre-send hook within its limits, and counts the outcomes."""
@@ -113,11 +125,9 @@ class PreSendHook:
         """Whether the circuit breaker is open: the hook has failed five times in a row, and not succeeded since."""
         return self._failures >= FAILURES_LIMIT_COUNT
 
-    def applies_to(self, request: HookRequest) -> bool:
-        """Whether this hook checks messages of this channel type and origin."""
-        return (not self.channel_types or request.channel_type in self.channel_types) and (
-            self.includes_api or request.session != 0 or request.is_user_change
-        )
+    @property
+    def scope(self) -> HookScope:
+        return HookScope(self.channel_types, self.includes_api)
 
     async def call(self, request: HookRequest) -> HookOutcome:
         """Have the hook check a message, unless it is paused after failures. Never raises: a failure is an outcome."""

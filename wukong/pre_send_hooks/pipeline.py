@@ -1,13 +1,13 @@
 """All pre-send hooks of a node, called one after the other before a message is stored."""
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple
 
 import msgspec
 
 from wukong.channel.ids import ChannelId
-from wukong.pre_send_hooks.hook import OUTCOMES, HookConfig, PreSendHook
+from wukong.pre_send_hooks.hook import OUTCOMES, HookConfig, HookScope, PreSendHook
 from wukong.pre_send_hooks.messages import HookFailed, HookRequest
 from wukong.util.clock import Clock
 from wukong.util.metrics import MetricSpec, counter, gauge, histogram
@@ -57,7 +57,9 @@ class PreSendHooks:
     def __init__(self, clock: Clock) -> None:
         self.hooks: tuple[PreSendHook, ...] = ()
         """In the order in which they run."""
-        self.on_change: Callable[[], None] = lambda: None
+        self.scopes: list[HookScope] = []
+        """Of each hook."""
+        self.on_change: list[Callable[[], object]] = []
         self._configs: Mapping[str, HookConfig] = {}
         self.records: deque[HookRecord] = deque(maxlen=RECORDS_LIMIT_COUNT)
         self._clock = clock
@@ -67,23 +69,31 @@ class PreSendHooks:
     def add(self, hook: PreSendHook) -> None:
         """Add a hook at its configured position, or else behind those of the same priority."""
         hook.configure(self._configs.get(hook.name))
-        self.hooks = tuple(sorted((*self.hooks, hook), key=lambda each: each.order))
-        self.on_change()
+        self._set_hooks((*self.hooks, hook))
 
     def remove(self, hook: PreSendHook) -> None:
-        self.hooks = tuple(each for each in self.hooks if each is not hook)
-        self.on_change()
+        self._set_hooks(each for each in self.hooks if each is not hook)
 
     def configure(self, configs: Mapping[str, HookConfig]) -> None:
         """Apply the settings of `wukong.beforeSend` by hook name, at start and reload; also to hooks added later."""
         self._configs = configs
         for hook in self.hooks:
             hook.configure(configs.get(hook.name))
-        self.hooks = tuple(sorted(self.hooks, key=lambda each: each.order))
+        self._set_hooks(self.hooks)
+
+    def _set_hooks(self, hooks: Iterable[PreSendHook]) -> None:
+        self.hooks = tuple(sorted(hooks, key=lambda each: each.order))
+        self.set_scopes([hook.scope for hook in self.hooks])
+
+    def set_scopes(self, scopes: list[HookScope]) -> None:
+        if scopes != self.scopes:
+            self.scopes = scopes
+            for callback in self.on_change:
+                callback()
 
     def applies_to(self, request: HookRequest) -> bool:
         """Whether any hook checks this message; if not, `run` is not needed."""
-        return any(hook.applies_to(request) for hook in self.hooks)
+        return any(scope.includes(request) for scope in self.scopes)
 
     async def run(self, request: HookRequest) -> Decision:
         """Run the hooks in order on a new or edited message before it is stored, and return their decision.
@@ -93,7 +103,7 @@ class PreSendHooks:
         """
         payload: bytes | None = None
         reason = message_id = 0
-        for hook in [hook for hook in self.hooks if hook.applies_to(request)]:
+        for hook in [hook for hook in self.hooks if hook.scope.includes(request)]:
             if reason and not hook.can_lift_refusals:
                 break
             started_at = self._clock.monotonic()

@@ -47,15 +47,17 @@ class Generations:
     Creating it deletes all rows that are not current, such as those of a snapshot that a crash interrupted. Calls for
     one slot must not overlap, except `current` and `prefix` while `activate` runs in another thread. Generation numbers
     are never reused, so late writes to an abandoned generation are harmless.
+
+    is_read_only: another process writes the store, so nothing is deleted.
     """
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, *, is_read_only: bool = False) -> None:
         self._store = store
         self._current = _read_rows(store, b"g")
         self._highest = _read_rows(store, b"n")
         self._staged: dict[int, int] = {}
         self._prefixes: dict[int, bytes] = {}
-        for slot, generation in self._stored_generations():
+        for slot, generation in () if is_read_only else self._stored_generations():
             if generation != self.current(slot):
                 self._delete_rows(slot, generation)
 
@@ -125,7 +127,7 @@ class Generations:
 
 
 def current_prefixes(store: Store, slot_count: int) -> list[bytes]:
-    """Key prefixes of the current generation of every slot, for an offline backup, which must not change the store."""
+    """Key prefixes of the current generation of every slot, read without changing the store."""
     current = _read_rows(store, b"g")
     return [slot_prefix(slot, current.get(slot, 0)) for slot in range(slot_count)]
 

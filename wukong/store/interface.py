@@ -93,3 +93,11 @@ class Store(Protocol):
         ...
 
     def close(self) -> None: ...
+
+
+class SecondaryStore(Store, Protocol):
+    """Read-only view of a store that another process writes. It changes only with `catch_up`."""
+
+    def catch_up(self) -> None:
+        """Read what the other process has written since the last call. It may miss the newest write."""
+        ...

@@ -235,3 +235,27 @@ class TimeSlice:
             await _LongWork.current().join()
         is_urgent = TimeSlice.wait_for_urgent_work is None
         self._end = self._loop.time() + (self._slice_s if is_urgent else _LOW_PRIORITY_SLICE_S)
+
+
+class Paced:
+    """Runs `act` soon after a request, but at most once in `interval_s`, so that requests under load share a run."""
+
+    def __init__(self, act: Callable[[], None]) -> None:
+        self.interval_s = 0.0
+        self._act = act
+        self._loop = asyncio.get_running_loop()
+        self._is_requested = self._is_scheduled = False
+
+    def request(self) -> None:
+        self._is_requested = True
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.call_soon(self._run)
+
+    def _run(self) -> None:
+        is_requested, self._is_requested = self._is_requested, False
+        self._is_scheduled = is_requested and self.interval_s > 0
+        if self._is_scheduled:
+            self._loop.call_later(self.interval_s, self._run)
+        if is_requested:
+            self._act()

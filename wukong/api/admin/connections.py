@@ -5,14 +5,16 @@ Session numbers are valid on their own node only, so requests for connections of
 
 import asyncio
 import time
+from collections.abc import Sequence
 from functools import partial
-from typing import Annotated, Any, cast
+from typing import Annotated, Any, NamedTuple, cast
 
 import msgspec
 from aiohttp import web
 
 from wukong import __version__
 from wukong.api.data.node_rpc import NodeQuery, NodeRpc
+from wukong.api.data.worker_rpc import Method, WorkerRpc
 from wukong.api.http import responses
 from wukong.api.http.body import Int, Int64, Uint64
 from wukong.api.http.fields import Required
@@ -21,8 +23,8 @@ from wukong.api.http.route import OK, Ok, get, post
 from wukong.api.http.times import format_age, format_time
 from wukong.constants import LEVEL_MASTER, LEVEL_SHARED
 from wukong.dispatch.session_registry import LocalSession, SessionRegistry
+from wukong.gateway.pool.pool import GatewayPool
 from wukong.gateway.statistics import ConnectionInfo
-from wukong.gateway.workers.pool import WorkerPool
 from wukong.util import process
 from wukong.util.clock import Clock, TimeSlice
 
@@ -108,37 +110,89 @@ _SORT_FIELDS = {
 }
 
 
-class LocalConnections:
-    """Client connections and process statistics of this node."""
+class _Closing(NamedTuple):
+    uid: str
+    session: int
+    kick: bool
 
-    def __init__(self, *, node_id: int, registry: SessionRegistry, gateway: WorkerPool, clock: Clock) -> None:
+
+class _Figures(NamedTuple):
+    """The part of /varz that each process has."""
+
+    uids: list[str]
+    sessions: int
+    tasks: int
+
+
+# Calls from a core to its workers.
+_RANK = Method[ConnectionsQuery, list[tuple[int, int]]]("rank sessions", ConnectionsQuery, list[tuple[int, int]])
+_DESCRIBE = Method[list[int], dict[int, bytes]]("describe sessions", list[int], dict[int, bytes])
+_CLOSE = Method[_Closing, None]("close session", _Closing, None)
+_COUNT = Method[None, _Figures]("count sessions", None, _Figures)
+_WORKERS_TIMEOUT_S = 5.0
+
+
+class LocalConnections:
+    """Client connections and process statistics of this node, with those of its workers.
+
+    children: the node's other processes."""
+
+    def __init__(
+        self,
+        *,
+        node_id: int,
+        registry: SessionRegistry,
+        gateway: GatewayPool,
+        clock: Clock,
+        rpc: WorkerRpc | None = None,
+        children: Sequence[process.ChildUsage] = (),
+    ) -> None:
         self.node_id = node_id
+        self.rpc = rpc or WorkerRpc()
         self._registry = registry
         self._gateway = gateway
         self._clock = clock
+        self._children = children
         self._started = clock.monotonic()
         self._last_cpu = (self._started, time.process_time())
+        self.rpc.serve(_RANK, self._rank)
+        self.rpc.serve(_DESCRIBE, self._describe)
+        self.rpc.serve(_CLOSE, self._close)
+        self.rpc.serve(_COUNT, self._count)
 
     async def page(self, query: ConnectionsQuery) -> ConnectionsShape:
         """One page of this node's sessions, filtered and sorted by the query."""
-        limit = page_size(query.limit, DEFAULT_LIMIT, MAX_LIMIT)
-        offset = max(query.offset, 0)
-        found = [session for session in self._registry.online_sessions() if query.uid in session.uid]
-        field = _SORT_FIELDS.get(query.sort.removesuffix("Desc"))
-        if field is None:
-            # Without sorting by a column, connection details are needed for this page only.
-            found.sort(key=lambda session: session.number, reverse=query.sort == "idDesc")
-            page = await self._with_infos(found[offset : offset + limit])
-        else:
-            described = await self._with_infos(found)
-            described.sort(key=lambda item: getattr(item[1], field), reverse=query.sort.endswith("Desc"))
-            page = described[offset : offset + limit]
-        shapes, time_slice = [], TimeSlice()
-        for item in page:
-            shapes.append(msgspec.Raw(msgspec.json.encode(self._shape(*item))))
-            await time_slice.yield_if_expired()
+        limit, offset = page_size(query.limit, DEFAULT_LIMIT, MAX_LIMIT), max(query.offset, 0)
+        query = msgspec.structs.replace(query, limit=limit, offset=offset)
+        ranked = await self._rank(query)
+        for of_worker in await self.rpc.call_all(_RANK, query, _WORKERS_TIMEOUT_S):
+            ranked += of_worker or ()
+        numbers = [number for _, number in sorted(ranked)[offset : offset + limit]]
+        described = await self._describe(numbers)
+        for shapes_of_worker in await self.rpc.call_all(_DESCRIBE, numbers, _WORKERS_TIMEOUT_S):
+            described |= shapes_of_worker or {}
+        shapes = [msgspec.Raw(described[number]) for number in numbers if number in described]
         now, total = format_time(self._clock.now_ms()), self._gateway.connection_count
         return ConnectionsShape(cast("list[ConnectionShape]", shapes), now, total, offset, limit)
+
+    async def _rank(self, query: ConnectionsQuery) -> list[tuple[int, int]]:
+        """Sort key and number of this process's sessions that can be on the page, or before it."""
+        found = [session for session in self._registry.online_sessions() if query.uid in session.uid]
+        if (field := _SORT_FIELDS.get(query.sort.removesuffix("Desc"))) is None:
+            sign = -1 if query.sort == "idDesc" else 1
+            ranked = [(sign * session.number, session.number) for session in found]
+        else:
+            sign = -1 if query.sort.endswith("Desc") else 1
+            ranked = [(sign * getattr(info, field), session.number) for session, info in await self._with_infos(found)]
+        return sorted(ranked)[: query.offset + query.limit]
+
+    async def _describe(self, numbers: list[int]) -> dict[int, bytes]:
+        """By number, the JSON of those sessions that this process has."""
+        shapes, time_slice = {}, TimeSlice()
+        for session, info in await self._with_infos(list(filter(None, map(self._registry.by_number.get, numbers)))):
+            shapes[session.number] = msgspec.json.encode(self._shape(session, info))
+            await time_slice.yield_if_expired()
+        return shapes
 
     async def _with_infos(self, sessions: list[LocalSession]) -> list[_SessionWithInfo]:
         infos = await self._gateway.session_infos([session.number for session in sessions])
@@ -171,12 +225,17 @@ class LocalConnections:
             self.node_id,
         )
 
-    def close(self, uid: str, session: int, *, kick: bool) -> None:
+    async def close(self, uid: str, session: int, *, kick: bool) -> None:
         """Disconnect or kick one client of this node, for /conn/remove and /conn/kick. Ignores an unknown session.
 
         Without `kick`, the socket is closed at once, and the client's SDK reconnects. With it, the client gets a
         DISCONNECT and stays logged out; its socket is closed two seconds later.
         """
+        await self._close(closing := _Closing(uid, session, kick))
+        await self.rpc.call_all(_CLOSE, closing, _WORKERS_TIMEOUT_S)
+
+    async def _close(self, closing: _Closing) -> None:
+        uid, session, kick = closing
         found = self._registry.by_number.get(session)
         if found is None or found.uid != uid or not found.is_online:
             return
@@ -185,25 +244,28 @@ class LocalConnections:
         else:
             self._gateway.disconnect(session)
 
-    def process_stats(self) -> dict[str, Any]:
-        """Collect the statistics of this process for /varz, by field name.
+    async def _count(self, _: None = None) -> _Figures:
+        # So a worker's counters reach the core before this answer.
+        self._gateway.refresh_heartbeat()
+        return _Figures(list(self._registry.by_uid), len(self._registry), len(asyncio.all_tasks()))
+
+    async def process_stats(self) -> dict[str, Any]:
+        """Collect the statistics of this node's processes for /varz, by field name.
 
         `mem` is in bytes, `cpu` in percent of one core since the previous call.
         """
-        sessions = self._registry.online_sessions()
+        figures = [await self._count(), *filter(None, await self.rpc.call_all(_COUNT, None, _WORKERS_TIMEOUT_S))]
         counters = self._gateway.counters
         now = self._clock.monotonic()
         return {
             "server_id": str(self.node_id),
             "version": f"wukong {__version__}",
             "connections": self._gateway.connection_count,
-            "user_handler_count": len({session.uid for session in sessions}),
-            "user_handler_conn_count": len(sessions),
+            "user_handler_count": len(set().union(*(each.uids for each in figures))),
+            "user_handler_conn_count": sum(each.sessions for each in figures),
             "uptime": format_age(int((now - self._started) * 1000)),
-            "goroutine": len(asyncio.all_tasks()),
-            "mem": process.resident_bytes()
-            + self._gateway.worker_memory_bytes
-            + self._gateway.webhook_usage.memory_bytes,
+            "goroutine": sum(each.tasks for each in figures),
+            "mem": process.total_memory_bytes(self._children),
             "cpu": self._cpu_percent(now),
             "in_msgs": counters.in_messages,
             "out_msgs": counters.out_messages,
@@ -214,7 +276,7 @@ class LocalConnections:
         }
 
     def _cpu_percent(self, now: float) -> float:
-        used = time.process_time() + self._gateway.worker_cpu_s + self._gateway.webhook_usage.cpu_s
+        used = process.total_cpu_s(self._children)
         last_time, last_used = self._last_cpu
         self._last_cpu = now, used
         return round(100 * (used - last_used) / (now - last_time), 1) if now > last_time else 0.0
@@ -261,5 +323,5 @@ class ConnectionRoutes:
         return OK
 
     async def _handle_close(self, args: dict[str, Any], *, kick: bool) -> bytes:
-        self._local.close(str(args["uid"]), int(args["conn_id"]), kick=kick)
+        await self._local.close(str(args["uid"]), int(args["conn_id"]), kick=kick)
         return b""

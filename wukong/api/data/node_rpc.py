@@ -17,6 +17,7 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from wukong.api.data.slots import Slots
+from wukong.api.data.worker_rpc import Method, WorkerRpc
 from wukong.api.http.body import Int
 from wukong.api.http.fields import NODE_ID
 from wukong.channel import nodes
@@ -39,6 +40,10 @@ FLUSH_PROPOSALS = "go-first"
 """Name of the call that returns when the other node's earlier requests are in the log."""
 FLUSH_TIMEOUT_S = 0.1
 """Maximum delay of a change that revokes access while other nodes flush their proposals."""
+FLUSH_OWN = Method[None, bool]("flush own", None, bool)
+"""The same call from a core to its workers."""
+FLUSH_ALL = Method[None, None]("flush all", None, None)
+"""From a worker that revokes access to its core, which flushes all processes of all nodes."""
 
 _LOOP_ITERATIONS = 20
 """Iterations of the event loop from the bytes of a request to its proposal; a few are enough."""
@@ -52,6 +57,15 @@ class NodeQuery(msgspec.Struct):
     """Query of a route that can answer for any node of the cluster."""
 
     node_id: Annotated[Int, NODE_ID] = 0
+
+
+async def flush_own_requests(slots: Slots) -> bool:
+    """Wait until the requests that this process has received are in the log."""
+    # Let requests become proposals that arrived in other sockets together with this call.
+    for _ in range(_LOOP_ITERATIONS):
+        await asyncio.sleep(0)
+    await slots.flush_proposals()
+    return True
 
 
 class NodeRpc:
@@ -104,10 +118,18 @@ class NodeRpc:
 class ClusterRpc(NodeRpc):
     """Calls between the nodes of a cluster. Create one per controller, and call `stop` before the links close."""
 
-    def __init__(self, controller: Controller, slots: Slots, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> None:
+    def __init__(
+        self,
+        controller: Controller,
+        slots: Slots,
+        *,
+        timeout_s: float = DEFAULT_TIMEOUT_S,
+        rpc: WorkerRpc | None = None,
+    ) -> None:
         super().__init__(controller.node_id)
         self._controller = controller
         self._slots = slots
+        self._rpc = rpc or WorkerRpc()
         self._timeout_s = timeout_s
         self._next_id = secrets.randbits(32)
         self._pending: dict[tuple[int, int], asyncio.Future[Body]] = {}
@@ -118,6 +140,7 @@ class ClusterRpc(NodeRpc):
         self._flushes_requested = self._flushes_done = 0
         slots.flush_other_nodes = self._flush_other_nodes
         self.register(FLUSH_PROPOSALS, self._handle_flush)
+        self._rpc.serve(FLUSH_ALL, self._flush_for_worker)
 
     async def stop(self) -> None:
         """At shutdown, cancel the handlers that are still answering calls of other nodes."""
@@ -140,15 +163,17 @@ class ClusterRpc(NodeRpc):
             last_position = self._flushes_requested
             others = set(self.known_nodes) - {self.node_id}
             await asyncio.gather(
-                *(self.call_or_none(node, FLUSH_PROPOSALS, {}, bool, FLUSH_TIMEOUT_S) for node in others)
+                *(self.call_or_none(node, FLUSH_PROPOSALS, {}, bool, FLUSH_TIMEOUT_S) for node in others),
+                *(worker.call_or_none(FLUSH_OWN, None, FLUSH_TIMEOUT_S) for worker in self._rpc.workers),
             )
             self._flushes_done = last_position
 
+    async def _flush_for_worker(self, _: None) -> None:
+        own = asyncio.wait_for(flush_own_requests(self._slots), FLUSH_TIMEOUT_S)
+        await asyncio.gather(self._flush_other_nodes(), own, return_exceptions=True)
+
     async def _handle_flush(self, args: Body) -> bytes:
-        # Let requests become proposals that arrived in other sockets together with this call.
-        for _ in range(_LOOP_ITERATIONS):
-            await asyncio.sleep(0)
-        await self._slots.flush_proposals()
+        await asyncio.gather(flush_own_requests(self._slots), self._rpc.call_all(FLUSH_OWN, None, FLUSH_TIMEOUT_S))
         return b"true"
 
     async def _call_remote(self, node: int, name: str, args: Body) -> bytes:

@@ -5,9 +5,11 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
+from wukong.api.data.worker_rpc import Method, WorkerRpc
 from wukong.api.http.fields import DEVICE_FLAG
 from wukong.api.monitoring.pre_send_hook_log import HookRequestFacts, hook_requests_of
 from wukong.channel.ids import ChannelId
+from wukong.channel.messages.messages import timestamp_of_id
 from wukong.dispatch.delivery_history import DeliveryHistory, EndedSession, Push, session_key
 from wukong.dispatch.session_registry import LocalSession, SessionRegistry
 from wukong.pre_send_hooks.pipeline import HookRecord
@@ -60,6 +62,19 @@ class NodeFacts(msgspec.Struct, kw_only=True):
     """There are more receivers than RECEIVERS_LIMIT_COUNT."""
     sessions: list[SessionFacts] = []
     questions: list[HookRequestFacts] = []
+    lacks_worker: bool = False
+    """A worker has not answered, or its records don't reach back to the message."""
+
+
+class _Question(NamedTuple):
+    channel: ChannelId
+    message_id: int
+    uids: list[str]
+    client_msg_no: str
+
+
+_COLLECT = Method[_Question, NodeFacts]("delivery facts", _Question, NodeFacts)
+_WORKERS_TIMEOUT_S = 1.0
 
 
 class DeliveryFacts:
@@ -76,6 +91,7 @@ class DeliveryFacts:
         registry: SessionRegistry,
         clock: Clock,
         hook_records: Collection[HookRecord] = (),
+        rpc: WorkerRpc | None = None,
     ) -> None:
         self.node_id = node_id
         self.deliveries = deliveries
@@ -83,6 +99,8 @@ class DeliveryFacts:
         self._clock = clock
         self._since_ms = clock.now_ms()
         self._hook_records = hook_records
+        self._rpc = rpc or WorkerRpc()
+        self._rpc.serve(_COLLECT, self._collect_own)
 
     @classmethod
     def disabled(cls, node_id: int) -> "DeliveryFacts":
@@ -92,6 +110,15 @@ class DeliveryFacts:
         self, channel: ChannelId, message_id: int, uids: Iterable[str], client_msg_no: str = ""
     ) -> NodeFacts:
         """Collect a message's receivers on this node, and its delivery to each session of the users in `uids`."""
+        question = _Question(channel, message_id, list(uids), client_msg_no)
+        facts = await self._collect_own(question)
+        facts.lacks_worker = self._rpc.is_worker_missing()
+        for of_worker in await self._rpc.call_all(_COLLECT, question, _WORKERS_TIMEOUT_S):
+            _add_worker(facts, of_worker, timestamp_of_id(message_id))
+        return facts
+
+    async def _collect_own(self, question: _Question) -> NodeFacts:
+        channel, message_id, uids, client_msg_no = question
         deliveries = self.deliveries
         hook_requests = hook_requests_of(self._hook_records, self.node_id, channel, message_id, client_msg_no)
         if deliveries is None:
@@ -181,6 +208,24 @@ class DeliveryFacts:
         """
         offset_ms = self._clock.now_ms() - int(self._clock.monotonic() * 1000)
         return lambda monotonic_ms: offset_ms + monotonic_ms if monotonic_ms >= 0 else 0
+
+
+def _add_worker(facts: NodeFacts, other: NodeFacts | None, sent_ms: int) -> None:
+    """Add what a worker remembers to the facts of its node."""
+    if other is None or not (other.pushed or max(other.since_ms, other.forgotten_ms) <= sent_ms):
+        facts.lacks_worker = True
+    if other is None:
+        return
+    facts.forgotten_ms = max(facts.forgotten_ms, other.forgotten_ms)
+    facts.pushed |= other.pushed
+    facts.nameless += other.nameless
+    facts.sessions += other.sessions
+    facts.questions += other.questions
+    facts.receivers = list(dict.fromkeys(facts.receivers + other.receivers))
+    facts.confirmers = list(dict.fromkeys(facts.confirmers + other.confirmers))
+    facts.cut |= other.cut or len(facts.receivers) > RECEIVERS_LIMIT_COUNT
+    if facts.cut:
+        facts.receivers, facts.confirmers = [], []
 
 
 class _MessageRecords(NamedTuple):

@@ -46,6 +46,7 @@ from wukong.channel.users.blocks import has_blocked
 from wukong.channel.users.presence import Session, ended_sessions_of, sessions_of
 from wukong.constants import AGENT, GROUP, PERSON
 from wukong.errors import RequestRefused, Unavailable
+from wukong.node.origins import node_of
 from wukong.util.clock import TimeSlice
 
 RPC_NAME = "deliveries"
@@ -380,8 +381,8 @@ def _merge_sessions(
         if facts.uid == uid
     }
     for session in open_sessions:
-        if (session.node, session.session) not in reported:
-            reported[session.node, session.session] = _session_from_state(session, "connected", answers)
+        if (key := (node_of(session.node), session.session)) not in reported:
+            reported[key] = _session_from_state(session, "connected", answers)
     sessions = list(reported.values())
     # Added without a check for duplicates: a restarted node uses the same session numbers again.
     sessions += [_session_from_state(session, "lost", answers) for session in lost_sessions]
@@ -389,9 +390,9 @@ def _merge_sessions(
 
 
 def _session_from_state(session: Session, state: str, answers: NodeAnswers) -> SessionFacts:
-    answer = answers.get(session.node)
+    answer = answers.get(node_of(session.node))
     return SessionFacts(
-        node=session.node,
+        node=node_of(session.node),
         session=session.session,
         uid=session.uid,
         device_flag=session.device_flag,
@@ -412,6 +413,7 @@ def _covers(answer: NodeFacts | None, sent_ms: int) -> bool:
         answer is not None
         and answer.recording
         and not answer.cut
+        and not answer.lacks_worker
         and not answer.nameless
         and (answer.pushed or (answer.since_ms <= sent_ms and answer.forgotten_ms < sent_ms))
     )

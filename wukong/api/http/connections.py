@@ -70,6 +70,10 @@ class HttpConnections:
         # Idle connections, the one with the longest idle time first.
         self._idle: dict[HttpPeer, None] = {}
 
+    @property
+    def count(self) -> int:
+        return len(self._open)
+
     def add(self, peer: HttpPeer, file_number: int) -> None:
         """Register a new connection. At the limit, the longest idle connection is closed, which may be this one."""
         self._open.add(peer)

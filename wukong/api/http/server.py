@@ -3,12 +3,14 @@
 import asyncio
 import logging
 import socket
+from functools import partial
 
 from aiohttp import web
 
 from wukong.api.http.connections import HTTP_CONNECTIONS, HttpConnections
 from wukong.api.http.log import aiohttp_logger
 from wukong.api.http.parser import HttpRunner
+from wukong.util.clock import TaskSet
 from wukong.util.process import bind_sockets
 
 log = logging.getLogger(__name__)
@@ -27,6 +29,8 @@ class ApiServer:
     def __init__(self, app: web.Application, connections: HttpConnections | None = None) -> None:
         app[HTTP_CONNECTIONS] = connections = connections or HttpConnections()
         self._runner = HttpRunner(app, connections, access_log=None, logger=aiohttp_logger, handle_signals=False)
+        self._adoptions = TaskSet()
+        self._is_stopped = False
 
     async def start(self, host: str, port: int) -> int:
         """Listen on a host and port, where 0 lets the system choose. Returns the bound port. Raises OSError."""
@@ -44,8 +48,26 @@ class ApiServer:
         bound: int = self._runner.addresses[0][1]
         return bound
 
+    async def start_without_listener(self) -> None:
+        """Serve only connections that are adopted."""
+        await self._runner.setup()
+
+    def adopt(self, connection: socket.socket, first_data: bytes) -> None:
+        """Serve a connection that another process has handed over, with what that has read of the next request."""
+        self._adoptions.start(self._connect(connection, first_data))
+
+    async def _connect(self, connection: socket.socket, first_data: bytes) -> None:
+        try:
+            if self._is_stopped:
+                raise ConnectionAbortedError
+            make = partial(self._runner.make_connection, first_data)
+            await asyncio.get_running_loop().connect_accepted_socket(make, connection)
+        except OSError:
+            connection.close()
+
     async def stop(self, timeout_s: float = _STOP_TIMEOUT_S) -> None:
         """Stop listening, give open requests a moment to finish, then cancel them. Takes at most timeout_s."""
+        self._is_stopped = True
         # aiohttp applies its timeout twice: until handlers finish, and until cancelled ones do.
         self._runner._shutdown_timeout = max(0.0, timeout_s - _CANCEL_TIMEOUT_S)
         cleanup = asyncio.get_running_loop().create_task(self._runner.cleanup(), name="api-stop")

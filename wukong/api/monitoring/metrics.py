@@ -1,6 +1,6 @@
 """GET /metrics: metrics of this node in Prometheus' text format."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from itertools import accumulate
 from typing import Any, NamedTuple
 
@@ -66,12 +66,15 @@ class _SingleFamily(NamedTuple):
 
 
 class Metrics:
-    def __init__(self, registry: CollectorRegistry) -> None:
+    def __init__(self, registry: CollectorRegistry, refresh: Callable[[], Awaitable[None]] | None = None) -> None:
         self._registry = registry
+        self._refresh = refresh
 
     @get("/metrics", answers=(str,), content_type="text/plain")
     async def metrics(self) -> web.Response:
         """Metrics for Prometheus (not in WuKongIM on this port)."""
+        if self._refresh is not None:
+            await self._refresh()
         pace, pieces = TimeSlice(), []
         for family in self._registry.collect():
             pieces.append(generate_latest(_SingleFamily(family)))

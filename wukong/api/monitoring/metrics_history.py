@@ -74,10 +74,12 @@ class HistoryShape(msgspec.Struct, frozen=True):
 class MetricsHistory:
     """Samples the node's metrics every INTERVAL_S and keeps those of the last 15 minutes.
 
-    latencies: histograms in seconds: `ack` (SEND to SENDACK), `recv` (SEND to the written RECV) and `fsync`.
+    latencies: return histograms in seconds: `ack` (SEND to SENDACK), `recv` (SEND to the written RECV) and `fsync`.
     """
 
-    def __init__(self, read: Callable[[], MetricsReading], latencies: Mapping[str, Histogram], clock: Clock) -> None:
+    def __init__(
+        self, read: Callable[[], MetricsReading], latencies: Mapping[str, Callable[[], Histogram]], clock: Clock
+    ) -> None:
         self._read = read
         self._latencies = latencies
         self._clock = clock
@@ -88,7 +90,7 @@ class MetricsHistory:
         self._last_counts = self._counts()
 
     def _counts(self) -> dict[str, list[int]]:
-        return {name: list(histogram.counts) for name, histogram in self._latencies.items()}
+        return {name: list(read().counts) for name, read in self._latencies.items()}
 
     async def run(self) -> None:
         """Take a sample every INTERVAL_S until cancelled."""
@@ -124,7 +126,7 @@ class MetricsHistory:
         self._now_ms = self._clock.now_ms()
 
     def _quantile_ms(self, latency: str, counts: Sequence[int], share: float) -> Number:
-        value_s = quantile(self._latencies[latency].bounds, counts, share)
+        value_s = quantile(self._latencies[latency]().bounds, counts, share)
         return None if value_s is None else round(value_s * 1000, 3)
 
     @get("/history")

@@ -15,6 +15,7 @@ from wukong.api.data.members import Members
 from wukong.api.data.node_rpc import NodeRpc
 from wukong.api.data.resumable_work import RUN_LIMIT_S, RunPosition, TimeBudget, parse_cursor
 from wukong.api.data.slots import Slots, check_id
+from wukong.api.data.worker_rpc import Method, WorkerRpc
 from wukong.api.http.fields import Required
 from wukong.api.http.request import refuse_if, require
 from wukong.api.http.route import operator_post
@@ -45,6 +46,9 @@ log = logging.getLogger(__name__)
 
 RPC_NAME: Final = "forget-logins"
 NODES_TIMEOUT_S: Final = 5.0
+FORGET_LOGINS: Final = Method[set[str] | None, bool](RPC_NAME, set[str] | None, bool)
+"""From a core to its workers, which forget the users' sessions and pass on their last lines of the login history."""
+_WORKERS_TIMEOUT_S: Final = 3.0
 CHECK_INTERVAL_S: Final = 2.0
 KEPT: Final = (
     "messages, with their reactions, pins and complaints (/erase makes messages unreadable)",
@@ -75,12 +79,18 @@ class LoginEraser:
     """Deletes the logins of forgotten users from this node's files and memory, and confirms that in the log."""
 
     def __init__(
-        self, slots: Slots, node_id: int, logins: LoginHistory | None, deliveries: DeliveryHistory | None
+        self,
+        slots: Slots,
+        node_id: int,
+        logins: LoginHistory | None,
+        deliveries: DeliveryHistory | None,
+        rpc: WorkerRpc,
     ) -> None:
         self._slots = slots
         self._node_id = node_id
         self._logins = logins
         self._deliveries = deliveries
+        self._rpc = rpc
         self._lock = asyncio.Lock()
 
     async def run(self) -> None:
@@ -114,6 +124,8 @@ class LoginEraser:
 
     async def _erase(self, uids: set[str] | None) -> None:
         """Delete the logins of these users, or with None those of all users."""
+        if None in await self._rpc.call_all(FORGET_LOGINS, uids, _WORKERS_TIMEOUT_S):
+            raise Unavailable("a worker does not answer")
         if self._deliveries is not None:
             self._deliveries.forget_sessions(uids)
         if self._logins is not None:
@@ -160,8 +172,8 @@ class Forgetting:
         for slot in range(slots.slot_count):
             # The copy of another user's allowlist would give this user a conversation afterwards.
             await slots.await_copies(slot)
-        if len(self._nodes.known_nodes) > 1:
-            # On another node, a request that has failed may still be about to add the user to a channel of any slot.
+        if len(self._nodes.known_nodes) > 1 or len(slots.local_slot_state(0).origins) > 1:
+            # In another process, a request that has failed may still be about to add the user to a channel of any slot.
             await asyncio.gather(*(slots.execute_in_slot(slot, ForgetUser(uid)) for slot in range(slots.slot_count)))
         for slot in range(slots.slot_count):
             # A list that is being replaced may be about to get the user.

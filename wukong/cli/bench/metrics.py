@@ -54,7 +54,7 @@ class ServerProcesses:
     def __init__(self, pids: Sequence[int]) -> None:
         try:
             servers = [psutil.Process(pid) for pid in pids]
-            # Include the gateway workers.
+            # Include the workers.
             self._processes = {process for server in servers for process in (server, *server.children())}
         except psutil.NoSuchProcess as error:
             raise ValueError(f"no process {error.pid} on this machine (--pid)") from None

@@ -16,7 +16,7 @@ from wukong.cluster.links.addresses import split_address
 from wukong.config import Config
 from wukong.protocol import native
 from wukong.store.datadir import running_server_pid
-from wukong.util.process import available_cpus, gateway_worker_count
+from wukong.util.process import available_cpus, available_memory_bytes
 
 
 class Diagnosis(NamedTuple):
@@ -60,8 +60,7 @@ async def run_checks(
     results += [machine.check_file_limit(max(pid, 0)), machine.check_kernel(), machine.check_time_service()]
     results.append(machine.evaluate_codec(native.CODEC_KIND))
     if config is not None:
-        workers, reason = gateway_worker_count(config.wukong.workers)
-        results.append(machine.evaluate_worker_count(available_cpus(), workers, reason, gateway_worker_count(None)[0]))
+        results.append(machine.evaluate_worker_count(config.wukong.workers, available_cpus(), available_memory_bytes()))
     own_url = f"http://{config.http_addr.from_here}" if config is not None else ""
     reports = await cluster.query_nodes(urls or ([own_url] if pid else []), token)
     results += cluster.evaluate_reports(reports, identity, node, stopped="" if pid else own_url)

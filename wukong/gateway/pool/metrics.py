@@ -1,13 +1,11 @@
-"""Prometheus metrics of client connections and gateway workers."""
+"""Prometheus metrics of client connections."""
 
-import time
-
-from wukong.gateway.workers.pool import WorkerPool
+from wukong.gateway.pool.pool import GatewayPool
 from wukong.util import process
 from wukong.util.metrics import MetricSpec, counter, gauge, with_single_label
 
 
-def gateway_metrics(pool: WorkerPool) -> list[MetricSpec]:
+def gateway_metrics(pool: GatewayPool) -> list[MetricSpec]:
     return [
         gauge("wukong_connections", "Client sockets.", lambda: pool.connection_count),
         counter("wukong_logins", "Accepted logins.", lambda: pool.counters.logins),
@@ -78,21 +76,9 @@ def gateway_metrics(pool: WorkerPool) -> list[MetricSpec]:
             lambda: pool.totals.dropped,
         ),
         gauge("wukong_sessions_to_write", "Sessions with frames to write.", lambda: pool.pending_writer_count),
-        counter(
-            "process_cpu_seconds",
-            "CPU time of the server, its gateway workers and its webhook process.",
-            lambda: time.process_time() + pool.worker_cpu_s + pool.webhook_usage.cpu_s,
-        ),
-        gauge(
-            "process_resident_memory_bytes",
-            "Memory of the server, its gateway workers and its webhook process.",
-            lambda: process.resident_bytes() + pool.worker_memory_bytes + pool.webhook_usage.memory_bytes,
-        ),
         gauge(
             "process_open_fds",
-            "Open files of the server or of a gateway worker, whichever has more.",
-            lambda: max(process.open_file_count(), pool.max_worker_connections),
+            "Open files of the server or of a worker, whichever has more.",
+            lambda: max(process.open_file_count(), pool.max_gateway_connections),
         ),
-        counter("wukong_worker_cpu_seconds", "CPU time of gateway workers.", lambda: pool.worker_cpu_s),
-        counter("wukong_workers_ended", "Gateway workers that ended unexpectedly.", lambda: pool.workers_ended),
     ]

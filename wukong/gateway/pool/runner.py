@@ -1,14 +1,9 @@
-"""Gateway worker: a ClientGateway that is controlled by messages of the core.
-
-It runs in the core's process (in_process.py), in one of its own (process.py), or on another machine (wukong.fronts).
-"""
+"""A ClientGateway that is controlled by messages, in the process that it serves (local.py) or in a front."""
 
 import asyncio
-import pickle
 import socket
 import ssl
 from collections.abc import Callable, Iterator
-from itertools import count
 from typing import Any, Final
 
 from wukong.config import Config
@@ -19,7 +14,7 @@ from wukong.gateway import messages
 from wukong.gateway.ack_monitor import AckMonitor
 from wukong.gateway.core import CoreClient, CoreTransport
 from wukong.gateway.gateway import ClientGateway
-from wukong.gateway.messages import HEARTBEAT_INTERVAL_S, TCP, WSS, ToWorker
+from wukong.gateway.messages import HEARTBEAT_INTERVAL_S, TCP, WSS, ToGateway
 from wukong.gateway.options import GatewayOptions, protocol_options
 from wukong.gateway.retransmission import Retransmission, RetryPolicy, Totals
 from wukong.gateway.trusted_proxies import TrustedProxies
@@ -32,35 +27,30 @@ _MARKS_INTERVAL_S: Final = 0.01
 """Interval in which RECVACKs are reported to the core's delivery history, in batches to save CPU time."""
 
 
-class Worker:
-    """Gateway worker: runs a ClientGateway, executes the core's messages, retransmits, and reports metrics.
+class GatewayRunner:
+    """Runs a ClientGateway, executes the core's messages, retransmits, and reports metrics.
 
-    resource_usage: returns CPU seconds and memory in bytes; 0 in the core's own process. tls_context: for wssAddr; None
-    until the core has sent the certificate."""
+    session_numbers: for its logins. tls_context: for wssAddr; None until there is a certificate."""
 
     def __init__(
         self,
-        config_message: messages.StartWorker,
+        config: Config,
+        session_numbers: Iterator[int],
         transport: CoreTransport,
         clock: Clock,
         *,
         make_gateway: "MakeGateway | None" = None,
-        resource_usage: Callable[[], tuple[float, int]] = lambda: (0.0, 0),
         marks_interval_s: float = _MARKS_INTERVAL_S,
     ) -> None:
-        config: Config = pickle.loads(config_message.config)
         self._transport = transport
         self._monotonic = clock.monotonic
-        self._resource_usage = resource_usage
         self._ack_buffer = AckBuffer(lambda: asyncio.get_running_loop().call_later(marks_interval_s, self._send_marks))
         retry = config.message_retry
         policy = RetryPolicy(retry.interval_ms, retry.max_count, config.wukong.recvack_window_per_session)
         self._retransmission = Retransmission(policy, clock, self._ack_buffer)
         self._ack_monitor = AckMonitor(self._retransmission, transport, clock, config.wukong.recvack_timeout_ms)
         self.core = CoreClient(transport, self._retransmission, self._ack_monitor)
-        self.gateway = (make_gateway or _default_gateway)(
-            config, clock, self.core, count(config_message.first, config_message.step)
-        )
+        self.gateway = (make_gateway or _default_gateway)(config, clock, self.core, session_numbers)
         self.tls_context: ssl.SSLContext | None = None
         self._tasks = TaskSet()
         self._tasks.start(self._retransmission.run(retry.scan_interval_ms / 1000, self.gateway.deliver))
@@ -94,7 +84,7 @@ class Worker:
             messages.DropUnauthenticated: lambda request: self.gateway.disconnect_unauthenticated(request.count),
         }
 
-    def handle_message(self, message: ToWorker) -> None:
+    def handle_message(self, message: ToGateway) -> None:
         self._handlers[type(message)](message)
 
     def accept_socket(self, listener_kind: int, client_socket: socket.socket | None) -> None:
@@ -168,8 +158,7 @@ class Worker:
                 gateway.unauthenticated_count,
                 gateway.pending_writer_count,
                 retransmission.unacknowledged_count,
-                *self._resource_usage(),
-                process.is_out_of_files(),
+                out_of_files=process.is_out_of_files(),
             )
         )
 

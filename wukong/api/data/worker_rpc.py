@@ -1,0 +1,124 @@
+"""Calls between the core of a node and its workers, for what only one of these processes has."""
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from itertools import count
+from typing import Any, Final, Generic, TypeVar
+
+import msgspec
+
+from wukong.errors import Unavailable
+from wukong.util.clock import TaskSet
+
+log = logging.getLogger(__name__)
+
+PENDING_LIMIT_COUNT: Final = 16_384
+"""Calls to one process that wait for an answer; a further one raises Unavailable."""
+
+A = TypeVar("A")
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class Method(Generic[A, R_co]):
+    """A kind of call, with the types of its argument and its result."""
+
+    def __init__(self, name: str, argument_type: Any, result_type: Any) -> None:  # any: also unions and generic types
+        self.name = name
+        self.decode_argument: Callable[[bytes], A] = msgspec.msgpack.Decoder(argument_type).decode
+        self.decode_result: Callable[[bytes], R_co] = msgspec.msgpack.Decoder(result_type).decode
+
+
+class Call(msgspec.Struct, array_like=True, tag=True, gc=False):
+    number: int
+    name: str
+    argument: bytes
+
+
+class Answer(msgspec.Struct, array_like=True, tag=True, gc=False):
+    number: int
+    result: bytes
+    error: str = ""
+
+
+_Handlers = dict[str, Callable[[bytes], Awaitable[object]]]
+
+
+class Peer:
+    """The other process at one pipe. Pass its calls and answers to `handle`, and call `close` when it ends."""
+
+    def __init__(self, send: Callable[[Call | Answer], None], handlers: _Handlers) -> None:
+        self._send, self._handlers = send, handlers
+        self._numbers = count()
+        self._pending: dict[int, asyncio.Future[Answer]] = {}
+        self._served = TaskSet()
+
+    async def call(self, method: Method[A, R], argument: A) -> R:
+        """Raises Unavailable if the handler does, or the process ends. The caller sets the time limit."""
+        if len(self._pending) >= PENDING_LIMIT_COUNT:
+            raise Unavailable("too many calls between the processes of this node; try again")
+        number = next(self._numbers)
+        future = self._pending[number] = asyncio.get_running_loop().create_future()
+        self._send(Call(number, method.name, _encode(argument)))
+        try:
+            answer = await future
+        finally:
+            del self._pending[number]
+        if answer.error:
+            raise Unavailable(answer.error)
+        return method.decode_result(answer.result)
+
+    async def call_or_none(self, method: Method[A, R], argument: A, timeout_s: float) -> R | None:
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await self.call(method, argument)
+        except (TimeoutError, Unavailable):
+            return None
+
+    def handle(self, message: Call | Answer) -> None:
+        if isinstance(message, Call):
+            self._served.start(self._answer(message))
+        elif (future := self._pending.get(message.number)) is not None and not future.done():
+            future.set_result(message)
+
+    def close(self) -> None:
+        for task in self._served:
+            task.cancel()
+        for number in self._pending:
+            self.handle(Answer(number, b"", "a worker of this node has ended; try again"))
+
+    async def _answer(self, call: Call) -> None:
+        try:
+            answer = Answer(call.number, _encode(await self._handlers[call.name](call.argument)))
+        except Unavailable as error:
+            answer = Answer(call.number, b"", str(error) or "unavailable")
+        except Exception:
+            log.exception("the call %s of another process of this node failed", call.name)
+            answer = Answer(call.number, b"", "internal error")
+        self._send(answer)
+
+
+class WorkerRpc:
+    """What this process answers, and in a core the workers that it can call. Without workers, calls reach nobody."""
+
+    def __init__(self) -> None:
+        self.workers: list[Peer] = []
+        """Those that serve."""
+        self.is_worker_missing: Callable[[], bool] = lambda: False
+        """Whether a worker has ended and is not replaced yet."""
+        self._handlers: _Handlers = {}
+
+    def serve(self, method: Method[A, R], handler: Callable[[A], Awaitable[R]]) -> None:
+        self._handlers[method.name] = lambda argument: handler(method.decode_argument(argument))
+
+    def connect(self, send: Callable[[Call | Answer], None]) -> Peer:
+        return Peer(send, self._handlers)
+
+    async def call_all(self, method: Method[A, R], argument: A, timeout_s: float) -> list[R | None]:
+        """Call all workers in parallel. The result of one that fails or does not answer in time is None."""
+        if not self.workers:
+            return []
+        return await asyncio.gather(*(each.call_or_none(method, argument, timeout_s) for each in self.workers))

@@ -1,0 +1,141 @@
+"""A worker's side of the log: applies the entries that its core passes on, and sends it commands and reads.
+
+The worker's `Node` leads no slot, and writes nothing. It keeps its changes in memory until the core has written the
+same ones. See feed.py.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+from itertools import count
+from typing import Final
+
+from wukong.errors import Unavailable
+from wukong.node.feed_messages import (
+    CaughtUp,
+    Entries,
+    Read,
+    ReadsDone,
+    Requests,
+    Resend,
+    ToFeed,
+    ToFollower,
+    Written,
+)
+from wukong.node.node import APPLIED_KEY, Node, read_applied
+from wukong.node.origins import node_of
+from wukong.store.generations import current_prefixes
+from wukong.store.interface import SecondaryStore
+from wukong.util.clock import Paced
+
+_CATCH_UP_ATTEMPTS: Final = 10
+_COMPARED_ROWS_COUNT: Final = 16
+
+
+class Diverged(Exception):
+    """A worker does not have the state of its core, so it must end."""
+
+
+class Follower:
+    """The log of a worker's `Node`.
+
+    build: returns the node, on the store and with `forward`. It is called for the core's first write."""
+
+    def __init__(
+        self, store: SecondaryStore, slot_count: int, send: Callable[[ToFeed], None], build: Callable[[], Node]
+    ) -> None:
+        self._store, self._slot_count, self._send, self._build = store, slot_count, send, build
+        self._node: Node | None = None
+        self._prefixes: list[bytes] = []
+        self._round = Paced(self._send_requests)
+        self._packs: list[tuple[int, bytes]] = []
+        self._read_numbers = count()
+        self._unsent_reads: dict[tuple[tuple[int, ...], float], Read] = {}
+        self._readers: dict[int, list[asyncio.Future[str]]] = {}
+
+    def handle(self, message: ToFollower) -> None:
+        """Take the core's next message. After an exception, the process must end without handling another one."""
+        node = self._node
+        if node is None:
+            assert isinstance(message, Written)
+            self._join(message.applied)
+        elif isinstance(message, Entries):
+            node.apply(message.entries)
+        elif isinstance(message, ReadsDone):
+            for number in message.numbers:
+                for reader in self._readers.pop(number):
+                    _end_read(reader, message.error)
+        elif isinstance(message, Written):
+            self._replace_buffer(node, message.applied)
+        elif isinstance(message, Resend):
+            node.resend(message.slot)
+        else:
+            self._round.interval_s = message.seconds
+
+    def _join(self, applied: dict[int, tuple[int, int]]) -> None:
+        # Twice, because a catch-up over many writes may skip a log file that the core deletes meanwhile.
+        self._store.catch_up()
+        self._store.catch_up()
+        self._prefixes = current_prefixes(self._store, self._slot_count)
+        self._catch_up(applied)
+        # The store stays as it is while the node loads.
+        self._send(CaughtUp())
+        node = self._node = self._build()
+        node.defer_writes(True)
+        node.attach_log(self)
+        for slot in range(self._slot_count):
+            node.leadership(slot, node_of(node.node_id), 0)
+
+    def _replace_buffer(self, node: Node, applied: dict[int, tuple[int, int]]) -> None:
+        self._catch_up(applied)
+        if not node.drop_unwritten(applied, _COMPARED_ROWS_COUNT):
+            raise Diverged("it has computed other rows than the core")
+        self._send(CaughtUp())
+
+    def _catch_up(self, applied: dict[int, tuple[int, int]]) -> None:
+        """Make the store show the core's last write. A catch-up misses it if the core's files change meanwhile."""
+        keys = [self._prefixes[slot] + APPLIED_KEY for slot in applied]
+        for _ in range(_CATCH_UP_ATTEMPTS):
+            self._store.catch_up()
+            if [row and read_applied(row) for row in self._store.get_many(keys)] == list(applied.values()):
+                return
+        raise Diverged("its store does not show what the core has written")
+
+    # -- for the node --
+
+    def forward(self, leader: int, slot: int, pack: bytes) -> bool:
+        self._packs.append((slot, pack))
+        self._round.request()
+        return True
+
+    def wake(self) -> None:
+        raise AssertionError("a worker leads no slot")
+
+    def accepts(self, group: int) -> bool:
+        return False
+
+    async def barrier(self, groups: Iterable[int], timeout_s: float) -> None:
+        """Wait for the core's barrier, whose answer follows the entries that it has waited for."""
+        key = tuple(groups), timeout_s
+        if (read := self._unsent_reads.get(key)) is None:
+            read = self._unsent_reads[key] = Read(next(self._read_numbers), *key)
+            self._readers[read.number] = []
+            self._round.request()
+        loop = asyncio.get_running_loop()
+        reader: asyncio.Future[str] = loop.create_future()
+        self._readers[read.number].append(reader)
+        # The core has the same limit, but may be frozen.
+        timer = loop.call_later(timeout_s, _end_read, reader, f"the log did not catch up within {timeout_s} s")
+        try:
+            if error := await reader:
+                raise Unavailable(error)
+        finally:
+            timer.cancel()
+
+    def _send_requests(self) -> None:
+        self._send(Requests(self._packs, list(self._unsent_reads.values())))
+        self._packs, self._unsent_reads = [], {}
+
+
+def _end_read(reader: asyncio.Future[str], error: str) -> None:
+    if not reader.done():
+        reader.set_result(error)
