@@ -165,7 +165,8 @@ async def measure(options: argparse.Namespace, home: Path) -> list[float]:
     await server.start()
     try:
         freeze_startup_objects()
-        gateway = getattr(server, CORE).gateway._workers[0]._worker.gateway
+        pool = getattr(server, CORE).gateway
+        gateway = (pool.local.runner if hasattr(pool, "local") else pool._workers[0]._worker).gateway
         exchange = Exchange(options.messages)
         senders = []
         for number in range(options.pairs):

@@ -114,10 +114,10 @@ async def test_varz_describes_the_process(api: Api) -> None:
 
 
 async def test_varz_has_the_cpu_load_since_the_previous_request(api: Api) -> None:
-    api.stack.connections.worker_cpu_s = 5_000
+    api.stack.child_usage.cpu_s = 5_000
     await api.get("/varz")
     api.stack.clock.advance(10_000)
-    api.stack.connections.worker_cpu_s += 2_500
+    api.stack.child_usage.cpu_s += 2_500
     assert (await api.get("/varz"))["cpu"] == 25
 
 

@@ -33,6 +33,8 @@ from tests.support.cluster import ClusterProcesses, NodeProcess, merged
 from tests.support.http import NO_ANSWER, ApiError
 from tests.support.proxy import STALL, SWALLOW
 from tests.support.wire import Client, fence, unique
+from wukong.app.worker_services import SILENT_CORE_TICKS
+from wukong.workers.messages import REPORT_INTERVAL_S
 
 SETTINGS: dict[str, Any] = {
     "cluster": {"reqTimeout": "3s"},
@@ -427,15 +429,25 @@ async def _pause_then_kill(nemesis: Nemesis) -> str:
 
 
 async def _strike_worker(nemesis: Nemesis, number: signal.Signals) -> str:
-    """Kill or freeze gateway workers several times; their clients reconnect."""
+    """Kill or freeze workers several times; their clients reconnect."""
     node = nemesis.next_node()
     count = nemesis.rng.randint(1, 3)
     for _ in range(count):
-        workers = psutil.Process(node.pid).children()
-        if workers:
-            nemesis.rng.choice(workers).send_signal(number)
+        if workers := node.workers():
+            with contextlib.suppress(psutil.NoSuchProcess):
+                nemesis.rng.choice(workers).send_signal(number)
         await asyncio.sleep(nemesis.rng.uniform(0.1, 1.0 if number is signal.SIGKILL else 3.0))
     return f"{count} times on node {node.node_id}"
+
+
+async def _hang_core(nemesis: Nemesis) -> str:
+    """Freeze a core while its workers run: for a moment, or until they have disconnected their clients."""
+    node = nemesis.next_node()
+    paused_s = nemesis.rng.uniform(0.5, 3.0) + nemesis.rng.choice((0.0, SILENT_CORE_TICKS * REPORT_INTERVAL_S))
+    node.pause()
+    await asyncio.sleep(paused_s)
+    node.resume()
+    return f"node {node.node_id} for {paused_s:.1f} s"
 
 
 FAULTS: dict[str, Fault] = {
@@ -464,6 +476,7 @@ FAULTS: dict[str, Fault] = {
 WORKER_FAULTS: dict[str, Fault] = {
     "kill-worker": lambda nemesis: _strike_worker(nemesis, signal.SIGKILL),
     "hang-worker": lambda nemesis: _strike_worker(nemesis, signal.SIGSTOP),
+    "hang-core": _hang_core,
 }
 
 
@@ -522,7 +535,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="Break a cluster under load, again and again, and look for losses.")
     parser.add_argument("--cycles", type=int, default=200)
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=3)
-    parser.add_argument("--workers", type=int, default=0, help="gateway workers of each node, and their faults")
+    parser.add_argument("--workers", type=int, default=0, help="workers of each node, and their faults")
     parser.add_argument("--fronts", type=int, default=0, help="where all clients connect then, and their faults")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument("--faults", default="", help="only those whose name begins so, separated by commas")

@@ -140,7 +140,7 @@ async def test_accounts_cannot_change_the_cluster_even_from_localhost() -> None:
 
 
 async def test_the_metrics_history_needs_a_login(stack: Stack) -> None:
-    latencies = {name: Histogram() for name in ("ack", "recv", "fsync")}
+    latencies = dict.fromkeys(("ack", "recv", "fsync"), Histogram)
     history = MetricsHistory(lambda: MetricsReading(0, 0, 2, 0, 0.5, 0), latencies, stack.clock)
     stack.clock.ms += 5_000
     history.sample()

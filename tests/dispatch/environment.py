@@ -72,7 +72,7 @@ class FakeGateway:
 
 
 def record_acks(deliveries: DeliveryHistory, what: Callable[[AckBuffer, int, int, int], None], *mark: int) -> None:
-    """Record acknowledgements as a gateway worker does."""
+    """Record acknowledgements as a gateway does."""
     notes = AckBuffer(lambda: None)
     what(notes, *mark)
     deliveries.record_acks(*notes.drain(), mark[2])

@@ -76,7 +76,9 @@ async def test_messages_of_a_session_are_checked_concurrently_and_stored_in_orde
 
 async def test_an_unchecked_message_waits_for_earlier_ones() -> None:
     stack = HookStack(held_until(answer := asyncio.Event()))
+    stack.pipeline.remove(stack.hook)
     stack.hook.channel_types = frozenset((2,))
+    stack.pipeline.add(stack.hook)
     number = await stack.begin()
     stack.send_text(number, "first", seq=1)
     stack.send_text(number, "to bob", seq=2, channel_type=1)

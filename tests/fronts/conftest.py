@@ -13,7 +13,7 @@ from tests.support.ports import free_port
 from tests.support.waiting import until
 from wukong.cluster.links.links import Links
 from wukong.config import Address, Config
-from wukong.config.keys import ClusterConfig, MessageRetryConfig, WukongConfig
+from wukong.config.keys import ClusterConfig, MessageRetryConfig
 from wukong.config.values import NodeAddress
 from wukong.dispatch.delivery_history import DeliveryHistory
 from wukong.fronts.front import Front
@@ -42,7 +42,6 @@ class Node:
             cluster=ClusterConfig(node_id=number),
             conn_idle_time_ms=77_000,
             message_retry=MessageRetryConfig(interval_ms=60_000),
-            wukong=WukongConfig(workers=0),
         )
         self.number = number
         self.deliveries = DeliveryHistory(MIB)
@@ -87,9 +86,9 @@ class RunningFront:
         """End the front like a killed process: without any message."""
         self.task.cancel()
         node_link = self.front.node_link
-        assert node_link is not None and node_link.worker is not None
+        assert node_link is not None and node_link.runner is not None
         node_link.link.abort()
-        for endpoint in node_link.worker.gateway.timer_wheel.entries():
+        for endpoint in node_link.runner.gateway.timer_wheel.entries():
             endpoint.abort()  # type: ignore[attr-defined]
 
     async def stop(self) -> None:

@@ -1,4 +1,4 @@
-"""Which unacknowledged messages a gateway worker reports, and when."""
+"""Which unacknowledged messages a gateway reports, and when."""
 
 import pytest
 

@@ -19,7 +19,7 @@ KINDS = [*range(14), 255]
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
-    """Node 1 has its gateway in its own process, node 2 has a worker process, and there is a front."""
+    """Node 1 is one process, node 2 has a worker, and there is a front."""
     types = [kind for kind in KINDS if kind and kind not in OPEN_CHANNEL_TYPES]
     settings = {"wukong": {"clientChannelTypes": types, "slotCount": 2}}
     workers = {1: {"wukong": {"workers": 0}}, 2: {"wukong": {"workers": 1}}}

@@ -34,7 +34,7 @@ def signed_token(uid: str, valid_s: float = 3_600) -> str:
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
-    """Node 1 has its gateway in its own process, node 2 has a worker process, and there is a front."""
+    """Node 1 is one process, node 2 has a worker, and there is a front."""
     workers = {1: {"wukong": {"workers": 0}}, 2: {"wukong": {"workers": 1}}}
     options = {"own_settings": workers, "secret": unique("a-secret"), "fronts": 1, "proxied": False}
     # So that a flood reaches the limit on a slow machine too.

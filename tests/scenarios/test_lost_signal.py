@@ -1,4 +1,4 @@
-"""A phone that stays connected but acknowledges nothing causes msg.offline, through all kinds of gateway workers."""
+"""A phone that stays connected but acknowledges nothing causes msg.offline, with and without workers."""
 
 import asyncio
 from collections.abc import Callable, Iterator

@@ -14,8 +14,7 @@ import pytest
 from tests.support.certificates import write_certificate
 from tests.support.server import ROOT, ServerProcess
 from wukong.client import connect
-from wukong.gateway.messages import Certificate
-from wukong.gateway.pool.process import _load_certificate
+from wukong.config.tls import tls_context_from_pem
 from wukong.limits import MIB
 from wukong.store.rocks import RocksStore
 from wukong.util import process
@@ -109,16 +108,10 @@ def test_the_resident_memory_is_the_present_one_in_bytes(tmp_path: Path, monkeyp
     assert process.resident_bytes() == pytest.approx(psutil.Process().memory_info().rss, abs=50 * MIB)
 
 
-def test_a_node_has_no_gateway_workers_unless_they_are_configured(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(process, "available_cpus", lambda root: 8)
-    monkeypatch.setattr(sys, "platform", "darwin")
-    assert [process.gateway_worker_count(configured)[0] for configured in (None, 2)] == [0, 2]
-
-
 @pytest.mark.parametrize("platform", ["linux", "darwin"])
-def test_a_gateway_worker_loads_its_certificate(platform: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_worker_loads_its_certificate(platform: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     chain, key = write_certificate(tmp_path)
     if platform == "darwin":
         monkeypatch.delattr(os, "memfd_create")
     monkeypatch.setattr(sys, "platform", platform)
-    _load_certificate(Certificate(chain.read_bytes(), key.read_bytes()))
+    tls_context_from_pem(chain.read_bytes(), key.read_bytes())

@@ -64,9 +64,7 @@ connection_info = partial(
 class FakeConnections:
     """A gateway without sockets: records its calls in `calls`."""
 
-    worker_cpu_s = 0.0
-    webhook_usage = ChildUsage()
-    worker_memory_bytes = unacknowledged_count = 0
+    unacknowledged_count = 0
 
     def __init__(self) -> None:
         self.facts: dict[int, ConnectionInfo] = {}
@@ -79,6 +77,9 @@ class FakeConnections:
     @property
     def connection_count(self) -> int:
         return len(self.facts) + 1
+
+    def refresh_heartbeat(self) -> None:
+        pass
 
     async def session_infos(self, sessions: list[int]) -> list[ConnectionInfo | None]:
         return [self.facts.get(session) for session in sessions]
@@ -200,7 +201,14 @@ class Stack:
         self.log.attach(self.node)
         self.registry = SessionRegistry()
         self.connections = FakeConnections()
-        overview = LocalConnections(node_id=node_id, registry=self.registry, gateway=self.connections, clock=self.clock)
+        self.child_usage = ChildUsage()
+        overview = LocalConnections(
+            node_id=node_id,
+            registry=self.registry,
+            gateway=self.connections,
+            clock=self.clock,
+            children=[self.child_usage],
+        )
         self.use_cases = UseCases(
             self.node, overview, timeout_ms=timeout_ms, conversation_max_count=conversation_max_count
         )

@@ -3,6 +3,7 @@ import socket
 
 import pytest
 
+from tests.support.waiting import until
 from wukong.util.pipe import Pipe
 
 LIMIT_BYTES = 1 << 20
@@ -27,3 +28,41 @@ async def test_messages_that_cannot_be_encoded_are_skipped_and_all_others_arrive
     await asyncio.wait_for(closed, 60)
     assert received == ["before", "behind"]
     assert "cannot be encoded" in caplog.text
+
+
+async def test_a_pipe_keeps_the_order_and_reports_when_it_is_full() -> None:
+    got: list[int] = []
+    full_states: list[bool] = []
+
+    def on_message(message: int) -> None:
+        if message == 1:
+            raise ValueError("only this message is lost")
+        got.append(message)
+
+    def make_pipe() -> Pipe[int]:
+        return Pipe(
+            int,
+            on_message,
+            on_closed=lambda: None,
+            on_full_changed=lambda: full_states.append(sender.is_full),
+            limit_bytes=100_000,
+        )
+
+    sender, receiver = make_pipe(), make_pipe()
+    ours, theirs = socket.socketpair()
+    await asyncio.get_running_loop().create_unix_connection(lambda: sender, sock=ours)
+    for number in range(1_000):
+        sender.send(number)
+    await asyncio.get_running_loop().create_unix_connection(lambda: receiver, sock=theirs)
+    await until(lambda: 999 in got)
+    assert got == [0, *range(2, 1_000)]
+    receiver._transport.pause_reading()  # type: ignore[union-attr]
+    while not full_states:
+        for number in range(10_000):
+            sender.send(number)
+        await asyncio.sleep(0)
+    receiver._transport.resume_reading()  # type: ignore[union-attr]
+    await until(lambda: len(full_states) >= 2)
+    assert full_states == [True, False]
+    sender.abort()
+    receiver.abort()

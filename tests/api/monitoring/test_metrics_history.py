@@ -10,7 +10,7 @@ class NodeMetricsSource:
         self.clock = FakeClock()
         self.reading = MetricsReading(100, 1_000, 3, 0, 1.0, 0)
         self.ack, self.recv, self.fsync = Histogram(), Histogram(), Histogram()
-        latencies = {"ack": self.ack, "recv": self.recv, "fsync": self.fsync}
+        latencies = {"ack": lambda: self.ack, "recv": lambda: self.recv, "fsync": lambda: self.fsync}
         self.history = MetricsHistory(lambda: self.reading, latencies, self.clock)
 
     def pass_on(self) -> None:

@@ -7,6 +7,7 @@ import pytest
 from tests.api.calls import GROUP, Api, FakeNodes, create_group, history, send, seqs
 from tests.support.stack import NODE_ID, Stack, make_session
 from tests.support.waiting import until
+from wukong.api.data.worker_rpc import WorkerRpc
 from wukong.api.users import forgetting
 from wukong.api.users.forgetting import LoginEraser
 from wukong.channel.commands import LIST_DENY, OP_SET, ForgetLogins, NodeRow, PutNode, UpdateList
@@ -143,7 +144,7 @@ async def test_a_node_deletes_the_logins_of_forgotten_users_or_all_if_it_has_mis
         await logins.flush()
     for uid in uids[:count]:
         await stack.execute(0, ForgetLogins(uid))
-    await LoginEraser(stack.use_cases.slots, NODE_ID, logins, deliveries).erase()
+    await LoginEraser(stack.use_cases.slots, NODE_ID, logins, deliveries, WorkerRpc()).erase()
     kept = uids[count:] if is_complete else []
     text = text_of_files(tmp_path)
     assert [uid for number, uid in enumerate(uids) if f"<{number}>" in text] == kept

@@ -1,13 +1,7 @@
-"""GatewayPool with worker processes and with a worker in the core's process."""
+"""GatewayPool with its local gateway, and how it shares connections among the gateways of workers."""
 
 import asyncio
-import logging
-import os
-import resource
-import signal
-import socket
 import ssl
-import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 from types import SimpleNamespace
@@ -25,18 +19,14 @@ from wukong.config.keys import WssConfig, WukongConfig
 from wukong.config.tls import read_certificate
 from wukong.constants import SYNC_ONCE
 from wukong.dispatch.delivery_history import DeliveryHistory
-from wukong.dispatch.gateway import Place
-from wukong.gateway import messages
-from wukong.gateway.retransmission import Totals
-from wukong.gateway.pool import pool
+from wukong.dispatch.gateway import SESSION_NUMBER_STEP, Place
+from wukong.gateway.pool.local import LocalGateway
 from wukong.gateway.pool.metrics import gateway_metrics
-from wukong.gateway.pool.pool import SESSION_NUMBER_STEP, GatewayPool
-from wukong.gateway.pool.process import _LogPipe
+from wukong.gateway.pool.pool import GatewayPool
+from wukong.gateway.retransmission import Totals
 from wukong.limits import MIB
 from wukong.protocol.packets import Disconnect, Recvack, Sendack
-from wukong.util import process
 from wukong.util.clock import SystemClock
-from wukong.util.pipe import Pipe
 
 COUNT = 2
 UNAUTHENTICATED_LIMIT = 5
@@ -44,7 +34,7 @@ UNAUTHENTICATED_LIMIT = 5
 
 class Environment:
     def __init__(self, count: int, cert_file: Path, key_file: Path) -> None:
-        config = Config(
+        self.config = config = Config(
             wukong=WukongConfig(workers=count, unauthenticated_connections=UNAUTHENTICATED_LIMIT),
             wss_addr=Address("127.0.0.1", 0),
             wss_config=WssConfig(cert_file=str(cert_file), key_file=str(key_file)),
@@ -55,6 +45,7 @@ class Environment:
         self.gateway = GatewayPool(config, clock=SystemClock(), deliveries=self.deliveries)
         self.sessions.gateway = self.gateway  # type: ignore[assignment]
         self.ports: dict[str, int] = {}
+        self.workers: list[LocalGateway] = []
         self.clients: list[Connection] = []
 
     async def start(self) -> None:
@@ -64,11 +55,16 @@ class Environment:
             "ws": await self.gateway.listen_websocket("127.0.0.1", 0),
             "wss": await self.gateway.listen_websocket("127.0.0.1", 0, certificate=self.certificate),
         }
+        await until(lambda: self.gateway.is_open)
+        for index in range(self.config.wukong.workers):
+            await self.add_worker(2 + index)
 
-        await self.until_all_serving()
-
-    async def until_all_serving(self) -> None:
-        await until(lambda: all(each is not None and each.is_serving for each in self.gateway._workers))
+    async def add_worker(self, number: int) -> None:
+        """Add a gateway in this process in the place of a worker's."""
+        worker = LocalGateway(number, self.gateway.handle_message, self.config, SystemClock())
+        self.workers.append(worker)
+        self.gateway.add_worker(worker)
+        await until(lambda: worker.is_serving)
 
     async def connect(self, uid: str, kind: str = "tcp") -> tuple[int, Connection]:
         """Log in. Returns the session's number and the client."""
@@ -82,25 +78,17 @@ class Environment:
         assert (await client.login(uid)).reason_code == 1
         return next(number for number, login in reversed(self.sessions.logins.items()) if login.uid == uid), client
 
-    def worker_of(self, number: int) -> int:
-        worker = self.gateway._split_by_worker([number])[0][0]
-        assert worker is not None and worker._process is not None
-        return worker._process.pid
 
-
-with_and_without_processes = pytest.mark.parametrize("count", [0, COUNT])
+with_and_without_workers = pytest.mark.parametrize("count", [0, COUNT])
 
 
 @pytest.fixture
 def count() -> int:
-    return COUNT
+    return 0
 
 
 @pytest.fixture
-async def env(count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Environment]:
-    # Workers must not import modules from the working directory.
-    (tmp_path / "uvloop.py").write_text("raise SystemExit('this is another program')")
-    monkeypatch.chdir(tmp_path)
+async def env(count: int, tmp_path: Path) -> AsyncIterator[Environment]:
     made = Environment(count, *write_certificate(tmp_path))
     await made.start()
     yield made
@@ -109,12 +97,10 @@ async def env(count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> As
     await made.gateway.stop()
 
 
-@with_and_without_processes
-async def test_clients_of_every_listener_exchange_messages(env: Environment, count: int) -> None:
+async def test_clients_of_every_listener_exchange_messages(env: Environment) -> None:
     gateway, sessions = env.gateway, env.sessions
     clients = [await env.connect(kind, kind) for kind in ("tcp", "ws", "wss")]
     numbers = [number for number, _ in clients]
-    assert len({number % SESSION_NUMBER_STEP for number in numbers}) == max(count, 1), "every worker has clients"
     for number, client in clients:
         assert sessions.logins[number].peer == client.writer.get_extra_info("sockname")
         client.send_bytes(client.message(7, b"hello"))
@@ -143,9 +129,7 @@ async def test_clients_of_every_listener_exchange_messages(env: Environment, cou
     await until(lambda: gateway.counters.in_messages == 3 and gateway.connection_count == 3)
     assert gateway.counters.out_messages == 6
     metrics: dict[str, Any] = {metric.name: metric.read() for metric in gateway_metrics(gateway)}
-    assert metrics["process_resident_memory_bytes"] > process.resident_bytes() + count * 10 * MIB - MIB
-    assert metrics["process_cpu_seconds"] > gateway.worker_cpu_s
-    assert (gateway.worker_cpu_s > 0) is (count > 0)
+    assert metrics["wukong_connections"] == 3
     infos = await gateway.session_infos([*numbers, 1 + 99 * SESSION_NUMBER_STEP])
     assert [info and (info.in_messages, info.out_messages) for info in infos] == [(1, 2)] * 3 + [None]
     gateway.end_session(numbers[0], reason=12, text="go", close_after_ms=0)
@@ -158,80 +142,35 @@ async def test_clients_of_every_listener_exchange_messages(env: Environment, cou
     assert {number for number, _ in env.sessions.ends} == set(numbers[:2])
 
 
-async def test_a_worker_that_dies_or_hangs_only_disconnects_its_own_clients(
-    env: Environment, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(pool, "_HUNG_HEARTBEATS", 12)
-    (first, alice), (second, bob) = [await env.connect(uid) for uid in ("alice", "bob")]
-    for signal_number in (signal.SIGKILL, signal.SIGSTOP):
-        os.kill(env.worker_of(first), signal_number)
-        with pytest.raises((Closed, ConnectionError)):
-            await alice.packet()
-        await env.sessions.until(lambda number=first: (number, "alice") in env.sessions.logouts)  # type: ignore[misc]
-        await bob.ping()
-        await env.until_all_serving()
-        first, alice = await env.connect("alice")
-        assert first not in dict(env.sessions.ends), "session numbers are never reused"
-    assert env.gateway.workers_ended == 2
-    assert dict(env.sessions.logouts).keys() == dict(env.sessions.ends).keys()
-    assert second not in dict(env.sessions.logouts)
+@pytest.mark.parametrize("count", [COUNT])
+async def test_new_clients_go_to_the_worker_with_the_fewest(env: Environment) -> None:
+    kinds = ("tcp", "ws", "wss", "tcp")
+    numbers = [(await env.connect(f"user-{index}", kind))[0] for index, kind in enumerate(kinds)]
+    assert [number % SESSION_NUMBER_STEP for number in numbers] == [2, 3, 2, 3]
 
 
-async def test_broadcasts_while_a_worker_starts_do_no_harm(env: Environment, capfd: pytest.CaptureFixture[str]) -> None:
-    gateway = env.gateway
-
-    def serving() -> int:
-        return sum(each is not None and each.is_serving for each in gateway._workers)
-
-    os.kill(gateway._workers[0]._process.pid, signal.SIGKILL)  # type: ignore[union-attr]
-    written = []
-    async with asyncio.timeout(60):
-        while not gateway.workers_ended or serving() < COUNT:
-            gateway._broadcast(messages.CoreStatus(log_level=logging.INFO))
-            if gateway.workers_ended:
-                gateway.call_when_written(lambda: written.append(serving()))
-            await asyncio.sleep(0)
-    assert written[0] == 1, "the pool only waits for workers that have started"
-    assert "could not be handled" not in capfd.readouterr().err
-
-
-async def test_a_replaced_worker_gets_the_certificate(env: Environment, tmp_path: Path) -> None:
-    for name in ("key.pem", "cert.pem"):
-        os.unlink(tmp_path / name)
-    for index in range(COUNT):
-        os.kill(env.worker_of(index + 1), signal.SIGKILL)
-    await until(lambda: env.gateway.workers_ended == COUNT)
-    await env.until_all_serving()
-    await env.connect("alice", "wss")
-
-
-async def test_other_workers_serve_clients_while_one_cannot_start(
-    env: Environment, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
-    monkeypatch.setattr(sys, "executable", "/bin/false")
-    os.kill(env.worker_of(1), signal.SIGKILL)
-    await until(lambda: env.gateway.workers_ended >= 3)
-    for uid in ("alice", "bob"):
-        assert (await env.connect(uid))[0] % SESSION_NUMBER_STEP == 2
-    assert "set `wukong.workers: 0`" in caplog.text
-    monkeypatch.undo()
-    await env.until_all_serving()
-    assert (await env.connect("carol"))[0] % SESSION_NUMBER_STEP == 1
-
-
-@pytest.mark.parametrize("count", [0])
-async def test_an_in_process_worker_can_be_replaced(env: Environment) -> None:
-    first, alice = await env.connect("alice")
-    (worker,) = env.gateway._workers
-    assert worker is not None
-    worker.set_ended("ended by a test")
+@pytest.mark.parametrize("count", [COUNT])
+async def test_a_worker_that_ends_only_disconnects_its_own_clients(env: Environment) -> None:
+    (first, alice), (_, bob) = [await env.connect(uid) for uid in ("alice", "bob")]
+    env.workers[0].set_ended("ended by a test")
     with pytest.raises((Closed, ConnectionError)):
         await alice.packet()
-    assert (await env.connect("alice"))[0] == first + SESSION_NUMBER_STEP
-    await env.sessions.until(lambda: env.sessions.logouts == [(first, "alice")])
+    await env.sessions.until(lambda: bool(env.sessions.logouts))
+    await bob.ping()
+    assert env.sessions.logouts == [(first, "alice")]
+    await env.add_worker(env.workers[0].number)
+    assert (await env.connect("alice", "wss"))[0] == first + SESSION_NUMBER_STEP, "session numbers are never reused"
 
 
-@with_and_without_processes
+@pytest.mark.parametrize("count", [COUNT])
+async def test_the_other_workers_and_at_last_the_local_gateway_take_the_place_of_a_worker(env: Environment) -> None:
+    for worker, successor in zip(env.workers, (env.workers[1], env.gateway.local), strict=True):
+        worker.set_ended("ended by a test")
+        for uid in ("alice", "bob"):
+            assert (await env.connect(uid))[0] % SESSION_NUMBER_STEP == successor.number
+
+
+@with_and_without_workers
 async def test_the_limit_on_unauthenticated_connections_covers_all_workers(env: Environment) -> None:
     gateway = env.gateway
     await env.connect("alice")
@@ -240,17 +179,7 @@ async def test_the_limit_on_unauthenticated_connections_covers_all_workers(env: 
     assert gateway.counters.rejected == 2
 
 
-async def test_a_worker_without_free_file_descriptors_keeps_its_clients(env: Environment) -> None:
-    _, alice = await env.connect("alice")
-    for index in range(COUNT):
-        resource.prlimit(env.worker_of(index + 1), resource.RLIMIT_NOFILE, (24, 24))
-    env.clients += [await Connection.open("tcp", env.ports["tcp"]) for _ in range(COUNT * 24)]
-    await until(lambda: env.gateway.counters.rejected > COUNT)
-    await alice.ping()
-    assert env.gateway.workers_ended == 0
-
-
-@with_and_without_processes
+@with_and_without_workers
 async def test_disconnect_all_covers_all_workers_and_pending_logins(env: Environment) -> None:
     _, alice = await env.connect("alice")
     env.sessions.gate.clear()
@@ -268,7 +197,7 @@ async def test_disconnect_all_covers_all_workers_and_pending_logins(env: Environ
     await env.connect("carol")
 
 
-@with_and_without_processes
+@with_and_without_workers
 async def test_the_core_controls_listeners_and_pending_logins(env: Environment) -> None:
     env.sessions.gate.clear()
     client = await Connection.open("tcp", env.ports["tcp"])
@@ -285,7 +214,6 @@ async def test_the_core_controls_listeners_and_pending_logins(env: Environment) 
     await env.connect("bob")
 
 
-@with_and_without_processes
 async def test_sends_wait_in_order_while_the_log_is_congested(env: Environment) -> None:
     _, alice = await env.connect("alice")
     env.sessions.congested = True
@@ -297,64 +225,6 @@ async def test_sends_wait_in_order_while_the_log_is_congested(env: Environment) 
     await alice.expect_sendacks(10)
 
 
-async def test_the_core_knows_how_much_waits_for_a_frozen_worker(env: Environment) -> None:
-    number, _ = await env.connect("alice")
-    os.kill(env.worker_of(number), signal.SIGSTOP)
-    try:
-        env.gateway.answer_call(number, bytes(2 * MIB), status=200, was_run=True)
-        await until(lambda: env.gateway.backlog_bytes(number) > MIB)
-    finally:
-        os.kill(env.worker_of(number), signal.SIGCONT)
-    await until(lambda: env.gateway.backlog_bytes(number) < MIB)
-
-
-async def test_a_pipe_keeps_the_order_and_reports_when_it_is_full() -> None:
-    got: list[int] = []
-    full_states: list[bool] = []
-
-    def on_message(message: messages.DropSession) -> None:
-        if message.session == 1:
-            raise ValueError("only this message is lost")
-        got.append(message.session)
-
-    def make_pipe() -> Pipe[messages.DropSession]:
-        return Pipe(
-            messages.DropSession,
-            on_message,
-            on_closed=lambda: None,
-            on_full_changed=lambda: full_states.append(sender.is_full),
-            limit_bytes=100_000,
-        )
-
-    sender, receiver = make_pipe(), make_pipe()
-    ours, theirs = socket.socketpair()
-    await asyncio.get_running_loop().create_unix_connection(lambda: sender, sock=ours)
-    for number in range(1_000):
-        sender.send(messages.DropSession(number))
-    await asyncio.get_running_loop().create_unix_connection(lambda: receiver, sock=theirs)
-    await until(lambda: 999 in got)
-    assert got == [0, *range(2, 1_000)]
-    receiver._transport.pause_reading()  # type: ignore[union-attr]
-    while not full_states:
-        for number in range(10_000):
-            sender.send(messages.DropSession(number))
-        await asyncio.sleep(0)
-    receiver._transport.resume_reading()  # type: ignore[union-attr]
-    await until(lambda: len(full_states) >= 2)
-    assert full_states == [True, False]
-    sender.abort()
-    receiver.abort()
-
-
-def test_log_records_of_workers_keep_level_and_logger(monkeypatch: pytest.MonkeyPatch) -> None:
-    records: list[messages.LogRecord] = []
-    monkeypatch.setattr(logging.getLogger(), "handlers", [])
-    logging.basicConfig(handlers=[_LogPipe(SimpleNamespace(send=records.append))])
-    logging.getLogger("wukong.gateway").warning("%s is full", "it")
-    assert records == [messages.LogRecord("wukong.gateway", logging.WARNING, "it is full")]
-
-
-@pytest.mark.parametrize("count", [0])
 async def test_the_message_that_overflows_a_send_queue_is_reported_with_those_before_it(env: Environment) -> None:
     seqs: list[int] = []
     env.gateway.unacknowledged = SimpleNamespace(is_enabled=True, add=lambda *report, **flags: seqs.extend(report[3]))
