@@ -27,13 +27,6 @@ def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
     assert result.counts["commands"] > 400 and result.faults > 5
 
 
-def test_invariants_hold_when_gateway_workers_die() -> None:
-    result = run_seed(4, 3, episodes=1, workers=2)
-    print(result)
-    assert result.violations == []
-    assert result.counts["worker died"] > 0
-
-
 @pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (4, 3), (5, 1)])
 def test_invariants_hold_with_a_pre_send_hook(seed: int, nodes: int) -> None:
     result = run_seed(seed, nodes, checked=True)

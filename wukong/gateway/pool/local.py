@@ -40,6 +40,8 @@ class LocalGateway(GatewayHandle):
         self._clock = clock
         self._make_gateway = make_gateway
         self.runner: GatewayRunner
+        # A worker that the cluster expires while it starts closes its clients before it has a gateway.
+        self.send = lambda message: None
 
     def start(self, first_session: int) -> None:
         numbers = count(first_session, SESSION_NUMBER_STEP)
