@@ -69,7 +69,7 @@ class Workers:
     @property
     def has_format(self) -> bool:
         """Whether all nodes know the origins of workers. Until then, the node runs as one process."""
-        return all(state.settings.format >= WORKERS_FORMAT for state in self._core.node.states)
+        return self._core.node.states[0].settings.format >= WORKERS_FORMAT
 
     @property
     def reports(self) -> list[messages.Report]:
