@@ -1,4 +1,7 @@
-"""Nodes and fronts of the last release are upgraded one by one, while users send, members change and devices call."""
+"""Nodes and fronts of the last release are upgraded one by one, while users send, members change and devices call.
+
+The nodes have gateway workers before, and workers that follow the log afterwards.
+"""
 
 import asyncio
 import contextlib
@@ -12,13 +15,18 @@ import pytest
 
 from tests.cluster.nemesis import FAULTS, SETTINGS, Nemesis, line
 from tests.support.cluster import ClusterProcesses, NodeProcess, merged
+from tests.support.forkserver import run_wukong
 from tests.support.released import NEWEST, released_program
 from tests.support.server import ROOT
+from tests.support.waiting import until
 from tests.support.wire import GROUP, SUCCESS, CallFailed, Client, Kind, unique
+from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 from wukong.util.clock import cancel_and_wait
 
 SECRET = "a secret that signs the tokens of this test"
 STEP_TIMEOUT_S = 60
+GATEWAY_WORKER = "wukong.gateway.workers.process"
+FIRST_WORKERS_GATEWAY = 2
 
 
 def sign(uid: str) -> str:
@@ -31,8 +39,8 @@ class Device:
     steps: completed rounds of a message, a reaction and a sync. reacted_seqs: messages with an acknowledged reaction.
     """
 
-    def __init__(self, uid: str, front: NodeProcess) -> None:
-        self.uid, self.front = uid, front
+    def __init__(self, uid: str, gateway: NodeProcess) -> None:
+        self.uid, self.gateway = uid, gateway
         self.chat = {"channel_id": f"notes-of-{uid}", "channel_type": GROUP}
         self.chats: dict[str, dict[str, Any]] = {}
         self.steps = 0
@@ -40,7 +48,7 @@ class Device:
 
     async def log_in(self) -> Client:
         return await Client(self.uid, Kind.JSON, token=sign(self.uid), device_id="d").open(
-            "127.0.0.1", self.front.ws_port
+            "127.0.0.1", self.gateway.ws_port
         )
 
     async def sync(self, client: Client) -> None:
@@ -88,18 +96,21 @@ class Device:
         await client.close()
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(420)
 async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_call(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     own = {"tokenSecret": SECRET, "slotCount": 3, "userCalls": ["read", "write"]}
     settings = merged(SETTINGS, {"tokenAuthOn": True, "wukong": own})
-    cluster = ClusterProcesses(tmp_path, settings=settings, secret=unique("a-secret-of-the-test"), fronts=2)
+    workers = {number: {"wukong": {"workers": 1}} for number in (1, 2)}
+    cluster = ClusterProcesses(tmp_path, 3, settings, own_settings=workers, secret=unique("a-secret"), fronts=2)
+    cluster.gateways = cluster.all
+    with_workers = [cluster[number] for number in workers]
     for process in cluster.all:
         process.program = released_program(NEWEST)
     nemesis = Nemesis(cluster, random.Random())
     nemesis.load.speed, nemesis.load.token_of = 0.2, sign
-    early, late = devices = [Device(f"caller-{front.node_id}", front) for front in cluster.fronts]
+    early, late, _ = devices = [Device(f"caller-{each.node_id}", each) for each in (*cluster.fronts, cluster[1])]
     tasks: list[asyncio.Task[None]] = []
 
     async def wait_for_steps() -> None:
@@ -118,27 +129,47 @@ async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_cal
         await wait_for_steps()
 
     async def upgrade(nemesis: Nemesis) -> str:
+        await until(lambda: all(node.workers(GATEWAY_WORKER) for node in with_workers))
         # In this order, a new front meets old nodes, and an old front new ones.
-        for process in (early.front, *cluster, late.front):
+        for process in (early.gateway, *cluster, late.gateway):
             await replace(process)
-        await nemesis.load.api(cluster[1]).post("/cluster/upgrade", {})
+        assert [node.workers() for node in cluster] == [[], [], []], "the released version could not read their entries"
+        status, _, errors = await asyncio.to_thread(
+            run_wukong, "cluster", "upgrade", "--yes", "--api", cluster.http_url
+        )
+        assert status == 0, errors
         await asyncio.to_thread(cluster.wait_format)
+        for node in with_workers:
+            await asyncio.to_thread(node.wait_workers)
         await wait_for_steps()
         return "nodes and fronts"
 
+    async def use_workers(nemesis: Nemesis) -> str:
+        """Each cycle has new users on every node. They are the workers' clients, while the others stay in the cores."""
+        for node in with_workers:
+            client = await Device("newcomer", node).log_in()
+            (connection,) = (await nemesis.load.api(node).get("/connz", uid="newcomer"))["connections"]
+            assert connection["id"] % SESSION_NUMBER_STEP == FIRST_WORKERS_GATEWAY
+            await client.close()
+        await wait_for_steps()
+        return "no fault"
+
     monkeypatch.setitem(FAULTS, "upgrade", upgrade)
+    monkeypatch.setitem(FAULTS, "use-workers", use_workers)
     try:
         await nemesis.start()
         async with nemesis.load.connected():
             for device in devices:
                 await nemesis.load.api(cluster[1]).create(device.chat["channel_id"], [device.uid])
             tasks += [asyncio.create_task(device.run()) for device in devices]
-            print(line(await nemesis.cycle("upgrade")))
-            assert nemesis.faults == [], "\n".join(nemesis.faults[:20])
+            for name in ("upgrade", "use-workers"):
+                print(line(await nemesis.cycle(name)))
+                assert nemesis.faults == [], "\n".join(nemesis.faults[:20])
             await cancel_and_wait(tasks)
             for device in devices:
                 await device.check()
         assert cluster.complaints() == []
+        assert [node.metrics()["wukong_workers_ended_total"] for node in with_workers] == [0, 0]
     finally:
         await cancel_and_wait(tasks)
         cluster.close()

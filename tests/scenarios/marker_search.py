@@ -16,7 +16,7 @@ from tests.scenarios.markers import BOT, COMMON_WORD, Chat, Sent, Story, markers
 from tests.support.cluster import ClusterProcesses
 from tests.support.http import Api, open_api
 from tests.support.routes import DECLARED_OPERATIONS
-from tests.support.server import changed, free_ports
+from tests.support.server import also_in_workers, changed, free_ports
 from tests.support.webhooks import WebhookReceiver, webhook_receiver
 from tests.support.wire import Client, Kind, fence
 from wukong.api.http.route import Ok, Operation, SoftStatus
@@ -254,7 +254,7 @@ async def search_markers(
             proxied=False,
         )
         node, gateway = cluster.all[0], cluster.all[-1]
-        node.before = _QUICK_RETRIES + _QUICK_SWEEPS + bug
+        node.before = also_in_workers(_QUICK_RETRIES) + _QUICK_SWEEPS + bug
         forgetful, stalled = Client("forgetful", Kind.JSON, acknowledge=False), Client("stalled", Kind.TCP)
         try:
             for process in cluster.all:
