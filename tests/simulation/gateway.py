@@ -21,42 +21,38 @@ from wukong.protocol.recv_frame import RecvView
 
 if TYPE_CHECKING:
     from tests.simulation.clients import Wire
-    from tests.simulation.server import Server
+    from tests.simulation.process import Process
 
 
 class SimPool(GatewayPool):
     """The gateways of a process. sockets: its own gateway, from `start` on."""
 
-    def __init__(self, server: "Server", first_session: int = 1) -> None:
-        self._server = server
+    def __init__(self, process: "Process", first_session: int = 1) -> None:
+        self._process = process
         self.sockets: SimGateway | None = None
-        retry, config = server.tuning.retry, Config()
+        retry, config = process.tuning.retry, Config()
         retrying = replace(
             config.message_retry,
             interval_ms=retry.interval_ms,
-            scan_interval_ms=int(server.tuning.retry_scan_s * 1000),
+            scan_interval_ms=int(process.tuning.retry_scan_s * 1000),
             max_count=retry.max_count,
         )
         super().__init__(
             replace(config, message_retry=retrying),
-            clock=server.clock,
+            clock=process.clock,
             deliveries=None,
             first_session=first_session,
             make_gateway=self._make_gateway,
         )
 
     def _make_gateway(self, config: Config, clock: Any, core: CoreClient, numbers: Iterator[int]) -> Any:
-        self.sockets = SimGateway(self._server, core, numbers)
+        self.sockets = SimGateway(self._process, core, numbers)
         return self.sockets
 
-    @property
-    def session_count(self) -> int:
-        return 0 if self.sockets is None else len(self.sockets.by_number)
-
     def break_all(self, why: str) -> None:
-        self._server.world.counts["sessions broken off"] += self.session_count
-        self._server.world.counts["snapshot closes clients" if "snapshot" in why else "fenced"] += 1
-        self._server.sessions.end_all()
+        self._process.world.counts["sessions broken off"] += self.connection_count
+        self._process.world.counts["snapshot closes clients" if "snapshot" in why else "fenced"] += 1
+        self._process.sessions.end_all()
         self.disconnect_all()
 
 
@@ -76,8 +72,8 @@ class Socket:
 class SimGateway:
     """The gateway of a process, for simulated clients."""
 
-    def __init__(self, server: "Server", sessions: Any, numbers: Iterator[int]) -> None:
-        self._server = server
+    def __init__(self, process: "Process", sessions: Any, numbers: Iterator[int]) -> None:
+        self._process = process
         self._sessions = sessions
         self._numbers = numbers
         self.by_number: dict[int, Socket] = {}
@@ -88,9 +84,9 @@ class SimGateway:
     # -- called by clients
 
     def accept(self, wire: "Wire", login: Login) -> None:
-        server = self._server
-        is_serving = server.state == "serving" and server.controller is not None and server.controller.health.is_serving
-        if not is_serving or server.links.no_files:
+        core = self._process.core
+        is_serving = core.state == "serving" and core.controller is not None and core.controller.health.is_serving
+        if not is_serving or core.links.no_files:
             wire.to_client("closed")
             return
         socket = self.sockets[wire.serial] = Socket(wire)
@@ -99,14 +95,14 @@ class SimGateway:
         self._sessions.connect(number, login)
 
     def answer_login(self, session: int, reason: int) -> None:
-        socket, server = self.by_number.get(session), self._server
+        socket, process = self.by_number.get(session), self._process
         if socket is None or socket.phase != "login":
             return
         if reason == SUCCESS:
-            assert server.node is not None
+            assert process.node is not None
             socket.phase = "open"
-            socket.wire.to_client("connack", (session, server.node.incarnation))
-            server.loop.call_later(server.tuning.push_delay_s, self._start_pushes, socket)
+            socket.wire.to_client("connack", (session, process.node.incarnation))
+            process.loop.call_later(process.tuning.push_delay_s, self._start_pushes, socket)
             return
         if reason:
             socket.wire.to_client("refused", reason)
@@ -169,9 +165,9 @@ class SimGateway:
             socket.wire.to_client("disconnect", reason)
         # A login delayed in a paused node may end a newer session of the same device. That client receives nothing
         # more, and detects this only when the socket closes.
-        world = self._server.world
+        world = self._process.world
         world.notice_by(world.scheduler.now + close_after_ms / 1000)
-        self._server.loop.call_later(close_after_ms / 1000, self._close, socket)
+        self._process.loop.call_later(close_after_ms / 1000, self._close, socket)
 
     def disconnect(self, session: int) -> None:
         socket = self.by_number.get(session)
@@ -197,7 +193,7 @@ class SimGateway:
         number = socket.number
         known = self.by_number.pop(number, None) or self.leaving.pop(number, None)
         if number and known is not None:
-            self._server.loop.call_soon(self._sessions.logout, number, CLIENT_CLOSED)
+            self._process.loop.call_soon(self._sessions.logout, number, CLIENT_CLOSED)
 
     # -- called by the runner
 

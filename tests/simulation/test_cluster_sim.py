@@ -27,6 +27,15 @@ def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
     assert result.counts["commands"] > 400 and result.faults > 5
 
 
+@pytest.mark.parametrize(("seed", "nodes"), [(4, 3), (1, 1)])
+def test_invariants_hold_with_workers(seed: int, nodes: int) -> None:
+    result = run_seed(seed, nodes, episodes=1, workers=2)
+    print(result)
+    assert result.violations == []
+    assert result.counts["worker started"] > 2 * nodes and result.counts["rounds begun"] > 0
+    assert result.counts["connection while workers serve"] > 100
+
+
 @pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (4, 3), (5, 1)])
 def test_invariants_hold_with_a_pre_send_hook(seed: int, nodes: int) -> None:
     result = run_seed(seed, nodes, checked=True)

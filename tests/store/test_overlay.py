@@ -4,6 +4,7 @@ import asyncio
 import random
 from collections.abc import Mapping
 from concurrent.futures import Future
+from itertools import accumulate
 
 import pytest
 
@@ -157,3 +158,26 @@ async def test_a_prefetch_never_keeps_a_row_that_was_written_after_it_began(seed
     await cancel_and_wait(prefetches)
     assert kept_count > 0
     assert view.kept.loading == {}
+
+
+def test_a_scan_over_buffered_changes_ends_with_the_row_that_reaches_the_size(overlay: Overlay) -> None:
+    chance, view, model = random.Random(1), overlay.view(PREFIX), dict[bytes, bytes]()
+    for _ in range(1_500):
+        first = chance.randrange(60)
+        # Runs of deletions empty whole reads of the store.
+        is_deletion = chance.random() < 0.3
+        for key in [bytes((number,)) for number in range(first, first + chance.choice((1, 1, 20)))]:
+            if is_deletion:
+                view.delete(key)
+                model.pop(key, None)
+            else:
+                model[key] = chance.randbytes(chance.choice((0, 1, 10, 100)))
+                view.put(key, model[key])
+        if chance.random() < 0.15:
+            overlay.commit()
+        start, end = bytes((chance.randrange(30),)), chance.choice((None, bytes((chance.randrange(80),))))
+        limit, limit_bytes = chance.choice((None, 1, 3, 50)), chance.choice((1, 10, 11, 150, 10_000))
+        reverse = chance.random() < 0.5
+        rows = model_scan(model, start, end, limit, reverse)
+        count = 1 + sum(size < limit_bytes for size in accumulate(len(value) for _, value in rows))
+        assert view.scan(start, end, limit=limit, limit_bytes=limit_bytes, reverse=reverse) == rows[:count]

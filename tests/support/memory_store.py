@@ -152,6 +152,24 @@ class MemoryStore:
         return first, max(first, bisect_left(self._keys, end))
 
 
+class MemorySecondary(MemoryStore):
+    """`SecondaryStore`: a copy of another store. misses: whether a catch-up finds nothing, but never two in a row."""
+
+    def __init__(self, primary: MemoryStore, misses: Callable[[], bool] = lambda: False) -> None:
+        super().__init__(primary._values)
+        self._primary, self._misses = primary, misses
+        self._has_missed = False
+
+    def catch_up(self) -> None:
+        self._has_missed = not self._has_missed and self._misses()
+        if not self._has_missed:
+            self._primary._settle()
+            self._values, self._keys = dict(self._primary._values), list(self._primary._keys)
+
+    def _apply(self, changes: Mapping[bytes, bytes | None]) -> dict[bytes, bytes | None]:
+        raise AssertionError("a secondary store cannot be written")
+
+
 class MemoryView:
     """`StoreView`: a copy."""
 

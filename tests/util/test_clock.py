@@ -6,7 +6,8 @@ import time
 
 import pytest
 
-from wukong.util.clock import TaskSet, TaskThrottle, TimeSlice, WorkQueue, backoff_s, cancel_and_wait
+from tests.support.waiting import run_pending
+from wukong.util.clock import Paced, TaskSet, TaskThrottle, TimeSlice, WorkQueue, backoff_s, cancel_and_wait
 
 
 async def test_one_iteration_of_the_loop_runs_one_time_slice_of_all_long_work() -> None:
@@ -85,3 +86,26 @@ async def test_a_task_set_holds_each_task_until_it_ends() -> None:
     assert [task.get_name() for task in tasks] == ["long"]
     await cancel_and_wait(tasks)
     assert not tasks
+
+
+async def test_paced_requests_share_a_run_and_wait_only_within_an_interval(monkeypatch: pytest.MonkeyPatch) -> None:
+    runs, timers = [], []
+    paced = Paced(lambda: runs.append(None))
+
+    async def request_twice() -> int:
+        paced.request()
+        paced.request()
+        await run_pending()
+        return len(runs)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(asyncio.get_running_loop(), "call_later", lambda *timer: timers.append(timer))
+        assert (await request_twice(), await request_twice(), timers) == (1, 2, [])
+        paced.interval_s = 5.0
+        assert (await request_twice(), await request_twice()) == (3, 3)
+        for _ in range(2):
+            delay_s, end_interval = timers.pop()
+            end_interval()
+            assert (delay_s, len(runs)) == (5.0, 4)
+        assert timers == [], "an idle one has no timer"
+        assert await request_twice() == 5

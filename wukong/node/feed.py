@@ -89,8 +89,10 @@ class Feed:
 
     def remove(self, worker: int) -> None:
         """Forget a worker whose process is ending."""
-        if self._subscribers.pop(worker, None) is None:
+        if (subscriber := self._subscribers.pop(worker, None)) is None:
             return
+        # It gets no more entries, so the answer to a barrier would let it serve a stale read before it is gone.
+        subscriber.send = lambda message: None
         self._has_lost_worker.set()
         self._write_if_confirmed()
         if not self._subscribers:
@@ -157,6 +159,8 @@ class Feed:
     def _write_if_confirmed(self) -> None:
         if not self._node.defers_writes or any(each.is_behind for each in self._subscribers.values()):
             return
+        if self._runtime.has_failed:
+            return  # the buffer may have half of an entry
         try:
             self._node.write_store()
         except OSError as error:

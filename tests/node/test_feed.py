@@ -1,0 +1,165 @@
+"""The core's feed of its workers, over a real log. tests/simulation runs it together with the workers."""
+
+import asyncio
+import random
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.store.conftest import everything
+from tests.support.memory_store import MemoryStore
+from tests.support.waiting import run_pending, until
+from wukong.channel.commands import PutChannel
+from wukong.channel.ids import ChannelId
+from wukong.node import feed as feed_module
+from wukong.node import node as node_module
+from wukong.node.feed import ROUND_S, Feed, Subscriber
+from wukong.node.feed_messages import CaughtUp, Entries, Read, ReadsDone, Requests, RoundLength, ToFollower, Written
+from wukong.node.node import Node
+from wukong.raft.runtime import Runtime
+from wukong.raft.wal import Wal
+from wukong.util.clock import SystemClock, TaskSet, cancel_and_wait
+
+
+class Core:
+    """A single node with one slot. The feed's timers run only after `start_timers`."""
+
+    def __init__(self, path: Path) -> None:
+        clock, self.store = SystemClock(), MemoryStore()
+        self.errors: list[BaseException] = []
+        self.node = Node(node_id=1, slot_count=1, store=self.store, clock=clock, on_effects=lambda effects: None)
+        self.wal = Wal.open(path / "wal", node_id=1, group_count=1)
+        self.runtime = Runtime(
+            node_id=1, wal=self.wal, machine=self.node, clock=clock, on_fatal=self.errors.append, rng=random.Random(1)
+        )
+        self.node.attach_log(self.runtime)
+        self.is_busy = False
+        self._thread_time_s = 0.0
+        self.feed = Feed(self.node, self.runtime, clock, self._thread_time)
+        self.tasks = TaskSet()
+
+    def _thread_time(self) -> float:
+        self._thread_time_s += 1e6 * self.is_busy
+        return self._thread_time_s
+
+    def start_timers(self) -> None:
+        self.tasks.start(self.feed.run())
+
+    def change(self, name: str) -> "asyncio.Future[Any]":
+        return self.node.submit(0, PutChannel(ChannelId(2, name), None, ["a"]))
+
+
+class Worker:
+    """Records what the feed sends. confirms: it answers each write at once."""
+
+    def __init__(self, core: Core, number: int, *, confirms: bool = False) -> None:
+        self._feed, self._number, self._confirms = core.feed, number, confirms
+        self.messages: list[ToFollower] = []
+        self.ends: list[tuple[str, bool]] = []
+        core.feed.add(number, Subscriber(self._receive, lambda *end: self.ends.append(end)))
+
+    def _receive(self, message: ToFollower) -> None:
+        self.messages.append(message)
+        if self._confirms and isinstance(message, Written):
+            asyncio.get_running_loop().call_soon(self.confirm)
+
+    def confirm(self) -> None:
+        self._feed.handle(self._number, CaughtUp())
+
+    def got(self, kind: type) -> list[Any]:
+        return [message for message in self.messages if isinstance(message, kind)]
+
+
+@pytest.fixture
+async def core(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Core]:
+    monkeypatch.setattr(feed_module, "WRITE_INTERVAL_S", 0.001)
+    made = Core(tmp_path)
+    made.runtime.start()
+    await made.runtime.ready()
+    await made.node.go_live()
+    yield made
+    await cancel_and_wait(made.tasks)
+    made.node.close()
+    await made.runtime.stop()
+
+
+@pytest.fixture
+def no_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every entry reaches the limit of unwritten bytes."""
+    monkeypatch.setattr(feed_module, "EARLY_WRITE_BYTES", 1)
+    monkeypatch.setattr(feed_module, "UNWRITTEN_LIMIT_BYTES", 1)
+
+
+@pytest.mark.usefixtures("no_room")
+async def test_a_full_buffer_pauses_the_log_until_the_worker_confirms(core: Core) -> None:
+    worker, before = Worker(core, 1), everything(core.store)
+    await core.change("first")
+    second = core.change("second")
+    await until(lambda: core.runtime._apply_queue.size_bytes)
+    await run_pending()
+    assert not second.done() and everything(core.store) == before
+
+    worker.confirm()
+    assert everything(core.store) != before
+    await second
+    assert [type(message) for message in worker.messages] == [Written, RoundLength, Entries, Written, Entries]
+
+
+@pytest.mark.usefixtures("no_room")
+async def test_only_the_worker_that_stalls_the_log_is_ended(core: Core) -> None:
+    core.start_timers()
+    healthy = Worker(core, 1, confirms=True)
+    frozen = Worker(core, 2)
+    await until(lambda: frozen.messages)
+    await core.change("first")
+    await core.change("second")
+    assert (frozen.ends, healthy.ends) == ([("it is too far behind", False)], [])
+    assert len(healthy.got(Entries)) == 2
+
+
+async def test_the_core_writes_each_entry_again_when_its_last_worker_is_gone(core: Core) -> None:
+    Worker(core, 1)
+    stored = [everything(core.store)]
+    await core.change("first")
+    core.feed.remove(1)
+    stored.append(everything(core.store))
+    await core.change("second")
+    assert len(stored[0]) < len(stored[1]) < len(everything(core.store))
+
+
+async def test_a_worker_that_gets_no_more_entries_gets_no_answer_to_its_barrier(core: Core) -> None:
+    ended, other = Worker(core, 1), Worker(core, 2)
+    for number in (1, 2):
+        core.feed.handle(number, Requests([], [Read(7, (0,), 60.0)]))
+    core.feed.remove(1)
+    await until(lambda: other.got(ReadsDone))
+    assert (ended.got(ReadsDone), other.got(ReadsDone)) == ([], [ReadsDone([7])])
+
+
+async def test_half_of_an_entry_is_never_written(core: Core, monkeypatch: pytest.MonkeyPatch) -> None:
+    apply_pack = node_module.apply_pack
+
+    def fail_at_the_end(*args: Any) -> None:
+        apply_pack(*args)
+        raise OSError("a read has failed")
+
+    Worker(core, 1)
+    before = everything(core.store)
+    monkeypatch.setattr(node_module, "apply_pack", fail_at_the_end)
+    core.change("first")
+    await until(lambda: core.errors)
+    core.feed.remove(1)
+    assert core.node.unwritten_bytes() > 0 and everything(core.store) == before
+
+
+async def test_rounds_last_only_while_the_core_is_busy(core: Core) -> None:
+    worker = Worker(core, 1, confirms=True)
+    core.start_timers()
+    core.is_busy = True
+    await until(lambda: core.runtime.round_s)
+    await asyncio.gather(core.change("first"), core.change("second"))
+    core.is_busy = False
+    await until(lambda: not core.runtime.round_s)
+    assert [message.seconds for message in worker.got(RoundLength)] == [0.0, ROUND_S, 0.0]
