@@ -28,7 +28,9 @@ from wukong.store.interface import SecondaryStore
 from wukong.util.clock import Paced
 
 _CATCH_UP_ATTEMPTS: Final = 10
+_MISSED_WRITES_LIMIT_COUNT: Final = 10
 _COMPARED_ROWS_COUNT: Final = 16
+_STORE_IS_BEHIND: Final = "its store does not show what the core has written"
 
 
 class Diverged(Exception):
@@ -46,6 +48,7 @@ class Follower:
         self._store, self._slot_count, self._send, self._build = store, slot_count, send, build
         self._node: Node | None = None
         self._prefixes: list[bytes] = []
+        self._missed_writes: list[dict[int, tuple[int, int]]] = []  # in a row
         self._round = Paced(self._send_requests)
         self._packs: list[tuple[int, bytes]] = []
         self._read_numbers = count()
@@ -76,7 +79,8 @@ class Follower:
         self._store.catch_up()
         self._store.catch_up()
         self._prefixes = current_prefixes(self._store, self._slot_count)
-        self._catch_up(applied)
+        if not self._catch_up(applied):
+            raise Diverged(_STORE_IS_BEHIND)
         # The store stays as it is while the node loads.
         self._send(CaughtUp())
         node = self._node = self._build()
@@ -86,19 +90,28 @@ class Follower:
             node.leadership(slot, node_of(node.node_id), 0)
 
     def _replace_buffer(self, node: Node, applied: dict[int, tuple[int, int]]) -> None:
-        self._catch_up(applied)
-        if not node.drop_unwritten(applied, _COMPARED_ROWS_COUNT):
-            raise Diverged("it has computed other rows than the core")
+        """Drop the changes that the store shows now. Otherwise keep them, and they cover its outdated rows.
+
+        If the core flushes a write before this process has read it in RocksDB's log, older rows in this process's
+        memtable hide it until the core's next write."""
+        if self._catch_up(applied):
+            self._missed_writes.clear()
+            if not node.drop_unwritten(applied, _COMPARED_ROWS_COUNT):
+                raise Diverged("it has computed other rows than the core")
+        elif applied not in self._missed_writes:
+            self._missed_writes.append(applied)
+            if len(self._missed_writes) > _MISSED_WRITES_LIMIT_COUNT:
+                raise Diverged(_STORE_IS_BEHIND)
         self._send(CaughtUp())
 
-    def _catch_up(self, applied: dict[int, tuple[int, int]]) -> None:
-        """Make the store show the core's last write. A catch-up misses it if the core's files change meanwhile."""
+    def _catch_up(self, applied: dict[int, tuple[int, int]]) -> bool:
+        """Try to make the store show the core's last write. A catch-up misses it if the core's files change."""
         keys = [self._prefixes[slot] + APPLIED_KEY for slot in applied]
         for _ in range(_CATCH_UP_ATTEMPTS):
             self._store.catch_up()
             if [row and read_applied(row) for row in self._store.get_many(keys)] == list(applied.values()):
-                return
-        raise Diverged("its store does not show what the core has written")
+                return True
+        return False
 
     # -- for the node --
 
