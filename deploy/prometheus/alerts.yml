@@ -202,7 +202,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "timers of {{ $labels.node }} are {{ $value | humanizeDuration }} late"
-          what: "The process wants more CPU than it gets: fewer clients per node, or a faster machine."
+          what: "The process wants more CPU than it gets: workers on idle cores, fewer clients per node, or a faster machine."
+
+      - alert: CoresUnused
+        expr: max by (cluster, job, of, advice) (wukong_problems{problem="busy"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.of }} has been busy for ten minutes while cores were idle"
+          what: "Raise wukong.workers, and restart the node. While it is busy, `wukong doctor` names the number that fits."
 
       - alert: ClockWentBack
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="clock"}) > 0

@@ -19,9 +19,11 @@ from tests.support.wire import Kind, Unanswered
 
 pytestmark = pytest.mark.timeout(180)
 WITHIN_S = 60.0
-# While a file exists, this node's clock is an hour ahead, its log is written slowly, or its threads read slowly.
+# While a file exists, this node's clock is an hour ahead, its log is written slowly, its threads read slowly, or
+# it has many idle cores. Any use of its main thread counts as busy.
 FAULTS = """
 import pathlib, threading, time
+from wukong.api.monitoring import thread_load
 from wukong.raft.wal import Wal
 from wukong.store.rocks import RocksStore
 directory, write, time_ns = pathlib.Path({directory!r}), Wal.write, time.time_ns
@@ -37,6 +39,8 @@ def read_slowly(*args):
     return get_many(*args)
 RocksStore.get_many, RocksStore.is_cold = read_slowly, lambda _: (directory / 'stalled').exists()
 time.time_ns = lambda: time_ns() + 3_600 * 10**9 * (directory / 'ahead').exists()
+thread_load.INTERVAL_S, thread_load.WINDOW_S, thread_load.BUSY_SHARE = 1, 1, 1e-9
+thread_load.read_machine = lambda: thread_load.Machine(7 * time.monotonic(), 6 * (directory / 'cores').exists())
 """
 
 
@@ -111,6 +115,14 @@ async def test_a_clock_an_hour_ahead_is_reported_by_all_nodes(faulty: Faulty) ->
         labels = 'level="warning",of="node 3",problem="clock"}'
         await until(lambda: any(each.endswith(labels) for each in faulty.nodes[1].metrics()))
     await until(lambda: "clock" not in problems(faulty.nodes[1]))
+
+
+async def test_all_nodes_name_the_workers_that_fit_a_busy_node_with_idle_cores(faulty: Faulty) -> None:
+    text = "node 3 is busy while cores are idle: 6 workers fit its CPU and memory limits"
+    with faulty.fault("cores"):
+        for node in faulty.nodes:
+            await until(lambda node=node: problems(node).get("busy") == text)
+    await until(lambda: "busy" not in problems(faulty.nodes[3]))
 
 
 async def test_leaders_leave_a_node_whose_disk_is_slow(faulty: Faulty) -> None:

@@ -240,6 +240,15 @@ NODE_CASES = {
             "warning node 7 does not find all messages yet: its search index is 40 % complete",
         ],
     ),
+    "a busy thread beside idle cores": (
+        NodeMetrics(workers_for_load=6),
+        ["warning node 7 is busy while cores are idle: 6 workers fit its CPU and memory limits"],
+    ),
+    "busy workers, and room for more": (
+        NodeMetrics(workers=2, workers_for_load=3),
+        ["warning node 7 is busy while cores are idle: 3 workers fit its CPU and memory limits"],
+    ),
+    "as many busy workers as fit": (NodeMetrics(workers=6, workers_for_load=6), []),
     "a healthy node": (NodeMetrics(), []),
 }
 
