@@ -140,6 +140,7 @@ RAISED: dict[str, Series] = {
     "NodeNotServing": {"wukong_serving": DOWN},
     "SlotWithoutLeader": {"wukong_slots_leaderless": f"2x{LONG}"},
     "ProblemFound": found("unreachable"),
+    "CoresUnused": found("busy"),
     "AuditDifference": {"wukong_audit_differences_total": GROWS},
     "ConfirmationsMissing": {
         'wukong_recvacks_total{when="in_time"}': f"0+10x{LONG}",
