@@ -218,8 +218,8 @@ async def test_one_connection_serves_routes_of_the_core_and_of_workers_in_any_or
         for piece in pieces:
             writer.write(piece)
             await writer.drain()
-        for _ in range(b"".join(pieces).count(b" HTTP/1.1")):
-            seqs.append((await read_response(reader)).get("message_seq"))
+        count = b"".join(pieces).count(b" HTTP/1.1")
+        seqs += [(await read_response(reader)).get("message_seq") for _ in range(count)]
     writer.write(health)
     writer.write_eof()
     assert await read_response(reader) == {"status": "ok"}
