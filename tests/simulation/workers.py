@@ -23,7 +23,7 @@ from wukong.workers.messages import REPORT_INTERVAL_S
 if TYPE_CHECKING:
     from tests.simulation.server import Server
 
-_MISSED_CATCH_UP_SHARE = 0.1
+_MISSED_WRITES_SHARE = 0.1
 _RESERVED_SESSIONS = 1_000
 
 
@@ -53,10 +53,14 @@ class Worker(Process):
 
     def open_store(self, first_session: int, start_number: int) -> None:
         self.gateway = SimPool(self, first_session)
-        store = MemorySecondary(self.core.disk.store, lambda: self.rng.random() < _MISSED_CATCH_UP_SHARE)
+        store = MemorySecondary(self.core.disk.store, self._misses_write)
         send = partial(self._to_core.send, self.handle.pass_to_feed)
         self._follower = Follower(store, self.world.options.slots, send, partial(self._build, store, start_number))
         self._to_core.send(self.handle.subscribe)
+
+    def _misses_write(self) -> bool:
+        """Never the first one, which would only end the worker before it has clients."""
+        return self.node is not None and self.rng.random() < _MISSED_WRITES_SHARE
 
     def _build(self, store: MemorySecondary, start_number: int) -> Node:
         node = self.build_node(self.origin, store=store, forward=self._follower.forward, start_number=start_number)

@@ -153,18 +153,20 @@ class MemoryStore:
 
 
 class MemorySecondary(MemoryStore):
-    """`SecondaryStore`: a copy of another store. misses: whether a catch-up finds nothing, but never two in a row."""
+    """`SecondaryStore`: a copy of another store. misses: whether a write stays hidden until the next one."""
 
     def __init__(self, primary: MemoryStore, misses: Callable[[], bool] = lambda: False) -> None:
         super().__init__(primary._values)
         self._primary, self._misses = primary, misses
-        self._has_missed = False
+        self._newest = self._values
 
     def catch_up(self) -> None:
-        self._has_missed = not self._has_missed and self._misses()
-        if not self._has_missed:
+        if self._primary._values == self._newest:
+            return
+        self._newest = dict(self._primary._values)
+        if not self._misses():
             self._primary._settle()
-            self._values, self._keys = dict(self._primary._values), list(self._primary._keys)
+            self._values, self._keys = self._newest, list(self._primary._keys)
 
     def _apply(self, changes: Mapping[bytes, bytes | None]) -> dict[bytes, bytes | None]:
         raise AssertionError("a secondary store cannot be written")

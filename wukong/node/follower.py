@@ -109,8 +109,12 @@ class Follower:
         keys = [self._prefixes[slot] + APPLIED_KEY for slot in applied]
         for _ in range(_CATCH_UP_ATTEMPTS):
             self._store.catch_up()
-            if [row and read_applied(row) for row in self._store.get_many(keys)] == list(applied.values()):
+            shown = [read_applied(row) if row else None for row in self._store.get_many(keys)]
+            if shown == list(applied.values()):
                 return True
+            # The core no longer waits for a worker that it has ended, and deletes a slot that a snapshot has replaced.
+            if any(not found or found > due for found, due in zip(shown, applied.values(), strict=True)):
+                raise Diverged("its store is ahead of it")
         return False
 
     # -- for the node --
