@@ -72,3 +72,11 @@ async def test_a_worker_ends_if_its_store_keeps_missing_writes(
             await env.change(f"user-{number}")
             env.announce_write()
             env.assert_same_rows()
+
+
+async def test_a_worker_ends_at_once_if_its_store_is_ahead(env: Environment) -> None:
+    await env.change("ann")
+    written = Written(env.core.node.applied())
+    await env.core.execute(0, PutChannel(ChannelId(2, "room"), None, ["ben"]))
+    with pytest.raises(Diverged, match="ahead"):
+        env.follower.handle(written)
