@@ -1,6 +1,6 @@
 import { Bell, BellOff, Menu, Pin, Users } from "lucide-react";
 import { useState } from "react";
-import { type Chat, type Message, PERSON } from "wukong-im-client";
+import { BackendError, type Chat, type Message, PERSON } from "wukong-im-client";
 import { useClient, useMessages } from "../client";
 import { nameOf, SYSTEM, summarize } from "../format";
 import { BlockButton } from "./BlockButton";
@@ -36,6 +36,7 @@ export function ChatView({ chat, jump, onJump, onMenu, onMembers, onReport }: Pr
   const topic = chat.data?.topic;
   const readOnlyText = explainReadOnly(chat, client.blocked);
 
+  const isOutsider = chat.error instanceof BackendError && chat.error.code === "channel_not_accessible";
   return (
     <main className="chat">
       <header className="bar">
@@ -69,8 +70,8 @@ export function ChatView({ chat, jump, onJump, onMenu, onMembers, onReport }: Pr
       )}
       {chat.error ? (
         <div className="notice" role="alert">
-          <h2>You are not a member of this channel</h2>
-          <p>Ask a member to add you.</p>
+          <h2>{isOutsider ? "You are not a member of this channel" : "This chat cannot be opened"}</h2>
+          <p>{isOutsider ? "Ask a member to add you." : chat.error.message}</p>
         </div>
       ) : (
         <>

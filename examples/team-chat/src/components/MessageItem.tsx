@@ -1,6 +1,6 @@
 import { Check, CheckCheck, CircleAlert, Clock, Flag, Pencil, Pin, PinOff, Reply, Trash2 } from "lucide-react";
 import { type FocusEvent, type MouseEvent, useEffect, useRef } from "react";
-import { type Chat, type Message, PERSON } from "wukong-im-client";
+import { type Chat, type Message, PERSON, Refused } from "wukong-im-client";
 import { useClient } from "../client";
 import { describeQuote, formatTime, nameOf, SYSTEM } from "../format";
 import { Attachment } from "./Attachment";
@@ -112,12 +112,16 @@ function Reactions({ chat, message }: MessageProps) {
   });
 }
 
+/** The reason for a message to a user who has blocked its sender. */
+const DENIED = 4;
+
 /** How far one of the user's own messages has come. */
 function Delivery({ chat, message }: MessageProps) {
   if (message.state === "failed") {
+    const isBlocked = chat.type === PERSON && message.error instanceof Refused && message.error.code === DENIED;
     return (
       <p className="delivery" role="alert">
-        <CircleAlert /> Not sent: {message.error?.message}
+        <CircleAlert /> Not sent: {isBlocked ? "this user takes no messages from you" : message.error?.message}
         <button type="button" onClick={() => chat.retry(message)}>
           Retry
         </button>
