@@ -26,8 +26,9 @@ def fetch(url: str) -> tuple[int, str]:
         return 0, str(error)
 
 
-def until_open(node: NodeProcess) -> None:
-    while fetch(f"{node.http_url}/health")[0] == 0:
+def until_open(node: NodeProcess, manager: str) -> None:
+    """The node opens one port after the other."""
+    while any(fetch(f"{url}/health")[0] == 0 for url in (node.http_url, manager)):
         assert node.is_running, node.log_tail()
 
 
@@ -62,7 +63,7 @@ def test_the_http_ports_are_open_from_the_start_and_stay_open(tmp_path: Path) ->
 
     try:
         node.launch()
-        until_open(node)
+        until_open(node, manager)
         check_waiting(node, manager, "waiting for nodes: 2, 3")
         polling = threading.Thread(target=poll, daemon=True)
         polling.start()
@@ -72,7 +73,7 @@ def test_the_http_ports_are_open_from_the_start_and_stay_open(tmp_path: Path) ->
         assert "Node 1 does not serve yet" not in fetch(f"{manager}/")[1]
         cluster.kill()
         node.launch()
-        until_open(node)
+        until_open(node, manager)
         check_waiting(node, manager, "waiting until the log of every slot has a leader")
         assert node.stop() == 0
     finally:
