@@ -7,7 +7,9 @@ import asyncio
 import json
 import random
 import re
+import resource
 import signal
+import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
@@ -17,8 +19,10 @@ import psutil
 import pytest
 
 from tests.cluster.nemesis import line, run
+from tests.support.certificates import write_certificate
+from tests.support.connection import Connection
 from tests.support.http import Api, open_api
-from tests.support.server import ServerProcess, changed
+from tests.support.server import ServerProcess, changed, free_ports
 from tests.support.waiting import TIMEOUT_S, until
 from tests.support.webhooks import WebhookReceiver, webhook_receiver
 from tests.support.wire import PERSON, Client, Kind, unique
@@ -146,6 +150,15 @@ async def test_operators_see_the_clients_of_all_workers_as_those_of_the_node(api
     await api.post("/conn/kick", {"uid": bob.uid, "conn_id": listed[0]["id"]})
     await bob.until(lambda: bob.kicked is not None)
     assert alice.is_open
+
+
+async def test_the_memory_and_cpu_time_of_a_node_include_its_workers(node: ServerProcess, api: Api) -> None:
+    own = psutil.Process(node.pid)
+    cpu_s = sum(own.cpu_times()[:2])
+    workers_s = await metric(api, "wukong_worker_cpu_seconds_total")
+    assert 0 < workers_s <= await metric(api, "process_cpu_seconds_total") - cpu_s + 0.1
+    smallest_bytes = min(worker.memory_info().rss for worker in workers_of(node))
+    assert await metric(api, "process_resident_memory_bytes") > own.memory_info().rss + 1.5 * smallest_bytes
 
 
 async def test_forgetting_a_user_deletes_the_logins_that_workers_have_recorded(
@@ -283,6 +296,47 @@ async def test_a_worker_that_dies_or_hangs_loses_only_its_own_clients(own_server
             await until(lambda count=count: server.log_tail().count("workers: 2") > count)
             assert await metric(api, "wukong_workers_ended_total") == count
         assert bob.is_open and len(numbers) == 2, "session numbers are never reused"
+
+
+async def test_a_new_worker_has_the_certificate_and_keeps_its_clients_at_its_limits(
+    own_server: Callable[..., ServerProcess], tmp_path: Path
+) -> None:
+    (wss_port,), (cert_file, key_file) = free_ports(1), write_certificate(tmp_path)
+    server = own_server(
+        wssAddr=f"wss://127.0.0.1:{wss_port}",
+        wssConfig={"certFile": str(cert_file), "keyFile": str(key_file)},
+        wukong={"workers": 1, "strangers": 30},
+    )
+    await asyncio.to_thread(server.start)
+    key_file.unlink()
+    workers_of(server)[0].kill()
+    await until(lambda: server.log_tail().count("workers: 1") == 2)
+    trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
+    alice = await Connection.open("wss", wss_port, tls=trusting)
+    assert (await alice.login("alice")).reason_code == 1
+    async with open_api(server.http_url) as api:
+        (listed,) = (await api.get("/connz"))["connections"]
+        assert (listed["id"] % SESSION_NUMBER_STEP, listed["port"]) == (2, alice.writer.get_extra_info("sockname")[1])
+
+        async def has_rejected(count: int) -> bool:
+            return await metric(api, 'wukong_connections_ended_total{why="rejected"}') >= count
+
+        silent = [await Connection.open("tcp", server.tcp_port) for _ in range(32)]
+        await eventually(lambda: has_rejected(2))
+        for connection in silent:
+            connection.abort()
+
+        async def is_alone() -> bool:
+            return await metric(api, "wukong_connections") == 1
+
+        await eventually(is_alone)
+        resource.prlimit(workers_of(server)[0].pid, resource.RLIMIT_NOFILE, (8, 8))
+        silent = [await Connection.open("tcp", server.tcp_port) for _ in range(3)]
+        await eventually(lambda: has_rejected(5))
+        await alice.ping()
+    for connection in (alice, *silent):
+        connection.abort()
 
 
 async def test_workers_end_with_their_core_and_a_start_without_them_ends_their_sessions(
