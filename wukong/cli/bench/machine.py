@@ -59,9 +59,7 @@ class MachineBenchmark:
         plan = layout.plan_cluster(1, base_port=_free_base_port())
         self._node = plan.nodes[0]
         self._directory = directory / "node"
-        self._node_config = dict(layout.node_config(self._node, plan, str(self._directory)))
-        # Use the defaults of a node that has the machine to itself.
-        del self._node_config["wukong"]
+        self._node_config = layout.node_config(self._node, plan, str(self._directory))
 
     @asynccontextmanager
     async def _server(self) -> AsyncIterator[BenchmarkRun]:
