@@ -331,9 +331,10 @@ async def test_a_new_worker_has_the_certificate_and_keeps_its_clients_at_its_lim
             return await metric(api, "wukong_connections") == 1
 
         await eventually(is_alone)
-        resource.prlimit(workers_of(server)[0].pid, resource.RLIMIT_NOFILE, (8, 8))
-        silent = [await Connection.open("tcp", server.tcp_port) for _ in range(3)]
-        await eventually(lambda: has_rejected(5))
+        # Clients get only the descriptors below 30 then. The rest is reserved for the store.
+        resource.prlimit(workers_of(server)[0].pid, resource.RLIMIT_NOFILE, (48, 48))
+        silent = [await Connection.open("tcp", server.tcp_port) for _ in range(28)]
+        await eventually(lambda: has_rejected(3))
         await alice.ping()
     for connection in (alice, *silent):
         connection.abort()
