@@ -141,8 +141,6 @@ class FakeReplica:
         self.backpressure = self
         self.now_ms = 50_000
         self.watermarks = Mock(Watermarks)
-        self.watermarks.of_node = lambda own_ms, now_ms: own_ms - self.worker_lag_ms
-        self.worker_lag_ms = 3
 
     def watermark_ms(self) -> int:
         return self.now_ms - 7

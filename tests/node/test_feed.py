@@ -135,7 +135,16 @@ async def test_a_worker_that_gets_no_more_entries_gets_no_answer_to_its_barrier(
         core.feed.handle(number, Requests([], [Read(7, (0,), 60.0)]))
     core.feed.remove(1)
     await until(lambda: other.got(ReadsDone))
-    assert (ended.got(ReadsDone), other.got(ReadsDone)) == ([], [ReadsDone([7])])
+    assert (ended.got(ReadsDone), [done.numbers for done in other.got(ReadsDone)]) == ([], [[7]])
+
+
+async def test_only_a_barrier_for_all_slots_says_before_which_time_the_log_is_complete(core: Core) -> None:
+    worker, began_ms = Worker(core, 1), core.node.now_ms
+    for count, slots in enumerate([(), (0,)], 1):
+        core.feed.handle(1, Requests([], [Read(count, slots, 60.0)]))
+        await until(lambda count=count: len(worker.got(ReadsDone)) == count)
+    of_none, of_all = (done.complete_before_ms for done in worker.got(ReadsDone))
+    assert of_none == 0 and began_ms <= of_all <= core.node.now_ms
 
 
 async def test_half_of_an_entry_is_never_written(core: Core, monkeypatch: pytest.MonkeyPatch) -> None:

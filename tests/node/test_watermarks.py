@@ -2,13 +2,18 @@
 
 from functools import partial
 
+import pytest
+
 from tests.support.clock import FakeClock
 from tests.support.stack import NODE_ID, InProcessLog, Stack
-from wukong.channel.commands import EndIncarnation
+from tests.support.waiting import run_pending
+from wukong.channel.commands import EndIncarnation, PutChannel
+from wukong.channel.ids import ChannelId
 from wukong.node.origins import origin_of
 from wukong.node.watermarks import UNREPORTED_MARGIN_MS
 
 OTHER = NODE_ID + 1
+GROUP = ChannelId(2, "group")
 
 
 async def two_nodes() -> tuple[Stack, Stack]:
@@ -18,7 +23,7 @@ async def two_nodes() -> tuple[Stack, Stack]:
 
 def age_ms(stack: Stack) -> int:
     node = stack.node
-    return node.now_ms - node.watermarks.complete_before_ms(node.watermark_ms(), node.now_ms)
+    return node.now_ms - node.complete_before_ms()
 
 
 async def test_a_single_idle_node_has_everything() -> None:
@@ -60,17 +65,29 @@ async def with_worker_of(node_id: int) -> tuple[Stack, Stack]:
     return core, worker
 
 
-async def test_a_worker_holds_the_time_and_the_report_of_its_node_until_it_is_ended() -> None:
+@pytest.mark.parametrize("is_lost", [False, True])
+async def test_a_pack_of_a_worker_holds_the_time_from_its_arrival_until_it_is_applied_or_refused(is_lost: bool) -> None:
     core, worker = await with_worker_of(NODE_ID)
-    node, now_ms = core.node, core.clock.ms
-    assert age_ms(core) == 60_000
-    node.watermarks.record(worker.node.node_id, now_ms - 30)
-    assert age_ms(core) == 30, "a single node needs no margin"
-    assert (node.watermarks.of_node(now_ms, now_ms), node.watermarks.of_node(0, now_ms)) == (now_ms - 30, 0)
-    worker.node.close()
-    await node.end_workers_except([1])
-    assert age_ms(core) == 30
-    await node.end_workers_except([])
+    assert age_ms(core) == 0, "an idle worker needs no report"
+    sent: list[bytes] = []
+    worker.node._forward = lambda leader, slot, pack: not sent.append(pack)
+    slot = core.node.slot(GROUP.id)
+    worker.node.propose(slot, PutChannel(GROUP, None, ["a"]), None)
+    await run_pending()
+    core.clock.ms += 5_000
+    arrived_ms, core.log.hold = core.clock.ms, True
+    for age in (0, 30, 60):
+        core.node.pass_on(slot, sent[0])
+        assert (age_ms(core), core.node.watermark_ms()) == (age, arrived_ms)
+        core.clock.ms += 30
+    core.log.commit(() if is_lost else None)
+    core.log.release()
+    if is_lost:
+        assert age_ms(core) == 90
+        worker.node.close()
+        await core.node.end_workers_except([])
+    else:
+        assert core.node.states[slot].slot_row.time_ms >= arrived_ms
     assert age_ms(core) == 0
 
 
@@ -79,10 +96,4 @@ async def test_the_report_of_another_node_covers_its_workers() -> None:
     assert age_ms(core) == 60_000
     core.node.watermarks.record(OTHER, core.clock.ms - 5_000)
     assert age_ms(core) == 5_000
-    assert core.node.watermarks.of_node(core.clock.ms, core.clock.ms) == core.clock.ms
-
-
-async def test_a_worker_uses_the_result_of_its_core() -> None:
-    _, worker = await with_worker_of(NODE_ID)
-    worker.node.watermarks.from_core_ms = worker.clock.ms - 250
-    assert age_ms(worker) == 250
+    assert core.node.watermark_ms() == core.clock.ms

@@ -70,7 +70,7 @@ class Worker(Process):
 
     async def _serve(self, node: Node) -> None:
         await node.go_live(None)
-        self.gateway.on_heartbeat = lambda beat: self._to_core.send(self.handle.take_report, beat, node.watermark_ms())
+        self.gateway.on_heartbeat = lambda beat: self._to_core.send(self.handle.take_report, beat)
         self.gateway.start(self.sessions)
         self.state = "serving"
         self.world.counts["worker started"] += 1
@@ -91,10 +91,8 @@ class Worker(Process):
         elif isinstance(message, RoundLength) and message.seconds:
             self.world.counts["rounds begun"] += 1
 
-    def set_status(self, clock_offset_ms: int, complete_before_ms: int) -> None:
+    def set_status(self, clock_offset_ms: int) -> None:
         self.clocks.offset_ms = clock_offset_ms
-        if self.node is not None:
-            self.node.watermarks.from_core_ms = complete_before_ms
 
     def close_clients(self, request: gateway.ToGateway) -> None:
         self.gateway.local.send(request)
@@ -142,10 +140,8 @@ class WorkerHandle(GatewayHandle):
         if not self.ended.done():
             self._feed.handle(self.worker, message)
 
-    def take_report(self, heartbeat: gateway.Heartbeat, watermark_ms: int) -> None:
+    def take_report(self, heartbeat: gateway.Heartbeat) -> None:
         if not self.ended.done():
-            assert self._core.node is not None
-            self._core.node.watermarks.record(self.process.origin, watermark_ms)
             self._core.gateway.handle_message(self, heartbeat)
 
 
@@ -164,7 +160,7 @@ class Workers:
             return
         feed = Feed(core.node, core.runtime, core.clock, self._draw_thread_time)
         core.loop.create_task(feed.run(), name="feed")
-        core.loop.create_task(self._keep_informed(core.node), name="status")
+        core.loop.create_task(self._keep_informed(), name="status")
         for number in range(1, core.world.workers + 1):
             core.loop.create_task(self._supervise(core.node, feed, number), name=f"worker {number}")
 
@@ -174,7 +170,7 @@ class Workers:
 
     @property
     def responsive(self) -> list[Worker]:
-        """Those to which the core passes connections."""
+        """The workers to which the core passes connections."""
         return [each for each in self.processes if each.handle.is_serving and not each.handle.is_late]
 
     def _draw_thread_time(self) -> float:
@@ -201,9 +197,8 @@ class Workers:
             await asyncio.sleep(core.rng.uniform(0.0, 0.1))
             handle.process.die()
 
-    async def _keep_informed(self, node: Node) -> None:
+    async def _keep_informed(self) -> None:
         while True:
             await asyncio.sleep(REPORT_INTERVAL_S)
-            complete_before_ms = node.watermarks.complete_before_ms(node.watermark_ms(), node.now_ms)
             for worker in self.processes:
-                worker.handle.pipe.send(worker.set_status, self._core.clocks.offset_ms, complete_before_ms)
+                worker.handle.pipe.send(worker.set_status, self._core.clocks.offset_ms)

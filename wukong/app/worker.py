@@ -165,7 +165,6 @@ class Worker:
         self._services.silent_ticks = 0
         node, (reason, only_deletions) = self._replica.node, status.refusal
         self._replica.sessions.login_queue.set_paused(status.are_logins_paused)
-        node.watermarks.from_core_ms = status.complete_before_ms
         node.backpressure.lower_limit(status.in_flight_bytes)
         node.backpressure.refuse_growth(reason, only_deletions=only_deletions)
 

@@ -154,7 +154,6 @@ class WorkerServices:
         report = messages.Report(
             heartbeat=heartbeat,
             last_session=replica.gateway.local.last_session,
-            watermark_ms=replica.node.watermark_ms(),
             login_lines=[] if self._logins is None else self._logins.pop_lines(),
             charges=self.buckets.pop_charges(),
             http_connections=self._http_connections.count,

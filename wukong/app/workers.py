@@ -20,7 +20,6 @@ from wukong.limits import MAX_WORKERS
 from wukong.node.feed import Feed, Subscriber
 from wukong.node.feed_messages import ToFeed
 from wukong.node.node import INCARNATION_MODULUS
-from wukong.node.origins import origin_of
 from wukong.pre_send_hooks.messages import HookFailed, HookRequest
 from wukong.pre_send_hooks.pipeline import Decision
 from wukong.util.buckets import Charges, SharedBuckets
@@ -190,7 +189,6 @@ class Workers:
     def _take_report(self, handle: WorkerHandle, report: messages.Report) -> None:
         core, is_first = self._core, handle.report is None
         handle.take_report(report)
-        core.node.watermarks.record(origin_of(core.node.node_id, handle.worker), report.watermark_ms)
         core.record_loop_lag(report.loop_lag_ms)
         if core.login_history is not None:
             core.login_history.add_lines(report.login_lines)
@@ -231,7 +229,6 @@ class Workers:
             refusal=node.backpressure.refusal,
             in_flight_bytes=node.backpressure.limit_bytes // self.count,
             clock_offset_ms=core.network.cluster_clock.offset_ms,
-            complete_before_ms=node.watermarks.complete_before_ms(node.watermark_ms(), node.now_ms),
             hooks=core.pre_send_hooks.scopes,
             log_level=logging.getLogger().getEffectiveLevel(),
         )

@@ -7,7 +7,7 @@ last write. So a worker's store is never ahead of what the worker has applied. S
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -54,9 +54,9 @@ class Subscriber:
     end: Callable[[str, bool], None]
     """Ends the worker's process. Gets the reason, and whether the worker is not at fault."""
     has_joined: bool = False
-    """It has got its first write, and gets all entries after that."""
+    """Whether the worker has got its first write. It gets all entries after that."""
     is_behind: bool = False
-    """It has not confirmed the last write."""
+    """Whether the worker has yet to confirm the last write."""
 
 
 class Feed:
@@ -213,22 +213,28 @@ class Feed:
     async def _answer_together(self, reads: list[tuple[Subscriber, list[Read]]]) -> None:
         slots = {slot for _, of_worker in reads for read in of_worker for slot in read.slots}
         try:
-            await self._runtime.barrier(sorted(slots), _SHARED_BARRIER_S)
+            complete_before_ms = await self._barrier(sorted(slots), _SHARED_BARRIER_S)
         except Unavailable:
             for subscriber, of_worker in reads:
                 for read in of_worker:
                     self._tasks.start(self._answer(subscriber, read))
         else:
             for subscriber, of_worker in reads:
-                subscriber.send(ReadsDone([read.number for read in of_worker]))
+                subscriber.send(ReadsDone([read.number for read in of_worker], complete_before_ms))
 
     async def _answer(self, subscriber: Subscriber, read: Read) -> None:
         try:
-            await self._runtime.barrier(read.slots, read.timeout_s)
+            complete_before_ms = await self._barrier(read.slots, read.timeout_s)
         except Unavailable as error:
-            subscriber.send(ReadsDone([read.number], str(error)))
+            subscriber.send(ReadsDone([read.number], error=str(error)))
         else:
-            subscriber.send(ReadsDone([read.number]))
+            subscriber.send(ReadsDone([read.number], complete_before_ms))
+
+    async def _barrier(self, slots: Sequence[int], timeout_s: float) -> int:
+        """Wait for a barrier, and return `ReadsDone.complete_before_ms`. Raises Unavailable."""
+        complete_before_ms = self._node.complete_before_ms() if len(slots) == self._node.slot_count else 0
+        await self._runtime.barrier(slots, timeout_s)
+        return complete_before_ms
 
     # -- rounds --
 

@@ -41,9 +41,12 @@ class Written(_Message):
 
 
 class ReadsDone(_Message):
-    """To a worker: these barriers have ended, after the entries that they waited for. error: empty for success."""
+    """To a worker: these barriers have ended, after the entries that they waited for. error: empty for success.
+
+    complete_before_ms: the entries so far have every command with an earlier time (watermarks.py); 0 if unknown."""
 
     numbers: list[int]
+    complete_before_ms: int = 0
     error: str = ""
 
 

@@ -64,6 +64,8 @@ class Follower:
         elif isinstance(message, Entries):
             node.apply(message.entries)
         elif isinstance(message, ReadsDone):
+            if message.complete_before_ms:
+                node.watermarks.from_core_ms = message.complete_before_ms
             for number in message.numbers:
                 for reader in self._readers.pop(number):
                     _end_read(reader, message.error)

@@ -53,8 +53,6 @@ class Status(_Message):
     """As for `Backpressure.refuse_growth`."""
     in_flight_bytes: int
     clock_offset_ms: int
-    complete_before_ms: int
-    """See wukong/node/watermarks.py."""
     hooks: list[HookScope]
     log_level: int
 
@@ -126,7 +124,6 @@ class Report(_Message):
 
     heartbeat: gateway.Heartbeat
     last_session: int
-    watermark_ms: int
     login_lines: list[bytes]
     charges: Charges
     http_connections: int

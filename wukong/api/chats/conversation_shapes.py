@@ -5,7 +5,6 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from wukong.api.data.slots import Slots
 from wukong.channel.messages.chat_view import ChatView
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.shapes import ConversationShape, MessageShape
@@ -41,10 +40,12 @@ def shape_conversation(
 class SyncVersions:
     """Keeps the versions of a sync below the times of changes that it may lack, so that the next sync has those.
 
-    A change gets its time before it is applied, and a sync reads its chats one by one. Create it before the barrier."""
+    A change gets its time before it is applied, and a sync reads its chats one by one.
 
-    def __init__(self, slots: Slots) -> None:
-        self._limit_ms = slots.complete_before_ms() - 1
+    complete_before_ms: the result of `Slots.read_all_before`, before the sync has read any chat."""
+
+    def __init__(self, complete_before_ms: int) -> None:
+        self._limit_ms = complete_before_ms - 1
 
     def version_ms(self, view: ChatView, conversation: Conversation) -> int:
         """The version of a listed conversation with a message: the time of that message, or of a later change."""

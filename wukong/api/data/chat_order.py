@@ -45,7 +45,9 @@ async def newest_chats(
     seq_filter: SeqFilter | None = None,
     is_selective: bool = False,
 ) -> list[ChannelId]:
-    """Return the channels of one page of a user's list. The filter is described in `conversations_by_time`."""
+    """Return the channels of one page of a user's list, after the caller has brought all slots up to date.
+
+    The filter is described in `conversations_by_time`."""
     conversations = conversations_by_time(slots, uid, dialect, seq_filter, is_selective=is_selective)
     return await newest_page(slots, uid, conversations, start=start, count=count)
 
@@ -55,6 +57,7 @@ async def conversations_by_time(
 ) -> AsyncIterator[DatedConversation]:
     """Iterate over a user's conversations, newest first, and read each of them only when it is needed.
 
+    The caller has brought all slots up to date.
     seq_filter: leaves out conversations without matching messages; None: returns all of them.
     is_selective: the filter leaves out most conversations. Then all are read up front in stored order, which costs less
     per conversation.
@@ -82,7 +85,8 @@ async def _channels_by_time(
     slots: Slots, uid: str, dialect: Dialect, seq_filter: SeqFilter | None
 ) -> Iterable[DatedConversation]:
     """Order a user's channels by their newest message, or by the last change of the user's row if they have none."""
-    lists, time_slice = await slots.read_chats(uid), TimeSlice()
+    await slots.prefetch.for_list(uid)
+    lists, time_slice = slots.chat_lists, TimeSlice()
     runs: list[list[DatedConversation]] = [[]]
     for chats in lists.batches(uid):
         # Filters and entries read the last changes one by one, which costs less once they are in memory.

@@ -24,7 +24,7 @@ async def conversations(call: Call, fields: ConversationsFields) -> list[Convers
     """The listed chats that have a message, newest first."""
     slots, uid, limit = call.slots, call.uid, call.chats.list_limit_count
     await call.check_user()
-    versions, page = SyncVersions(slots), AnswerList[ConversationShape](limit, math.inf)
+    versions, page = SyncVersions(await slots.read_all_before()), AnswerList[ConversationShape](limit, math.inf)
     channels = await newest_chats(slots, uid, CALLS, count=limit, seq_filter=lambda *_: 0)
     # Clients of version 0.4 know the chat with the system account as the last one.
     channels.sort(key=lambda channel: channel == stored_channel(slots.settings.system_uid, PERSON, uid))
