@@ -67,15 +67,21 @@ async def test_messages_of_every_kind_of_client_are_checked(
         assert len(back_end.requests) == 4 * len(members), "messages of the API skip the hook"
 
 
-async def test_messages_of_the_api_are_checked_if_configured(own_server: Servers, back_end: HookEndpoint) -> None:
+@pytest.mark.parametrize("workers", [0, 1])
+async def test_messages_of_the_api_are_checked_if_configured(
+    own_server: Servers, back_end: HookEndpoint, workers: int
+) -> None:
     back_end.answer = filter_words
-    server = await started(own_server, {"url": back_end.url, "from": "all"})
+    server = await started(own_server, {"url": back_end.url, "from": "all"}, workers=workers)
     async with open_api(server.http_url) as api:
         room = unique("g")
         await api.create(room, ["alice"])
         sending = {"channel_id": room, "channel_type": 2, "from_uid": "alice"}
-        refused = await api.post("/message/send", {**sending, "payload": "d29yc2U="})
+        refused = await api.post("/message/send", {**sending, "payload": "d29yc2U=", "client_msg_no": "n1"})
         assert refused["data"]["reason"] == 13
+        explained = await api.get("/message/explain", channel_id=room, channel_type=2, client_msg_no="n1")
+        assert [each["outcome"] for each in explained["questions"]] == ["refused"]
+        assert [each["covers"] for each in explained["nodes"]] == [True]
         await api.post("/message/send", {**sending, "payload": "YmFk"})
         found = await api.post("/channel/messagesync", {**sending, "login_uid": "alice", "limit": 10})
         assert list(map(payload_of, found["messages"])) == [b"***"]

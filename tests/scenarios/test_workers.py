@@ -10,6 +10,7 @@ import re
 import resource
 import signal
 import ssl
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
@@ -206,6 +207,16 @@ async def test_workers_send_each_webhook_event_once_in_the_name_of_their_node(
     await until(lambda: len(events()) >= len(uids))
     await eventually(is_counted)
     assert sorted((each["to_uids"][0], each["source_id"]) for each in events()) == [(uid, 7) for uid in sorted(uids)]
+
+
+async def test_the_version_of_a_sync_is_as_new_as_in_one_process(api: Api) -> None:
+    uid = unique("reader")
+    for _ in range(20):
+        await api.send("robot", uid, b"hello", kind=PERSON)
+        began_ms = time.time_ns() // 1_000_000
+        (conversation,) = (await api.conversations(uid, msg_count=1)).values()
+        # A sync leaves the millisecond in which it begins to the next one.
+        assert conversation["version"] // 1_000_000 >= min(1_000 * conversation["timestamp"], began_ms - 1)
 
 
 def request(path: str, body: object = None, *headers: str) -> bytes:

@@ -56,7 +56,7 @@ class PreSendHooks:
 
     def __init__(self, clock: Clock) -> None:
         self.hooks: tuple[PreSendHook, ...] = ()
-        """In the order in which they run."""
+        """In the order in which they run. Empty in a worker, so only `scopes` tells whether a node has hooks."""
         self.scopes: list[HookScope] = []
         """Of each hook."""
         self.on_change: list[Callable[[], object]] = []

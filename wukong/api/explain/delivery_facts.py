@@ -9,7 +9,6 @@ from wukong.api.data.worker_rpc import Method, WorkerRpc
 from wukong.api.http.fields import DEVICE_FLAG
 from wukong.api.monitoring.pre_send_hook_log import HookRequestFacts, hook_requests_of
 from wukong.channel.ids import ChannelId
-from wukong.channel.messages.messages import timestamp_of_id
 from wukong.dispatch.delivery_history import DeliveryHistory, EndedSession, Push, session_key
 from wukong.dispatch.session_registry import LocalSession, SessionRegistry
 from wukong.pre_send_hooks.pipeline import HookRecord
@@ -63,7 +62,9 @@ class NodeFacts(msgspec.Struct, kw_only=True):
     sessions: list[SessionFacts] = []
     questions: list[HookRequestFacts] = []
     lacks_worker: bool = False
-    """A worker has not answered, or its records don't reach back to the message."""
+    """A worker has not answered."""
+    workers_since_ms: int = 0
+    """The workers without a record of the message have all records since this time, in unix ms."""
 
 
 class _Question(NamedTuple):
@@ -114,7 +115,7 @@ class DeliveryFacts:
         facts = await self._collect_own(question)
         facts.lacks_worker = self._rpc.is_worker_missing()
         for of_worker in await self._rpc.call_all(_COLLECT, question, _WORKERS_TIMEOUT_S):
-            _add_worker(facts, of_worker, timestamp_of_id(message_id))
+            _add_worker(facts, of_worker)
         return facts
 
     async def _collect_own(self, question: _Question) -> NodeFacts:
@@ -210,12 +211,13 @@ class DeliveryFacts:
         return lambda monotonic_ms: offset_ms + monotonic_ms if monotonic_ms >= 0 else 0
 
 
-def _add_worker(facts: NodeFacts, other: NodeFacts | None, sent_ms: int) -> None:
+def _add_worker(facts: NodeFacts, other: NodeFacts | None) -> None:
     """Add what a worker remembers to the facts of its node."""
-    if other is None or not (other.pushed or max(other.since_ms, other.forgotten_ms) <= sent_ms):
-        facts.lacks_worker = True
     if other is None:
+        facts.lacks_worker = True
         return
+    if not other.pushed:
+        facts.workers_since_ms = max(facts.workers_since_ms, other.since_ms, other.forgotten_ms)
     facts.forgotten_ms = max(facts.forgotten_ms, other.forgotten_ms)
     facts.pushed |= other.pushed
     facts.nameless += other.nameless

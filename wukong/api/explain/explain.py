@@ -414,6 +414,7 @@ def _covers(answer: NodeFacts | None, sent_ms: int) -> bool:
         and answer.recording
         and not answer.cut
         and not answer.lacks_worker
+        and answer.workers_since_ms <= sent_ms
         and not answer.nameless
         and (answer.pushed or (answer.since_ms <= sent_ms and answer.forgotten_ms < sent_ms))
     )
