@@ -130,6 +130,7 @@ _DESCRIBE = Method[list[int], dict[int, bytes]]("describe sessions", list[int], 
 _CLOSE = Method[_Closing, None]("close session", _Closing, None)
 _COUNT = Method[None, _Figures]("count sessions", None, _Figures)
 _WORKERS_TIMEOUT_S = 5.0
+_USERS_STEP_COUNT = 5_000
 
 
 class LocalConnections:
@@ -261,7 +262,7 @@ class LocalConnections:
             "server_id": str(self.node_id),
             "version": f"wukong {__version__}",
             "connections": self._gateway.connection_count,
-            "user_handler_count": len(set().union(*(each.uids for each in figures))),
+            "user_handler_count": await _count_users([each.uids for each in figures]),
             "user_handler_conn_count": sum(each.sessions for each in figures),
             "uptime": format_age(int((now - self._started) * 1000)),
             "goroutine": sum(each.tasks for each in figures),
@@ -280,6 +281,18 @@ class LocalConnections:
         last_time, last_used = self._last_cpu
         self._last_cpu = now, used
         return round(100 * (used - last_used) / (now - last_time), 1) if now > last_time else 0.0
+
+
+async def _count_users(uids_by_process: list[list[str]]) -> int:
+    """A user with connections to several processes counts once."""
+    if len(uids_by_process) == 1:
+        return len(uids_by_process[0])
+    users, time_slice = set[str](), TimeSlice()
+    for uids in uids_by_process:
+        for start in range(0, len(uids), _USERS_STEP_COUNT):
+            users.update(uids[start : start + _USERS_STEP_COUNT])
+            await time_slice.yield_if_expired()
+    return len(users)
 
 
 class ConnectionRoutes:
