@@ -1,4 +1,4 @@
-"""What the core of a simulated node and each of its workers have, as in wukong/app/replica.py."""
+"""Base of the core of a simulated node and of each of its workers, as in wukong/app/replica.py."""
 
 import hashlib
 import random

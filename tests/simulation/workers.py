@@ -16,8 +16,8 @@ from wukong.gateway.pool.handle import GatewayHandle
 from wukong.node.feed import Feed, Subscriber
 from wukong.node.feed_messages import Entries, RoundLength, ToFollower
 from wukong.node.follower import Diverged, Follower
-from wukong.node.node import INCARNATION_MODULUS, Node
-from wukong.node.origins import origin_of
+from wukong.node.node import Node
+from wukong.node.origins import origin_of, worker_start_number
 from wukong.workers.messages import REPORT_INTERVAL_S
 
 if TYPE_CHECKING:
@@ -188,7 +188,7 @@ class Workers:
                 or core.snapshots.receiver.progress()
             ):
                 await asyncio.sleep(REPORT_INTERVAL_S)
-            start_number = (core.start_number * 64 + starts % 64) % INCARNATION_MODULUS
+            start_number = worker_start_number(core.start_number, starts)
             handle = self._handles[number] = WorkerHandle(core, feed, number, start_number)
             core.gateway.add_worker(handle)
             await asyncio.shield(handle.ended)

@@ -94,7 +94,7 @@ class Worker:
     def _open_store(self, start: messages.Start) -> None:
         config, limits = self._config, self._config.wukong
         number = start.first_session % SESSION_NUMBER_STEP - 1
-        process.share_memory(1 + limits.workers)
+        process.share_memory(1 + limits.worker_count)
         home = config.data_dir / WORKERS_FOLDER / str(number)
         home.mkdir(parents=True, exist_ok=True)
         store = RocksStore(
@@ -114,12 +114,10 @@ class Worker:
             logins=logins,
             rpc=self._rpc,
             first_session=start.first_session,
-            node_options={
-                "store": store,
-                "clock": self._cluster_clock,
-                "forward": self._follower.forward,
-                "start_number": start.start_number,
-            },
+            store=store,
+            cluster_clock=self._cluster_clock,
+            forward=self._follower.forward,
+            start_number=start.start_number,
         )
         self._start_task(self._serve(logins))
         return self._replica.node

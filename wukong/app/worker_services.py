@@ -1,7 +1,6 @@
-"""What a worker serves: clients, the routes of apps and back ends, and a share of the webhooks."""
+"""Services of a worker: its clients, the routes of apps and back ends, and a share of the webhooks."""
 
 import asyncio
-import logging
 import random
 from dataclasses import replace
 from typing import Final
@@ -23,7 +22,6 @@ from wukong.dispatch.audience_audit import AudienceAudit
 from wukong.dispatch.login_history import LoginRecorder
 from wukong.gateway.messages import Heartbeat
 from wukong.gateway.pool.handle import NO_HEARTBEAT
-from wukong.limits import MAX_WORKERS
 from wukong.util import process
 from wukong.util.child import Parent
 from wukong.util.clock import TaskSet
@@ -33,8 +31,6 @@ from wukong.workers import messages
 from wukong.workers.metrics import take_snapshot
 from wukong.workers.proxies import CoreAuditLog, CoreIndex
 from wukong.workers.sockets import receive_socket, send_socket
-
-log = logging.getLogger("wukong")
 
 SILENT_CORE_TICKS: Final = 40
 """After this many intervals without a status, the core counts as frozen. Its worker's clients go to other nodes."""
@@ -46,10 +42,9 @@ _CLIENTS_STOP_SHARE: Final = 0.7
 def share_of_worker(config: Config) -> Config:
     """The configuration with one worker's part of the limits that protect the node's memory, log and back ends."""
     limits = config.wukong
-    count = min(limits.workers, MAX_WORKERS)
 
     def share(limit: int) -> int:
-        return limit if limit == OFF else -(-limit // count)
+        return limit if limit == OFF else -(-limit // limits.worker_count)
 
     own = replace(
         limits,
@@ -70,7 +65,7 @@ class WorkerServices:
     ) -> None:
         config, clock, node = replica.config, replica.clock, replica.node
         self._replica, self._logins, self._parent = replica, logins, parent
-        self._use_cases = use_cases = replica.build_use_cases(CoreIndex(core) if config.wukong.search_on else None)
+        use_cases = replica.build_use_cases(CoreIndex(core) if config.wukong.search_on else None)
         timeout_s = config.cluster.request_timeout_ms / 1000
         use_cases.slots.flush_other_nodes = lambda: core.call_or_none(FLUSH_ALL, None, timeout_s)
         # The requests are made in this process, so the webhook process is never started.

@@ -16,10 +16,10 @@ from wukong.api.http.parser import RequestFilter
 from wukong.app.node_core import NodeCore
 from wukong.channel.formats import WORKERS_FORMAT
 from wukong.config import Config
-from wukong.limits import MAX_WORKERS
+from wukong.dispatch.login_history import NODE_ENDED
 from wukong.node.feed import Feed, Subscriber
 from wukong.node.feed_messages import ToFeed
-from wukong.node.node import INCARNATION_MODULUS
+from wukong.node.origins import worker_start_number
 from wukong.pre_send_hooks.messages import HookFailed, HookRequest
 from wukong.pre_send_hooks.pipeline import Decision
 from wukong.util.buckets import Charges, SharedBuckets
@@ -47,7 +47,7 @@ class Workers:
     requests: selects those that workers serve. adopt_http: serves a connection that a worker has handed back."""
 
     def __init__(self, core: NodeCore, audit_log: AuditLog) -> None:
-        self.count = min(core.config.wukong.workers, MAX_WORKERS)
+        self.count = core.config.wukong.worker_count
         self.totals = WorkerMetrics()
         self.requests = RequestFilter([])
         self.adopt_http: Callable[[socket.socket, bytes], None] = lambda connection, data: connection.close()
@@ -88,7 +88,7 @@ class Workers:
         # Not at once, because a plugin's hook is replaced in two steps.
         core.pre_send_hooks.on_change.append(lambda: asyncio.get_running_loop().call_soon(self._send_status))
         for work in (self._feed.run(), self._webhooks.run(), self._keep_informed()):
-            self._tasks.start(work)
+            self._tasks.start(work).add_done_callback(self._stop_node_if_failed)
         for number, supervisor in enumerate(self._supervisors, 1):
             self._tasks.start(supervisor.run(partial(self._serve, number), self._wait_until_possible))
         if not self.has_format:
@@ -98,6 +98,11 @@ class Workers:
             )
         elif not await wait_for_event(self._has_started, START_TIMEOUT_S):
             log.warning("the workers have not started within %g s; serving clients without them", START_TIMEOUT_S)
+
+    def _stop_node_if_failed(self, task: asyncio.Task[None]) -> None:
+        """Without one of these tasks, the store would not be written, or webhooks or workers would stall unnoticed."""
+        if not task.cancelled() and (error := task.exception()) is not None:
+            self._core.runtime.fail(error)
 
     async def stop(self) -> None:
         """End the processes that are left after the gateways have stopped."""
@@ -140,8 +145,7 @@ class Workers:
     async def _serve(self, number: int, child: Child[ToCore]) -> None:
         """Connect a new process, and take it out again when it ends."""
         core = self._core
-        # Differs from that of the worker's predecessor, also if the core has restarted.
-        start_number = (core.start_number * 64 + next(self._start_counts[number - 1]) % 64) % INCARNATION_MODULUS
+        start_number = worker_start_number(core.start_number, next(self._start_counts[number - 1]))
         handle = self._handles[number] = WorkerHandle(number, child, core.rpc.connect(child.send), start_number)
         child.on_message = partial(self._handle_message, handle)
         child.send(self._configure)
@@ -164,7 +168,7 @@ class Workers:
         if handle.report is not None:
             core.rpc.workers.remove(handle.peer)
             if core.login_history is not None:
-                core.login_history.record_gateway_ended(handle.number)
+                core.login_history.record_all_ended(NODE_ENDED, handle.number)
 
     def _handle_message(self, handle: WorkerHandle, message: ToCore) -> None:
         if isinstance(message, _TO_FEED):

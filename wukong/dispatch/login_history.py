@@ -94,12 +94,13 @@ class LoginRecorder:
     def record_logout(self, session: LocalSession, why: str, text: str) -> None:
         self._add(_make_record(session, ended_ms=self._clock.now_ms(), why=why, text=text))
 
-    def record_all_ended(self, why: str) -> None:
-        """Record in one line that all sessions ended: when the node disconnects all clients, and at every start.
+    def record_all_ended(self, why: str, gateway: int | None = None) -> None:
+        """Record in one line that all sessions of a gateway have ended; by default those of this process.
 
-        At the start, the line ends the sessions that the previous process left open."""
-        now_ms = self._clock.now_ms()
-        self._add(LoginRecord(uid="", session=self._gateway, at_ms=now_ms, ended_ms=now_ms, why=why))
+        That is when the process disconnects all clients, when a worker ends, and at every start for the sessions that
+        the previous process left open."""
+        now_ms, session = self._clock.now_ms(), self._gateway if gateway is None else gateway
+        self._add(LoginRecord(uid="", session=session, at_ms=now_ms, ended_ms=now_ms, why=why))
 
     def record_refusal(self, session: LocalSession, why: str) -> None:
         self._add(_make_record(session, refused=True, why=why))
@@ -136,11 +137,6 @@ class LoginHistory(LoginRecorder):
         if self._buffered_bytes < BUFFER_LIMIT_BYTES:
             self._lines += lines
             self._buffered_bytes += sum(map(len, lines))
-
-    def record_gateway_ended(self, gateway: int) -> None:
-        """Record in one line that the sessions of a worker have ended with its process."""
-        now_ms = self._clock.now_ms()
-        self._add(LoginRecord(uid="", session=gateway, at_ms=now_ms, ended_ms=now_ms, why=NODE_ENDED))
 
     # -- files --
 

@@ -102,11 +102,11 @@ class Peer:
 
 
 class WorkerRpc:
-    """What this process answers, and in a core the workers that it can call. Without workers, calls reach nobody."""
+    """The handlers of this process's calls, and in a core the workers to call. Without workers, calls reach nobody."""
 
     def __init__(self) -> None:
         self.workers: list[Peer] = []
-        """Those that serve."""
+        """The workers that serve."""
         self.is_worker_missing: Callable[[], bool] = lambda: False
         """Whether a worker has ended and is not replaced yet."""
         self._handlers: _Handlers = {}

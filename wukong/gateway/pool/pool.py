@@ -36,7 +36,6 @@ from wukong.gateway.pool.local import LocalGateway
 from wukong.gateway.pool.runner import MakeGateway
 from wukong.gateway.retransmission import Totals
 from wukong.gateway.statistics import ConnectionInfo, Counters
-from wukong.limits import MAX_WORKERS
 from wukong.protocol.calls import ClientCall
 from wukong.protocol.edit_hints import HintsSwitch
 from wukong.protocol.event_frame import SharedEvent
@@ -93,7 +92,7 @@ class GatewayPool:
         self.on_heartbeat: Callable[[messages.Heartbeat], None] = lambda heartbeat: None
         self.unacknowledged: UnacknowledgedHandler | None = None
         self._config = config
-        self._first_front = 1 + min(config.wukong.workers, MAX_WORKERS)  # its index
+        self._first_front = 1 + config.wukong.worker_count  # its index
         self._sessions: Sessions
         self._deliveries = deliveries
         self._monotonic = clock.monotonic
