@@ -57,8 +57,8 @@ class Worker:
     def __init__(self, core: Core, number: int, *, confirms: bool = False) -> None:
         self._feed, self._number, self._confirms = core.feed, number, confirms
         self.messages: list[ToFollower] = []
-        self.ends: list[tuple[str, bool]] = []
-        core.feed.add(number, Subscriber(self._receive, lambda *end: self.ends.append(end)))
+        self.ends: list[str] = []
+        core.feed.add(number, Subscriber(self._receive, self.ends.append))
 
     def _receive(self, message: ToFollower) -> None:
         self.messages.append(message)
@@ -108,14 +108,18 @@ async def test_a_full_buffer_pauses_the_log_until_the_worker_confirms(core: Core
 
 
 @pytest.mark.usefixtures("no_room")
-async def test_only_the_worker_that_stalls_the_log_is_ended(core: Core) -> None:
+async def test_the_log_waits_for_a_slow_worker_until_it_is_gone(core: Core) -> None:
     core.start_timers()
     healthy = Worker(core, 1, confirms=True)
-    frozen = Worker(core, 2)
-    await until(lambda: frozen.messages)
+    slow = Worker(core, 2)
+    await until(lambda: slow.messages)
     await core.change("first")
-    await core.change("second")
-    assert (frozen.ends, healthy.ends) == ([("it is too far behind", False)], [])
+    second = core.change("second")
+    await asyncio.wait([second], timeout=100 * feed_module.WRITE_INTERVAL_S)
+    assert not second.done()
+    core.feed.remove(2)
+    await second
+    assert (slow.ends, healthy.ends) == ([], [])
     assert len(healthy.got(Entries)) == 2
 
 

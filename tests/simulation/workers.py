@@ -132,7 +132,7 @@ class WorkerHandle(GatewayHandle):
         if not self.ended.done():
             self._feed.add(self.worker, Subscriber(partial(self.pipe.send, self.process.follow), self._end))
 
-    def _end(self, reason: str, is_planned: bool) -> None:
+    def _end(self, reason: str) -> None:
         self._core.world.counts[f"worker ended: {reason}"] += 1
         self.set_ended(reason)
 

@@ -178,15 +178,14 @@ class Workers:
         elif isinstance(message, messages.Report):
             self._take_report(handle, message)
         elif isinstance(message, messages.HttpSocket):
+            handle.http_returned += 1
             if (connection := receive_socket(handle.child.sockets)) is not None:
                 self.adopt_http(connection, message.data)
         elif isinstance(message, messages.AuditRecord):
             what = message.route, message.fields, message.outcome
             self._audit_log.record(message.operator, message.address, *what, is_batch=message.is_batch)
         elif isinstance(message, messages.StoreOpened):
-            child = handle.child
-            subscriber = Subscriber(child.send, lambda reason, is_planned: child.end(reason, is_planned=is_planned))
-            self._feed.add(handle.worker, subscriber)
+            self._feed.add(handle.worker, Subscriber(handle.child.send, partial(handle.child.end, is_planned=True)))
         else:
             handle.child.end("it was stopped", is_planned=True)
 

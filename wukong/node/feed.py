@@ -34,9 +34,9 @@ _TICKS_PER_SECOND: Final = 10
 EARLY_WRITE_BYTES: Final = MIB // 2
 """The core writes this much without waiting for the interval, because a larger write would block its event loop."""
 UNWRITTEN_LIMIT_BYTES: Final = 16 * MIB
-"""Of entries and rows since the last write. Over it, the core applies nothing until the workers have caught up."""
-STALL_LIMIT_TICKS: Final = 20
-"""A worker that keeps the core from applying for this many intervals is ended."""
+"""Of entries and rows since the last write. Over it, the core applies nothing until the workers have caught up.
+
+It does not end them for that: a burst makes healthy workers fall behind too. Their supervisor ends one that hangs."""
 _SWEEP_INTERVAL_S: Final = 1.0
 ROUND_S: Final = 0.01
 _BUSY_SHARE: Final = 0.5
@@ -51,8 +51,8 @@ class Subscriber:
     """A worker, as the feed knows it."""
 
     send: Callable[[ToFollower], None]
-    end: Callable[[str, bool], None]
-    """Ends the worker's process. Gets the reason, and whether the worker is not at fault."""
+    restart: Callable[[str], None]
+    """Ends the worker's process for a reason that is not its fault."""
     has_joined: bool = False
     """Whether the worker has got its first write. It gets all entries after that."""
     is_behind: bool = False
@@ -71,7 +71,6 @@ class Feed:
         self._monotonic, self._thread_time = clock.monotonic, thread_time
         self._subscribers: dict[int, Subscriber] = {}
         self._entries_bytes = 0  # since the last write
-        self._stalled_ticks = 0
         self._packs: list[tuple[int, bytes]] = []
         self._reads: list[tuple[Subscriber, list[Read]]] = []
         self._round = Paced(self._pass_on)
@@ -152,9 +151,6 @@ class Feed:
     def _tick(self) -> None:
         if self._entries_bytes or not all(each.has_joined for each in self._subscribers.values()):
             self._write_if_confirmed()
-        self._stalled_ticks = self._stalled_ticks + 1 if self._runtime.is_applying_paused else 0
-        if self._stalled_ticks > STALL_LIMIT_TICKS:
-            self._end([worker for worker, each in self._subscribers.items() if each.is_behind], "it is too far behind")
 
     def _write_if_confirmed(self) -> None:
         if not self._node.defers_writes or any(each.is_behind for each in self._subscribers.values()):
@@ -166,7 +162,7 @@ class Feed:
         except OSError as error:
             self._runtime.fail(error)
             return
-        self._entries_bytes = self._stalled_ticks = 0
+        self._entries_bytes = 0
         self._runtime.pause_applying(False)
         written = Written(self._node.applied())
         for subscriber in self._subscribers.values():
@@ -175,18 +171,15 @@ class Feed:
                 subscriber.send(RoundLength(self._round.interval_s))
             subscriber.has_joined = subscriber.is_behind = True
 
-    def _end(self, workers: list[int], reason: str, *, is_planned: bool = False) -> None:
-        for worker in workers:
-            self._subscribers[worker].end(reason, is_planned)
-            self.remove(worker)
-
     # -- wukong.node.node.Followers --
 
     def resend(self, slot: int) -> None:
         self._broadcast(Resend(slot))
 
     def slot_replaced(self) -> None:
-        self._end(list(self._subscribers), "this node has caught up with a snapshot", is_planned=True)
+        for worker in list(self._subscribers):
+            self._subscribers[worker].restart("this node has caught up with a snapshot")
+            self.remove(worker)
 
     # -- commands and reads of the workers --
 

@@ -30,9 +30,11 @@ class WorkerHandle(GatewayHandle):
         self.send: Callable[[gateway.ToGateway], None] = self._send_to_gateway
         self._start_number = start_number
         self._http_passed = 0
+        self.http_returned = 0
+        """HTTP connections that the worker has handed back since its last report."""
 
     def take_report(self, report: messages.Report) -> None:
-        self.report = report
+        self.report, self.http_returned = report, 0
         self._reserve_sessions(report.last_session)
 
     def _reserve_sessions(self, last_known: int) -> None:
@@ -68,7 +70,9 @@ class WorkerHandle(GatewayHandle):
     @property
     def http_load(self) -> int:
         """The number of its HTTP connections."""
-        return 0 if self.report is None else self.report.http_connections + self._http_passed - self.report.http_arrived
+        if (report := self.report) is None:
+            return 0
+        return report.http_connections + self._http_passed - report.http_arrived - self.http_returned
 
     def pass_http(self, file_number: int, data: bytes) -> None:
         """Raises OSError, as `send_socket` does."""
