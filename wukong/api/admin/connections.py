@@ -7,6 +7,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 from functools import partial
+from itertools import chain, compress
 from typing import Annotated, Any, NamedTuple, cast
 
 import msgspec
@@ -14,7 +15,7 @@ from aiohttp import web
 
 from wukong import __version__
 from wukong.api.data.node_rpc import NodeQuery, NodeRpc
-from wukong.api.data.worker_rpc import Method, WorkerRpc
+from wukong.api.data.worker_rpc import Method, WorkerRpc, call_each
 from wukong.api.http import responses
 from wukong.api.http.body import Int, Int64, Uint64
 from wukong.api.http.fields import Required
@@ -129,7 +130,7 @@ _RANK = Method[ConnectionsQuery, list[tuple[int, int]]]("rank sessions", Connect
 _DESCRIBE = Method[list[int], dict[int, bytes]]("describe sessions", list[int], dict[int, bytes])
 _CLOSE = Method[_Closing, None]("close session", _Closing, None)
 _COUNT = Method[None, _Figures]("count sessions", None, _Figures)
-_WORKERS_TIMEOUT_S = 5.0
+_WORKERS_TIMEOUT_S = 3.0
 _USERS_STEP_COUNT = 5_000
 
 
@@ -166,11 +167,13 @@ class LocalConnections:
         limit, offset = page_size(query.limit, DEFAULT_LIMIT, MAX_LIMIT), max(query.offset, 0)
         query = msgspec.structs.replace(query, limit=limit, offset=offset)
         ranked = await self._rank(query)
-        for of_worker in await self.rpc.call_all(_RANK, query, _WORKERS_TIMEOUT_S):
-            ranked += of_worker or ()
+        workers = list(self.rpc.workers)
+        answers = await call_each(workers, _RANK, query, _WORKERS_TIMEOUT_S)
+        ranked += chain.from_iterable(filter(None, answers))
         numbers = [number for _, number in sorted(ranked)[offset : offset + limit]]
         described = await self._describe(numbers)
-        for shapes_of_worker in await self.rpc.call_all(_DESCRIBE, numbers, _WORKERS_TIMEOUT_S):
+        # Not those without an answer, because a frozen worker would delay the page again.
+        for shapes_of_worker in await call_each(compress(workers, answers), _DESCRIBE, numbers, _WORKERS_TIMEOUT_S):
             described |= shapes_of_worker or {}
         shapes = [msgspec.Raw(described[number]) for number in numbers if number in described]
         now, total = format_time(self._clock.now_ms()), self._gateway.connection_count

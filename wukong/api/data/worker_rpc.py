@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from itertools import count
 from typing import Any, Final, Generic, TypeVar
 
@@ -118,7 +118,10 @@ class WorkerRpc:
         return Peer(send, self._handlers)
 
     async def call_all(self, method: Method[A, R], argument: A, timeout_s: float) -> list[R | None]:
-        """Call all workers in parallel. The result of one that fails or does not answer in time is None."""
-        if not self.workers:
-            return []
-        return await asyncio.gather(*(each.call_or_none(method, argument, timeout_s) for each in self.workers))
+        return await call_each(self.workers, method, argument, timeout_s)
+
+
+async def call_each(peers: Iterable[Peer], method: Method[A, R], argument: A, timeout_s: float) -> list[R | None]:
+    """Call processes in parallel. The result of one that fails or does not answer in time is None."""
+    calls = [peer.call_or_none(method, argument, timeout_s) for peer in peers]
+    return await asyncio.gather(*calls) if calls else []
