@@ -10,7 +10,7 @@ from tests.support.stack import Stack
 from wukong.channel.commands import PutChannel
 from wukong.channel.ids import ChannelId
 from wukong.node.feed_messages import CaughtUp, Entries, ToFeed, Written
-from wukong.node.follower import Diverged, Follower
+from wukong.node.follower import Diverged, Follower, SlotReplaced
 from wukong.node.node import Node
 from wukong.node.origins import origin_of
 from wukong.store.rocks import RocksStore
@@ -80,3 +80,12 @@ async def test_a_worker_ends_at_once_if_its_store_is_ahead(env: Environment) -> 
     await env.core.execute(0, PutChannel(ChannelId(2, "room"), None, ["ben"]))
     with pytest.raises(Diverged, match="ahead"):
         env.follower.handle(written)
+
+
+async def test_a_worker_notices_that_a_snapshot_has_replaced_a_slot_before_its_core_ends_it(env: Environment) -> None:
+    await env.change("ann")
+    generations = env.core.node.generations
+    generations.activate(0, generations.stage(0))
+    generations.delete(0, 0)
+    with pytest.raises(SlotReplaced):
+        env.announce_write()

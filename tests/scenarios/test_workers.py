@@ -373,6 +373,31 @@ async def test_workers_end_with_their_core_and_a_start_without_them_ends_their_s
         assert workers_of(server) == []
 
 
+@pytest.mark.parametrize("is_busy", [False, True])
+async def test_clients_that_came_while_no_worker_served_leave_the_core_only_if_it_is_busy(
+    own_server: Callable[..., ServerProcess], is_busy: bool
+) -> None:
+    server = own_server(wukong={"workers": 1})
+    server.before = changed("wukong.node.feed._BUSY_SHARE", -1 if is_busy else 2)
+    server.before += changed("wukong.gateway.pool.handle._WAIT_HEARTBEATS", 0)
+    server.before += changed("wukong.util.supervisor.HUNG_HEARTBEATS", 1_000)
+    await asyncio.to_thread(server.start)
+    (worker,) = workers_of(server)
+    async with open_api(server.http_url) as api:
+        worker.suspend()
+        # It waits for the frozen worker, which is then late and gets no connections.
+        await api.get("/varz")
+        alice = await Client("alice", Kind.TCP).open("127.0.0.1", server.tcp_port)
+        alice.leaving = True
+        worker.resume()
+        bob = await connect_to(2, server, api, "bob")
+        if is_busy:
+            await asyncio.wait_for(alice.closed.wait(), TIMEOUT_S)
+        else:
+            assert await gateway_of(api, "alice") == 1
+        assert bob.is_open
+
+
 async def test_the_core_serves_clients_while_no_worker_can_start(own_server: Callable[..., ServerProcess]) -> None:
     server = own_server(wukong={"workers": 1})
     server.before = changed("sys.executable", "/nonexistent")

@@ -21,7 +21,7 @@ from wukong.config.values import OFF
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 from wukong.dispatch.login_history import LoginRecorder
 from wukong.node.feed_messages import ToFollower
-from wukong.node.follower import Diverged, Follower
+from wukong.node.follower import Diverged, Follower, SlotReplaced
 from wukong.node.node import Node
 from wukong.node.origins import origin_of
 from wukong.store.datadir import STORE_FOLDER, WORKERS_FOLDER
@@ -72,6 +72,9 @@ class Worker:
                 self._follower.handle(message)  # type: ignore[arg-type]
             else:
                 self._handlers[type(message)](message)
+        except SlotReplaced as error:
+            self.parent.send(messages.Stopped(str(error)))
+            self.parent.exit(0)
         except Exception as error:
             self._fail(error)
 
@@ -143,7 +146,7 @@ class Worker:
 
     async def _stop(self, services: WorkerServices, timeout_s: float) -> None:
         await services.stop(timeout_s)
-        self.parent.send(messages.Stopped())
+        self.parent.send(messages.Stopped("it was stopped"))
 
     # -- settings, which may come before the worker serves --
 

@@ -17,6 +17,7 @@ from wukong.app.node_core import NodeCore
 from wukong.channel.formats import WORKERS_FORMAT
 from wukong.config import Config
 from wukong.dispatch.login_history import NODE_ENDED
+from wukong.gateway.messages import CloseSome
 from wukong.node.feed import Feed, Subscriber
 from wukong.node.feed_messages import ToFeed
 from wukong.node.origins import worker_start_number
@@ -38,6 +39,8 @@ log = logging.getLogger("wukong")
 START_TIMEOUT_S: Final = 30.0
 """A node that starts waits this long for its workers, and then serves clients without them."""
 _REPORT_TIMEOUT_S: Final = 1.0
+_MOVED_CLIENTS_COUNT: Final = 25
+"""In each interval, so that their logins and syncs don't all come at once."""
 _TO_FEED: Final = get_args(ToFeed)
 
 
@@ -185,9 +188,9 @@ class Workers:
             what = message.route, message.fields, message.outcome
             self._audit_log.record(message.operator, message.address, *what, is_batch=message.is_batch)
         elif isinstance(message, messages.StoreOpened):
-            self._feed.add(handle.worker, Subscriber(handle.child.send, partial(handle.child.end, is_planned=True)))
+            self._feed.add(handle.worker, Subscriber(handle.child.send, handle.restart))
         else:
-            handle.child.end("it was stopped", is_planned=True)
+            handle.restart(message.reason)
 
     def _take_report(self, handle: WorkerHandle, report: messages.Report) -> None:
         core, is_first = self._core, handle.report is None
@@ -221,6 +224,13 @@ class Workers:
             await asyncio.sleep(REPORT_INTERVAL_S)
             self._send_status()
             self._pass_charges(self._buckets.pop_charges(), None)
+            self._move_clients_to_workers()
+
+    def _move_clients_to_workers(self) -> None:
+        """Let some of the clients reconnect that came while no worker served, but only if the core needs the relief."""
+        own = self._core.gateway.local
+        if self._feed.is_busy and own.load and len(self._responsive()) == self.count:
+            own.send(CloseSome(_MOVED_CLIENTS_COUNT))
 
     def _send_status(self) -> None:
         self._broadcast(self._status())

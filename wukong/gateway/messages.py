@@ -199,7 +199,7 @@ class CloseAll(_Message, tag=8):
 
 
 class CloseSome(_Message, tag=9):
-    """Core to gateway: disconnect `count` clients, so that they move away from a node that cannot serve them."""
+    """Core to gateway: disconnect `count` clients, so that they move to another node or to a worker."""
 
     count: int
 

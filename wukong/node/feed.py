@@ -80,6 +80,11 @@ class Feed:
         node.followers = self
         runtime.on_applied = self._on_applied
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether the core's thread is so busy that commands wait for rounds."""
+        return self._round.interval_s > 0
+
     def add(self, worker: int, subscriber: Subscriber) -> None:
         """Take a worker that has opened the store. It joins with the next write."""
         self._subscribers[worker] = subscriber

@@ -37,6 +37,10 @@ class Diverged(Exception):
     """A worker does not have the state of its core, so it must end."""
 
 
+class SlotReplaced(Diverged):
+    """A snapshot has replaced a slot in the store, and the core is about to end its workers."""
+
+
 class Follower:
     """The log of a worker's `Node`.
 
@@ -114,7 +118,9 @@ class Follower:
             shown = [read_applied(row) if row else None for row in self._store.get_many(keys)]
             if shown == list(applied.values()):
                 return True
-            # The core no longer waits for a worker that it has ended, and deletes a slot that a snapshot has replaced.
+            if current_prefixes(self._store, self._slot_count) != self._prefixes:
+                raise SlotReplaced("a snapshot has replaced a slot")
+            # The core no longer waits for a worker that it has ended.
             if any(not found or found > due for found, due in zip(shown, applied.values(), strict=True)):
                 raise Diverged("its store is ahead of it")
         return False

@@ -41,6 +41,12 @@ class WorkerHandle(GatewayHandle):
         """Keep the worker's successor from using the same numbers."""
         self.last_session = max(self.last_session, last_known + _UNREPORTED_SESSIONS_COUNT * SESSION_NUMBER_STEP)
 
+    def restart(self, reason: str) -> None:
+        """End the process, which is not at fault."""
+        self.child.end(reason, is_planned=True)
+        # The core no longer waits for it, so until it is gone it may log that its store is ahead of it.
+        self.child.pipe.abort()
+
     # -- clients --
 
     def start(self, first_session: int) -> None:

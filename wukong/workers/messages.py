@@ -148,7 +148,9 @@ class AuditRecord(_Message):
 
 
 class Stopped(_Message):
-    """The worker's last message."""
+    """The last message of a worker that ends without a fault."""
+
+    reason: str
 
 
 ToCore = ToFeed | Call | Answer | HttpSocket | StoreOpened | Report | AuditRecord | Stopped

@@ -398,7 +398,7 @@ def _session_from_state(session: Session, state: str, answers: NodeAnswers) -> S
         device_flag=session.device_flag,
         device_id=session.device_id,
         state=state,
-        known=state == "connected" and answer is not None and answer.recording,
+        known=state == "connected" and answer is not None and answer.recording and not answer.lacks_worker,
         opened_ms=session.since_ms,
         why="node_ended" if state == "lost" else "",
     )
