@@ -188,9 +188,9 @@ class Workers:
             what = message.route, message.fields, message.outcome
             self._audit_log.record(message.operator, message.address, *what, is_batch=message.is_batch)
         elif isinstance(message, messages.StoreOpened):
-            self._feed.add(handle.worker, Subscriber(handle.child.send, handle.restart))
+            self._feed.add(handle.worker, Subscriber(handle.child.send, handle.dismiss))
         else:
-            handle.restart(message.reason)
+            handle.dismiss(message.reason)
 
     def _take_report(self, handle: WorkerHandle, report: messages.Report) -> None:
         core, is_first = self._core, handle.report is None

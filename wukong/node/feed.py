@@ -51,7 +51,7 @@ class Subscriber:
     """A worker, as the feed knows it."""
 
     send: Callable[[ToFollower], None]
-    restart: Callable[[str], None]
+    dismiss: Callable[[str], None]
     """Ends the worker's process for a reason that is not its fault."""
     has_joined: bool = False
     """Whether the worker has got its first write. It gets all entries after that."""
@@ -183,7 +183,7 @@ class Feed:
 
     def slot_replaced(self) -> None:
         for worker in list(self._subscribers):
-            self._subscribers[worker].restart("this node has caught up with a snapshot")
+            self._subscribers[worker].dismiss("this node has caught up with a snapshot")
             self.remove(worker)
 
     # -- commands and reads of the workers --

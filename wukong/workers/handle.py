@@ -41,7 +41,7 @@ class WorkerHandle(GatewayHandle):
         """Keep the worker's successor from using the same numbers."""
         self.last_session = max(self.last_session, last_known + _UNREPORTED_SESSIONS_COUNT * SESSION_NUMBER_STEP)
 
-    def restart(self, reason: str) -> None:
+    def dismiss(self, reason: str) -> None:
         """End the process, which is not at fault."""
         self.child.end(reason, is_planned=True)
         # The core no longer waits for it, so until it is gone it may log that its store is ahead of it.
@@ -58,7 +58,7 @@ class WorkerHandle(GatewayHandle):
             if self.has_started:
                 self.child.send(messages.Stop(message.timeout_s))
             else:
-                self.child.end("it was stopped", is_planned=True)
+                self.dismiss("it was stopped")
         elif isinstance(message, get_args(messages.ClosingClients)) and self.has_started:
             self.child.send(messages.CloseClients(message))
 
