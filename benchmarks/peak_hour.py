@@ -33,8 +33,9 @@ from benchmarks.servers import Server, SlowMotion, compared_servers, serving
 
 SLOW_DOWNS = {1: 10.0, 3: 16.0}
 """By the number of nodes."""
-WARM_UP_SHARE = 0.3
-"""Load before each measurement, as a share of it. By default that is half a second, the longest delay of a batch."""
+WARM_UP_SHARE = 0.7
+"""Load before each measurement, as a share of it. By default that is 1.25 s, because a core that has been idle begins
+its rounds only at its next check, within a second."""
 # The day's own pings are the only ones.
 CONFIG = "tokenAuthOn: true\nconnIdleTime: 24h\n"
 
