@@ -189,7 +189,7 @@ class Workers:
             self._audit_log.record(message.operator, message.address, *what, is_batch=message.is_batch)
         elif isinstance(message, messages.StoreOpened):
             self._feed.add(handle.worker, Subscriber(handle.child.send, handle.dismiss))
-        else:
+        elif isinstance(message, messages.Stopped):
             handle.dismiss(message.reason)
 
     def _take_report(self, handle: WorkerHandle, report: messages.Report) -> None:
