@@ -604,6 +604,20 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual([received, stored.has(0)], [["new"], false]);
   });
 
+  scenario("a new chat that needs no read is in the positions", WITH_SYNC, async ({ ann, ben, logIn }) => {
+    const client = await logIn(ann);
+    const received = [];
+    client.on("message", ({ text }) => received.push(text));
+    // So the entry comes first. It has a read position, as that of an old chat would, and the only message.
+    client.network.drops = ({ method }) => method === "recv";
+    await post(person(ben), ann, "question");
+    await untilSynced(client, () => client.reconnect());
+    client.network.drops = () => false;
+    await post(person(ann), ben, "answer");
+    await until(() => received.includes("answer"));
+    assert.equal(client.positions[`1:${ben}`], 2);
+  });
+
   scenario("stale chats are synced by name in one call", WITH_SYNC, async ({ ann, ben, logIn }) => {
     const client = await logIn(ann);
     client.network.bodies = [];
