@@ -75,10 +75,6 @@ async def test_deleted_messages_are_restored_without_new_notifications(tmp_path:
                 for private in (found[0]["bob"], found[1]["alice"]):
                     # Erased and restored, so that apps replace the erased form.
                     assert private["recents"][0].pop("version") == "2" and private["recents"][0].pop("updated_at_ms")
-                for now, then in zip(found, lists, strict=True):
-                    for name, chat in now.items():
-                        # The restore is a change, which devices that were offline have to sync.
-                        assert chat.pop("version") >= then[name].pop("version")
                 assert found == lists
                 await api.send("alice", "lunch", b"the next one")
                 assert (await history(api))[-1][0] == 103

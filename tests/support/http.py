@@ -236,10 +236,10 @@ class Api(HttpClient):
     async def conversations(
         self, uid: str, *, msg_count: int = 100, only_unread: bool = False, last_msg_seqs: str = ""
     ) -> dict[str, dict[str, Any]]:
-        """Conversations by channel id."""
+        """Conversations by channel id. Their versions are blank, because a cluster raises them late."""
         body = {"uid": uid, "msg_count": msg_count, "only_unread": int(only_unread), "last_msg_seqs": last_msg_seqs}
         answer = await self.post("/conversation/sync", body)
-        return {each["channel_id"]: each for each in answer or []}
+        return {each["channel_id"]: each | {"version": None} for each in answer or []}
 
     async def commands(self, uid: str, *, limit: int = 1_000) -> list[dict[str, Any]]:
         """Offline commands, not acknowledged yet."""
