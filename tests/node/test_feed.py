@@ -36,11 +36,14 @@ class Core:
         )
         self.node.attach_log(self.runtime)
         self.is_busy = False
+        self.seconds = 0
+        """Of the feed's timers, which measure the thread's time once in each."""
         self._thread_time_s = 0.0
         self.feed = Feed(self.node, self.runtime, clock, self._thread_time)
         self.tasks = TaskSet()
 
     def _thread_time(self) -> float:
+        self.seconds += 1
         self._thread_time_s += 1e6 * self.is_busy
         return self._thread_time_s
 
@@ -115,7 +118,9 @@ async def test_the_log_waits_for_a_slow_worker_until_it_is_gone(core: Core) -> N
     await until(lambda: slow.messages)
     await core.change("first")
     second = core.change("second")
-    await asyncio.wait([second], timeout=100 * feed_module.WRITE_INTERVAL_S)
+    await until(lambda: core.runtime._apply_queue.size_bytes)
+    later = core.seconds + 20
+    await until(lambda: core.seconds >= later)
     assert not second.done()
     core.feed.remove(2)
     await second

@@ -27,6 +27,7 @@ from tests.support.server import ServerProcess, changed, free_ports
 from tests.support.waiting import TIMEOUT_S, until
 from tests.support.webhooks import WebhookReceiver, webhook_receiver
 from tests.support.wire import PERSON, Client, Kind, unique
+from wukong.api.admin.connections import _WORKERS_TIMEOUT_S
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 
 TOKEN = "the-token-of-the-manager"
@@ -214,7 +215,7 @@ async def test_the_version_of_a_sync_is_as_new_as_in_one_process(api: Api) -> No
     for _ in range(20):
         await api.send("robot", uid, b"hello", kind=PERSON)
         began_ms = time.time_ns() // 1_000_000
-        (conversation,) = (await api.conversations(uid, msg_count=1)).values()
+        (conversation,) = await api.post("/conversation/sync", {"uid": uid, "msg_count": 1})
         # A sync leaves the millisecond in which it begins to the next one.
         assert conversation["version"] // 1_000_000 >= min(1_000 * conversation["timestamp"], began_ms - 1)
 
@@ -309,6 +310,30 @@ async def test_a_worker_that_dies_or_hangs_loses_only_its_own_clients(own_server
         assert bob.is_open and len(numbers) == 2, "session numbers are never reused"
 
 
+async def test_a_frozen_worker_delays_operators_once_and_its_pushes_count_as_unknown(
+    own_server: Callable[..., ServerProcess],
+) -> None:
+    server = own_server(wukong={"workers": 1})
+    server.before = changed("wukong.util.supervisor.HUNG_HEARTBEATS", 1_000)
+    await asyncio.to_thread(server.start)
+    (worker,) = workers_of(server)
+    async with open_api(server.http_url) as api:
+        alice, bob = [await connect_to(2, server, api, uid) for uid in ("alice", "bob")]
+        sent = await alice.send("bob", b"hi", kind=PERSON)
+        await bob.until_received(1)
+        worker.suspend()
+        began_at = time.monotonic()
+        listed = await api.get("/connz")
+        assert time.monotonic() - began_at < 2 * _WORKERS_TIMEOUT_S and listed["connections"] == []
+        explained = await api.get(
+            "/message/explain", channel_id="bob", channel_type=PERSON, login_uid="alice", message_id=sent.message_id
+        )
+        worker.resume()
+        (of_bob,) = [user for user in explained["users"] if user["uid"] == "bob"]
+        assert of_bob["result"]["template"].startswith("Unknown whether it was pushed")
+        assert [each["known"] for each in of_bob["sessions"]] == [False] and not explained["counts"]["exact"]
+
+
 async def test_a_new_worker_has_the_certificate_and_keeps_its_clients_at_its_limits(
     own_server: Callable[..., ServerProcess], tmp_path: Path
 ) -> None:
@@ -373,6 +398,14 @@ async def test_workers_end_with_their_core_and_a_start_without_them_ends_their_s
         assert workers_of(server) == []
 
 
+REPORT_EACH_DECISION_TO_MOVE = """
+import sys
+from wukong.app.workers import Workers
+move = Workers._move_clients_to_workers
+Workers._move_clients_to_workers = lambda self: (move(self), print("decided", file=sys.stderr, flush=True))
+"""
+
+
 @pytest.mark.parametrize("is_busy", [False, True])
 async def test_clients_that_came_while_no_worker_served_leave_the_core_only_if_it_is_busy(
     own_server: Callable[..., ServerProcess], is_busy: bool
@@ -380,7 +413,7 @@ async def test_clients_that_came_while_no_worker_served_leave_the_core_only_if_i
     server = own_server(wukong={"workers": 1})
     server.before = changed("wukong.node.feed._BUSY_SHARE", -1 if is_busy else 2)
     server.before += changed("wukong.gateway.pool.handle._WAIT_HEARTBEATS", 0)
-    server.before += changed("wukong.util.supervisor.HUNG_HEARTBEATS", 1_000)
+    server.before += changed("wukong.util.supervisor.HUNG_HEARTBEATS", 1_000) + REPORT_EACH_DECISION_TO_MOVE
     await asyncio.to_thread(server.start)
     (worker,) = workers_of(server)
     async with open_api(server.http_url) as api:
@@ -390,12 +423,14 @@ async def test_clients_that_came_while_no_worker_served_leave_the_core_only_if_i
         alice = await Client("alice", Kind.TCP).open("127.0.0.1", server.tcp_port)
         alice.leaving = True
         worker.resume()
-        bob = await connect_to(2, server, api, "bob")
         if is_busy:
             await asyncio.wait_for(alice.closed.wait(), TIMEOUT_S)
-        else:
-            assert await gateway_of(api, "alice") == 1
-        assert bob.is_open
+        bob = await connect_to(2, server, api, "bob")
+        later = server.log_path.read_text().count("decided") + 2
+        await until(lambda: server.log_path.read_text().count("decided") >= later)
+        assert [await gateway_of(api, each.uid) for each in (alice, bob) if each.is_open] == (
+            [2] if is_busy else [1, 2]
+        )
 
 
 async def test_the_core_serves_clients_while_no_worker_can_start(own_server: Callable[..., ServerProcess]) -> None:
