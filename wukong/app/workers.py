@@ -40,7 +40,7 @@ START_TIMEOUT_S: Final = 30.0
 """A node that starts waits this long for its workers, and then serves clients without them."""
 _REPORT_TIMEOUT_S: Final = 1.0
 _MOVED_CLIENTS_COUNT: Final = 25
-"""In each interval, so that their logins and syncs don't all come at once."""
+"""Clients that a busy core disconnects in each interval. Few, so that their logins and syncs don't all come at once."""
 _TO_FEED: Final = get_args(ToFeed)
 
 
@@ -103,7 +103,7 @@ class Workers:
             log.warning("the workers have not started within %g s; serving clients without them", START_TIMEOUT_S)
 
     def _stop_node_if_failed(self, task: asyncio.Task[None]) -> None:
-        """Without one of these tasks, the store would not be written, or webhooks or workers would stall unnoticed."""
+        """Stop the node if a task has failed: the store would not be written, or webhooks or workers would stall."""
         if not task.cancelled() and (error := task.exception()) is not None:
             self._core.runtime.fail(error)
 

@@ -9,7 +9,7 @@ _STEP: Final = MAX_NODE_ID + 1
 # matters when the log of the last process is not applied yet, or the clock was set back.
 INCARNATION_MODULUS: Final = 4_096
 _WORKER_STARTS_COUNT: Final = 64
-"""So many starts of a worker under one core have different numbers."""
+"""Successive starts of a worker under one core that get different start numbers."""
 
 
 def origin_of(node: int, worker: int) -> int:
