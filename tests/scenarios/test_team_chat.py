@@ -6,6 +6,7 @@ import contextlib
 import io
 import json
 import re
+import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
@@ -314,12 +315,13 @@ async def attach(page: Page, name: str, content_type: str, content: bytes) -> No
 async def wait_until_stored(page: Page, words: str) -> None:
     """Wait until IndexedDB has a text message, as JSON or as a payload in base64."""
     payload = base64.b64encode(text_payload(words)).decode()
-    async with asyncio.timeout(TIMEOUT_S):
-        while True:
-            stored = json.dumps(await page.context.storage_state(indexed_db=True)).replace("\\", "")
-            if payload in stored or f'"{words}"' in stored:
-                return
-            await asyncio.sleep(0.1)
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        stored = json.dumps(await page.context.storage_state(indexed_db=True)).replace("\\", "")
+        if payload in stored or f'"{words}"' in stored:
+            return
+        assert time.monotonic() < deadline, f"{words} is not stored in {stored[:2_000]}"
+        await asyncio.sleep(0.1)
 
 
 async def check_page(*visits: Visit) -> None:

@@ -497,6 +497,31 @@ describe("the stored chats", { concurrency: 4 }, () => {
     });
   }
 
+  for (const [name, fail] of Object.entries(failures)) {
+    scenario(`a listing that ${name} once is not taken for a logout`, ONE_WAY, async (given) => {
+      const { ben, team, storage, logIn } = given;
+      await logIn();
+      await until(() => storage.has("text one"));
+      let failedCount = 0;
+      const next = new Promise((resolve) => {
+        storage.intercept = (operation) =>
+          operation === "getAllKeys" ? failedCount++ === 0 && fail() : failedCount > 0 && resolve(operation);
+      });
+      await post(team, ben, "text four");
+      assert.equal(await next, "setItem");
+      await until(() => storage.has("text four"));
+    });
+  }
+
+  scenario("a storage that can no longer list its keys loses the copy", ONE_WAY, async (given) => {
+    const { team, storage, logIn } = given;
+    await logIn();
+    await until(() => storage.has("text one"));
+    storage.intercept = (name) => name === "getAllKeys" && assert.fail("broken");
+    await api.messageErase({ ...team, message_seq: 1 });
+    await until(() => !storage.chats);
+  });
+
   scenario("a full storage loses its old copy, and gets a smaller one", ONE_WAY, async (given) => {
     const { ann, ben, team, storage, visit, logIn, startOffline } = given;
     await visit();

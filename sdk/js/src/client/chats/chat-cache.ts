@@ -27,6 +27,8 @@ const CHAT_SHARE = 0.1;
 /** Changes wait for this time, and for longer if the copy is large. */
 const SAVE_DELAY_MS = 300;
 const WRITTEN_BYTES_PER_MS = 250;
+/** One failure says little: an operation also runs out of time when the system has frozen the page. */
+const CHECK_ATTEMPTS_COUNT = 3;
 /** A slower storage does not hold up the first sync. */
 const LOAD_WAIT_MS = 1_000;
 /** This many of the most recent chats read their newest messages although nobody has opened them. */
@@ -200,7 +202,7 @@ export class ChatCache {
 
   #save = coalesce(async () => {
     const { storage } = this.#context;
-    const isMissing = this.#isDue && this.#text !== undefined && (await storage.keys(this.#key)).length === 0;
+    const isMissing = this.#isDue && this.#text !== undefined && (await this.#isMissing());
     if (isMissing && this.#text !== undefined) {
       this.#isRevoked = true;
       await this.erase();
@@ -222,6 +224,15 @@ export class ChatCache {
       await this.#shrinkFrom(text);
     }
   });
+
+  /** A copy that cannot be checked counts as missing, because it must not keep what was erased since. */
+  async #isMissing(): Promise<boolean> {
+    let isStored: boolean | undefined;
+    for (let count = 0; isStored === undefined && count < CHECK_ATTEMPTS_COUNT; count++) {
+      isStored = await this.#context.storage.has(this.#key);
+    }
+    return !isStored;
+  }
 
   /** Takes first the blocks, then the entries, then the messages, then the names, each in the order of the list while there is room. */
   #build(): string {

@@ -51,6 +51,12 @@ export class SafeStorage {
     );
   }
 
+  /** Resolves to undefined if the storage has failed. Cheaper than `get` for a large value. */
+  async has(key: string): Promise<boolean | undefined> {
+    const found = await this.#read(key, async () => (await listKeys(this.#storage)).find((each) => each === key));
+    return found === undefined ? undefined : found !== null;
+  }
+
   /** Resolves to null if the key has no text, and to undefined if the storage has failed. */
   async get(key: string): Promise<string | null | undefined> {
     const value = await this.#read(key, () => this.#storage?.getItem(key));
