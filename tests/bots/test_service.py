@@ -20,15 +20,21 @@ from wukong.channel.commands import (
     OP_CLEAR,
     AnswerQuestion,
     BindBot,
+    BlockUser,
+    Command,
     EraseMessages,
+    MuteInChannel,
     OpenSession,
     PutSettings,
     SendMessage,
+    SetChatRules,
     SetToken,
     UpdateList,
 )
+from wukong.channel.formats import CHECKED_ANSWERS_FORMAT
 from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.integrations.bot_queue import list_questions
+from wukong.channel.integrations.webhooks import NOTIFY, OFFLINE, pending_records
 from wukong.channel.rows import Settings, encode
 from wukong.constants import PERSON
 from wukong.pre_send_hooks.hook import PreSendHook
@@ -99,6 +105,36 @@ async def test_a_streamed_answer_is_one_message_in_the_end() -> None:
         ("stream.finish", b""),
     ]
     assert {(each.from_uid, each.shown_id) for each in env.events} == {("helper", "lunch")}
+
+
+@pytest.mark.parametrize("rest", [["bish"], []], ids=["before a chunk", "before the end"])
+@pytest.mark.parametrize(
+    ("channel", "routing_key", "command"),
+    [
+        (CHAT, "alice", BlockUser("alice", "helper", True)),
+        (LUNCH, LUNCH.id, MuteInChannel(LUNCH, "helper", True)),
+        (LUNCH, LUNCH.id, SetChatRules(LUNCH, only_moderators_post=True)),
+    ],
+)
+async def test_the_stream_of_a_bot_that_may_no_longer_post_ends_without_a_push(
+    channel: ChannelId, routing_key: str, command: Command, rest: list[str]
+) -> None:
+    go_on, settings = asyncio.Event(), Settings(format=CHECKED_ANSWERS_FORMAT, webhook_on=True)
+
+    async def answer(request: web.Request, question: dict[str, Any]) -> Answer:
+        return await stream(request, "rub", go_on, *rest)
+
+    async with bot_environment(FakeProgram(answer), settings=settings) as env:
+        await env.say(channel, "noon?")
+        await env.until_streaming()
+        await env.execute(routing_key, command)
+        go_on.set()
+        await env.until_finished()
+        await env.until_no_questions()
+        assert env.texts(channel) == ["alice: noon?", "helper: rub"]
+        queued = (pending_records(env.node.state_of(channel.id), kind, limit=9) for kind in (NOTIFY, OFFLINE))
+        assert [[each.message.from_uid for each in some] for some in queued] == [["alice", "helper"], ["alice"]]
+    assert [each.event_type for each in env.events] == ["stream.delta", "stream.error", "stream.finish"]
 
 
 async def test_a_streamed_answer_ends_when_it_is_deleted() -> None:

@@ -460,8 +460,9 @@ class ChannelEnvironment:
                 [say, random_conversation_command(random, channel.id, uid)],
                 [leave, say, join] if channel.id.type != PERSON else [],
                 [commands.TrimMessages(channel.id, False, message.message_seq)],
+                [commands.React(*target, who, emoji) for who in UIDS[-4:] for emoji in ("x", "")],
             ]
-            for command in random.choices(choices, (6, 8, 10, 3, 1))[0]:
+            for command in random.choices(choices, (6, 8, 10, 3, 1, 1))[0]:
                 self.propose(step.node, command)
 
     def _roles(self, step: Step) -> None:
@@ -487,11 +488,19 @@ class ChannelEnvironment:
                 [commands.RecallMessage(*target, uid if as_moderator else author, check, as_moderator)],
                 [commands.PinMessage(*target, uid, random.random() < 0.7, check, as_moderator)],
                 [commands.EditMessage(*target, *edit)],
-                [commands.React(*target, uid, "x", check)],
+                [commands.React(*target, uid, "x", check, is_text=as_moderator)],
                 [commands.MuteAsModerator(where, other, users[0], random.choice((0, 1, 5))) for _ in range(2)],
                 [commands.MuteInChannel(where, other, random.random() < 0.6, until_ms)],
+                [
+                    commands.ReportMessage(
+                        *target[:2], each, content=commands.ReportedContent(each.encode()), check=check
+                    )
+                    for each in users
+                ],
+                [commands.DismissReports(*target[:2], users[0])],
+                [commands.ReportMessage(*target[:2], on=False)],
             ]
-            for command in random.choices(choices, (10, 4, 2, 2, 1, 4, 3, 3, 1, 4, 2))[0]:
+            for command in random.choices(choices, (10, 4, 2, 2, 1, 4, 3, 3, 2, 4, 2, 3, 3, 1))[0]:
                 self.propose(step.node, command)
         if random.random() < 0.5:
             # Otherwise most channels would refuse the messages of the other steps.
@@ -525,6 +534,7 @@ class ChannelEnvironment:
         random = Random(step.number)
         asked = [(uid, number) for uid, some in self.model.questions.items() for number in some]
         for uid, number in random.sample(asked, min(len(asked), random.choice((1, 1, 5)))):
+            channel = self.model.questions[uid][number][1]
             payload, goes_on = random.choice((None, b"yes", random.choice(MENTIONS))), random.random() < 0.4
             if payload is None:
                 goes_on = False
@@ -532,7 +542,10 @@ class ChannelEnvironment:
             for _ in range(random.choice((1, 1, 2))):
                 self.propose(step.node, answer)
             if goes_on and random.random() < 0.5:
-                self.propose(step.node, msgspec.structs.replace(answer, payload=MENTIONS[0], is_partial=False))
+                if self.model.settings.format >= 3 and random.random() < 0.3:
+                    self.propose(step.node, commands.MuteInChannel(channel, uid, True, self.now_ms + 3_000))
+                end = {"payload": MENTIONS[0], "is_partial": False, "is_cut_off": random.random() < 0.3}
+                self.propose(step.node, msgspec.structs.replace(answer, **end))
 
     def _tell(self, step: Step) -> None:
         random = Random(step.number)

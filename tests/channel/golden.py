@@ -11,11 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.memory_store import MemoryStore
+from wukong.channel import commands
 from wukong.channel.commands import (
-    EVENT_CLOSE,
     EVENT_DELTA,
-    EVENT_FINISH,
-    EVENT_TYPES,
     Command,
     Pack,
     PostEvent,
@@ -71,33 +69,37 @@ CHAPTERS = (
     "golden_v10_blocks.json",
     "golden_v10_roles.json",
     "golden_v10_streams.json",
+    "golden_v11_moderation.json",
 )
-_GROUP = ChannelId(2, "drafts")
 
 
 def _settings(version: int, log_format: int) -> PutCopy:
     return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=log_format)))
 
 
-def _stream(number: str, *, once: bool) -> list[Command]:
-    """A draft, an end with another text, and a delta for a new lane after the stream has finished."""
-    events = [
-        ("main", EVENT_DELTA, "é"),
-        ("main", EVENT_DELTA, "draft"),
-        ("main", EVENT_CLOSE, "final"),
-        ("__finish__", EVENT_FINISH, None),
-        ("late", EVENT_DELTA, "x"),
-    ]
+def _moderation(name: str) -> list[Command]:
+    """A chat with reports, mutes, a block, and a checked event of a muted writer."""
+    chat, user = ChannelId(2, name), commands.CHECK_USER
     return [
-        PostEvent(_GROUP, number, key, f"e{index}", EVENT_TYPES[kind], kind, _GROUP.id, text=text, once=once)
-        for index, (key, kind, text) in enumerate(events)
+        commands.PutChannel(chat, None, ["mia", "ann", "troll"]),
+        commands.SetModerators(chat, ["mia"], True),
+        commands.SetChatRules(chat, edit_s=5, moderators_see_reports=True),
+        *(commands.SendMessage(chat, False, uid, b"text") for uid in ("troll", "mia", "troll")),
+        *(commands.ReportMessage(chat, seq, "ann", check=user) for seq in (1, 2)),
+        commands.DismissReports(chat, 1, "mia"),
+        *(commands.ReportMessage(chat, seq, "mia") for seq in (1, 3)),
+        commands.ReportMessage(chat, 3, on=False),
+        commands.MuteInChannel(chat, "troll", True, NOW_MS + 10**9, "carol", "spam"),
+        commands.MuteAsModerator(chat, "troll", "mia", 2 * 10**6),
+        *(commands.MuteInChannel(chat, f"u{number}", True) for number in range(10)),
+        commands.BlockUser("ann", name, True),
+        PostEvent(chat, "no", "main", "e", "stream.delta", EVENT_DELTA, name, "troll", text="x", is_checked=True),
+        commands.React(chat, 1, 1, "ann", "words", user, is_text=True),
+        commands.AnswerQuestion("troll", 1, b"x", "no", is_cut_off=True),
     ]
 
 
-NEW: list[list[Command]] = [
-    [_settings(7, 9), *_stream("old", once=True)],
-    [_settings(8, 10), *_stream("v2", once=False), *_stream("v3", once=True)],
-]
+NEW: list[list[Command]] = [_moderation("before"), [_settings(9, 11), *_moderation("after")]]
 
 
 def path(chapter: str) -> Path:

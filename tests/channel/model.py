@@ -14,6 +14,7 @@ import msgspec
 from tests.channel import model_legacy
 from tests.channel.model_blocks import Blocks
 from tests.channel.model_changes import Changes
+from tests.channel.model_reports import Reports
 from tests.channel.model_roles import Roles
 from tests.channel.model_rooms import Rooms
 from tests.channel.model_state import (
@@ -48,7 +49,7 @@ def _is_erased(message: Message) -> bool:
     return bool(message.flags & ERASED) and not message.revoker
 
 
-class Model(Rooms, Blocks, Changes, Roles):
+class Model(Rooms, Blocks, Changes, Roles, Reports):
     """Model of one slot."""
 
     # -- the log --
@@ -192,7 +193,11 @@ class Model(Rooms, Blocks, Changes, Roles):
             if partial is not None and command.is_partial:
                 message = partial.message
                 return Reply(OK, message.message_id, message.message_seq, message.timestamp, duplicate=True)
-            self._end_question(command.uid, command.id, command.payload)
+            reason, is_cut_off = self.answer_reason(channel_id, command.uid), command.is_cut_off
+            if partial is not None and reason != OK and command.payload is not None and not is_cut_off:
+                return Reply(reason)
+            is_silent = reason != OK or (is_cut_off and self.settings.format >= 11)
+            self._end_question(command.uid, command.id, command.payload, is_silent=is_silent)
             return Reply() if partial is not None else Reply(duplicate=True)
         reply = Reply()
         if command.payload is not None:
@@ -217,7 +222,7 @@ class Model(Rooms, Blocks, Changes, Roles):
             return None
         return channel.chat[seq - 1]
 
-    def _end_question(self, uid: str, number: int, payload: bytes | None) -> None:
+    def _end_question(self, uid: str, number: int, payload: bytes | None, *, is_silent: bool) -> None:
         """The answer is complete, so back ends are notified."""
         _, channel_id, _ = self.questions[uid].pop(number)
         partial = self._partial_answer(channel_id, (uid, number))
@@ -232,7 +237,8 @@ class Model(Rooms, Blocks, Changes, Roles):
             if known is not None and known.reply.message_seq == partial.message.message_seq:
                 known.digest = digest_of(payload)
         append = commands.SendMessage(channel_id, False, uid, b"")
-        self._add_message_event(append, partial.message, self._recipients(self.channel(channel_id), append))
+        recipients = self._recipients(self.channel(channel_id), append)
+        self._add_message_event(append, partial.message, recipients, is_silent=is_silent)
 
     def _on_DiscardQuestions(self, command: commands.DiscardQuestions) -> Reply:
         questions = self.questions.get(command.uid, {})
@@ -465,6 +471,8 @@ class Model(Rooms, Blocks, Changes, Roles):
             channel, seq = self.channel(command.channel), command.message_seq
             if seq > len(channel.chat) or channel.is_gone(False, seq) or channel.chat[seq - 1].message.flags & ERASED:
                 return Reply(256)
+        if command.is_checked and (reason := self.answer_reason(command.channel, command.from_uid)) != OK:
+            return Reply(reason)
         newest = self._message_of_events(command)
         if (command.channel, command.client_msg_no) not in self.message_streams and self._is_late(command, newest):
             return Reply(256)

@@ -1,11 +1,11 @@
-"""Model: a user's own blocks and reports, and the daily limits."""
+"""Model: a user's own blocks, and the daily limits."""
 
 from tests.channel.model_members import Members
 from tests.channel.model_state import ADD, DENY, OK, PERSON, REFUSED, REMOVE
 from wukong.channel import commands, replies
 from wukong.channel.ids import ChannelId
 from wukong.channel.replies import Reply
-from wukong.channel.users import blocks, daily_limits, reports
+from wukong.channel.users import blocks, daily_limits
 from wukong.channel.users.daily_limits import DailyLimit
 
 
@@ -39,26 +39,6 @@ class Blocks(Members):
             if (reply := self._count(daily_limits.BLOCKS, uid, daily_limits.digest_of(other))).reason != OK:
                 return reply
         return self._on_UpdateList(commands.UpdateList(record, DENY, ADD if command.on else REMOVE, [other]))
-
-    def report_reason(self, command: commands.ReportMessage) -> int:
-        """Judge a user's own new report."""
-        channel, uid = self.channel(command.channel), command.uid
-        if self._is_stranger(command):
-            return replies.NOT_A_MEMBER
-        if command.seq > len(channel.chat) or channel.is_gone(False, command.seq):
-            return replies.NOT_FOUND
-        if uid in channel.implicit() and command.seq <= channel.forgotten_after.get(uid, 0):
-            return replies.NOT_FOUND
-        scopes = (
-            (self.channels.values(), reports.MAX_OPEN_COMPLAINTS),
-            ([channel], reports.MAX_OPEN_COMPLAINTS_PER_CHANNEL),
-        )
-        for channels, limit in scopes:
-            uids = [reporter for each in channels for some in each.complaints.values() for reporter in some]
-            has_many = uids.count(uid) >= reports.MAX_OPEN_COMPLAINTS_WHEN_CROWDED
-            if len(uids) >= limit or (has_many and len(uids) >= limit // 2):
-                return replies.TOO_MANY_REPORTS
-        return OK
 
     def _on_CountReport(self, command: commands.CountReport) -> Reply:
         if command.on:

@@ -22,6 +22,8 @@ from tests.channel.model_state import (
     Stored,
 )
 from wukong.channel import commands, replies
+from wukong.channel.ids import ChannelId
+from wukong.channel.permissions import ONLY_MODERATORS_POST
 from wukong.channel.replies import MESSAGE_LOCKED, NOT_A_MEMBER, NOT_FOUND, NOT_THE_AUTHOR, Reply
 from wukong.channel.row_keys import channel_part
 from wukong.channel.users import preferences
@@ -51,6 +53,16 @@ class Calls(ModelState):
             if not 0 < until_ms <= self.now_ms:
                 return SEND_BAN
         return self.sender_permission(channel, uid, trusted=trusted, was_member=was_member)
+
+    def answer_reason(self, channel_id: ChannelId, uid: str) -> int:
+        """Judge the next part of a bot's streamed answer."""
+        if self.settings.format < 11:
+            return OK
+        channel = self.channel(channel_id)
+        reason = self.permission(channel, uid, is_cmd=False, trusted=False, was_member=True)
+        return (
+            reason if reason != OK or self.passes_rule(channel, "only_moderators_post", uid) else ONLY_MODERATORS_POST
+        )
 
     def sender_permission(self, channel: Channel, uid: str, *, trusted: bool, was_member: bool = False) -> int:
         kind = channel.id.type
@@ -119,6 +131,9 @@ class Calls(ModelState):
         if isinstance(command, commands.RecallMessage):
             return OK if stored.message.revoker else self._age_reason(channel, "recall_s", stored)
         if isinstance(command, commands.React):
+            is_post = command.emoji and command.is_text and self.settings.format >= 11
+            if is_post and not self.passes_rule(channel, "only_moderators_post", uid):
+                return replies.NOT_A_MODERATOR
             return self._sending_reason(channel, uid) if command.emoji else OK
         is_edit = isinstance(command, commands.EditMessage)
         if not self.passes_rule(channel, "only_moderators_post" if is_edit else "only_moderators_pin", uid):

@@ -143,8 +143,14 @@ class Changes(Calls):
             return refusal
         if command.emoji == stored.reactions.get(uid, ("",))[0]:
             return Reply(duplicate=True)
-        if len({*stored.reactions, uid}) > reactions.MAX_REACTIONS_PER_MESSAGE:
+        removals = sorted((number, other) for other, (emoji, number, _) in stored.reactions.items() if not emoji)
+        uncounted = {other for _, other in removals if self.settings.format >= 11}
+        if len(stored.reactions.keys() - uncounted | {uid}) > reactions.MAX_REACTIONS_PER_MESSAGE:
             return Reply(TOO_MANY_REACTIONS)
+        if len({*stored.reactions, uid}) > reactions.MAX_REACTIONS_PER_MESSAGE + reactions.SPARE_REACTION_ROWS:
+            for number, other in removals[: reactions._DROPPED_AT_ONCE]:
+                del stored.reactions[other]
+                channel.dropped_reaction = max(channel.dropped_reaction, number)
         channel.reaction_count += 1
         stored.reactions[uid] = command.emoji, channel.reaction_count, self.now_ms
         self._effects.append(("extra", channel.id, "reaction", stored.message))
@@ -159,16 +165,30 @@ class Changes(Calls):
             return refusal
         if command.on == (seq in channel.pins):
             return Reply(duplicate=True)
-        if not command.on:
-            del channel.pins[seq]
-        elif len(channel.pins) < pins.MAX_PINS_PER_CHANNEL:
-            channel.pins[seq] = command.uid, self.now_ms
+        if command.on and len(channel.pins) >= pins.MAX_PINS_PER_CHANNEL:
+            upto = self._unseen_upto(channel, command)
+            hidden = [each for each in channel.pins if each <= upto < seq]
+            if not hidden or self.settings.format < 11:
+                return Reply(TOO_MANY_PINS)
+            self._set_pin(channel, channel.chat[hidden[0] - 1], "", on=False)
+        self._set_pin(channel, stored, command.uid, on=command.on)
+        return Reply()
+
+    def _unseen_upto(self, channel: Channel, command: commands.PinMessage) -> int:
+        uid = command.uid
+        forgotten = channel.forgotten_after.get(uid, 0) if uid in channel.implicit() else 0
+        deleted = channel.conversations[uid].deleted if command.check and uid in channel.conversations else 0
+        return max(channel.hidden_upto(uid), forgotten, deleted)
+
+    def _set_pin(self, channel: Channel, stored: Stored, uid: str, *, on: bool) -> None:
+        seq = stored.message.message_seq
+        if on:
+            channel.pins[seq] = uid, self.now_ms
         else:
-            return Reply(TOO_MANY_PINS)
+            del channel.pins[seq]
         self._add_to_feed(channel, stored, stored.message, stored.message.change or Change())
         self._effects.append(("extra", channel.id, "pin", stored.message))
-        self.add_change_event(channel.id, "pin" if command.on else "unpin", command.uid, seq, command.message_id)
-        return Reply()
+        self.add_change_event(channel.id, "pin" if on else "unpin", uid, seq, stored.message.message_id)
 
     def _on_RaiseContentEpoch(self, command: commands.RaiseContentEpoch) -> Reply:
         if command.previous == self.epoch:

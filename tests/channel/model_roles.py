@@ -27,6 +27,8 @@ class Roles(Calls, Users):
     def _on_SetChatRules(self, command: commands.SetChatRules) -> Reply:
         channel, named = self.channel(command.channel), msgspec.structs.asdict(command)
         del named["channel"]
+        if self.settings.format < 11 or channel.id.type in (PERSON, AGENT):
+            del named["moderators_see_reports"]
         if channel.id.type in (PERSON, AGENT) and any(value is True for value in named.values()):
             return Reply(REFUSED)
         if command.history_from_joining not in (None, "history_from_joining" in channel.rules):
@@ -60,9 +62,14 @@ class Roles(Calls, Users):
         ):
             if is_refused:
                 return Reply(reason)
+        since_ms, until_ms, *decision = channel.muted.get(uid, (0, 0))
         mute = commands.MuteInChannel(channel.id, uid, command.seconds > 0, end_ms, command.moderator)
         if self._on_MuteInChannel(mute).reason == REFUSED:
             return Reply(replies.TOO_MANY_MUTES)
         if command.seconds:
+            if self.settings.format >= 11 and until_ms <= self.now_ms:
+                binding_ms = 0
+            elif self.settings.format >= 11 and binding_ms:
+                channel.muted[uid] = since_ms, end_ms, *decision
             channel.muted_by_moderators[uid] = binding_ms
         return Reply()

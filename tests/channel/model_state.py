@@ -164,6 +164,14 @@ class Channel:
     data: bytes = b""
     # Users whose mute is a moderator's -> the end of the back end's mute that it has extended, or 0.
     muted_by_moderators: dict[str, int] = field(default_factory=dict)
+    # The uid at which the search for ended mutes continues.
+    mute_sweep: str = ""
+    # seq -> number of its open reports since a moderator last dismissed them.
+    undismissed: dict[int, int] = field(default_factory=dict)
+    reported_as_moderator: set[int] = field(default_factory=set)
+    # Seq and uid of the open reports that the back end has made from format 11 on.
+    counted_reports: set[tuple[int, str]] = field(default_factory=set)
+    dropped_reaction: int = 0
     # The last seqs of the messages and command messages that are not from each member's present membership.
     before_membership: dict[str, tuple[int, int]] = field(default_factory=dict)
 

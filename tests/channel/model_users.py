@@ -11,16 +11,13 @@ from tests.channel.model_state import (
     AUTH_FAIL,
     BAN,
     DISBANDED,
-    ERASED,
     KICK,
     MASTER,
     NOTIFY,
     OFFLINE,
-    OK,
     ONLINE,
     PERSON,
     REFUSED,
-    REPORT,
     SLAVE,
     Device,
     ModelState,
@@ -32,9 +29,10 @@ from wukong.channel.copies import COPY_USER
 from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId
 from wukong.channel.integrations import dead_letters, webhooks
+from wukong.channel.legacy import shared_limits
 from wukong.channel.replies import LONGER_RESTRICTION, NOT_FOUND, VERSION_CONFLICT, Reply
 from wukong.channel.rows import rows_per_command
-from wukong.channel.users import moderation, presence, reports
+from wukong.channel.users import moderation, presence
 
 
 class Users(ModelState):
@@ -127,39 +125,20 @@ class Users(ModelState):
             return Reply(LONGER_RESTRICTION)
         if not command.on and uid not in muted:
             return Reply()
-        if command.on and uid not in muted and len(muted) >= moderation.MAX_MUTED_PER_CHANNEL:
+        if self.settings.format < 11 and uid not in muted and len(muted) >= shared_limits.MUTES_PER_CHANNEL:
             return Reply(REFUSED)
         muted.pop(uid, None)
-        self.channel(command.channel).muted_by_moderators.pop(uid, None)
-        behind = sorted((other for other in muted if other.encode() > uid.encode()), key=str.encode)
-        for other in behind[: moderation._EXPIRED_PER_COMMAND]:
-            if 0 < muted[other][1] <= self.now_ms:
-                del muted[other]
+        channel, count = self.channel(command.channel), moderation._EXPIRED_PER_COMMAND
+        channel.muted_by_moderators.pop(uid, None)
         if command.on:
             muted[uid] = (self.now_ms, command.until_ms, command.by, command.why)
-        return Reply()
-
-    def _on_ReportMessage(self, command: commands.ReportMessage) -> Reply:
-        seq, uid, channel = command.seq, command.uid, self.channel(command.channel)
-        if not command.on:
-            channel.complaints.pop(seq, None)
-            channel.reported.pop(seq, None)
-        elif uid not in channel.complaints.get(seq, ()):
-            if command.check and self.settings.format >= 10 and (reason := self.report_reason(command)) != OK:
-                return Reply(reason)
-            if (
-                sum(len(some) for each in self.channels.values() for some in each.complaints.values())
-                >= reports.MAX_OPEN_COMPLAINTS
-            ):
-                return Reply(REFUSED)
-            found = [each.message for each in channel.kept(False) if each.message.message_seq == seq]
-            message_id = found[0].message_id if found else 0
-            self.add_change_event(channel.id, "report", uid, seq, message_id, command.why, kind=REPORT)
-            is_unerased = any(not each.flags & ERASED or (each.revoker and each.client_msg_no) for each in found)
-            content = command.content if is_unerased and self.settings.format >= 10 else None
-            channel.complaints.setdefault(seq, {})[uid] = (self.now_ms, command.why, content)
-            if content is not None:
-                channel.reported.setdefault(seq, set()).add(content)
+        first = uid + "\0" if self.settings.format < 11 else channel.mute_sweep
+        behind = sorted(other for other in muted if other >= first)
+        for other in behind[:count]:
+            if 0 < muted[other][1] <= self.now_ms:
+                del muted[other]
+        if self.settings.format >= 11:
+            channel.mute_sweep = next(iter(behind[count:]), "")
         return Reply()
 
     def _restricted(self, uid: str) -> int:
@@ -325,9 +304,11 @@ class Users(ModelState):
 
     # -- webhooks --
 
-    def _add_message_event(self, command: commands.SendMessage, message: Message, recipients: frozenset[str]) -> None:
+    def _add_message_event(
+        self, command: commands.SendMessage, message: Message, recipients: frozenset[str], *, is_silent: bool = False
+    ) -> None:
         kinds = {NOTIFY} if message.message_seq else set()
-        if command.channel.type != AGENT:
+        if command.channel.type != AGENT and not is_silent:
             kinds.add(OFFLINE)
         told = recipients - {"", command.from_uid, self.settings.system_uid}
         self._add_event(kinds, channel=command.channel, is_cmd=command.is_cmd, message=message, recipients=told)

@@ -23,7 +23,7 @@ MIA = {"username": MODERATOR.username, "password": MODERATOR.password}
 MESSAGE = {"channel_id": "a@b", "channel_type": 1}
 OPEN_PATHS = {
     *("/", "/web", "/web/", "/web/static/x", "/web/session", "/web/login", "/web/logout"),
-    *("/message/reports", "/message/report/context", "/message/report/close", "/message/erase"),
+    *("/message/reported", "/message/reports", "/message/report/context", "/message/report/close", "/message/erase"),
     *("/user/restricted", "/user/ban", "/user/unban", "/user/mute", "/user/unmute"),
 }
 

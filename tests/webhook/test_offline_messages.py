@@ -10,10 +10,14 @@ from tests.support.waiting import until
 from tests.webhook.backend import GROUP, OFFLINE_EVENT, ONLINE_EVENT, FakeBackEnd, WebhookEnvironment
 from tests.webhook.conftest import Make
 from wukong.channel.commands import (
+    OP_SET,
+    AnswerQuestion,
+    BindBot,
     CloseSession,
     EndIncarnation,
     OpenSession,
     PutChannel,
+    RemoveMembers,
     SendMessage,
     SetChat,
     SetChatRules,
@@ -56,6 +60,23 @@ async def test_an_event_says_whether_a_mention_of_all_counts_if_a_rule_reserves_
         await env.execute(GROUP.id, SendMessage(GROUP, False, "a", b'{"mention": {"all": 1}}'))
         await env.until_delivered()
     assert [each.get("mentions_all") for each in main.items(OFFLINE_EVENT)] == [None, False, True]
+
+
+async def test_a_bots_answer_is_not_pushed_to_members_whose_history_begins_during_its_stream(make: Make) -> None:
+    env = await make(main := FakeBackEnd()).start(**SETTINGS | {"format": CHAT_RULES_FORMAT})
+    await env.execute(0, BindBot("bot", OP_SET, url="http://bot.example"))
+    await env.execute(GROUP.id, PutChannel(GROUP, None, ["a", "b", "bot"], reset=True))
+    question = await env.execute(GROUP.id, SendMessage(GROUP, False, "a", b"?"))
+    for command in (
+        SetChatRules(GROUP, history_from_joining=True),
+        AnswerQuestion("bot", question.message_id, b"", "answer", is_partial=True),
+        RemoveMembers(GROUP, ["b"]),
+        PutChannel(GROUP, None, ["b", "late"]),
+        AnswerQuestion("bot", question.message_id, b"secret", "answer"),
+    ):
+        await env.execute(GROUP.id, command)
+    await env.until_delivered()
+    assert [each["to_uids"] for each in main.items(OFFLINE_EVENT) if each["from_uid"] == "bot"] == [["a"]]
 
 
 async def test_a_compressed_list_has_its_offline_muted_recipients_of_all_pages(

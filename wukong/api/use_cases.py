@@ -24,6 +24,7 @@ from wukong.api.messages.streams import Events
 from wukong.api.user_calls.calls import UserCalls
 from wukong.api.users.forgetting import LoginEraser
 from wukong.api.users.moderation import Moderation
+from wukong.api.users.report_lists import ReportLists
 from wukong.api.users.reports import Reports
 from wukong.api.users.users import Users
 from wukong.dispatch.latency_probes import LatencyProbes
@@ -69,6 +70,7 @@ class UseCases:
         self.events = Events(self.slots)
         self.users = Users(self.slots)
         self.reports = Reports(self.slots)
+        self.report_lists = ReportLists(self.slots)
         self.moderation = Moderation(self.slots, app_commands, self.reports)
         self.bots = Bots(self.slots)
         self.webhooks = Webhooks(self.slots)

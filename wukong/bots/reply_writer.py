@@ -4,6 +4,7 @@ import secrets
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from wukong.bots.question import reply_client_msg_no
 from wukong.bots.response_parser import BadResponse, encode_text, parse_text
@@ -15,13 +16,14 @@ from wukong.channel.commands import (
     EVENT_SNAPSHOT,
     EVENT_TYPES,
     AnswerQuestion,
+    Command,
     PostEvent,
 )
 from wukong.channel.ids import shown_id
 from wukong.channel.integrations import bot_queue
 from wukong.channel.integrations.bot_queue import Question
 from wukong.channel.messages.bot_answers import unfinished_answer
-from wukong.channel.messages.streams import FINISH_LANE, MAIN_LANE, LaneView, read_event_meta
+from wukong.channel.messages.streams import FINISH_LANE, MAIN_LANE, read_event_meta
 from wukong.channel.permissions import SUCCESS
 from wukong.channel.replies import EVENT_LATE
 from wukong.channel.replies import Reply as LogReply
@@ -35,6 +37,7 @@ CHUNK_CHARS: Final = 32 * KIB
 """Longer chunks of text are split into several events."""
 TEXT_LIMIT_BYTES: Final = 128 * KIB
 """Of a streamed answer. It fits into one event, even with all characters escaped in JSON."""
+CUT_OFF: Final = "the bot may no longer write in this chat"
 _EMPTY_TEXT = encode_text("")
 
 
@@ -94,15 +97,14 @@ class ReplyWriter:
             had_message = self._has_message()
             await self._answer(_EMPTY_TEXT, is_partial=True)
             if had_message:
-                self._check(await self._node.submit(self._slot, self._snapshot("")))
+                await self._write(self._snapshot(""))
             self.is_started = True
         if self._is_deleted():
             await self._answer(None)
             raise AlreadyAnswered
         for at in range(0, len(text), CHUNK_CHARS):
             chunk = text[at : at + CHUNK_CHARS]
-            delta = self._event(EVENT_DELTA, {"kind": "text", "delta": chunk}, text=chunk)
-            self._check(await self._node.submit(self._slot, delta))
+            await self._write(self._event(EVENT_DELTA, {"kind": "text", "delta": chunk}, text=chunk))
 
     async def finish(self, error: str = "") -> None:
         """Complete a bot's streamed answer, or close the question without an answer if none was begun.
@@ -111,18 +113,18 @@ class ReplyWriter:
         if not self._has_message() or self._is_deleted():
             await self._answer(None)
             return
-        lane = self._lane()
-        written = "" if lane is None or lane.content is None else lane.content.data.decode()
+        written = self._written_text()
         text = self.text if self.is_started else written
         # Late events of an earlier attempt may have changed the text.
         await self._complete(encode_text(text), None if text == written else text, error)
 
-    def _lane(self) -> LaneView | None:
+    def _written_text(self) -> str:
         part = channel_part(self.question.channel)
         meta = read_event_meta(
             self._node.states[self._slot], part, self.client_msg_no, content_limit_bytes=MAX_EVENT_LANE_BYTES
         )
-        return next((view for view in meta.lanes if view.key == MAIN_LANE), None) if meta is not None else None
+        lane = next((view for view in meta.lanes if view.key == MAIN_LANE), None) if meta is not None else None
+        return "" if lane is None or lane.content is None else lane.content.data.decode()
 
     def _has_message(self) -> bool:
         """Whether the message of the answer exists, possibly created by another node or before a restart."""
@@ -136,15 +138,28 @@ class ReplyWriter:
     async def _complete(self, payload: bytes, text: str | None, error: str = "") -> None:
         """Store the final payload of a bot's streamed answer and end the stream. `text` replaces the streamed text.
 
-        With None, the streamed text stays. All commands are submitted at once, so that a cancellation cannot
-        separate them. The payload is the first: when clients learn that the stream is finished, the history has the
-        whole answer.
+        With None, the streamed text stays. The payload comes first: when clients learn that the stream is finished,
+        the history has the whole answer.
         """
-        events = [] if text is None else [self._snapshot(text)]
-        events += [self._event(EVENT_ERROR, {"error": error}, error=error) if error else self._event(EVENT_CLOSE, {})]
-        commands = [self._command(payload), *events, self._event(EVENT_FINISH, {})]
-        replies = [self._node.submit(self._slot, command) for command in commands]
-        for reply in replies:
+        snapshots = [] if text is None else [self._snapshot(text)]
+        await self._write(self._command(payload), *snapshots, *self._final_events(error))
+
+    def _final_events(self, error: str) -> list[PostEvent]:
+        end = self._event(EVENT_ERROR, {"error": error}, error=error) if error else self._event(EVENT_CLOSE, {})
+        return [end, self._event(EVENT_FINISH, {})]
+
+    async def _write(self, *commands: Command) -> None:
+        """Continue a streamed answer. If that is refused, end it with the text that users have seen, and raise."""
+        try:
+            await self._submit(*commands)
+        except ReplyRefused:
+            answer = replace(self._command(encode_text(self._written_text())), is_cut_off=True)
+            await self._submit(answer, *(replace(each, is_checked=False) for each in self._final_events(CUT_OFF)))
+            raise
+
+    async def _submit(self, *commands: Command) -> None:
+        # All at once, so that a cancellation cannot separate them.
+        for reply in [self._node.submit(self._slot, command) for command in commands]:
             self._check(await reply)
 
     def _snapshot(self, text: str) -> PostEvent:
@@ -172,6 +187,7 @@ class ReplyWriter:
             error=error,
             # Events that arrive after the answer was deleted are ignored.
             message_seq=self.question.answer_seq,
+            is_checked=True,
         )
 
     def _command(self, payload: bytes | None, *, is_partial: bool = False) -> AnswerQuestion:

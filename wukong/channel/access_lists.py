@@ -6,6 +6,7 @@ from wukong.channel.copies import COPY_PAIR, pending_version, propagate
 from wukong.channel.effects import BlocksChanged
 from wukong.channel.formats import (
     BLOCKS_FORMAT,
+    IN_APP_MODERATION_FORMAT,
     LIST_SLICES_FORMAT,
     READ_POSITIONS_FORMAT,
 )
@@ -116,7 +117,10 @@ def change_list(
     if channel.type == PERSON:
         if changed_uids and state.settings.format >= BLOCKS_FORMAT:
             _announce_blocks(state, channel, changed_uids, set(lifted))
-        return _copy_to_pairs(state, channel.id, which, op, part, list(dict.fromkeys([*uids, *lifted])))
+        version = _copy_to_pairs(state, channel.id, which, op, part, list(dict.fromkeys([*uids, *lifted])))
+        if changed_uids and state.settings.format >= IN_APP_MODERATION_FORMAT:
+            head.blocks_version = version if head.denied else 0
+        return version
     if deny:
         read_positions.announce_chat_change(state, channel, changed_uids)
         if state.settings.format < READ_POSITIONS_FORMAT:

@@ -140,13 +140,13 @@ class MembersChanged(msgspec.Struct, frozen=True, gc=False):
 class ChatChanged(msgspec.Struct, frozen=True, gc=False):
     """Effect: a chat's entry in the lists of some users has changed, so their clients that want hints are notified.
 
-    They have read, marked, muted, pinned or deleted it, were put on its denylist or taken off it, or have a new role.
-    Joining and leaving have MembersChanged instead. Channel types without conversations have no such effect."""
+    They have read, marked, muted, pinned or deleted it, or their role, their mute or their place on its denylist has
+    changed. Joining and leaving have MembersChanged instead. Channel types without conversations have neither hint."""
 
     channel: ChannelId
     uids: list[str] | None
     """At most the users that one command names or processes. None: all members, because the channel was disbanded or
-    reopened, or has new rules or data."""
+    reopened, or has new rules, data or a send ban."""
 
 
 class BlocksChanged(msgspec.Struct, frozen=True, gc=False):

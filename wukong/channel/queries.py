@@ -17,8 +17,10 @@ from wukong.channel.ids import ChannelId, implicit_members
 from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
 from wukong.channel.messages.forgotten_marks import is_unmarked_author
 from wukong.channel.permissions import (
+    ChannelMute,
     Restriction,
     UserRestrictions,
+    decode_mute,
     decode_restriction,
     decode_user_restrictions,
 )
@@ -95,11 +97,11 @@ def next_uid(uid: str) -> str:
     return uid and uid + "\x00"
 
 
-def muted_page(state: State, part: bytes, *, start: str = "", limit: int) -> list[tuple[str, Restriction]]:
+def muted_page(state: State, part: bytes, *, start: str = "", limit: int) -> list[tuple[str, ChannelMute]]:
     """Up to `limit` mutes in a channel from the uid `start` on. Some may have expired."""
     prefix = row_keys.CHANNEL_MUTE + part
     rows = state.scan(prefix + start.encode(), prefix_end(prefix), limit=limit)
-    return [(key[len(prefix) :].decode(), decode_restriction(row)) for key, row in rows]
+    return [(key[len(prefix) :].decode(), decode_mute(row)) for key, row in rows]
 
 
 # -- everything there is --

@@ -38,6 +38,8 @@ TARGET_IS_MODERATOR = 321
 TARGET_NOT_A_MEMBER = 322
 TIME_LIMIT_PASSED = 323
 TOO_MANY_MUTES = 324
+REPORTS_OFF = 325
+"""The chat's rules do not show reports to its moderators."""
 
 TOO_MANY_BLOCKS = 340
 DAILY_LIMIT = 341

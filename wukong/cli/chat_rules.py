@@ -26,6 +26,11 @@ class Who(StrEnum):
     MODERATORS = "moderators"
 
 
+class Reviewers(StrEnum):
+    OPERATORS = "operators"
+    MODERATORS = "moderators"
+
+
 class RawData(msgspec.Struct):
     """Response of GET /channel/data. It is not decoded, so that numbers keep their digits."""
 
@@ -68,13 +73,14 @@ async def rules(
     mention_all: Annotated[Who | None, typer.Option(help="Whose mention of everybody counts.")] = None,
     edit_seconds: Annotated[str | None, typer.Option(help="How long authors may edit.", metavar="N|none")] = None,
     recall_seconds: Annotated[str | None, typer.Option(help="How long authors may recall.", metavar="N|none")] = None,
+    reports: Annotated[Reviewers | None, typer.Option(help="Whether moderators see reported messages too.")] = None,
     kind: ChannelTypeOption = 2,
 ) -> Result:
     """Show the rules, after changing those that options name.
 
     Example: wukong channel rules lunch --history joined --edit-seconds 900
     """
-    choices = {"history": history, "post": post, "pin": pin, "mention_all": mention_all}
+    choices = {"history": history, "post": post, "pin": pin, "mention_all": mention_all, "reports": reports}
     limits = {"edit_seconds": edit_seconds, "recall_seconds": recall_seconds}
     changes: dict[str, Any] = {name: choice.value for name, choice in choices.items() if choice is not None}
     changes |= {name: _parse_time_limit(name, text) for name, text in limits.items() if text is not None}

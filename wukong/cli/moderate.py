@@ -188,9 +188,12 @@ async def dismiss(
 
     Example: wukong moderate dismiss lunch 12
     """
-    # The id of a chat of two may have its users in either order.
+    from wukong.client.models import Complaint
+
+    # Servers before 0.7 ignore the query. The id of a chat of two may have its users in either order.
     message = (set(channel.split("@")), kind, seq)
-    reports = await admin.complaints()
+    query = {"channel_id": channel, "channel_type": kind, "message_seq": seq}
+    reports = await admin.ask(list[Complaint], "GET", "/message/reports", query=query)
     count = sum((set(each.channel_id.split("@")), each.channel_type, each.message_seq) == message for each in reports)
     await admin.close_complaints(channel, seq, kind)
     text = f"{channel_name(kind, channel)} {seq}: {'dismissed' if count else 'had no complaints'}"

@@ -66,8 +66,8 @@ async def test_the_admin_client_sets_and_reads_all_three(api: Api) -> None:
         assert await admin.data("g") is None
         await admin.set_data("g", 2, {"id": 10**30})
         assert (await admin.moderators("g"), await admin.data("g")) == (["b"], {"id": 10**30})
-        everybody = dict.fromkeys(("post", "pin", "mention_all"), "members")
-        assert await admin.rules("g") == {"history": "joined", **everybody, "edit_seconds": 5, "recall_seconds": None}
+        defaults = dict.fromkeys(("post", "pin", "mention_all"), "members") | {"reports": "operators"}
+        assert await admin.rules("g") == {"history": "joined", **defaults, "edit_seconds": 5, "recall_seconds": None}
         await admin.set_rules("b@a", 1, **await admin.rules("a@b", 1) | {"recall_seconds": 7})
         assert (await admin.rules("a@b", 1))["recall_seconds"] == 7
 

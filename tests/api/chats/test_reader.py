@@ -69,6 +69,8 @@ OTHER_READERS = {
     "messages/search.py": "for operators",
     "v2_console/stored_data.py": "for operators",
     "plugins/calls.py": "operators install plugins",
+    "users/report_lists.py": "for operators",
+    "user_calls/mutes.py": "checks the membership of others, and returns no message",
     "users/reports.py": "reports and erasures return no message to a user",
     "users/conversation_list.py": "reads only what the user's list has",
     "users/conversation_sync.py": "reads only what the user's list has",

@@ -6,24 +6,12 @@ from typing import Any
 import pytest
 
 from tests.api.calls import GROUP, OK, Api, create_group, send
-from tests.api.user_calls.users import User, send_many
+from tests.api.user_calls.users import User, code_of, send_many
 from wukong.channel.commands import Command
 from wukong.channel.ids import ChannelId
 from wukong.constants import ALL_GRANTS
 
 ROOM = {"channel_id": "g", "channel_type": 9}
-
-
-@pytest.fixture
-async def moderator(api: Api) -> User:
-    """The moderator m of a group with the members a and b, and the moderator n."""
-    await create_group(api, "a", "b", "m", "n")
-    await api.post("/channel/moderator_add", {**GROUP, "uids": ["m", "n"]})
-    return User(api, "m", grants=ALL_GRANTS)
-
-
-async def code_of(user: User, name: str, /, **body: Any) -> str:
-    return (await user.refusal(name, **GROUP | body))[1]
 
 
 async def may_send(api: Api, uid: str = "a") -> bool:
@@ -147,3 +135,34 @@ async def test_a_call_that_was_let_through_stores_nothing_after_the_role_was_tak
     [message] = (await User(api).in_group("history", counts=0))["messages"]
     assert not message.keys() & {"revoke", "message_extra"}
     assert await may_send(api)
+
+
+async def test_members_who_may_not_post_react_only_with_emoji(api: Api, moderator: User) -> None:
+    [message_id] = await send_many(api, 1)
+    await api.post("/channel/rules", {**GROUP, "post": "moderators"})
+    for user in (User(api), User(api, dry_run=True)):
+        assert await code_of(user, "react", message_id=message_id, emoji="pay.example") == "not_moderator"
+    for user, emoji in ((User(api), "👍"), (User(api), ""), (moderator, "thanks")):
+        assert await user.in_group("react", message_id=message_id, emoji=emoji) == OK
+
+
+@pytest.mark.parametrize(
+    ("name", "path", "restriction", "code"),
+    [
+        ("edit", "/channel/rules", {"edit_seconds": 0}, "too_late"),
+        ("edit", "/user/mute", {"uid": "a"}, "muted"),
+        ("react", "/channel/blacklist_add", {"uids": ["a"]}, "blocked"),
+        ("pin", "/channel/rules", {"pin": "moderators"}, "not_moderator"),
+    ],
+)
+async def test_a_stored_change_gets_its_first_answer_after_the_user_has_lost_the_right_to_it(
+    api: Api, moderator: User, name: str, path: str, restriction: dict[str, Any], code: str
+) -> None:
+    (changed, other), author = await send_many(api, 2), User(api, "a")
+    fields = {"payload": "eA==", "version": "0", "epoch": "0", "request_id": "r", "emoji": "👍", "may_be_repeat": 1}
+    first = await author.in_group(name, message_id=changed, **fields)
+    await api.post(path, GROUP | restriction)
+    api.stack.effects.clear()
+    await User(api, "a", dry_run=True).in_group(name, message_id=changed, **fields)
+    assert (await author.in_group(name, message_id=changed, **fields), api.stack.effects) == (first, [])
+    assert await code_of(author, name, message_id=other, **fields) == code

@@ -12,8 +12,9 @@ from wukong.api.user_calls import reports as report_call
 from wukong.channel.commands import RemoveMembers
 from wukong.channel.formats import BLOCKS_FORMAT
 from wukong.channel.ids import ChannelId
+from wukong.channel.legacy import shared_limits
 from wukong.channel.rows import Settings
-from wukong.channel.users import daily_limits, reports
+from wukong.channel.users import daily_limits
 from wukong.constants import ALL_GRANTS
 from wukong.limits import DAY_MS, MAX_REPORTS_PER_DAY
 
@@ -86,19 +87,29 @@ async def test_the_limit_per_day_holds_for_many_callers_at_once(api: Api) -> Non
     assert counted(api) == 0
 
 
-@pytest.mark.parametrize("limit", ["MAX_OPEN_COMPLAINTS", "MAX_OPEN_COMPLAINTS_PER_CHANNEL"])
-async def test_a_few_accounts_cannot_crowd_out_the_reports_of_others(
-    api: Api, monkeypatch: pytest.MonkeyPatch, limit: str
+async def test_reports_that_stay_open_do_not_stop_the_calls_of_their_user(api: Api) -> None:
+    await create_group(api, "a", "b")
+    for _ in range(3):
+        for message_id in await send_many(api, MAX_REPORTS_PER_DAY):
+            await user(api).in_group("report", message_id=message_id)
+        api.stack.clock.ms += DAY_MS
+    assert len(await api.get("/message/reports")) == 3 * MAX_REPORTS_PER_DAY
+
+
+@pytest.mark.parametrize("limit", ["REPORTS_PER_SLOT", "REPORTS_PER_CHANNEL"])
+async def test_in_format_10_a_few_accounts_cannot_crowd_out_the_reports_of_others(
+    monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    monkeypatch.setattr(reports, limit, 30)
+    monkeypatch.setattr(shared_limits, limit, 30)
     trolls = ["b", "bb", "bbb"]
-    await create_group(api, "a", "victim", *trolls)
-    ids = await send_many(api, 15)
-    for uid in trolls:
-        calls = (user(api, uid).over_connection("report", **GROUP, message_id=each) for each in ids)
-        assert {answer.get("code") for _, answer in await asyncio.gather(*calls)} <= {None, "limit_reached"}
-    assert [counted(api, uid) for uid in trolls] == [15, 3, 3]
-    assert await user(api, "victim").in_group("report", message_id=ids[0]) == OK
+    async with Api(await Stack().start(Settings(format=10))) as api:
+        await create_group(api, "a", "victim", *trolls)
+        ids = await send_many(api, 15)
+        for uid in trolls:
+            calls = (user(api, uid).over_connection("report", **GROUP, message_id=each) for each in ids)
+            assert {answer.get("code") for _, answer in await asyncio.gather(*calls)} <= {None, "limit_reached"}
+        assert [counted(api, uid) for uid in trolls] == [15, 3, 3]
+        assert await user(api, "victim").in_group("report", message_id=ids[0]) == OK
 
 
 async def test_before_the_upgrade_the_call_names_it() -> None:

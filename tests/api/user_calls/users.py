@@ -34,6 +34,10 @@ class User:
         return status, msgspec.json.decode(answer)
 
 
+async def code_of(user: User, name: str, /, **body: Any) -> str:
+    return (await user.refusal(name, **GROUP | body))[1]
+
+
 async def send_many(api: Api, count: int, **fields: Any) -> list[str]:
     """Send messages from user a to GROUP. Returns their ids."""
     return [(await send(api, **fields))["message_idstr"] for _ in range(count)]

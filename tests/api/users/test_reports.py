@@ -1,5 +1,6 @@
 """Routes for reports of messages, and the copies that open reports keep."""
 
+import asyncio
 import json
 from base64 import b64decode, b64encode
 from typing import Any
@@ -8,11 +9,12 @@ import pytest
 
 from tests.api.calls import OK, Api
 from tests.support.stack import Stack
-from wukong.api.users import reports
+from wukong.api.users import report_lists, reports
 from wukong.channel import row_keys
 from wukong.channel.commands import SendMessage
 from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.rows import Settings
+from wukong.limits import MAX_OPEN_REPORTS_PER_USER
 
 ROOM = ChannelId(2, "room")
 IN_ROOM = {"channel_id": "room", "channel_type": 2}
@@ -72,41 +74,17 @@ async def test_reports_stay_open_until_an_operator_erases_the_message_or_closes_
     assert history["messages"][1]["payload"] == "ZmluZQ=="
 
 
-async def test_neither_one_user_nor_one_group_closes_reporting_for_others(
-    api: Api, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(reports, "MAX_OPEN_COMPLAINTS_PER_USER", 3)
-    monkeypatch.setattr(reports, "MAX_OPEN_COMPLAINTS_PER_CHANNEL", 5)
-    other_room = next(f"g{n}" for n in range(999) if api.stack.node.slot(f"g{n}") == api.stack.node.slot("room"))
-    for channel_id in ("room", other_room):
-        await api.post("/channel", {"channel_id": channel_id, "channel_type": 2, "subscribers": ["troll"]})
-        for _ in range(5):
-            await api.stack.client_sends(ChannelId(2, channel_id), "troll")
-
-    async def report(uid: str, seq: int, channel_id: str = "room") -> str:
-        body = {"uid": uid, "channel_id": channel_id, "message_seq": seq}
-        answer = await api.call("POST", "/message/report", body)
-        return "" if answer.body == OK else answer.body["msg"]
-
-    assert [await report("alice", seq) for seq in (1, 2, 3, 3)] == [""] * 4
-    assert await report("alice", 4) == "3 reports of this user wait for an operator"
-    assert await report("bob", 4) == await report("carol", 4) == ""
-    assert await report("dave", 4) == "5 reports in this channel wait for an operator"
-    assert await report("dave", 1, other_room) == ""
-    assert await api.post("/message/report/close", {**IN_ROOM, "message_seq": 3}) == OK
-    assert await report("alice", 4) == ""
-
-
-async def test_the_list_of_reports_limits_the_payloads(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reports, "REPORTED_PAYLOADS_LIMIT_BYTES", 10)
-    await api.stack.client_sends(ROOM, "troll", b"picture")
-    for uid in ("alice", "bob"):
-        assert await api.post("/message/report", {"uid": uid, **IN_ROOM, "message_seq": 1}) == OK
-    found = await api.get("/message/reports")
-    assert [(each["uid"], each["from_uid"], each["payload"]) for each in found] == [
-        ("alice", "troll", "cGljdHVyZQ=="),
-        ("bob", "troll", ""),
-    ]
+async def test_a_user_uses_up_only_their_own_reports_and_closing_one_makes_room(api: Api) -> None:
+    seqs = range(1, MAX_OPEN_REPORTS_PER_USER + 3)
+    for _ in seqs:
+        await api.stack.client_sends(ROOM, "troll")
+    bodies = [{"uid": "alice", **IN_ROOM, "message_seq": seq} for seq in seqs]
+    answers = await asyncio.gather(*(api.call("POST", "/message/report", body) for body in bodies))
+    refused = {seq: answer.body["msg"] for seq, answer in zip(seqs, answers, strict=True) if answer.status == 400}
+    assert list(refused.values()) == ["50 reports of this user wait for an operator; close some first"] * 2
+    await report(api, "bob", min(refused))
+    await api.post("/message/report/close", {**IN_ROOM, "message_seq": min(set(seqs) - set(refused))})
+    await report(api, "alice", min(refused))
 
 
 async def test_in_a_chat_of_two_a_report_names_the_other_user(api: Api) -> None:
@@ -195,7 +173,7 @@ async def test_a_report_keeps_the_streamed_text_of_its_time(api: Api) -> None:
 async def test_a_large_message_leaves_an_excerpt_even_in_a_list_that_has_no_room_for_payloads(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reports, "REPORTED_PAYLOADS_LIMIT_BYTES", 10)
+    monkeypatch.setattr(report_lists, "REPORTED_PAYLOADS_LIMIT_BYTES", 10)
     await send(api, json.dumps({"padding": "ab" * 50_000, "content": "threat"}).encode())
     await report(api, "alice")
     (found,) = await api.get("/message/reports")

@@ -63,6 +63,7 @@ OPPOSITES = [
     (commands.PinMessage(TEAM, 1, 7, "bob", True), commands.PinMessage(TEAM, 1, 7, "ann", False)),
     (commands.UpdateConversation(TEAM, "bob", 0), commands.MarkConversation(TEAM, "bob", commands.MARK_UNREAD)),
     (commands.SetChat(TEAM, "bob", True), commands.SetChat(TEAM, "bob", False, True)),
+    (commands.DismissReports(TEAM, 1, "ann"), commands.ReportMessage(TEAM, 1, "bob")),
     (commands.ReportMessage(TEAM, 1, "bob"), commands.ReportMessage(TEAM, 1, on=False)),
     (RESTORE, commands.EraseMessages(TEAM, False, "bob", [1])),
     (commands.PutRetention(TEAM, commands.RetentionPolicy(1)), commands.PutRetention(TEAM)),

@@ -21,8 +21,9 @@ DESK, VISIT, AGENT = ChannelId(3, "bob|desk"), ChannelId(10, "bob"), ChannelId(1
 CHANNELS = PAIR, GROUP, DESK, VISIT, ROOM, AGENT, ChannelId(6, "news"), ChannelId(8, "temporary")
 
 BY_ROLE = {Action.RECALL_AS_MODERATOR, Action.PIN_AS_MODERATOR, Action.MUTE}
-ALL = set(Action) - BY_ROLE
-WRITING = {Action.EDIT, Action.REACT, Action.PIN, Action.PIN_OVER_CONNECTION}
+# Reviewing reports needs a rule as well as the role.
+ALL = set(Action) - BY_ROLE - {Action.REVIEW_REPORTS}
+WRITING = {Action.EDIT, Action.REACT, Action.REACT_WITH_TEXT, Action.PIN, Action.PIN_OVER_CONNECTION}
 OTHERS = {Action.COUNT_MEMBERS, Action.LIST_MEMBERS, Action.SEE_PRESENCE}
 IN_ROOMS = ALL - {Action.LIST, Action.PIN_OVER_CONNECTION, Action.LIST_MEMBERS, Action.SEE_PRESENCE}
 # What bob may do by the channel's type. He is the visitor, and the user of the agent ann.
@@ -155,7 +156,7 @@ def moderated_by_ann(channel: ChannelId = GROUP, **rules: int) -> Slot:
     ("rules", "lost"),
     [
         ({}, set()),
-        ({"only_moderators_post": True}, {Action.EDIT}),
+        ({"only_moderators_post": True}, {Action.EDIT, Action.REACT_WITH_TEXT}),
         ({"only_moderators_pin": True}, {Action.PIN, Action.PIN_OVER_CONNECTION}),
     ],
 )

@@ -9,7 +9,7 @@ from aiohttp import web
 from msgspec import UNSET, UnsetType
 
 from wukong.api.chats import rule_shapes
-from wukong.api.chats.rule_shapes import History, RulesShape, Who, shape_rules
+from wukong.api.chats.rule_shapes import History, Reviewers, RulesShape, Who, shape_rules
 from wukong.api.data.channel_names import check_real_type, parse_operator_channel
 from wukong.api.data.members import user_pages
 from wukong.api.data.slots import Slots, check_id, check_new_id
@@ -70,6 +70,7 @@ class RulesBody(ChatBody, kw_only=True, forbid_unknown_fields=True):
     mention_all: Annotated[Who | UnsetType, rule_shapes.MENTION_ALL] = UNSET
     edit_seconds: Annotated[Seconds | UnsetType | None, rule_shapes.EDIT_SECONDS] = UNSET
     recall_seconds: Annotated[Seconds | UnsetType | None, rule_shapes.RECALL_SECONDS] = UNSET
+    reports: Annotated[Reviewers | UnsetType, rule_shapes.REPORTS] = UNSET
 
 
 class DataBody(ChatBody, kw_only=True, forbid_unknown_fields=True):
@@ -120,13 +121,14 @@ class ChatRuleRoutes:
 
     @post("/channel/rules", example={**EXAMPLE_GROUP, "edit_seconds": 900}, answers=(Ok,), **_CHANGE)
     async def set_rules(self, body: RulesBody) -> web.Response:
-        """Change the named rules of a chat: its history, who posts, pins and mentions all, and time limits."""
+        """Change the named rules of a chat: its history, what is reserved for moderators, and time limits."""
         channel = _channel_of(body)
         limits = {
             "history": None if body.history is UNSET else body.history == "joined",
             "post": _is_reserved(body.post),
             "pin": _is_reserved(body.pin),
             "mention_all": _is_reserved(body.mention_all),
+            "reports": None if body.reports is UNSET else body.reports == "moderators",
         }
         for name in (name for name, is_on in limits.items() if is_on and channel.type in _CHATS_OF_TWO):
             raise RequestRefused(f"{name}: nobody joins or moderates a chat of two, so it has only time limits")
@@ -138,6 +140,7 @@ class ChatRuleRoutes:
             only_moderators_mention_all=limits["mention_all"],
             edit_s=_time_limit(body.edit_seconds),
             recall_s=_time_limit(body.recall_seconds),
+            moderators_see_reports=limits["reports"],
         )
         refuse_if(command == SetChatRules(channel), f"name at least one of {', '.join(RulesShape.__struct_fields__)}")
         return await self._change(command)

@@ -8,11 +8,13 @@ from wukong.channel.rows import NO_TIME_LIMIT, ChatRules
 
 History = Literal["all", "joined"]
 Who = Literal["members", "moderators"]
+Reviewers = Literal["operators", "moderators"]
 
 HISTORY: Final = "all: members read the whole history; joined: only the messages since they last joined"
-POST: Final = "Who may send and edit messages. All members may react"
+POST: Final = "Who may send and edit messages, and react with a text. All members may react with an emoji"
 PIN: Final = "Who may pin and unpin messages"
 MENTION_ALL: Final = "Whose mention of everybody counts"
+REPORTS: Final = "operators: only they see reports; moderators: those of the chat also list its reported messages"
 EDIT_SECONDS: Final = "How long after its `timestamp` the author may edit a message; 0: never; null: no limit"
 RECALL_SECONDS: Final = "How long after its `timestamp` the author may recall a message; 0: never; null: no limit"
 
@@ -26,10 +28,11 @@ class RulesShape(msgspec.Struct, frozen=True, gc=False):
     mention_all: Annotated[Who, MENTION_ALL] = "members"
     edit_seconds: Annotated[int | None, EDIT_SECONDS] = None
     recall_seconds: Annotated[int | None, RECALL_SECONDS] = None
+    reports: Annotated[Reviewers, REPORTS] = "operators"
 
 
 class EntryRules(RulesShape, frozen=True, gc=False, omit_defaults=True):
-    """The rules of a chat that differ from the defaults: all, members, and no limit."""
+    """The rules of a chat that differ from the defaults: all, members, no limit, and operators."""
 
 
 def shape_rules(rules: ChatRules) -> RulesShape:
@@ -40,6 +43,7 @@ def shape_rules(rules: ChatRules) -> RulesShape:
         mention_all="moderators" if rules.only_moderators_mention_all else "members",
         edit_seconds=None if rules.edit_s == NO_TIME_LIMIT else rules.edit_s,
         recall_seconds=None if rules.recall_s == NO_TIME_LIMIT else rules.recall_s,
+        reports="moderators" if rules.moderators_see_reports else "operators",
     )
 
 

@@ -22,6 +22,7 @@ from wukong.api.user_calls.cursors import Cursor, end_cursor, parse_cursor
 from wukong.api.user_calls.fields import ReadFields, Switch
 from wukong.api.user_calls.read_counts import read_count_steps
 from wukong.channel.messages.changes import NUMBERS_PER_SCAN
+from wukong.channel.messages.reactions import last_dropped_reaction
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id
 
 REACTIONS_LIMIT_COUNT: Final = 500
@@ -75,6 +76,9 @@ async def changes(call: Call, fields: ChangesFields) -> ChangesAnswer:
     if start.reaction is not None and end.reaction is not None:
         after = await _add_reactions(call, chat, reactions, start.reaction, end.reaction)
         reached = reached._replace(reaction=after)
+        # Checked last, because the feed can lose an entry while the page is filled.
+        if start.reaction < end.reaction and start.reaction < last_dropped_reaction(chat.state, chat.part):
+            is_reset, reached = True, end
     return ChangesAnswer(
         first_seq=chat.first_seq,
         last_seq=chat.last_seq,

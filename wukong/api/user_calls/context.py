@@ -11,6 +11,7 @@ from wukong.api.user_calls.fields import ChatFields, Fields, ReadFields
 from wukong.channel.ids import ChannelId
 from wukong.channel.messages.access import Access, Action
 from wukong.channel.messages.changes import content_epoch
+from wukong.channel.users.blocks import has_blocked
 from wukong.constants import WRITE_GRANTS
 from wukong.errors import RequestRefused
 
@@ -46,6 +47,10 @@ class Call:
     @property
     def epoch(self) -> int:
         return content_epoch(self.slots.local_slot_state(0))
+
+    def has_blocked(self, other: str) -> bool:
+        """Whether the user has blocked another, by this node's state."""
+        return has_blocked(self.slots.local_state(self.uid), self.uid, other)
 
     def has_grant(self, grant: str) -> bool:
         return includes_grant(self.grants, grant)

@@ -31,6 +31,7 @@ async def conversations(call: Call, fields: ConversationsFields) -> list[Convers
     await slots.prefetch.newest_messages(uid, map(slots.chat_of, channels))
     for channel in channels:
         view = call.local_access(channel)
+        view.is_blocked = call.has_blocked
         # While other tasks ran, the user may have left.
         if not view.is_listed or not (conversation := read_conversation(view)).messages:
             continue

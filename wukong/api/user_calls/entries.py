@@ -4,6 +4,7 @@ Every field of an entry must follow from what its tag covers.
 """
 
 from hashlib import blake2b
+from math import ceil
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -22,15 +23,18 @@ from wukong.api.user_calls.answers import (
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.previews import cut_preview
 from wukong.channel.effects import Message
-from wukong.channel.formats import CHAT_SWITCHES_FORMAT
+from wukong.channel.formats import CHAT_SWITCHES_FORMAT, IN_APP_MODERATION_FORMAT
 from wukong.channel.ids import ChannelId, shown_id
 from wukong.channel.members.chat_data import read_chat_data
 from wukong.channel.messages.access import Access, Action
 from wukong.channel.messages.dialects import CALLS
+from wukong.channel.permissions import mute_end_ms
 from wukong.channel.row_keys import read_channel_part, text_part
-from wukong.channel.rows import decode_head, decode_user
+from wukong.channel.rows import Head, decode_head, decode_user
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id, with_events
+from wukong.channel.users.blocks import blocks_version
 from wukong.channel.users.chat_switches import switch_fields, with_switches
+from wukong.limits import SECOND_MS
 from wukong.node.chat_lists import Chat
 
 TAG_BYTES: Final = 9
@@ -53,7 +57,7 @@ class Entry(msgspec.Struct, gc=False):
     begin_seq: Annotated[int, "The messages that were sent to this user begin after this seq"]
     read_seq: Annotated[int, "Seq up to which the user has read"]
     unread: Annotated[int, "Number of unread messages"]
-    mention_seq: Annotated[int, "The newest message that mentions the user, or 0; unread if above read_seq"]
+    mention_seq: Annotated[int, "The newest mention of the user by one whom they have not blocked, or 0"]
     marked_unread: Annotated[bool, "The user has marked the chat as unread"]
     members: Annotated[int, "Number of subscribers; 0 if the call `members` is refused, as in a chat of two"]
     disbanded: Annotated[bool, "The channel is disbanded"]
@@ -66,13 +70,19 @@ class Entry(msgspec.Struct, gc=False):
     data: Annotated[msgspec.Raw | msgspec.UnsetType, "The chat's JSON object, only if the back end has stored one"] = (
         msgspec.UNSET
     )
+    muted_until: Annotated[
+        int | msgspec.UnsetType,
+        "Only while a mute refuses the user's messages: its end in unix seconds, or 0 for none. Unrelated to `muted`",
+    ] = msgspec.UNSET
 
 
-_LAYOUT: Final = blake2b(encode((Entry.__struct_fields__, MessageShape.__struct_fields__)), digest_size=4).digest()
+# A mute changes the tag by itself. So the other tags stay those of version 0.6, whose nodes may serve the next page.
+_FIELDS: Final = [name for name in Entry.__struct_fields__ if name != "muted_until"]
+_LAYOUT: Final = blake2b(encode((_FIELDS, MessageShape.__struct_fields__)), digest_size=4).digest()
 """Part of every tag, so that clients replace the entries that lack a new field."""
 
-TaggedRows = tuple[Chat, bytes, bytes, bytes]
-"""A chat, the tag of its rows, and its undecoded head and user row."""
+TaggedRows = tuple[Chat, bytes, Head, bytes]
+"""A chat, the tag of its rows, its head, and its undecoded user row."""
 
 
 class Entries:
@@ -87,18 +97,42 @@ class Entries:
             layout = b"1"
         seed = b"%b %d %b" % (layout, self.epoch, text_part(call.uid))
         self._seed = blake2b(seed, digest_size=TAG_BYTES)
+        self._now_ms = call.slots.now_ms
+        self._blocks_version = blocks_version(call.slots.local_state(call.uid), call.uid)
+        self._is_blocked = None if self._blocks_version is None else call.has_blocked
+        # The copies of a server-wide mute arrive one by one, and each slot sends its hints when it has its own.
+        states = map(call.slots.local_slot_state, range(call.slots.slot_count))
+        self._has_global_mute = any(call.uid in state.send_banned for state in states)
 
     def tag_rows(self, chats: list[Chat]) -> list[TaggedRows]:
         """Read the three rows of each of these chats, and hash them. Skips chats that the user lacks."""
         lists, uid, copy_seed, tagged = self._call.slots.chat_lists, self._call.uid, self._seed.copy, []
-        rows = zip(chats, lists.heads(chats), lists.last_changes(chats), lists.user_rows(chats, uid), strict=True)
-        for chat, head, feed, row in rows:
-            if head is not None and row is not None:
+        rows = lists.heads(chats), lists.last_changes(chats), lists.user_rows(chats, uid), self._blocks_of(chats)
+        for chat, raw_head, feed, row, blocks in zip(chats, *rows, strict=True):
+            if raw_head is not None and row is not None:
                 # A copy costs less than a new hasher.
-                hasher = copy_seed()
-                hasher.update(b"".join((chat[1], head, row, feed or b"")))
+                hasher, head = copy_seed(), decode_head(raw_head)
+                hasher.update(b"".join((chat[1], raw_head, row, feed or b"", blocks)))
+                if (until_s := self._muted_until_s(chat, head)) is not msgspec.UNSET:
+                    hasher.update(b" muted %d" % until_s)
                 tagged.append((chat, hasher.digest(), head, row))
         return tagged
+
+    def _blocks_of(self, chats: list[Chat]) -> list[bytes]:
+        """What the tag of each chat covers of the user's blocks. They matter only where they can hide a mention."""
+        if self._blocks_version is None:
+            return [b""] * len(chats)
+        version = b" blocks %d" % self._blocks_version
+        return [version if has_mentions else b"" for has_mentions in self._call.slots.chat_lists.have_mentions(chats)]
+
+    def _muted_until_s(self, chat: Chat, head: Head) -> int | msgspec.UnsetType:
+        slot, part = chat
+        if not (head.muted or head.send_ban or self._has_global_mute):
+            return msgspec.UNSET
+        state = self._call.slots.local_slot_state(slot)
+        end_ms = mute_end_ms(state, part, head, self._call.uid, self._now_ms)
+        is_shown = state.settings.format >= IN_APP_MODERATION_FORMAT
+        return ceil(end_ms / SECOND_MS) if is_shown and end_ms is not None else msgspec.UNSET
 
     def tag(self, channel: ChannelId, rows_tag: bytes, message: Message | None) -> bytes:
         """The tag of a chat with this last message."""
@@ -110,9 +144,9 @@ class Entries:
 
     def view(self, rows: TaggedRows) -> Access:
         """Decode the rows of a chat."""
-        (slot, part), _, raw_head, raw_row = rows
+        (slot, part), _, head, raw_row = rows
         channel, state = read_channel_part(part, 0)[0], self._call.slots.local_slot_state(slot)
-        return Access(state, channel, part, decode_head(raw_head), self._call.uid, decode_user(raw_row), CALLS)
+        return Access(state, channel, part, head, self._call.uid, decode_user(raw_row), CALLS, self._is_blocked)
 
     def entry(self, chat: Chat) -> Entry | None:
         """Build the entry of a chat; None if it is not listed. It does not pause, so that the tag describes it."""
@@ -146,6 +180,7 @@ class Entries:
             role="moderator" if row.is_moderator else msgspec.UNSET,
             rules=msgspec.UNSET if head.rules is None else shape_entry_rules(head.rules),
             data=msgspec.Raw(data) if data else msgspec.UNSET,
+            muted_until=self._muted_until_s(chat, head),
             **switch_fields(row, True),
         )
 

@@ -8,7 +8,6 @@ import msgspec
 
 from wukong.api.user_calls.entries import PREFIX_BYTES, TAG_BYTES, Entries, TaggedRows
 from wukong.channel.ids import ChannelId
-from wukong.channel.rows import decode_head
 from wukong.constants import PERSON
 from wukong.node.chat_lists import Chat
 from wukong.util.clock import TimeSlice
@@ -93,9 +92,9 @@ class ListPass:
             return tagged
         known_tags, others = self.tags, []
         for rows in tagged:
-            (_, part), tag, raw_head, _ = rows
+            (_, part), tag, head, _ = rows
             # The tag does not cover the entries of a denylist, which hide no chat of two.
-            if tag in known_tags and (part[0] == PERSON or not decode_head(raw_head).denied):
+            if tag in known_tags and (part[0] == PERSON or not head.denied):
                 self.kept_tags.add(tag)
             else:
                 others.append(rows)

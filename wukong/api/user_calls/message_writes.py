@@ -6,16 +6,15 @@ from functools import partial
 from typing import Final, TypeVar
 
 from wukong.api.chats.actor import Actor, catch_up
-from wukong.api.chats.message_changes import Edit
+from wukong.api.chats.message_changes import Edit, NewPin, NewReaction, WantedChange
 from wukong.api.http.route import OK, Ok
 from wukong.api.messages.changed_message import read_decimal
 from wukong.api.messages.edits import ChangedShape, shape_change
 from wukong.api.user_calls.answers import shape_for_user
 from wukong.api.user_calls.context import Call
-from wukong.api.user_calls.fields import ChatFields
+from wukong.api.user_calls.fields import ChatFields, Switch
 from wukong.channel.ids import ChannelId
 from wukong.channel.messages.access import MODERATOR_ACTIONS, Action
-from wukong.channel.messages.reactions import reaction_action
 from wukong.channel.shapes import MessageShape
 from wukong.errors import RequestRefused
 
@@ -29,6 +28,10 @@ T = TypeVar("T")
 class MessageFields(ChatFields, kw_only=True):
     message_id: str
 
+    def wanted_change(self) -> WantedChange | None:
+        """The change, if a repetition of it can be recognised."""
+        return None
+
 
 class EditFields(MessageFields, kw_only=True):
     payload: bytes
@@ -41,14 +44,27 @@ class EditFields(MessageFields, kw_only=True):
         read_decimal(self.version, "version")
         read_decimal(self.epoch, "epoch")
 
+    def wanted_change(self) -> Edit:
+        return Edit(self.payload, int(self.version), int(self.epoch), self.request_id)
+
 
 class ReactFields(MessageFields, kw_only=True):
     emoji: str
+    may_be_repeat: Switch = None
+
+    def wanted_change(self) -> NewReaction:
+        return NewReaction(self.emoji, bool(self.may_be_repeat))
+
+
+class PinFields(MessageFields, kw_only=True):
+    may_be_repeat: Switch = None
+
+    def wanted_change(self) -> NewPin:
+        return NewPin(bool(self.may_be_repeat))
 
 
 async def edit(call: Call, fields: EditFields) -> ChangedShape:
-    edit = Edit(fields.payload, int(fields.version), int(fields.epoch), fields.request_id)
-    return shape_change(await call.chats.messages.edit(*target_of(call, fields), edit))
+    return shape_change(await call.chats.messages.edit(*target_of(call, fields), fields.wanted_change()))
 
 
 async def recall(call: Call, fields: MessageFields) -> ChangedShape:
@@ -56,12 +72,13 @@ async def recall(call: Call, fields: MessageFields) -> ChangedShape:
 
 
 async def react(call: Call, fields: ReactFields) -> Ok:
-    await call.chats.messages.react(*target_of(call, fields), fields.emoji)
+    await call.chats.messages.react(*target_of(call, fields), fields.emoji, may_be_repeat=bool(fields.may_be_repeat))
     return OK
 
 
-async def pin(call: Call, fields: MessageFields) -> Ok:
-    await _as_member_or_moderator(call, fields, partial(call.chats.messages.pin, on=True))
+async def pin(call: Call, fields: PinFields) -> Ok:
+    change = partial(call.chats.messages.pin, on=True, may_be_repeat=bool(fields.may_be_repeat))
+    await _as_member_or_moderator(call, fields, change)
     return OK
 
 
@@ -72,11 +89,12 @@ async def unpin(call: Call, fields: MessageFields) -> Ok:
 
 async def check_message(call: Call, fields: MessageFields) -> MessageShape:
     """The message that a call would change. Raises RequestRefused if the user may not change it."""
-    action = reaction_action(fields.emoji) if isinstance(fields, ReactFields) else call.action
-    find = partial(call.chats.messages.find, action=action)
+    change = fields.wanted_change()
+    action = change.action if isinstance(change, NewReaction) else call.action
+    find = partial(call.chats.messages.find, action=action, change=change)
     has_role = action in MODERATOR_ACTIONS
-    message, _ = await (_as_member_or_moderator(call, fields, find) if has_role else find(*target_of(call, fields)))
-    return shape_for_user(call.slots, call.channel_of(fields), message, call.uid)
+    target = await (_as_member_or_moderator(call, fields, find) if has_role else find(*target_of(call, fields)))
+    return shape_for_user(call.slots, call.channel_of(fields), target.message, call.uid)
 
 
 async def _as_member_or_moderator(

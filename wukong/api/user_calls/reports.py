@@ -34,11 +34,11 @@ class ReportFields(MessageFields, kw_only=True):
 async def report(call: Call, fields: ReportFields) -> Ok:
     slots, uid = call.slots, call.uid
     channel, actor, message_id = target_of(call, fields)
-    message, check = await call.chats.messages.find(channel, actor, message_id, Action.READ)
+    message, check, _ = await call.chats.messages.find(channel, actor, message_id, Action.READ)
     state, part = check_format(slots.local_state(channel.id), BLOCKS_FORMAT), channel_part(channel)
     if has_reported(state, part, message.message_seq, uid):
         return OK
-    if not has_room_for(state, part, uid):
+    if not has_room_for(state, part, uid, is_call=True):
         raise refusal(TOO_MANY_REPORTS)
     content, digest = await copy_content(slots, channel, message, uid), digest_of(channel, message.message_seq)
     counted = await slots.execute(uid, CountReport(uid, digest))

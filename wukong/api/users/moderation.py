@@ -9,6 +9,7 @@ from typing import Annotated, Final
 import msgspec
 from aiohttp import web
 
+from wukong.api.chats.actor import UNTIL_UPGRADE
 from wukong.api.data.app_commands import AppCommands
 from wukong.api.data.channel_names import check_real_type, parse_operator_channel
 from wukong.api.data.slots import PAGE_LIMIT, Slots, check_id, require_format
@@ -18,16 +19,17 @@ from wukong.api.http.request import refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, get, ok_with_hint, operator_post
 from wukong.api.users.reports import MessageBody, Reports, read_message
 from wukong.channel.commands import BAN_USER, MUTE_USER, EraseMessages, MuteInChannel, RestrictUser
-from wukong.channel.formats import LONGER_RESTRICTION_FORMAT, RESTRICTIONS_FORMAT
+from wukong.channel.formats import FAIR_LIMITS_FORMAT, LONGER_RESTRICTION_FORMAT, RESTRICTIONS_FORMAT
 from wukong.channel.ids import ChannelId, has_reserved_characters
-from wukong.channel.permissions import Restriction, channel_mute_of, restrictions_of
+from wukong.channel.legacy.shared_limits import MUTES_PER_CHANNEL
+from wukong.channel.permissions import Restriction, channel_mute_of, is_system, restrictions_of
 from wukong.channel.queries import muted_page, muted_users, next_uid, restricted_users
 from wukong.channel.replies import LONGER_RESTRICTION
 from wukong.channel.row_keys import channel_part
 from wukong.channel.users.moderation import would_shorten
 from wukong.constants import GROUP, PERSON
 from wukong.errors import RequestRefused
-from wukong.limits import MAX_MUTED_PER_CHANNEL, MAX_REASON_CHARS, SECOND_MS
+from wukong.limits import MAX_REASON_CHARS, SECOND_MS
 from wukong.util.clock import TimeSlice
 
 MAX_RESTRICTION_S = 3_650 * 24 * 3_600
@@ -115,13 +117,17 @@ class Moderation:
         if channel is None:
             await self._restrict(RestrictUser(body.uid, MUTE_USER, *terms), request)
             return ok_with_hint("")
-        hint = check_real_type(await self._slots.read(channel.id), channel)
+        state = await self._slots.read(channel.id)
+        refuse_if(is_system(state, body.uid), "uid is a system account, which only a mute in all channels stops")
+        hint = check_real_type(state, channel)
         try:
             await self._restrict(MuteInChannel(channel, body.uid, *terms), request)
         except RequestRefused as refused:
-            if refused.status == _CONFLICT:
+            if refused.status == _CONFLICT or state.settings.format >= FAIR_LIMITS_FORMAT:
                 raise
-            raise RequestRefused(f"{refused}; a channel has {MAX_MUTED_PER_CHANNEL} muted users at most") from None
+            raise RequestRefused(
+                f"{refused}; a channel has {MUTES_PER_CHANNEL} mutes at most; {UNTIL_UPGRADE}"
+            ) from None
         return ok_with_hint(hint)
 
     @operator_post(

@@ -7,7 +7,7 @@ channel's own row in the index, with which those of its candidates begin.
 
 import json
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from itertools import islice
 from typing import Any
@@ -73,13 +73,20 @@ def prefixes_of(channel_key: bytes, uid: str) -> list[bytes]:
     return [channel_key + text_part(name) for name in (uid, _EVERYBODY)]
 
 
-def first_confirmed(state: State, part: bytes, uid: str, candidates: Iterable[tuple[int, bytes]]) -> int:
+def first_confirmed(
+    state: State,
+    part: bytes,
+    uid: str,
+    candidates: Iterable[tuple[int, bytes]],
+    is_blocked: Callable[[str], bool] | None,
+) -> int:
     """Seq of the first candidate in which another user mentions this one, or 0. candidates: seqs with their rows."""
     read_bytes = 0
     for seq, _ in candidates:
         if (row := state.get(row_keys.MESSAGE + part + seq_part(seq))) is not None:
             message = decode_message(row)
-            if message.from_uid != uid and _confirms_candidate(message.payload, uid):
+            is_skipped = message.from_uid == uid or (is_blocked is not None and is_blocked(message.from_uid))
+            if not is_skipped and _confirms_candidate(message.payload, uid):
                 return seq
             read_bytes += len(part) + len(row)
             if read_bytes >= _READ_LIMIT_BYTES:

@@ -6,6 +6,7 @@ They are part of the channel's head, so judging a message or a change by them re
 from msgspec.structs import replace
 
 from wukong.channel.commands import SetChatRules
+from wukong.channel.formats import IN_APP_MODERATION_FORMAT
 from wukong.channel.guards import subjects
 from wukong.channel.members.read_positions import announce_chat_change
 from wukong.channel.replies import DONE, Reply
@@ -17,7 +18,10 @@ from wukong.channel.state import State
 from wukong.constants import AGENT, PERSON
 
 
-def _named_rules(command: SetChatRules) -> dict[str, int]:
+def _named_rules(state: State, command: SetChatRules) -> dict[str, int]:
+    # Older nodes do not know this rule, and a chat of two has no moderators.
+    if state.settings.format < IN_APP_MODERATION_FORMAT or command.channel.type in (PERSON, AGENT):
+        command = replace(command, moderators_see_reports=None)
     return {name: value for name in ChatRules.__struct_fields__ if (value := getattr(command, name)) is not None}
 
 
@@ -32,7 +36,7 @@ def _suits_channel_type(c: SetChatRules) -> bool:
 @rule(
     SetChatRules,
     bound=bounds.only_own_rows,
-    subjects=lambda state, c: [subjects.items(_named_rules(c), "rules", c.channel)],
+    subjects=lambda state, c: [subjects.items(_named_rules(state, c), "rules", c.channel)],
     is_valid=_suits_channel_type,
 )
 def set_chat_rules(state: State, command: SetChatRules) -> Reply:
@@ -40,7 +44,7 @@ def set_chat_rules(state: State, command: SetChatRules) -> Reply:
     part = channel_part(command.channel)
     head = state.head(part) or Head(created_ms=state.now_ms)
     old = head.rules or DEFAULT_RULES
-    new = replace(old, **_named_rules(command))
+    new = replace(old, **_named_rules(state, command))
     if new != old:
         if new.history_from_joining != old.history_from_joining:
             head.history_rule_version += 1

@@ -36,6 +36,7 @@ from wukong.channel.replies import (
     NOT_ALLOWED,
     NOT_FOUND,
     NOT_THE_AUTHOR,
+    REPORTS_OFF,
     TARGET_IS_MODERATOR,
     TIME_LIMIT_PASSED,
     Reply,
@@ -58,6 +59,7 @@ class Action(Enum):
     EDIT = auto()
     RECALL = auto()
     REACT = auto()
+    REACT_WITH_TEXT = auto()
     TAKE_BACK_REACTION = auto()
     PIN = auto()
     """Pin or unpin a message through the back end."""
@@ -69,7 +71,9 @@ class Action(Enum):
     """Recall a message at any time, also another member's."""
     PIN_AS_MODERATOR = auto()
     MUTE = auto()
-    """Mute another member for a time, or lift that."""
+    """Mute another member for a time, lift that, or list the muted members."""
+    REVIEW_REPORTS = auto()
+    """List the reported messages, or dismiss the reports of one."""
 
 
 MODERATOR_ACTIONS: Final = {Action.RECALL: Action.RECALL_AS_MODERATOR, Action.PIN: Action.PIN_AS_MODERATOR}
@@ -111,9 +115,9 @@ class Access(ChatView, gc=False, kw_only=True):
 
     def _check_message(self, action: Action, message: Message) -> int:
         """Judge what depends on the message: its age for its author, and its author for a moderator."""
-        if action is Action.RECALL_AS_MODERATOR:
-            if message.from_uid == self.uid:
-                return MESSAGE_LOCKED if message.flags & LOCKED else SUCCESS
+        if action is Action.RECALL_AS_MODERATOR and message.from_uid == self.uid:
+            return MESSAGE_LOCKED if message.flags & LOCKED else SUCCESS
+        if action in (Action.RECALL_AS_MODERATOR, Action.REVIEW_REPORTS):
             return TARGET_IS_MODERATOR if is_moderator(self.state, self.part, message.from_uid) else SUCCESS
         # The repetition of a recall succeeds at any time.
         if action is Action.EDIT or (action is Action.RECALL and not message.revoker):
@@ -225,6 +229,12 @@ def _mod_sends(access: Access) -> int:
     return _may_send(access) if access.is_moderator else NOT_A_MODERATOR
 
 
+def _reviewer(access: Access) -> int:
+    """A moderator of a chat whose rules show them its reports."""
+    reason = _moderator(access)
+    return REPORTS_OFF if reason == SUCCESS and not access.rules.moderators_see_reports else reason
+
+
 def _listed(access: Access) -> int:
     if access.is_listed:
         return SUCCESS
@@ -261,6 +271,7 @@ _TABLE: Final[dict[Action, tuple[Callable[[Access], int], ...]]] = {
     Action.EDIT:                (_may_send,   _may_post,   _may_post,   _may_post,   _may_send),
     Action.RECALL:              (_yes,        _yes,        _yes,        _yes,        _yes),
     Action.REACT:               (_may_send,   _may_send,   _may_send,   _may_send,   _may_send),
+    Action.REACT_WITH_TEXT:     (_may_send,   _may_post,   _may_post,   _may_post,   _may_send),
     Action.TAKE_BACK_REACTION:  (_yes,        _yes,        _yes,        _yes,        _yes),
     Action.PIN:                 (_may_send,   _may_pin,    _may_pin,    _may_pin,    _may_send),
     Action.PIN_OVER_CONNECTION: (_may_send,   _may_pin,    _may_pin,    _no,         _may_send),
@@ -270,5 +281,6 @@ _TABLE: Final[dict[Action, tuple[Callable[[Access], int], ...]]] = {
     Action.RECALL_AS_MODERATOR: (_no,         _moderator,  _moderator,  _moderator,  _no),
     Action.PIN_AS_MODERATOR:    (_no,         _mod_sends,  _mod_sends,  _mod_sends,  _no),
     Action.MUTE:                (_no,         _moderator,  _moderator,  _moderator,  _no),
+    Action.REVIEW_REPORTS:      (_no,         _reviewer,   _reviewer,   _reviewer,   _no),
 }
 # fmt: on

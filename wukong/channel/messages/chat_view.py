@@ -13,7 +13,7 @@ from wukong.channel.effects import Message
 from wukong.channel.ids import ChannelId, implicit_members, peer_of, split_pair
 from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS, count_unread
 from wukong.channel.messages.dialects import Checks, Dialect, EmptyChats, HistoryStart, ListedBy
-from wukong.channel.messages.mentions import newest_mention
+from wukong.channel.messages.mentions import IsBlocked, newest_mention
 from wukong.channel.messages.messages import imported_seq, last_sent_seq, stored_message
 from wukong.channel.messages.removed_seqs import count_removed
 from wukong.channel.messages.visibility import Visibility, visibility_of
@@ -35,6 +35,8 @@ class ChatView(msgspec.Struct, gc=False):
     uid: str
     row: UserRow | None
     dialect: Dialect
+    is_blocked: IsBlocked | None = None
+    """Set by the calls that leave out the mentions by blocked users."""
     # Computed on first use.
     _visibility: Visibility | None = None
     _oldest_seq: int = 0
@@ -228,7 +230,9 @@ class ChatView(msgspec.Struct, gc=False):
     @property
     def mention_seq(self) -> int:
         """The newest message that mentions the user and whose text they may see, or 0."""
-        seq = 0 if self.row is None else newest_mention(self.state, self.part, self.uid, self.row, self.last_seq)
+        if self.row is None:
+            return 0
+        seq = newest_mention(self.state, self.part, self.uid, self.row, self.last_seq, self.is_blocked)
         if not seq or seq < self.oldest_seq:
             return 0
         if self.visibility.left_ms is None:

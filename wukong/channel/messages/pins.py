@@ -2,11 +2,14 @@
 
 from wukong.channel import row_keys
 from wukong.channel.commands import PinMessage
-from wukong.channel.effects import ExtraChanged
+from wukong.channel.effects import ExtraChanged, Message
+from wukong.channel.formats import FAIR_LIMITS_FORMAT
 from wukong.channel.guards import subjects
+from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.webhooks import add_change_event
-from wukong.channel.messages.access import Action, action_in_apply, check_command
+from wukong.channel.messages.access import Action, access_of, action_in_apply, check_command
 from wukong.channel.messages.changes import Pin, check_target, read_pins, store_pinned
+from wukong.channel.messages.messages import stored_message
 from wukong.channel.replies import TOO_MANY_PINS, Reply
 from wukong.channel.row_keys import channel_part, seq_part
 from wukong.channel.rules import bounds
@@ -19,7 +22,8 @@ from wukong.limits import MAX_PINS_PER_CHANNEL
 def _pin_bound(state: State, c: PinMessage) -> Bound:
     part = channel_part(c.channel)
     pins = bounds.stored_row(state, row_keys.CHANGES + part + row_keys.PINS)
-    return pins + bounds.stored_row(state, row_keys.MESSAGE + part + seq_part(c.seq))
+    seqs = [c.seq] if (hidden := _displaced_message(state, c)) is None else [c.seq, hidden.message_seq]
+    return bounds.total(pins + bounds.stored_row(state, row_keys.MESSAGE + part + seq_part(seq)) for seq in seqs)
 
 
 @rule(PinMessage, bound=_pin_bound, subjects=lambda state, c: [subjects.value("pin", c.channel, c.seq)])
@@ -34,10 +38,29 @@ def pin_message(state: State, command: PinMessage) -> Reply:
         return refusal
     if command.on == message.is_pinned:
         return Reply(duplicate=True)
-    if command.on and len(read_pins(state, part)) >= MAX_PINS_PER_CHANNEL:
+    if (hidden := _displaced_message(state, command)) is not None:
+        _set_pin(state, command.channel, hidden, "", on=False)
+    elif command.on and len(read_pins(state, part)) >= MAX_PINS_PER_CHANNEL:
         return Reply(TOO_MANY_PINS)
-    changed = store_pinned(state, part, message, Pin(command.seq, command.uid, state.now_ms) if command.on else None)
-    state.effects.append(ExtraChanged(command.channel, "pin", changed))
-    change = "pin" if command.on else "unpin"
-    add_change_event(state, command.channel, change, command.uid, command.seq, message.message_id)
+    _set_pin(state, command.channel, message, command.uid, on=command.on)
     return Reply()
+
+
+def _displaced_message(state: State, command: PinMessage) -> Message | None:
+    """In a full list, the message that loses its pin to a new one: the first that the user cannot see, and so unpin."""
+    part = channel_part(command.channel)
+    pins = read_pins(state, part)
+    if not command.on or len(pins) < MAX_PINS_PER_CHANNEL or state.settings.format < FAIR_LIMITS_FORMAT:
+        return None
+    view = access_of(state, command.channel, command.uid)
+    # Only calls hide the messages from before the user deleted the chat.
+    first_seq = view.undeleted_seq if command.check else view.oldest_seq
+    hidden = (pin for pin in pins if pin.seq < first_seq <= command.seq)
+    return next((stored_message(state, part, False, pin.seq) for pin in hidden), None)
+
+
+def _set_pin(state: State, channel: ChannelId, message: Message, uid: str, *, on: bool) -> None:
+    seq = message.message_seq
+    changed = store_pinned(state, channel_part(channel), message, Pin(seq, uid, state.now_ms) if on else None)
+    state.effects.append(ExtraChanged(channel, "pin", changed))
+    add_change_event(state, channel, "pin" if on else "unpin", uid, seq, message.message_id)

@@ -18,9 +18,9 @@ def copies_bound(state: State, part: bytes, first: int, last: int) -> Bound:
     return Bound(len(keys), sum(map(len, keys)))
 
 
-def has_copy(state: State, part: bytes, seq: int) -> bool:
-    """Whether a report keeps some content of a message."""
-    return bool(_copy_keys(state, part, seq, seq))
+def count_copies(state: State, part: bytes, seq: int) -> int:
+    """The number of contents that reports keep of a message."""
+    return len(_copy_keys(state, part, seq, seq))
 
 
 def copy_prefix(part: bytes, seq: int) -> bytes:

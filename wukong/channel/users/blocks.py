@@ -3,6 +3,7 @@
 from wukong.channel import row_keys
 from wukong.channel.access_lists import list_subjects, update_list
 from wukong.channel.commands import LIST_DENY, OP_ADD, OP_REMOVE, BlockUser, UpdateList
+from wukong.channel.formats import IN_APP_MODERATION_FORMAT
 from wukong.channel.guards.subjects import Subject
 from wukong.channel.ids import ChannelId
 from wukong.channel.list_replacement import record_change
@@ -20,6 +21,14 @@ from wukong.limits import MAX_BLOCKS_PER_USER
 def has_blocked(state: State, uid: str, other: str) -> bool:
     """Whether a user has blocked another. state: the slot of `uid`."""
     return state.get(_prefix(uid) + other.encode()) is not None
+
+
+def blocks_version(state: State, uid: str) -> int | None:
+    """A number that changes with a user's blocks. None if they have none, or the format has no such number."""
+    if state.settings.format < IN_APP_MODERATION_FORMAT:
+        return None
+    head = state.peek_head(channel_part(ChannelId(PERSON, uid)))
+    return head.blocks_version if head is not None and head.denied else None
 
 
 def may_be_blocked(state: State, uid: str, other: str) -> bool:

@@ -3,7 +3,10 @@
 The role is part of the member's row, and members/members.py clears it on every way of leaving.
 """
 
+from msgspec.structs import replace
+
 from wukong.channel.commands import MuteAsModerator, SetModerators
+from wukong.channel.formats import IN_APP_MODERATION_FORMAT
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
 from wukong.channel.members.read_positions import announce_chat_change
@@ -79,11 +82,18 @@ def mute_as_moderator(state: State, command: MuteAsModerator) -> Reply:
     channel, uid = command.channel, command.uid
     if (reason := check_mute(access_of(state, channel, command.moderator), uid, command.seconds)) != SUCCESS:
         return Reply(reason)
-    mute = None
-    if command.seconds:
-        binding_ms = 0
-        if (present := channel_mute_of(state, channel_part(channel), uid)) is not None:
-            binding_ms = present.until_ms if present.binding_until_ms is None else present.binding_until_ms
-        end_ms = state.now_ms + command.seconds * SECOND_MS
-        mute = ChannelMute(state.now_ms, end_ms, command.moderator, binding_until_ms=binding_ms)
+    mute = _new_mute(state, command) if command.seconds else None
     return DONE if store_mute(state, channel, uid, mute) else Reply(TOO_MANY_MUTES)
+
+
+def _new_mute(state: State, command: MuteAsModerator) -> ChannelMute:
+    """The terms of a moderator's mute. One that extends the back end's keeps that one's start, author and reason."""
+    end_ms = state.now_ms + command.seconds * SECOND_MS
+    own = ChannelMute(state.now_ms, end_ms, command.moderator, binding_until_ms=0)
+    if (present := channel_mute_of(state, channel_part(command.channel), command.uid)) is None:
+        return own
+    binding_ms = present.until_ms if present.binding_until_ms is None else present.binding_until_ms
+    if state.settings.format < IN_APP_MODERATION_FORMAT:
+        return replace(own, binding_until_ms=binding_ms)
+    is_extension = binding_ms and not present.is_expired(state.now_ms)
+    return replace(present, until_ms=end_ms, binding_until_ms=binding_ms) if is_extension else own

@@ -10,30 +10,30 @@ from typing import NamedTuple
 import msgspec
 
 from wukong.channel import row_keys
-from wukong.channel.commands import ReportedContent, ReportMessage
+from wukong.channel.commands import CHECK_USER, DismissReports, ReportedContent, ReportMessage
 from wukong.channel.effects import Message
-from wukong.channel.formats import BLOCKS_FORMAT, REPORT_COPIES_FORMAT
+from wukong.channel.formats import BLOCKS_FORMAT, FAIR_LIMITS_FORMAT, REPORT_COPIES_FORMAT
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
 from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.webhooks import add_report_event
+from wukong.channel.legacy import shared_limits
 from wukong.channel.messages.access import Action, check_command
 from wukong.channel.messages.messages import is_erasable, stored_message
-from wukong.channel.messages.report_copies import copies_bound, copy_prefix, delete_copies
-from wukong.channel.permissions import SYSTEM_ERROR
+from wukong.channel.messages.report_copies import copies_bound, copy_prefix, count_copies, delete_copies
+from wukong.channel.permissions import SYSTEM_ERROR, is_moderator
 from wukong.channel.replies import DONE, NOT_FOUND, TOO_MANY_REPORTS, Reply
 from wukong.channel.row_keys import channel_part, prefix_end, read_channel_part, seq_part
 from wukong.channel.rows import encode
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
 from wukong.channel.rules.registry import rule
-from wukong.channel.state import State, scan_page
+from wukong.channel.state import Rows, State, scan_page, scan_slice
 from wukong.limits import (
-    MAX_OPEN_COMPLAINTS,
-    MAX_OPEN_COMPLAINTS_PER_CHANNEL,
-    MAX_OPEN_COMPLAINTS_PER_USER,
-    MAX_OPEN_COMPLAINTS_WHEN_CROWDED,
+    LIST_SLICE_ROWS,
+    MAX_OPEN_REPORTS_PER_USER,
     MAX_REPORTED_BYTES,
+    MAX_REPORTED_CONTENTS,
 )
 
 _DIGEST_BYTES = 16
@@ -49,9 +49,22 @@ class Report(NamedTuple):
     why: str
     copy_digest: bytes = b""
     """The end of its copy's key; empty if it has never had one. Format 10."""
+    is_counted: bool = False
+    """It counts against MAX_OPEN_REPORTS_PER_USER. Format 11."""
+
+
+class Tally(msgspec.Struct, array_like=True, gc=False):
+    """The numbers of a message's open reports. Stored from format 11 on."""
+
+    count: int
+    undismissed_count: int
+    """Those since a moderator of the chat last dismissed them."""
+    is_about_moderator: bool = False
+    """The message's author was a moderator of the chat at the time of some report."""
 
 
 _decode_row = msgspec.msgpack.Decoder(tuple).decode
+_decode_tally = msgspec.msgpack.Decoder(Tally).decode
 _decode_content = msgspec.msgpack.Decoder(ReportedContent).decode
 
 
@@ -59,7 +72,8 @@ def _report_bound(state: State, c: ReportMessage) -> Bound:
     if c.on:
         return NOTHING
     part = channel_part(c.channel)
-    return bounds.stored_keys(state, _report_prefix(part, c.seq)) + copies_bound(state, part, c.seq, c.seq)
+    keys = [key for key, _ in _reports_to_close(state, part, c.seq)]
+    return bounds.rows(2 * len(keys)) + bounds.content(sum(map(len, keys))) + copies_bound(state, part, c.seq, c.seq)
 
 
 def _report_subjects(state: State, c: ReportMessage) -> list[Subject]:
@@ -87,36 +101,41 @@ def _add_report(state: State, part: bytes, command: ReportMessage) -> Reply:
             return refusal
         if message is None:
             return Reply(NOT_FOUND)
-        if not has_room_for(state, part, uid):
+        if not has_room_for(state, part, uid, is_call=True):
             return Reply(TOO_MANY_REPORTS)
-    if _count_reports(state) >= MAX_OPEN_COMPLAINTS:
+    is_counted = False
+    if state.settings.format >= FAIR_LIMITS_FORMAT:
+        if is_counted := not command.check:
+            if not has_room_for(state, part, uid, is_call=False):
+                return Reply(TOO_MANY_REPORTS)
+            _add_to_count(state, _reporter_key(uid), 1)
+        _add_to_tally(state, part, command.seq, message)
+    elif _read_count(state, row_keys.COMPLAINT) >= shared_limits.REPORTS_PER_SLOT:
         return Reply(SYSTEM_ERROR)
     add_report_event(state, channel, uid, command.seq, 0 if message is None else message.message_id, command.why)
-    row = state.now_ms, command.why
     digest = _store_copy(state, part, command, message)
-    state.put(_report_prefix(part, command.seq) + command.uid.encode(), encode((*row, digest) if digest else row))
-    _add_to_count(state, 1)
+    # Rows of older formats end before the fields that they do not have.
+    tail = (digest, True) if is_counted else (digest,) if digest else ()
+    state.put(_report_key(part, command.seq, uid), encode((state.now_ms, command.why, *tail)))
+    _add_to_count(state, row_keys.COMPLAINT, 1)
     return DONE
 
 
-def has_room_for(state: State, part: bytes, uid: str) -> bool:
-    """Whether a user may add a report with their own call.
+def has_room_for(state: State, part: bytes, uid: str, *, is_call: bool) -> bool:
+    """Whether the open reports allow another one of a user, with their own call or through the back end.
 
-    The second half of the slot's room, and of a channel's, is kept for users who have few reports there. So a few
-    accounts cannot crowd out the others."""
-    keys = [key for key, _ in scan_page(state, row_keys.COMPLAINT, b"\x00", MAX_OPEN_COMPLAINTS)[0]]
-    raw, prefix = uid.encode(), row_keys.COMPLAINT + part
-    own = [key for key in keys if key.endswith(raw) and read_channel_part(key, 1)[1] + 8 + len(raw) == len(key)]
-    in_channel, own_in_channel = (sum(key.startswith(prefix) for key in some) for some in (keys, own))
-    return (
-        len(own) < MAX_OPEN_COMPLAINTS_PER_USER
-        and _is_within_share(len(keys), len(own), MAX_OPEN_COMPLAINTS)
-        and _is_within_share(in_channel, own_in_channel, MAX_OPEN_COMPLAINTS_PER_CHANNEL)
-    )
+    Calls have only the limit of daily_limits.py, because users cannot close reports to make room."""
+    if state.settings.format < FAIR_LIMITS_FORMAT:
+        return shared_limits.has_room_for_report(state, part, uid, is_call=is_call)
+    return is_call or _read_count(state, _reporter_key(uid)) < MAX_OPEN_REPORTS_PER_USER
 
 
-def _is_within_share(count: int, own_count: int, limit_count: int) -> bool:
-    return count < (limit_count if own_count < MAX_OPEN_COMPLAINTS_WHEN_CROWDED else limit_count // 2)
+def _add_to_tally(state: State, part: bytes, seq: int, message: Message | None) -> None:
+    tally = tally_of(state, part, seq)
+    tally.count += 1
+    tally.undismissed_count += 1
+    tally.is_about_moderator |= message is not None and is_moderator(state, part, message.from_uid)
+    _put_tally(state, part, seq, tally)
 
 
 def _store_copy(state: State, part: bytes, command: ReportMessage, message: Message | None) -> bytes:
@@ -130,37 +149,111 @@ def _store_copy(state: State, part: bytes, command: ReportMessage, message: Mess
     # The digest outlasts an erasure. With the client_msg_no in it, a short payload cannot be guessed alone.
     digest = blake2b(row + message.client_msg_no.encode(), digest_size=_DIGEST_BYTES).digest()
     if state.get(key := copy_prefix(part, command.seq) + digest) is None:
+        is_limited = state.settings.format >= FAIR_LIMITS_FORMAT
+        if is_limited and count_copies(state, part, command.seq) >= MAX_REPORTED_CONTENTS:
+            return b""
         state.put(key, row)
     return digest
 
 
+def _reports_to_close(state: State, part: bytes, seq: int) -> Rows:
+    prefix = _report_key(part, seq)
+    if state.settings.format < FAIR_LIMITS_FORMAT:
+        return state.scan(prefix, prefix_end(prefix))
+    return scan_slice(state, prefix, prefix_end(prefix), LIST_SLICE_ROWS)[0]
+
+
 def _close_reports(state: State, part: bytes, seq: int) -> Reply:
-    prefix = _report_prefix(part, seq)
-    if rows := state.scan(prefix, prefix_end(prefix)):
-        for key, _ in rows:
-            state.delete(key)
-        _add_to_count(state, -len(rows))
+    if not (rows := _reports_to_close(state, part, seq)):
+        return DONE
+    tally = tally_of(state, part, seq)
+    for key, row in rows:
+        state.delete(key)
+        if (report := _decode_report(key, row)).is_counted:
+            _add_to_count(state, _reporter_key(report.uid), -1)
+    tally.count -= len(rows)
+    tally.undismissed_count = min(tally.undismissed_count, tally.count)
+    _put_tally(state, part, seq, tally)
+    _add_to_count(state, row_keys.COMPLAINT, -len(rows))
+    if not tally.count:
         delete_copies(state, part, seq, seq)
+    return Reply.with_count(tally.count)
+
+
+@rule(
+    DismissReports,
+    bound=bounds.only_own_rows,
+    subjects=lambda state, c: [subjects.value("complaints", c.channel, c.seq)],
+)
+def dismiss_reports(state: State, command: DismissReports) -> Reply:
+    """Take a message off the moderators' list until its next report. The reply does not show whether it has any."""
+    channel, part = command.channel, channel_part(command.channel)
+    message = stored_message(state, part, False, command.seq)
+    if refusal := check_command(state, channel, command.moderator, CHECK_USER, Action.REVIEW_REPORTS, message):
+        return refusal
+    if message is None:
+        return Reply(NOT_FOUND)
+    tally = tally_of(state, part, command.seq)
+    tally.undismissed_count = 0
+    _put_tally(state, part, command.seq, tally)
     return DONE
 
 
-def _add_to_count(state: State, added: int) -> None:
-    state.put(row_keys.COMPLAINT, (_count_reports(state) + added).to_bytes(4, "big"))
+def _put_tally(state: State, part: bytes, seq: int, tally: Tally) -> None:
+    key = _tally_key(part, seq)
+    if tally.count:
+        state.put(key, encode(tally))
+    elif state.get(key) is not None:
+        state.delete(key)
+
+
+def _add_to_count(state: State, key: bytes, added: int) -> None:
+    count = _read_count(state, key) + added
+    # Older formats keep the slot's count at 0.
+    if count or state.settings.format < FAIR_LIMITS_FORMAT:
+        state.put(key, count.to_bytes(4, "big"))
+    else:
+        state.delete(key)
 
 
 # -- reading --
 
 
-def open_reports(state: State, *, start: bytes = b"", limit: int) -> tuple[list[Report], bytes]:
-    """Page of the slot's reports (see queries.py)."""
+def open_reports(state: State, *, within: bytes = b"", start: bytes = b"", limit: int) -> tuple[list[Report], bytes]:
+    """Page of the slot's reports (see queries.py). within: a channel's key part, which that of a seq may follow."""
     # The row without a channel has their number.
-    rows, next_start = scan_page(state, row_keys.COMPLAINT, start or b"\x00", limit)
-    found = []
-    for key, row in rows:
-        channel, offset = read_channel_part(key, 1)
-        seq = int.from_bytes(key[offset : offset + 8], "big")
-        found.append(Report(channel, seq, key[offset + 8 :].decode(), *_decode_row(row)))
-    return found, next_start
+    rows, next_start = scan_page(state, row_keys.COMPLAINT + within, start or b"\x00", limit)
+    return [_decode_report(*row) for row in rows], next_start
+
+
+def reported_messages(
+    state: State, *, start: bytes = b"", limit: int
+) -> tuple[list[tuple[ChannelId, int, int]], bytes]:
+    """Page of the slot's reported messages (see queries.py): channel, seq and number of open reports."""
+    found: list[tuple[ChannelId, int, int]] = []
+    while len(found) < limit:
+        if not (first := open_reports(state, start=start, limit=1)[0]):
+            return found, b""
+        part, seq = channel_part(first[0].channel), first[0].seq
+        found.append((first[0].channel, seq, tally_of(state, part, seq).count))
+        start = part + seq_part(seq + 1)
+    return found, start
+
+
+def newest_reported_seq(state: State, part: bytes, seqs: range) -> int:
+    """The last of a channel's seqs that has an open report, or 0."""
+    if not seqs:
+        return 0
+    rows = state.scan(_report_key(part, seqs.start), _report_key(part, seqs.stop), limit=1, reverse=True)
+    return _decode_report(*rows[0]).seq if rows else 0
+
+
+def tally_of(state: State, part: bytes, seq: int) -> Tally:
+    """Read a message's tally. Without a row, its reports are from older formats, whose limits bound the scan."""
+    if (row := state.get(_tally_key(part, seq))) is not None:
+        return _decode_tally(row)
+    count = len(state.scan(_report_key(part, seq), _report_key(part, seq + 1)))
+    return Tally(count, count)
 
 
 def reported_content(state: State, report: Report) -> ReportedContent | None:
@@ -171,17 +264,32 @@ def reported_content(state: State, report: Report) -> ReportedContent | None:
 
 def is_reported(state: State, part: bytes, seq: int) -> bool:
     """Whether a message has an open report."""
-    return seq > 0 and bool(scan_page(state, _report_prefix(part, seq), b"", 1)[0])
+    return seq > 0 and bool(scan_page(state, _report_key(part, seq), b"", 1)[0])
 
 
 def has_reported(state: State, part: bytes, seq: int, uid: str) -> bool:
     """Whether a message has an open report of this user."""
-    return state.get(_report_prefix(part, seq) + uid.encode()) is not None
+    return state.get(_report_key(part, seq, uid)) is not None
 
 
-def _count_reports(state: State) -> int:
-    return int.from_bytes(state.get(row_keys.COMPLAINT) or b"", "big")
+def _decode_report(key: bytes, row: bytes) -> Report:
+    channel, offset = read_channel_part(key, 1)
+    seq = int.from_bytes(key[offset : offset + 8], "big")
+    return Report(channel, seq, key[offset + 8 :].decode(), *_decode_row(row))
 
 
-def _report_prefix(part: bytes, seq: int) -> bytes:
-    return row_keys.COMPLAINT + part + seq_part(seq)
+def _read_count(state: State, key: bytes) -> int:
+    return int.from_bytes(state.get(key) or b"", "big")
+
+
+def _report_key(part: bytes, seq: int, uid: str = "") -> bytes:
+    """The key of a user's report, or without a uid the prefix of all reports of the message."""
+    return row_keys.COMPLAINT + part + seq_part(seq) + uid.encode()
+
+
+def _tally_key(part: bytes, seq: int) -> bytes:
+    return row_keys.REPORT_TALLY + part + seq_part(seq)
+
+
+def _reporter_key(uid: str) -> bytes:
+    return row_keys.REPORTER_COUNT + blake2b(uid.encode(), digest_size=_DIGEST_BYTES).digest()

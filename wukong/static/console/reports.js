@@ -7,30 +7,27 @@ import { messageKey, Summary } from "./extras.js";
 import { bytes, clock, typeName } from "./format.js";
 import { t } from "./i18n.js";
 import { ChannelLink, UserLink } from "./links.js";
-import { Badge, Notice, useData } from "./ui.js";
+import { Badge, Loaded, Notice, useData, usePages } from "./ui.js";
 
 /** A report's copy is never longer, so it is shown whole. */
 const REPORTED_CHARS = 4096;
 const BRIEF_CHARS = 300;
+const REPORTS_PER_PAGE = 100;
 
-/** Group reports by message, those with the most reports first. versions: its different contents, each with its reports. */
-export function groupByMessage(reports) {
-  const found = new Map();
-  for (const { uid, why, at, changed_after_report, reported, ...message } of reports.toSorted((one, other) => one.at - other.at)) {
-    const key = JSON.stringify(messageKey(message));
-    if (!found.has(key)) found.set(key, { ...message, key, said: [], versions: new Map() });
-    const row = found.get(key);
-    row.said.push({ uid, why, at });
-    row.changed_after_report ||= changed_after_report;
-    // The list leaves out payloads after its limit.
-    row.payload ||= message.payload;
-    if (reported) {
-      const content = `${reported.payload} ${reported.stream_data}`;
-      if (!row.versions.has(content)) row.versions.set(content, { ...reported, uids: [] });
-      row.versions.get(content).uids.push(uid);
-    }
+/** A reported message with a page of its reports. versions: its different contents, each with the users who have reported it. */
+async function loadReports(counted, cursor) {
+  const found = await get("/message/reports", { ...messageKey(counted), limit: REPORTS_PER_PAGE + 1, cursor });
+  const page = found.slice(0, REPORTS_PER_PAGE);
+  const said = page.toSorted((one, other) => one.at - other.at);
+  const versions = new Map();
+  for (const { uid, reported } of said.filter((each) => each.reported)) {
+    const content = `${reported.payload} ${reported.stream_data}`;
+    if (!versions.has(content)) versions.set(content, { ...reported, uids: [] });
+    versions.get(content).uids.push(uid);
   }
-  return [...found.values()].sort((one, other) => other.said.length - one.said.length);
+  const changed_after_report = page.some((each) => each.changed_after_report);
+  // Only the first report of a page has the message's payload.
+  return { ...page[0], ...counted, said, versions, changed_after_report, next: found.length > page.length && page.at(-1).cursor };
 }
 
 /** A user's text. Long runs of blanks are shortened, because they would push the words out of sight. */
@@ -110,16 +107,22 @@ function Conversation({ row }) {
   </div>`;
 }
 
-/** row: from groupByMessage. children: the buttons. */
-export const Report = ({ row, children }) => html`<article class="report" aria-label=${t("Message {n} in {id}", { n: row.message_seq, id: row.channel_id })}>
+/** counted: an item of /message/reported. buttons: called with the loaded message. */
+export function Report({ counted, buttons }) {
+  const data = usePages((cursor) => loadReports(counted, cursor), [counted]);
+  return html`<${Loaded} data=${data}>${(row) => row.said.length > 0 && html`<${LoadedReport} row=${row} pager=${data.pager}>${buttons(row)}<//>`}<//>`;
+}
+
+const LoadedReport = ({ row, pager, children }) => html`<article class="report" aria-label=${t("Message {n} in {id}", { n: row.message_seq, id: row.channel_id })}>
   <header><h3><${ChannelLink} id=${row.channel_id} type=${row.channel_type} /></h3><small>${typeName(row.channel_type)} · #${row.message_seq}</small></header>
   <${Conversation} row=${row} />
   <div class="decision">
-    <h4>${t("Reports")} <${Badge}>${row.said.length}<//></h4>
+    <h4>${t("Reports")} <${Badge}>${row.count}<//></h4>
     <ul tabindex=${row.said.length > 1 ? 0 : null}>${row.said.map(({ uid, why, at }) => html`<li>
       <div class="byline"><strong><${UserLink} uid=${uid} /></strong><small>${clock(at * 1000)}</small></div>
       ${why && html`<${Words} text=${why} limit=${BRIEF_CHARS} />`}
     </li>`)}</ul>
+    ${pager}
     <div class="pairs">${children}</div>
   </div>
 </article>`;

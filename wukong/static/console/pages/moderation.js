@@ -1,19 +1,19 @@
-import { html, useState } from "../view.js";
+import { html } from "../view.js";
 import { get, post, viewer } from "../api.js";
 import { actions, columns, TypeField } from "../columns.js";
 import { ChannelLink } from "../links.js";
 import { DetailsButton, messageKey } from "../extras.js";
 import { clock, NOTHING, TYPES } from "../format.js";
 import { t } from "../i18n.js";
-import { groupByMessage, Report } from "../reports.js";
+import { Report } from "../reports.js";
 import { operatorName } from "./changes.js";
-import { openDialog, Card, Empty, Field, Loaded, Table, useData } from "../ui.js";
+import { openDialog, Card, Empty, Field, Loaded, Table, useData, usePages } from "../ui.js";
 
 const PERSON = 1;
 const HOUR = 3600;
 /** Rows that are shown: more would block the browser. */
 const SHOWN = 200;
-/** Each reported message that is shown loads the messages around it. */
+/** Each reported message that is shown loads its reports and the messages around it. */
 const REPORTS_AT_ONCE = 10;
 const TIMES = [["0", "Until it is lifted"], ["1", "1 hour"], ["24", "1 day"], ["168", "7 days"], ["720", "30 days"]];
 
@@ -85,8 +85,7 @@ export const explainOrDelete = ({ isAdmin, uid, changed }) => ({
 
 export function Moderation({ isAdmin }) {
   const restricted = useData(() => get("/user/restricted"));
-  const complaints = useData(async () => groupByMessage(await get("/message/reports")));
-  const [shownCount, setShownCount] = useState(REPORTS_AT_ONCE);
+  const complaints = usePages((cursor) => get("/message/reported", { limit: REPORTS_AT_ONCE, cursor }));
   const askDismiss = (row) =>
     openDialog({
       title: t("Keep this message?"),
@@ -97,20 +96,21 @@ export function Moderation({ isAdmin }) {
     });
   const restrict = (kind, uid, channel) => () => askRestrict(kind, uid, restricted.reload, channel);
   const refresh = () => [complaints, restricted].forEach((data) => data.reload());
+  const buttons = (row) => html`
+    ${isAdmin && html`<button onClick=${() => askDismiss(row)}>${t("Keep it")}</button>
+      <button class="danger" onClick=${() => askDelete(row, complaints.reload)}>${t("Delete")}</button>`}
+    ${isAdmin && row.from_uid && html`
+      <button class="danger" onClick=${restrict("mute", row.from_uid, row.channel_type === PERSON ? {} : row)}>${t("Mute sender")}</button>
+      <button class="danger" onClick=${restrict("ban", row.from_uid)}>${t("Ban sender")}</button>`}
+    ${!viewer.isModerator && html`<${DetailsButton} row=${row} isAdmin=${isAdmin} />`}`;
   return html`
     <${Card} title=${t("Reported messages")} flush extra=${html`<button onClick=${refresh}>${t("Refresh")}</button>`}>
       <${Loaded} data=${complaints}>
-        ${(rows) => html`<div role="region" aria-label=${t("Reported messages")}>
-          ${rows.length === 0 && html`<${Empty}>${t("No reports.")}<//>`}
-          ${rows.slice(0, shownCount).map((row) => html`<${Report} key=${row.key} row=${row}>
-            ${isAdmin && html`<button onClick=${() => askDismiss(row)}>${t("Keep it")}</button>
-              <button class="danger" onClick=${() => askDelete(row, complaints.reload)}>${t("Delete")}</button>`}
-            ${isAdmin && row.from_uid && html`
-              <button class="danger" onClick=${restrict("mute", row.from_uid, row.channel_type === PERSON ? {} : row)}>${t("Mute sender")}</button>
-              <button class="danger" onClick=${restrict("ban", row.from_uid)}>${t("Ban sender")}</button>`}
-            ${!viewer.isModerator && html`<${DetailsButton} row=${row} isAdmin=${isAdmin} />`}
-          <//>`)}
-          ${rows.length > shownCount && html`<div class="pager"><button onClick=${() => setShownCount(shownCount + REPORTS_AT_ONCE)}>${t("Show more ({n} left)", { n: rows.length - shownCount })}</button></div>`}
+        ${({ messages, total }) => html`<div role="region" aria-label=${t("Reported messages")}>
+          ${total === 0 && html`<${Empty}>${t("No reports.")}<//>`}
+          ${messages.map((each) => html`<${Report} key=${JSON.stringify(messageKey(each))} counted=${each} buttons=${buttons} />`)}
+          ${total > messages.length && html`<div class="pager">${t("Reported messages in all: {n}", { n: total })}</div>`}
+          ${complaints.pager}
         </div>`}
       <//>
     <//>

@@ -1,0 +1,184 @@
+"""Routes that list the open reports for operators: one by one, or counted by message."""
+
+from bisect import insort
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing
+from typing import Annotated, Final
+
+import msgspec
+from msgspec import UNSET, UnsetType
+
+from wukong.api.data.channel_names import parse_operator_channel
+from wukong.api.data.slots import Slots
+from wukong.api.http.body import Int64, Uint8
+from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
+from wukong.api.http.request import refuse_if
+from wukong.api.http.route import get
+from wukong.api.messages.change_marks import ChangeMarks, change_marks
+from wukong.channel.row_keys import channel_part, seq_part
+from wukong.channel.shapes import STREAM_DATA
+from wukong.channel.users.reports import Report, open_reports, reported_content, reported_messages
+from wukong.constants import GROUP
+from wukong.errors import RequestRefused
+from wukong.limits import MIB, SECOND_MS
+from wukong.util.clock import TimeSlice
+
+REPORTED_PAYLOADS_LIMIT_BYTES = 16 * MIB
+"""Total bytes of present payloads in the list of reports, because many users may report the same large picture."""
+MESSAGES_LIMIT_COUNT: Final = 1_000
+_ROWS_PER_READ: Final = 50
+
+Position = tuple[int, bytes]
+"""The place of an item in its list, which a cursor names: a number, and then the item's key."""
+
+
+class ReportsQuery(msgspec.Struct):
+    channel_id: Annotated[str, f"Only the reports in this channel. {STORED_ID}"] = ""
+    channel_type: Annotated[Uint8, "2 if absent"] = GROUP
+    message_seq: Annotated[Int64, "With channel_id: only the reports of this message"] = 0
+    limit: Annotated[Int64, "Reports in this page; all if absent. A shorter page is the last"] = 0
+    cursor: Annotated[str, "The `cursor` of the previous page's last report"] = ""
+
+
+class ReportedQuery(msgspec.Struct):
+    limit: Annotated[Int64, "Messages in this page, up to 1,000; 100 if absent"] = 100
+    cursor: Annotated[str, "`next` of the previous page"] = ""
+
+
+class ReportedShape(msgspec.Struct, frozen=True):
+    payload: Annotated[bytes, "Payload of the message when it was reported"]
+    stream_data: Annotated[bytes, "For a streamed message, its text at that time; else empty"]
+    is_excerpt: Annotated[
+        bool, "True if the two had over 4 KiB, and are shortened. A payload that was a JSON object still is one"
+    ]
+
+
+class ComplaintShape(ChangeMarks, frozen=True):
+    channel_id: Annotated[str, STORED_ID]
+    channel_type: Annotated[int, CHANNEL_TYPE]
+    message_seq: Annotated[int, "Position of the message in its channel"]
+    from_uid: Annotated[str, "Sender of the message; empty if the message is deleted"]
+    payload: Annotated[
+        bytes,
+        "Present payload of the message. Empty if it is deleted, after 16 MiB of payloads, and with `limit` if the "
+        "previous report of the page is about the same message",
+    ]
+    uid: Annotated[str, "uid of the user who reported the message"]
+    why: Annotated[str, "The user's reason"]
+    at: Annotated[int, "Time of the report, in unix seconds"]
+    changed_after_report: Annotated[
+        bool | UnsetType, "With `version`: true if `payload` is no longer the one that the user reported"
+    ] = UNSET
+    stream_data: Annotated[bytes | UnsetType, STREAM_DATA] = UNSET
+    timestamp: Annotated[int | UnsetType, "Time of the message in unix seconds; absent if it is deleted"] = UNSET
+    reported: Annotated[
+        ReportedShape | UnsetType,
+        "The message as this user reported it. Absent if it is erased or deleted, if it was recalled before the "
+        "report, and in reports from before version 0.6",
+    ] = UNSET
+    cursor: Annotated[str | UnsetType, "Only with `limit`: the `cursor` of the page after this report"] = UNSET
+
+
+class ReportCount(msgspec.Struct, frozen=True):
+    channel_id: Annotated[str, STORED_ID]
+    channel_type: Annotated[int, CHANNEL_TYPE]
+    message_seq: Annotated[int, "Position of the message in its channel"]
+    count: Annotated[int, "Number of its open reports"]
+
+
+class ReportCounts(msgspec.Struct, frozen=True):
+    messages: Annotated[list[ReportCount], "Those with the most reports first"]
+    total: Annotated[int, "Number of the reported messages of all pages"]
+    next: Annotated[str, "The cursor of the next page; empty at the end"]
+
+
+class ReportLists:
+    """Lists users' open reports, also those that the moderators of a chat have dismissed."""
+
+    def __init__(self, slots: Slots) -> None:
+        self._slots = slots
+
+    @get("/message/reported", example={"limit": 10}, for_operators=True, in_console=True, for_moderators=True)
+    async def list_messages(self, query: ReportedQuery) -> ReportCounts:
+        """The messages that have open reports, and their numbers. The server counts all of them for each page."""
+        refuse_if(not 0 < query.limit <= MESSAGES_LIMIT_COUNT, f"limit is 1 to {MESSAGES_LIMIT_COUNT}")
+        after, total = _parse_cursor(query.cursor) if query.cursor else None, 0
+        first: list[tuple[Position, ReportCount]] = []
+        async for _, found in self._slots.scan_pages(reported_messages, _ROWS_PER_READ):
+            total += len(found)
+            for channel, seq, count in found:
+                position = -count, channel_part(channel) + seq_part(seq)
+                if after is None or position > after:
+                    insort(first, (position, ReportCount(channel.id, channel.type, seq, count)))
+            del first[query.limit + 1 :]
+        page = first[: query.limit]
+        cursor = _format_cursor(page[-1][0]) if len(first) > len(page) else ""
+        return ReportCounts([shape for _, shape in page], total, cursor)
+
+    @get("/message/reports", example={"limit": 100}, for_operators=True, in_console=True, for_moderators=True)
+    async def list_reports(self, query: ReportsQuery) -> AsyncIterator[ComplaintShape]:
+        """Open reports of messages. Those of one message follow each other."""
+        refuse_if(query.limit < 0, "limit is a positive number")
+        refuse_if(query.message_seq < 0, "message_seq is a positive number")
+        refuse_if(query.message_seq > 0 and not query.channel_id, "message_seq needs channel_id")
+        room_bytes, count, previous = REPORTED_PAYLOADS_LIMIT_BYTES, 0, None
+        async with aclosing(self._read_reports(query)) as found:
+            async for position, report in found:
+                is_repeat = query.limit > 0 and previous == (report.channel, report.seq)
+                cursor = _format_cursor(position) if query.limit else UNSET
+                shape = self._shape(report, 0 if is_repeat else room_bytes, cursor)
+                yield shape
+                room_bytes -= len(shape.payload) + len(shape.stream_data or b"")
+                count, previous = count + 1, (report.channel, report.seq)
+                if count == query.limit:
+                    return
+
+    async def _read_reports(self, query: ReportsQuery) -> AsyncGenerator[tuple[Position, Report], None]:
+        """Yield the reports that a query selects, each with its slot and its key within the selection."""
+        slots, within, pace = range(self._slots.slot_count), b"", TimeSlice()
+        if query.channel_id:
+            slot, part = self._slots.chat_of(parse_operator_channel(query.channel_id, query.channel_type))
+            slots, within = range(slot, slot + 1), part + (seq_part(query.message_seq) if query.message_seq else b"")
+        first_slot, last_key = _parse_cursor(query.cursor) if query.cursor else (0, b"")
+        await self._slots.read_all()
+        for slot in range(max(slots.start, first_slot), slots.stop):
+            start = (last_key if slot == first_slot else b"") + b"\x00"
+            while start:
+                state = self._slots.local_slot_state(slot)
+                page, start = open_reports(state, within=within, start=start, limit=_ROWS_PER_READ)
+                for report in page:
+                    key = channel_part(report.channel) + seq_part(report.seq) + report.uid.encode()
+                    yield (slot, key.removeprefix(within)), report
+                    await pace.yield_if_expired()
+
+    def _shape(self, report: Report, room_bytes: int, cursor: str | UnsetType) -> ComplaintShape:
+        """Convert a report. The present content of its message is left out unless it fits into room_bytes."""
+        channel, message = report.channel, self._slots.local_message(report.channel, report.seq)
+        sender, payload = ("", b"") if message is None else (message.from_uid, message.payload)
+        text = self._slots.local_stream_text(channel, message) if message and room_bytes > 0 else b""
+        if len(payload) + len(text) > room_bytes:
+            payload = text = b""
+        if marks := change_marks(message):
+            marks["changed_after_report"] = marks["updated_at_ms"] >= report.at_ms
+        copy = reported_content(self._slots.local_state(channel.id), report)
+        return ComplaintShape(
+            *(channel.id, channel.type, report.seq, sender, payload),
+            *(report.uid, report.why, report.at_ms // SECOND_MS),
+            stream_data=text or UNSET,
+            timestamp=UNSET if message is None else message.timestamp,
+            reported=UNSET if copy is None else ReportedShape(copy.payload, copy.stream_data, copy.is_excerpt),
+            cursor=cursor,
+            **marks,
+        )
+
+
+def _format_cursor(position: Position) -> str:
+    return f"{position[1].hex()}.{position[0]}"
+
+
+def _parse_cursor(text: str) -> Position:
+    try:
+        key, number = text.split(".")
+        return int(number), bytes.fromhex(key)
+    except ValueError:
+        raise RequestRefused("cursor is not one that this route has returned") from None
