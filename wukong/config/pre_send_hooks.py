@@ -116,5 +116,11 @@ def _format_hook(entry: PreSendHookConfig) -> str:
 
 
 hook_list: Final = ValueType(
-    _parse, _format, sensitive=True, strict=True, expected_form="a list, like [{url: http://HOST/PATH}]", nested=True
+    _parse,
+    _format,
+    sensitive=True,
+    strict=True,
+    expected_form="a list, like [{url: http://HOST/PATH}]",
+    nested=True,
+    is_list=True,
 )
