@@ -67,6 +67,23 @@ def test_channel_types_that_are_open_to_strangers_are_named(
     assert [(level, match[1]) for level, match in found if match] == expected
 
 
+@pytest.mark.parametrize(
+    ("types", "grants", "levels"),
+    [
+        ("[]", "read write", [WARNING]),
+        ("[]", "edit", [WARNING]),
+        ("[]", "react", [WARNING]),
+        ("[2]", "edit", [NOTE]),
+        ("[]", "read recall", []),
+        ("[1, 2]", "write", []),
+        ("", "write", []),
+    ],
+)
+def test_grants_that_write_into_closed_types_are_named(types: str, grants: str, levels: list[str]) -> None:
+    results = settings.read_config(None, {"WK_WUKONG_CLIENTCHANNELTYPES": types, "WK_WUKONG_USERCALLS": grants})[1]
+    assert [each.level for each in results if "edits or reactions" in each.text] == levels
+
+
 def test_notes_before_the_server_is_exposed(tmp_path: Path) -> None:
     file = tmp_path / "wk.yaml"
     for text, count in (
