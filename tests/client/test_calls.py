@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from tests.client.conftest import QUICK
@@ -536,3 +537,15 @@ async def test_a_daily_limit_is_raised_instead_of_awaited(tmp_path: Path) -> Non
             with pytest.raises(ApiRefused) as refusal:
                 await client.call("block", {"uid": "another"})
             assert refusal.value.code == "daily_limit"
+
+
+async def test_a_huge_number_that_an_earlier_version_has_stored_is_read_as_none(tmp_path: Path) -> None:
+    before = "import wukong.api.channels.chat_rules as routes; routes._checked_data = bytes"
+    with running(tmp_path, SETTINGS, before) as node:
+        async with AdminClient(node.http_url, token=MANAGER_TOKEN) as admin:
+            await admin.create_channel("g", subscribers=["ann"])
+            await admin.set_data("g", GROUP, {"far": msgspec.Raw(b"1e999"), "near": 1.5})
+            token = sign_token(secret=SECRET, uid="ann")
+            async with connect(f"127.0.0.1:{node.tcp_port}", "ann", token=token, calls=True) as ann:
+                for answer in (await ann.call("sync"), await admin.user_call("ann", "sync")):
+                    assert answer["chats"][0]["data"] == await admin.data("g") == {"far": None, "near": 1.5}

@@ -10,6 +10,7 @@ import msgspec
 from wukong.client.connection import Connection
 from wukong.client.errors import INVALID_RESPONSE, ApiRefused, ApiUnavailable
 from wukong.client.json_wire import JsonProtocol
+from wukong.client.models import decode_response
 from wukong.client.wire import CallAnswer
 from wukong.limits import CALL_RETRY_AFTER_MS, KIB, MAX_CALLS_PER_CONNECTION, MAX_FRAME_BODY_BYTES, SECOND_MS
 
@@ -87,7 +88,7 @@ class Caller:
         if answer.status != 200:
             raise _error_of(name, answer)
         try:
-            return msgspec.json.decode(answer.result, type=kind, strict=False)
+            return decode_response(answer.result, kind)
         except msgspec.MsgspecError as fault:
             raise ApiUnavailable("", name, f"{INVALID_RESPONSE}: {fault}") from None
 

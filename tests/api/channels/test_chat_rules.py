@@ -72,8 +72,14 @@ async def test_the_admin_client_sets_and_reads_all_three(api: Api) -> None:
         assert (await admin.rules("a@b", 1))["recall_seconds"] == 7
 
 
+@pytest.mark.parametrize("value", [b"1e999", b'[{"a": -1.8E+308}]', b'1e999, "n": 1', b"9" * 309], ids=range(4))
+async def test_data_with_a_number_that_clients_cannot_read_is_refused(api: Api, value: bytes) -> None:
+    body = b'{"channel_id": "g", "data": {"n": %b}}' % value
+    assert "data has a number" in await api.refused("/channel/data", raw=body)
+
+
 async def test_data_keeps_its_bytes_and_a_page_of_large_entries_its_size(api: Api) -> None:
-    data = b'{"id": 123456789012345678901234567890, "price": 1.10, "far": 1e999, "text": "%b"}'
+    data = b'{"id": 123456789012345678901234567890, "price": 1.10, "far": 1e308, "text": "%b"}'
     data %= b"x" * (4_096 - len(data) + 2)
     for number in range(70):
         await create_group(api, "b", channel_id=f"g{number}")

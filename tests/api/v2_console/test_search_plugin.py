@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.api.calls import Api
+from tests.api.calls import Api, send
 from tests.search.environment import SearchEnvironment
 from wukong.api.v2_console.search_plugin import highlight
 from wukong.channel.commands import PutChannel
@@ -48,6 +48,15 @@ async def test_a_user_finds_messages_as_the_plugin_would_answer(api: Api) -> Non
     assert one["messages"] == [newest]
     second = await api.post("/plugins/wk.plugin.search/usersearch", {**asked, "limit": 1, "page": 2})
     assert (second["total"], [each["channel_id"] for each in second["messages"]]) == (2, ["lunch"])
+
+
+async def test_a_payload_with_a_huge_number_fails_no_search(api: Api) -> None:
+    payload = base64.b64encode(b'{"type": 1, "content": "far", "n": 1e999}').decode()
+    await send(api, channel_id="lunch", from_uid="alice", payload=payload)
+    path, asked = "/plugins/wk.plugin.search/search", {"payload": {"content": "far"}}
+    answer = await api.post(path, asked | {"highlights": ["payload.content"]})
+    assert [each["payload"] for each in answer["messages"]] == [payload]
+    assert (await api.post(path, asked | {"payload_types": [2]}))["messages"] == []
 
 
 async def test_without_a_uid_all_messages_are_searched_and_matches_highlighted(api: Api) -> None:

@@ -1,5 +1,6 @@
 """Routes for the moderators, the rules and the data of a chat (docs/roles.md)."""
 
+import sys
 from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Annotated, Any, Final
@@ -39,8 +40,7 @@ _CHATS_OF_TWO: Final = (PERSON, AGENT)
 _CHANGE: Final[dict[str, Any]] = {"strict": True, "is_routine": True, "coded_errors": (400, 503)}
 _READ: Final[dict[str, Any]] = {"example": EXAMPLE_GROUP, "missing": CHANNEL_ID_MISSING, "coded_errors": (400, 503)}
 _NULL: Final = b"null"
-
-_decode_json = msgspec.json.Decoder(float_hook=str).decode
+_HUGE_NUMBER: Final = "data has a number that is too large for a 64-bit float; send it as a text"
 
 Seconds = Annotated[int, msgspec.Meta(ge=0, le=MAX_CHANGE_TIME_S)]
 
@@ -202,14 +202,17 @@ def _checked_data(text: bytes) -> bytes:
     refuse_if(len(text) > MAX_CHAT_DATA_BYTES, f"data has {len(text)} bytes; the limit is {MAX_CHAT_DATA_BYTES}")
     too_deep = f"data is nested too deeply; the limit is {DATA_DEPTH_LIMIT_COUNT} levels"
     try:
-        level = [_decode_json(text)]
+        level = [msgspec.json.decode(text)]
     except RecursionError:
         raise RequestRefused(too_deep) from None
+    except msgspec.ValidationError:
+        raise RequestRefused(_HUGE_NUMBER) from None
     except (msgspec.DecodeError, UnicodeError):
         raise RequestRefused("data is not valid JSON in UTF-8") from None
     refuse_if(not isinstance(level[0], dict), "data must be a JSON object, or null to delete it")
     for _ in range(DATA_DEPTH_LIMIT_COUNT):
-        items = (item for each in level for item in (each.values() if isinstance(each, dict) else each))
+        items = [item for each in level for item in (each.values() if isinstance(each, dict) else each)]
+        refuse_if(any(isinstance(item, int) and abs(item) > sys.float_info.max for item in items), _HUGE_NUMBER)
         level = [item for item in items if isinstance(item, dict | list)]
     refuse_if(bool(level), too_deep)
     return text

@@ -98,7 +98,7 @@ class SearchPlugin:
     def _shape(self, hit: Hit, uid: str, marked: str) -> dict[str, Any]:
         channel, message = hit.channel, hit.message
         payload = plain = self._text_search.payload_of(hit)
-        if marked and isinstance(content := msgspec.json.decode(payload), dict):
+        if marked and _CONTENT in (content := _fields_of(payload)):
             payload = msgspec.json.encode({**content, _CONTENT: highlight(str(content[_CONTENT]), marked)})
         return {
             "message_id": message.message_id,
@@ -118,7 +118,15 @@ class SearchPlugin:
             return False
         if not body.payload_types:
             return True
-        return msgspec.json.decode(self._text_search.payload_of(hit)).get("type") in body.payload_types
+        return _fields_of(self._text_search.payload_of(hit)).get("type") in body.payload_types
+
+
+def _fields_of(payload: bytes) -> dict[str, Any]:
+    """A payload's fields; none if it cannot be decoded, as with 1e999. One user's message must not fail a search."""
+    try:
+        return msgspec.json.decode(payload, type=dict[str, Any])
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return {}
 
 
 def _shown_id(channel: ChannelId, uid: str) -> str:
