@@ -22,6 +22,12 @@ def test_ban_is_set_listed_and_lifted(on_node: RunWukong) -> None:
     assert troll not in on_node("moderate", "list").stdout
 
 
+def test_a_uid_with_control_characters_is_restricted(on_node: RunWukong) -> None:
+    for command, *owner in (["ban"], ["mute"], ["block", "ann"]):
+        assert "tr\ufffdll\\t" in on_node("moderate", command, *owner, "tr\ufffdll\t").stdout
+        assert json_output(on_node("moderate", f"un{command}", *owner, "tr\ufffdll\t", "--json"))["lifted"]
+
+
 def test_mute_in_one_channel(on_node: RunWukong) -> None:
     room = f"room-{uuid4().hex[:8]}"
     on_node("channel", "create", room, "troll", "bob")

@@ -13,6 +13,7 @@ from tests.scenarios.console_page import TOKEN, log_in, open_page
 from tests.support.browser import visiting
 from tests.support.http import Api
 from tests.support.server import ServerProcess, free_ports
+from wukong.client import connect
 
 
 async def test_a_moderator_deletes_a_reported_message_and_restricts_its_sender_under_their_own_name(
@@ -141,3 +142,25 @@ async def test_a_moderator_sees_all_that_recipients_saw_and_loads_an_address_onl
             await expect(opened.get_by_text("a picture")).to_be_visible()
             assert (referrers, await opened.evaluate("() => window.opener")) == ([None], None)
             assert visit.complaints == []
+
+
+async def test_a_visitor_whose_uid_has_control_characters_is_banned_and_muted_by_that_exact_uid(
+    own_server: Callable[..., ServerProcess], browser: Browser
+) -> None:
+    (port,) = free_ports(1)
+    server = own_server(managerToken=TOKEN, manager={"on": True, "addr": f"127.0.0.1:{port}"})
+    server.start()
+    uid = "tr\noll\t"
+    async with connect(f"127.0.0.1:{server.tcp_port}", uid) as visitor:
+        await visitor.send(uid, 10, b"rude")
+    async with aiohttp.ClientSession(headers={"token": TOKEN}) as session, visiting(browser) as visit:
+        api, dialog = Api(server.http_url, session), visit.page.get_by_role("dialog")
+        await api.post("/message/report", {"uid": "alice", "channel_id": uid, "channel_type": 10, "message_seq": 1})
+        await log_in(visit, f"http://127.0.0.1:{port}/web/")
+        await visit.page.get_by_role("link", name="Moderation", exact=True).click()
+        for action in ("Ban", "Mute"):
+            await visit.page.get_by_role("button", name=f"{action} sender").click()
+            await dialog.get_by_role("button", name=action, exact=True).click()
+            await expect(dialog).to_have_count(0)
+        found = {(row["kind"], row["uid"], row.get("channel_id", "")) for row in await api.get("/user/restricted")}
+        assert found == {("ban", uid, ""), ("mute", uid, uid)}

@@ -204,11 +204,9 @@ WITH_CONTROL_CHARACTERS = {
     "/channel/info": {**GROUP, "channel_id": "lunch\r"},
     "/channel/subscriber_add": {**GROUP, "subscribers": ["bob\t"]},
     "/tmpchannel/subscriber_set": {"channel_id": "call", "uids": ["bob\x00"]},
-    "/channel/blacklist_add": {**GROUP, "uids": ["bob\n"]},
     "/channel/whitelist_set": {**GROUP, "uids": ["bob\n"]},
     "/user/token": {"uid": "bob\n", "token": "t"},
     "/user/systemuids_add": {"uids": ["bob\x7f"]},
-    "/user/ban": {"uid": "bob\n"},
     "/bot": {"uid": "bob\n", "url": "http://127.0.0.1:9/"},
     "/message/send": {**SEND, "channel_id": "bob\ufffd", "channel_type": 1},
     "/message/send?": {**SEND, "from_uid": "alice\n"},
@@ -216,7 +214,7 @@ WITH_CONTROL_CHARACTERS = {
 
 
 @pytest.mark.parametrize("path", WITH_CONTROL_CHARACTERS)
-async def test_ids_with_control_characters_are_refused_because_no_client_has_them(api: Api, path: str) -> None:
+async def test_ids_with_control_characters_get_no_access(api: Api, path: str) -> None:
     answer = await api.call("POST", path, WITH_CONTROL_CHARACTERS[path])
     assert answer.status == 400
     assert "control character" in str(answer.body)

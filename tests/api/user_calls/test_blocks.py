@@ -118,7 +118,7 @@ async def test_a_visitor_gets_the_number_of_members_on_no_way(api: Api, chat: di
     assert (await numbers("c"))[:3] == (3, 2, 1)
 
 
-@pytest.mark.parametrize("uid", ["a", "____system", "notices", "", " ", "b@c", "b#", "b\n", "x" * 40_000], ids=len)
+@pytest.mark.parametrize("uid", ["a", "____system", "notices", "", " ", "b@c", "b#", "b&", "x" * 40_000], ids=len)
 async def test_oneself_system_accounts_and_invalid_uids_cannot_be_blocked(api: Api, uid: Any) -> None:
     await api.post("/user/systemuids_add", {"uids": ["notices"]})
     status, _, text = await user(api, "a").refusal("block", uid=uid)

@@ -14,7 +14,7 @@ from wukong.api.user_calls.fields import Fields
 from wukong.channel import row_keys
 from wukong.channel.commands import LIST_DENY, BlockUser
 from wukong.channel.formats import BLOCKS_FORMAT
-from wukong.channel.ids import ChannelId, has_reserved_characters
+from wukong.channel.ids import ChannelId
 from wukong.channel.queries import list_page
 from wukong.channel.replies import NOT_ALLOWED, TOO_MANY_BLOCKS
 from wukong.channel.row_keys import channel_part
@@ -22,6 +22,7 @@ from wukong.channel.users.blocks import may_be_blocked
 from wukong.constants import PERSON
 from wukong.errors import RequestRefused
 from wukong.limits import MAX_BLOCKS_PER_DAY, MAX_BLOCKS_PER_USER, MAX_STRING_BYTES
+from wukong.protocol.packets import is_valid_uid
 
 BLOCKED_LIMIT_COUNT: Final = MAX_BLOCKS_PER_USER
 _ROWS_PER_READ: Final = 50
@@ -32,8 +33,7 @@ class BlockFields(Fields, kw_only=True):
     uid: str
 
     def __post_init__(self) -> None:
-        is_invalid = not self.uid.strip() or has_reserved_characters(self.uid)
-        refuse_if(is_invalid, "uid is not empty, and has no @, #, & or control characters")
+        refuse_if(not is_valid_uid(self.uid), "uid is not empty, and has no @, # or &")
         refuse_if(len(self.uid.encode()) > MAX_STRING_BYTES, f"uid has more than {MAX_STRING_BYTES} bytes")
 
 

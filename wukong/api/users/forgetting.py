@@ -33,13 +33,14 @@ from wukong.channel.commands import (
 )
 from wukong.channel.copies import system_uids
 from wukong.channel.formats import LIVE_ROOMS_FORMAT
-from wukong.channel.ids import ChannelId, has_reserved_characters
+from wukong.channel.ids import ChannelId
 from wukong.channel.queries import channels_with_rows
 from wukong.channel.users import forgetting
 from wukong.constants import PERSON
 from wukong.dispatch.delivery_history import DeliveryHistory
 from wukong.dispatch.login_history import LoginHistory
 from wukong.errors import Unavailable
+from wukong.protocol.packets import is_valid_uid
 from wukong.util.clock import TimeSlice
 
 log = logging.getLogger(__name__)
@@ -187,8 +188,8 @@ class Forgetting:
             await slots.execute_in_slot(0, BindBot(uid, OP_CLEAR))
         await Bots(slots).discard_questions(uid)
         head = slots.local_head(record)
-        # With such characters the id would name a chat of two.
-        if head is not None and (head.denied or head.allowed) and not has_reserved_characters(uid):
+        # An invalid uid could name a chat of two.
+        if head is not None and (head.denied or head.allowed) and is_valid_uid(uid):
             for list_kind in (LIST_DENY, LIST_ALLOW):
                 await Members(slots).update_list(record, list_kind, OP_CLEAR, [])
             await slots.execute_until_done(uid, ForgetUser(uid))

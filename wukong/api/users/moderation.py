@@ -12,7 +12,7 @@ from aiohttp import web
 from wukong.api.chats.actor import UNTIL_UPGRADE
 from wukong.api.data.app_commands import AppCommands
 from wukong.api.data.channel_names import check_real_type, parse_operator_channel
-from wukong.api.data.slots import PAGE_LIMIT, Slots, check_id, require_format
+from wukong.api.data.slots import PAGE_LIMIT, Slots, check_id, check_uid, require_format
 from wukong.api.http.body import Uint8
 from wukong.api.http.fields import CHANNEL_TYPE
 from wukong.api.http.request import refuse_if, require
@@ -20,7 +20,7 @@ from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, get, ok_with_hint, oper
 from wukong.api.users.reports import MessageBody, Reports, read_message
 from wukong.channel.commands import BAN_USER, MUTE_USER, EraseMessages, MuteInChannel, RestrictUser
 from wukong.channel.formats import FAIR_LIMITS_FORMAT, LONGER_RESTRICTION_FORMAT, RESTRICTIONS_FORMAT
-from wukong.channel.ids import ChannelId, has_reserved_characters
+from wukong.channel.ids import ChannelId
 from wukong.channel.legacy.shared_limits import MUTES_PER_CHANNEL
 from wukong.channel.permissions import Restriction, channel_mute_of, is_system, restrictions_of
 from wukong.channel.queries import muted_page, muted_users, next_uid, restricted_users
@@ -225,7 +225,7 @@ class Moderation:
     async def _check_restriction(self, body: BanBody) -> None:
         require(body.uid, UID_EMPTY)
         settings = self._slots.settings
-        refuse_if(has_reserved_characters(check_id(body.uid)), "a uid has no @, #, & or control characters")
+        check_uid(body.uid)
         refuse_if(body.uid in (settings.system_uid, settings.manager_uid), f"{body.uid} is the server's own account")
         refuse_if(not 0 <= body.seconds <= MAX_RESTRICTION_S, f"seconds is 0 to {MAX_RESTRICTION_S}; 0 for no end")
         refuse_if(len(body.why) > MAX_REASON_CHARS, f"why has {MAX_REASON_CHARS} characters at most")

@@ -6,7 +6,7 @@ import msgspec
 
 from wukong.api.channels.channels import ChannelQuery
 from wukong.api.data.channel_names import parse_operator_channel, strip_command_suffix
-from wukong.api.data.slots import Slots, check_id, check_new_id
+from wukong.api.data.slots import Slots, check_id, check_uid
 from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
 from wukong.api.http.request import CHANNEL_ID_MISSING, refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, Refusal, get, post
@@ -15,7 +15,7 @@ from wukong.api.users.moderation import UID_EMPTY
 from wukong.channel.commands import SetSendBan
 from wukong.channel.field_types import MAX_I63
 from wukong.channel.formats import EXTRAS_FORMAT
-from wukong.channel.ids import ChannelId, has_reserved_characters
+from wukong.channel.ids import ChannelId
 from wukong.channel.permissions import DISBAND, WITHOUT_CHANNEL_FLAGS
 from wukong.channel.replies import NOT_FOUND, VERSION_CONFLICT
 from wukong.channel.users.send_bans import SendBan, read_send_ban
@@ -143,7 +143,7 @@ class SendBans:
         if body.expected_version is not None:
             # No ban reaches the largest version that a command can have, so larger ones still conflict.
             expected = min(read_decimal(body.expected_version, "expected_version"), MAX_I63)
-        if (await self._slots.read(check_new_id(channel.id))).settings.format < EXTRAS_FORMAT:
+        if (await self._slots.read(check_id(channel.id))).settings.format < EXTRAS_FORMAT:
             raise NotProposed(
                 "send bans have no versions while the cluster can still be downgraded: run `wukong cluster upgrade` "
                 "once every node has the new version, or use /channel/info"
@@ -157,8 +157,7 @@ class SendBans:
 def _user_record(uid: str) -> ChannelId:
     """The channel record that has a user's flags. Raises RequestRefused for an invalid uid."""
     require(uid, UID_EMPTY)
-    refuse_if(has_reserved_characters(check_id(uid)), "a uid has no @, #, & or control characters")
-    return ChannelId(PERSON, uid)
+    return ChannelId(PERSON, check_uid(uid))
 
 
 def _fields(ban: SendBan) -> tuple[int, str]:

@@ -32,6 +32,8 @@ export const askRestrict = (kind, uid, changed, channel = {}) =>
     danger: true,
     action: async ({ typed, hours, why, channel_id, type }) => {
       const { user } = await get("/web/session");
+      // The form drops line breaks and outer blanks, which a visitor's channel has if their uid does.
+      if (channel_id === channel.channel_id?.replace(/[\r\n]/g, "").trim()) channel_id = channel.channel_id;
       await post(`/user/${kind}`, { uid: uid || typed, seconds: hours * HOUR, why, by: user, ...(channel_id && { channel_id, channel_type: Number(type) }) });
     },
     changed,
