@@ -2,6 +2,7 @@
 
     python examples/check.py --words darn,heck [--pictures files.example.com] [--port 8081]
 
+--words and --pictures take a list, or the name of a file with one. Commas or line breaks separate the items.
 The server's configuration needs `wukong.beforeSend: http://127.0.0.1:8081/`. While this program is down, the server
 stores messages unchecked, unless the hook has `onFailure: refuse`.
 """
@@ -9,7 +10,9 @@ stores messages unchecked, unless the hook has `onFailure: refuse`.
 import argparse
 import base64
 import json
+import os
 import re
+from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -29,6 +32,7 @@ REFUSED = {"reason": int(ReasonCode.NOT_ALLOW_SEND)}
 
 INVISIBLE = "[\xad\u200b-\u200f\u2060-\u2064\ufe00-\ufe0f\ufeff]*"  # readers don't see these between letters
 OBJECT = re.compile(r"[\s\0\ufffd]*\{[^:]*:")  # the beginning of a JSON object, also in UTF-16
+SEPARATORS = re.compile("[,;\t\r\n\N{FULLWIDTH COMMA}\N{FULLWIDTH SEMICOLON}\N{IDEOGRAPHIC COMMA}]")
 # Stars would break these fields, and apps don't show them as long as they have this form.
 REFERENCES = {
     "url": re.compile(r"(https?:/)?/\S*"),
@@ -128,13 +132,30 @@ def application(rules: Rules) -> web.Application:
 
 
 def listed(text: str) -> list[str]:
-    return [item.strip() for item in re.split("[,\N{FULLWIDTH COMMA}]", text) if item.strip()]
+    """Split a list, without the byte-order marks of editors and the quotation marks of spreadsheets."""
+    items = (item.strip().strip('"').strip() for item in SEPARATORS.split(re.sub(INVISIBLE, "", text)))
+    return [item for item in items if item]
+
+
+def read_list(argument: str) -> list[str]:
+    """Return the items of an option, or of the file that it names."""
+    # A mistyped name of a file must not become the only word.
+    is_file = os.path.isfile(argument) or re.fullmatch(r"[^,\n]+\.(txt|csv)", argument)
+    try:
+        if not is_file:
+            return listed(os.fsencode(argument).decode())
+        data = Path(argument).read_bytes()
+        return listed(data.decode(json.detect_encoding(data)))
+    except OSError as error:
+        raise argparse.ArgumentTypeError(f"cannot read {argument}: {error.strerror}") from None
+    except UnicodeDecodeError:
+        raise argparse.ArgumentTypeError("the list is not UTF-8 text; save it as UTF-8") from None
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
-    parser.add_argument("--words", type=listed, default=[], help="separated by commas")
-    parser.add_argument("--pictures", type=listed, default=[], help="hosts of pictures, separated by commas")
+    parser.add_argument("--words", type=read_list, default=[], help="words or phrases: a list or a file")
+    parser.add_argument("--pictures", type=read_list, default=[], help="hosts of pictures: a list or a file")
     parser.add_argument("--port", type=int, default=8081)
     arguments = parser.parse_args()
     web.run_app(application(Rules(arguments.words, arguments.pictures)), host="127.0.0.1", port=arguments.port)

@@ -3,6 +3,7 @@
 The tests of docs/ run some of them with the server's package.
 """
 
+import argparse
 import asyncio
 import base64
 import io
@@ -180,6 +181,20 @@ def test_word_filter_stars_or_refuses_every_payload_that_apps_show_as_text(
     check = runpy.run_path(f"{ROOT}/examples/check.py")
     result = check["Rules"](check["listed"]("darn, heck ,,darnit"), []).judge(base64.b64encode(payload).decode())
     assert result == ({"payload": base64.b64encode(stored).decode()} if stored else {"reason": 11})
+
+
+@pytest.mark.parametrize("separator", [", ", "\n", "\r\n", "\r", ",\r\n\r\n", ";", "\t", "、"])
+def test_word_filter_reads_lists_as_people_save_them(tmp_path: Path, separator: str) -> None:
+    read_list, file = runpy.run_path(f"{ROOT}/examples/check.py")["read_list"], tmp_path / "words"
+    text, words = separator.join(["darn", '"oh heck"', "笨蛋", ""]), ["darn", "oh heck", "笨蛋"]
+    assert read_list(f"\ufeff{text}" * 1_000) == words * 1_000
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        file.write_bytes(text.encode(encoding))
+        assert read_list(str(file)) == words
+    file.write_bytes(text.encode("gbk"))
+    for argument, error in ((str(file), "save it as UTF-8"), (f"{file}.txt", "cannot read")):
+        with pytest.raises(argparse.ArgumentTypeError, match=error):
+            read_list(argument)
 
 
 async def test_word_filter_checks_the_largest_edit() -> None:
