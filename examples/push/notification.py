@@ -51,6 +51,8 @@ class Notification(Struct):
     data: dict[str, str]
     expires_at: int
     is_silent: bool = False
+    # Users who have blocked this sender are not notified.
+    from_uid: str = ""
 
 
 def select_recipients(event: OfflineEvent) -> set[str]:
@@ -89,6 +91,7 @@ def build_notification(event: OfflineEvent) -> Notification:
         expires_at=event.timestamp + min(event.expire or LIFETIME_S, LIFETIME_S),
         # Such a message is still shown, because it counts as unread, and 0 is the default of /message/send.
         is_silent=not event.header.red_dot,
+        from_uid=event.from_uid,
     )
 
 

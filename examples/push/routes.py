@@ -1,4 +1,4 @@
-"""The HTTP routes: the webhook that Wukong calls, and the device registry that your back end calls."""
+"""The HTTP routes: the webhook that Wukong calls, and those for devices and blocks that your back end calls."""
 
 import asyncio
 import hashlib
@@ -13,7 +13,7 @@ from msgspec import Meta, Struct
 
 from .config import Config
 from .notification import OfflineEvent, build_notification, select_recipients
-from .store import QueueFull, Store
+from .store import Block, QueueFull, Store
 from .vendor import Device, Vendor
 from .worker import Worker
 
@@ -45,6 +45,26 @@ class Change(Struct):
     message_idstr: str
 
 
+class BlockEvent(Struct):
+    """An item of `user.block`."""
+
+    event_id: str
+    change: str
+    uid: str
+    blocked_uid: str
+    timestamp: int
+
+    def to_block(self) -> Block:
+        last_part = self.event_id.rpartition("-")[2]
+        number = int(last_part) if last_part.isdecimal() else 0
+        return Block(self.uid, self.blocked_uid, self.change == "block", self.timestamp, number)
+
+
+class BlockList(Struct, forbid_unknown_fields=True):
+    uid: Uid
+    blocked_uids: set[Uid]
+
+
 class Routes:
     def __init__(self, config: Config, store: Store, vendors: dict[str, Vendor], workers: list[Worker]) -> None:
         self._config = config
@@ -57,6 +77,7 @@ class Routes:
         app.router.add_post("/webhook", self.receive_event)
         app.router.add_post("/devices/register", self.register_device)
         app.router.add_post("/devices/remove", self.remove_devices)
+        app.router.add_post("/blocks/set", self.set_blocks)
         return app
 
     async def receive_event(self, request: web.Request) -> web.Response:
@@ -71,6 +92,9 @@ class Routes:
                         await self._store.cancel(item.message_idstr)
                     elif item.change == "edit":
                         await self._store.hide_text(item.message_idstr)
+            case "user.block":
+                events = await read_json(request, list[BlockEvent])
+                await self._store.change_blocks([event.to_block() for event in events])
         return web.Response()
 
     async def register_device(self, request: web.Request) -> web.Response:
@@ -89,6 +113,13 @@ class Routes:
         self._check_token(request)
         body = await read_json(request, Removal)
         await self._store.remove(body.uid, None if body.address is msgspec.UNSET else body.address)
+        return web.Response()
+
+    async def set_blocks(self, request: web.Request) -> web.Response:
+        """Replace a user's blocks, for those of which the service has got no event."""
+        self._check_token(request)
+        body = await read_json(request, BlockList)
+        await self._store.replace_blocks(body.uid, body.blocked_uids)
         return web.Response()
 
     async def _enqueue(self, event: OfflineEvent) -> None:

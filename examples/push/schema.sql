@@ -32,6 +32,17 @@ CREATE TABLE IF NOT EXISTS notified_users (
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS notified_users_by_time ON notified_users (forget_at);
 
+-- The last change of each block, also of users who have no device yet. `number` orders the changes of one second.
+CREATE TABLE IF NOT EXISTS blocks (
+    uid TEXT NOT NULL,
+    blocked_uid TEXT NOT NULL,
+    is_active INTEGER NOT NULL,
+    changed_at INTEGER NOT NULL,
+    number INTEGER NOT NULL,
+    PRIMARY KEY (uid, blocked_uid)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS lifted_blocks_by_time ON blocks (changed_at) WHERE NOT is_active;
+
 -- A notification is stored once for all its jobs.
 CREATE TABLE IF NOT EXISTS notifications (
     message_id TEXT PRIMARY KEY,

@@ -53,6 +53,14 @@ class Worker:
                         await self._has_work.wait()
 
     async def _process(self, job: Job) -> None:
+        if job.is_sender_blocked:
+            await self._store.finish(job)
+        else:
+            await self._deliver(job)
+        self._running_ids.remove(job.id)
+        self.wake()
+
+    async def _deliver(self, job: Job) -> None:
         started_at = time.time()
         result = await self._attempt(job)
         label = f"{self.queue}: message {job.notification.message_id} for device {job.device_id}"
@@ -71,8 +79,6 @@ class Worker:
                 due_at = min(time.time() + max(backoff_s, result.wait_s), job.notification.expires_at)
                 log.warning("%s is retried in %.0f s: %s", label, due_at - time.time(), result.detail)
                 await self._store.postpone(job, due_at, pause_device=result.outcome is Outcome.THROTTLED)
-        self._running_ids.remove(job.id)
-        self.wake()
 
     async def _attempt(self, job: Job) -> Result:
         if job.notification.expires_at <= time.time():

@@ -55,14 +55,15 @@ async def running_copy(environment: PushEnvironment, port: int) -> AsyncIterator
 async def running_wukong(directory: Path, webhook_url: str) -> AsyncIterator[AdminClient]:
     settings = {
         "tokenAuthOn": True,
-        "webhook": {"httpAddr": webhook_url, "focusEvents": ["msg.offline", "msg.change"]},
+        "managerToken": API_TOKEN,
+        "webhook": {"httpAddr": webhook_url, "focusEvents": ["msg.offline", "msg.change", "user.block"]},
         "channel": {"subscriberCompressOfCount": 2},
         "wukong": {"webhookSecret": WEBHOOK_SECRET},
     }
     server = ServerProcess(directory / "wukong", settings)
     try:
         await asyncio.to_thread(server.start)
-        async with AdminClient(server.http_url) as admin:
+        async with AdminClient(server.http_url, token=API_TOKEN) as admin:
             yield admin
     finally:
         server.kill()
@@ -115,6 +116,30 @@ async def test_a_chat_that_is_muted_on_a_real_server_notifies_only_of_mentions(e
             await admin.send_message("lunch", ChannelType.GROUP, {"type": 1, **payload}, from_uid="alice")
         await until(lambda: len(environment.apns.texts(devices[1])) == 2 and not environment.count("jobs"))
     assert environment.apns.texts(devices[0]) == ["@Bob"]
+
+
+async def test_the_blocks_of_a_real_server_are_followed_however_they_change(environment: PushEnvironment) -> None:
+    await environment.start()
+    bob, carol = [await environment.register("apns", uid) for uid in ("bob", "carol")]
+    denylist = {"channel_id": "bob", "channel_type": 1}
+    changes = [
+        ("/user/call", {"uid": "bob", "call": "block", "body": {"uid": "alice"}, "grants": ["block"]}),
+        ("/channel/blacklist_set", denylist | {"uids": ["dave"]}),
+        ("/channel/blacklist_set", denylist | {"uids": ["alice"]}),
+        ("/channel/blacklist_remove_all", denylist),
+        ("/channel/blacklist_add", denylist | {"uids": ["alice"]}),
+        ("/user/forget", {"uid": "alice"}),
+        ("/channel/blacklist_add", denylist | {"uids": ["alice"]}),
+        ("/user/forget", {"uid": "bob"}),
+    ]
+    async with running_wukong(environment.directory, f"{environment.url}/webhook") as admin:
+        for step, (path, body) in enumerate(changes, 1):
+            await admin.call("POST", path, body=body)
+            await until(lambda n=step: environment.count("blocks WHERE is_active AND blocked_uid = 'alice'") == n % 2)
+            await admin.create_channel("lunch", subscribers=["alice", "bob", "carol"])
+            await admin.send_message("lunch", ChannelType.GROUP, {"content": str(step)}, from_uid="alice")
+            await until(lambda n=step: len(environment.apns.texts(carol)) == n and not environment.count("jobs"))
+    assert environment.apns.texts(bob) == ["2", "4", "6", "8"]
 
 
 @pytest.mark.parametrize(
