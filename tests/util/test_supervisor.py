@@ -11,12 +11,15 @@ import sys
 import threading
 from collections.abc import AsyncIterator, Iterable
 from contextlib import suppress
+from pathlib import Path
 
 import psutil
 import pytest
 
 from tests.support.waiting import TIMEOUT_S, run_pending, until
 from tests.util.supervised import Text
+from wukong import __version__
+from wukong.util import installation
 from wukong.util import supervisor as supervisor_module
 from wukong.util.clock import cancel_and_wait
 from wukong.util.process import start_module
@@ -108,6 +111,26 @@ async def test_a_child_exchanges_messages_sockets_and_log_records_and_ignores_st
     await until(lambda: node.messages and caplog.records)
     assert node.messages == [Text("asyncio second")]
     assert caplog.record_tuples == [("child", 30, "from a thread")]
+
+
+@pytest.mark.parametrize("installed", ["9.9.9", "none"])
+async def test_no_child_of_another_version_starts_and_one_line_says_to_restart(
+    node: Node, installed: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    own_file, file = installation.VERSION_FILE, tmp_path / "__init__.py"
+    if installed != "none":
+        file.write_text(own_file.read_text().replace(__version__, installed))
+    monkeypatch.setattr(installation, "VERSION_FILE", file)
+    monkeypatch.setattr(supervisor_module, "VERSION_POLL_S", 0)
+    node.allowed_starts = 5
+    node.run()
+    await until(lambda: node.children or not node.allowed_starts)
+    assert node.children == []
+    (line,) = caplog.messages
+    assert f"version {__version__}, but {installed} is installed now: restart the node" in line
+    monkeypatch.setattr(installation, "VERSION_FILE", own_file)
+    node.allowed_starts = 1
+    await node.started_child(0)
 
 
 async def test_a_killed_child_is_replaced_and_its_cpu_time_still_counts(

@@ -15,6 +15,7 @@ from typing import Any, Final, Generic, TypeVar
 
 from wukong.util.child import HEARTBEAT_INTERVAL_S, PIPE_LIMIT_BYTES, Heartbeat, LogRecord
 from wukong.util.clock import cancel_and_wait
+from wukong.util.installation import is_package_replaced
 from wukong.util.pipe import Pipe
 from wukong.util.process import ChildUsage, start_module
 
@@ -27,6 +28,8 @@ RESTART_DELAYS_S: Final[tuple[float, ...]] = (0.0, 0.25, 0.5, 1.0, 2.0, 4.0, 8.0
 """Before a child is replaced: the first time, the second time, …"""
 EXIT_STATUS_TIMEOUT_S: Final = 2.0
 """Time for a child that has closed its pipe to exit by itself, so that the log has its own exit status."""
+VERSION_POLL_S: Final = 5.0
+"""While another version is installed. The operator may install the running one again."""
 _EXIT_POLL_S: Final = 0.005
 _EXITED: Final = "it has exited"
 _START_ERRORS: Final = (OSError, RuntimeError)
@@ -120,6 +123,10 @@ class Supervisor(Generic[T]):
                 await ready()
             started_at = loop.time()
             try:
+                # The messages between a node and its children differ between versions.
+                if await is_package_replaced():
+                    await asyncio.sleep(VERSION_POLL_S)
+                    continue
                 reason, is_planned = await self._run_child(serve)
             except _START_ERRORS as error:
                 reason, is_planned = f"it could not be started: {error}", False
