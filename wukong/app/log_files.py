@@ -11,6 +11,7 @@ from threading import Thread
 from typing import Final
 
 from wukong.limits import MIB
+from wukong.util.process import reopen_if_moved
 
 MAX_FILE_BYTES: Final = 100 * MIB
 """A larger file is rotated to `info.log.1`."""
@@ -54,6 +55,8 @@ class LogFileHandler(logging.Handler):
     def _write_lines(self) -> None:
         while (line := self._queue.get()) is not None:
             for file in self._files:
+                # Also without a line for it, so that a quiet error.log releases a file that was rotated away.
+                reopen_if_moved(file)
                 if line.levelno >= file.level:
                     file.handle(line)
         for file in self._files:

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 from wukong.cli.common.output import os_errors_at
 from wukong.limits import MIB
-from wukong.util.process import die_with_parent
+from wukong.util.process import die_with_parent, reopen_if_moved
 
 STOP_TIMEOUT_S: Final = 10.0
 FIRST_RESTART_S: Final = 1.0
@@ -140,7 +140,7 @@ class NodeProcess:
                         await self._stopping.wait()
                 delay_s = min(2 * delay_s, MAX_RESTART_S)
 
-    async def _run_once(self, log: logging.Handler) -> int:
+    async def _run_once(self, log: logging.FileHandler) -> int:
         """Run one process until it has ended and its output is read. Returns its exit status."""
         # Environment variables for a single node or a container must not apply to these nodes.
         environ = {name: value for name, value in os.environ.items() if not name.startswith("WK_")}
@@ -167,6 +167,7 @@ class NodeProcess:
             if not data:
                 return await process.wait()
             line = data.decode(errors="replace").rstrip("\r\n")
+            reopen_if_moved(log)
             log.handle(logging.makeLogRecord({"msg": line}))
             for shown in self.log_filter.lines_to_show(line, time.monotonic()):
                 self.on_log_line(self.node, shown)
