@@ -138,9 +138,12 @@ class Generator(TypeWriter):
             for each in parameters
         )
         optional = "" if any(each["required"] for each in parameters) else "?"
-        if not body_type:
-            return f"parameters{optional}: {f'{{ {fields} }}' if fields else '{}'}, options?: CallOptions"
-        return f"body: {body_type}, options{optional}: CallOptions{f' & {{ {fields} }}' if fields else ''}"
+        if body_type:
+            return f"body: {body_type}, options{optional}: CallOptions{f' & {{ {fields} }}' if fields else ''}"
+        if not fields:
+            return "parameters?: {}, options?: CallOptions"
+        # The type {} accepts the options, so they must still compile when such a route gains its first parameter.
+        return f"parameters{optional}: {{ {fields} }}{' & CallOptions' if optional else ''}, options?: CallOptions"
 
     def parameter_type(self, parameter: Schema) -> str:
         if parameter["in"] == "path":

@@ -1,6 +1,7 @@
 /** Calls of the manual that have to compile. The test appends the example of each route. */
 import { createServer, type IncomingMessage } from "node:http";
 import Fastify, { type FastifyRequest } from "fastify";
+import type { Rules } from "wukong-im-client";
 import { createHandler, signToken, WukongApi } from "wukong-im-client/backend";
 
 const { WUKONG_TOKEN, WUKONG_SECRET } = process.env;
@@ -11,10 +12,17 @@ const sent = await api.messageSend({ channel_id: "team", channel_type: 2, payloa
 sent.data.message_id satisfies string;
 (await api.userOnlinestatus(["bob"])).map((each) => each.uid) satisfies string[];
 (await signToken(WUKONG_SECRET ?? "", "bob", { audience: process.env.AUDIENCE })) satisfies string;
+await api.getMessageReports({ signal: AbortSignal.timeout(1000) });
+// @ts-expect-error: there is no such parameter
+await api.getMessageReports({ colour: 1 });
 // @ts-expect-error: a message needs a channel or subscribers
 await api.messageSend({ payload: "hi" });
 // @ts-expect-error: there is no such grant
 createHandler(api, { authenticate: () => "bob", grants: ["all"] });
+
+// Programs for version 0.6 construct rules without the later ones.
+const who = { post: "members", pin: "members", mentionAll: "members" } as const;
+({ ...who, history: "all", editSeconds: 0, recallSeconds: 0 }) satisfies Rules;
 
 const options = { tokenSecret: WUKONG_SECRET, wsUrl: process.env.WUKONG_WS };
 createServer(createHandler(api, { ...options, authenticate: (request: IncomingMessage) => request.headers.cookie }));

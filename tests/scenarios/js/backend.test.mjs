@@ -244,7 +244,7 @@ test("only an app that opts in gets blocks, reports and moderation, and its rule
   const body = { ...chat, message_id: data.message_idstr, uid: "troll", seconds: 60 };
   const byDefault = createBackend(api, "mod");
   const { calls } = await byDefault("session", {});
-  for (const name of ["block", "unblock", "blocked", "report", "mute", "unmute"]) {
+  for (const name of ["block", "unblock", "blocked", "report", "mute", "unmute", "mutes", "reports", "dismiss"]) {
     assert.ok(!calls.includes(name));
     await assert.rejects(byDefault(name, body), { status: 403, code: "not_granted" });
   }
@@ -259,6 +259,31 @@ test("only an app that opts in gets blocks, reports and moderation, and its rule
     await assert.rejects(member(name, body), { status: 403 });
     await moderator(name, body);
   }
+});
+
+test("an app that refuses a chat's history or its reports gives out no reported message", async () => {
+  const chat = group("reviewed");
+  await api.channel({ ...chat, subscribers: ["mod", "troll", "vip"] });
+  await api.channelModeratorAdd({ ...chat, uids: ["mod"] });
+  await api.channelRules({ ...chat, reports: "moderators" });
+  const { data } = await api.messageSend({ ...chat, from_uid: "troll", payload: "spam" });
+  const body = { ...chat, message_id: data.message_idstr };
+  await createBackend(api, "vip", { grants: ["report"] })("report", body);
+  const moderate = (allow) => createBackend(api, "mod", { grants: ["moderate"], allow });
+  const refusing = (name) => moderate(({ call }) => call !== name);
+  await assert.rejects(refusing("history")("reports", body), { code: "not_allowed" });
+  for (const name of ["reports", "mutes", "dismiss"]) {
+    await assert.rejects(refusing(name)(name, body), { code: "not_allowed" });
+  }
+  assert.equal((await refusing("dismiss")("reports", body)).reports.length, 1);
+  await moderate(({ message }) => message.from_uid === "troll")("dismiss", body);
+});
+
+test("the options of a query work in either argument", async () => {
+  const signal = AbortSignal.abort();
+  await assert.rejects(api.getMessageReports({ signal }), { name: "AbortError" });
+  await assert.rejects(api.getMessageReports({ limit: 1 }, { signal }), { name: "AbortError" });
+  await assert.rejects(api.getMessageReports({ limit: "many", raw: true }), { status: 400 });
 });
 
 test("a server without /user/call is named as the cause, and a nested body is the caller's fault", async () => {

@@ -1,4 +1,4 @@
-/** Blocks, reports, and the role, rules and data of a chat, as the client shows them. */
+/** Blocks, mutes, reports, and the role, rules and data of a chat, as the client shows them. */
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 import { GROUP, WukongClient } from "wukong-im-client";
@@ -16,7 +16,7 @@ after(() => {
 /** Defines a test for each way. Ann, Ben and Troll are the members of `team`. */
 function scenario(title, body) {
   for (const way of ["connection", "forwarded"]) {
-    test(`${title} (${way})`, async () => {
+    test(`${title} (${way})`, async ({ mock }) => {
       const suffix = WukongClient.newNumber().slice(0, 8);
       const [ann, ben, troll, id] = ["ann", "ben", "troll", "team"].map((name) => `${name}-${suffix}`);
       const team = group(id);
@@ -32,9 +32,18 @@ function scenario(title, body) {
         return [client, chat];
       };
       await api.channel({ ...team, subscribers: [ann, ben, troll] });
-      await body({ way, ann, ben, troll, team, create, logIn });
+      await body({ way, ann, ben, troll, team, create, logIn, mock });
     });
   }
+}
+
+/** Returns a function with the value that the client's subscribers last saw. */
+function watch(client, read) {
+  let seen;
+  client.subscribe(() => {
+    seen = read();
+  });
+  return () => seen;
 }
 
 describe("strangers", { concurrency: 4 }, () => {
@@ -157,6 +166,106 @@ describe("strangers", { concurrency: 4 }, () => {
     await assert.rejects(chat.muteMember(troll, 60), { code: "not_moderator" });
   });
 
+  scenario("old and new devices agree after a block, an unblock, a mute and its end", async (test) => {
+    const { ann, ben, troll, team, create, logIn } = test;
+    const mention = (uid) => post(team, uid, { type: 1, content: "@Ann", mention: { uids: [ann] } });
+    const view = ({ unread, isMentioned, mutedUntil, mayPost }) => ({ unread, isMentioned, mutedUntil, mayPost });
+    await api.channelModeratorAdd({ ...team, uids: [ben] });
+    const [[phone, chat], [laptop, closedChat], [, ofBen]] = await Promise.all([logIn(ann), create(ann), logIn(ben)]);
+    await untilSynced(laptop, () => laptop.start());
+    const oldViews = [watch(phone, () => view(chat)), watch(laptop, () => view(closedChat))];
+    const storage = new MemoryStorage();
+    const agree = async (isExpected) => {
+      await until(() => oldViews.every((seen) => isExpected(seen())));
+      for (const options of [{}, { storage, uid: ann }]) {
+        const [client, newChat] = await logIn(ann, options);
+        assert.deepEqual([oldViews[0](), oldViews[1]()], [view(newChat), view(newChat)]);
+        client.stop();
+      }
+    };
+
+    await mention(troll);
+    await agree((seen) => seen.isMentioned);
+    phone.network.drops = ({ params }) => params?.type === "blocks_changed";
+    await phone.block(troll);
+    await agree((seen) => !seen.isMentioned);
+    phone.network.drops = () => false;
+    await mention(troll);
+    await agree((seen) => seen.unread === 2 && !seen.isMentioned);
+    await laptop.unblock(troll);
+    await agree((seen) => seen.isMentioned);
+    await api.channelBlacklistAdd({ ...person(ann), uids: [troll] });
+    await agree((seen) => !seen.isMentioned);
+    await mention(ben);
+    await mention(troll);
+    await agree((seen) => seen.unread === 4 && seen.isMentioned);
+
+    await ofBen.muteMember(ann, 600);
+    await agree((seen) => seen.mutedUntil > Date.now() / 1000 && !seen.mayPost);
+    await ofBen.muteMember(ann, 1);
+    await agree((seen) => seen.mutedUntil === 0 && seen.mayPost);
+    await chat.send("back again");
+  });
+
+  scenario("each kind of mute takes away what needs the right to send", async ({ ann, team, logIn }) => {
+    await post(team, ann, "hello");
+    const [, chat] = await logIn(ann);
+    const allowed = () => [chat.mayPost, chat.mayPin, chat.mayEdit(chat.messages[0]), chat.mayRecall(chat.messages[0])];
+    for (const [mute, lift] of [
+      [() => api.userMute({ ...team, uid: ann }), () => api.userUnmute({ ...team, uid: ann })],
+      [() => api.userMute({ uid: ann }), () => api.userUnmute({ uid: ann })],
+      [() => api.channelInfo({ ...team, send_ban: 1 }), () => api.channelInfo({ ...team, send_ban: 0 })],
+    ]) {
+      await mute();
+      await until(() => chat.mutedUntil === Infinity);
+      assert.deepEqual(allowed(), [false, false, false, true]);
+      await lift();
+      await until(() => allowed().every(Boolean));
+    }
+  });
+
+  scenario("a moderator lists the muted members", async ({ ann, ben, troll, team, logIn }) => {
+    await api.channelModeratorAdd({ ...team, uids: [ann] });
+    const [[, chat], [, ofTroll]] = await Promise.all([logIn(ann), logIn(troll)]);
+    await api.userMute({ ...team, uid: ben });
+    await chat.muteMember(troll, 600);
+    await until(() => ofTroll.mutedUntil);
+    const mutes = [
+      { uid: ben, until: Infinity, isByOperator: true },
+      { uid: troll, until: ofTroll.mutedUntil, isByOperator: false },
+    ];
+    assert.deepEqual(await chat.mutedMembers(), { mutes, next: "" });
+    assert.deepEqual((await chat.mutedMembers(ben)).mutes, [mutes[1]]);
+    await assert.rejects(ofTroll.mutedMembers(), { code: "not_moderator" });
+  });
+
+  scenario("a moderator pages through reports, also about a user whom they have blocked", async (test) => {
+    const { ann, ben, troll, team, logIn } = test;
+    await api.channelModeratorAdd({ ...team, uids: [ann] });
+    const [[client, chat], [, ofBen]] = await Promise.all([logIn(ann), logIn(ben)]);
+    await assert.rejects(chat.reportedMessages(), { code: "reports_off" });
+    await api.channelRules({ ...team, reports: "moderators" });
+    await until(() => chat.rules.reports === "moderators");
+    await client.block(troll);
+    for (const content of numbers(1, 4)) {
+      const { message_id } = await post(team, troll, { type: 1, content, padding: "x".repeat(300_000) });
+      await ofBen.report({ messageId: message_id });
+    }
+    const list = async (cursor) => {
+      const { reports, next } = await chat.reportedMessages(cursor);
+      return next ? [...reports, ...(await list(next))] : reports;
+    };
+    assert.notEqual((await chat.reportedMessages()).next, "");
+    const [recalled, dismissed, reportedTwice] = (await list()).map((each) => each.message);
+    await chat.recall(recalled);
+    await chat.dismissReports(dismissed);
+    await chat.report(reportedTwice);
+    const lines = (await list()).map(
+      ({ message, count }) => `${message.isRemoved ? "removed" : message.text}: ${count}`,
+    );
+    assert.deepEqual(lines, ["removed: 1", "2: 2", "1: 1"]);
+  });
+
   scenario("an open chat follows its rules and data", async ({ ann, team, logIn }) => {
     await post(team, ann, "free");
     await api.messageSend({ ...team, from_uid: ann, payload: "offer", locked: 1 });
@@ -197,5 +306,39 @@ describe("strangers", { concurrency: 4 }, () => {
     await until(() => client.chats.some((chat) => chat.profile.name === "Bikes"));
     const passes = client.network.bodies.filter((body) => !body.channel_id && !body.chats);
     assert.equal(passes.length, test.way === "connection" ? 1 : 2);
+  });
+});
+
+describe("a device with a wrong clock", () => {
+  const DAY_S = 86_400;
+
+  scenario("a long mute ends on time after a start without a network and a sleep", async (test) => {
+    const { ann, team, create, logIn, mock } = test;
+    for (const client of clients) {
+      client.stop();
+    }
+    const readClockMs = Date.now;
+    let aheadS = 100 * DAY_S;
+    mock.method(Date, "now", () => readClockMs() + aheadS * 1000);
+    await api.userMute({ ...team, uid: ann, seconds: 30 * DAY_S });
+    const options = { storage: new MemoryStorage(), uid: ann };
+    const [earlier, { mutedUntil }] = await logIn(ann, options);
+    assert.ok(mutedUntil > 0);
+    await until(() => options.storage.has("muted_until") && options.storage.has("clockOffsetMs"));
+    earlier.stop();
+
+    const startTimer = setTimeout;
+    const timers = mock.method(globalThis, "setTimeout", (action, ms, ...rest) => startTimer(action, ms / 10, ...rest));
+    const [client, chat] = await create(ann, options);
+    const seenUntil = watch(client, () => chat.mutedUntil);
+    client.network.isCut = true;
+    client.start();
+    // Further attempts to connect would notify the subscribers too.
+    client.pause();
+    await until(() => seenUntil() === mutedUntil);
+    // The clock of a sleeping device moves on while its timers stand still.
+    aheadS += 31 * DAY_S;
+    await until(() => seenUntil() === 0);
+    assert.ok(timers.mock.callCount() < 50);
   });
 });

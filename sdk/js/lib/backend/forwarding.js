@@ -120,6 +120,10 @@ export class Forwarder {
                 ...((name === "mute" || name === "unmute") && { mutedUid: body.uid }),
                 ...(name === "mute" && { seconds: body.seconds }),
             });
+            if (name === "reports") {
+                // Its answer has messages, and apps hide a chat by refusing its history.
+                await this.#rules.checkAllowed({ call: "history", ...chat });
+            }
         }
         return this.#request(call, body, { is_member });
     }

@@ -11,12 +11,15 @@ const PARALLEL_ROWS_COUNT = 16;
 /** What `allow` decides about. */
 export interface Access {
   uid: string;
-  /** `sync` comes as "conversations". `messages`, and each chat in a list, in commands and in hits, come as "history". */
+  /**
+   * `sync` comes as "conversations". `messages`, and each chat in a list, in commands and in hits, come as "history".
+   * `reports` needs both "reports" and "history".
+   */
   call: "session" | "logout" | Exclude<UserCallName, "sync" | "messages">;
   /** Absent for session, logout, conversations, commands, block, unblock, blocked, and a search in all chats. */
   channelId?: string;
   channelType?: number;
-  /** For edit, recall, react, pin, unpin and report. */
+  /** For edit, recall, react, pin, unpin, report and dismiss. */
   message?: MessageShape;
   /** For block and unblock: the other user. */
   blockedUid?: string;

@@ -71,6 +71,8 @@ export interface ConnectionHandler {
 export class Connection {
   state: State = "stopped";
   uid = "";
+  /** The server's clock minus the device's at the last login. */
+  clockOffsetMs: number | undefined;
   #handler: ConnectionHandler;
   #socketClass: unknown;
   #socket: WebSocket | undefined;
@@ -86,7 +88,6 @@ export class Connection {
   /** The beginning of a frame that comes in parts. */
   #unfinishedFrame = "";
   #deviceId = createRandomId();
-  #clockOffsetMs = 0;
   #backoff = new Backoff();
   #retryTimer = new Timer();
   #loginTimer = new Timer();
@@ -103,7 +104,7 @@ export class Connection {
 
   /** The server's time in unix seconds. The clock of a device may be wrong by hours. */
   get now(): number {
-    return Math.floor((Date.now() + this.#clockOffsetMs) / 1000);
+    return Math.floor((Date.now() + (this.clockOffsetMs ?? 0)) / 1000);
   }
 
   /** Requests are written at once. That is so before the state becomes "connected". */
@@ -341,7 +342,7 @@ export class Connection {
     }
     const attempt = this.#attempt;
     this.#isLoggedIn = true;
-    this.#clockOffsetMs = timeDiff;
+    this.clockOffsetMs = timeDiff;
     this.#watchdog.schedulePing();
     for (const [id, open] of this.#requests) {
       this.#writeRequest(id, open);

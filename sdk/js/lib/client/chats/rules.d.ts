@@ -6,7 +6,7 @@ type Who = "members" | "moderators";
 export interface Rules {
     /** "joined": members read only the messages since they last joined. */
     readonly history: "all" | "joined";
-    /** Who may send and edit messages. All members may react. */
+    /** Who may send and edit messages, and react with a text. All members may react with an emoji. */
     readonly post: Who;
     readonly pin: Who;
     /** Whose mention of everybody counts. */
@@ -14,6 +14,8 @@ export interface Rules {
     /** How long after its `timestamp` the author may edit a message. Infinity by default. */
     readonly editSeconds: number;
     readonly recallSeconds: number;
+    /** "moderators": they also list the reported messages. Optional only for programs that construct rules. */
+    readonly reports?: "operators" | "moderators";
 }
 export declare function readRules(entry: Entry | undefined): Rules;
 /** Whether a message is one that this user may still change as its author. now: unix seconds. */

@@ -108,6 +108,7 @@ export class ChatCache {
       return;
     }
     this.#text = text;
+    connection.clockOffsetMs ??= snapshot.header.clockOffsetMs;
     blocks.restore(snapshot.records.find((each) => each.blocked)?.blocked ?? []);
     for (const { entry, page, profile } of snapshot.records) {
       if (entry) {
@@ -238,7 +239,8 @@ export class ChatCache {
   #build(): string {
     const { connection, blocks, profiles } = this.#context;
     const { sorted, entries } = this.#list;
-    const header = { uid: connection.uid, epoch: entries.epoch, unreadOutside: entries.unreadOutside };
+    const { uid, clockOffsetMs } = connection;
+    const header = { uid, clockOffsetMs, epoch: entries.epoch, unreadOutside: entries.unreadOutside };
     const lines: string[] = [];
     let sizeBytes = toHeaderLine({ ...header, unreadOutside: Number.MAX_SAFE_INTEGER }).sizeBytes;
     const add = (line: Line | undefined, share: number) => {

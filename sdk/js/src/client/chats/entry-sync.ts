@@ -150,6 +150,12 @@ export class EntrySync {
     this.#stale.add(chat);
   }
 
+  /** For a change that may concern any chat. */
+  schedulePass(): void {
+    this.#needsPass = true;
+    this.#context.background.syncSoon();
+  }
+
   /** Reads the entries that are stale. After a pass, `readRest` has to follow. */
   sync: () => Promise<void> = coalesce(async () => {
     const stale = new Set(this.#stale);
@@ -307,10 +313,7 @@ export class EntrySync {
 
   #recountLater(): void {
     if (this.unreadOutside > 0) {
-      this.#recountTimer.start(RECOUNT_MS, () => {
-        this.#needsPass = true;
-        this.#context.background.syncSoon();
-      });
+      this.#recountTimer.start(RECOUNT_MS, () => this.schedulePass());
     }
   }
 

@@ -7,7 +7,7 @@ type Who = "members" | "moderators";
 export interface Rules {
   /** "joined": members read only the messages since they last joined. */
   readonly history: "all" | "joined";
-  /** Who may send and edit messages. All members may react. */
+  /** Who may send and edit messages, and react with a text. All members may react with an emoji. */
   readonly post: Who;
   readonly pin: Who;
   /** Whose mention of everybody counts. */
@@ -15,6 +15,8 @@ export interface Rules {
   /** How long after its `timestamp` the author may edit a message. Infinity by default. */
   readonly editSeconds: number;
   readonly recallSeconds: number;
+  /** "moderators": they also list the reported messages. Optional only for programs that construct rules. */
+  readonly reports?: "operators" | "moderators";
 }
 
 export function readRules(entry: Entry | undefined): Rules {
@@ -26,6 +28,7 @@ export function readRules(entry: Entry | undefined): Rules {
     mentionAll: rules.mention_all ?? "members",
     editSeconds: rules.edit_seconds ?? Infinity,
     recallSeconds: rules.recall_seconds ?? Infinity,
+    reports: rules.reports ?? "operators",
   };
 }
 

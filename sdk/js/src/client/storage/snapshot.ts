@@ -16,6 +16,8 @@ export interface Header {
   epoch: string | undefined;
   /** The unread messages of the chats that are not stored. */
   unreadOutside: number;
+  /** With it, a mute ends on time on a device that has a wrong clock and no network. Version 0.6 stored none. */
+  clockOffsetMs: number | undefined;
 }
 
 /** The newest messages of a chat, without gaps from `firstSeq` to `position`. */
