@@ -439,12 +439,12 @@ async def test_the_page_loads_without_a_network_and_sends_what_the_user_has_done
     with running_app(language, built, tmp_path) as app:
         async with two_users(browser, app) as (wide, narrow, admin):
             alice, bob = wide.page, narrow.page
-            await admin.mute("alice", "general", GROUP)
+            await admin.add_whitelist("general", GROUP, ["bob"])
             await say(alice, "one")
             await expect(alice.get_by_role("alert")).to_contain_text("Not sent")
             await alice.reload()
             await expect(message(alice, "one")).to_contain_text("Not sent")
-            await admin.unmute("alice", "general", GROUP)
+            await admin.remove_whitelist("general", GROUP, ["bob"])
             await button(alice, "Retry").click()
             await expect(texts(bob)).to_have_text(["one"])
 
@@ -525,12 +525,11 @@ async def test_a_moderator_announces_deletes_and_mutes_and_a_user_reports_and_bl
             await expect(alice.get_by_role("group").filter(has_text="Moderator")).to_contain_text("Alice")
             await manage(alice, "Bob", "Mute for an hour")
             await expect(alice.get_by_role("alert")).to_contain_text("Bob is muted")
-            await say(bob, "Sorry")
-            await expect(bob.get_by_role("alert")).to_contain_text("you are muted")
+            await expect(bob.get_by_text("You are muted until")).to_be_visible()
             await check_page(wide)
             await manage(alice, "Bob", "End the mute")
             await expect(alice.get_by_role("alert")).to_contain_text("Bob can write again")
-            await button(bob, "Retry").click()
+            await say(bob, "Sorry")
             await expect(texts(alice)).to_have_text(["Sorry"])
 
             for page in (alice, bob):
@@ -568,6 +567,54 @@ async def test_a_moderator_announces_deletes_and_mutes_and_a_user_reports_and_bl
             await button(bob, "Close").click()
             await expect(message(bob, "Friday")).to_be_visible()
             await check_page(wide, narrow)
+
+
+@pytest.mark.parametrize("language", BACK_ENDS)
+async def test_a_moderator_works_through_reports_and_mutes_and_a_draft_outlasts_a_mute(
+    browser: Browser, built: Path, tmp_path: Path, language: str
+) -> None:
+    with running_app(language, built, tmp_path) as app:
+        async with two_users(browser, app) as (wide, narrow, admin), user(app, "alice") as session:
+            alice, bob = wide.page, narrow.page
+            channel = (await post(session, "channels", name="market"))["channel"]
+            await admin.add_subscribers(channel, GROUP, ["bob", "carol", "dave"])
+            for text, reporters in {"Tabs are better": ["carol"], "Buy my coins": ["carol", "dave"]}.items():
+                sent = await admin.send_message(channel, GROUP, text_payload(text), from_uid="bob")
+                body = {"channel_id": channel, "channel_type": GROUP, "message_id": str(sent.message_id)}
+                for uid in reporters:
+                    await admin.user_call(uid, "report", body, grants=["report"])
+            await admin.mute("dave", channel, GROUP)
+            for page in (alice, bob):
+                await open_chat(page, "market")
+            await bob.get_by_role("textbox").fill("Half a thought")
+            await expect(button(bob, "Moderation")).to_have_count(0)
+
+            await button(alice, "Moderation").click()
+            reports = alice.get_by_role("region", name="Reported messages").get_by_role("listitem")
+            mutes = alice.get_by_role("region", name="Muted members").get_by_role("listitem")
+            await expect(reports).to_contain_text(["2 reportsBuy my coins", "1 reportTabs are better"])
+            await button(reports.first, "Mute").click()
+            await expect(mutes).to_contain_text(["Bob", "until further noticeBy an operator"])
+            await expect(bob.get_by_text(re.compile(r"You are muted until .*\d:\d\d"))).to_be_visible()
+            await expect(bob.get_by_role("textbox")).to_have_count(0)
+            alice.once("dialog", lambda dialog: dialog.accept())
+            await button(reports.first, "Delete").click()
+            await expect(reports.first).to_contain_text("This message was deleted")
+            await check_page(wide, narrow)
+            await button(reports.first, "Dismiss").click()
+            await expect(reports).to_have_count(1)
+            await button(mutes, "End the mute").click()
+            await expect(mutes).to_have_count(1)
+            await expect(bob.get_by_role("textbox")).to_have_value("Half a thought")
+
+            await act(bob, "Tabs", "Edit")
+            await bob.get_by_role("textbox").fill("Spaces are fine")
+            await admin.mute("bob", channel, GROUP)
+            await expect(bob.get_by_text("You are muted until further notice.")).to_be_visible()
+            await admin.mute("bob", channel, GROUP, seconds=1)
+            await button(bob, "Save").click()
+            await expect(message(bob, "Spaces are fine")).to_be_visible()
+            await expect(bob.get_by_role("textbox")).to_have_value("Half a thought")
 
 
 @pytest.mark.parametrize(("language", "api_version"), [("node", 3), ("python", 2)])
@@ -676,6 +723,32 @@ async def test_mentions_follow_punctuation_and_are_limited(browser: Browser, sha
             await expect(last.locator("mark")).to_have_count(marked)
             stored = (await admin.user_call("erin", "history", GENERAL))["messages"][-1]
             assert json.loads(base64.b64decode(stored["payload"]))["mention"] == mention
+
+
+async def test_names_reverse_no_text_and_a_blocked_users_mention_marks_no_chat(
+    browser: Browser, shared_app: App
+) -> None:
+    override = "\N{RIGHT-TO-LEFT OVERRIDE}"
+    troll = f"{override}ecila"
+    async with visiting(browser) as visit, AdminClient(shared_app.server.http_url, TOKEN) as admin:
+        page = await log_in(visit, shared_app, "Rita")
+        await admin.create_channel("mirror", subscribers=["rita", troll])
+        await admin.set_data("mirror", GROUP, {"name": f"mirror{override}", "topic": override})
+        content = {"type": 8, "url": "/files/none", "name": f"photo{override}gpj.exe", "mention": {"uids": ["rita"]}}
+        await admin.send_message("mirror", GROUP, json.dumps(content).encode(), from_uid=troll)
+        link = page.get_by_role("link", name="mirror")
+        await expect(link.locator(".badge")).to_have_text("@ 1 unread")
+        for call, badge in {"block": "1 unread", "unblock": "@ 1 unread"}.items():
+            await admin.user_call("rita", call, {"uid": troll}, grants=["block"])
+            await expect(link.locator(".badge")).to_have_text(badge)
+
+        await link.click()
+        await page.get_by_role("article").hover()
+        await button(page, "Reply").click()
+        await button(page, "Members").click()
+        await expect(page.get_by_role("group")).to_contain_text(["Rita", "ecila"])
+        await expect(page.get_by_role("article")).to_contain_text("gpj.exe")
+        assert override not in await page.content()
 
 
 async def test_keys_of_an_input_method_neither_send_nor_close(browser: Browser, shared_app: App) -> None:

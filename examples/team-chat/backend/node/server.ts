@@ -86,6 +86,7 @@ app.post("/api/channels", async (request, response) => {
   const name = readName(request);
   // With the random part, a user cannot enter an existing channel by creating one of the same name.
   const channel = `${name}.${randomBytes(8).toString("hex")}`;
+  await wukong.channelRules({ channel_id: channel, reports: "moderators" });
   await wukong.channelData({ channel_id: channel, data: { name } });
   await wukong.channel({ channel_id: channel, channel_type: GROUP, subscribers: [uid] });
   await wukong.channelModeratorAdd({ channel_id: channel, uids: [uid] });

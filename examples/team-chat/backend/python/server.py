@@ -86,6 +86,7 @@ async def create_channel(request: web.Request) -> web.Response:
     uid, name = authenticate(request), await read_name(request)
     # With the random part, a user cannot enter an existing channel by creating one of the same name.
     channel = f"{name}.{secrets.token_hex(8)}"
+    await wukong.set_rules(channel, reports="moderators")
     await wukong.set_data(channel, ChannelType.GROUP, {"name": name})
     await wukong.create_channel(channel, subscribers=[uid])
     await wukong.add_moderators(channel, ChannelType.GROUP, [uid])

@@ -1,7 +1,7 @@
 import { FileText } from "lucide-react";
 import { useState } from "react";
 import type { Message } from "wukong-im-client";
-import { formatSize } from "../format";
+import { formatSize, toSafeName } from "../format";
 
 const STORED_FILE = /^\/files\/[0-9a-f]{32}$/;
 const PICTURE_LIMIT_PX = { width: 400, height: 240 };
@@ -12,7 +12,8 @@ export function Attachment({ message: { image, file, state } }: { message: Messa
   if (!attachment) {
     return null;
   }
-  const { url, name, size } = attachment;
+  const { url, size } = attachment;
+  const name = toSafeName(attachment.name);
   // The sender chooses the address, and another site would see who reads the message. The local address of an upload
   // gets no link either, because an HTML file would run there as this app.
   const href = STORED_FILE.test(url) ? url : undefined;

@@ -1,10 +1,10 @@
 import { useClient } from "../client";
-import { SYSTEM } from "../format";
+import { nameOf, SYSTEM } from "../format";
 
 const COLOURS = ["#0e7490", "#6d28d9", "#b45309", "#1d4ed8", "#15803d", "#b91c1c", "#be185d"];
 
 export function Avatar({ uid, isOnline }: { uid: string; isOnline?: boolean }) {
-  const [initial] = useClient().profile(uid).name;
+  const [initial] = nameOf(useClient().profile(uid));
   if (uid === SYSTEM) {
     return <img className="avatar" src="/icon.svg" alt="" />;
   }

@@ -1,8 +1,8 @@
-import { Bell, BellOff, Menu, Pin, Users } from "lucide-react";
+import { Bell, BellOff, Menu, Pin, Shield, Users } from "lucide-react";
 import { useState } from "react";
 import { BackendError, type Chat, type Message, PERSON } from "wukong-im-client";
 import { useClient, useMessages } from "../client";
-import { nameOf, SYSTEM, summarize } from "../format";
+import { formatUntil, nameOf, SYSTEM, summarize, toSafeName } from "../format";
 import { BlockButton } from "./BlockButton";
 import { ChatIcon } from "./ChatIcon";
 import { Composer, type Intent } from "./Composer";
@@ -24,11 +24,11 @@ interface Props {
   jump: Jump | undefined;
   onJump: (messageSeq: number) => void;
   onMenu: () => void;
-  onMembers: () => void;
+  onPanel: (name: "members" | "moderation") => void;
   onReport: (message: Message) => void;
 }
 
-export function ChatView({ chat, jump, onJump, onMenu, onMembers, onReport }: Props) {
+export function ChatView({ chat, jump, onJump, onMenu, onPanel, onReport }: Props) {
   const client = useClient();
   const messages = useMessages(chat);
   const [intent, setIntent] = useState<Intent>();
@@ -49,9 +49,12 @@ export function ChatView({ chat, jump, onJump, onMenu, onMembers, onReport }: Pr
         />
         <ChatIcon chat={chat} />
         <h1 className="name">{nameOf(chat.profile)}</h1>
-        <p className="topic name">{typeof topic === "string" && topic}</p>
+        <p className="topic name">{typeof topic === "string" && toSafeName(topic)}</p>
         {chat.type === PERSON && <BlockButton uid={chat.id} />}
-        {chat.memberCount > 0 && <IconButton icon={Users} label="Members" onClick={onMembers} />}
+        {chat.isModerator && client.supports("mutes") && (
+          <IconButton icon={Shield} label="Moderation" onClick={() => onPanel("moderation")} />
+        )}
+        {chat.memberCount > 0 && <IconButton icon={Users} label="Members" onClick={() => onPanel("members")} />}
         {(chat.memberCount > 0 || chat.lastMessage) && (
           <IconButton
             icon={chat.isMuted ? BellOff : Bell}
@@ -83,11 +86,7 @@ export function ChatView({ chat, jump, onJump, onMenu, onMembers, onReport }: Pr
             onIntent={readOnlyText ? undefined : setIntent}
             onReport={onReport}
           />
-          {readOnlyText ? (
-            <p className="read-only">{readOnlyText}</p>
-          ) : (
-            <Composer chat={chat} intent={intent} onIntent={setIntent} />
-          )}
+          <Composer chat={chat} readOnlyText={readOnlyText} intent={intent} onIntent={setIntent} />
         </>
       )}
     </main>
@@ -100,9 +99,15 @@ function explainReadOnly(chat: Chat, blocked: readonly string[]): string | undef
     return "These notices take no replies.";
   }
   if (chat.type === PERSON && blocked.includes(chat.id)) {
-    return `You have blocked ${chat.profile.name}.`;
+    return `You have blocked ${nameOf(chat.profile)}.`;
+  }
+  if (chat.isDisbanded) {
+    return "This channel was closed.";
+  }
+  if (chat.mutedUntil) {
+    return `You are muted ${formatUntil(chat.mutedUntil)}.`;
   }
   if (!chat.mayPost) {
-    return chat.isDisbanded ? "This channel was closed." : "Only moderators post here. You can react.";
+    return "Only moderators post here. You can react.";
   }
 }

@@ -16,6 +16,8 @@ export interface Intent {
 
 interface Props {
   chat: Chat;
+  /** Replaces the field. The component stays, so an unfinished edit outlasts a mute. */
+  readOnlyText: string | undefined;
   intent: Intent | undefined;
   onIntent: (intent: Intent | undefined) => void;
 }
@@ -23,7 +25,7 @@ interface Props {
 /** Unfinished texts stay while the user looks at other chats. */
 const drafts = new WeakMap<Chat, string>();
 
-export function Composer({ chat, intent, onIntent }: Props) {
+export function Composer({ chat, readOnlyText, intent, onIntent }: Props) {
   const client = useClient();
   const field = useRef<HTMLTextAreaElement>(null);
   const picker = useRef<HTMLInputElement>(null);
@@ -35,7 +37,7 @@ export function Composer({ chat, intent, onIntent }: Props) {
   const subject = intent && (chat.messages.find((each) => each.key === intent.message.key) ?? intent.message);
   const replyTo = intent?.kind === "reply" ? subject : undefined;
   const text = edited ? (correction?.key === edited.key ? correction.text : edited.text) : draft;
-  const typists = chat.typing.map((uid) => client.profile(uid).name);
+  const typists = chat.typing.map((uid) => nameOf(client.profile(uid)));
 
   useEffect(() => {
     drafts.set(chat, draft);
@@ -113,6 +115,9 @@ export function Composer({ chat, intent, onIntent }: Props) {
     }
   }
 
+  if (readOnlyText) {
+    return <p className="read-only">{readOnlyText}</p>;
+  }
   return (
     <div className="composer">
       {intent && (

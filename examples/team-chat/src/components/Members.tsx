@@ -2,6 +2,7 @@ import { ChevronDown, LogOut, Mic, MicOff, UserMinus } from "lucide-react";
 import type { Chat } from "wukong-im-client";
 import { post } from "../backend";
 import { useClient } from "../client";
+import { nameOf } from "../format";
 import { type Member, useMembers } from "../useMembers";
 import { Avatar } from "./Avatar";
 import { BlockButton } from "./BlockButton";
@@ -9,7 +10,7 @@ import { FieldForm } from "./FieldForm";
 import { Panel } from "./Panel";
 import { showError, showNotice } from "./Toast";
 
-const MUTE_S = 3_600;
+export const MUTE_S = 3_600;
 
 export function Members({ chat, onClose }: { chat: Chat; onClose: () => void }) {
   const [members, reload] = useMembers(chat);
@@ -28,7 +29,7 @@ export function Members({ chat, onClose }: { chat: Chat; onClose: () => void }) 
 function MemberRow({ chat, member, onChange }: { chat: Chat; member: Member; onChange: () => void }) {
   const client = useClient();
   const { uid } = member;
-  const { name } = client.profile(uid);
+  const name = nameOf(client.profile(uid));
   const remove = () => post("members/remove", { channel: chat.id, uid }).then(onChange, showError);
   const mute = () => chat.muteMember(uid, MUTE_S).then(() => showNotice(`${name} is muted for an hour.`), showError);
   const unmute = () => chat.unmuteMember(uid).then(() => showNotice(`${name} can write again.`), showError);

@@ -2,7 +2,7 @@ import { Check, CheckCheck, CircleAlert, Clock, Flag, Pencil, Pin, PinOff, Reply
 import { type FocusEvent, type MouseEvent, useEffect, useRef } from "react";
 import { type Chat, type Message, PERSON, Refused } from "wukong-im-client";
 import { useClient } from "../client";
-import { describeQuote, formatTime, nameOf, SYSTEM } from "../format";
+import { describeQuote, formatTime, nameOf, SYSTEM, toSafeName } from "../format";
 import { Attachment } from "./Attachment";
 import { Avatar } from "./Avatar";
 import type { Intent } from "./Composer";
@@ -102,11 +102,11 @@ function Reactions({ chat, message }: MessageProps) {
         key={emoji}
         type="button"
         className="reaction"
-        title={uids.map((uid) => client.profile(uid).name).join(", ")}
+        title={uids.map((uid) => nameOf(client.profile(uid))).join(", ")}
         aria-pressed={uids.includes(client.uid)}
         onClick={() => toggleReaction({ chat, message }, client.uid, emoji)}
       >
-        {emoji} {uids.length}
+        {toSafeName(emoji)} {uids.length}
       </button>
     );
   });
@@ -165,7 +165,7 @@ function Actions({ chat, message, isSelected, onIntent, onReport }: Props) {
   const recall = () => confirm("Delete this message for everyone?") && chat.recall(message).catch(showError);
   return (
     <div className="actions" ref={bar}>
-      {EMOJIS.map((emoji) => (
+      {(chat.mutedUntil ? [] : EMOJIS).map((emoji) => (
         <button
           key={emoji}
           type="button"

@@ -14,7 +14,7 @@ export function Panel({ title, onClose, children }: Props) {
   const panel = useRef<HTMLElement>(null);
   const [opener] = useState(document.activeElement as HTMLElement | null);
 
-  useEffect(() => panel.current?.querySelector("input")?.focus(), []);
+  useEffect(() => (panel.current?.querySelector("input") ?? panel.current?.querySelector("button"))?.focus(), []);
 
   function close() {
     onClose();

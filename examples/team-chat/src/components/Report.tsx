@@ -27,7 +27,10 @@ export function Report({ message, onClose }: { message: Message; onClose: () => 
         <span>{summarize(current)}</span>
       </p>
       <FieldForm label="What is wrong?" action="Report" onSubmit={report} />
-      <p className="summary">The operators get the message and your reason. {author} doesn’t learn of that.</p>
+      <p className="summary">
+        The operators get the message and your reason. {author} doesn’t learn of that.
+        {chat.rules.reports === "moderators" && " The channel’s moderators see neither your name nor your reason."}
+      </p>
       <BlockButton uid={message.fromUid} />
     </Panel>
   );

@@ -97,7 +97,7 @@ export function Sidebar({ chats, openChat, onNavigate, onSearch, onLogout }: Pro
       </div>
       <footer>
         <Avatar uid={client.uid} isOnline={client.state === "connected"} />
-        <span className="name">{client.profile(client.uid).name}</span>
+        <span className="name">{nameOf(client.profile(client.uid))}</span>
         <IconButton icon={LogOut} label="Log out" onClick={() => logOut().catch(showError)} />
       </footer>
     </nav>

@@ -5,6 +5,7 @@ import { titleOf } from "../format";
 import { linkTo, useOpenChat } from "../useOpenChat";
 import { ChatView } from "./ChatView";
 import { Members } from "./Members";
+import { Moderation } from "./Moderation";
 import { Report } from "./Report";
 import { Search } from "./Search";
 import { Sidebar } from "./Sidebar";
@@ -22,7 +23,7 @@ export function Workspace({ onLogout }: { onLogout: () => void }) {
   const chats = useChats();
   const chat = useOpenChat();
   const [isMenuOpen, setMenuOpen] = useState(false);
-  const [panel, setPanel] = useState<"search" | "members" | { reported: Message }>();
+  const [panel, setPanel] = useState<"search" | "members" | "moderation" | { reported: Message }>();
   const [jump, setJump] = useState<Jump>();
 
   const title = `${client.unread > 0 ? `(${client.unread}) ` : ""}${titleOf(chat)} · Team chat`;
@@ -67,12 +68,15 @@ export function Workspace({ onLogout }: { onLogout: () => void }) {
         jump={jump?.chat === chat ? jump : undefined}
         onJump={(messageSeq) => setJump({ chat, messageSeq })}
         onMenu={() => setMenuOpen(true)}
-        onMembers={() => show(panel === "members" ? undefined : "members")}
+        onPanel={(name) => show(panel === name ? undefined : name)}
         onReport={(reported) => show({ reported })}
       />
       {panel === "search" && <Search onOpen={openHit} onClose={() => show(undefined)} />}
       {panel === "members" && chat.memberCount > 0 && (
         <Members key={`members-${chat.id}`} chat={chat} onClose={() => show(undefined)} />
+      )}
+      {panel === "moderation" && chat.isModerator && (
+        <Moderation key={`moderation-${chat.id}`} chat={chat} onOpen={openHit} onClose={() => show(undefined)} />
       )}
       {typeof panel === "object" && (
         <Report key={panel.reported.key} message={panel.reported} onClose={() => show(undefined)} />
