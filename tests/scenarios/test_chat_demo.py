@@ -312,6 +312,9 @@ async def test_a_reply_drops_recalled_words_and_an_unsent_message_does_not_stop_
         await expect(ben.locator(".subject")).to_have_count(0)
 
         await admin.mute("demo-ben")
+        await expect(ben.locator(".composer")).to_have_text("You are muted.")
+        await admin.unmute("demo-ben")
+        await admin.add_blacklist("demo-ann", ChannelType.PERSON, ["demo-ben"])
         await say(ben, "refused")
         await expect(button(ben, "Retry")).to_be_visible()
         await say(ann, "noon?")

@@ -85,6 +85,9 @@ export function Composer({ user, chat }) {
       user.compose({ edited });
     }
   };
+  if (!chat.mayPost) {
+    return html`<p class="composer muted">${chat.mutedUntil ? t("You are muted.") : t("You cannot write in this chat.")}</p>`;
+  }
   return html`<form class="composer" onSubmit=${submit} onKeyDown=${onEscape(() => user.compose())}>
     ${(editing || user.replyTo) && html`<${Subject} user=${user} />`}
     <textarea rows="1" maxlength="2000" dir="auto" enterkeyhint="send" value=${text} placeholder=${t("Write a message")}

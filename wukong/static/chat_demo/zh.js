@@ -111,6 +111,7 @@ export default {
   "You are not a member of this group.": "你不是该群成员。",
   "You are blocked in this chat.": "你在这个会话的黑名单中。",
   "You are not on this chat's allowlist.": "你不在这个会话的白名单中。",
+  "You cannot write in this chat.": "你不能在这个会话中发言。",
   "You are muted.": "你已被禁言。",
   "A ban is in force.": "已被封禁。",
   "This group was disbanded.": "群已解散。",
