@@ -207,6 +207,18 @@ describe("strangers", { concurrency: 4 }, () => {
     await chat.send("back again");
   });
 
+  scenario("a stored reaction or pin does not fail when it is repeated after a mute", async ({ ann, team, logIn }) => {
+    await post(team, ann, "hello");
+    const [, chat] = await logIn(ann);
+    const [message] = chat.messages;
+    const stored = { ...team, login_uid: ann, message_id: message.messageId };
+    await api.messageReact({ ...stored, emoji: "👍" });
+    await api.messagePin(stored);
+    await api.userMute({ ...team, uid: ann });
+    await Promise.all([chat.react(message, "👍"), chat.pin(message)]);
+    await assert.rejects(chat.react(message, "🎉"), { code: "muted" });
+  });
+
   scenario("each kind of mute takes away what needs the right to send", async ({ ann, team, logIn }) => {
     await post(team, ann, "hello");
     const [, chat] = await logIn(ann);

@@ -78,3 +78,8 @@ export function isRefusal(error: unknown): boolean {
 export function toError(thrown: unknown): Error {
   return thrown instanceof Object ? (thrown as Error) : new Error(String(thrown));
 }
+
+/** @internal Whether the server refuses something until its operator completes an upgrade, so that no repeat helps. */
+export function needsUpgrade(error: Error): boolean {
+  return error.message.includes("cluster upgrade");
+}

@@ -2,7 +2,7 @@
 import type { HistoryAnswer } from "../answers.js";
 import { type Frame, SUCCESS } from "../connection.js";
 import type { Context } from "../context.js";
-import { BackendError, hasStatus, Refused } from "../errors.js";
+import { BackendError, hasStatus, needsUpgrade, Refused } from "../errors.js";
 import type { Sending } from "./action.js";
 import type { ChangeItem } from "./item.js";
 import type { Sent } from "./sending.js";
@@ -51,7 +51,9 @@ export async function callChange(context: Context, item: ChangeItem, isWanted: (
   if (!isWanted()) {
     return false;
   }
-  await calls.call(name, { ...chat.fields, ...body, ...(needsEpoch && { epoch }) });
+  // An earlier attempt, also by another tab, may have been stored before the user was muted.
+  const repeat = (name === "react" || name === "pin") && { may_be_repeat: true };
+  await calls.call(name, { ...chat.fields, ...body, ...repeat, ...(needsEpoch && { epoch }) });
   return true;
 }
 
@@ -84,7 +86,7 @@ async function findUnseen({ calls, connection }: Context, item: ChangeItem): Pro
 /** Whether a call or an upload has failed because of the network or a busy server. */
 export function isTemporary(error: Error): boolean {
   if (hasStatus(error, 503)) {
-    return !error.message.includes("cluster upgrade");
+    return !needsUpgrade(error);
   }
   // A hotel's login page answers 200. After 401 the client logs in again, or stops.
   return ((error as BackendError).status ?? 0) < 400 || hasStatus(error, 401, 408, 429, 502, 504);
