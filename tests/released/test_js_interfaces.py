@@ -15,7 +15,7 @@ from tests.released.test_interfaces import breaking_changes
 from tests.scenarios.backups import started
 from tests.scenarios.test_js_package import SECRET, TOKEN, addresses
 from tests.support.ports import free_port
-from tests.support.released import COMMITS, NEWEST, files_of, released_program, text_of
+from tests.support.released import COMMITS, FORMATS, NEWEST, files_of, released_program, text_of
 from tests.support.server import ServerProcess
 
 pytestmark = pytest.mark.timeout(300)
@@ -26,7 +26,7 @@ VERSIONS = list(COMMITS)[list(COMMITS).index("0.4") :]
 ENTRIES = {"": "wukong-client", "/backend": "backend"}
 
 _WRITTEN_BY_PROGRAMS = re.compile(
-    r"\w*(Body|Options)|Login|Content|Backend|OutboxStorage|UploadTarget|ProfileLoader|Grant|UserCallName"
+    r"\w*(Body|Options)|Login|Content|Backend|\w*Storage|PickedFile|UploadTarget|ProfileLoader|Grant|UserCallName"
 )
 """Types whose values programs pass to the package. Programs receive the values of the other types."""
 
@@ -72,6 +72,8 @@ def test_every_released_export_and_method_is_still_there(project: Path) -> None:
 def exported_types(file: Path) -> list[str]:
     """Return the types that a file of declarations exports by name."""
     text = file.read_text()
+    if forwarded := re.search(r'^export \* from "(.*)\.js"', text, re.MULTILINE):
+        return exported_types(file.parent / f"{forwarded[1]}.d.ts")
     lists = re.findall(r"^export type \{(.*?)\}", text, re.MULTILINE)
     names = re.findall(r"(?:^export interface|^export type|[{,] type) (\w+)", text, re.MULTILINE)
     return names + re.findall(r"\w+", " ".join(lists))
@@ -144,6 +146,9 @@ def test_todays_types_can_replace_the_released_ones(project: Path, version: str,
     [
         ("0.4", "page", ["package"]),
         ("0.4", "package", ["package"]),
+        ("0.5", "page", ["package"]),
+        ("0.5", "package", ["backend", "client"]),
+        ("0.5", "server", ["client"]),
         (NEWEST, "nothing", ["backend", "package", "client"]),
         (NEWEST, "page", ["package"]),
         (NEWEST, "package", ["backend", "client"]),
@@ -156,11 +161,10 @@ def test_the_tests_of_a_released_package_still_pass(
     """These tests use the options, the events and each call. All but the released part is today's."""
     for name in files_of(COMMITS[version], "tests/scenarios/js"):
         (project / Path(name).name).write_text(text_of(COMMITS[version], name))
-    own = {
-        "slotCount": 3,
-        "tokenSecret": SECRET,
-        "userCalls": ["read", "write", "pin", "members", "presence", "search"],
-    }
+    grants = ["read", "write", "pin", "members", "presence", "search"]
+    if FORMATS[version] >= 10:
+        grants += ["block", "report", "moderate"]
+    own = {"slotCount": 3, "tokenSecret": SECRET, "userCalls": grants}
     server = ServerProcess(project / "server", {"tokenAuthOn": True, "managerToken": TOKEN, "wukong": own})
     if released_part == "page":
         shutil.copy(package_of(version) / "wukong-client.js", project / INSTALLED)

@@ -11,10 +11,11 @@ from tests.support.released import NEWEST, released_program
 from tests.support.wire import SUCCESS, CallFailed, Client, Kind, LoginRefused, unique
 
 WITHOUT_CALLS = "0.4"
+HINTS = {WITHOUT_CALLS: [], "0.5": ["chat_changed"], NEWEST: ["blocks_changed", "chat_changed"]}
 
 
 @pytest.mark.parametrize("released", ["front", "node"])
-@pytest.mark.parametrize("version", [WITHOUT_CALLS, NEWEST])
+@pytest.mark.parametrize("version", HINTS)
 async def test_a_front_serves_clients_for_a_node_of_another_version(
     tmp_path: Path, released: str, version: str
 ) -> None:
@@ -57,8 +58,9 @@ async def test_a_front_serves_clients_for_a_node_of_another_version(
                 "127.0.0.1", front.ws_port
             )
             ready = await page.enable_hints(chats=True, blocks=True)
-            # A released front or node drops the request for this hint.
-            assert "blocks" not in ready
+            hints = HINTS[version]
+            # An older front or node drops the request for this hint.
+            assert ("blocks" in ready) == ("blocks_changed" in hints)
             await api.change_list("blacklist_add", "ben", ["troll"], kind=1)
             if version == WITHOUT_CALLS:
                 # Asking for calls harms neither side.
@@ -70,7 +72,6 @@ async def test_a_front_serves_clients_for_a_node_of_another_version(
                 assert [each["channel_id"] for each in (await page.call("sync"))["chats"]] == ["lunch"]
             await api.post("/conversations/clearUnread", {"uid": "ben", "channel_id": "lunch", "channel_type": 2})
             assert (await page.send("lunch", b"yes")).reason_code == SUCCESS
-            hints = [] if version == WITHOUT_CALLS else ["chat_changed"]
             await page.until(lambda: len(page.events) > len(hints))
             assert [each.type for each in page.events] == ["message_updates.ready", *hints]
             await page.close()

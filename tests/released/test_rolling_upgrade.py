@@ -1,6 +1,6 @@
-"""Nodes and fronts of the last release are upgraded one by one, while users send, members change and devices call.
+"""Nodes and fronts of a release are upgraded one by one, while users send, members change and devices call.
 
-The nodes have gateway workers before, and workers that follow the log afterwards.
+Two nodes have workers. Those of version 0.5 are only gateways, and their successors wait for the log format.
 """
 
 import asyncio
@@ -25,6 +25,7 @@ from wukong.util.clock import cancel_and_wait
 
 SECRET = "a secret that signs the tokens of this test"
 STEP_TIMEOUT_S = 60
+WITH_GATEWAY_WORKERS = "0.5"
 GATEWAY_WORKER = "wukong.gateway.workers.process"
 FIRST_WORKERS_GATEWAY = 2
 
@@ -97,8 +98,9 @@ class Device:
 
 
 @pytest.mark.timeout(420)
+@pytest.mark.parametrize("version", [WITH_GATEWAY_WORKERS, NEWEST])
 async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_call(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str
 ) -> None:
     own = {"tokenSecret": SECRET, "slotCount": 3, "userCalls": ["read", "write"]}
     settings = merged(SETTINGS, {"tokenAuthOn": True, "wukong": own})
@@ -107,7 +109,7 @@ async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_cal
     cluster.gateways = cluster.all
     with_workers = [cluster[number] for number in workers]
     for process in cluster.all:
-        process.program = released_program(NEWEST)
+        process.program = released_program(version)
     nemesis = Nemesis(cluster, random.Random())
     nemesis.load.speed, nemesis.load.token_of = 0.2, sign
     early, late, _ = devices = [Device(f"caller-{each.node_id}", each) for each in (*cluster.fronts, cluster[1])]
@@ -126,14 +128,16 @@ async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_cal
         process.program = ROOT
         await asyncio.to_thread(process.start)
         await asyncio.to_thread(cluster.wait_healthy)
-        await wait_for_steps()
+        await (wait_for_steps() if version == WITH_GATEWAY_WORKERS else use_workers(nemesis))
 
     async def upgrade(nemesis: Nemesis) -> str:
-        await until(lambda: all(node.workers(GATEWAY_WORKER) for node in with_workers))
+        if version == WITH_GATEWAY_WORKERS:
+            await until(lambda: all(node.workers(GATEWAY_WORKER) for node in with_workers))
         # In this order, a new front meets old nodes, and an old front new ones.
         for process in (early.gateway, *cluster, late.gateway):
             await replace(process)
-        assert [node.workers() for node in cluster] == [[], [], []], "the released version could not read their entries"
+        if version == WITH_GATEWAY_WORKERS:
+            assert [node.workers() for node in cluster] == [[], [], []], "that version could not read their entries"
         status, _, errors = await asyncio.to_thread(
             run_wukong, "cluster", "upgrade", "--yes", "--api", cluster.http_url
         )
@@ -145,11 +149,14 @@ async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_cal
         return "nodes and fronts"
 
     async def use_workers(nemesis: Nemesis) -> str:
-        """Each cycle has new users on every node. They are the workers' clients, while the others stay in the cores."""
+        """Check that workers take the new clients, of which each cycle has some on every node."""
         for node in with_workers:
-            client = await Device("newcomer", node).log_in()
-            (connection,) = (await nemesis.load.api(node).get("/connz", uid="newcomer"))["connections"]
+            await asyncio.to_thread(node.wait_workers)
+            uid = unique("newcomer")
+            client = await Device(uid, node).log_in()
+            (connection,) = (await nemesis.load.api(node).get("/connz", uid=uid))["connections"]
             assert connection["id"] % SESSION_NUMBER_STEP == FIRST_WORKERS_GATEWAY
+            assert (await client.send("a-friend", b"hello", kind=1)).reason_code == SUCCESS
             await client.close()
         await wait_for_steps()
         return "no fault"
