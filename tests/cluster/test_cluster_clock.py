@@ -69,6 +69,18 @@ def test_a_corrected_clock_is_used_again() -> None:
     assert (clocks.offset_ms, clocks.now_ms()) == (0, wall.ms)
 
 
+@pytest.mark.parametrize("ahead_ms", [DAY_MS, -DAY_MS])
+def test_nodes_that_exchange_reports_follow_jumps_of_a_clock_but_no_delay(ahead_ms: int) -> None:
+    walls = Wall(), Wall()
+    first, second = map(ClusterClock, walls)
+    for expected_ms in (0, ahead_ms, 0):
+        walls[0].ms = walls[1].ms + expected_ms
+        for delay_ms in (0, 0, 15_000, 15_000):
+            first.record_peer_time(2, walls[1].ms - delay_ms, second.measured_ahead_ms(1))
+            second.record_peer_time(1, walls[0].ms, first.measured_ahead_ms(2))
+        assert first.difference_ms == -second.difference_ms == expected_ms
+
+
 def test_removed_nodes_do_not_count() -> None:
     wall = Wall()
     clocks = ClusterClock(wall)

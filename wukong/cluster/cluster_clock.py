@@ -39,22 +39,38 @@ def compare_with_log(now_ms: int, log_ms: int) -> int:
 class ClusterClock:
     """Clock that stamps proposals to the log: the machine's clock, corrected if it is far from the median of all nodes.
 
-    The times of other nodes arrive with their messages. Network delay makes them slightly old, by far less than the
-    limit.
+    The times of other nodes arrive with their messages. A message that has waited, as during a pause of this process,
+    makes its receiver's clock seem ahead. So a node's own measurement is only an upper bound of its offset, and that of
+    the other node gives the lower bound. The offset changes only as far as these bounds require.
     """
 
     def __init__(self, clock: Clock, max_offset_ms: int = MAX_OFFSET_MS) -> None:
         self._clock = clock
         self._max_offset_ms = max_offset_ms
         self._offsets_ms: dict[int, int] = {}  # node -> how far this node's clock is ahead of its clock
+        self._measured_ms: dict[int, int] = {}  # the same, plus the delay of that node's last message
         self.offset_ms = 0
         """How far this node's clock is ahead of the median in ms, negative if behind. 0 if within the limit."""
 
-    def record_peer_time(self, node: int, peer_ms: int) -> None:
-        self._offsets_ms[node] = self._clock.now_ms() - peer_ms
+    def record_peer_time(self, node: int, peer_ms: int, peer_ahead_ms: int | None = None) -> bool:
+        """Store another node's report. Returns whether the measurement has jumped, so that node needs it at once.
+
+        peer_ahead_ms: that node's `measured_ahead_ms` for this one; None from versions before 0.7."""
+        most_ms = self._clock.now_ms() - peer_ms
+        least_ms = most_ms if peer_ahead_ms is None else -peer_ahead_ms
+        # After a jump of a clock the bounds contradict each other, and the upper one is newer.
+        self._offsets_ms[node] = min(max(self._offsets_ms.get(node, 0), least_ms), most_ms)
+        has_jumped = abs(most_ms - self.measured_ahead_ms(node)) > self._max_offset_ms
+        self._measured_ms[node] = most_ms
         self._update_correction()
+        return has_jumped
+
+    def measured_ahead_ms(self, node: int) -> int:
+        """How far this machine's clock was ahead of the time in a node's last report; 0 before the first."""
+        return self._measured_ms.get(node, 0)
 
     def remove_peer(self, node: int) -> None:
+        self._measured_ms.pop(node, None)
         if self._offsets_ms.pop(node, None) is not None:
             self._update_correction()
 

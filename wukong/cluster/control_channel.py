@@ -5,7 +5,8 @@ Bodies are maps with an `op`:
 
   progress   commits: [[slot, commit index]] of slots that the sender leads; well: whether the sender serves clients;
              clock_ms; no_room: whether its disk is full (below the reserve); watermark_ms: see
-             wukong.node.watermarks; write_ms: how long its writes to the log take
+             wukong.node.watermarks; write_ms: how long its writes to the log take; ahead_ms: how far its clock was
+             ahead of the receiver's last clock_ms when that arrived
   transfer   slot, to: transfer the slot to this voter, if you lead it
   pin        slot: an operator moves this slot to you, keep it for a while
   ask        id: request for a report, answered by `told` with id and report
