@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from tests.api.calls import GROUP, Api, create_group, send
+from tests.support.stack import Stack
 from wukong.api.messages import streams
 from wukong.api.messages.streams import ParsedPayload, event_kind, parse_payload
 from wukong.channel.commands import (
@@ -20,7 +21,9 @@ from wukong.channel.commands import (
     PostEvent,
 )
 from wukong.channel.effects import EventPush
+from wukong.channel.formats import NEWEST_FORMAT
 from wukong.channel.ids import ChannelId, person_id
+from wukong.channel.rows import Settings
 from wukong.limits import MAX_EVENT_LANE_BYTES, MAX_EVENT_LANES, MAX_EVENT_PAYLOAD_BYTES
 
 MESSAGE = {**GROUP, "client_msg_no": "m"}
@@ -261,6 +264,21 @@ async def test_every_field_of_an_event_has_its_effect(api: Api) -> None:
     assert (push.visibility, push.occurred_at) == ("restricted", 1_700_000_000_123)
     [entry] = (await sync(api, include_private=1))["events"]
     assert entry == {"msg_event_seq": 1, "event_id": "e", "event_type": "stream.snapshot", **stored}
+
+
+@pytest.mark.parametrize("api_version", [2, 3])
+async def test_only_in_v3_an_event_without_a_time_is_pushed_with_that_of_the_server(api_version: int) -> None:
+    async with Api(await Stack().start(Settings(format=NEWEST_FORMAT, api_version=api_version))) as api:
+        api.stack.clock.ms += 5_000
+        now_ms = api.stack.clock.ms
+        await post_text(api, "a", event_id="1", occurred_at=7)
+        await post_text(api, "b", event_id="2")
+        # The time decides whether a former member sees the text, so a slow clock must not lower it.
+        api.stack.clock.ms -= 3_000
+        await post(api, "stream.finish")
+        pushed = [each.occurred_at for each in api.stack.effects_of(EventPush)]
+        assert pushed == ([7, now_ms, now_ms, now_ms] if api_version == 3 else [7, 0, 0])
+        assert {each["occurred_at"] for each in (await sync(api))["events"]} == {now_ms}
 
 
 # -- /message/eventsync --
