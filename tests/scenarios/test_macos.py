@@ -22,7 +22,9 @@ from wukong.util import process
 F_FULLFSYNC = 51
 WITHOUT_LINUX = """
 import os, socket, sys
-del os.fdatasync, os.memfd_create, os.sched_getaffinity, socket.SO_PEERCRED
+del os.fdatasync, os.sched_getaffinity, socket.SO_PEERCRED
+vars(os).pop("memfd_create", None)
+os.process_cpu_count = os.cpu_count
 
 def hide_procfs(event, arguments):
     if event in ("open", "os.listdir", "os.scandir") and str(arguments[0]).startswith(("/proc/", "/sys/")):
@@ -108,10 +110,9 @@ def test_the_resident_memory_is_the_present_one_in_bytes(tmp_path: Path, monkeyp
     assert process.resident_bytes() == pytest.approx(psutil.Process().memory_info().rss, abs=50 * MIB)
 
 
-@pytest.mark.parametrize("platform", ["linux", "darwin"])
-def test_a_worker_loads_its_certificate(platform: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("lacks_memfd", [False, True])
+def test_a_worker_loads_its_certificate(lacks_memfd: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     chain, key = write_certificate(tmp_path)
-    if platform == "darwin":
-        monkeypatch.delattr(os, "memfd_create")
-    monkeypatch.setattr(sys, "platform", platform)
+    if lacks_memfd:
+        monkeypatch.delattr(os, "memfd_create", raising=False)
     tls_context_from_pem(chain.read_bytes(), key.read_bytes())

@@ -2,7 +2,6 @@
 
 import os
 import ssl
-import sys
 import tempfile
 from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from contextlib import ExitStack
@@ -50,8 +49,8 @@ def tls_context_from_pem(chain: bytes, key: bytes) -> ssl.SSLContext:
     with ExitStack() as files:
         names = []
         for pem in (chain, key):
-            # The ssl module loads certificates from files only.
-            if sys.platform == "linux":
+            # The ssl module loads certificates from files only. Some builds of Python for Linux lack this function.
+            if hasattr(os, "memfd_create"):
                 in_memory = files.enter_context(open(os.memfd_create("pem"), "wb"))
                 names.append(f"/proc/self/fd/{in_memory.fileno()}")
             else:
