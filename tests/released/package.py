@@ -34,7 +34,7 @@ def _of_value(value: Any) -> Tree:
     if not issubclass(value, BaseException):
         found["parameters"] = _parameters(value)
     ours = [base for base in value.__mro__ if base.__module__.startswith("wukong.")]
-    names = {name for base in ours for name in (*vars(base), *vars(base).get("__annotations__", ()))}
+    names = {name for base in ours for name in (*vars(base), *inspect.get_annotations(base))}
     found["members"] = {
         name: {"parameters": _parameters(member)} if inspect.isroutine(member := getattr(value, name, None)) else {}
         for name in sorted(names)

@@ -1,6 +1,7 @@
 """Priorities for systemd's journal."""
 
 import os
+import re
 import subprocess
 import sys
 
@@ -34,8 +35,9 @@ def first_characters(log_format: str, *, is_journal: bool) -> str:
         return " ".join(line[:3] for line in lines)
 
 
-@pytest.mark.parametrize(("log_format", "traceback_lines"), [("console", 3), ("json", 0)])
-def test_each_line_has_its_priority_in_the_journal_alone(log_format: str, traceback_lines: int) -> None:
-    expected = "<7> <6> <4> <3> <2> <3>" + " <3>" * traceback_lines + " <3>"
-    assert first_characters(log_format, is_journal=True) == expected
+@pytest.mark.parametrize(("log_format", "traceback_lines"), [("console", "3,4"), ("json", "0")])
+def test_each_line_has_its_priority_in_the_journal_alone(log_format: str, traceback_lines: str) -> None:
+    # Newer versions of Python also show the line of source of a program from `-c`.
+    expected = f"<7> <6> <4> <3> <2> <3>( <3>){{{traceback_lines}}} <3>"
+    assert re.fullmatch(expected, first_characters(log_format, is_journal=True))
     assert "<" not in first_characters(log_format, is_journal=False)

@@ -125,10 +125,10 @@ def _yaml_error(node: yaml.Node, text: str) -> yaml.MarkedYAMLError:
 
 
 def read_toml(text: str) -> Document:
-    """Parse the text of a TOML configuration file, with the line number of each key. Raises tomllib.TOMLDecodeError."""
+    """Parse the text of a TOML configuration file, with the line number of each key. Raises ValueError."""
     if match := _LONG_TOML_KEY.search(text):
         line = text.count("\n", 0, match.start()) + 1
-        raise tomllib.TOMLDecodeError(f"a key has more than {MAX_DEPTH} parts (at line {line})")
+        raise ValueError(f"a key has more than {MAX_DEPTH} parts (at line {line})")
     return Document(tomllib.loads(text), dict(_toml_lines(text)))
 
 
