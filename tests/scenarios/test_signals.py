@@ -33,7 +33,7 @@ def status(server: ServerProcess, path: str) -> tuple[int, str]:
         with server.open(path, 5) as answer:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as refusal:
-        return refusal.code, refusal.read().decode()
+        return refusal.code, refusal.reason
 
 
 @pytest.fixture
