@@ -73,7 +73,9 @@ show<Blob | null | undefined>(await createIndexedDbStorage("files").getBlob("a")
 show<Session>(new WukongClient(options));
 
 export function explain(error: Error): void {
-  if (!(error instanceof ActionFailed)) return;
+  if (!(error instanceof ActionFailed)) {
+    return;
+  }
   show<{ name: string; channelId: string; channelType: number; messageId: string | undefined }>(error.action);
   throw new ActionFailed({ name: "send", channelId: "a", channelType: 2, messageId: undefined, content: "hi" }, error);
 }
