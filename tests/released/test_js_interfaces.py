@@ -122,10 +122,11 @@ def type_checks(names: list[str]) -> list[str]:
 @pytest.mark.parametrize("version", VERSIONS)
 def test_todays_types_can_replace_the_released_ones(project: Path, version: str, entry: str) -> None:
     released = Path(shutil.copytree(package_of(version), project / "released"))
-    # A program passes the WukongApi of the package that it has installed, which may have more methods.
+    # A program passes the WukongApi and the Chat of the package that it has installed, which may have more methods.
     todays_api = f'(api: import("{project / INSTALLED}/backend.js").WukongApi'
+    todays_chat = f'(chat: import("{project / INSTALLED}/wukong-client.js").Chat'
     for file in released.rglob("*.d.ts"):
-        file.write_text(file.read_text().replace("(api: WukongApi", todays_api))
+        file.write_text(re.sub(r"\(chat: Chat\b", todays_chat, file.read_text().replace("(api: WukongApi", todays_api)))
     names = exported_types(released / f"{ENTRIES[entry]}.d.ts")
     if entry == "/backend":
         names += exported_types(next(released.rglob("routes.d.ts")))
