@@ -18,7 +18,7 @@ from wukong.api.user_calls.message_writes import MessageFields, target_of
 from wukong.channel.commands import DismissReports
 from wukong.channel.permissions import is_moderator
 from wukong.channel.shapes import MessageShape
-from wukong.channel.users.reports import newest_reported_seq, tally_of
+from wukong.channel.users.report_rows import newest_reported_seq, tally_of
 
 
 class ReportsFields(ChatFields, kw_only=True):

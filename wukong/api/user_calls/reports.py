@@ -19,7 +19,8 @@ from wukong.channel.permissions import SUCCESS
 from wukong.channel.replies import TOO_MANY_REPORTS
 from wukong.channel.row_keys import channel_part
 from wukong.channel.users.daily_limits import digest_of
-from wukong.channel.users.reports import has_reported, has_room_for
+from wukong.channel.users.report_rows import has_reported
+from wukong.channel.users.reports import has_room_for
 from wukong.errors import Unavailable
 from wukong.limits import (
     MAX_REASON_CHARS,

@@ -17,7 +17,7 @@ from wukong.api.http.route import get
 from wukong.api.messages.change_marks import ChangeMarks, change_marks
 from wukong.channel.row_keys import channel_part, seq_part
 from wukong.channel.shapes import STREAM_DATA
-from wukong.channel.users.reports import Report, open_reports, reported_content, reported_messages
+from wukong.channel.users.report_rows import Report, open_reports, reported_content, reported_messages
 from wukong.constants import GROUP
 from wukong.errors import RequestRefused
 from wukong.limits import MIB, SECOND_MS

@@ -25,7 +25,7 @@ from wukong.channel.replies import TOO_MANY_REPORTS
 from wukong.channel.row_keys import channel_part
 from wukong.channel.shapes import STREAM_DATA
 from wukong.channel.state import State
-from wukong.channel.users import reports
+from wukong.channel.users import report_rows, reports
 from wukong.constants import GROUP, PERSON
 from wukong.errors import RequestRefused
 from wukong.limits import (
@@ -89,7 +89,7 @@ class Reports:
         """Store a user's report of a message that the caller has just read for them. Raises RequestRefused."""
         require_format(self._slots.settings, RESTRICTIONS_FORMAT)
         state, part, content = self._slots.local_state(channel.id), channel_part(channel), None
-        if not reports.has_reported(state, part, message.message_seq, uid):
+        if not report_rows.has_reported(state, part, message.message_seq, uid):
             refuse_if(not reports.has_room_for(state, part, uid, is_call=False), _describe_limit(state))
             content = await copy_content(self._slots, channel, message, uid)
         command = ReportMessage(channel, message.message_seq, uid, True, why, content)
@@ -115,7 +115,7 @@ class Reports:
     async def is_reported(self, body: MessageBody | ContextQuery) -> bool:
         """Whether a message has an open report."""
         channel = parse_operator_channel(body.channel_id, body.channel_type)
-        return reports.is_reported(await self._slots.read(channel.id), channel_part(channel), body.message_seq)
+        return report_rows.is_reported(await self._slots.read(channel.id), channel_part(channel), body.message_seq)
 
     @operator_post(
         "/message/report/close",

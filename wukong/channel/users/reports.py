@@ -5,17 +5,13 @@ one copy. It is deleted when the reports are closed, and when the message is era
 """
 
 from hashlib import blake2b
-from typing import NamedTuple
-
-import msgspec
 
 from wukong.channel import row_keys
-from wukong.channel.commands import CHECK_USER, DismissReports, ReportedContent, ReportMessage
+from wukong.channel.commands import CHECK_USER, DismissReports, ReportMessage
 from wukong.channel.effects import Message
 from wukong.channel.formats import BLOCKS_FORMAT, FAIR_LIMITS_FORMAT, REPORT_COPIES_FORMAT
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.webhooks import add_report_event
 from wukong.channel.legacy import shared_limits
 from wukong.channel.messages.access import Action, check_command
@@ -23,12 +19,22 @@ from wukong.channel.messages.messages import is_erasable, stored_message
 from wukong.channel.messages.report_copies import copies_bound, copy_prefix, count_copies, delete_copies
 from wukong.channel.permissions import SYSTEM_ERROR, is_moderator
 from wukong.channel.replies import DONE, NOT_FOUND, TOO_MANY_REPORTS, Reply
-from wukong.channel.row_keys import channel_part, prefix_end, read_channel_part, seq_part
+from wukong.channel.row_keys import channel_part, prefix_end
 from wukong.channel.rows import encode
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
 from wukong.channel.rules.registry import rule
-from wukong.channel.state import Rows, State, scan_page, scan_slice
+from wukong.channel.state import Rows, State, scan_slice
+from wukong.channel.users.report_rows import (
+    Tally,
+    decode_report,
+    has_reported,
+    read_count,
+    report_key,
+    reporter_key,
+    tally_key,
+    tally_of,
+)
 from wukong.limits import (
     LIST_SLICE_ROWS,
     MAX_OPEN_REPORTS_PER_USER,
@@ -37,35 +43,6 @@ from wukong.limits import (
 )
 
 _DIGEST_BYTES = 16
-
-
-class Report(NamedTuple):
-    """A user's open report of a message."""
-
-    channel: ChannelId
-    seq: int
-    uid: str
-    at_ms: int
-    why: str
-    copy_digest: bytes = b""
-    """The end of its copy's key; empty if it has never had one. Format 10."""
-    is_counted: bool = False
-    """It counts against MAX_OPEN_REPORTS_PER_USER. Format 11."""
-
-
-class Tally(msgspec.Struct, array_like=True, gc=False):
-    """The numbers of a message's open reports. Stored from format 11 on."""
-
-    count: int
-    undismissed_count: int
-    """Those since a moderator of the chat last dismissed them."""
-    is_about_moderator: bool = False
-    """The message's author was a moderator of the chat at the time of some report."""
-
-
-_decode_row = msgspec.msgpack.Decoder(tuple).decode
-_decode_tally = msgspec.msgpack.Decoder(Tally).decode
-_decode_content = msgspec.msgpack.Decoder(ReportedContent).decode
 
 
 def _report_bound(state: State, c: ReportMessage) -> Bound:
@@ -108,15 +85,15 @@ def _add_report(state: State, part: bytes, command: ReportMessage) -> Reply:
         if is_counted := not command.check:
             if not has_room_for(state, part, uid, is_call=False):
                 return Reply(TOO_MANY_REPORTS)
-            _add_to_count(state, _reporter_key(uid), 1)
+            _add_to_count(state, reporter_key(uid), 1)
         _add_to_tally(state, part, command.seq, message)
-    elif _read_count(state, row_keys.COMPLAINT) >= shared_limits.REPORTS_PER_SLOT:
+    elif read_count(state, row_keys.COMPLAINT) >= shared_limits.REPORTS_PER_SLOT:
         return Reply(SYSTEM_ERROR)
     add_report_event(state, channel, uid, command.seq, 0 if message is None else message.message_id, command.why)
     digest = _store_copy(state, part, command, message)
     # Rows of older formats end before the fields that they do not have.
     tail = (digest, True) if is_counted else (digest,) if digest else ()
-    state.put(_report_key(part, command.seq, uid), encode((state.now_ms, command.why, *tail)))
+    state.put(report_key(part, command.seq, uid), encode((state.now_ms, command.why, *tail)))
     _add_to_count(state, row_keys.COMPLAINT, 1)
     return DONE
 
@@ -127,7 +104,7 @@ def has_room_for(state: State, part: bytes, uid: str, *, is_call: bool) -> bool:
     Calls have only the limit of daily_limits.py, because users cannot close reports to make room."""
     if state.settings.format < FAIR_LIMITS_FORMAT:
         return shared_limits.has_room_for_report(state, part, uid, is_call=is_call)
-    return is_call or _read_count(state, _reporter_key(uid)) < MAX_OPEN_REPORTS_PER_USER
+    return is_call or read_count(state, reporter_key(uid)) < MAX_OPEN_REPORTS_PER_USER
 
 
 def _add_to_tally(state: State, part: bytes, seq: int, message: Message | None) -> None:
@@ -157,7 +134,7 @@ def _store_copy(state: State, part: bytes, command: ReportMessage, message: Mess
 
 
 def _reports_to_close(state: State, part: bytes, seq: int) -> Rows:
-    prefix = _report_key(part, seq)
+    prefix = report_key(part, seq)
     if state.settings.format < FAIR_LIMITS_FORMAT:
         return state.scan(prefix, prefix_end(prefix))
     return scan_slice(state, prefix, prefix_end(prefix), LIST_SLICE_ROWS)[0]
@@ -169,8 +146,8 @@ def _close_reports(state: State, part: bytes, seq: int) -> Reply:
     tally = tally_of(state, part, seq)
     for key, row in rows:
         state.delete(key)
-        if (report := _decode_report(key, row)).is_counted:
-            _add_to_count(state, _reporter_key(report.uid), -1)
+        if (report := decode_report(key, row)).is_counted:
+            _add_to_count(state, reporter_key(report.uid), -1)
     tally.count -= len(rows)
     tally.undismissed_count = min(tally.undismissed_count, tally.count)
     _put_tally(state, part, seq, tally)
@@ -200,7 +177,7 @@ def dismiss_reports(state: State, command: DismissReports) -> Reply:
 
 
 def _put_tally(state: State, part: bytes, seq: int, tally: Tally) -> None:
-    key = _tally_key(part, seq)
+    key = tally_key(part, seq)
     if tally.count:
         state.put(key, encode(tally))
     elif state.get(key) is not None:
@@ -208,88 +185,9 @@ def _put_tally(state: State, part: bytes, seq: int, tally: Tally) -> None:
 
 
 def _add_to_count(state: State, key: bytes, added: int) -> None:
-    count = _read_count(state, key) + added
+    count = read_count(state, key) + added
     # Older formats keep the slot's count at 0.
     if count or state.settings.format < FAIR_LIMITS_FORMAT:
         state.put(key, count.to_bytes(4, "big"))
     else:
         state.delete(key)
-
-
-# -- reading --
-
-
-def open_reports(state: State, *, within: bytes = b"", start: bytes = b"", limit: int) -> tuple[list[Report], bytes]:
-    """Page of the slot's reports (see queries.py). within: a channel's key part, which that of a seq may follow."""
-    # The row without a channel has their number.
-    rows, next_start = scan_page(state, row_keys.COMPLAINT + within, start or b"\x00", limit)
-    return [_decode_report(*row) for row in rows], next_start
-
-
-def reported_messages(
-    state: State, *, start: bytes = b"", limit: int
-) -> tuple[list[tuple[ChannelId, int, int]], bytes]:
-    """Page of the slot's reported messages (see queries.py): channel, seq and number of open reports."""
-    found: list[tuple[ChannelId, int, int]] = []
-    while len(found) < limit:
-        if not (first := open_reports(state, start=start, limit=1)[0]):
-            return found, b""
-        part, seq = channel_part(first[0].channel), first[0].seq
-        found.append((first[0].channel, seq, tally_of(state, part, seq).count))
-        start = part + seq_part(seq + 1)
-    return found, start
-
-
-def newest_reported_seq(state: State, part: bytes, seqs: range) -> int:
-    """The last of a channel's seqs that has an open report, or 0."""
-    if not seqs:
-        return 0
-    rows = state.scan(_report_key(part, seqs.start), _report_key(part, seqs.stop), limit=1, reverse=True)
-    return _decode_report(*rows[0]).seq if rows else 0
-
-
-def tally_of(state: State, part: bytes, seq: int) -> Tally:
-    """Read a message's tally. Without a row, its reports are from older formats, whose limits bound the scan."""
-    if (row := state.get(_tally_key(part, seq))) is not None:
-        return _decode_tally(row)
-    count = len(state.scan(_report_key(part, seq), _report_key(part, seq + 1)))
-    return Tally(count, count)
-
-
-def reported_content(state: State, report: Report) -> ReportedContent | None:
-    """The message's content at the time of a report; None if no copy was made, or it is deleted."""
-    row = state.get(copy_prefix(channel_part(report.channel), report.seq) + report.copy_digest)
-    return None if row is None else _decode_content(row)
-
-
-def is_reported(state: State, part: bytes, seq: int) -> bool:
-    """Whether a message has an open report."""
-    return seq > 0 and bool(scan_page(state, _report_key(part, seq), b"", 1)[0])
-
-
-def has_reported(state: State, part: bytes, seq: int, uid: str) -> bool:
-    """Whether a message has an open report of this user."""
-    return state.get(_report_key(part, seq, uid)) is not None
-
-
-def _decode_report(key: bytes, row: bytes) -> Report:
-    channel, offset = read_channel_part(key, 1)
-    seq = int.from_bytes(key[offset : offset + 8], "big")
-    return Report(channel, seq, key[offset + 8 :].decode(), *_decode_row(row))
-
-
-def _read_count(state: State, key: bytes) -> int:
-    return int.from_bytes(state.get(key) or b"", "big")
-
-
-def _report_key(part: bytes, seq: int, uid: str = "") -> bytes:
-    """The key of a user's report, or without a uid the prefix of all reports of the message."""
-    return row_keys.COMPLAINT + part + seq_part(seq) + uid.encode()
-
-
-def _tally_key(part: bytes, seq: int) -> bytes:
-    return row_keys.REPORT_TALLY + part + seq_part(seq)
-
-
-def _reporter_key(uid: str) -> bytes:
-    return row_keys.REPORTER_COUNT + blake2b(uid.encode(), digest_size=_DIGEST_BYTES).digest()

@@ -1,0 +1,120 @@
+"""The rows of open reports and of their counts, and the queries of them. reports.py writes them."""
+
+from hashlib import blake2b
+from typing import NamedTuple
+
+import msgspec
+
+from wukong.channel import row_keys
+from wukong.channel.commands import ReportedContent
+from wukong.channel.ids import ChannelId
+from wukong.channel.messages.report_copies import copy_prefix
+from wukong.channel.row_keys import channel_part, read_channel_part, seq_part
+from wukong.channel.state import State, scan_page
+
+_REPORTER_DIGEST_BYTES = 16
+
+
+class Report(NamedTuple):
+    """A user's open report of a message."""
+
+    channel: ChannelId
+    seq: int
+    uid: str
+    at_ms: int
+    why: str
+    copy_digest: bytes = b""
+    """The end of its copy's key; empty if it has never had one. Format 10."""
+    is_counted: bool = False
+    """It counts against MAX_OPEN_REPORTS_PER_USER. Format 11."""
+
+
+class Tally(msgspec.Struct, array_like=True, gc=False):
+    """The numbers of a message's open reports. Stored from format 11 on."""
+
+    count: int
+    undismissed_count: int
+    """Those since a moderator of the chat last dismissed them."""
+    is_about_moderator: bool = False
+    """The message's author was a moderator of the chat at the time of some report."""
+
+
+_decode_row = msgspec.msgpack.Decoder(tuple).decode
+_decode_tally = msgspec.msgpack.Decoder(Tally).decode
+_decode_content = msgspec.msgpack.Decoder(ReportedContent).decode
+
+
+def open_reports(state: State, *, within: bytes = b"", start: bytes = b"", limit: int) -> tuple[list[Report], bytes]:
+    """Page of the slot's reports (see queries.py). within: a channel's key part, which that of a seq may follow."""
+    # The row without a channel has their number.
+    rows, next_start = scan_page(state, row_keys.COMPLAINT + within, start or b"\x00", limit)
+    return [decode_report(*row) for row in rows], next_start
+
+
+def reported_messages(
+    state: State, *, start: bytes = b"", limit: int
+) -> tuple[list[tuple[ChannelId, int, int]], bytes]:
+    """Page of the slot's reported messages (see queries.py): channel, seq and number of open reports."""
+    found: list[tuple[ChannelId, int, int]] = []
+    while len(found) < limit:
+        if not (first := open_reports(state, start=start, limit=1)[0]):
+            return found, b""
+        part, seq = channel_part(first[0].channel), first[0].seq
+        found.append((first[0].channel, seq, tally_of(state, part, seq).count))
+        start = part + seq_part(seq + 1)
+    return found, start
+
+
+def newest_reported_seq(state: State, part: bytes, seqs: range) -> int:
+    """The last of a channel's seqs that has an open report, or 0."""
+    if not seqs:
+        return 0
+    rows = state.scan(report_key(part, seqs.start), report_key(part, seqs.stop), limit=1, reverse=True)
+    return decode_report(*rows[0]).seq if rows else 0
+
+
+def tally_of(state: State, part: bytes, seq: int) -> Tally:
+    """Read a message's tally. Without a row, its reports are from older formats, whose limits bound the scan."""
+    if (row := state.get(tally_key(part, seq))) is not None:
+        return _decode_tally(row)
+    count = len(state.scan(report_key(part, seq), report_key(part, seq + 1)))
+    return Tally(count, count)
+
+
+def reported_content(state: State, report: Report) -> ReportedContent | None:
+    """The message's content at the time of a report; None if no copy was made, or it is deleted."""
+    row = state.get(copy_prefix(channel_part(report.channel), report.seq) + report.copy_digest)
+    return None if row is None else _decode_content(row)
+
+
+def is_reported(state: State, part: bytes, seq: int) -> bool:
+    """Whether a message has an open report."""
+    return seq > 0 and bool(scan_page(state, report_key(part, seq), b"", 1)[0])
+
+
+def has_reported(state: State, part: bytes, seq: int, uid: str) -> bool:
+    """Whether a message has an open report of this user."""
+    return state.get(report_key(part, seq, uid)) is not None
+
+
+def decode_report(key: bytes, row: bytes) -> Report:
+    channel, offset = read_channel_part(key, 1)
+    seq = int.from_bytes(key[offset : offset + 8], "big")
+    return Report(channel, seq, key[offset + 8 :].decode(), *_decode_row(row))
+
+
+def read_count(state: State, key: bytes) -> int:
+    return int.from_bytes(state.get(key) or b"", "big")
+
+
+def report_key(part: bytes, seq: int, uid: str = "") -> bytes:
+    """The key of a user's report, or without a uid the prefix of all reports of the message."""
+    return row_keys.COMPLAINT + part + seq_part(seq) + uid.encode()
+
+
+def tally_key(part: bytes, seq: int) -> bytes:
+    return row_keys.REPORT_TALLY + part + seq_part(seq)
+
+
+def reporter_key(uid: str) -> bytes:
+    return row_keys.REPORTER_COUNT + blake2b(uid.encode(), digest_size=_REPORTER_DIGEST_BYTES).digest()
