@@ -43,10 +43,10 @@ class Reports(Calls):
                 content = None
             if not command.check:
                 channel.counted_reports.add((seq, uid))
-            if message is not None and message.from_uid in channel.moderators:
-                channel.reported_as_moderator.add(seq)
+            if message is not None and message.from_uid not in channel.moderators:
+                channel.undismissed[seq] = channel.undismissed.get(seq, 0) + 1
         channel.complaints.setdefault(seq, {})[uid] = (self.now_ms, command.why, content)
-        channel.undismissed[seq] = channel.undismissed.get(seq, 0) + 1
+        channel.undismissed.setdefault(seq, 0)
         if content is not None:
             channel.reported.setdefault(seq, set()).add(content)
         return Reply()
@@ -78,7 +78,6 @@ class Reports(Calls):
         if not left:
             channel.complaints.pop(seq, None)
             channel.reported.pop(seq, None)
-            channel.reported_as_moderator.discard(seq)
         return Reply(message_seq=len(left))
 
     def _on_DismissReports(self, command: commands.DismissReports) -> Reply:

@@ -166,9 +166,8 @@ class Channel:
     muted_by_moderators: dict[str, int] = field(default_factory=dict)
     # The uid at which the search for ended mutes continues.
     mute_sweep: str = ""
-    # seq -> number of its open reports since a moderator last dismissed them.
+    # seq -> number of its open reports that moderators are to review.
     undismissed: dict[int, int] = field(default_factory=dict)
-    reported_as_moderator: set[int] = field(default_factory=set)
     # Seq and uid of the open reports that the back end has made from format 11 on.
     counted_reports: set[tuple[int, str]] = field(default_factory=set)
     dropped_reaction: int = 0

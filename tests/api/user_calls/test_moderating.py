@@ -112,10 +112,11 @@ async def test_extending_an_operators_mute_is_no_way_to_lift_it(api: Api, modera
     assert await may_send(api)
 
 
-@pytest.mark.parametrize("name", ["recall", "pin", "mute"])
+@pytest.mark.parametrize("name", ["recall", "pin", "mute", "dismiss", "react"])
 async def test_a_call_that_was_let_through_stores_nothing_after_the_role_was_taken_away(
     api: Api, moderator: User, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
+    await api.post("/channel/rules", {**GROUP, "reports": "moderators", "post": "moderators"})
     [message_id], slots = await send_many(api, 1), api.stack.use_cases.slots
     execute, is_checked, may_go_on = slots.execute, asyncio.Event(), asyncio.Event()
 
@@ -126,15 +127,15 @@ async def test_a_call_that_was_let_through_stores_nothing_after_the_role_was_tak
         return await execute(key, command)
 
     monkeypatch.setattr(slots, "execute", execute_later)
-    moderator = User(api, "m", grants=["moderate"])
-    call = asyncio.create_task(code_of(moderator, name, message_id=message_id, uid="a", seconds=60))
+    moderator = User(api, "m", grants=["moderate", "react"])
+    call = asyncio.create_task(code_of(moderator, name, message_id=message_id, uid="a", seconds=60, emoji="words"))
     await is_checked.wait()
     assert await api.post("/channel/moderator_remove", {**GROUP, "uids": ["m"]}) == OK
     may_go_on.set()
     assert await call == "not_moderator"
     [message] = (await User(api).in_group("history", counts=0))["messages"]
-    assert not message.keys() & {"revoke", "message_extra"}
-    assert await may_send(api)
+    assert not message.keys() & {"revoke", "message_extra", "reactions"}
+    assert await api.get("/user/restricted") == []
 
 
 async def test_members_who_may_not_post_react_only_with_emoji(api: Api, moderator: User) -> None:

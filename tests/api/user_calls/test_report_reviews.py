@@ -66,6 +66,8 @@ async def test_no_answer_shows_a_report_about_a_present_or_former_moderator(api:
     await api.post("/channel/moderator_add", {**GROUP, "uids": ["b"]})
     assert await moderator.in_group("reports", page_bytes=1) == before
     assert await code_of(moderator, "dismiss", message_id=of_m) == "target_is_moderator"
+    await report(api, "m", of_n)
+    assert await counts(moderator) == {2: 1, 4: 1}, "an own report must not reveal the hidden one"
 
 
 async def test_pages_go_back_to_the_first_message_that_the_moderator_may_read(api: Api, moderator: User) -> None:
@@ -81,7 +83,7 @@ async def test_pages_go_back_to_the_first_message_that_the_moderator_may_read(ap
     assert await code_of(late, "dismiss", message_id=hidden) == "message_not_found"
 
 
-async def test_the_calls_ask_for_the_upgrade_and_then_show_the_earlier_reports() -> None:
+async def test_the_calls_ask_for_the_upgrade_and_earlier_reports_stay_with_the_operators() -> None:
     async with Api(await Stack().start(Settings(format=10))) as api:
         await create_group(api, "a", "b", "m")
         await api.post("/channel/moderator_add", {**GROUP, "uids": ["m"]})
@@ -93,6 +95,7 @@ async def test_the_calls_ask_for_the_upgrade_and_then_show_the_earlier_reports()
         assert (await api.call("POST", "/channel/rules", SHARED)).status == 503
         await api.stack.execute(0, RaiseFormat(11))
         await api.post("/channel/rules", SHARED)
-        assert await counts(moderator) == {1: 1}
+        assert await counts(moderator) == {}
         await report(api, "m", message_id)
-        assert await counts(moderator) == {1: 2}
+        assert await counts(moderator) == {1: 1}
+        assert (await api.get("/message/reported"))["messages"][0]["count"] == 2

@@ -10,7 +10,7 @@ from tests.channel.steps import START_MS
 from wukong.channel import commands, replies
 from wukong.channel.commands import CHECK_NONE, CHECK_USER, CHECK_VOUCHED, LIST_DENY, OP_ADD, ChannelInfo, Command
 from wukong.channel.effects import Message
-from wukong.channel.formats import CHAT_RULES_FORMAT, USER_CALLS_FORMAT
+from wukong.channel.formats import CHAT_RULES_FORMAT, NEWEST_FORMAT, USER_CALLS_FORMAT
 from wukong.channel.ids import ChannelId, stored_channel
 from wukong.channel.messages.access import Action, access_of
 from wukong.channel.permissions import ONLY_MODERATORS_POST, SUCCESS
@@ -145,7 +145,7 @@ GROUPS = [channel for channel in CHANNELS if channel.type not in (1, 11)]
 
 
 def moderated_by_ann(channel: ChannelId = GROUP, **rules: int) -> Slot:
-    slot = chat_of_ann_and_bob(channel, CHAT_RULES_FORMAT)
+    slot = chat_of_ann_and_bob(channel, NEWEST_FORMAT)
     assert slot.do(commands.SetModerators(channel, ["ann"], True)).reason == SUCCESS
     assert slot.do(commands.SetChatRules(channel, **rules)).reason == SUCCESS
     return slot

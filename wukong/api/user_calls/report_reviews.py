@@ -58,7 +58,7 @@ def _reported_seqs(chat: ChatReader, below: int) -> Iterator[int]:
 
 def _shape_if_listed(call: Call, chat: ChatReader, seq: int) -> ReportedMessage | None:
     tally = tally_of(chat.state, chat.part, seq)
-    if not tally.undismissed_count or tally.is_about_moderator:
+    if not tally.undismissed_count:
         return None
     message = chat.message_by_seq(seq)
     if message is None or is_moderator(chat.state, chat.part, message.from_uid):

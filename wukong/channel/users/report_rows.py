@@ -33,10 +33,9 @@ class Tally(msgspec.Struct, array_like=True, gc=False):
     """The numbers of a message's open reports. Stored from format 11 on."""
 
     count: int
-    undismissed_count: int
-    """Those since a moderator of the chat last dismissed them."""
-    is_about_moderator: bool = False
-    """The message's author was a moderator of the chat at the time of some report."""
+    undismissed_count: int = 0
+    """Those that the chat's moderators are to review: since their last dismissal, and while the author was none of
+    them. Older formats have not recorded the latter, so their reports do not count."""
 
 
 _decode_row = msgspec.msgpack.Decoder(tuple).decode
@@ -77,8 +76,7 @@ def tally_of(state: State, part: bytes, seq: int) -> Tally:
     """Read a message's tally. Without a row, its reports are from older formats, whose limits bound the scan."""
     if (row := state.get(tally_key(part, seq))) is not None:
         return _decode_tally(row)
-    count = len(state.scan(report_key(part, seq), report_key(part, seq + 1)))
-    return Tally(count, count)
+    return Tally(len(state.scan(report_key(part, seq), report_key(part, seq + 1))))
 
 
 def reported_content(state: State, report: Report) -> ReportedContent | None:

@@ -110,8 +110,8 @@ def has_room_for(state: State, part: bytes, uid: str, *, is_call: bool) -> bool:
 def _add_to_tally(state: State, part: bytes, seq: int, message: Message | None) -> None:
     tally = tally_of(state, part, seq)
     tally.count += 1
-    tally.undismissed_count += 1
-    tally.is_about_moderator |= message is not None and is_moderator(state, part, message.from_uid)
+    if message is not None and not is_moderator(state, part, message.from_uid):
+        tally.undismissed_count += 1
     _put_tally(state, part, seq, tally)
 
 
