@@ -167,7 +167,8 @@ class Changes(Calls):
             return Reply(duplicate=True)
         if command.on and len(channel.pins) >= pins.MAX_PINS_PER_CHANNEL:
             upto = self._unseen_upto(channel, command)
-            hidden = [each for each in channel.pins if each <= upto < seq]
+            protected = () if command.uid in channel.moderators else channel.moderators
+            hidden = [each for each, (uid, _) in channel.pins.items() if each <= upto < seq and uid not in protected]
             if not hidden or self.settings.format < 11:
                 return Reply(TOO_MANY_PINS)
             self._set_pin(channel, channel.chat[hidden[0] - 1], "", on=False)

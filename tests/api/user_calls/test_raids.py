@@ -67,6 +67,19 @@ async def test_at_the_limit_a_new_pin_replaces_the_first_one_that_its_user_canno
     assert await code_of(new, "pin", message_id=later[2]) == "limit_reached"
 
 
+async def test_only_a_moderator_pushes_out_the_hidden_pin_of_a_moderator(
+    api: Api, moderator: User, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pins, "MAX_PINS_PER_CHANNEL", 1)
+    await moderator.in_group("pin", message_id=(await send(api))["message_idstr"])
+    await api.post("/channel/rules", {**GROUP, "history": "joined"})
+    await api.post("/channel/subscriber_add", {**GROUP, "subscribers": ["new"]})
+    [message_id], new = await send_many(api, 1), User(api, "new")
+    assert await code_of(new, "pin", message_id=message_id) == "limit_reached"
+    await api.post("/channel/moderator_add", {**GROUP, "uids": ["new"]})
+    assert await new.in_group("pin", message_id=message_id) == OK
+
+
 async def test_reactions_that_were_taken_back_make_room_and_no_device_keeps_them(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -10,6 +10,7 @@ from wukong.channel.integrations.webhooks import add_change_event
 from wukong.channel.messages.access import Action, access_of, action_in_apply, check_command
 from wukong.channel.messages.changes import Pin, check_target, read_pins, store_pinned
 from wukong.channel.messages.messages import stored_message
+from wukong.channel.permissions import is_moderator
 from wukong.channel.replies import TOO_MANY_PINS, Reply
 from wukong.channel.row_keys import channel_part, seq_part
 from wukong.channel.rules import bounds
@@ -55,8 +56,11 @@ def _displaced_message(state: State, command: PinMessage) -> Message | None:
     view = access_of(state, command.channel, command.uid)
     # Only calls hide the messages from before the user deleted the chat.
     first_seq = view.undeleted_seq if command.check else view.oldest_seq
-    hidden = (pin for pin in pins if pin.seq < first_seq <= command.seq)
-    return next((stored_message(state, part, False, pin.seq) for pin in hidden), None)
+    for pin in pins:
+        # Otherwise a new account could push out the chat's rules by pinning its own messages.
+        if pin.seq < first_seq <= command.seq and (view.is_moderator or not is_moderator(state, part, pin.uid)):
+            return stored_message(state, part, False, pin.seq)
+    return None
 
 
 def _set_pin(state: State, channel: ChannelId, message: Message, uid: str, *, on: bool) -> None:
