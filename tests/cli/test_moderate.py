@@ -6,7 +6,7 @@ import aiohttp
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
-from tests.support.http import Api
+from tests.support.http import Api, open_api
 from tests.support.server import ServerProcess
 
 
@@ -91,6 +91,25 @@ def test_reports_show_every_text_that_was_reported_after_a_recall(
     assert on_node("moderate", "dismiss", room, "1").stdout == f"group {room} 1: dismissed\n"
     assert listed == f'group {room} 1  bob: {shown} [now: {{"type":0}}] [changed after the report]  (ann: rude)\n'
     assert found["reported"]["is_excerpt"] == (len(payload) > 4_096)
+
+
+def test_the_reports_of_one_channel_are_listed_and_closed_together(on_node: RunWukong, node: ServerProcess) -> None:
+    rooms = [f"room-{uuid4().hex[:8]}" for _ in range(2)]
+
+    async def report_two_messages(room: str) -> None:
+        async with open_api(node.http_url) as api:
+            for seq in (1, 2):
+                await api.send("bob", room, b"spam")
+                await api.post("/message/report", {"channel_id": room, "message_seq": seq, "uid": "ann"})
+
+    for room in rooms:
+        on_node("channel", "create", room, "bob")
+        asyncio.run(report_two_messages(room))
+    assert on_node("moderate", "dismiss-all", rooms[0]).exit_code != 0
+    for room in rooms:
+        assert len(json_output(on_node("moderate", "reports", "--in", room, "--json"))) == 2
+        assert on_node("moderate", "dismiss-all", room, "--yes").stdout == f"group {room}: 2 dismissed\n"
+    assert on_node("moderate", "reports").stdout == "no complaints\n"
 
 
 def test_time_without_a_unit_is_refused(on_node: RunWukong) -> None:

@@ -164,3 +164,29 @@ async def test_a_visitor_whose_uid_has_control_characters_is_banned_and_muted_by
             await expect(dialog).to_have_count(0)
         found = {(row["kind"], row["uid"], row.get("channel_id", "")) for row in await api.get("/user/restricted")}
         assert found == {("ban", uid, ""), ("mute", uid, uid)}
+
+
+async def test_a_raid_on_one_channel_buries_neither_other_reports_nor_an_earlier_mute(
+    own_server: Callable[..., ServerProcess], browser: Browser
+) -> None:
+    (port,) = free_ports(1)
+    server = own_server(managerToken=TOKEN, manager={"on": True, "addr": f"127.0.0.1:{port}"})
+    server.start()
+    async with aiohttp.ClientSession(headers={"token": TOKEN}) as session, visiting(browser) as visit:
+        api, page = Api(server.http_url, session), visit.page
+        for name, count in (("raid", 12), ("quiet", 1)):
+            await api.post("/channel", {"channel_id": name, "channel_type": 2, "subscribers": ["troll"]})
+            for seq in range(1, count + 1):
+                await api.send("troll", name, b"spam")
+                await api.post("/message/report", {"uid": "ann", "channel_id": name, "message_seq": seq})
+        for uid in ("zoe", *map(str, range(200))):
+            await api.post("/user/mute", {"uid": uid, "channel_id": "raid"})
+        await log_in(visit, f"http://127.0.0.1:{port}/web/")
+        await page.get_by_role("link", name="Moderation", exact=True).click()
+        await expect(page.get_by_role("article", name="Message 1 in quiet")).to_be_visible()
+        await page.get_by_label("Find a uid").fill("zo")
+        await expect(page.get_by_role("button", name="Lift it for zoe")).to_be_visible()
+        for button, count in (("All 12 in this channel", 10), ("More", 2), ("Show all channels", 6)):
+            await page.get_by_role("button", name=button, exact=True).first.click()
+            await expect(page.get_by_role("article")).to_have_count(count)
+        assert visit.complaints == []

@@ -8,6 +8,7 @@ import typer
 from wukong.cli.common.command import FailoverClient, api_command
 from wukong.cli.common.options import ChannelTypeOption, Yes, channel_name
 from wukong.cli.common.output import Result, confirm, local_time
+from wukong.cli.common.progress import progress
 from wukong.util.json_values import Value, scan_values
 from wukong.util.printable import printable
 
@@ -170,12 +171,12 @@ async def list_(admin: FailoverClient, where: ChannelOption = "", kind: ChannelT
 
 @app.command()
 @api_command
-async def reports(admin: FailoverClient) -> Result:
+async def reports(admin: FailoverClient, where: ChannelOption = "", kind: ChannelTypeOption = 2) -> Result:
     """List messages about which users have complained, as they were at that time.
 
     Example: wukong moderate reports
     """
-    found = await admin.complaints()
+    found = await (_complaints_in(admin, where, kind) if where else admin.complaints())
     return Result(found, "\n".join(map(_complaint_line, found)) or "no complaints")
 
 
@@ -188,16 +189,32 @@ async def dismiss(
 
     Example: wukong moderate dismiss lunch 12
     """
-    from wukong.client.models import Complaint
-
-    # Servers before 0.7 ignore the query. The id of a chat of two may have its users in either order.
-    message = (set(channel.split("@")), kind, seq)
-    query = {"channel_id": channel, "channel_type": kind, "message_seq": seq}
-    reports = await admin.ask(list[Complaint], "GET", "/message/reports", query=query)
-    count = sum((set(each.channel_id.split("@")), each.channel_type, each.message_seq) == message for each in reports)
+    count = len(await _complaints_in(admin, channel, kind, seq))
     await admin.close_complaints(channel, seq, kind)
     text = f"{channel_name(kind, channel)} {seq}: {'dismissed' if count else 'had no complaints'}"
     return Result({"channel_id": channel, "channel_type": kind, "message_seq": seq, "dismissed": count}, text)
+
+
+@app.command(name="dismiss-all")
+@api_command
+async def dismiss_all(
+    admin: FailoverClient, as_json: bool, channel: ChannelArgument, kind: ChannelTypeOption = 2, yes: Yes = False
+) -> Result:
+    """Close all complaints in a channel, as after a raid. The messages stay.
+
+    Example: wukong moderate dismiss-all lunch
+    """
+    found, name = await _complaints_in(admin, channel, kind), channel_name(kind, channel)
+    if found and not yes:
+        confirm(f"Close {len(found)} complaints in {name}, and delete their copies?", as_json=as_json)
+    seqs = sorted({each.message_seq for each in found})
+    with progress(is_verbose=not as_json) as update:
+        for done, seq in enumerate(seqs):
+            update(f"closing the complaints about {len(seqs)} messages", done, len(seqs))
+            await admin.close_complaints(channel, seq, kind)
+    return Result(
+        {"channel_id": channel, "channel_type": kind, "dismissed": len(found)}, f"{name}: {len(found)} dismissed"
+    )
 
 
 @app.command()
@@ -220,6 +237,18 @@ async def delete(
     await admin.erase_message(channel, seq, kind)
     text = f"{channel_name(kind, channel)} {seq}: deleted"
     return Result({"channel_id": channel, "channel_type": kind, "message_seq": seq}, text)
+
+
+async def _complaints_in(admin: FailoverClient, channel: str, kind: int, seq: int = 0) -> "list[Complaint]":
+    """Return the complaints in a channel, or with a seq those about one of its messages."""
+    from wukong.client.models import Complaint
+
+    query = {"channel_id": channel, "channel_type": kind, "message_seq": seq}
+    found = await admin.ask(list[Complaint], "GET", "/message/reports", query=query)
+    # Servers before 0.7 ignore the query. The id of a chat of two may have its users in either order.
+    users = set(channel.split("@"))
+    in_channel = (each for each in found if (set(each.channel_id.split("@")), each.channel_type) == (users, kind))
+    return [each for each in in_channel if seq in (0, each.message_seq)]
 
 
 async def _restrictions_of(admin: FailoverClient, uid: str) -> "list[Restriction]":

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.api.calls import GROUP, OK, Api, create_group
+from tests.api.calls import GROUP, OK, Api, create_group, send
 from tests.api.user_calls.users import User, code_of, send_many
 from tests.support.devices import Chat, Device, compare_with_new_device
 from wukong.channel.commands import MuteInChannel
@@ -27,7 +27,7 @@ async def test_after_a_raid_members_report_and_moderators_mute_and_pin(api: Api,
     await User(api, grants=ALL_GRANTS).in_group("report", message_id=threat)
     await moderator.in_group("mute", uid="a", seconds=60)
     await moderator.in_group("pin", message_id=threat)
-    assert (await api.get("/message/reported"))["messages"][0] == {**GROUP, "message_seq": 1, "count": len(raiders)}
+    assert (await api.get("/message/reported"))["messages"][0]["count"] == len(raiders)
     await api.post("/message/erase", {**GROUP, "message_seq": 1})
     assert (await api.get("/message/reported"))["messages"][0]["count"] == 1
 

@@ -57,6 +57,15 @@ async def test_reported_messages_come_in_pages_with_the_most_reported_first(api:
 
 
 @pytest.mark.parametrize(
+    ("query", "expected"),
+    [("per_channel=1", [("g", 2, 2), ("g1", 1, 1), ("h", 1, 2)]), ("channel_id=g", [("g", 2, 2), ("g", 1, 2)])],
+)
+async def test_the_list_can_have_one_channel_or_the_first_of_each(api: Api, query: str, expected: list[Any]) -> None:
+    found = (await api.get(f"/message/reported?{query}"))["messages"]
+    assert [(each["channel_id"], each["message_seq"], each["channel_total"]) for each in found] == expected
+
+
+@pytest.mark.parametrize(
     "query",
     ["s?limit=-1", "s?limit=x", "s?cursor=x", "s?message_seq=1", "ed?limit=0", "ed?limit=1001", "ed?cursor=0.x"],
 )

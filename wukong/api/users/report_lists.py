@@ -1,6 +1,7 @@
 """Routes that list the open reports for operators: one by one, or counted by message."""
 
 from bisect import insort
+from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from typing import Annotated, Final
@@ -15,6 +16,7 @@ from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
 from wukong.api.http.request import refuse_if
 from wukong.api.http.route import get
 from wukong.api.messages.change_marks import ChangeMarks, change_marks
+from wukong.channel.ids import ChannelId
 from wukong.channel.row_keys import channel_part, seq_part
 from wukong.channel.shapes import STREAM_DATA
 from wukong.channel.users.report_rows import Report, open_reports, reported_content, reported_messages
@@ -26,10 +28,13 @@ from wukong.util.clock import TimeSlice
 REPORTED_PAYLOADS_LIMIT_BYTES = 16 * MIB
 """Total bytes of present payloads in the list of reports, because many users may report the same large picture."""
 MESSAGES_LIMIT_COUNT: Final = 1_000
+PER_CHANNEL_LIMIT_COUNT: Final = 100
 _ROWS_PER_READ: Final = 50
 
 Position = tuple[int, bytes]
 """The place of an item in its list, which a cursor names: a number, and then the item's key."""
+Ranked = tuple[Position, ChannelId, int]
+"""A reported message with its channel and seq. The number of its position is minus that of its reports."""
 
 
 class ReportsQuery(msgspec.Struct):
@@ -41,6 +46,11 @@ class ReportsQuery(msgspec.Struct):
 
 
 class ReportedQuery(msgspec.Struct):
+    channel_id: Annotated[str, f"Only the messages of this channel. {STORED_ID}"] = ""
+    channel_type: Annotated[Uint8, "2 if absent"] = GROUP
+    per_channel: Annotated[
+        Int64, "Only this many of each channel's messages, up to 100, so that none hides the others"
+    ] = 0
     limit: Annotated[Int64, "Messages in this page, up to 1,000; 100 if absent"] = 100
     cursor: Annotated[str, "`next` of the previous page"] = ""
 
@@ -84,11 +94,12 @@ class ReportCount(msgspec.Struct, frozen=True):
     channel_type: Annotated[int, CHANNEL_TYPE]
     message_seq: Annotated[int, "Position of the message in its channel"]
     count: Annotated[int, "Number of its open reports"]
+    channel_total: Annotated[int, "Number of all reported messages in its channel"]
 
 
 class ReportCounts(msgspec.Struct, frozen=True):
     messages: Annotated[list[ReportCount], "Those with the most reports first"]
-    total: Annotated[int, "Number of the reported messages of all pages"]
+    total: Annotated[int, "Number of all reported messages, or of those in channel_id"]
     next: Annotated[str, "The cursor of the next page; empty at the end"]
 
 
@@ -102,18 +113,37 @@ class ReportLists:
     async def list_messages(self, query: ReportedQuery) -> ReportCounts:
         """The messages that have open reports, and their numbers. The server counts all of them for each page."""
         refuse_if(not 0 < query.limit <= MESSAGES_LIMIT_COUNT, f"limit is 1 to {MESSAGES_LIMIT_COUNT}")
-        after, total = _parse_cursor(query.cursor) if query.cursor else None, 0
-        first: list[tuple[Position, ReportCount]] = []
-        async for _, found in self._slots.scan_pages(reported_messages, _ROWS_PER_READ):
-            total += len(found)
-            for channel, seq, count in found:
-                position = -count, channel_part(channel) + seq_part(seq)
-                if after is None or position > after:
-                    insort(first, (position, ReportCount(channel.id, channel.type, seq, count)))
-            del first[query.limit + 1 :]
+        refuse_if(
+            not 0 <= query.per_channel <= PER_CHANNEL_LIMIT_COUNT, f"per_channel is 1 to {PER_CHANNEL_LIMIT_COUNT}"
+        )
+        after, totals = _parse_cursor(query.cursor) if query.cursor else None, Counter[ChannelId]()
+        first: list[Ranked] = []
+        async for message in self._read_messages(query, totals):
+            if after is None or message[0] > after:
+                _keep_first(first, message, query.limit + 1)
         page = first[: query.limit]
-        cursor = _format_cursor(page[-1][0]) if len(first) > len(page) else ""
-        return ReportCounts([shape for _, shape in page], total, cursor)
+        shapes = [
+            ReportCount(channel.id, channel.type, seq, -rank, totals[channel]) for (rank, _), channel, seq in page
+        ]
+        return ReportCounts(shapes, totals.total(), _format_cursor(page[-1][0]) if len(first) > len(page) else "")
+
+    async def _read_messages(self, query: ReportedQuery, totals: Counter[ChannelId]) -> AsyncIterator[Ranked]:
+        """Yield the reported messages that a query selects, and count all of each channel in `totals`."""
+        within = channel_part(parse_operator_channel(query.channel_id, query.channel_type)) if query.channel_id else b""
+        kept: list[Ranked] = []
+        async for _, found in self._slots.scan_pages(reported_messages, _ROWS_PER_READ, within=within):
+            for channel, seq, count in found:
+                # The messages of a channel follow each other, so those of the previous one are complete.
+                while kept and channel not in totals:
+                    yield kept.pop()
+                totals[channel] += 1
+                message = (-count, channel_part(channel) + seq_part(seq)), channel, seq
+                if query.per_channel:
+                    _keep_first(kept, message, query.per_channel)
+                else:
+                    yield message
+        for message in kept:
+            yield message
 
     @get("/message/reports", example={"limit": 100}, for_operators=True, in_console=True, for_moderators=True)
     async def list_reports(self, query: ReportsQuery) -> AsyncIterator[ComplaintShape]:
@@ -170,6 +200,11 @@ class ReportLists:
             cursor=cursor,
             **marks,
         )
+
+
+def _keep_first(messages: list[Ranked], message: Ranked, count: int) -> None:
+    insort(messages, message)
+    del messages[count:]
 
 
 def _format_cursor(position: Position) -> str:

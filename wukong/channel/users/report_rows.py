@@ -51,16 +51,16 @@ def open_reports(state: State, *, within: bytes = b"", start: bytes = b"", limit
 
 
 def reported_messages(
-    state: State, *, start: bytes = b"", limit: int
+    state: State, *, within: bytes = b"", start: bytes = b"", limit: int
 ) -> tuple[list[tuple[ChannelId, int, int]], bytes]:
-    """Page of the slot's reported messages (see queries.py): channel, seq and number of open reports."""
+    """Page of the slot's reported messages, as in `open_reports`: channel, seq and number of open reports."""
     found: list[tuple[ChannelId, int, int]] = []
     while len(found) < limit:
-        if not (first := open_reports(state, start=start, limit=1)[0]):
+        if not (first := open_reports(state, within=within, start=start, limit=1)[0]):
             return found, b""
         part, seq = channel_part(first[0].channel), first[0].seq
         found.append((first[0].channel, seq, tally_of(state, part, seq).count))
-        start = part + seq_part(seq + 1)
+        start = (part + seq_part(seq + 1)).removeprefix(within)
     return found, start
 
 

@@ -1,4 +1,4 @@
-import { html } from "../view.js";
+import { html, useState } from "../view.js";
 import { get, post, viewer } from "../api.js";
 import { actions, columns, TypeField } from "../columns.js";
 import { ChannelLink } from "../links.js";
@@ -15,6 +15,8 @@ const HOUR = 3600;
 const SHOWN = 200;
 /** Each reported message that is shown loads its reports and the messages around it. */
 const REPORTS_AT_ONCE = 10;
+/** A raid on one channel must not bury the reports of the others. */
+const REPORTS_PER_CHANNEL = 5;
 const TIMES = [["0", "Until it is lifted"], ["1", "1 hour"], ["24", "1 day"], ["168", "7 days"], ["720", "30 days"]];
 
 /** Ask for the details of a ban or a mute, and for the uid if it is empty. A mute may be limited to one channel: `channel` is
@@ -87,7 +89,14 @@ export const explainOrDelete = ({ isAdmin, uid, changed }) => ({
 
 export function Moderation({ isAdmin }) {
   const restricted = useData(() => get("/user/restricted"));
-  const complaints = usePages((cursor) => get("/message/reported", { limit: REPORTS_AT_ONCE, cursor }));
+  const [channel, setChannel] = useState(null);
+  const complaints = usePages((cursor) => get("/message/reported", { ...(channel ?? { per_channel: REPORTS_PER_CHANNEL }), limit: REPORTS_AT_ONCE, cursor }), [channel]);
+  const showOnly = (row) => () => {
+    setChannel(row && { channel_id: row.channel_id, channel_type: row.channel_type });
+    complaints.restart();
+  };
+  const [sought, setSought] = useState("");
+  const matching = { ...restricted, value: restricted.value && restricted.value.filter((row) => row.uid.includes(sought)) };
   const askDismiss = (row) =>
     openDialog({
       title: t("Keep this message?"),
@@ -99,14 +108,15 @@ export function Moderation({ isAdmin }) {
   const restrict = (kind, uid, channel) => () => askRestrict(kind, uid, restricted.reload, channel);
   const refresh = () => [complaints, restricted].forEach((data) => data.reload());
   const buttons = (row) => html`
-    ${isAdmin && html`<button onClick=${() => askDismiss(row)}>${t("Keep it")}</button>
-      <button class="danger" onClick=${() => askDelete(row, complaints.reload)}>${t("Delete")}</button>`}
+    ${isAdmin && html`<button onClick=${() => askDismiss(row)}>${t("Keep it")}</button>`}
+    ${isAdmin && row.timestamp && html`<button class="danger" onClick=${() => askDelete(row, complaints.reload)}>${t("Delete")}</button>`}
     ${isAdmin && row.from_uid && html`
       <button class="danger" onClick=${restrict("mute", row.from_uid, row.channel_type === PERSON ? {} : row)}>${t("Mute sender")}</button>
       <button class="danger" onClick=${restrict("ban", row.from_uid)}>${t("Ban sender")}</button>`}
-    ${!viewer.isModerator && html`<${DetailsButton} row=${row} isAdmin=${isAdmin} />`}`;
+    ${!viewer.isModerator && html`<${DetailsButton} row=${row} isAdmin=${isAdmin} />`}
+    ${!channel && row.channel_total > REPORTS_PER_CHANNEL && html`<button onClick=${showOnly(row)}>${t("All {n} in this channel", { n: row.channel_total })}</button>`}`;
   return html`
-    <${Card} title=${t("Reported messages")} flush extra=${html`<button onClick=${refresh}>${t("Refresh")}</button>`}>
+    <${Card} title=${t("Reported messages")} flush extra=${html`${channel && html`<button onClick=${showOnly(null)}>${t("Show all channels")}</button>`}<button onClick=${refresh}>${t("Refresh")}</button>`}>
       <${Loaded} data=${complaints}>
         ${({ messages, total }) => html`<div role="region" aria-label=${t("Reported messages")}>
           ${total === 0 && html`<${Empty}>${t("No reports.")}<//>`}
@@ -117,6 +127,7 @@ export function Moderation({ isAdmin }) {
       <//>
     <//>
     <${Card} title=${t("Banned and muted users")} flush extra=${isAdmin && html`<button onClick=${restrict("mute", "")}>${t("Mute a user")}</button><button onClick=${restrict("ban", "")}>${t("Ban a user")}</button>`}>
-      <${Restricted} data=${restricted} isAdmin=${isAdmin} empty=${t("No user is banned or muted.")} />
+      ${(sought || restricted.value?.length > SHOWN) && html`<div class="pager"><input type="search" aria-label=${t("Find a uid")} placeholder=${t("Find a uid")} onInput=${(event) => setSought(event.target.value.trim())} /></div>`}
+      <${Restricted} data=${matching} isAdmin=${isAdmin} empty=${sought ? t("No such user is banned or muted.") : t("No user is banned or muted.")} />
     <//>`;
 }
