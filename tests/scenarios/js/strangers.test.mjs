@@ -217,6 +217,20 @@ describe("strangers", { concurrency: 4 }, () => {
     await api.userMute({ ...team, uid: ann });
     await Promise.all([chat.react(message, "👍"), chat.pin(message)]);
     await assert.rejects(chat.react(message, "🎉"), { code: "muted" });
+    await assert.rejects(chat.unpin(message), { code: "muted" });
+    await api.messageUnpin(stored);
+    await chat.unpin(message);
+  });
+
+  scenario("a mute everywhere, and its end, reach the chats that get no hint", async ({ ann, logIn }) => {
+    await api.channel({ ...group(`far-${ann}`), subscribers: [ann] });
+    const [client] = await logIn(ann);
+    client.network.drops = ({ params }) => params?.type === "chat_changed" && params.data.includes("far-");
+    const far = client.chat(`far-${ann}`, GROUP);
+    await api.userMute({ uid: ann });
+    await until(() => !far.mayPost);
+    await api.userUnmute({ uid: ann });
+    await until(() => far.mayPost);
   });
 
   scenario("each kind of mute takes away what needs the right to send", async ({ ann, team, logIn }) => {

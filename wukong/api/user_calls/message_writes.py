@@ -60,7 +60,12 @@ class PinFields(MessageFields, kw_only=True):
     may_be_repeat: Switch = None
 
     def wanted_change(self) -> NewPin:
-        return NewPin(bool(self.may_be_repeat))
+        return NewPin(True, bool(self.may_be_repeat))
+
+
+class UnpinFields(PinFields, kw_only=True):
+    def wanted_change(self) -> NewPin:
+        return NewPin(False, bool(self.may_be_repeat))
 
 
 async def edit(call: Call, fields: EditFields) -> ChangedShape:
@@ -76,14 +81,10 @@ async def react(call: Call, fields: ReactFields) -> Ok:
     return OK
 
 
-async def pin(call: Call, fields: PinFields) -> Ok:
-    change = partial(call.chats.messages.pin, on=True, may_be_repeat=bool(fields.may_be_repeat))
+async def set_pin(call: Call, fields: PinFields) -> Ok:
+    on, may_be_repeat = fields.wanted_change()
+    change = partial(call.chats.messages.pin, on=on, may_be_repeat=may_be_repeat)
     await _as_member_or_moderator(call, fields, change)
-    return OK
-
-
-async def unpin(call: Call, fields: MessageFields) -> Ok:
-    await _as_member_or_moderator(call, fields, partial(call.chats.messages.pin, on=False))
     return OK
 
 

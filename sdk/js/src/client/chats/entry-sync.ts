@@ -425,6 +425,10 @@ export class EntrySync {
           chat.entry.clear();
           chat.reader.reset(entry.last_seq);
         }
+        // A mute may apply everywhere, and then the server sends hints for only some chats.
+        if (chat.entry.server && chat.entry.server.muted_until !== entry.muted_until) {
+          this.schedulePass();
+        }
         chat.onEntry(entry, this.#findStart(chat, entry, oldUntil));
       }
       chat.entry.tag = entry.tag;

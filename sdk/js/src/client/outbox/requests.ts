@@ -52,7 +52,7 @@ export async function callChange(context: Context, item: ChangeItem, isWanted: (
     return false;
   }
   // An earlier attempt, also by another tab, may have been stored before the user was muted.
-  const repeat = (name === "react" || name === "pin") && { may_be_repeat: true };
+  const repeat = ["react", "pin", "unpin"].includes(name) && { may_be_repeat: true };
   await calls.call(name, { ...chat.fields, ...body, ...repeat, ...(needsEpoch && { epoch }) });
   return true;
 }
