@@ -15,8 +15,19 @@ from wukong.channel.commands import PutChannel
 from wukong.channel.ids import ChannelId
 from wukong.node import feed as feed_module
 from wukong.node import node as node_module
+from wukong.node.confirmations import STUCK_CHECKS
 from wukong.node.feed import ROUND_S, Feed, Subscriber
-from wukong.node.feed_messages import CaughtUp, Entries, Read, ReadsDone, Requests, RoundLength, ToFollower, Written
+from wukong.node.feed_messages import (
+    CaughtUp,
+    Confirm,
+    Entries,
+    Read,
+    ReadsDone,
+    Requests,
+    RoundLength,
+    ToFollower,
+    Written,
+)
 from wukong.node.node import Node
 from wukong.raft.runtime import Runtime
 from wukong.raft.wal import Wal
@@ -55,21 +66,25 @@ class Core:
 
 
 class Worker:
-    """Records what the feed sends. confirms: it answers each write at once."""
+    """Records what the feed sends. confirms: it answers each `Confirm` at once."""
 
     def __init__(self, core: Core, number: int, *, confirms: bool = False) -> None:
         self._feed, self._number, self._confirms = core.feed, number, confirms
         self.messages: list[ToFollower] = []
         self.ends: list[str] = []
-        core.feed.add(number, Subscriber(self._receive, self.ends.append))
+        core.feed.add(number, Subscriber(self._receive, self._end, self._end))
+
+    def _end(self, reason: str) -> None:
+        self.ends.append(reason)
+        self._feed.remove(self._number)
 
     def _receive(self, message: ToFollower) -> None:
         self.messages.append(message)
-        if self._confirms and isinstance(message, Written):
+        if self._confirms and isinstance(message, Confirm):
             asyncio.get_running_loop().call_soon(self.confirm)
 
-    def confirm(self) -> None:
-        self._feed.handle(self._number, CaughtUp())
+    def confirm(self, position: int = -1) -> None:
+        self._feed.handle(self._number, CaughtUp(self.got(Confirm)[position].number))
 
     def got(self, kind: type) -> list[Any]:
         return [message for message in self.messages if isinstance(message, kind)]
@@ -107,25 +122,42 @@ async def test_a_full_buffer_pauses_the_log_until_the_worker_confirms(core: Core
     worker.confirm()
     assert everything(core.store) != before
     await second
-    assert [type(message) for message in worker.messages] == [Written, RoundLength, Entries, Written, Entries]
+    kinds = [type(message) for message in worker.messages]
+    assert kinds == [Written, RoundLength, Confirm, Entries, Written, Confirm, Entries]
 
 
 @pytest.mark.usefixtures("no_room")
-async def test_the_log_waits_for_a_slow_worker_until_it_is_gone(core: Core) -> None:
+async def test_the_log_waits_for_a_worker_that_never_confirms_until_the_core_ends_it(core: Core) -> None:
+    healthy, stuck = Worker(core, 1, confirms=True), Worker(core, 2)
     core.start_timers()
-    healthy = Worker(core, 1, confirms=True)
-    slow = Worker(core, 2)
-    await until(lambda: slow.messages)
+    await until(lambda: stuck.messages)
     await core.change("first")
-    second = core.change("second")
-    await until(lambda: core.runtime._apply_queue.size_bytes)
-    later = core.seconds + 20
-    await until(lambda: core.seconds >= later)
-    assert not second.done()
-    core.feed.remove(2)
-    await second
-    assert (slow.ends, healthy.ends) == ([], [])
+    await core.change("second")
+    assert (len(stuck.ends), healthy.ends) == (1, []) and core.seconds > STUCK_CHECKS
     assert len(healthy.got(Entries)) == 2
+
+
+async def test_a_wait_ends_when_each_worker_has_confirmed_all_before_it_or_is_gone(core: Core) -> None:
+    first = Worker(core, 1)
+    first.confirm()
+    second = Worker(core, 2)
+    waiting = core.tasks.start(core.feed.confirmations.wait())
+    for step in (first.confirm, lambda: second.confirm(0), lambda: core.feed.remove(2)):
+        await run_pending()
+        assert not waiting.done()
+        step()
+    await waiting
+
+
+async def test_a_worker_that_works_through_a_backlog_is_not_ended(core: Core) -> None:
+    slow = Worker(core, 1)
+    for _ in range(5):
+        core.feed._tick()
+    for position in range(5):
+        for _ in range(STUCK_CHECKS):
+            core.feed.confirmations.end_stuck_workers()
+        slow.confirm(position)
+    assert slow.ends == []
 
 
 async def test_the_core_writes_each_entry_again_when_its_last_worker_is_gone(core: Core) -> None:

@@ -130,7 +130,7 @@ class WorkerHandle(GatewayHandle):
 
     def subscribe(self) -> None:
         if not self.ended.done():
-            self._feed.add(self.worker, Subscriber(partial(self.pipe.send, self.process.follow), self._end))
+            self._feed.add(self.worker, Subscriber(partial(self.pipe.send, self.process.follow), self._end, self._end))
 
     def _end(self, reason: str) -> None:
         self._core.world.counts[f"worker ended: {reason}"] += 1

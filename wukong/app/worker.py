@@ -11,7 +11,7 @@ from typing import Any, Final, NoReturn, get_args
 
 import uvloop
 
-from wukong.api.data.worker_rpc import Answer, Call, WorkerRpc
+from wukong.api.data.worker_rpc import Answer, Call, Notice, WorkerRpc
 from wukong.app.replica import Replica
 from wukong.app.worker_services import WorkerServices, share_of_worker
 from wukong.cluster.cluster_clock import ClusterClock
@@ -60,6 +60,7 @@ class Worker:
         self._handlers: dict[type, Callable[[Any], object]] = {
             Call: self._core.handle,
             Answer: self._core.handle,
+            Notice: self._rpc.handle_notice,
             messages.Configure: self._configure,
             messages.Start: self._open_store,
             messages.Status: self._set_status,

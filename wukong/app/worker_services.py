@@ -102,9 +102,9 @@ class WorkerServices:
         self.buckets = replica.share_rate_limits()
         self.silent_ticks = 0
         self._tasks = TaskSet()
-        replica.rpc.serve(messages.REPORT_NOW, self._report_now)
+        replica.rpc.serve(messages.REPORT_NOW, self._answer_report_call)
         replica.rpc.serve(messages.PAUSE_WEBHOOKS, self._pause_webhooks)
-        replica.rpc.serve(FORGET_LOGINS, self._forget_logins)
+        replica.rpc.serve_notice(FORGET_LOGINS, self._forget_logins)
         replica.rpc.serve(FLUSH_OWN, lambda _: flush_own_requests(use_cases.slots))
 
     def apply_config(self, config: Config, operator_token: str) -> None:
@@ -160,21 +160,24 @@ class WorkerServices:
         )
         self._parent.send(report)
 
-    async def _report_now(self, _: None = None) -> bool:
+    def _report_now(self) -> None:
         self._metrics_due_at = 0.0
         self._parent.send_heartbeat()
         self._replica.gateway.local.refresh_heartbeat()
+
+    async def _answer_report_call(self, _: None) -> bool:
+        self._report_now()
         return True
 
     async def _pause_webhooks(self, slot_and_timeout: tuple[int, float]) -> bool:
         await self.webhooks.pause(*slot_and_timeout)
         return True
 
-    async def _forget_logins(self, uids: set[str] | None) -> bool:
+    def _forget_logins(self, uids: set[str] | None) -> None:
         """The ends of the users' sessions have been applied, so this report has their last lines."""
         if self._replica.deliveries is not None:
             self._replica.deliveries.forget_sessions(uids)
-        return await self._report_now()
+        self._report_now()
 
     # -- sockets from the core, and HTTP connections that go back to it --
 

@@ -88,8 +88,6 @@ class Workers:
         self._webhooks = node.webhooks = WebhookShares(node.webhooks, list(filter(node.leads, range(node.slot_count))))
         self._buckets = core.share_rate_limits()
         self._serve_calls()
-        # Not at once, because a plugin's hook is replaced in two steps.
-        core.pre_send_hooks.on_change.append(lambda: asyncio.get_running_loop().call_soon(self._send_status))
         for work in (self._feed.run(), self._webhooks.run(), self._keep_informed()):
             self._tasks.start(work).add_done_callback(self._stop_node_if_failed)
         for number, supervisor in enumerate(self._supervisors, 1):
@@ -116,11 +114,16 @@ class Workers:
         if self.count:
             self._configure = messages.Configure(pickle.dumps(config), operator_token)
             self._broadcast(self._configure)
+            await self._wait_until_handled()
+
+    async def _wait_until_handled(self) -> None:
+        """Wait until each worker has the present hooks and all earlier messages, or has ended."""
+        if self._handles:
             self._send_status()
-            await self.refresh()
+            await self._feed.confirmations.wait()
 
     async def refresh(self) -> None:
-        """Get new reports, with the workers' metrics and logins until now. A frozen worker is left out."""
+        """Get new reports, with the workers' metrics, logins and audit entries. A frozen worker is left out."""
         peers = [handle.peer for handle in self._responsive()]
         await asyncio.gather(*(peer.call_or_none(messages.REPORT_NOW, None, _REPORT_TIMEOUT_S) for peer in peers))
 
@@ -188,7 +191,7 @@ class Workers:
             what = message.route, message.fields, message.outcome
             self._audit_log.record(message.operator, message.address, *what, is_batch=message.is_batch)
         elif isinstance(message, messages.StoreOpened):
-            self._feed.add(handle.worker, Subscriber(handle.child.send, handle.dismiss))
+            self._feed.add(handle.worker, Subscriber(handle.child.send, handle.dismiss, handle.child.end))
         elif isinstance(message, messages.Stopped):
             handle.dismiss(message.reason)
 
@@ -265,6 +268,8 @@ class Workers:
             core.rpc.serve(messages.SEARCH, core.indexer.search)
         core.rpc.is_worker_missing = lambda: self.has_format and len(core.rpc.workers) < self.count
         core.is_worker_disk_stalled = lambda: any(report.is_disk_stalled for report in self.reports)
+        core.rpc.wait_for_workers = core.plugins.wait_for_workers = self._wait_until_handled
+        self._audit_log.collect_from_workers = self.refresh
         if core.login_history is not None:
             core.login_history.collect_from_workers = self.refresh
 

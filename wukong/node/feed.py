@@ -13,6 +13,7 @@ from typing import Final
 
 from wukong.errors import Unavailable
 from wukong.limits import MIB
+from wukong.node.confirmations import Confirmations
 from wukong.node.feed_messages import (
     Entries,
     Read,
@@ -36,7 +37,7 @@ EARLY_WRITE_BYTES: Final = MIB // 2
 UNWRITTEN_LIMIT_BYTES: Final = 16 * MIB
 """Of entries and rows since the last write. Over it, the core applies nothing until the workers have caught up.
 
-It does not end them for that: a burst makes healthy workers fall behind too. Their supervisor ends one that hangs."""
+It does not end them for that: a burst makes healthy workers fall behind too."""
 _SWEEP_INTERVAL_S: Final = 1.0
 ROUND_S: Final = 0.01
 _BUSY_SHARE: Final = 0.5
@@ -53,10 +54,10 @@ class Subscriber:
     send: Callable[[ToFollower], None]
     dismiss: Callable[[str], None]
     """Ends the worker's process for a reason that is not its fault."""
+    fail: Callable[[str], None]
+    """Ends it for a fault."""
     has_joined: bool = False
     """Whether the worker has got its first write. It gets all entries after that."""
-    is_behind: bool = False
-    """Whether the worker has yet to confirm the last write."""
 
 
 class Feed:
@@ -70,6 +71,8 @@ class Feed:
         self._node, self._runtime = node, runtime
         self._monotonic, self._thread_time = clock.monotonic, thread_time
         self._subscribers: dict[int, Subscriber] = {}
+        self.confirmations = Confirmations()
+        self._write_number = 0  # of the confirmation that follows the last write
         self._entries_bytes = 0  # since the last write
         self._packs: list[tuple[int, bytes]] = []
         self._reads: list[tuple[Subscriber, list[Read]]] = []
@@ -97,6 +100,7 @@ class Feed:
             return
         # It gets no more entries, so the answer to a barrier would let it serve a stale read before it is gone.
         subscriber.send = lambda message: None
+        self.confirmations.remove(worker)
         self._has_lost_worker.set()
         self._write_if_confirmed()
         if not self._subscribers:
@@ -109,18 +113,19 @@ class Feed:
         if isinstance(message, Requests):
             self._take_requests(subscriber, message)
             return
-        subscriber.is_behind = False
+        self.confirmations.record_answer(worker, message.number)
         if self._unwritten_bytes() >= EARLY_WRITE_BYTES:
             self._write_if_confirmed()
 
     async def run(self) -> None:
-        """Until cancelled, write the store, switch rounds on and off, and end the sessions of workers that are gone."""
+        """Until cancelled, write the store, switch rounds, and end stuck workers and the sessions of lost ones."""
         self._tasks.start(self._end_lost_sessions())
         try:
             while True:
                 for _ in range(_TICKS_PER_SECOND):
                     await asyncio.sleep(WRITE_INTERVAL_S)
                     self._tick()
+                self.confirmations.end_stuck_workers()
                 # Also without changes: a worker holds deleted files open, with erased text, until it catches up.
                 self._write_if_confirmed()
                 self._adapt_rounds()
@@ -154,11 +159,14 @@ class Feed:
         return self._entries_bytes + self._node.unwritten_bytes()
 
     def _tick(self) -> None:
-        if self._entries_bytes or not all(each.has_joined for each in self._subscribers.values()):
+        if not self.confirmations.is_confirmed(self._write_number):
+            # So a worker confirms its progress through a long backlog, and does not count as stuck.
+            self.confirmations.request()
+        elif self._entries_bytes or not all(each.has_joined for each in self._subscribers.values()):
             self._write_if_confirmed()
 
     def _write_if_confirmed(self) -> None:
-        if not self._node.defers_writes or any(each.is_behind for each in self._subscribers.values()):
+        if not self._node.defers_writes or not self.confirmations.is_confirmed(self._write_number):
             return
         if self._runtime.has_failed:
             return  # the buffer may have half of an entry
@@ -170,11 +178,13 @@ class Feed:
         self._entries_bytes = 0
         self._runtime.pause_applying(False)
         written = Written(self._node.applied())
-        for subscriber in self._subscribers.values():
+        for worker, subscriber in self._subscribers.items():
             subscriber.send(written)
             if not subscriber.has_joined:
                 subscriber.send(RoundLength(self._round.interval_s))
-            subscriber.has_joined = subscriber.is_behind = True
+                subscriber.has_joined = True
+                self.confirmations.add(worker, subscriber.send, subscriber.fail)
+        self._write_number = self.confirmations.request()
 
     # -- wukong.node.node.Followers --
 

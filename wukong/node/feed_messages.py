@@ -25,7 +25,15 @@ class Requests(_Message):
 
 
 class CaughtUp(_Message):
-    """To the core: the worker's store shows the last write, so the core may write again."""
+    """To the core: the worker has handled every message before the `Confirm` with this number."""
+
+    number: int
+
+
+class Confirm(_Message):
+    """To a worker: answer with `CaughtUp`."""
+
+    number: int
 
 
 class Entries(_Message):
@@ -63,4 +71,4 @@ class RoundLength(_Message):
 
 
 ToFeed = Requests | CaughtUp
-ToFollower = Entries | Written | ReadsDone | Resend | RoundLength
+ToFollower = Confirm | Entries | Written | ReadsDone | Resend | RoundLength

@@ -12,6 +12,7 @@ from typing import Final
 from wukong.errors import Unavailable
 from wukong.node.feed_messages import (
     CaughtUp,
+    Confirm,
     Entries,
     Read,
     ReadsDone,
@@ -75,6 +76,8 @@ class Follower:
                     _end_read(reader, message.error)
         elif isinstance(message, Written):
             self._replace_buffer(node, message.applied)
+        elif isinstance(message, Confirm):
+            self._send(CaughtUp(message.number))
         elif isinstance(message, Resend):
             node.resend(message.slot)
         else:
@@ -87,8 +90,6 @@ class Follower:
         self._prefixes = current_prefixes(self._store, self._slot_count)
         if not self._catch_up(applied):
             raise Diverged(_STORE_IS_BEHIND)
-        # The store stays as it is while the node loads.
-        self._send(CaughtUp())
         node = self._node = self._build()
         node.defer_writes(True)
         node.attach_log(self)
@@ -108,7 +109,6 @@ class Follower:
             self._missed_writes.append(applied)
             if len(self._missed_writes) > _MISSED_WRITES_LIMIT_COUNT:
                 raise Diverged(_STORE_IS_BEHIND)
-        self._send(CaughtUp())
 
     def _catch_up(self, applied: dict[int, tuple[int, int]]) -> bool:
         """Try to make the store show the core's last write. A catch-up misses it if the core's files change."""

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,7 +22,7 @@ from wukong.plugins.host import CallHandler, PluginHost
 from wukong.plugins.install import install_plugins
 from wukong.plugins.programs import find_programs
 from wukong.plugins.schema import PluginInfo
-from wukong.util.clock import cancel_and_wait
+from wukong.util.clock import cancel_and_wait, do_nothing
 
 log = logging.getLogger(__name__)
 
@@ -57,6 +57,8 @@ class RunningPlugin:
         self.since_ms = since_ms
         # Set when the plugin has finished its setup.
         self.is_ready = asyncio.Event()
+        # All workers know its pre-send hook, so operators may see it as running.
+        self.is_in_force = False
         self.config_lock = asyncio.Lock()
         self.feeder_tasks: list[asyncio.Task[None]] = []
 
@@ -92,6 +94,7 @@ class Plugins:
         # Why programs do not run, by file name.
         self.problems: dict[str, str] = {}
         self.on_plugin_connected: Callable[[PluginInfo], None] = lambda info: None
+        self.wait_for_workers: Callable[[], Awaitable[None]] = do_nothing
         # Called with the plugin's name.
         self.on_plugin_disconnected: list[Callable[[str], None]] = []
         # Called with the name of a plugin whose program file was deleted, after `on_plugin_disconnected`.
@@ -128,7 +131,9 @@ class Plugins:
         """This node's installed plugins, connected or not, each with its description and its row in the log."""
         # The log may not have the connected ones yet.
         found = {
-            name: (each.info, PluginRow(b"", 0, each.since_ms, each.since_ms)) for name, each in self.running.items()
+            name: (each.info, PluginRow(b"", 0, each.since_ms, each.since_ms))
+            for name, each in self.running.items()
+            if each.is_in_force
         }
         rows = plugins.plugins_of_node(self._node.states[0], self._node.node_id)
         return dict(sorted((found | {name: (_decode_info(row.value), row) for name, row in rows.items()}).items()))
@@ -179,8 +184,8 @@ class Plugins:
 
     def on_connected(self, info: PluginInfo) -> None:
         self.on_disconnected(info.no)
-        self.running[info.no] = RunningPlugin(info, self.config(info.no), self._node.now_ms)
-        self._start_task(self._register(info))
+        plugin = self.running[info.no] = RunningPlugin(info, self.config(info.no), self._node.now_ms)
+        self._start_task(self._put_in_force(plugin))
         self.on_plugin_connected(info)
 
     def on_ready(self, plugin: str) -> None:
@@ -221,6 +226,13 @@ class Plugins:
         plugin = self.running.get(name)
         config = self.config(name) if plugin is None else plugin.config
         return schema.Started(self._node.node_id, True, sandbox_dir=str(sandbox), config=config)
+
+    async def _put_in_force(self, plugin: RunningPlugin) -> None:
+        await self.wait_for_workers()
+        # The plugin may have been uninstalled meanwhile.
+        if self.running.get(plugin.info.no) is plugin:
+            plugin.is_in_force = True
+            await self._register(plugin.info)
 
     async def _register(self, info: PluginInfo) -> None:
         """When a plugin connects, record its description in the log of slot 0, and retry while that is unavailable."""

@@ -107,6 +107,10 @@ class TaskSet(set[asyncio.Task[None]]):
         return task
 
 
+async def do_nothing() -> None:
+    """The default of a callback that is awaited."""
+
+
 async def wait_for_event(event: asyncio.Event, timeout_s: float) -> bool:
     """Wait until the event is set, for at most timeout_s. Returns False if the time ran out."""
     try:

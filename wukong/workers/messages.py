@@ -4,7 +4,7 @@ from typing import Any, Final
 
 import msgspec
 
-from wukong.api.data.worker_rpc import Answer, Call, Method
+from wukong.api.data.worker_rpc import Answer, Call, Method, Notice
 from wukong.gateway import messages as gateway
 from wukong.node.feed_messages import ToFeed, ToFollower
 from wukong.pre_send_hooks.hook import HookScope
@@ -100,6 +100,7 @@ ToWorker = (
     ToFollower
     | Call
     | Answer
+    | Notice
     | HttpSocket
     | Configure
     | Start

@@ -8,7 +8,7 @@ import asyncio
 import logging
 import os
 from collections import Counter, deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from itertools import islice
 from pathlib import Path
 from typing import Annotated, Any, Final
@@ -23,7 +23,7 @@ from wukong.api.http.request import Handler, page_size, read_raw_body
 from wukong.api.http.route import get, operation_at_path
 from wukong.errors import RequestRefused
 from wukong.limits import KIB, MIB
-from wukong.util.clock import Clock
+from wukong.util.clock import Clock, do_nothing
 from wukong.util.printable import printable, printable_values
 
 log = logging.getLogger(__name__)
@@ -82,6 +82,7 @@ class AuditLog:
         self._path = path
         self._clock = clock
         self._entries: deque[AuditEntry] = deque()
+        self.collect_from_workers: Callable[[], Awaitable[None]] = do_nothing
         self._is_saved = True
 
     # -- the file; these block --
@@ -196,6 +197,7 @@ class AuditRoutes:
         nodes.register(RPC_NAME, self._answer)
 
     async def _answer(self, args: dict[str, Any]) -> bytes:
+        await self._audit_log.collect_from_workers()
         return msgspec.json.encode(self._audit_log.newest(int(args["limit"])))
 
     @get("/manager/changes", for_operators=True)

@@ -159,7 +159,7 @@ class LocalConnections:
         self._last_cpu = (self._started, time.process_time())
         self.rpc.serve(_RANK, self._rank)
         self.rpc.serve(_DESCRIBE, self._describe)
-        self.rpc.serve(_CLOSE, self._close)
+        self.rpc.serve_notice(_CLOSE, self._close)
         self.rpc.serve(_COUNT, self._count)
 
     async def page(self, query: ConnectionsQuery) -> ConnectionsShape:
@@ -235,10 +235,10 @@ class LocalConnections:
         Without `kick`, the socket is closed at once, and the client's SDK reconnects. With it, the client gets a
         DISCONNECT and stays logged out; its socket is closed two seconds later.
         """
-        await self._close(closing := _Closing(uid, session, kick))
-        await self.rpc.call_all(_CLOSE, closing, _WORKERS_TIMEOUT_S)
+        self._close(closing := _Closing(uid, session, kick))
+        await self.rpc.notify_all(_CLOSE, closing)
 
-    async def _close(self, closing: _Closing) -> None:
+    def _close(self, closing: _Closing) -> None:
         uid, session, kick = closing
         found = self._registry.by_number.get(session)
         if found is None or found.uid != uid or not found.is_online:

@@ -9,7 +9,7 @@ from typing import Any, Final, Generic, TypeVar
 import msgspec
 
 from wukong.errors import Unavailable
-from wukong.util.clock import TaskSet
+from wukong.util.clock import TaskSet, do_nothing
 
 log = logging.getLogger(__name__)
 
@@ -44,13 +44,20 @@ class Answer(msgspec.Struct, array_like=True, tag=True, gc=False):
     error: str = ""
 
 
+class Notice(msgspec.Struct, array_like=True, tag=True, gc=False):
+    """To a worker, which acts on it before it handles the next message."""
+
+    name: str
+    argument: bytes
+
+
 _Handlers = dict[str, Callable[[bytes], Awaitable[object]]]
 
 
 class Peer:
     """The other process at one pipe. Pass its calls and answers to `handle`, and call `close` when it ends."""
 
-    def __init__(self, send: Callable[[Call | Answer], None], handlers: _Handlers) -> None:
+    def __init__(self, send: Callable[[Call | Answer | Notice], None], handlers: _Handlers) -> None:
         self._send, self._handlers = send, handlers
         self._numbers = count()
         self._pending: dict[int, asyncio.Future[Answer]] = {}
@@ -77,6 +84,9 @@ class Peer:
                 return await self.call(method, argument)
         except (TimeoutError, Unavailable):
             return None
+
+    def notify(self, method: Method[A, None], argument: A) -> None:
+        self._send(Notice(method.name, _encode(argument)))
 
     def handle(self, message: Call | Answer) -> None:
         if isinstance(message, Call):
@@ -109,12 +119,27 @@ class WorkerRpc:
         """The workers that serve."""
         self.is_worker_missing: Callable[[], bool] = lambda: False
         """Whether a worker has ended and is not replaced yet."""
+        self.wait_for_workers: Callable[[], Awaitable[None]] = do_nothing
+        """Waits until each worker has handled all that the core has applied or sent so far, or has ended."""
         self._handlers: _Handlers = {}
+        self._notice_handlers: dict[str, Callable[[bytes], None]] = {}
 
     def serve(self, method: Method[A, R], handler: Callable[[A], Awaitable[R]]) -> None:
         self._handlers[method.name] = lambda argument: handler(method.decode_argument(argument))
 
-    def connect(self, send: Callable[[Call | Answer], None]) -> Peer:
+    def serve_notice(self, method: Method[A, None], handler: Callable[[A], None]) -> None:
+        self._notice_handlers[method.name] = lambda argument: handler(method.decode_argument(argument))
+
+    def handle_notice(self, notice: Notice) -> None:
+        self._notice_handlers[notice.name](notice.argument)
+
+    async def notify_all(self, method: Method[A, None], argument: A) -> None:
+        """Make a change in every worker. Unlike `call_all`, it leaves out no worker that is late."""
+        for worker in self.workers:
+            worker.notify(method, argument)
+        await self.wait_for_workers()
+
+    def connect(self, send: Callable[[Call | Answer | Notice], None]) -> Peer:
         return Peer(send, self._handlers)
 
     async def call_all(self, method: Method[A, R], argument: A, timeout_s: float) -> list[R | None]:

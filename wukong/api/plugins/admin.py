@@ -60,7 +60,7 @@ class PluginAdmin:
         return await self._call_node(node, _LIST_CALL, {}, list[InstalledPlugin])
 
     async def _handle_list(self, args: Body) -> bytes:
-        running = self._plugins.running
+        running = {name for name, plugin in self._plugins.running.items() if plugin.is_in_force}
         return _pack(
             [
                 InstalledPlugin(info, RUNNING if name in running else OFFLINE, row.created_ms, row.updated_ms)

@@ -47,9 +47,8 @@ log = logging.getLogger(__name__)
 
 RPC_NAME: Final = "forget-logins"
 NODES_TIMEOUT_S: Final = 5.0
-FORGET_LOGINS: Final = Method[set[str] | None, bool](RPC_NAME, set[str] | None, bool)
+FORGET_LOGINS: Final = Method[set[str] | None, None](RPC_NAME, set[str] | None, None)
 """From a core to its workers, which forget the users' sessions and pass on their last lines of the login history."""
-_WORKERS_TIMEOUT_S: Final = 3.0
 CHECK_INTERVAL_S: Final = 2.0
 KEPT: Final = (
     "messages, with their reactions, pins and complaints (/erase makes messages unreadable)",
@@ -125,8 +124,7 @@ class LoginEraser:
 
     async def _erase(self, uids: set[str] | None) -> None:
         """Delete the logins of these users, or with None those of all users."""
-        if None in await self._rpc.call_all(FORGET_LOGINS, uids, _WORKERS_TIMEOUT_S):
-            raise Unavailable("a worker does not answer")
+        await self._rpc.notify_all(FORGET_LOGINS, uids)
         if self._deliveries is not None:
             self._deliveries.forget_sessions(uids)
         if self._logins is not None:
