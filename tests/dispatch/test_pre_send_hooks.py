@@ -9,7 +9,7 @@ from tests.dispatch.environment import GROUP, SessionStack
 from tests.pre_send_hooks.fake_hooks import FakeHookClient, fail
 from tests.support.clock import FakeClock
 from tests.support.waiting import until
-from wukong.channel.commands import PutChannel
+from wukong.channel.commands import EndIncarnation, PutChannel
 from wukong.channel.rows import Settings
 from wukong.dispatch import pre_send_hooks
 from wukong.dispatch.login import CLIENT_CLOSED
@@ -92,6 +92,16 @@ async def test_an_unchecked_message_waits_for_earlier_ones() -> None:
     assert stack.stored == ["first", "third"]
     assert sorted(ack.client_seq for ack in stack.gateway.acks) == [1, 2, 3]
     assert not stack.sessions.pre_send_queue.is_active, "the queue is bypassed afterwards"
+
+
+async def test_a_message_is_not_stored_if_its_node_has_expired_during_the_check() -> None:
+    stack = HookStack(held_until(answer := asyncio.Event()))
+    number = await stack.begin()
+    stack.send_text(number, "late")
+    await stack.execute(GROUP.id, EndIncarnation(stack.node.node_id, stack.node.incarnation))
+    answer.set()
+    await until(lambda: stack.dropped or stack.stored)
+    assert stack.stored == []
 
 
 async def test_a_refused_message_is_answered_with_the_reason_and_not_stored() -> None:

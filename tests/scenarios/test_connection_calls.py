@@ -165,7 +165,6 @@ async def test_whatever_ends_a_session_ends_its_calls_before_its_socket_closes(
     ann = unique("ann")
     client = await devices.log_in(nodes[2].ws_port, ann)
     await api.post(path, {"uid": ann, **body})
-    # The other node may not have applied the change when the call arrives.
     with pytest.raises(Unanswered):
         answer = client.start_call("sync")
         await client.until(lambda: client.kicked is not None or answer.done())

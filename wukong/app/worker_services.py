@@ -7,6 +7,7 @@ from typing import Final
 
 from wukong import tls
 from wukong.api.access.auth import OperatorTokens
+from wukong.api.data.logouts import AWAIT_LOGOUT
 from wukong.api.data.node_rpc import FLUSH_ALL, FLUSH_OWN, flush_own_requests
 from wukong.api.data.worker_rpc import Peer
 from wukong.api.http.handover import HANDOVER
@@ -68,6 +69,7 @@ class WorkerServices:
         use_cases = replica.build_use_cases(CoreIndex(core) if config.wukong.search_on else None)
         timeout_s = config.cluster.request_timeout_ms / 1000
         use_cases.slots.flush_other_nodes = lambda: core.call_or_none(FLUSH_ALL, None, timeout_s)
+        use_cases.slots.wait_for_logout = lambda uid: core.call(AWAIT_LOGOUT, uid)
         # The requests are made in this process, so the webhook process is never started.
         back_ends = BackEnds.of(config)
         self.webhooks = WebhookSender(

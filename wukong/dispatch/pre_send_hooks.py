@@ -47,6 +47,7 @@ class _PendingSend:
     packet: Send
     command: SendMessage
     received_at: float
+    incarnation: int
     decision: Decision | None = None
     task: asyncio.Task[None] | None = None
 
@@ -104,7 +105,7 @@ class PreSendQueue:
             return
         if queue is None:
             queue = self._queues[number] = deque()
-        pending = _PendingSend(packet, command, received_at, None if is_checked else STORE)
+        pending = _PendingSend(packet, command, received_at, self._node.incarnation, None if is_checked else STORE)
         queue.append(pending)
         self._count += 1
         self._size_bytes += _size_bytes(command)
@@ -149,7 +150,8 @@ class PreSendQueue:
 
     def _complete(self, number: int, queue: _Queue, first: _PendingSend, decision: Decision) -> None:
         command = first.command
-        if decision is _FAILED:
+        # A logout does not wait for an expired node, so its old sessions must not send in its new incarnation.
+        if decision is _FAILED or first.incarnation != self._node.incarnation:
             self._disconnect(number, queue, first)
         elif decision.reason:
             self._handler.answer_send(number, first.packet, Reply(decision.reason, decision.message_id))

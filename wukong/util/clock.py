@@ -241,6 +241,24 @@ class TimeSlice:
         self._end = self._loop.time() + (self._slice_s if is_urgent else _LOW_PRIORITY_SLICE_S)
 
 
+class SharedRounds:
+    """Runs some work for many tasks, one round at a time. A round counts for all that have come before its start."""
+
+    def __init__(self) -> None:
+        self._lock = asyncio.Lock()
+        self._joined_count = self._served_count = 0
+
+    async def join(self, work: Callable[[], Awaitable[object]]) -> None:
+        """Wait for the end of a round that starts after this call. All tasks must pass the same work."""
+        self._joined_count += 1
+        position = self._joined_count
+        async with self._lock:
+            if position > self._served_count:
+                last_position = self._joined_count
+                await work()
+                self._served_count = last_position
+
+
 class Paced:
     """Runs `act` soon after a request, but at most once in `interval_s`, so that requests under load share a run."""
 

@@ -24,11 +24,13 @@ from wukong.channel import nodes
 from wukong.cluster.control_channel import Body, int_field
 from wukong.cluster.controller import Controller
 from wukong.errors import RequestRefused, Unavailable
-from wukong.util.clock import cancel_and_wait
+from wukong.util.clock import SharedRounds, cancel_and_wait
 
 log = logging.getLogger(__name__)
 
 NODE_NOT_FOUND = "node not found"
+UNKNOWN_CALL = "the other node does not know this"
+"""The start of this refusal in every release."""
 
 DEFAULT_TIMEOUT_S = 10.0
 PENDING_CALLS_LIMIT_COUNT = 256
@@ -136,8 +138,7 @@ class ClusterRpc(NodeRpc):
         self._served: set[asyncio.Task[None]] = set()
         controller.control.register("call", self._on_call)
         controller.control.register("called", self._on_response)
-        self._flush_lock = asyncio.Lock()
-        self._flushes_requested = self._flushes_done = 0
+        self._flushes = SharedRounds()
         slots.flush_other_nodes = self._flush_other_nodes
         self.register(FLUSH_PROPOSALS, self._handle_flush)
         self._rpc.serve(FLUSH_ALL, self._flush_for_worker)
@@ -151,22 +152,15 @@ class ClusterRpc(NodeRpc):
         return sorted({self.node_id, *nodes.node_table(self._slots.local_slot_state(0))})
 
     async def _flush_other_nodes(self) -> None:
-        """Before a change that revokes access, wait until the requests that other nodes have received are in the log.
+        """Before a change that revokes access, wait until the requests that other nodes have got are in the log."""
+        await self._flushes.join(self._flush_once)
 
-        Changes share these calls: each round also counts for all changes that arrived before it started.
-        """
-        self._flushes_requested += 1
-        position = self._flushes_requested
-        async with self._flush_lock:
-            if position <= self._flushes_done:
-                return
-            last_position = self._flushes_requested
-            others = set(self.known_nodes) - {self.node_id}
-            await asyncio.gather(
-                *(self.call_or_none(node, FLUSH_PROPOSALS, {}, bool, FLUSH_TIMEOUT_S) for node in others),
-                *(worker.call_or_none(FLUSH_OWN, None, FLUSH_TIMEOUT_S) for worker in self._rpc.workers),
-            )
-            self._flushes_done = last_position
+    async def _flush_once(self) -> None:
+        others = set(self.known_nodes) - {self.node_id}
+        await asyncio.gather(
+            *(self.call_or_none(node, FLUSH_PROPOSALS, {}, bool, FLUSH_TIMEOUT_S) for node in others),
+            *(worker.call_or_none(FLUSH_OWN, None, FLUSH_TIMEOUT_S) for worker in self._rpc.workers),
+        )
 
     async def _flush_for_worker(self, _: None) -> None:
         own = asyncio.wait_for(flush_own_requests(self._slots), FLUSH_TIMEOUT_S)
@@ -210,7 +204,7 @@ class ClusterRpc(NodeRpc):
         handler = self._handlers.get(str(body["name"]))
         respond = partial(self._controller.control.send, node, "called", id=call_id)
         if handler is None or not isinstance(args, dict):
-            respond(refused="the other node does not know this call")
+            respond(refused=f"{UNKNOWN_CALL} call")
         elif len(self._served) >= SERVED_CALLS_LIMIT_COUNT:
             respond(refused="the other node has too many calls at once")
         else:
