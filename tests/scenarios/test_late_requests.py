@@ -2,10 +2,16 @@
 
 import asyncio
 import json
-import signal
+
+import pytest
 
 from tests.support.cluster import running_cluster
+from tests.support.http import open_api
+from tests.support.server import KEEP_PAUSED_WORKERS, changed
 from wukong.node.callers import STALL_S
+
+with_each_process_paused = pytest.mark.parametrize(("workers", "paused"), [(0, "node"), (1, "core"), (1, "worker")])
+USE_PAUSED_WORKERS = KEEP_PAUSED_WORKERS + changed("wukong.gateway.pool.handle._LATE_HEARTBEATS", 1_000)
 
 
 async def send(node, path, *uids, half_close=False, **fields):
@@ -37,16 +43,20 @@ def members(node):
     return node.ask("/channel/subscribers?channel_id=team&channel_type=2")["subscribers"]
 
 
-async def test_a_frozen_node_applies_only_those_changes_in_its_sockets_that_can_undo_nothing(own_server):
-    server = own_server()
+@with_each_process_paused
+async def test_a_frozen_node_applies_only_those_changes_in_its_sockets_that_can_undo_nothing(
+    own_server, workers, paused
+):
+    server = own_server(wukong={"workers": workers})
+    server.before = USE_PAUSED_WORKERS
     await asyncio.to_thread(server.start)
     await confirm(server, "subscriber_add", "ann")
-    server.signal(signal.SIGSTOP)
+    server.process(paused).suspend()
     # The node cannot tell in which order the two requests for Bob were sent.
     rivals = [await send(server, "subscriber_add", "bob", half_close=half_close) for half_close in (False, True)]
     other = await send(server, "subscriber_add", "dan", half_close=True)
     await asyncio.sleep(1.5 * STALL_S)  # the freeze itself
-    server.signal(signal.SIGCONT)
+    server.process(paused).resume()
     assert sorted([await status(each) for each in rivals]) == [200, 503]
     assert await status(other) == 200
     assert await status(await send(server, "subscriber_remove", "bob", half_close=True)) == 200
@@ -54,8 +64,24 @@ async def test_a_frozen_node_applies_only_those_changes_in_its_sockets_that_can_
         assert json.load(answer)["subscribers"] == ["ann", "dan"]
 
 
-async def test_an_add_that_has_failed_does_not_undo_a_later_removal(tmp_path):
-    with running_cluster(tmp_path, proxied=False) as cluster:
+async def test_a_request_for_the_core_that_waited_in_a_frozen_worker_undoes_nothing(own_server):
+    server = own_server(wukong={"workers": 1})
+    server.before = USE_PAUSED_WORKERS
+    await asyncio.to_thread(server.start)
+    async with open_api(server.http_url) as in_worker, open_api(server.http_url) as in_core:
+        await in_worker.online(["troll"])
+        server.process("worker").suspend()
+        late = asyncio.create_task(in_worker.call("POST", "/user/unban", {"uid": "troll"}))
+        await asyncio.sleep(2 * STALL_S)  # the shortest timeout that the promise allows for
+        await in_core.post("/user/ban", {"uid": "troll"})
+        server.process("worker").resume()
+        assert (await late).status == 503
+
+
+@with_each_process_paused
+async def test_an_add_that_has_failed_does_not_undo_a_later_removal(tmp_path, workers, paused):
+    own = {1: {"wukong": {"workers": workers}}}
+    with running_cluster(tmp_path, proxied=False, own_settings=own, before=USE_PAUSED_WORKERS) as cluster:
         await asyncio.gather(
             *(confirm(node, "subscriber_add", "ann", reset=1, half_close=True) for node in cluster for _ in range(5)),
             *(confirm(node, "subscriber_remove", "bob") for node in cluster for _ in range(5)),
@@ -68,12 +94,12 @@ async def test_an_add_that_has_failed_does_not_undo_a_later_removal(tmp_path):
         await asyncio.sleep(2 * STALL_S)  # the shortest timeout that the promise allows for
         assert cluster[1].metrics()["wukong_commands_in_flight"]
         late.close()
-        cluster[1].pause()
+        cluster[1].process(paused).suspend()
         cluster[2].resume()
         cluster[3].resume()
         await confirm(cluster[2], "subscriber_add", "bob")
         await confirm(cluster[2], "subscriber_remove", "bob")
-        cluster[1].resume()
+        cluster[1].process(paused).resume()
         # This follows the failed add in the node's queue.
         await confirm(cluster[1], "subscriber_add", "cat")
         assert members(cluster[2]) == ["ann", "cat"]

@@ -12,7 +12,7 @@ import signal
 import ssl
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +23,7 @@ from tests.cluster.nemesis import line, run
 from tests.support.certificates import write_certificate
 from tests.support.connection import Connection
 from tests.support.http import Api, open_api
-from tests.support.server import ServerProcess, changed, free_ports
+from tests.support.server import KEEP_PAUSED_WORKERS, ServerProcess, changed, free_ports
 from tests.support.waiting import TIMEOUT_S, until
 from tests.support.webhooks import WebhookReceiver, webhook_receiver
 from tests.support.wire import PERSON, Client, Kind, unique
@@ -32,14 +32,6 @@ from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 
 TOKEN = "the-token-of-the-manager"
 RATE = 20
-
-
-def workers_of(server: ServerProcess) -> list[psutil.Process]:
-    found = []
-    for child in psutil.Process(server.pid).children():
-        with suppress(psutil.Error):
-            found += [child] * ("wukong.app.worker" in child.cmdline())
-    return found
 
 
 async def eventually(condition: Callable[[], Awaitable[object]]) -> None:
@@ -159,7 +151,7 @@ async def test_the_memory_and_cpu_time_of_a_node_include_its_workers(node: Serve
     cpu_s = sum(own.cpu_times()[:2])
     workers_s = await metric(api, "wukong_worker_cpu_seconds_total")
     assert 0 < workers_s <= await metric(api, "process_cpu_seconds_total") - cpu_s + 0.1
-    smallest_bytes = min(worker.memory_info().rss for worker in workers_of(node))
+    smallest_bytes = min(worker.memory_info().rss for worker in node.workers())
     assert await metric(api, "process_resident_memory_bytes") > own.memory_info().rss + 1.5 * smallest_bytes
 
 
@@ -291,7 +283,7 @@ async def test_a_worker_that_dies_or_hangs_loses_only_its_own_clients(own_server
             port = alice.socket.getsockname()[1]
             (victim,) = [
                 worker
-                for worker in workers_of(server)
+                for worker in server.workers()
                 if any(each.raddr and each.raddr.port == port for each in worker.net_connections())
             ]
             victim.send_signal(signal_number)
@@ -314,9 +306,9 @@ async def test_a_frozen_worker_delays_operators_once_and_its_pushes_count_as_unk
     own_server: Callable[..., ServerProcess],
 ) -> None:
     server = own_server(wukong={"workers": 1})
-    server.before = changed("wukong.util.supervisor.HUNG_HEARTBEATS", 1_000)
+    server.before = KEEP_PAUSED_WORKERS
     await asyncio.to_thread(server.start)
-    (worker,) = workers_of(server)
+    (worker,) = server.workers()
     async with open_api(server.http_url) as api:
         alice, bob = [await connect_to(2, server, api, uid) for uid in ("alice", "bob")]
         sent = await alice.send("bob", b"hi", kind=PERSON)
@@ -345,7 +337,7 @@ async def test_a_new_worker_has_the_certificate_and_keeps_its_clients_at_its_lim
     )
     await asyncio.to_thread(server.start)
     key_file.unlink()
-    workers_of(server)[0].kill()
+    server.workers()[0].kill()
     await until(lambda: server.log_tail().count("workers: 1") == 2)
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
@@ -368,7 +360,7 @@ async def test_a_new_worker_has_the_certificate_and_keeps_its_clients_at_its_lim
 
         await eventually(is_alone)
         # Clients get only the descriptors below 30 then. The rest is reserved for the store.
-        resource.prlimit(workers_of(server)[0].pid, resource.RLIMIT_NOFILE, (48, 48))
+        resource.prlimit(server.workers()[0].pid, resource.RLIMIT_NOFILE, (48, 48))
         silent = [await Connection.open("tcp", server.tcp_port) for _ in range(28)]
         await eventually(lambda: has_rejected(3))
         await alice.ping()
@@ -382,7 +374,7 @@ async def test_workers_end_with_their_core_and_a_start_without_them_ends_their_s
     server = own_server(wukong={"workers": 1})
     for end in (server.stop, server.kill):
         await asyncio.to_thread(server.start)
-        (worker,) = workers_of(server)
+        (worker,) = server.workers()
         alice = await Client("alice", Kind.TCP).open("127.0.0.1", server.tcp_port)
         # A terminal or service manager signals all processes at once. The core decides when workers stop.
         worker.send_signal(signal.SIGTERM)
@@ -395,7 +387,7 @@ async def test_workers_end_with_their_core_and_a_start_without_them_ends_their_s
     async with open_api(server.http_url) as api:
         assert await api.online(["alice"]) == []
         assert len(await api.history("bob", "alice", kind=PERSON)) == 2
-        assert workers_of(server) == []
+        assert server.workers() == []
 
 
 REPORT_EACH_DECISION_TO_MOVE = """
@@ -413,9 +405,9 @@ async def test_clients_that_came_while_no_worker_served_leave_the_core_only_if_i
     server = own_server(wukong={"workers": 1})
     server.before = changed("wukong.node.feed._BUSY_SHARE", -1 if is_busy else 2)
     server.before += changed("wukong.gateway.pool.handle._WAIT_HEARTBEATS", 0)
-    server.before += changed("wukong.util.supervisor.HUNG_HEARTBEATS", 1_000) + REPORT_EACH_DECISION_TO_MOVE
+    server.before += KEEP_PAUSED_WORKERS + REPORT_EACH_DECISION_TO_MOVE
     await asyncio.to_thread(server.start)
-    (worker,) = workers_of(server)
+    (worker,) = server.workers()
     async with open_api(server.http_url) as api:
         worker.suspend()
         # It waits for the frozen worker, which is then late and gets no connections.

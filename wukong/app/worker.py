@@ -5,6 +5,7 @@ It opens the store, follows the log, goes live as an origin of its own, and then
 
 import asyncio
 import logging
+import math
 import pickle
 from collections.abc import Callable, Coroutine
 from typing import Any, Final, NoReturn, get_args
@@ -50,6 +51,7 @@ class Worker:
         self._core = self._rpc.connect(self.parent.send)
         self._hooks = CoreHooks(self._core, self._clock)
         self._tasks = TaskSet()
+        self._core_heard_at = math.inf
         self._config: Config
         self._operator_token = ""
         self._status: messages.Status
@@ -68,6 +70,8 @@ class Worker:
         }
 
     def _handle_message(self, message: ToWorker) -> None:
+        if self._services is not None:
+            self._core_heard_at = self._replica.node.guard.callers.watch_process(self._core_heard_at)
         try:
             if type(message) in _TO_FOLLOWER:
                 self._follower.handle(message)  # type: ignore[arg-type]

@@ -177,6 +177,8 @@ class Workers:
                 core.login_history.record_all_ended(NODE_ENDED, handle.number)
 
     def _handle_message(self, handle: WorkerHandle, message: ToCore) -> None:
+        if handle.report is not None:
+            handle.heard_at = self._core.node.guard.callers.watch_process(handle.heard_at)
         if isinstance(message, _TO_FEED):
             self._feed.handle(handle.worker, message)
         elif isinstance(message, Call | Answer):

@@ -114,7 +114,7 @@ class Callers:
     def _count_turns(self, started_at: float, left_count: int) -> None:
         if left_count:
             self._loop.call_soon(self._count_turns, started_at, left_count - 1)
-        else:
+        elif started_at > self._thawed_at:
             self._read_until = started_at
 
     def _sample_time(self) -> float:
@@ -123,6 +123,16 @@ class Callers:
         if now - self._sampled_at > STALL_S:
             self._thawed_at = now
         self._sampled_at = now
+        return now
+
+    def watch_process(self, heard_at: float) -> float:
+        """Call it for each message of another process of the node, with its last result, or at first with infinity.
+
+        A freeze of that process counts as one of this process: requests wait there before their connections move here,
+        and those here may wait for its answers."""
+        now = self._loop.time()
+        if now - heard_at > STALL_S:
+            self._thawed_at, self._read_until = now, min(self._read_until, heard_at)
         return now
 
     def add(

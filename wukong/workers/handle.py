@@ -1,5 +1,6 @@
 """The core's handle of one worker process, from its start to its end."""
 
+import math
 import socket
 from collections.abc import Callable
 from typing import Final, get_args
@@ -28,6 +29,8 @@ class WorkerHandle(GatewayHandle):
         self.worker, self.child, self.peer = worker, child, peer
         self.report: messages.Report | None = None
         self.send: Callable[[gateway.ToGateway], None] = self._send_to_gateway
+        self.heard_at = math.inf
+        """Time of its last message since it serves."""
         self._start_number = start_number
         self._http_passed = 0
         self.http_returned = 0
