@@ -245,10 +245,9 @@ async def test_one_connection_serves_routes_of_the_core_and_of_workers_in_any_or
 
 
 async def test_a_worker_records_the_changes_of_operators_in_the_audit_log(node: ServerProcess, api: Api) -> None:
-    channel = {"channel_id": unique("team"), "channel_type": 2, "subscribers": ["alice"]}
+    channel = {"channel_id": unique("team"), "channel_type": 2, "subscribers": ["alice"], "count": 1 << 70}
     headers = {"token": (node.data_dir / "operator.token").read_text().strip()}
     assert (await api.call("POST", "/channel", channel, headers=headers)).status == 200
-    await collect(api)
     newest = (await api.get("/manager/changes"))["changes"][0]
     assert (newest["what"], newest["of"], newest["node"], newest["address"]) == ("/channel", channel, 7, "127.0.0.1")
 

@@ -9,9 +9,7 @@ from wukong.util.pipe import Pipe
 LIMIT_BYTES = 1 << 20
 
 
-async def test_messages_that_cannot_be_encoded_are_skipped_and_all_others_arrive(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+async def pass_through_pipe(*messages: object) -> list[str]:
     loop = asyncio.get_running_loop()
     received: list[str] = []
     closed = loop.create_future()
@@ -22,12 +20,23 @@ async def test_messages_that_cannot_be_encoded_are_skipped_and_all_others_arrive
     for end, sock in zip((sender, receiver), socket.socketpair(), strict=True):
         sock.setblocking(False)
         await loop.create_unix_connection(lambda end=end: end, sock=sock)
-    for text in ("before", "half of a letter: \ud800", "behind"):
-        sender.send(text)
+    for message in messages:
+        sender.send(message)
+        await asyncio.sleep(0)
     sender.close()
     await asyncio.wait_for(closed, 60)
-    assert received == ["before", "behind"]
-    assert "cannot be encoded" in caplog.text
+    return received
+
+
+@pytest.mark.parametrize("value", ["half of a letter: \ud800", 1 << 64, -(1 << 70)], ids=ascii)
+async def test_values_that_msgpack_lacks_arrive_unchanged(value: object) -> None:
+    assert await pass_through_pipe("before", value, "behind") == ["before", value, "behind"]
+
+
+@pytest.mark.parametrize("value", [object(), 1.5])
+async def test_no_message_follows_one_that_is_lost(value: object, caplog: pytest.LogCaptureFixture) -> None:
+    assert await pass_through_pipe("before", value, "behind") == ["before"]
+    assert "cannot be encoded or decoded" in caplog.text
 
 
 async def test_a_pipe_keeps_the_order_and_reports_when_it_is_full() -> None:

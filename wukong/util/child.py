@@ -52,7 +52,7 @@ class _LogHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
-            # A file name may contain surrogates, which the pipe cannot encode.
+            # A file name may contain surrogates, which a log file cannot encode.
             text = self.format(record).encode(errors="backslashreplace").decode()
         except Exception:
             self.handleError(record)

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import pickle
 from collections.abc import Callable
 from typing import Any, Final, Generic, TypeVar, cast
 
@@ -13,28 +14,28 @@ _HEADER_BYTES: Final = 4
 _BATCH_MESSAGES: Final = 256
 """Messages encoded together."""
 _SLICE_S: Final = 0.004
+_PICKLED: Final = b"\xc1"
+"""The one byte with which no msgpack value begins."""
 
 T = TypeVar("T")
 
 _encode = msgspec.msgpack.Encoder().encode
 
 
-def _encode_batch(messages: list[object]) -> bytes:
+def encode_value(value: object) -> bytes:
+    """Encode a value for another process of this node, never for the network.
+
+    msgpack has no numbers beyond 64 bits and no lone surrogates. Requests may have both, so such values are pickled."""
     try:
-        return _encode(messages)
-    except Exception:
-        # For example a log line with a file name that is not valid text. Users' messages can always be encoded: they
-        # come from the replicated log.
-        log.exception("a message to another process of this node cannot be encoded")
-        return _encode([message for message in messages if _is_encodable(message)])
+        return _encode(value)
+    except (OverflowError, UnicodeEncodeError):
+        return _PICKLED + pickle.dumps(value)
 
 
-def _is_encodable(message: object) -> bool:
-    try:
-        _encode(message)
-    except Exception:
-        return False
-    return True
+def build_decoder(value_type: Any) -> Callable[[bytes], Any]:  # any: also unions and generic types
+    """Return the inverse of `encode_value`. It trusts its input."""
+    decode = msgspec.msgpack.Decoder(value_type).decode
+    return lambda data: pickle.loads(data[1:]) if data.startswith(_PICKLED) else decode(data)
 
 
 class Pipe(asyncio.Protocol, Generic[T]):
@@ -52,7 +53,7 @@ class Pipe(asyncio.Protocol, Generic[T]):
         on_full_changed: Callable[[], None],
         limit_bytes: int,
     ) -> None:
-        self._decode: Callable[[bytes], list[T]] = msgspec.msgpack.Decoder(list[message_type]).decode
+        self._decode: Callable[[bytes], list[T]] = build_decoder(list[message_type])
         self._on_message = on_message
         self._on_closed = on_closed
         self._on_full_changed = on_full_changed
@@ -98,9 +99,18 @@ class Pipe(asyncio.Protocol, Generic[T]):
             return
         pieces: list[bytes] = []
         for start in range(0, len(messages), _BATCH_MESSAGES):
-            batch = _encode_batch(messages[start : start + _BATCH_MESSAGES])
+            try:
+                batch = encode_value(messages[start : start + _BATCH_MESSAGES])
+            except Exception:
+                self._fail()
+                return
             pieces += (len(batch).to_bytes(_HEADER_BYTES, "big"), batch)
         self._transport.write(b"".join(pieces))
+
+    def _fail(self) -> None:
+        """Close the pipe, so that the child is replaced: a later confirmation would also cover the lost message."""
+        log.exception("a message between two processes of this node cannot be encoded or decoded")
+        self.abort()
 
     def close(self) -> None:
         """Close the pipe to the other process after sending the queued messages."""
@@ -132,7 +142,12 @@ class Pipe(asyncio.Protocol, Generic[T]):
                 is_behind = True
                 break
             offset += _HEADER_BYTES + size
-            for message in self._decode(bytes(buffer[offset - size : offset])):
+            try:
+                messages = self._decode(bytes(buffer[offset - size : offset]))
+            except Exception:
+                self._fail()
+                return
+            for message in messages:
                 try:
                     self._on_message(message)
                 except Exception:

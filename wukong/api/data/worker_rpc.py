@@ -10,6 +10,7 @@ import msgspec
 
 from wukong.errors import Unavailable
 from wukong.util.clock import TaskSet, do_nothing
+from wukong.util.pipe import build_decoder, encode_value
 
 log = logging.getLogger(__name__)
 
@@ -20,16 +21,14 @@ A = TypeVar("A")
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
 
-_encode = msgspec.msgpack.Encoder().encode
-
 
 class Method(Generic[A, R_co]):
     """A kind of call, with the types of its argument and its result."""
 
     def __init__(self, name: str, argument_type: Any, result_type: Any) -> None:  # any: also unions and generic types
         self.name = name
-        self.decode_argument: Callable[[bytes], A] = msgspec.msgpack.Decoder(argument_type).decode
-        self.decode_result: Callable[[bytes], R_co] = msgspec.msgpack.Decoder(result_type).decode
+        self.decode_argument: Callable[[bytes], A] = build_decoder(argument_type)
+        self.decode_result: Callable[[bytes], R_co] = build_decoder(result_type)
 
 
 class Call(msgspec.Struct, array_like=True, tag=True, gc=False):
@@ -69,7 +68,7 @@ class Peer:
             raise Unavailable("too many calls between the processes of this node; try again")
         number = next(self._numbers)
         future = self._pending[number] = asyncio.get_running_loop().create_future()
-        self._send(Call(number, method.name, _encode(argument)))
+        self._send(Call(number, method.name, encode_value(argument)))
         try:
             answer = await future
         finally:
@@ -86,7 +85,7 @@ class Peer:
             return None
 
     def notify(self, method: Method[A, None], argument: A) -> None:
-        self._send(Notice(method.name, _encode(argument)))
+        self._send(Notice(method.name, encode_value(argument)))
 
     def handle(self, message: Call | Answer) -> None:
         if isinstance(message, Call):
@@ -102,7 +101,7 @@ class Peer:
 
     async def _answer(self, call: Call) -> None:
         try:
-            answer = Answer(call.number, _encode(await self._handlers[call.name](call.argument)))
+            answer = Answer(call.number, encode_value(await self._handlers[call.name](call.argument)))
         except Unavailable as error:
             answer = Answer(call.number, b"", str(error) or "unavailable")
         except Exception:
