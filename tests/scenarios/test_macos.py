@@ -13,8 +13,11 @@ import pytest
 
 from tests.support.certificates import write_certificate
 from tests.support.server import ROOT, ServerProcess
+from wukong.app.server import Server
 from wukong.client import connect
+from wukong.config import load_config
 from wukong.config.tls import tls_context_from_pem
+from wukong.errors import ConfigError
 from wukong.limits import MIB
 from wukong.store.rocks import RocksStore
 from wukong.util import process
@@ -50,6 +53,15 @@ async def test_a_command_finds_the_operator_token_and_forgets_a_user(tmp_path: P
     finally:
         server.kill()
     assert server.complaints() == []
+
+
+async def test_workers_are_refused_and_not_recommended(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = ServerProcess(tmp_path, {"wukong": {"workers": 2}}).write_config()
+    config, _ = load_config(path, {}, local_defaults=False)
+    monkeypatch.setattr(sys, "platform", "darwin")
+    assert process.fitting_worker_count(16, 0) == 0
+    with pytest.raises(ConfigError, match=r"wukong\.workers: macOS .* set it to 0"):
+        await Server(config).start()
 
 
 @pytest.fixture
