@@ -20,12 +20,13 @@ from wukong.config.tls import read_certificate
 from wukong.constants import SYNC_ONCE
 from wukong.dispatch.delivery_history import DeliveryHistory
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP, Place
+from wukong.gateway.messages import SendRequest
 from wukong.gateway.pool.local import LocalGateway
 from wukong.gateway.pool.metrics import gateway_metrics
 from wukong.gateway.pool.pool import GatewayPool
 from wukong.gateway.retransmission import Totals
 from wukong.limits import MIB
-from wukong.protocol.packets import Disconnect, Recvack, Sendack
+from wukong.protocol.packets import Disconnect, Recvack, Send, Sendack
 from wukong.util.clock import SystemClock
 
 COUNT = 2
@@ -144,9 +145,11 @@ async def test_clients_of_every_listener_exchange_messages(env: Environment) -> 
 
 @pytest.mark.parametrize("count", [COUNT])
 async def test_new_clients_go_to_the_worker_with_the_fewest(env: Environment) -> None:
-    kinds = ("tcp", "ws", "wss", "tcp")
-    numbers = [(await env.connect(f"user-{index}", kind))[0] for index, kind in enumerate(kinds)]
-    assert [number % SESSION_NUMBER_STEP for number in numbers] == [2, 3, 2, 3]
+    for kind, worker in zip(("tcp", "ws", "wss", "tcp"), 2 * env.workers, strict=True):
+        number, _ = await env.connect("alice", kind)
+        assert number % SESSION_NUMBER_STEP == worker.number
+        # A heartbeat during the handshake counts the socket as arrived, but not yet as a connection.
+        worker.refresh_heartbeat()
 
 
 @pytest.mark.parametrize("count", [COUNT])
@@ -223,6 +226,17 @@ async def test_sends_wait_in_order_while_the_log_is_congested(env: Environment) 
     assert env.sessions.sends == []
     env.sessions.end_congestion()
     await alice.expect_sendacks(10)
+
+
+async def test_a_send_that_arrives_as_the_congestion_ends_stays_behind_the_held_ones(env: Environment) -> None:
+    number, _ = await env.connect("alice")
+    held, new = (SendRequest(number, 0.0, Send(0, 0, seq, str(seq), "room", 2, payload=b"hi")) for seq in (1, 2))
+    env.sessions.congested = True
+    env.gateway.handle_message(env.gateway.local, held)
+    env.sessions.end_congestion()
+    env.gateway.handle_message(env.gateway.local, new)
+    await env.sessions.until(lambda: len(env.sessions.sends) == 2)
+    assert [packet.client_seq for _, _, packet in env.sessions.sends] == [1, 2]
 
 
 async def test_the_message_that_overflows_a_send_queue_is_reported_with_those_before_it(env: Environment) -> None:

@@ -27,7 +27,6 @@ from tests.support.server import KEEP_PAUSED_WORKERS, ServerProcess, changed, fr
 from tests.support.waiting import TIMEOUT_S, until
 from tests.support.webhooks import WebhookReceiver, webhook_receiver
 from tests.support.wire import PERSON, Client, Kind, unique
-from wukong.api.admin.connections import _WORKERS_TIMEOUT_S
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 
 TOKEN = "the-token-of-the-manager"
@@ -301,11 +300,19 @@ async def test_a_worker_that_dies_or_hangs_loses_only_its_own_clients(own_server
         assert bob.is_open and len(numbers) == 2, "session numbers are never reused"
 
 
+REPORT_EACH_CALL = """
+import sys
+from wukong.api.data.worker_rpc import Peer
+call = Peer.call
+Peer.call = lambda self, method, argument: print("called", method.name, file=sys.stderr) or call(self, method, argument)
+"""
+
+
 async def test_a_frozen_worker_delays_operators_once_and_its_pushes_count_as_unknown(
     own_server: Callable[..., ServerProcess],
 ) -> None:
     server = own_server(wukong={"workers": 1})
-    server.before = KEEP_PAUSED_WORKERS
+    server.before = KEEP_PAUSED_WORKERS + REPORT_EACH_CALL
     await asyncio.to_thread(server.start)
     (worker,) = server.workers()
     async with open_api(server.http_url) as api:
@@ -313,9 +320,8 @@ async def test_a_frozen_worker_delays_operators_once_and_its_pushes_count_as_unk
         sent = await alice.send("bob", b"hi", kind=PERSON)
         await bob.until_received(1)
         worker.suspend()
-        began_at = time.monotonic()
-        listed = await api.get("/connz")
-        assert time.monotonic() - began_at < 2 * _WORKERS_TIMEOUT_S and listed["connections"] == []
+        assert (await api.get("/connz"))["connections"] == []
+        assert re.findall(r"called (\w+) sessions", server.log_path.read_text())[-2:] == ["describe", "rank"]
         explained = await api.get(
             "/message/explain", channel_id="bob", channel_type=PERSON, login_uid="alice", message_id=sent.message_id
         )
