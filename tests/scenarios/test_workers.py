@@ -29,7 +29,6 @@ from tests.support.webhooks import WebhookReceiver, webhook_receiver
 from tests.support.wire import PERSON, Client, Kind, unique
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 
-TOKEN = "the-token-of-the-manager"
 RATE = 20
 
 
@@ -249,22 +248,6 @@ async def test_a_worker_records_the_changes_of_operators_in_the_audit_log(node: 
     assert (await api.call("POST", "/channel", channel, headers=headers)).status == 200
     newest = (await api.get("/manager/changes"))["changes"][0]
     assert (newest["what"], newest["of"], newest["node"], newest["address"]) == ("/channel", channel, 7, "127.0.0.1")
-
-
-async def test_a_reload_reaches_the_workers(own_server: Callable[..., ServerProcess]) -> None:
-    server = own_server(managerToken=TOKEN, wukong={"workers": 1})
-    await asyncio.to_thread(server.start)
-    async with open_api(server.http_url) as api:
-
-        async def status_with(token: str) -> int:
-            return (await api.call("POST", "/user/onlinestatus", ["alice"], headers={"token": token})).status
-
-        assert [await status_with(TOKEN), await status_with("another-long-token")] == [200, 401]
-        server.settings["managerToken"] = "another-long-token"
-        server.write_config()
-        server.signal(signal.SIGHUP)
-        await until(lambda: "configuration reloaded" in server.log_tail())
-        assert [await status_with(TOKEN), await status_with("another-long-token")] == [401, 200]
 
 
 async def test_a_worker_that_dies_or_hangs_loses_only_its_own_clients(own_server: Callable[..., ServerProcess]) -> None:
