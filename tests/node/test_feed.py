@@ -132,7 +132,7 @@ async def test_the_log_waits_for_a_worker_that_never_confirms_until_the_core_end
     core.start_timers()
     await until(lambda: stuck.messages)
     await core.change("first")
-    await core.change("second")
+    await until(core.change("second").done)
     assert (len(stuck.ends), healthy.ends) == (1, []) and core.seconds > STUCK_CHECKS
     assert len(healthy.got(Entries)) == 2
 

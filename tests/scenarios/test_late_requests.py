@@ -54,10 +54,13 @@ async def test_a_frozen_node_applies_only_those_changes_in_its_sockets_that_can_
     server.process(paused).suspend()
     # The node cannot tell in which order the two requests for Bob were sent.
     rivals = [await send(server, "subscriber_add", "bob", half_close=half_close) for half_close in (False, True)]
+    # As behind a proxy, which keeps both connections open.
+    proxied = [await send(server, "subscriber_remove", "eve") for _ in range(2)]
     other = await send(server, "subscriber_add", "dan", half_close=True)
     await asyncio.sleep(1.5 * STALL_S)  # the freeze itself
     server.process(paused).resume()
-    assert sorted([await status(each) for each in rivals]) == [200, 503]
+    for pair in (rivals, proxied):
+        assert sorted([await status(each) for each in pair]) == [200, 503]
     assert await status(other) == 200
     assert await status(await send(server, "subscriber_remove", "bob", half_close=True)) == 200
     with server.open("/channel/subscribers?channel_id=team&channel_type=2", 10) as answer:
