@@ -99,6 +99,13 @@ def test_an_entry_omits_secrets_and_shortens_long_values() -> None:
     }, "add ids and numbers to RECORDED_FIELDS in wukong/api/access/audit_log.py, and texts and secrets to this set"
 
 
+async def test_a_number_that_no_float_holds_costs_an_entry_none_of_its_fields(stack: Stack) -> None:
+    changes = AuditLog(NODE_ID, None, stack.clock)
+    async with Api(stack, ApiOptions(operators=OperatorTokens(TOKEN, OWN_TOKEN), audit_log=changes)) as api:
+        await api.call("POST", "/user/ban", raw=b'{"uid": "troll", "seconds": 1e999}', headers={"token": TOKEN})
+    assert changes.newest(1)[0].of == {"uid": "troll", "seconds": "1e999"}
+
+
 async def test_an_import_is_one_entry_even_with_other_changes_in_between(stack: Stack) -> None:
     changes = AuditLog(NODE_ID, None, stack.clock)
     channel = {"channel_id": "office", "channel_type": 2}
