@@ -177,4 +177,5 @@ def test_the_requirements_name_each_library_that_the_example_imports() -> None:
     imported = set(re.findall(r"^(?:from|import) (\w+)", source, re.MULTILINE)) - sys.stdlib_module_names
     packages = {"google": "google-auth", "jwt": "pyjwt", "py_vapid": "py-vapid"}
     required = re.findall(r"^[\w-]+", (EXAMPLE / "requirements.txt").read_text(), re.MULTILINE)
+    imported.add("h2")  # by pyqwest
     assert {packages.get(name, name) for name in imported} == set(required)
