@@ -16,6 +16,7 @@ from wukong.cluster.control_channel import Body
 from wukong.constants import LEVEL_MASTER, LEVEL_SLAVE
 from wukong.errors import RequestRefused
 from wukong.node.ended_sessions import KEPT_S
+from wukong.util.clock import cancel_and_wait
 
 pytestmark = pytest.mark.usefixtures("idle_time")
 
@@ -30,8 +31,12 @@ class Nodes(NodeRpc):
         self.log = InProcessLog(leader=1)
         self.own, self.other = (Stack(slot_count=2, node_id=node, log=self.log) for node in (1, 2))
         self.refusal, self.call_count = "the other node has too many calls at once", 0
+        self.has_link = True
         self.slots = self.own.use_cases.slots
         Logouts(self.own.node, self.slots, self, WorkerRpc())
+
+    def is_linked(self, node: int) -> bool:
+        return self.has_link
 
     async def _call_remote(self, node: int, name: str, args: Body) -> bytes:
         self.call_count += 1
@@ -71,3 +76,14 @@ async def test_a_logout_waits_until_a_node_has_expired_in_every_slot(nodes: Node
     assert not logout.done()
     await nodes.own.node.execute(1 - slot, expire)
     await logout
+
+
+async def test_a_token_does_not_wait_for_a_node_without_a_link_but_a_logout_does(nodes: Nodes) -> None:
+    token = asyncio.create_task(nodes.slots.execute("ann", SetToken("ann", 0, bytes(32), LEVEL_MASTER)))
+    await until(lambda: nodes.call_count > 1)
+    nodes.has_link = False
+    await token
+    logout, calls_before = asyncio.create_task(nodes.slots.execute("ann", QUIT)), nodes.call_count
+    await until(lambda: nodes.call_count > calls_before + 1 or logout.done())
+    assert not logout.done()
+    await cancel_and_wait([logout])

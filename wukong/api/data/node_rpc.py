@@ -82,6 +82,10 @@ class NodeRpc:
         """Ids of the nodes in the cluster's node table, including this one."""
         return [self.node_id]
 
+    def is_linked(self, node: int) -> bool:
+        """Whether another node belongs to the cluster and has an open link, even if it does not respond."""
+        return False
+
     def resolve(self, node_id: int, refusal: str = NODE_NOT_FOUND) -> int:
         """The node that a request's node_id names, this one for 0. Raises RequestRefused if the cluster lacks it."""
         if node_id and node_id not in self.known_nodes:
@@ -150,6 +154,9 @@ class ClusterRpc(NodeRpc):
     @property
     def known_nodes(self) -> list[int]:
         return sorted({self.node_id, *nodes.node_table(self._slots.local_slot_state(0))})
+
+    def is_linked(self, node: int) -> bool:
+        return node in self._controller.peers.connected_nodes() and node in self.known_nodes
 
     async def _flush_other_nodes(self) -> None:
         """Before a change that revokes access, wait until the requests that other nodes have got are in the log."""
