@@ -47,7 +47,7 @@ class Logouts:
                 await self._rounds[node, is_new_token].join(partial(self._wait_for_node, node, is_new_token))
 
     def _is_awaited(self, node: int, is_new_token: bool) -> bool:
-        """Whether any slot still takes commands of the node or its workers.
+        """Whether a logout must wait for a node, because some slot still takes its commands or those of its workers.
 
         The users of a node that is gone need new tokens to reconnect, so those do not wait for its expiry."""
         if is_new_token and not self._nodes.is_linked(node):

@@ -72,7 +72,7 @@ class Entry(msgspec.Struct, gc=False):
     )
     muted_until: Annotated[
         int | msgspec.UnsetType,
-        "Only while a mute refuses the user's messages: its end in unix seconds, or 0 for none. Unrelated to `muted`",
+        "Only while a mute refuses the user's messages: its end in unix seconds; 0: until lifted. Unrelated to `muted`",
     ] = msgspec.UNSET
 
 
@@ -107,7 +107,7 @@ class Entries:
     def tag_rows(self, chats: list[Chat]) -> list[TaggedRows]:
         """Read the three rows of each of these chats, and hash them. Skips chats that the user lacks."""
         lists, uid, copy_seed, tagged = self._call.slots.chat_lists, self._call.uid, self._seed.copy, []
-        rows = lists.heads(chats), lists.last_changes(chats), lists.user_rows(chats, uid), self._blocks_of(chats)
+        rows = lists.heads(chats), lists.last_changes(chats), lists.user_rows(chats, uid), self._block_versions(chats)
         for chat, raw_head, feed, row, blocks in zip(chats, *rows, strict=True):
             if raw_head is not None and row is not None:
                 # A copy costs less than a new hasher.
@@ -118,8 +118,8 @@ class Entries:
                 tagged.append((chat, hasher.digest(), head, row))
         return tagged
 
-    def _blocks_of(self, chats: list[Chat]) -> list[bytes]:
-        """What the tag of each chat covers of the user's blocks. They matter only where they can hide a mention."""
+    def _block_versions(self, chats: list[Chat]) -> list[bytes]:
+        """The version of the user's blocks for each chat's tag; empty where no block can hide a mention."""
         if self._blocks_version is None:
             return [b""] * len(chats)
         version = b" blocks %d" % self._blocks_version

@@ -34,7 +34,7 @@ _ROWS_PER_READ: Final = 50
 Position = tuple[int, bytes]
 """The place of an item in its list, which a cursor names: a number, and then the item's key."""
 Ranked = tuple[Position, ChannelId, int]
-"""A reported message with its channel and seq. The number of its position is minus that of its reports."""
+"""Position, channel and seq of a reported message. The position begins with the negated count of its reports."""
 
 
 class ReportsQuery(msgspec.Struct):

@@ -48,7 +48,7 @@ def pin_message(state: State, command: PinMessage) -> Reply:
 
 
 def _displaced_message(state: State, command: PinMessage) -> Message | None:
-    """In a full list, the message that loses its pin to a new one: the first that the user cannot see, and so unpin."""
+    """The message that loses its pin to a new one if the list is full: the first that is hidden from the user."""
     part = channel_part(command.channel)
     pins = read_pins(state, part)
     if not command.on or len(pins) < MAX_PINS_PER_CHANNEL or state.settings.format < FAIR_LIMITS_FORMAT:

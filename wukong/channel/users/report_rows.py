@@ -26,7 +26,7 @@ class Report(NamedTuple):
     copy_digest: bytes = b""
     """The end of its copy's key; empty if it has never had one. Format 10."""
     is_counted: bool = False
-    """It counts against MAX_OPEN_REPORTS_PER_USER. Format 11."""
+    """Whether the report counts against MAX_OPEN_REPORTS_PER_USER. Format 11."""
 
 
 class Tally(msgspec.Struct, array_like=True, gc=False):
@@ -34,8 +34,9 @@ class Tally(msgspec.Struct, array_like=True, gc=False):
 
     count: int
     undismissed_count: int = 0
-    """Those that the chat's moderators are to review: since their last dismissal, and while the author was none of
-    them. Older formats have not recorded the latter, so their reports do not count."""
+    """The number of reports since a moderator's last dismissal.
+
+    It leaves out reports about a moderator, and those of older formats, which have not recorded the author's role."""
 
 
 _decode_row = msgspec.msgpack.Decoder(tuple).decode
