@@ -15,6 +15,7 @@ from tests.released.test_interfaces import breaking_changes
 from tests.scenarios.backups import started
 from tests.scenarios.test_js_package import SECRET, TOKEN, addresses
 from tests.support.node import check_result
+from tests.support.pages import blocks_of
 from tests.support.ports import free_port
 from tests.support.released import COMMITS, FORMATS, NEWEST, files_of, released_program, text_of
 from tests.support.server import ServerProcess
@@ -24,10 +25,12 @@ INSTALLED = "node_modules/wukong-im-client"
 APPS = Path(__file__).with_name("js_apps")
 VERSIONS = list(COMMITS)[list(COMMITS).index("0.4") :]
 """The releases that have the package."""
-ENTRIES = {"": "wukong-client", "/backend": "backend"}
+ENTRIES = {"wukong-client": "0.4", "backend": "0.4", "elements": "0.7", "react": "0.7", "mini-program": "0.7"}
+"""The files of the package that export types -> the first release that has each."""
 
 _WRITTEN_BY_PROGRAMS = re.compile(
     r"\w*(Body|Options)|Login|Content|Backend|\w*Storage|PickedFile|UploadTarget|ProfileLoader|Grant|UserCallName"
+    r"|Texts|MiniProgramApi"
 )
 """Types whose values programs pass to the package. Programs receive the values of the other types."""
 
@@ -72,7 +75,7 @@ def test_every_released_export_and_method_is_still_there(project: Path) -> None:
 
 def exported_types(file: Path) -> list[str]:
     """Return the types that a file of declarations exports by name."""
-    text = file.read_text()
+    text = re.sub(r"(?m)^import .*", "", file.read_text())
     if forwarded := re.search(r'^export \* from "(.*)\.js"', text, re.MULTILINE):
         return exported_types(file.parent / f"{forwarded[1]}.d.ts")
     lists = re.findall(r"^export type \{(.*?)\}", text, re.MULTILINE)
@@ -91,9 +94,10 @@ def test_an_app_for_a_release_compiles_with_it_and_with_todays_package(project: 
 
 
 def test_the_apps_use_every_released_type_that_is_not_generated() -> None:
-    used = re.findall(r"^  (?:type )?(\w+),$", "".join(each.read_text() for each in APPS.glob("app-*")), re.MULTILINE)
-    exported = {name for file in ENTRIES.values() for name in exported_types(package_of(NEWEST) / f"{file}.d.ts")}
-    assert {"Message", "SearchPage", "Access"} <= exported <= set(used)
+    imports = re.findall(r"import \{([^}]*)\}", "".join(each.read_text() for each in APPS.glob("app-*")))
+    used = set(re.findall(r"\w+", " ".join(imports)))
+    exported = {name for entry in ENTRIES for name in exported_types(package_of(NEWEST) / f"{entry}.d.ts")}
+    assert {"Message", "SearchPage", "Access", "Texts", "MessageMenuEvent", "ChatRow"} <= exported <= used
 
 
 def type_checks(names: list[str]) -> list[str]:
@@ -119,25 +123,31 @@ def type_checks(names: list[str]) -> list[str]:
     return lines
 
 
-@pytest.mark.parametrize("entry", ENTRIES)
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize(
+    ("version", "entry"),
+    [(version, entry) for entry, first in ENTRIES.items() for version in VERSIONS[VERSIONS.index(first) :]],
+)
 def test_todays_types_can_replace_the_released_ones(project: Path, version: str, entry: str) -> None:
     released = Path(shutil.copytree(package_of(version), project / "released"))
-    # A program passes the WukongApi and the Chat of the package that it has installed, which may have more methods.
-    todays_api = f'(api: import("{project / INSTALLED}/backend.js").WukongApi'
-    todays_chat = f'(chat: import("{project / INSTALLED}/wukong-client.js").Chat'
+    today = project / INSTALLED
     for file in released.rglob("*.d.ts"):
-        file.write_text(re.sub(r"\(chat: Chat\b", todays_chat, file.read_text().replace("(api: WukongApi", todays_api)))
-    names = exported_types(released / f"{ENTRIES[entry]}.d.ts")
-    if entry == "/backend":
+        # A program passes the objects of the package that it has installed, which may have more methods.
+        text = file.read_text().replace("(api: WukongApi", f'(api: import("{today}/backend.js").WukongApi')
+        text = re.sub(r"\((chat|client): (Chat|WukongClient)\b", rf'(\1: import("{today}/wukong-client.js").\2', text)
+        if file.parent.name == "elements":
+            text = text.replace('"../wukong-client.js"', f'"{today}/wukong-client.js"')
+        # Two packages cannot declare the same tags and events. The apps use them.
+        file.write_text(re.sub(r"^declare global \{.*?^\}", "", text, flags=re.MULTILINE | re.DOTALL))
+    names = exported_types(released / f"{entry}.d.ts")
+    assert names
+    if entry == "backend":
         names += exported_types(next(released.rglob("routes.d.ts")))
     lines = [
-        f'import type * as Then from "./released/{ENTRIES[entry]}.js";',
-        f'import type * as Now from "wukong-im-client{entry}";',
+        f'import type * as Then from "./released/{entry}.js";',
+        f'import type * as Now from "{today}/{entry}.js";',
         'import type { LostAny } from "./any.mjs";',
         *type_checks(names),
     ]
-    assert len(lines) > 20
     shutil.copy(APPS / "any.mts", project)
     (project / "check.mts").write_text("\n".join(lines))
     compile_types(project, "check.mts")
@@ -153,11 +163,15 @@ def test_todays_types_can_replace_the_released_ones(project: Path, version: str,
         ("0.5", "page", ["package"]),
         ("0.5", "package", ["backend", "client"]),
         ("0.5", "server", ["client"]),
+        ("0.6", "nothing", ["backend", "package", "client"]),
+        ("0.6", "page", ["package"]),
+        ("0.6", "package", ["backend", "client"]),
+        ("0.6", "server", ["client"]),
         (NEWEST, "nothing", ["backend", "package", "client"]),
         (NEWEST, "page", ["package"]),
         (NEWEST, "package", ["backend", "client"]),
         (NEWEST, "server", ["client"]),
-        (NEWEST, "nothing", ["offline", "outbox"]),
+        (NEWEST, "nothing", ["offline", "outbox", "mini-program"]),
         (NEWEST, "server", ["backend", "offline", "outbox"]),
     ],
 )
@@ -166,7 +180,9 @@ def test_the_tests_of_a_released_package_still_pass(
 ) -> None:
     """These tests use the options, the events and each call. All but the released part is today's."""
     for name in files_of(COMMITS[version], "tests/scenarios/js"):
-        (project / Path(name).name).write_text(text_of(COMMITS[version], name))
+        file = project / Path(name).relative_to("tests/scenarios/js")
+        file.parent.mkdir(exist_ok=True)
+        file.write_text(text_of(COMMITS[version], name))
     grants = ["read", "write", "pin", "members", "presence", "search"]
     if FORMATS[version] >= 10:
         grants += ["block", "report", "moderate"]
@@ -180,6 +196,9 @@ def test_the_tests_of_a_released_package_still_pass(
         server.program = released_program(version)
     with started(server):
         variables = addresses([server]) | {"UNUSED_ADDRESS": f"127.0.0.1:{free_port()}", "WUKONG_WAYS": "connection"}
+        if "mini-program" in scripts:
+            blocks = blocks_of(text_of(COMMITS[version], "docs/mini-programs.md"))
+            [variables["PAGE"]] = (each.text for each in blocks if "pages/chat.js" in each.words)
         for script in scripts:
             output = run(project, "node", "--test-reporter=tap", f"{script}.test.mjs", **variables)
             assert re.search(r"^# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0$", output, re.MULTILINE)

@@ -28,7 +28,7 @@ from wukong.channel.commands import (
 from wukong.channel.replies import Reply
 from wukong.channel.rows import decode_settings, encode
 
-NEWEST_TAG = {"0.1": 36, "0.2": 43, "0.3": 55, "0.4": 70, "0.5": 73, "0.6": 80}
+NEWEST_TAG = {"0.1": 36, "0.2": 43, "0.3": 55, "0.4": 70, "0.5": 73, "0.6": 80, "0.7": 87}
 NEWER_COMMANDS: dict[str, tuple[type[Command], ...]] = {
     version: tuple(each for each in Command.__subclasses__() if int(each.__struct_config__.tag or 0) > newest)
     for version, newest in NEWEST_TAG.items()

@@ -6,7 +6,7 @@ type Child<Type> = Type extends (...parameters: never) => infer Result
   ? { "()": Awaited<Result> }
   : Type extends readonly (infer Item)[]
     ? { "[]": Item }
-    : Type extends Error | AbortSignal | URL
+    : Type extends Error | AbortSignal | URL | Node | Event
       ? never
       : Extract<Type, object>;
 
