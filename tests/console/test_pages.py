@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 
@@ -15,6 +16,7 @@ from tests.plugins.fake_plugin import install_fake_plugin, recorded_lines
 from tests.support.browser import DESKTOP, PHONE, Visit, visiting
 from tests.support.http import Api
 from tests.support.server import ServerProcess, free_ports
+from wukong.backup.times import parse_time
 from wukong.client import connect
 
 TOKEN = "an-operator-s-token"
@@ -82,6 +84,25 @@ async def test_a_login_with_a_wrong_content_encoding_is_accepted(node: ServerPro
 async def open_page(page: Page, place: str) -> None:
     await page.evaluate("place => { location.hash = `#/${place}` }", place)
     await expect(page.locator("[aria-busy]")).to_have_count(0)
+
+
+@pytest.mark.parametrize(
+    ("locale", "zone", "heading"),
+    [("en-US", "America/St_Johns", "Time"), ("zh-CN", "Asia/Shanghai", "时间"), ("en-GB", "UTC", "Time")],
+)
+async def test_the_restore_command_reads_a_copied_time_in_any_zone(
+    node: ServerProcess, api: Api, browser: Browser, locale: str, zone: str, heading: str
+) -> None:
+    before_s = int(time.time())
+    await api.post("/retention/clear", {"channel_id": f"in-{locale}", "channel_type": 2})
+    async with visiting(browser, locale=locale, zone=zone) as visit:
+        await visit.page.goto(f"http://{node.settings['manager']['addr']}/web/#/changes")
+        await visit.page.locator("input[type=password]").fill(TOKEN)
+        await visit.page.keyboard.press("Enter")
+        await expect(visit.page.get_by_role("columnheader", name=heading, exact=True)).to_be_visible()
+        row = visit.page.get_by_role("row").filter(has_text=f"in-{locale}")
+        copied = parse_time(await row.locator("th, td").first.inner_text())
+    assert copied.has_zone and before_s <= copied.ms / 1000 <= time.time()
 
 
 async def test_the_dialog_closes_after_a_node_is_added_or_removed(page: Page) -> None:

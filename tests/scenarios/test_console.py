@@ -127,7 +127,7 @@ async def test_charts_show_all_nodes_a_single_value_as_a_dot_and_the_value_under
         await expect(page.get_by_role("button", name="All nodes")).to_have_attribute("aria-pressed", "true")
         figure = page.get_by_role("figure")
         sessions = figure.filter(has_text="Sessions").locator("figcaption")
-        times = figure.get_by_text(re.compile(r"^\d\d:\d\d:\d\d$"))
+        times = figure.get_by_text(re.compile(r"^\d\d:\d\d:\d\d UTC\S*$"))
         await expect(sessions).to_have_text(re.compile("0$"))
         async with connect(f"127.0.0.1:{node.tcp_port}", "gina") as gina:
             await gina.send("hugo", 1, b"once")
@@ -174,7 +174,7 @@ async def test_explain_shows_the_outcome_first_and_collapses_sessions_of_other_t
         await page.get_by_role("button", name="Explain").click()
         found = page.get_by_role("region", name="Users").get_by_role("row")
         for uid, verdict in (
-            ("dora", r"^Delivered \d\d:\d\d:\d\d to App$"),
+            ("dora", r"^Delivered [\d-]{10} [\d:]{8} UTC\S* to App$"),
             ("emil", "^Sent it$"),
             ("frida", "^Most likely not delivered: added after the message$"),
         ):

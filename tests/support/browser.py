@@ -118,11 +118,16 @@ async def visiting(
     size: tuple[int, int] = DESKTOP,
     theme: Literal["light", "dark"] = "light",
     locale: str = "en-GB",
+    zone: str | None = None,
     forgiven: Iterable[str] = (),
 ) -> AsyncIterator[Visit]:
-    """size: CSS pixels. locale: the value of navigator.language."""
+    """size: CSS pixels. locale: the value of navigator.language. zone: such as Asia/Shanghai."""
     context = await browser.new_context(
-        viewport={"width": size[0], "height": size[1]}, color_scheme=theme, locale=locale, reduced_motion="reduce"
+        viewport={"width": size[0], "height": size[1]},
+        color_scheme=theme,
+        locale=locale,
+        timezone_id=zone,
+        reduced_motion="reduce",
     )
     context.set_default_timeout(TIMEOUT_S * 1000)
     try:

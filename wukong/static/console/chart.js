@@ -1,5 +1,5 @@
 // A line chart of the last 15 minutes. Its title shows the newest values, or those under the pointer.
-import { brief, clock, formatDate } from "./format.js";
+import { brief, formatDate, timeOfDay } from "./format.js";
 import { locale, t } from "./i18n.js";
 import { useWidth } from "./ui.js";
 import { html, useRef } from "./view.js";
@@ -58,7 +58,7 @@ function Plot({ width, unit, times, lines, pointed }) {
         <path class=${`${piece.length > 1 ? "line" : "point"} line-${index + 1}`} d=${piece.length > 1 ? `M${piece.join("L")}` : `M${piece[0]}h0`} />`);
     })}
     ${times[pointed] >= first && html`<path class="pointer" d=${`M${x(times[pointed])} ${TOP}V${bottom}`} />
-      <text class="when" x=${x(times[pointed]) + (isLate ? -6 : 6)} y=${TOP + 8} text-anchor=${isLate ? "end" : "start"}>${clock(times[pointed] * 1000)}</text>
+      <text class="when" x=${x(times[pointed]) + (isLate ? -6 : 6)} y=${TOP + 8} text-anchor=${isLate ? "end" : "start"}>${timeOfDay(times[pointed] * 1000)}</text>
       ${lines.map(({ values }, index) => typeof values[pointed] === "number" && html`<path class=${`point line-${index + 1}`} d=${`M${x(times[pointed])} ${y(values[pointed])}h0`} />`)}`}
   </svg>`;
 }

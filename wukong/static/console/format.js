@@ -42,18 +42,28 @@ export function age(seconds) {
 /** Format a Date. options: of Intl.DateTimeFormat. */
 export const formatDate = (at, options) => (formats[locale() + JSON.stringify(options)] ??= new Intl.DateTimeFormat(locale(), options)).format(at);
 
-/** Format unix milliseconds as a time of day; the date is added unless it is today, and the year unless it is this one. */
-export function clock(ms, more = {}) {
-  if (!ms) return NOTHING;
-  const at = new Date(ms);
-  const now = new Date();
-  const year = at.getFullYear() === now.getFullYear() ? {} : { year: "numeric" };
-  const date = at.toDateString() === now.toDateString() ? {} : { month: "short", day: "numeric", ...year };
-  return formatDate(at, { ...date, hour: "2-digit", minute: "2-digit", second: "2-digit", ...more });
+/** The date and time of a Date in the browser's time zone, such as "2026-03-01T14:05:30.000". */
+const toLocalIso = (at) => new Date(at - at.getTimezoneOffset() * 60_000).toISOString().slice(0, -1);
+
+/** The browser's time zone at a Date, such as "UTC+8" or "UTC-3:30". Abbreviations like CST are ambiguous. */
+function zoneAt(at) {
+  const minutes = Math.abs(at.getTimezoneOffset());
+  const rest = minutes % 60 ? `:${String(minutes % 60).padStart(2, "0")}` : "";
+  return minutes ? `UTC${at.getTimezoneOffset() < 0 ? "+" : "-"}${Math.floor(minutes / 60)}${rest}` : "UTC";
 }
 
+/** Format unix milliseconds with the date and the zone, so that operators can paste the time into a command on any machine. */
+export function clock(ms, showsMs = false) {
+  if (!ms) return NOTHING;
+  const at = new Date(ms);
+  return `${toLocalIso(at).replace("T", " ").slice(0, showsMs ? undefined : -4)} ${zoneAt(at)}`;
+}
+
+/** Format unix milliseconds as a time of day with the zone, where a date has no room. */
+export const timeOfDay = (ms) => clock(ms).replace(/^\S+ /, "");
+
 /** Format a Date as the value of an <input type="datetime-local">, in the browser's time zone. */
-export const toInputTime = (at) => new Date(at - at.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+export const toInputTime = (at) => toLocalIso(at).slice(0, 16);
 
 /** Format a range [earliest, latest] of unix milliseconds; as one time if it is shorter than a minute. */
 export const timeRange = ([low, high]) => (high - low < 60_000 ? clock(low) : t("{from} to {until}", { from: clock(low), until: clock(high) }));
@@ -73,7 +83,7 @@ export function payload(base64) {
 function formatValue(name, value) {
   if (/_(ms|at)$/.test(name)) {
     const [low, high = low] = [value].flat();
-    return low && high - low >= 60_000 ? timeRange([low, high]) : clock(high, name.endsWith("_ms") ? { fractionalSecondDigits: 3 } : {});
+    return low && high - low >= 60_000 ? timeRange([low, high]) : clock(high, name.endsWith("_ms"));
   }
   if (Array.isArray(value)) return value.length > 8 ? t("{n} slots", { n: number(value.length) }) : t(value.length > 1 ? "slots {list}" : "slot {list}", { list: value.join(", ") });
   if (typeof value !== "number") return t(value);
