@@ -1,6 +1,7 @@
 """The operators' lists of reports and of reported messages, and their pages."""
 
 from typing import Any
+from unittest.mock import Mock
 from urllib.parse import urlencode
 
 import pytest
@@ -54,6 +55,40 @@ async def test_reported_messages_come_in_pages_with_the_most_reported_first(api:
     pages.append(await api.get(f"/message/reported?limit=2&cursor={pages[0]['next']}"))
     found = [((each["channel_id"], each["message_seq"]), each["count"]) for page in pages for each in page["messages"]]
     assert (found, pages[1]["total"], pages[1]["next"]) == (list(COUNTS.items()), 5, "")
+
+
+def counted(page: Any) -> list[tuple[str, int, int]]:
+    return [(each["channel_id"], each["message_seq"], each["count"]) for each in page["messages"]]
+
+
+@pytest.mark.parametrize(("ranking_limit", "count_of_scans"), [(5, 1), (3, 2), (2, 4)])
+async def test_paging_counts_all_messages_only_once_for_each_ranking(
+    api: Api, monkeypatch: pytest.MonkeyPatch, ranking_limit: int, count_of_scans: int
+) -> None:
+    monkeypatch.setattr(report_lists, "RANKING_LIMIT_COUNT", ranking_limit)
+    monkeypatch.setattr(report_lists, "reported_messages", read := Mock(wraps=report_lists.reported_messages))
+    pages = [await api.get("/message/reported?limit=1")]
+    reads_per_scan = read.call_count
+    while cursor := pages[-1]["next"]:
+        pages.append(await api.get(f"/message/reported?limit=1&cursor={cursor}"))
+    assert [each for page in pages for each in counted(page)] == [(*key, count) for key, count in COUNTS.items()]
+    assert read.call_count == count_of_scans * reads_per_scan
+
+
+async def test_a_later_page_has_the_present_counts_and_no_closed_message(api: Api) -> None:
+    cursor = (await api.get("/message/reported?limit=1"))["next"]
+    await api.post("/message/report/close", {"channel_id": "g", "channel_type": 2, "message_seq": 1})
+    await api.stack.execute("h", ReportMessage(ChannelId(2, "h"), 1, "late"))
+    page = await api.get(f"/message/reported?limit=2&cursor={cursor}")
+    assert (counted(page), page["total"]) == ([("g1", 1, 3), ("h", 1, 3)], 4)
+
+
+async def test_a_cursor_from_another_node_gets_no_older_ranking(api: Api) -> None:
+    key, rank = (await api.get("/message/reported?limit=1"))["next"].split(".")
+    await api.stack.client_sends(ChannelId(2, "h"), "troll", b"picture")
+    await api.stack.execute("h", ReportMessage(ChannelId(2, "h"), 3, "late"))
+    a_ms_later = f"{int(key, 16) + 1:0{len(key)}x}"
+    assert counted(await api.get(f"/message/reported?cursor={a_ms_later}.{rank}"))[-1] == ("h", 3, 1)
 
 
 @pytest.mark.parametrize(

@@ -1,9 +1,11 @@
 """Routes that list the open reports for operators: one by one, or counted by message."""
 
-from bisect import insort
+import asyncio
+from bisect import bisect_right, insort
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
+from dataclasses import dataclass, field
 from typing import Annotated, Final
 
 import msgspec
@@ -19,17 +21,22 @@ from wukong.api.messages.change_marks import ChangeMarks, change_marks
 from wukong.channel.ids import ChannelId
 from wukong.channel.row_keys import channel_part, seq_part
 from wukong.channel.shapes import STREAM_DATA
-from wukong.channel.users.report_rows import Report, open_reports, reported_content, reported_messages
+from wukong.channel.users.report_rows import Report, open_reports, reported_content, reported_messages, tally_of
 from wukong.constants import GROUP
 from wukong.errors import RequestRefused
-from wukong.limits import MIB, SECOND_MS
+from wukong.limits import MIB, MINUTE_MS, SECOND_MS
 from wukong.util.clock import TimeSlice
 
 REPORTED_PAYLOADS_LIMIT_BYTES = 16 * MIB
 """Total bytes of present payloads in the list of reports, because many users may report the same large picture."""
 MESSAGES_LIMIT_COUNT: Final = 1_000
 PER_CHANNEL_LIMIT_COUNT: Final = 100
+RANKING_LIMIT_COUNT: Final = 50_000
+"""Messages in a kept ranking. The page after them counts all messages again."""
+KEPT_RANKINGS_COUNT: Final = 4
+RANKING_LIFETIME_MS: Final = 5 * MINUTE_MS
 _ROWS_PER_READ: Final = 50
+_TIME_BYTES: Final = 8
 
 Position = tuple[int, bytes]
 """The place of an item in its list, which a cursor names: a number, and then the item's key."""
@@ -103,11 +110,37 @@ class ReportCounts(msgspec.Struct, frozen=True):
     next: Annotated[str, "The cursor of the next page; empty at the end"]
 
 
+@dataclass
+class _Ranking:
+    """The reported messages in their order at one time, kept for the later pages."""
+
+    at_ms: int
+    after: Position | None
+    """The ranking lacks the messages up to this position."""
+    messages: list[Ranked] = field(default_factory=list)
+    totals: Counter[ChannelId] = field(default_factory=Counter)
+    total: int = 0
+    is_cut: bool = False
+    """Whether it lacks further messages because of its limit."""
+
+    def sort(self) -> None:
+        self.messages.sort()
+        self.is_cut |= len(self.messages) > RANKING_LIMIT_COUNT
+        del self.messages[RANKING_LIMIT_COUNT:]
+
+    def can_continue(self, after: Position) -> bool:
+        """Whether it has the messages after a cursor, and is no older than the ranking of the previous page."""
+        is_new = self.at_ms >= int.from_bytes(after[1][-_TIME_BYTES:], "big")
+        return is_new and (self.after is None or self.after <= after)
+
+
 class ReportLists:
     """Lists users' open reports, also those that the moderators of a chat have dismissed."""
 
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
+        # By the filters of the query, the oldest first.
+        self._rankings: dict[tuple[str, int, int], _Ranking] = {}
 
     @get(
         "/message/reported",
@@ -118,21 +151,74 @@ class ReportLists:
         for_back_ends=True,
     )
     async def list_messages(self, query: ReportedQuery) -> ReportCounts:
-        """The messages that have open reports, and their numbers. The server counts all of them for each page."""
+        """The messages that have open reports, and their numbers. Later pages may keep the first one's order."""
         refuse_if(not 0 < query.limit <= MESSAGES_LIMIT_COUNT, f"limit is 1 to {MESSAGES_LIMIT_COUNT}")
         refuse_if(
             not 0 <= query.per_channel <= PER_CHANNEL_LIMIT_COUNT, f"per_channel is 1 to {PER_CHANNEL_LIMIT_COUNT}"
         )
-        after, totals = _parse_cursor(query.cursor) if query.cursor else None, Counter[ChannelId]()
-        first: list[Ranked] = []
-        async for message in self._read_messages(query, totals):
+        after = _parse_cursor(query.cursor) if query.cursor else None
+        ranking = self._rankings.get(_filters(query))
+        if ranking is not None and after is not None and ranking.can_continue(after):
+            await self._slots.read_all()
+            page = await self._read_page(ranking, after, query.limit)
+            if page.next or not ranking.is_cut:
+                return page
+        ranking = await self._rank(query, after)
+        page = await self._read_page(ranking, after, query.limit)
+        if page.next:
+            self._keep_ranking(_filters(query), ranking)
+        return page
+
+    async def _rank(self, query: ReportedQuery, after: Position | None) -> _Ranking:
+        """Count all messages that a query selects, and sort those after a position."""
+        ranking = _Ranking(self._slots.now_ms, after)
+        async for message in self._read_messages(query, ranking.totals):
             if after is None or message[0] > after:
-                _keep_first(first, message, query.limit + 1)
-        page = first[: query.limit]
+                ranking.messages.append(message)
+            if len(ranking.messages) > 2 * RANKING_LIMIT_COUNT:
+                ranking.sort()
+        ranking.sort()
+        ranking.total = ranking.totals.total()
+        return ranking
+
+    def _keep_ranking(self, filters: tuple[str, int, int], ranking: _Ranking) -> None:
+        self._rankings.pop(filters, None)
+        if len(self._rankings) >= KEPT_RANKINGS_COUNT:
+            del self._rankings[next(iter(self._rankings))]
+        self._rankings[filters] = ranking
+        asyncio.get_running_loop().call_later(RANKING_LIFETIME_MS / 1000, self._drop_ranking, filters, ranking.at_ms)
+
+    def _drop_ranking(self, filters: tuple[str, int, int], at_ms: int) -> None:
+        if filters in self._rankings and self._rankings[filters].at_ms == at_ms:
+            del self._rankings[filters]
+
+    async def _read_page(self, ranking: _Ranking, after: Position | None, limit: int) -> ReportCounts:
+        """The next messages of a ranking with their present counts. Those without open reports leave the ranking."""
+        messages, pace = ranking.messages, TimeSlice()
+        found: list[tuple[Ranked, int]] = []
+        while len(found) <= limit:
+            # Another request may have removed messages during a pause, so an index would not stay valid.
+            at = 0 if after is None else bisect_right(messages, after, key=lambda message: message[0])
+            if at == len(messages):
+                break
+            after, channel, seq = messages[at]
+            if count := tally_of(self._slots.local_state(channel.id), channel_part(channel), seq).count:
+                found.append((messages[at], count))
+            else:
+                del messages[at]
+                ranking.totals[channel] -= 1
+                ranking.total -= 1
+            await pace.yield_if_expired()
+        page = found[:limit]
         shapes = [
-            ReportCount(channel.id, channel.type, seq, -rank, totals[channel]) for (rank, _), channel, seq in page
+            ReportCount(channel.id, channel.type, seq, count, ranking.totals[channel])
+            for (_, channel, seq), count in page
         ]
-        return ReportCounts(shapes, totals.total(), _format_cursor(page[-1][0]) if len(first) > len(page) else "")
+        if len(found) <= limit:
+            return ReportCounts(shapes, ranking.total, "")
+        # The time is a part of the key, so that nodes of earlier versions also accept the cursor.
+        rank, key = page[-1][0][0]
+        return ReportCounts(shapes, ranking.total, _format_cursor((rank, key + seq_part(ranking.at_ms))))
 
     async def _read_messages(self, query: ReportedQuery, totals: Counter[ChannelId]) -> AsyncIterator[Ranked]:
         """Yield the reported messages that a query selects, and count all of each channel in `totals`."""
@@ -214,6 +300,10 @@ class ReportLists:
             cursor=cursor,
             **marks,
         )
+
+
+def _filters(query: ReportedQuery) -> tuple[str, int, int]:
+    return query.channel_id, query.channel_type, query.per_channel
 
 
 def _keep_first(messages: list[Ranked], message: Ranked, count: int) -> None:
