@@ -11,6 +11,8 @@ from wukong.channel.ids import ChannelId
 
 HEAD = b"h"  # C: flags, last seqs, counts
 MEMBER = b"m"  # C uid: membership and conversation of a user
+PRESENT_MEMBER = b"Cam"  # C uid: index of the present members
+PRESENT_MEMBER_COUNT = b"Can"  # C: number of its entries
 USER_CHANNEL = b"u"  # uid C: a channel in which a user has a row
 USER_CHANNEL_COUNT = b"n"  # uid: their number
 DENYLIST = b"d"  # C uid
@@ -43,7 +45,7 @@ OPEN_LANE_QUEUE = b"E"  # ms C no lane: open lanes, by the time of their last us
 RETENTION = b"P"  # C: retention policy; with an empty id, in slot 0: default of a channel type
 TRIMS = b"Cw"  # C: how often, when and how far retention has deleted messages
 ERASURE = b"Ce"  # digest of uid, or of uid and C: the slot's last message id when the user was erased
-ERASURE_EXEMPTION = b"Cu"  # C seq: an operator has restored this message after its sender's erasure
+ERASURE_EXEMPTION = b"Cu"  # C seq: an operator has restored this message after an erasure
 MESSAGE_COUNTS = b"H"  # day: messages stored in each hour of a day
 
 CHANGES = b"X"  # C: number and time of the channel's last change of a message
