@@ -71,6 +71,7 @@ CHAPTERS = (
     "golden_v11_undeleting.json",
     "golden_v11_installation.json",
     "golden_v11_imports.json",
+    "golden_v12_members.json",
 )
 
 
@@ -78,19 +79,16 @@ def _settings(version: int, log_format: int) -> PutCopy:
     return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=log_format)))
 
 
-_MOVED = ChannelId(2, "moved")
-_MESSAGES = [Message(1 << 50 | seq, seq, 2, 0, "alice", f"n{seq}", 1_700_000_000, b"old") for seq in (3, 4, 7, 9)]
-_EDITS = [commands.ImportedEdit(4, 3, 1_700_000_001_000), commands.ImportedEdit(7, 1, 1_700_000_001_000, b"8 bytes.")]
-_DELETED = commands.ImportTombstones(_MOVED, False, [Message(2, 2, 0, 0, "alice", "n2", 1_700_009_000, b"8 bytes.")])
-_HISTORY = commands.ImportHistory(_MOVED, False, _MESSAGES[:3], 0, _EDITS)
-_LATE = [commands.ImportedConversation("late", 0, 4)]
+_CLASS = ChannelId(2, "class")
+_MESSAGE = Message(1 << 50, 1, 2, 0, "kept", "n1", 1_700_000_000, b"erased alone")
 
 NEW: list[list[Command]] = [
-    [_settings(14, 10), _HISTORY, _DELETED, commands.ImportConversations(_MOVED, _LATE, True, True)],
-    [_settings(15, 11), _HISTORY, commands.ImportHistory(_MOVED, False, _MESSAGES[3:], 7), _DELETED],
-    [commands.ImportHistory(_MOVED, True, [], 0, deleted_seq=5), commands.ImportConversations(_MOVED, _LATE, True)],
-    [commands.ImportConversations(_MOVED, [commands.ImportedConversation("tidy", 0, 4)])],
-    [commands.ImportConversations(_MOVED, [commands.ImportedConversation("removed", 9, 4)], True, True)],
+    [_settings(16, 11), commands.PutChannel(_CLASS, None, ["early", "kept", "left"])],
+    [_settings(17, 12), commands.PutChannel(_CLASS, None, ["late"]), commands.RemoveMembers(_CLASS, ["left"])],
+    [commands.PutChannel(_CLASS, None, ["kept", "new"], True), commands.ImportMembers(_CLASS, ["imported"])],
+    [commands.PutChannel(_CLASS, None, ["early", "imported", "kept"], True)],
+    [commands.ImportMessages(_CLASS, False, [_MESSAGE]), commands.EraseMessages(_CLASS, False, "kept", [1])],
+    [commands.RestoreMessages(_CLASS, [_MESSAGE])],
 ]
 
 

@@ -110,6 +110,16 @@ async def test_a_restore_and_its_repetition_name_the_users_whose_erasure_is_undo
         assert (await api.post("/restore/messages", WHERE | {"messages": backup})).get("unerased_uids") == ["a"]
 
 
+async def test_a_repeated_restore_names_an_erasure_without_a_record_until_the_message_is_recalled(api: Api) -> None:
+    erased, _ = [await send_text(api, from_uid=uid) for uid in ("a", "b")]
+    restore = WHERE | {"messages": b64encode(msgspec.msgpack.encode(api.stack.messages(CHANNEL))).decode()}
+    await api.post("/message/erase", WHERE | {"message_seq": 1})
+    for count in (1, 0):
+        assert await api.post("/restore/messages", restore) == {"restored": count, "unerased_uids": ["a"]}
+    await api.post("/message/revoke", erased)
+    assert await api.post("/restore/messages", restore) == {"restored": 0}
+
+
 async def test_a_restore_leaves_no_gap_where_retention_has_deleted_recalled_messages(api: Api) -> None:
     messages = [await send_text(api) for _ in range(4)]
     restore = WHERE | {"messages": b64encode(msgspec.msgpack.encode(api.stack.messages(CHANNEL))).decode()}

@@ -9,8 +9,17 @@ import pytest
 from tests.api.calls import Api
 from tests.channel.model_state import as_sent
 from wukong.backup.channel_backup import event_batches
-from wukong.channel.commands import Command, PostEvent, RestoreMessages, SendMessage, TrimMessages
+from wukong.channel.commands import (
+    Command,
+    PostEvent,
+    RestoredLane,
+    RestoreEvents,
+    RestoreMessages,
+    SendMessage,
+    TrimMessages,
+)
 from wukong.channel.ids import ChannelId
+from wukong.channel.lanes import Lane, MessageStream
 from wukong.channel.messages.streams import read_event_meta
 from wukong.channel.replies import Reply
 from wukong.channel.row_keys import channel_part
@@ -77,3 +86,17 @@ async def test_the_text_of_an_erased_user_does_not_enter_the_log_again(
         (result,) = (await api.post("/restore/undelete", body))["batches"]
         assert result == {"restored": count, "empty": count, "is_outdated": not count}
     assert proposed and "secret" not in repr(proposed)
+
+
+@pytest.mark.parametrize("fields", [b'{"a":' * 100_000, b"[]"], ids=["deep", "no object"])
+async def test_a_request_with_an_unreadable_stream_restores_none_of_its_batches(api: Api, fields: bytes) -> None:
+    await api.stack.execute("g", SendMessage(GROUP, False, "alice", b"question", "n", trusted=True))
+    saved = b64encode(msgspec.msgpack.encode(api.stack.messages(GROUP))).decode()
+    await api.stack.execute("g", TrimMessages(GROUP, False, 9))
+    events = [RestoreEvents(GROUP, "n", MessageStream(), [RestoredLane("main", Lane(snapshot_fields=fields))])]
+    batches = [
+        {"channel_id": "g", "channel_type": 2, "trim_count": 1, "messages": saved},
+        {"channel_id": "h", "channel_type": 2, "events": b64encode(msgspec.msgpack.encode(events)).decode()},
+    ]
+    assert "not messages of a backup" in await api.refused("/restore/undelete", {"batches": batches})
+    assert api.stack.messages(GROUP) == []

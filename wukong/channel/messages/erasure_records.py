@@ -11,6 +11,7 @@ import msgspec
 from wukong.channel import row_keys
 from wukong.channel.commands import ERASURE_DIGEST_BYTES, RecordErasure
 from wukong.channel.effects import Message
+from wukong.channel.formats import UNDONE_ERASURES_FORMAT
 from wukong.channel.messages.sending import last_message_id
 from wukong.channel.replies import DONE, Reply
 from wukong.channel.row_keys import seq_part, text_part
@@ -53,13 +54,17 @@ def is_sender_erased(state: State, part: bytes, message: Message) -> bool:
 
 
 def is_erasure_undone(state: State, part: bytes, message: Message) -> bool:
-    """Whether an operator has restored a message since its sender's last erasure."""
-    return _count_erasures(state, part, message) > 0 and not is_sender_erased(state, part, message)
+    """Whether an operator has restored a message after an erasure, and since its sender's last one."""
+    row = state.get(_exemption_key(part, message))
+    return row is not None and row == seq_part(_count_erasures(state, part, message))
 
 
-def exempt_from_erasures(state: State, part: bytes, message: Message) -> None:
-    """Note that an operator has restored a message despite its sender's erasures. A further one covers it again."""
-    if count := _count_erasures(state, part, message):
+def exempt_from_erasures(state: State, part: bytes, message: Message, *, was_erased: bool) -> None:
+    """Note that an operator has restored a message despite its sender's erasures. A further one covers it again.
+
+    was_erased: it was stored as erased. Erasures of single messages, and those before format 11, have no record."""
+    count = _count_erasures(state, part, message)
+    if count or (was_erased and state.settings.format >= UNDONE_ERASURES_FORMAT):
         state.put(_exemption_key(part, message), seq_part(count))
 
 
