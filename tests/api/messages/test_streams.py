@@ -23,7 +23,9 @@ from wukong.channel.commands import (
 from wukong.channel.effects import EventPush
 from wukong.channel.formats import NEWEST_FORMAT
 from wukong.channel.ids import ChannelId, person_id
+from wukong.channel.messages.streams import Content
 from wukong.channel.rows import Settings
+from wukong.channel.shapes import content_json
 from wukong.limits import MAX_EVENT_LANE_BYTES, MAX_EVENT_LANES, MAX_EVENT_PAYLOAD_BYTES
 
 MESSAGE = {**GROUP, "client_msg_no": "m"}
@@ -254,6 +256,11 @@ async def test_payloads_are_pushed_unchanged(api: Api, raw: bytes, pushed: bytes
 async def test_a_payload_that_is_nested_too_deeply_is_refused(api: Api) -> None:
     body = b'{"channel_id":"g","payload":' + b"[" * 100_000 + b"]" * 100_000 + b"}"
     assert await api.refused("/message/event", raw=body) == "exceeded max depth"
+
+
+def test_a_stored_snapshot_is_shown_however_deeply_it_is_nested() -> None:
+    fields = b'{"kind":"text","more":%b' % (b"[" * 100_000 + b"]" * 100_000)
+    assert content_json(Content(True, b"hi", fields + b"}")) == fields + b',"text":"hi"}'
 
 
 async def test_every_field_of_an_event_has_its_effect(api: Api) -> None:

@@ -183,7 +183,10 @@ def _shorten(raw: msgspec.Raw) -> Any:
     """Decode the JSON value of a request's field, and cut long texts and lists for an audit entry."""
     if len(raw) > _MAX_VALUE_BYTES:
         return "…"
-    value = printable_values(msgspec.json.Decoder(float_hook=str).decode(raw))
+    try:
+        value = printable_values(msgspec.json.Decoder(float_hook=str).decode(raw))
+    except RecursionError:
+        return "…"
     if isinstance(value, list):
         rest = [f"+{len(value) - _MAX_ITEMS}"] if len(value) > _MAX_ITEMS else []
         return [str(item)[:_MAX_TEXT_CHARS] for item in value[:_MAX_ITEMS]] + rest
