@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
-from itertools import product
+from itertools import cycle, product
 from typing import Any
 
 from tests.scenarios.conftest import Clients, Deployment
@@ -16,9 +16,7 @@ from tests.support.wire import PERSON, fence, unique
 async def test_s30_a_member_added_while_offline_finds_the_message_once_after_connecting(
     api: Api, clients: Clients, deployment: Deployment
 ) -> None:
-    # A follower may apply the second message after the login, and then pushes it too. Clients ignore the repeated seq.
-    allowed_pushes = [[3]] if len(deployment.nodes) == 1 else [[3], [2, 3]]
-    sender = await clients.connect(unique("a"))
+    sender, nodes = await clients.connect(unique("a")), cycle(deployment.nodes)
 
     async def play(room: Room) -> None:
         uid = unique("u")
@@ -26,11 +24,14 @@ async def test_s30_a_member_added_while_offline_finds_the_message_once_after_con
         await room.send(sender)
         await room.add(uid)
         await room.send(sender)
-        late = await clients.connect(uid)
+        # A follower that applied the second message only after the login would push it too. A read waits for it.
+        async with open_api((node := next(nodes)).http_url) as node_api:
+            await node_api.members(room.id)
+        late = await clients.connect(uid, to=node)
         assert await unread_seqs(api, uid, room.id) == [2]
         await room.send(sender)
         await fence(api, [late])
-        assert [each.message_seq for each in late.received] in allowed_pushes
+        assert [each.message_seq for each in late.received] == [3]
 
     for _ in range(2):
         await asyncio.gather(*(play(Room(api)) for _ in range(10)))
