@@ -30,6 +30,7 @@ HOME_SETTINGS = "---\ntitle: Wukong\nhide: [toc, path, footer]\n---\n\n"
 
 _BLOCK = re.compile(r"(^```.*?^```$)", re.MULTILINE | re.DOTALL)
 _CODE_OR_LINK = re.compile(r"`[^`\n]*`|\]\((?!\w+:)([^)\s#]+)(#[^)\s]*)?\)")
+_PATH_IN_PARENTHESES = re.compile(r"(?<=[(（])(?:docs|examples)/[\w/-]+\.md(?=[)）])")
 _HEADING = re.compile(r'^((?:<a id="[^"]+"></a>\n+)*)(#{1,6}) +(.*)$', re.MULTILINE)
 _BREADCRUMB = re.compile(r"^(\[(Documentation|文档)\]\(.*\) > |\[?English\b.* · ).*\n", re.MULTILINE)
 _FOREIGN_RESOURCE = re.compile(r'<(?:script|img|link rel="(?:stylesheet|preconnect)")[^>]*"(?:https?:)?//[^>]*>')
@@ -183,6 +184,9 @@ class SiteSources:
             return f"]({os.path.relpath(site_path(target), site_path(file).parent)}{match[2] or ''})"
 
         def adapt_prose(prose: str) -> str:
+            if file.parent == ROOT / "sdk/js":
+                # The package's README has paths instead of links, which would lead nowhere once it is installed.
+                prose = _PATH_IN_PARENTHESES.sub(r"[\g<0>](../../\g<0>)", prose)
             prose = _HEADING.sub(adapt_heading, _CODE_OR_LINK.sub(adapt_link, prose))
             # The generator needs four spaces before a nested list, and browsers show a line break as a space.
             return _CHINESE_LINE_BREAK.sub("", re.sub(r"^ {2,3}(?=- )", "    ", prose, flags=re.MULTILINE))

@@ -19,7 +19,7 @@ from tests.scenarios.demo_page import say
 from tests.support.browser import AWAY, visiting
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.node import run
-from tests.support.pages import DOCS, blocks_of
+from tests.support.pages import DOCS, blocks_of, links_of
 from tests.support.ports import free_port
 from tests.support.released import released_program
 from tests.support.server import ServerProcess
@@ -159,6 +159,13 @@ def test_a_part_of_the_client_works_in_both_ways(project: Path, nodes: ClusterPr
 
 def test_the_client_starts_from_its_storage(project: Path, nodes: ClusterProcesses) -> None:
     run(project, "node", "offline.test.mjs", **addresses(nodes), WUKONG_WAYS="connection,forwarded")
+
+
+@pytest.mark.parametrize("name", ["README.md", "README_CN.md"])
+def test_the_links_of_the_installed_readme_lead_to_installed_files(project: Path, name: str) -> None:
+    installed = project / "node_modules/wukong-im-client"
+    paths = {link.partition("#")[0] for link in links_of((installed / name).read_text())}
+    assert paths and [path for path in paths if not (installed / path).exists()] == []
 
 
 def test_the_client_works_with_the_globals_of_react_native(project: Path, nodes: ClusterProcesses) -> None:
