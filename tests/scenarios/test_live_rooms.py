@@ -6,6 +6,7 @@ from pathlib import Path
 
 from tests.scenarios.conftest import open_clients
 from tests.support.cluster import running_cluster
+from tests.support.files import read_files
 from tests.support.http import open_api
 from tests.support.waiting import until
 from tests.support.wire import GROUP, fence
@@ -43,7 +44,7 @@ async def test_devices_share_reads_viewers_leave_by_themselves_and_a_dead_node_f
             assert await api.get("/channel/online", **room) == {"members": 2, "online": 2}
 
             def files() -> str:
-                return "".join(path.read_text() for path in dying.directory.glob("**/logins/*"))
+                return read_files(dying.data_dir / "logins").decode()
 
             await until(lambda: "guest" in files() and "other" in files())
             dying.kill()

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from tests.support.cluster import running_cluster
+from tests.support.files import size_of_files
 from tests.support.http import Api, ApiError, open_api
 from tests.support.server import ServerProcess
 from tests.support.waiting import until
@@ -54,7 +55,7 @@ async def chat_of(api: Api, uid: str) -> dict[str, Any]:
 
 def store_bytes(server: ServerProcess) -> int:
     """Return the disk usage of the store, including its own log. The replicated log has a separate limit."""
-    return sum(path.stat().st_size for path in (server.data_dir / "store").rglob("*") if path.is_file())
+    return size_of_files(server.data_dir / "store")
 
 
 async def check_missing(answer: Awaitable[Any]) -> None:

@@ -22,6 +22,7 @@ import pytest
 from tests.cluster.nemesis import line, run
 from tests.support.certificates import write_certificate
 from tests.support.connection import Connection
+from tests.support.files import read_files
 from tests.support.http import Api, open_api
 from tests.support.server import KEEP_PAUSED_WORKERS, ServerProcess, changed, free_ports
 from tests.support.waiting import TIMEOUT_S, until
@@ -163,7 +164,7 @@ async def test_forgetting_a_user_deletes_the_logins_that_workers_have_recorded(
     assert (await api.post("/user/forget", {"uid": bob.uid}))["pending_nodes"] == []
     await asyncio.wait_for(bob.closed.wait(), TIMEOUT_S)
     assert (await api.get("/user/logins", uid=bob.uid))["logins"] == []
-    stored = b"".join(path.read_bytes() for path in (node.data_dir / "logins").iterdir())
+    stored = read_files(node.data_dir / "logins")
     assert alice.uid.encode() in stored and bob.uid.encode() not in stored
 
 

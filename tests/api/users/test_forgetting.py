@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.api.calls import GROUP, Api, FakeNodes, create_group, history, send, seqs
+from tests.support.files import read_files
 from tests.support.stack import NODE_ID, Stack, make_session
 from tests.support.waiting import until
 from wukong.api.data.worker_rpc import WorkerRpc
@@ -29,7 +30,7 @@ def kinds_of_rows(stack: Stack) -> set[bytes]:
 
 
 def text_of_files(directory: Path) -> str:
-    return "".join(path.read_text() for path in directory.iterdir())
+    return read_files(directory).decode()
 
 
 async def forget(api: Api, uid: str = UID) -> int:

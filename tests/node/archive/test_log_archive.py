@@ -8,6 +8,7 @@ import pytest
 
 from tests.raft.runtime_environment import Machine, running
 from tests.support.clock import FakeClock
+from tests.support.files import read_files
 from tests.support.waiting import until
 from wukong.channel.commands import encode_entry, encode_pack
 from wukong.limits import DAY_MS, GIB, HOUR_MS, MINUTE_MS
@@ -53,7 +54,7 @@ class Site:
         return found
 
     def wal(self):
-        return b"".join(path.read_bytes() for path in self.path.glob("wal/*"))
+        return read_files(self.path / "wal")
 
 
 @pytest.fixture
