@@ -117,7 +117,7 @@ async def test_a_cursor_spares_a_new_account_and_a_running_replacement_does_not_
     await create_group(api, UID)
     await api.post("/user/token", {"uid": UID, "token": "t"})
     await api.post("/user/forget", {"uid": UID, "cursor": "0..0.0"})
-    assert kinds_of_rows(api.stack) == {b"m", b"n", b"u", b"t"}
+    assert kinds_of_rows(api.stack) == {b"C", b"m", b"n", b"u", b"t"}
 
 
 async def test_the_answer_names_silent_nodes_and_the_log_keeps_the_uid_until_they_leave(stack: Stack) -> None:
