@@ -1,4 +1,4 @@
-"""Writes exports as WuKongIM v3 does, and serves the history that a running v3 would have for them."""
+"""Writes exports as WuKongIM v3 does, and serves the history and lists that a running v3 would have for them."""
 
 import base64
 import contextlib
@@ -16,6 +16,9 @@ from aiohttp.test_utils import TestServer
 SAMPLE = Path(__file__).parent / "v3_sample"
 Rows = dict[str, Any]
 """The rows of an export by kind, and those of the query as `floors`."""
+LUNCH = {"channel_id": "lunch", "channel_type": 2}
+"""The sample's group, with five messages."""
+MEMBERSHIPS, MESSAGES = "meta.user_channel_memberships", "message.messages"
 SECRET = "secret"
 """In every text that nobody may see after the import."""
 
@@ -63,22 +66,70 @@ def write_export(directory: Path, rows: Rows, *, slots: int = 256, file_rows: in
     return ["--export", str(directory), "--floors", str(directory / "floors.jsonl")]
 
 
-@contextlib.asynccontextmanager
-async def serving_history(read: Callable[[Any], Iterable[Any] | None]) -> AsyncIterator[str]:
-    """Serve /channel/messagesync, and yield the URL. read: the messages that a request's user sees; None refuses."""
+def add_log(rows: Rows, kind: int, name: str, **fields: Any) -> None:
+    channel, key = {"channel_id": name, "channel_type": kind}, f"{kind}:{name}"
+    rows["floors"].append(rows["floors"][0] | channel)
+    rows["message.channels"].append(channel | {"channel_key": key})
+    rows[MESSAGES].append(rows[MESSAGES][0] | {"channel_key": key} | fields)
 
-    async def answer(request: web.Request) -> web.Response:
+
+def with_gaps(count: int) -> Rows:
+    """The sample, in which `lunch` goes on with pairs of an internal record and a message."""
+    rows = sample_rows()
+    internal = {"from_uid": "", "client_msg_no": "", "payload_b64": "AQEB" * 8 + "AQ=="}
+    rows[MESSAGES][6:6] = [
+        rows[MESSAGES][5] | {"message_seq": seq, "message_id": seq} | ({} if seq % 2 else internal)
+        for seq in range(6, 6 + 2 * count)
+    ]
+    return rows
+
+
+def two_nodes(directory: Path, change: Callable[[Rows], object] = len) -> list[str]:
+    """Options for a cluster in which node 2 leads `lunch`, and node 1 has a stale message of it."""
+    options = []
+    for node in (1, 2):
+        rows = sample_rows()
+        rows["floors"][-1] |= {"leader": 2, "replicas": [2]}
+        if node == 1:
+            rows[MESSAGES][5]["payload_b64"] = b64("stale")
+            change(rows)
+        _, path, *floors = write_export(directory / str(node), rows)
+        options += ["--export", f"{node}={path}", *floors]
+    return options
+
+
+@contextlib.asynccontextmanager
+async def serving_history(
+    read: Callable[[Any], Iterable[Any] | str | None], lists: Callable[[str], list[Any] | None] | None = None
+) -> AsyncIterator[str]:
+    """Serve /channel/messagesync and, with `lists`, /conversation/list. Yields the URL.
+
+    read: the messages that a request's user sees; None refuses the user, and a text is an internal error. A message
+    with `is_internal` takes a place on its page, but is not returned.
+    lists: a user's conversations; None if some are unresolved.
+    """
+
+    async def history(request: web.Request) -> web.Response:
         body = await request.json()
-        if (messages := read(body)) is None:
-            return web.json_response({"msg": "valid channel membership required", "status": 400}, status=400)
-        page = list(
-            islice((each for each in messages if each["message_seq"] >= body["start_message_seq"]), body["limit"] + 1)
-        )
-        page = [each for each in page if each["message_seq"] < (body["end_message_seq"] or 1 << 64)]
+        if (messages := read(body)) is None or isinstance(messages, str):
+            text = messages or "internal/message: valid channel membership required"
+            return web.json_response({"msg": text, "status": 400}, status=400)
+        later = (each for each in messages if each["message_seq"] >= body["start_message_seq"])
+        page = [each for each in islice(later, body["limit"] + 1) if "is_internal" not in each]
         return web.json_response({"messages": page[: body["limit"]], "more": int(len(page) > body["limit"])})
 
+    async def conversations(request: web.Request) -> web.Response:
+        body = await request.json()
+        if lists is None:
+            raise web.HTTPNotFound
+        if (rows := lists(body["uid"])) is None:
+            return web.json_response({"conversations": [], "unresolved": [LUNCH], "done": True})
+        start = int(body["cursor"] or 0)
+        end = start + min(body["limit"], 10)
+        return web.json_response({"conversations": rows[start:end], "next_cursor": str(end), "done": end >= len(rows)})
+
     app = web.Application()
-    app.router.add_post("/channel/messagesync", answer)
+    app.add_routes([web.post("/channel/messagesync", history), web.post("/conversation/list", conversations)])
     async with TestServer(app) as server:
         yield str(server.make_url(""))
 
@@ -89,12 +140,13 @@ class Group:
 
     number: int
     last_seq: int
-    """After it come an internal record and, in some groups, a message that was never confirmed."""
+    """v3's history omits this message in some groups. In the others, an internal record follows it."""
 
     def __post_init__(self) -> None:
         self.name = f"群/{self.number} x"
         self.fields = {"channel_id": self.name, "channel_type": 2}
         self.is_disbanded = self.number % 50 == 3
+        self.omits_newest = self.number % 2 == 0
         self.floor_seq = self.last_seq if self.number % 50 == 4 else self.number % 3 * 5
         half = self.last_seq // 2
         # uid -> join_seq, deleted_to_seq and read_seq.
@@ -130,7 +182,7 @@ class Group:
 
     def records(self) -> Iterator[Any]:
         # In some groups, retention has already removed the first rows.
-        for seq in range(4 if self.floor_seq == 10 else 1, self.last_seq + (2 if self.number % 2 else 3)):
+        for seq in range(4 if self.floor_seq == 10 else 1, self.last_seq + (1 if self.omits_newest else 2)):
             is_secret = self.version(seq) or not self.floor_seq < seq <= self.last_seq
             row = {"channel_key": f"2:{self.name}", "message_seq": seq, "message_id": str(self.message_id(seq))}
             row |= {"client_msg_no": f"n{seq}", "from_uid": self.sender(seq), "server_timestamp_ms": 1_700_000_000_000}
@@ -156,6 +208,8 @@ class Group:
 
     def history(self, body: Any) -> Iterator[Any]:
         for seq in self.seqs_for(body["login_uid"], body["start_message_seq"]):
+            if self.omits_newest and seq == self.last_seq:
+                return
             row = {"message_seq": seq, "message_id": self.message_id(seq), "payload": b64(self.text(seq))}
             if text := self.streamed_text(seq):
                 lane = {"event_key": "main", "status": "closed", "snapshot": {"kind": "text", "text": text}}

@@ -89,20 +89,25 @@ async def test_an_export_arrives_whole_and_reveals_nothing_despite_kills(
     tmp_path: Path, cluster: ClusterProcesses
 ) -> None:
     options = write_export(tmp_path / "export", rows_of(GROUPS), file_rows=100_000 if MESSAGES else 1_000)
-    by_name, pages = {group.name: group for group in GROUPS}, 0
-    third = sum(group.last_seq for group in GROUPS) // 250 // 3
+    by_name = {group.name: group for group in GROUPS}
+    sample = GROUPS[:: len(GROUPS) // 12]
 
-    def read(body: Any) -> Iterator[Any]:
-        nonlocal pages
-        if body["end_message_seq"]:
-            pages += 1
-            if pages == third + 8:
-                process.kill()
-            if pages == 2 * third + 8:
-                cluster[1].kill()
-        return by_name[body["channel_id"]].history(body)
+    async def wait_until_copied(api: Api, share: float) -> None:
+        while True:
+            ends = [await api.post("/import/compare", {**group.fields, "limit": 0}) for group in sample]
+            if sum(end["last_seq"] for end in ends) > share * sum(group.last_seq for group in sample):
+                return
+            await asyncio.sleep(1 if MESSAGES else 0.01)
 
-    async with serving_history(read) as url:
+    async def kill_during_the_copy() -> None:
+        async with open_api(cluster[2].http_url) as api:
+            await wait_until_copied(api, 0.2)
+            process.kill()
+            await wait_until_copied(api, 0.6)
+            cluster[1].kill()
+
+    killing = asyncio.create_task(kill_during_the_copy())
+    async with serving_history(lambda body: by_name[body["channel_id"]].history(body)) as url:
         options += ["--from", url, "--to", cluster[2].http_url, "--resume", str(tmp_path / "state"), "--json"]
         started = time.monotonic()
         # The third run is for channels that have failed while their slots had no leader.
@@ -111,6 +116,7 @@ async def test_an_export_arrives_whole_and_reveals_nothing_despite_kills(
             process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, stdout=PIPE, stderr=PIPE)
             if (report := await finish(process)).get("equal"):
                 break
+    await killing
     assert report.get("equal") and not cluster[1].is_running, report
     copied = sum(each["new"]["messages"] for each in report["channels"])
     print(f"imported {copied:,} messages in {time.monotonic() - started:.1f} s, without {report['skipped']}")

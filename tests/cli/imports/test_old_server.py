@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator
 
 import pytest
+from aiohttp import web
 
 from tests.compat import old_server
 from wukong.channel.ids import ChannelId
@@ -115,17 +116,17 @@ async def test_conversations() -> None:
     async with old_server.OldServer(data) as fixture:
         found = await reader(fixture).conversations("b")
         assert sorted(found) == [
-            Conversation(ChannelId(1, "b@____system"), 0, 0, None),
-            Conversation(ChannelId(2, "empty"), 0xFFFF_FFFF, 0, None),
-            Conversation(ChannelId(2, "g"), 10, 0, 20),
+            Conversation(ChannelId(1, "b@____system"), 0, 0, None, 1),
+            Conversation(ChannelId(2, "empty"), 0xFFFF_FFFF, 0, None, 0),
+            Conversation(ChannelId(2, "g"), 10, 0, 20, 30),
             # The user's own last message counts as read.
-            Conversation(ChannelId(2, "h"), 1, 0, 0),
+            Conversation(ChannelId(2, "h"), 1, 0, 0, 1),
         ]
         for deleted, seen in [(30, None), (29, 29), (30 - RECENTS + 1, 30 - RECENTS + 1), (30 - RECENTS, 0)]:
             data.talks["b"] = {GROUP: old_server.Talk(10, deleted)}
             (chat,) = await reader(fixture).conversations("b")
             unread = None if seen is None else min(20, 30 - seen)
-            assert chat == Conversation(ID, 10, 30 if seen is None else seen, unread), deleted
+            assert chat == Conversation(ID, 10, 30 if seen is None else seen, unread, 30), deleted
 
 
 async def test_empty_lists_may_be_null() -> None:
@@ -150,3 +151,14 @@ async def test_listings_are_paged_and_optional() -> None:
         assert await old.all_users() == []
         assert [await old.channel_uids(ID, what) for what in ("subscribers", "denylist")] == [None, None]
         assert sum(path.startswith("/cluster/") for path in fixture.calls) == 1
+
+
+async def test_a_listing_without_creation_times_is_read_whole() -> None:
+    class WithoutTimes(old_server.OldServer):
+        def _page(self, request: web.Request, rows: list[dict[str, object]]) -> web.Response:
+            return self._answer({"data": rows[: int(request.query["limit"])]})
+
+    data = with_log(0)
+    data.talks = {f"u{n}": {} for n in range(1_234)}
+    async with WithoutTimes(data) as fixture:
+        assert len(await reader(fixture).all_users()) == 1_234

@@ -23,13 +23,13 @@ from wukong.channel.ids import ChannelId
 from wukong.channel.permissions import BAN
 from wukong.channel.rows import Settings, encode
 from wukong.channel.users.presence import hash_token
-from wukong.cli.imports import old_server, servers, transfer
+from wukong.cli.imports import old_server, servers, transfer, v2_import
 from wukong.cli.imports.servers import RetryingClient
 from wukong.cli.imports.state import ChannelOverrides, ImportState
 from wukong.cli.imports.transfer import Report
 from wukong.cli.imports.v2_import import Importer
 from wukong.client.errors import ApiRefused, ApiUnavailable
-from wukong.constants import SETTING_STREAM
+from wukong.constants import SETTING_STREAM, TEMP
 from wukong.limits import MIB
 
 TINY = Size(24, 80, 700, 30)
@@ -452,3 +452,91 @@ async def test_second_pass_clears_what_the_old_server_has_cleared(sides: Sides, 
     lists = [await use_cases.members.list_entries(ChannelId(*user), which) for which in (0, 1)]
     is_refused = "reason" in await send(sides.api, channel_id=group[1], from_uid="u1")
     assert (lists, await use_cases.users.system_uids(), is_refused) == ([[], []], ["added here"], False)
+
+
+def one_group(name: str = "g", count: int = 3) -> OldData:
+    data = OldData()
+    for seq in range(1, count + 1):
+        data.append((2, name), "b", b"m", number=f"n{seq}", second=1_760_000_000, message_id=(1 << 50) + seq)
+    data.members, data.talks = {(2, name): ["a"]}, {"a": {(2, name): Talk(count)}}
+    return data
+
+
+async def test_a_resumed_import_reads_finished_channels_again(sides: Sides, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def die(self: Importer) -> None:
+        raise Stopped
+
+    async with OldServer(data := one_group()) as old:
+        with monkeypatch.context() as broken, pytest.raises(Stopped):
+            broken.setattr(Importer, "_copy_conversations", die)
+            await sides.run(old)
+        data.append((2, "g"), "a", b"late", number="late", second=1_760_000_001, message_id=1 << 51)
+        assert (await sides.run(old)).is_equal
+    assert len((await history(sides.api))["messages"]) == 4
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+async def test_a_history_that_ends_before_a_conversation_is_reported(
+    sides: Sides, monkeypatch: pytest.MonkeyPatch, is_listed: bool
+) -> None:
+    async def too_short(self: old_server.OldServer, channel: ChannelId, seq: int, count: int) -> list[Any]:
+        return [row for row in await read(self, channel, seq, count) if row.message_seq < 3]
+
+    data, read = one_group(), old_server.OldServer._messages_after
+    if is_listed:
+        data.talks["a"][2, "g"] = Talk(0)
+        monkeypatch.setattr(old_server.OldServer, "_messages_after", too_short)
+    else:
+        del data.log[2, "g"][2]
+    (channel,) = (await sides.run_once(data)).channels
+    assert channel.fault == "a conversation has message 3, but the history ended with 2"
+
+
+async def test_a_stream_that_ends_many_messages_later_gets_its_text(sides: Sides) -> None:
+    async with OldServer(data := one_group(count=60)) as old:
+        message = data.log[2, "g"][4]
+        message.setting = SETTING_STREAM
+        await sides.run(old)
+        message.event_meta = {"events": [{"status": "closed", "snapshot": {"kind": "text", "text": "It rains"}}]}
+        assert (await sides.run(old)).is_equal
+    answer = (await history(sides.api))["messages"][4]
+    assert payload_of({"payload": answer["stream_data"]}) == b"It rains"
+
+
+async def test_a_stream_is_not_given_up_because_the_new_server_is_busy(
+    sides: Sides, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def busy(self: Importer, path: str, **body: Any) -> None:
+        raise ApiRefused(path, 429, 429, "too many requests")
+
+    async with OldServer(data := one_group(count=60)) as old:
+        message = data.log[2, "g"][4]
+        message.setting = SETTING_STREAM
+        message.event_meta = {"events": [{"status": "closed", "snapshot": {"kind": "text", "text": "It rains"}}]}
+        with monkeypatch.context() as broken:
+            broken.setattr(Importer, "_put", busy)
+            broken.setattr(Importer, "_copy_conversations", lambda self: asyncio.sleep(0))
+            broken.setattr(Importer, "_copy_system_accounts", lambda self, uids: asyncio.sleep(0))
+            assert not (await sides.run(old)).is_equal
+        assert (await sides.run(old)).is_equal
+    assert "stream_data" in (await history(sides.api))["messages"][4]
+
+
+async def test_a_channel_whose_id_the_routes_refuse_is_named(sides: Sides) -> None:
+    (difference,) = (await sides.run_once(one_group("R&D"))).differences
+    assert difference.channel == ChannelId(2, "R&D") and "refuse an id" in difference.what
+
+
+async def test_what_the_old_server_does_not_list_is_counted(sides: Sides) -> None:
+    async with OldServer(one_group(), cluster=False) as old:
+        report = await sides.run(old, given=[ChannelOverrides("g", 2, subscribers=["a"])])
+    assert [report.skipped[what] for what in report.skipped if "denylist" in what or "command" in what] == [1, 1, 1]
+
+
+async def test_the_limit_of_conversations_includes_those_that_are_not_copied(
+    sides: Sides, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(v2_import, "MAX_CONVERSATIONS", 2)
+    data = one_group()
+    data.talks["a"][TEMP, "call"] = Talk(0)
+    assert ["does not list more" in each.what for each in (await sides.run_once(data)).differences] == [True]

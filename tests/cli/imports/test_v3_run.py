@@ -1,19 +1,33 @@
 """`wukong import --export` with a real export of WuKongIM v3, and with changed and damaged ones."""
 
-import asyncio
 import json
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl
 
 import pytest
-from click.testing import Result
 
 from tests.cli.conftest import RunWukong
-from tests.compat.v3_export import SAMPLE, Rows, b64, query_page, read_lines, sample_rows, serving_history, write_export
-from tests.support.http import Api, open_api
+from tests.cli.imports.conftest import Target
+from tests.compat.v3_export import (
+    LUNCH,
+    MEMBERSHIPS,
+    MESSAGES,
+    SAMPLE,
+    Rows,
+    add_log,
+    b64,
+    query_page,
+    read_lines,
+    sample_rows,
+    serving_history,
+    two_nodes,
+    with_gaps,
+    write_export,
+)
+from tests.support.http import Api
 from tests.support.server import ServerProcess
 from wukong.cli.common.raw_connection import RawConnection
 from wukong.client.errors import LoginRefused
@@ -21,65 +35,6 @@ from wukong.limits import MAX_GAPS
 
 OPTIONS = ["--export", str(SAMPLE / "export"), "--floors", str(SAMPLE / "floors.jsonl")]
 ANSWERS = read_lines(SAMPLE / "answers.jsonl")
-LUNCH = {"channel_id": "lunch", "channel_type": 2}
-MEMBERSHIPS, MESSAGES = "meta.user_channel_memberships", "message.messages"
-
-
-def serve(directory: Path) -> Iterator[ServerProcess]:
-    process = ServerProcess(directory, {"tokenAuthOn": True, "wukong": {"apiVersion": 3}})
-    process.start()
-    yield process
-    assert process.stop() == 0 and process.complaints() == []
-
-
-@pytest.fixture(scope="module")
-def unused(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    """A server for the runs that must write nothing."""
-    yield from serve(tmp_path_factory.mktemp("unused"))
-
-
-@pytest.fixture
-def fresh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    yield from serve(tmp_path_factory.mktemp("fresh"))
-
-
-class Target:
-    """A server, and runs of the command that share a state directory."""
-
-    def __init__(self, wukong: RunWukong, api: Api, directory: Path) -> None:
-        self._wukong, self.api, self.state = wukong, api, directory / "state"
-
-    async def run(self, *options: str) -> Result:
-        common = "import", "--to", self.api.base_url(), "--resume", self.state
-        result = await asyncio.to_thread(self._wukong, *common, *options)
-        assert "sample-" not in result.output, "tokens are never printed"
-        return result
-
-    async def report(self, *options: str, status: int = 0) -> Any:
-        result = await self.run(*options, "--json")
-        assert result.exit_code == status, result.output
-        return json.loads(result.stdout)
-
-    async def refusal(self, *options: str) -> str:
-        result = await self.run(*options)
-        assert result.exit_code != 0 and not self.state.exists()
-        assert not (await self.api.get("/cluster/channels"))["data"]
-        return result.stderr
-
-    async def seqs(self, uid: str, channel_id: str = "lunch", kind: int = 2) -> list[int]:
-        return [each["message_seq"] for each in await self.api.history(uid, channel_id, kind=kind)]
-
-
-@pytest.fixture
-async def target(wukong: RunWukong, fresh: ServerProcess, tmp_path: Path) -> AsyncIterator[Target]:
-    async with open_api(fresh.http_url) as api:
-        yield Target(wukong, api, tmp_path)
-
-
-@pytest.fixture
-async def empty(wukong: RunWukong, unused: ServerProcess, tmp_path: Path) -> AsyncIterator[Target]:
-    async with open_api(unused.http_url) as api:
-        yield Target(wukong, api, tmp_path)
 
 
 def recorded_history(body: Any) -> Any:
@@ -166,13 +121,6 @@ async def test_only_the_same_export_continues_an_import(target: Target, tmp_path
         assert "use another directory and an empty server" in (await target.run(*options)).stderr
     target.state = tmp_path / "other"
     assert "already has" in (await target.run(*later)).stderr
-
-
-def add_log(rows: Rows, kind: int, name: str, **fields: Any) -> None:
-    channel, key = {"channel_id": name, "channel_type": kind}, f"{kind}:{name}"
-    rows["floors"].append(rows["floors"][0] | channel)
-    rows["message.channels"].append(channel | {"channel_key": key})
-    rows[MESSAGES].append(rows[MESSAGES][0] | {"channel_key": key} | fields)
 
 
 async def test_unusual_rows_are_copied_or_reported(target: Target, tmp_path: Path) -> None:
@@ -278,17 +226,6 @@ async def test_a_new_member_reads_an_imported_disbanded_channel_like_any_other(t
         assert await called_seqs(api, "new", {**LUNCH, "channel_id": name}) == [1]
 
 
-def with_gaps(count: int) -> Rows:
-    """The sample, in which `lunch` goes on with pairs of an internal record and a message."""
-    rows = sample_rows()
-    internal = {"from_uid": "", "client_msg_no": "", "payload_b64": "AQEB" * 8 + "AQ=="}
-    rows[MESSAGES][6:6] = [
-        rows[MESSAGES][5] | {"message_seq": seq, "message_id": seq} | ({} if seq % 2 else internal)
-        for seq in range(6, 6 + 2 * count)
-    ]
-    return rows
-
-
 async def test_hidden_messages_and_skipped_seqs_are_explained(target: Target, tmp_path: Path) -> None:
     await target.report(*write_export(tmp_path / "export", with_gaps(1)))
     hidden, shown, skipped = [
@@ -302,20 +239,6 @@ async def test_hidden_messages_and_skipped_seqs_are_explained(target: Target, tm
 
 async def test_gaps_beyond_the_limit_are_expected_to_count_as_unread(target: Target, tmp_path: Path) -> None:
     assert (await target.report(*write_export(tmp_path / "export", with_gaps(MAX_GAPS + 3))))["equal"]
-
-
-def two_nodes(directory: Path, change: Callable[[Rows], object] = len) -> list[str]:
-    """Options for a cluster in which node 2 leads `lunch`, and node 1 has a stale message of it."""
-    options = []
-    for node in (1, 2):
-        rows = sample_rows()
-        rows["floors"][-1] |= {"leader": 2, "replicas": [2]}
-        if node == 1:
-            rows[MESSAGES][5]["payload_b64"] = b64("stale")
-            change(rows)
-        _, path, *floors = write_export(directory / str(node), rows)
-        options += ["--export", f"{node}={path}", *floors]
-    return options
 
 
 async def test_of_several_exports_the_leader_has_the_messages(target: Target, tmp_path: Path) -> None:

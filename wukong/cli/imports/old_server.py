@@ -18,7 +18,7 @@ from wukong.cli.imports.servers import RetryingClient
 from wukong.cli.imports.stream_lanes import Lanes
 from wukong.client.errors import AnswerTooLarge, ApiRefused
 from wukong.client.requests import channel_body
-from wukong.constants import AGENT, CMD_SUFFIX, MANAGER_UID, PERSON, SYSTEM_UID
+from wukong.constants import AGENT, CMD_SUFFIX, MANAGER_UID, PERSON, SETTING_STREAM, SYSTEM_UID
 from wukong.errors import WukongError
 from wukong.limits import MIB
 
@@ -64,6 +64,11 @@ class MessageRow(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     event_meta: Lanes | None = None
     fault: str = ""
     """Why the message cannot be read; empty if it can."""
+
+    @property
+    def is_open_stream(self) -> bool:
+        """Whether it is a streamed message that may still get content."""
+        return bool(self.setting & SETTING_STREAM) and not (self.event_meta and self.event_meta.has_ended)
 
 
 class _Page(msgspec.Struct, frozen=True):
@@ -113,6 +118,8 @@ class Conversation(NamedTuple):
     deleted_seq: int
     unread: int | None
     """Unread messages in the user's list; None if the conversation is hidden or empty."""
+    last_seq: int = 0
+    """The channel has messages at least up to this seq."""
 
 
 class Device(NamedTuple):
@@ -144,7 +151,7 @@ class OldServer:
         self._server = server
         # None until an administrative route was requested.
         self.has_cluster_routes: bool | None = None
-        self._lists_command_cursors = True
+        self.lists_command_cursors = True
 
     async def health(self) -> None:
         """Check that the old server runs. Raises UnsupportedSource for WuKongIM v3."""
@@ -185,6 +192,9 @@ class OldServer:
             seq = rows[-1].message_seq
             page_bytes = sum(len(row.payload or b"") for row in rows)
             page_size = min(PAGE_MESSAGES, 4 * page_size, max(1, PAGE_BYTES * len(rows) // (page_bytes + 1)))
+
+    async def message(self, channel: ChannelId, seq: int) -> MessageRow | None:
+        return next((row for row in await self._messages_after(channel, seq - 1, 1) if row.message_seq == seq), None)
 
     async def _messages_after(self, channel: ChannelId, seq: int, count: int) -> list[MessageRow]:
         # Any user may read channels other than person channels.
@@ -232,7 +242,7 @@ class OldServer:
             deleted_seq = _deleted_seq(recents, recents_count)
             # The old server counts deleted messages as unread.
             unread = min([row.unread, *(row.message_seq - deleted_seq for row in recents[:1])])
-            conversations[channel] = Conversation(channel, row.readed_to_msg_seq, deleted_seq, unread)
+            conversations[channel] = Conversation(channel, row.readed_to_msg_seq, deleted_seq, unread, _proven_seq(row))
         channels = (ChannelId(row.channel_type, row.channel_id) for row in listed or ())
         if hidden := [each for each in channels if each not in conversations and not is_stray_channel(each)]:
             conversations |= {each.channel: each for each in await self._by_channels(uid, hidden)}
@@ -270,7 +280,7 @@ class OldServer:
             # The conversation with the system account is always hidden, deleted or not.
             is_deleted = row.recents and _displayed_id(channel, uid) != SYSTEM_UID
             last_seq = row.recents[0].message_seq if row.recents and is_deleted else 0
-            conversations.append(Conversation(channel, row.readed_to_msg_seq, last_seq, None))
+            conversations.append(Conversation(channel, row.readed_to_msg_seq, last_seq, None, _proven_seq(row)))
         return conversations
 
     # -- administrative routes --
@@ -313,14 +323,14 @@ class OldServer:
 
     async def command_cursors(self, uid: str) -> list[CommandCursor]:
         """Return a user's read positions in the command messages of their channels."""
-        if not self._lists_command_cursors:
+        if not self.lists_command_cursors:
             return []
         try:
             listing = await self._request_optional(_Listing, "/cluster/conversations", uid=uid)
         except ApiRefused as refusal:
             if refusal.http_status != 404:
                 raise
-            self._lists_command_cursors = False
+            self.lists_command_cursors = False
             return []
         return [
             CommandCursor(ChannelId(row.channel_type, row.channel_id), row.readed_to_msg_seq)
@@ -340,10 +350,10 @@ class OldServer:
             if len(rows) < limit:
                 return list(rows_by_content.values())
             # Rows with the same creation time may continue on the next page, so request that time again.
-            offset = int(rows[-1].created_at or 0) + 1
-            if len(rows_by_content) == previous_count:
-                if offset == 1:
-                    return list(rows_by_content.values())
+            created_at = int(rows[-1].created_at or 0)
+            offset = created_at + 1 if created_at else offset
+            # Without that time, or if a whole page has the same, only a longer page reaches the next rows.
+            if not created_at or len(rows_by_content) == previous_count:
                 limit *= 2
 
     async def _request_optional(self, into: type[T], path: str, **query: Any) -> T | None:
@@ -389,6 +399,13 @@ def stored_channel(row: ConversationRow, uid: str) -> ChannelId:
 
 def _displayed_id(channel: ChannelId, uid: str) -> str:
     return ids.peer_of(channel.id, uid) if channel.type == PERSON else channel.id
+
+
+def _proven_seq(row: ConversationRow) -> int:
+    """Return the highest seq that a conversation shows to exist. The old server takes read positions from the log."""
+    # In an empty channel, the read position can be a negative number without its sign.
+    read_seq = row.readed_to_msg_seq if row.readed_to_msg_seq < 1 << 31 else 0
+    return max([read_seq, *(message.message_seq for message in row.recents or ())])
 
 
 def _deleted_seq(recents: list[MessageRow], count: int) -> int:

@@ -1,13 +1,14 @@
 """Formats the comparison at the end of an import, as a table with advice or as JSON."""
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from rich.console import Group
 from rich.text import Text
 
 from wukong.cli.common.options import channel_name
-from wukong.cli.common.output import EXIT_REFUSED, Result, make_table
-from wukong.cli.imports.transfer import Report, channel_fields
+from wukong.cli.common.output import EXIT_REFUSED, Result, format_count, make_table
+from wukong.cli.imports.transfer import Difference, Report, channel_fields
 from wukong.util.printable import printable
 
 # Equal channels in the table. Different ones are shown up to MOST_ROWS.
@@ -17,14 +18,35 @@ MOST_ROWS = 200
 
 def to_result(comparison: Report, other_advice: str = "") -> Result:
     """Return the command's output and exit status. other_advice: for differences without a known cause."""
-    return Result(
-        _json(comparison), render_report(comparison, other_advice), 0 if comparison.is_equal else EXIT_REFUSED
-    )
+    status = 0 if comparison.is_equal else EXIT_REFUSED
+    result = Result(_json(comparison), render_report(comparison, other_advice), status)
+    return with_counts(result, "skipped", "Left out:", comparison.skipped)
+
+
+def with_counts(result: Result, field: str, title: str, counts: Mapping[str, int]) -> Result:
+    """Add the counts that are not 0 to a result, as a field of its JSON and as a list below its text."""
+    counts = {what: count for what, count in sorted(counts.items()) if count}
+    lines = [title, *(printable(f"- {what}: {count:,}") for what, count in counts.items())] if counts else []
+    return extend(result, {field: counts}, lines)
+
+
+def with_differences(result: Result, differences: list[Difference]) -> Result:
+    """Add the differences that a dry run foresees to its result, which then fails."""
+    lines = [*map(_describe, differences[:MOST_ROWS]), *_mention_hidden(len(differences) - MOST_ROWS)]
+    lines += _advice([each.what for each in differences], _ADVICE_ELSE) if differences else []
+    result = extend(result, {"differences": list(map(_difference_json, differences))}, lines)
+    return result._replace(exit_status=EXIT_REFUSED if differences else 0)
+
+
+def extend(result: Result, fields: dict[str, Any], lines: list[str]) -> Result:
+    """Add fields to the JSON of a result, and lines to its text."""
+    assert isinstance(result.value, dict)
+    return Result(result.value | fields, Group(result.text, *map(Text, lines)), result.exit_status)
 
 
 def _json(comparison: Report) -> dict[str, Any]:
     return {
-        "equal": comparison.is_equal,
+        "equal": comparison.is_equal and not comparison.unverified,
         "channels": [
             {
                 **channel_fields(item.channel),
@@ -38,11 +60,22 @@ def _json(comparison: Report) -> dict[str, Any]:
         "users": comparison.users,
         "conversations": comparison.conversations,
         "tokens": comparison.tokens,
-        "differences": [
-            {"uid": item.uid, "what": item.what, **(channel_fields(item.channel) if item.channel is not None else {})}
-            for item in comparison.differences
-        ],
+        "differences": list(map(_difference_json, comparison.differences)),
+        "unverified": list(map(channel_fields, comparison.unverified)),
     }
+
+
+def _difference_json(item: Difference) -> dict[str, Any]:
+    return {"uid": item.uid, "what": item.what, **(channel_fields(item.channel) if item.channel is not None else {})}
+
+
+def _describe(difference: Difference) -> str:
+    location = f" in {channel_name(difference.channel.type, difference.channel.id)}" if difference.channel else ""
+    return printable(f"{difference.uid}{location}: {difference.what}".removeprefix(" ").removeprefix(": "))
+
+
+def _mention_hidden(count: int) -> list[str]:
+    return [f"... and {count:,} more differences; --json shows all"] if count > 0 else []
 
 
 def render_report(comparison: Report, other_advice: str = "") -> Group:
@@ -61,23 +94,28 @@ def render_report(comparison: Report, other_advice: str = "") -> Group:
     lines = [""]
     if len(equal) > EQUAL_ROWS:
         lines.append(f"... and {len(equal) - EQUAL_ROWS:,} more equal channels")
-    for difference in comparison.differences[:MOST_ROWS]:
-        location = f" in {channel_name(difference.channel.type, difference.channel.id)}" if difference.channel else ""
-        line = f"{difference.uid}{location}: {difference.what}".removeprefix(" ").removeprefix(": ")
-        lines.append(printable(line))
-    hidden_count = max(0, len(different) - MOST_ROWS) + max(0, len(comparison.differences) - MOST_ROWS)
-    if hidden_count:
-        lines.append(f"... and {hidden_count:,} more differences; --json shows all")
+    lines += map(_describe, comparison.differences[:MOST_ROWS])
+    # A lost channel is in the table and among the lines, which show its whole name.
+    named = {(each.channel, each.what) for each in comparison.differences}
+    unnamed = [each for each in different if (each.channel, each.fault) not in named]
+    hidden_count = len({each.channel for each in different[MOST_ROWS:]} & {each.channel for each in unnamed})
+    lines += _mention_hidden(hidden_count + len(comparison.differences[MOST_ROWS:]))
     messages = sum(channel.new.messages for channel in comparison.channels)
     tokens = f", {comparison.tokens:,} device tokens" if comparison.tokens else ""
-    differences_count = len(different) + len(comparison.differences)
-    verdict = "both sides are equal" if comparison.is_equal else f"{differences_count:,} differences"
+    differences_count = len(unnamed) + len(comparison.differences)
+    verdict = f"{differences_count:,} differences"
+    if comparison.unverified:
+        unknown = format_count(len(comparison.unverified), "missing channel")
+        verdict += f", and {unknown} that may have had messages (--json names them)"
+    elif comparison.is_equal:
+        verdict = "both sides are equal"
     lines.append(
         f"{len(comparison.channels):,} channels, {messages:,} messages, {comparison.users:,} users, "
         f"{comparison.conversations:,} conversations{tokens} compared: {verdict}"
     )
     if not comparison.is_equal:
-        lines += _advice(comparison, other_advice or _ADVICE_ELSE)
+        faults = [each.fault for each in different] + [each.what for each in comparison.differences]
+        lines += _advice(faults, other_advice or _ADVICE_ELSE)
     return Group(rows, Text("\n".join(lines)))
 
 
@@ -85,6 +123,25 @@ _NOTHING: Final = "Nothing: such a message does not affect the others."
 # Advice by a part of the difference's text, which may be from wukong/api/admin/imports.py. All other differences result
 # from changes on the old server during the import.
 _ADVICE: Final = (
+    (
+        "lost: ",
+        "To get what is lost, export again with --page-size 1000000 once all nodes of v3 have caught up, and import "
+        "into an empty server.",
+    ),
+    (
+        "v3 lists",
+        "v3 was used after the export, or the exported node was behind. Export again, and import into an empty server.",
+    ),
+    (
+        "refuse an id",
+        "Let your back end continue in a channel with another id. Members can read the old one until you remove them.",
+    ),
+    (
+        "but the history ended",
+        "Stop all changes on the old server, and run the same command again. If this remains, the old server no "
+        "longer returns these messages, and new ones will get their seqs.",
+    ),
+    ("refuse a uid", "Let your back end give these users other uids."),
     ("of its own", "The channel was used on the new server before. Start with an empty server."),
     (
         "started on the new server",
@@ -131,7 +188,6 @@ _ADVICE_ELSE: Final = (
 )
 
 
-def _advice(comparison: Report, other_advice: str) -> list[str]:
-    faults = [item.fault for item in comparison.channels if item.fault] + [item.what for item in comparison.differences]
+def _advice(faults: list[str], other_advice: str) -> list[str]:
     advice = {next((text for words, text in _ADVICE if words in fault), other_advice): None for fault in faults}
     return ["What to do:", *(f"- {text}" for text in advice)]

@@ -1,7 +1,7 @@
 """Progress of an import in an SQLite file, so that an interrupted import can be resumed.
 
 A pass covers all channels and users once. After a complete pass, the next run starts another one: it copies only newer
-messages, and reads everything else again. An interrupted pass is resumed.
+messages, and reads everything else again. An interrupted pass is resumed only if its source cannot change.
 """
 
 import errno
@@ -56,6 +56,8 @@ CREATE TABLE IF NOT EXISTS marks (kind TEXT, type INTEGER, id TEXT, PRIMARY KEY 
 CREATE TABLE IF NOT EXISTS notes (
     type INTEGER, id TEXT, seq INTEGER, text TEXT, PRIMARY KEY (type, id, seq)
 ) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS proofs (type INTEGER, id TEXT, seq INTEGER, PRIMARY KEY (type, id)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS open_streams (type INTEGER, id TEXT, seq INTEGER, PRIMARY KEY (type, id, seq)) WITHOUT ROWID;
 """
 
 
@@ -95,10 +97,12 @@ class ImportState:
     """SQLite file with the progress of an import: which channels and users are copied, and what was found.
 
     Creates the directory if necessary. Raises ValueError if it is used by another import, with `advice` if that has
-    another source.
+    another source. is_source_fixed: the source is an export, so an interrupted pass can be resumed.
     """
 
-    def __init__(self, directory: Path, *, source: str, advice: str = "give another directory") -> None:
+    def __init__(
+        self, directory: Path, *, source: str, advice: str = "give another directory", is_source_fixed: bool = False
+    ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self._db = sqlite3.connect(directory / FILE, timeout=1.0, isolation_level=None)
         try:
@@ -116,8 +120,9 @@ class ImportState:
         if (known_source := self._get_or_set("source", source)) != source:
             self._db.close()
             raise ValueError(f"{directory} belongs to an import from {known_source}; {advice}")
-        self.pass_number = int(self._get_or_set("pass", "1"))
-        if self._get_or_set("ended", "0") == str(self.pass_number):
+        self.pass_number = int(self._get_or_set("pass", "0"))
+        # What an interrupted pass has read from a running server may be outdated, and must not count as compared.
+        if self._get_or_set("ended", "0") == str(self.pass_number) or not is_source_fixed:
             self.pass_number += 1
             self._set_to_pass("pass")
             # Users without a conversation any more may have been members before the last pass read the members.
@@ -125,9 +130,8 @@ class ImportState:
                 "INSERT OR IGNORE INTO members SELECT type, id, uid, 0 FROM chats WHERE type NOT IN (?, ?)",
                 (PERSON, AGENT),
             )
-            self._db.execute("DELETE FROM chats")
-            self._db.execute("DELETE FROM seats")
-            self._db.execute("DELETE FROM named")
+            for table in ("chats", "seats", "named", "proofs"):
+                self._db.execute(f"DELETE FROM {table}")
 
     def close(self) -> None:
         self._db.close()
@@ -264,17 +268,36 @@ class ImportState:
     def fail_user(self, uid: str, error: str) -> None:
         self.finish_user(uid, [], f"not copied: {error}")
 
-    def finish_user(self, uid: str, conversations: Iterable[Conversation], error: str = "") -> None:
+    def finish_user(self, uid: str, conversations: Sequence[Conversation], error: str = "") -> None:
         """Mark a user as done in this pass, and save their conversations, whose read positions are copied later."""
         rows = [
             (*_key(channel), uid, _limit_to_63_bits(read_seq), _limit_to_63_bits(deleted_seq), unread)
-            for channel, read_seq, deleted_seq, unread in conversations
+            for channel, read_seq, deleted_seq, unread, _ in conversations
         ]
         self._db.execute("BEGIN")
         self._db.execute("DELETE FROM chats WHERE uid = ?", (uid,))
         self._db.executemany("INSERT OR REPLACE INTO chats VALUES (?, ?, ?, ?, ?, ?)", rows)
+        self._db.executemany(
+            "INSERT INTO proofs VALUES (?, ?, ?) ON CONFLICT (type, id) DO UPDATE SET seq = max(seq, excluded.seq)",
+            [(*_key(each.channel), _limit_to_63_bits(each.last_seq)) for each in conversations],
+        )
         self._db.execute("UPDATE users SET done = ?, error = ? WHERE uid = ?", (self.pass_number, error, uid))
         self._db.execute("COMMIT")
+
+    def proven_seq(self, channel: ChannelId) -> int:
+        """Return the highest seq of a channel that a user's conversation has shown in this pass."""
+        row = self._db.execute("SELECT seq FROM proofs WHERE type = ? AND id = ?", _key(channel)).fetchone()
+        return row[0] if row else 0
+
+    def open_streams(self, channel: ChannelId) -> set[int]:
+        """Return the seqs of the messages whose streams had not ended when they were last copied."""
+        rows = self._db.execute("SELECT seq FROM open_streams WHERE type = ? AND id = ?", _key(channel))
+        return {seq for (seq,) in rows}
+
+    def set_stream_open(self, channel: ChannelId, seq: int, is_open: bool) -> None:
+        insert = "INSERT OR IGNORE INTO open_streams VALUES (?, ?, ?)"
+        delete = "DELETE FROM open_streams WHERE type = ? AND id = ? AND seq = ?"
+        self._db.execute(insert if is_open else delete, (*_key(channel), seq))
 
     def set_devices(self, devices: Iterable[Device]) -> None:
         self._db.execute("DELETE FROM devices")

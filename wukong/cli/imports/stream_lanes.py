@@ -36,6 +36,10 @@ class Lanes(msgspec.Struct, frozen=True):
     completed: bool = False
     events: list[Lane] | None = None
 
+    @property
+    def has_ended(self) -> bool:
+        return self.completed or all(lane.status in _ENDS for lane in self.events or [Lane()])
+
     def to_events(self) -> Iterator[dict[str, Any]]:
         """Yield the events that recreate the message stream, in their original order."""
         for lane in sorted(self.events or (), key=lambda lane: lane.last_msg_event_seq):

@@ -5,12 +5,12 @@ Every write may be repeated, so an import can be interrupted and resumed at any 
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from wukong.channel.ids import ChannelId
+from wukong.channel.ids import ChannelId, has_reserved_characters, split_pair
 from wukong.channel.messages.imports import log_digest
 from wukong.cli.common.progress import ProgressCallback
 from wukong.cli.imports.old_server import (
@@ -115,6 +115,10 @@ class Report(NamedTuple):
     tokens: int
     """Number of device tokens that are equal on both servers."""
     differences: list[Difference]
+    skipped: Mapping[str, int] = {}
+    """The number of items that the old server does not return, by their description."""
+    unverified: Sequence[ChannelId] = ()
+    """The logs that the source lacks, and that the operator has accepted as empty."""
 
     @property
     def is_equal(self) -> bool:
@@ -218,7 +222,8 @@ class Transfer(ABC):
                 for event in row.event_meta.to_events():
                     await self._put("/message/event", **message_fields, **event)
             except ApiRefused as refusal:
-                if is_unauthorized(refusal):
+                # Another status is not about this stream, and a later run can still copy it.
+                if refusal.http_status not in (200, 400, 413):
                     raise
                 self.state.add_note(channel, row.message_seq, f"its message stream was not copied: {refusal.msg}")
 
@@ -237,7 +242,9 @@ class Transfer(ABC):
             for form, words in reduced_forms(channel, rows[0]):
                 try:
                     await self._write_messages(channel, [form])
-                except ApiRefused:
+                except ApiRefused as form_refusal:
+                    if form_refusal.http_status != 400:
+                        raise
                     continue
                 self.state.add_note(channel, form.message_seq, f"{refusal.msg}; {words}")
                 return
@@ -337,6 +344,7 @@ class Transfer(ABC):
         """Compare both sides, and record that the next run starts another pass."""
         differences += [Difference(f"message {seq}: {text}", channel, "") for channel, seq, text in self.state.notes()]
         copied = list(self.state.channels())
+        differences += find_refused_ids(each.channel for each in copied)
         self.progress.start_stage("comparing channels", len(copied))
         reports: list[ChannelReport] = []
 
@@ -392,6 +400,16 @@ async def fetch_summary(server: RetryingClient, channel: ChannelId, *, limit: in
             # Retention has deleted the rest.
             summary.changes.setdefault("deleted", summary.seq + 1)
             return summary
+
+
+def find_refused_ids(logs: Iterable[ChannelId]) -> list[Difference]:
+    """Name the channels that can be imported, but that routes such as /message/send refuse."""
+    text = "copied, but sending and adding members refuse an id with @, #, & or a control character"
+    return [
+        Difference(text, channel, "")
+        for channel in sorted(set(map(without_suffix, logs)))
+        if has_reserved_characters("".join(split_pair(channel.id)) if channel.type in WITHOUT_MEMBERS else channel.id)
+    ]
 
 
 def channel_fields(channel: ChannelId) -> dict[str, Any]:

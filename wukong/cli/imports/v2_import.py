@@ -4,6 +4,7 @@ Users lead to conversations and thus to channels, and channels lead to members a
 there are no new ones. Every write may be repeated, so the import can be interrupted and resumed at any point.
 """
 
+from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
@@ -12,15 +13,17 @@ from wukong.channel.ids import ChannelId, implicit_members
 from wukong.cli.imports.old_server import (
     MAX_CONVERSATIONS,
     ConversationRow,
+    MessageRow,
     OldServer,
     is_stray_channel,
     stored_channel,
 )
 from wukong.cli.imports.placeholders import fill_gaps
 from wukong.cli.imports.servers import RetryingClient
-from wukong.cli.imports.state import ImportState
+from wukong.cli.imports.state import CopiedChannel, ImportState
 from wukong.cli.imports.transfer import (
     WITHOUT_MEMBERS,
+    ChannelReport,
     Difference,
     ImportProgress,
     LogSummary,
@@ -32,11 +35,11 @@ from wukong.cli.imports.transfer import (
     without_suffix,
 )
 from wukong.client.errors import AnswerTooLarge
-from wukong.constants import CMD_SUFFIX, PERSON, SYSTEM_UID, TEMP
+from wukong.constants import CMD_SUFFIX, PERSON, SETTING_STREAM, SYSTEM_UID, TEMP
 
 # Page size for a user's conversations if all of them exceed a response.
 PAGE_CONVERSATIONS: Final = 20
-# The last copied messages may have been unfinished message streams, so they are read again.
+# The last copied messages are read again, because a stream whose lanes have ended can still get another.
 UNFINISHED_MESSAGES: Final = 20
 
 
@@ -58,6 +61,7 @@ class Importer(Transfer):
     def __post_init__(self) -> None:
         self._lists_tokens = True
         self._flags: dict[ChannelId, dict[str, bool]] = {}
+        self._skipped = Counter[str]()
         self._had_lists = self.state.marked("lists")
 
     async def run(self) -> Report:
@@ -83,7 +87,10 @@ class Importer(Transfer):
         await self._copy_conversations()
         has_tokens = self.only_channels is None
         tokens, differences = await self._copy_tokens(are_listed=self._lists_tokens) if has_tokens else (0, [])
-        return await self._finish_pass(tokens, [*differences, *self._unknown_users()])
+        if not (self.old.has_cluster_routes and self.old.lists_command_cursors):
+            self._skipped["users whose command messages the old server does not list"] = self.state.count("users")
+        report = await self._finish_pass(tokens, [*differences, *self._unknown_users()])
+        return report._replace(skipped=self._skipped)
 
     # -- beginning --
 
@@ -123,13 +130,24 @@ class Importer(Transfer):
 
     async def _copy_messages(self, channel: ChannelId) -> None:
         seq = await self._resume_seq(channel)
-        async for page in self.old.message_pages(channel, max(0, seq - UNFINISHED_MESSAGES)):
+        known_seq = max(0, seq - UNFINISHED_MESSAGES)
+        for open_seq in sorted(self.state.open_streams(channel)):
+            if open_seq <= known_seq and (row := await self.old.message(channel, open_seq)):
+                await self._update_streams(channel, [row])
+        async for page in self.old.message_pages(channel, known_seq):
             # Copy the message streams first, so that no message is without its stream if the import is interrupted.
-            await self._copy_streams(channel, page)
+            await self._update_streams(channel, page)
             rows, notes = fill_gaps(channel, [row for row in page if row.message_seq > seq], seq)
             for note in notes:
                 self.state.add_note(channel, *note)
             seq = await self._append_messages(channel, rows)
+
+    async def _update_streams(self, channel: ChannelId, rows: list[MessageRow]) -> None:
+        """Copy the streams of messages, and record those that a later pass must read again."""
+        await self._copy_streams(channel, rows)
+        for row in rows:
+            if row.setting & SETTING_STREAM and not channel.id.endswith(CMD_SUFFIX):
+                self.state.set_stream_open(channel, row.message_seq, row.is_open_stream)
 
     async def _copy_commands(self, log: ChannelId) -> None:
         """Copy a log of command messages, and the read position of each recipient."""
@@ -157,13 +175,10 @@ class Importer(Transfer):
             return []
         members = [] if channel.type in WITHOUT_MEMBERS else await self._uids(channel, "subscribers")
         members = None if members is None else sorted({uid for uid in members if uid.strip()}, key=str.encode)
-        await self._put(
-            "/import/channel",
-            **channel_fields(channel),
-            flags=self._flags_of(channel),
-            denied=await self._uids(channel, "denylist"),
-            allowed=await self._uids(channel, "allowlist"),
-        )
+        denied, allowed = await self._uids(channel, "denylist"), await self._uids(channel, "allowlist")
+        self._skipped["channels whose denylist or allowlist the old server does not list"] += None in (denied, allowed)
+        flags = self._flags_of(channel)
+        await self._put("/import/channel", **channel_fields(channel), flags=flags, denied=denied, allowed=allowed)
         await self._add_members(channel, members or [])
         return members
 
@@ -186,6 +201,7 @@ class Importer(Transfer):
             denied = await self.old.channel_uids(record, "denylist")
             allowed = await self.old.channel_uids(record, "allowlist")
             flags = self._flags_of(record)
+            self._skipped["users whose denylist and allowlist the old server does not list"] += denied is None
         if denied or allowed:
             self.state.mark("lists", [record])
         if denied or allowed or flags or record in self._had_lists:
@@ -196,7 +212,9 @@ class Importer(Transfer):
         self.state.add_command_cursors(uid, cursors)
         self.state.add_channels([each.channel for each in cursors] + [each.channel for each in conversations])
         limit_reached = f"only the newest {MAX_CONVERSATIONS:,} conversations: the old server does not list more"
-        self.state.finish_user(uid, conversations, limit_reached if len(conversations) >= MAX_CONVERSATIONS else "")
+        # The limit includes the conversations that are not copied.
+        count = len(listed if self.only_channels is None else conversations)
+        self.state.finish_user(uid, conversations, limit_reached if count >= MAX_CONVERSATIONS else "")
 
     async def _copy_conversations(self) -> None:
         self.progress.start_stage("conversations", self.state.count("chats"))
@@ -209,6 +227,13 @@ class Importer(Transfer):
         await process_concurrently(self.state.conversations(), put)
 
     # -- comparing --
+
+    def _compare_channel(self, old: CopiedChannel, new: LogSummary) -> ChannelReport:
+        """Compare with users' conversations too, because the old server can answer with too short a history."""
+        report, seq = super()._compare_channel(old, new), self.state.proven_seq(old.channel)
+        if report.is_equal and seq > old.seq:
+            return report._replace(fault=f"a conversation has message {seq}, but the history ended with {old.seq}")
+        return report
 
     def _unknown_users(self) -> list[Difference]:
         """For the report, return a difference for each user in the --users file who is unknown to the old server."""

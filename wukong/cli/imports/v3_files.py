@@ -53,12 +53,14 @@ class ChannelRow(Row):
 
 
 class Channel(ChannelRow):
-    unused = "subscriber_mutation_version directory_projection_state directory_projection_generation"
+    unused = "subscriber_mutation_version directory_projection_generation"
     ban: bool
     disband: bool
     send_ban: bool = False
     allow_stranger: bool = False
     large: bool = False
+    directory_projection_state: Number = 0
+    """Not 0 once v3 has accepted a message for a chat of two."""
 
 
 class Subscriber(ChannelRow):
@@ -66,12 +68,13 @@ class Subscriber(ChannelRow):
 
 
 class Membership(ChannelRow):
-    unused = "activated_at tombstone_at source_version updated_at_ms"
+    unused = "tombstone_at source_version updated_at_ms"
     uid: str
     join_seq: Number
     read_seq: Number
     deleted_to_seq: Number
     tombstone: bool
+    activated_at: int = 0
 
 
 class CommandMembership(Row):

@@ -4,9 +4,7 @@ import time
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Final
 
-import msgspec
 from msgspec.structs import replace
 
 from wukong.channel.formats import IMPORTED_HISTORY_FORMAT
@@ -16,7 +14,7 @@ from wukong.channel.messages.gaps import Gap, rank_of
 from wukong.channel.messages.idempotency import payload_digest
 from wukong.channel.messages.imports import MAX_MESSAGE_ID
 from wukong.cli.common.options import channel_name
-from wukong.cli.imports.old_server import ConversationRow, Header, MessageRow, is_stray_channel, stored_channel
+from wukong.cli.imports.old_server import Header, MessageRow, is_stray_channel
 from wukong.cli.imports.placeholders import empty_message
 from wukong.cli.imports.servers import RetryingClient
 from wukong.cli.imports.state import CopiedChannel, ImportState
@@ -36,23 +34,18 @@ from wukong.cli.imports.transfer import (
     unread_difference,
 )
 from wukong.cli.imports.v3_files import Record
+from wukong.cli.imports.v3_forecast import Forecast
 from wukong.cli.imports.v3_index import FLAG_NAMES, SYSTEM_ACCOUNTS, ExportIndex, Position, command_log
+from wukong.cli.imports.v3_lists import ListedChat, fetch_list
 from wukong.cli.imports.v3_server import V3Server
 from wukong.constants import CMD_SUFFIX, GROUP, PERSON, SYSTEM_UID
 from wukong.limits import MAX_GAPS
-
-PAGE_CONVERSATIONS: Final = 20
 
 
 class _ExportedMessage(MessageRow, frozen=True, kw_only=True):
     version: int = 0
     updated_at_ms: int = 0
     sent_digest: bytes | None = None
-
-
-class _ConversationPage(msgspec.Struct, frozen=True):
-    conversations: list[ConversationRow]
-    next_cursor: str
 
 
 async def check_target(new: RetryingClient) -> None:
@@ -92,6 +85,7 @@ class ExportImporter(Transfer):
     """Copies an export to the new server, and compares both."""
 
     index: ExportIndex
+    forecast: Forecast
     old: V3Server | None
     new: RetryingClient
     state: ImportState
@@ -110,8 +104,10 @@ class ExportImporter(Transfer):
         while pending := state.pending_channels():
             await self._copy_all("channels", pending, self._copy_channel, state.fail_channel)
         tokens, differences = await self._copy_tokens()
-        differences += [Difference("not copied: no channel can have this id", each, "") for each in index.unusable]
-        return await self._finish_pass(tokens, differences)
+        report = await self._finish_pass(tokens, [*differences, *self.forecast.differences])
+        unverified = index.unverified_logs()
+        channels = [each for each in report.channels if each.fault or each.channel not in unverified]
+        return report._replace(channels=channels, unverified=sorted(unverified))
 
     async def _copy_channel(self, channel: ChannelId) -> None:
         index = self.index
@@ -157,7 +153,7 @@ class ExportImporter(Transfer):
         self.state.finish_channel(log, [])
 
     async def _copy_log(self, log: ChannelId) -> None:
-        seq, (floor_seq, last_seq, count) = await self._resume_seq(log), self.index.log(log)
+        seq, (floor_seq, last_seq, count, *_) = await self._resume_seq(log), self.index.log(log)
         if seq >= last_seq:
             return
         if not count:
@@ -167,8 +163,7 @@ class ExportImporter(Transfer):
             self.state.set_position(log, floor_seq, b"")
         rest = (self._to_message(log, each) for each in self.index.messages(log) if each.message_seq > seq)
         for page in split_into_requests(rest):
-            shown = await self.old.messages(log, page[0].message_seq, page[-1].message_seq) if self.old else {}
-            rows = [_with_details(row, shown.get(row.message_seq)) for row in page]
+            rows = [self.old.add_details(log, row) for row in page] if self.old else page
             # The streams come first, so that no message is without its stream if the import is interrupted.
             await self._copy_streams(log, rows)
             await self._append_messages(log, rows)
@@ -209,22 +204,44 @@ class ExportImporter(Transfer):
         count = self.index.log(channel).message_count
         if not fault and count != new.count:
             fault = f"{count} messages in the export, {new.count} on the new server"
+        fault = fault or self.index.lost.get(channel, "")
         return ChannelReport(channel, old_side._replace(messages=count), new_side._replace(messages=new.count), fault)
 
     async def _compare_unread(self, uid: str, expected: dict[ChannelId, int]) -> list[Difference]:
-        found: dict[ChannelId, int] = {}
-        body = {"uid": uid, "limit": PAGE_CONVERSATIONS}
-        while True:
-            page = await self.new.post(_ConversationPage, "/conversation/list", body)
-            found |= {stored_channel(row, uid): row.unread for row in page.conversations}
-            if not page.next_cursor:
-                break
-            body["cursor"] = page.next_cursor
-        return [
+        chats = await fetch_list(self.new, uid)
+        found = {channel: chat.unread for channel, chat in chats.items()}
+        differences = [
             unread_difference(channel, uid, expected.get(channel), found.get(channel))
             for channel in sorted(expected.keys() | found.keys())
             if expected.get(channel) != found.get(channel) and self.state.has_channel(channel)
         ]
+        listed = self.old.list_of(uid) if self.old else None
+        if listed is None:
+            return differences
+        self.forecast.changes["conversations that v3 does not list"] += len(chats.keys() - listed.keys())
+        reported = {difference.channel for difference in differences}
+        for channel in listed.keys() - reported:
+            if channel not in self.index.lost:
+                differences += self._compare_listed(channel, uid, listed[channel], chats.get(channel))
+        return differences
+
+    def _compare_listed(
+        self, channel: ChannelId, uid: str, old: ListedChat, new: ListedChat | None
+    ) -> list[Difference]:
+        """Compare a conversation in v3's list with the new server's, and count a difference that loses nothing."""
+        changes = self.forecast.changes
+        if old == new or (new is None and (channel, uid) in self.forecast.leaving):
+            return []
+        if new is not None and old.last_seq < new.last_seq:
+            changes["conversations that show a later message than in v3"] += 1
+            return []
+        if new is not None and old.last_message_id == new.last_message_id:
+            if not 0 < old.unread - new.unread <= self.index.log(channel).internal_count:
+                return [Difference(f"v3 lists {old.unread} unread messages, the new server {new.unread}", channel, uid)]
+            changes["conversations in which v3 counts internal records as unread"] += 1
+            return []
+        here = "does not list the conversation" if new is None else "has another last message"
+        return [Difference(f"v3 lists it with message {old.last_seq}, but the new server {here}", channel, uid)]
 
 
 def _without_content(log: ChannelId, record: Record) -> _ExportedMessage:
@@ -236,13 +253,6 @@ def _without_content(log: ChannelId, record: Record) -> _ExportedMessage:
         client_msg_no=record.client_msg_no,
         timestamp=max(0, record.server_timestamp_ms // 1000),
     )
-
-
-def _with_details(row: MessageRow, shown: MessageRow | None) -> MessageRow:
-    """Add to an exported message what only v3's API returns."""
-    if shown is None:
-        return row
-    return replace(row, setting=shown.setting, expire=shown.expire, topic=shown.topic, event_meta=shown.event_meta)
 
 
 def _count_unread(messages: Iterable[Record], positions: dict[str, Position]) -> dict[str, int]:

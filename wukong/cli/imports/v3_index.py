@@ -18,14 +18,15 @@ import msgspec
 
 from wukong.channel.ids import ChannelId, implicit_members, person_id, split_pair
 from wukong.channel.messages.idempotency import payload_digest
-from wukong.channel.messages.imports import MAX_IMPORTED_SEQ
+from wukong.channel.messages.imports import MAX_IMPORTED_SEQ, MAX_MESSAGE_ID
 from wukong.channel.messages.messages import LAST_MS
 from wukong.channel.users.presence import hash_token
 from wukong.cli.common.options import channel_name
 from wukong.cli.imports import v3_files as files
 from wukong.cli.imports.old_server import Device
+from wukong.cli.imports.placeholders import empty_message
 from wukong.cli.imports.transfer import ImportProgress, without_suffix
-from wukong.constants import CMD_SUFFIX, PERSON
+from wukong.constants import CMD_SUFFIX, EMPTY_PAYLOAD, PERSON
 from wukong.limits import MAX_CHANNEL_TYPE, MAX_STRING_BYTES
 
 SYSTEM_ACCOUNTS: Final = ChannelId(99, "__wk_internal_system_uids__")
@@ -33,19 +34,27 @@ FLAG_NAMES: Final = ("ban", "disband", "send_ban", "allow_stranger", "large")
 _LIST_ID: Final = re.compile(r"__wk_internal_memberlist__/(\w+)/(\d{1,3})/([\w-]*)")
 _PROGRESS_ROWS: Final = 10_000
 _CHECK_COUNT: Final = "Check that --hash-slot-count was the cluster's hash_slot_count"
+EXPORT_AGAIN: Final = (
+    "v3 was used after the export, or the exported node was behind. Let v3 run without clients and back ends until all "
+    "nodes have caught up, and export again with --page-size 1000000"
+)
 
 # `lists` has members, denylists and allowlists by their names, and the channel's flags as the list `flags`.
-# In `logs`, end_seq is the last record, and last_seq the last message.
+# In `logs`, end_seq is the last record, and last_seq the last message. `proofs` has the highest seq of a log that v3
+# is known to have stored, from other sources than the exported log.
 _TABLES: Final = """
 CREATE TABLE channels (type, id, PRIMARY KEY (type, id)) WITHOUT ROWID;
 CREATE TABLE lists (type, id, name, item, PRIMARY KEY (type, id, name, item)) WITHOUT ROWID;
-CREATE TABLE positions (type, id, uid, hidden_seq, read_seq, is_removed, PRIMARY KEY (type, id, uid)) WITHOUT ROWID;
+CREATE TABLE positions (
+    type, id, uid, hidden_seq, read_seq, is_activated, is_removed, PRIMARY KEY (type, id, uid)
+) WITHOUT ROWID;
+CREATE TABLE proofs (type, id, seq, PRIMARY KEY (type, id)) WITHOUT ROWID;
 CREATE TABLE devices (uid, flag, level, hash, PRIMARY KEY (uid, flag)) WITHOUT ROWID;
 CREATE TABLE edits (type, id, seq, version, row, PRIMARY KEY (type, id, seq, version));
 CREATE TABLE deleted (type, id, seq, sent_ms, row, PRIMARY KEY (type, id, seq)) WITHOUT ROWID;
 CREATE TABLE logs (
     type, id, floor_seq, leader, is_found DEFAULT 0, end_seq DEFAULT 0, last_seq DEFAULT 0, count DEFAULT 0,
-    PRIMARY KEY (type, id)
+    internal_count DEFAULT 0, was_sent_to DEFAULT 0, PRIMARY KEY (type, id)
 ) WITHOUT ROWID;
 CREATE TABLE names (key PRIMARY KEY, type, id) WITHOUT ROWID;
 CREATE TABLE places (type, id, seq, path, offset, count, PRIMARY KEY (type, id, seq)) WITHOUT ROWID;
@@ -62,6 +71,9 @@ class Log(NamedTuple):
     last_seq: int = 0
     """The last message, or floor_seq if there is none."""
     message_count: int = 0
+    end_seq: int = 0
+    """The last seq that is in use, also by an internal record."""
+    internal_count: int = 0
 
 
 class Position(NamedTuple):
@@ -70,6 +82,8 @@ class Position(NamedTuple):
     hidden_seq: int
     """The last seq that the user has deleted, or that was sent before they joined."""
     read_seq: int
+    is_activated: bool = False
+    """Whether the user has opened the chat, which v3 then lists even without messages."""
 
 
 class ExportIndex:
@@ -83,6 +97,8 @@ class ExportIndex:
         """The number of items that are not imported, by their description."""
         self.unusable: list[ChannelId] = []
         """Channels whose ids or types this server does not accept."""
+        self.lost: dict[ChannelId, str] = {}
+        """The logs that provably had more messages than the export, each with a description."""
         self.fingerprint = ""
         """Differs between any two sets of exports and floors."""
 
@@ -118,6 +134,7 @@ class ExportIndex:
                         "one was behind. Let v3 run without clients until all nodes have caught up, and export again"
                     )
         self._check_complete(allow_missing=allow_missing)
+        self._find_unusable_channels()
         hasher = blake2b(repr([self._suffix, *(file.sha256.lower() for file in all_files)]).encode(), digest_size=8)
         for row in self._db.execute("SELECT type, id, floor_seq, last_seq FROM logs ORDER BY type, id"):
             hasher.update(repr(row).encode())
@@ -161,18 +178,25 @@ class ExportIndex:
         match row:
             case files.User(send_ban=True):
                 self._add_to_list((PERSON, row.uid), "flags", "send_ban")
+            case files.Device() if not _is_usable(row.uid):
+                self.skipped["tokens with an empty or too long uid"] += 1
             case files.Device():
                 self._insert("devices", row.uid, row.device_flag, row.device_level, hash_token(row.token))
             case files.Channel() if not _LIST_ID.fullmatch(row.channel_id):
                 key = self._key(row.channel_type, row.channel_id)
                 self._add_channel(key)
+                if row.directory_projection_state:
+                    self._db.execute(f"UPDATE logs SET was_sent_to = 1 {_OF_CHANNEL}", key)
                 for name in FLAG_NAMES:
                     if getattr(row, name):
                         self._add_to_list(key, "flags", name)
             case files.Subscriber():
                 self._add_subscriber(row)
+            case files.Membership() | files.PendingChat() if row.channel_id.endswith(self._suffix):
+                # v3 prepares a chat for a command too, but only a CommandMembership lets a user fetch it.
+                pass
             case files.Membership():
-                position = Position(max(row.join_seq - 1, row.deleted_to_seq), row.read_seq)
+                position = Position(max(row.join_seq - 1, row.deleted_to_seq), row.read_seq, row.activated_at > 0)
                 self._add_position(self._key(row.channel_type, row.channel_id), row.uid, position, row.tombstone)
             case files.CommandMembership():
                 if not row.command_channel_id.endswith(self._suffix):
@@ -189,6 +213,7 @@ class ExportIndex:
             case files.Edit():
                 key = self._key(row.channel_type, row.channel_id)
                 self._insert("edits", *key, row.message_seq, row.version, msgspec.json.encode(row))
+                self.add_proof(ChannelId(*key), row.message_seq)
 
     def _add_subscriber(self, row: files.Subscriber) -> None:
         found = _LIST_ID.fullmatch(row.channel_id)
@@ -211,8 +236,11 @@ class ExportIndex:
         self._insert("channels", key[0], without_suffix(ChannelId(*key)).id)
 
     def _add_position(self, key: tuple[int, str], uid: str, position: Position, is_removed: bool) -> None:
+        # v3 takes each position from the end of the log, never from a client.
+        self.add_proof(ChannelId(*key), max(position.hidden_seq, position.read_seq))
         if _is_usable(uid):
-            self._insert("positions", *key, uid, *(min(seq, MAX_IMPORTED_SEQ) for seq in position), is_removed)
+            self._add_channel(key)
+            self._insert("positions", *key, uid, *(min(value, MAX_IMPORTED_SEQ) for value in position), is_removed)
 
     def _add_log(self, node: int, name: files.LogName) -> None:
         key = self._key(name.channel_type, name.channel_id)
@@ -227,14 +255,17 @@ class ExportIndex:
 
     def _add_records(self, node: int, log_key: str, lines: Iterable[files.Line]) -> None:
         """Note the place of a channel's lines in one file, and count its messages."""
-        columns = "type, id, leader, floor_seq, end_seq, last_seq, count"
+        columns = "type, id, leader, floor_seq, end_seq, last_seq"
         found = self._db.execute(f"SELECT {columns} FROM names NATURAL JOIN logs WHERE key = ?", (log_key,)).fetchone()
         if found is None:
             raise ValueError(f"the export has messages of {log_key!r}, but does not list that channel. Export again")
-        *key, leader, floor_seq, end_seq, last_seq, count = found
+        *key, leader, floor_seq, end_seq, last_seq = found
         if node not in (0, leader):
+            records = (line.row for line in lines if isinstance(line.row, files.Record))
+            seqs = (record.message_seq for record in records if not record.is_internal)
+            self.add_proof(ChannelId(*key), max(seqs, default=0))
             return
-        place, line_count = None, 0
+        place, count, internal_count = None, 0, 0
         for record, _, path, offset in lines:
             assert isinstance(record, files.Record)
             seq = record.message_seq
@@ -244,15 +275,22 @@ class ExportIndex:
                 continue
             if (end_seq and seq != end_seq + 1) or seq > MAX_IMPORTED_SEQ:
                 raise ValueError(f"{path}: in {channel_name(*key)}, seq {seq} follows {end_seq}. Export again")
-            place, line_count, end_seq = place or (seq, bytes(path), offset), line_count + 1, seq
+            if not end_seq:
+                self.skipped["seqs before a log's first record that are not marked as deleted"] += seq - floor_seq - 1
+            place, end_seq = place or (seq, bytes(path), offset), seq
             if record.is_internal:
-                self.skipped["internal records of v3"] += 1
-            else:
-                last_seq, count = seq, count + 1
+                internal_count += 1
+                continue
+            last_seq, count = seq, count + 1
+            if not 0 < record.message_id <= MAX_MESSAGE_ID:
+                self.skipped["message ids that are out of range"] += 1
         if place:
-            self._insert("places", *key, *place, line_count)
-            self._db.execute(f"UPDATE logs SET end_seq = ? {_OF_CHANNEL}", (end_seq, *key))
-            self.set_end(ChannelId(*key), last_seq, count)
+            self.skipped["internal records of v3"] += internal_count
+            self._insert("places", *key, *place, count + internal_count)
+            changes = "end_seq = ?, last_seq = ?, count = count + ?, internal_count = internal_count + ?"
+            self._db.execute(
+                f"UPDATE logs SET {changes} {_OF_CHANNEL}", (end_seq, last_seq, count, internal_count, *key)
+            )
 
     def _add_deleted(self, log: ChannelId, record: files.Record) -> None:
         sent_ms, texts = record.server_timestamp_ms, (record.client_msg_no, record.from_uid)
@@ -264,12 +302,16 @@ class ExportIndex:
         count, *key = self._db.execute("SELECT count(*), type, min(id) FROM logs WHERE NOT is_found").fetchone()
         if count and not allow_missing:
             raise ValueError(
-                f"the export lacks {count:,} of the channels that the query names, such as {channel_name(*key)}. Pass "
-                "each node's export as --export NODE_ID=DIR. If these channels have no messages, add --allow-missing"
+                f"the export lacks {count:,} of the channels that the query names, such as {channel_name(*key)}. "
+                "Export again with --page-size 1000000, or v3's tool skips channels. With more nodes than replicas, "
+                "pass each node's export as --export NODE_ID=DIR. To import without their messages, add --allow-missing"
             )
         self.skipped["logs that only the query names"] += count
         if not self._db.execute("SELECT 1 FROM positions UNION ALL SELECT 1 FROM devices").fetchone():
             raise ValueError(f"the export has no tokens and no memberships. {_CHECK_COUNT}, and check --data-dir")
+        self._db.execute("INSERT OR IGNORE INTO proofs SELECT type, id, 1 FROM logs WHERE was_sent_to AND NOT is_found")
+
+    def _find_unusable_channels(self) -> None:
         for key in self._db.execute("SELECT type, id FROM channels").fetchall():
             channel = ChannelId(*key)
             is_ambiguous = channel.type == PERSON and channel.id.count("@") > 1
@@ -280,6 +322,11 @@ class ExportIndex:
     def _key(self, channel_type: int, channel_id: str) -> tuple[int, str]:
         """Convert v3's name of a channel or command log to this server's."""
         plain = channel_id.removesuffix(self._suffix)
+        if self._suffix != CMD_SUFFIX and plain.endswith(CMD_SUFFIX):
+            raise ValueError(
+                f"the id {channel_id!r} ends with {CMD_SUFFIX}, which marks command messages here. "
+                "Check that --command-suffix is v3's message.cmd_channel_suffix"
+            )
         suffix = "" if plain == channel_id else CMD_SUFFIX
         if channel_type == PERSON and plain.count("@") == 1:
             plain = person_id(*split_pair(plain))
@@ -288,9 +335,40 @@ class ExportIndex:
     def _insert(self, table: str, *values: object) -> None:
         self._db.execute(f"INSERT OR IGNORE INTO {table} VALUES ({','.join('?' * len(values))})", values)
 
-    def set_end(self, log: ChannelId, last_seq: int, count: int) -> None:
-        """Let a log end at a message, up to which it has `count` messages."""
-        self._db.execute(f"UPDATE logs SET last_seq = ?, count = ? {_OF_CHANNEL}", (last_seq, count, log.type, log.id))
+    # -- losses --
+
+    def add_proof(self, log: ChannelId, seq: int) -> None:
+        """Note that v3 has stored a log up to a seq. One beyond the limit stands for "all", and proves nothing."""
+        if 0 < seq < MAX_IMPORTED_SEQ:
+            self._db.execute(
+                "INSERT INTO proofs VALUES (?, ?, ?) ON CONFLICT (type, id) DO UPDATE SET seq = max(seq, excluded.seq)",
+                (log.type, log.id, seq),
+            )
+
+    def settle_ends(self, *, allow_missing: bool) -> None:
+        """Compare each log with its proof, and extend it so that new messages do not get the seqs of lost ones.
+
+        Raises ValueError if messages are lost, unless allow_missing is set."""
+        query = (
+            "SELECT type, id, seq, coalesce(max(floor_seq, end_seq), 0) AS exported_seq "
+            "FROM proofs NATURAL LEFT JOIN logs WHERE seq > exported_seq ORDER BY type, id"
+        )
+        losses = self._db.execute(query).fetchall()
+        if losses and not allow_missing:
+            *key, seq, _ = losses[0]
+            others = f", and messages of {len(losses) - 1:,} other channels" if len(losses) > 1 else ""
+            raise ValueError(
+                f"the export lacks message {seq} in {channel_name(*key)}{others}. {EXPORT_AGAIN}. "
+                "To import without these messages, add --allow-missing"
+            )
+        for *key, seq, exported_seq in losses:
+            self.lost[ChannelId(*key)] = (
+                f"lost: it had at least {seq} messages, and the export ends with {exported_seq}"
+            )
+            self._db.execute("INSERT OR IGNORE INTO logs (type, id, floor_seq) VALUES (?, ?, 0)", key)
+            # A log cannot end with a gap, so `messages` yields a placeholder.
+            self._db.execute(f"UPDATE logs SET last_seq = ?, count = count + (count > 0) {_OF_CHANNEL}", (seq, *key))
+        self._db.execute("UPDATE logs SET floor_seq = max(floor_seq, last_seq, end_seq) WHERE NOT count")
 
     # -- reading --
 
@@ -302,6 +380,23 @@ class ExportIndex:
     def command_logs(self) -> list[ChannelId]:
         return [log for log in map(command_log, self.channels()) if self.log(log).last_seq]
 
+    def unverified_logs(self) -> set[ChannelId]:
+        """Return the logs that the export lacks, and of which it is unknown whether they had messages."""
+        query = "SELECT type, id FROM logs WHERE NOT is_found"
+        return {ChannelId(*row) for row in self._db.execute(query)} - self.lost.keys()
+
+    def is_chat(self, channel: ChannelId) -> bool:
+        """Whether an entry of a user's list in v3 is an ordinary channel with an id that this server accepts."""
+        return self._suffix not in channel.id and channel not in self.unusable
+
+    def is_in_query(self, log: ChannelId) -> bool:
+        """Whether the query names a log, as it does from the first attempt to send to it."""
+        return bool(self._db.execute(f"SELECT 1 FROM logs {_OF_CHANNEL}", (log.type, log.id)).fetchone())
+
+    def has_membership(self, channel: ChannelId, uid: str) -> bool:
+        query = f"SELECT 1 FROM positions {_OF_CHANNEL} AND uid = ? AND NOT is_removed"
+        return bool(self._db.execute(query, (channel.type, channel.id, uid)).fetchone())
+
     def items(self, channel: ChannelId, name: str) -> list[str]:
         """Return a channel's `members`, `deny`, `allow` or `flags`, sorted by their bytes."""
         query = f"SELECT item FROM lists {_OF_CHANNEL} AND name = ? ORDER BY item"
@@ -311,8 +406,8 @@ class ExportIndex:
         """Return the positions of the users whom v3 lets read a log."""
         if "disband" in self.items(without_suffix(log), "flags"):
             return {}
-        query = f"SELECT uid, hidden_seq, read_seq FROM positions {_OF_CHANNEL} AND NOT is_removed"
-        return {uid: Position(*seqs) for uid, *seqs in self._db.execute(query, (log.type, log.id))}
+        query = f"SELECT uid, hidden_seq, read_seq, is_activated FROM positions {_OF_CHANNEL} AND NOT is_removed"
+        return {uid: Position(*values) for uid, *values in self._db.execute(query, (log.type, log.id))}
 
     def hidden_seqs(self, channel: ChannelId) -> dict[str, int]:
         """Return the last hidden seq of each present or former member."""
@@ -327,19 +422,21 @@ class ExportIndex:
         return [Device(*row) for row in self._db.execute("SELECT * FROM devices")]
 
     def log(self, log: ChannelId) -> Log:
-        query = f"SELECT floor_seq, max(floor_seq, last_seq), count FROM logs {_OF_CHANNEL}"
+        columns = "floor_seq, max(floor_seq, last_seq), count, max(floor_seq, last_seq, end_seq), internal_count"
+        query = f"SELECT {columns} FROM logs {_OF_CHANNEL}"
         return Log(*self._db.execute(query, (log.type, log.id)).fetchone() or ())
 
     def messages(self, log: ChannelId) -> Iterator[files.Record]:
         """Yield the messages of a log by rising seq, with their original texts."""
-        last_seq = self.log(log).last_seq
         query = f"SELECT path, offset, count FROM places {_OF_CHANNEL} ORDER BY seq"
         for path, offset, count in self._db.execute(query, (log.type, log.id)).fetchall():
             with open(path, "rb") as lines:
                 lines.seek(offset)
-                for record in map(files.decode_record, islice(lines, count)):
-                    if record.message_seq <= last_seq and not record.is_internal:
-                        yield record
+                records = map(files.decode_record, islice(lines, count))
+                yield from (record for record in records if not record.is_internal)
+        if log in self.lost and self.log(log).message_count:
+            seq = self.log(log).last_seq
+            yield files.Record("", seq, empty_message(log, seq).message_id, "", "", 0, EMPTY_PAYLOAD)
 
     def deleted_messages(self, log: ChannelId, since_ms: int) -> Iterator[files.Record]:
         """Yield the deleted messages that were sent since a time, each with a digest in place of its payload."""

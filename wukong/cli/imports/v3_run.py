@@ -5,19 +5,18 @@ from contextlib import AsyncExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from rich.console import Group
 from rich.text import Text
 
 from wukong.cli.common.output import Result, format_count, warn
-from wukong.cli.imports.report import to_result
+from wukong.cli.imports.report import extend, to_result, with_counts, with_differences
 from wukong.cli.imports.servers import RetryingClient, SourceClient
 from wukong.cli.imports.state import FILE, ImportState
-from wukong.cli.imports.transfer import ImportProgress, Report, process_concurrently
+from wukong.cli.imports.transfer import ImportProgress, Report, find_refused_ids
 from wukong.cli.imports.v3_files import Export
+from wukong.cli.imports.v3_forecast import Forecast
 from wukong.cli.imports.v3_import import ExportImporter, check_target, check_unused
 from wukong.cli.imports.v3_index import ExportIndex
 from wukong.cli.imports.v3_server import V3Server
-from wukong.util.printable import printable
 
 _ADVICE = "A server did not respond, or the new one was changed. Run the same command again."
 
@@ -45,43 +44,58 @@ class ExportRun:
         async with AsyncExitStack() as stack:
             new = await stack.enter_async_context(RetryingClient(self.target, self.token, api_version=None))
             await check_target(new)
-            index = stack.enter_context(closing(ExportIndex(self.command_suffix)))
-            exports = {node: Export(directory) for node, directory in self.exports.items()}
+            index, old = stack.enter_context(closing(ExportIndex(self.command_suffix))), None
+            if self.source:
+                client = SourceClient(self.source, self.source_token, api_version=None)
+                old = stack.enter_context(closing(V3Server(await stack.enter_async_context(client), index)))
             try:
-                index.build(exports, self.floors, progress, allow_missing=self.allow_missing)
+                forecast = await self._check(index, old, new, progress)
             except sqlite3.OperationalError as error:
                 raise ValueError(
                     f"cannot index the export: {error}. Set TMPDIR to a directory with free space"
                 ) from None
-            channels, old = index.channels(), None
-            if self.resume is None or not (self.resume / FILE).exists():
-                await check_unused(new, channels, progress)
-            if self.source:
-                client = SourceClient(self.source, self.source_token, api_version=None)
-                old = V3Server(await stack.enter_async_context(client), index)
-                progress.start_stage("checking v3", len(channels))
-                await process_concurrently(channels, old.confirm_end, progress.advance)
-                old.check_was_readable()
             if self.dry_run:
-                return _with_omissions(_describe(index), index, old)
-            return _with_omissions(to_result(await self._copy(index, old, new, progress), _ADVICE), index, old)
+                result = _describe(index, forecast)
+            else:
+                result = to_result(await self._copy(index, forecast, old, new, progress), _ADVICE)
+            result = with_counts(result, "skipped", "Left out:", index.skipped)
+            return _with_caveats(with_counts(result, "changes", "Different from v3:", forecast.changes), index, old)
+
+    async def _check(
+        self, index: ExportIndex, old: V3Server | None, new: RetryingClient, progress: ImportProgress
+    ) -> Forecast:
+        exports = {node: Export(directory) for node, directory in self.exports.items()}
+        index.build(exports, self.floors, progress, allow_missing=self.allow_missing)
+        if self.resume is None or not (self.resume / FILE).exists():
+            await check_unused(new, index.channels(), progress)
+        if old:
+            await old.read(progress)
+        index.settle_ends(allow_missing=self.allow_missing)
+        forecast = Forecast(index)
+        forecast.differences += sorted(old.differences) if old else ()
+        return forecast
 
     async def _copy(
-        self, index: ExportIndex, old: V3Server | None, new: RetryingClient, progress: ImportProgress
+        self,
+        index: ExportIndex,
+        forecast: Forecast,
+        old: V3Server | None,
+        new: RetryingClient,
+        progress: ImportProgress,
     ) -> Report:
         assert self.resume is not None
         # Messages that were copied without their streams and flags cannot get them later.
         source = f"the export {index.fingerprint} {'with' if old else 'without'} --from"
         advice = f"this is {source}. To start again, use another directory and an empty server"
-        with closing(ImportState(self.resume, source=source, advice=advice)) as state:
+        with closing(ImportState(self.resume, source=source, advice=advice, is_source_fixed=True)) as state:
             try:
-                return await ExportImporter(index, old, new, state, progress, self.replace_tokens).run()
+                return await ExportImporter(index, forecast, old, new, state, progress, self.replace_tokens).run()
             except BaseException:
                 warn("run the same command again to resume")
                 raise
 
 
-def _describe(index: ExportIndex) -> Result:
+def _describe(index: ExportIndex, forecast: Forecast) -> Result:
     """Return the result of a dry run."""
     logs = index.channels() + index.command_logs()
     counts = {
@@ -91,23 +105,20 @@ def _describe(index: ExportIndex) -> Result:
         "token": len(index.devices()),
     }
     listed = ", ".join(format_count(count, noun) for noun, count in counts.items())
-    text = Text(f"All checks passed, and nothing was written. The import would copy {listed}.")
-    return Result({"dry_run": True, **{f"{noun}_count": count for noun, count in counts.items()}}, text)
+    differences = forecast.differences + find_refused_ids(logs)
+    if differences:
+        text = f"Nothing was written. The import would copy {listed}, and end with these differences:"
+    else:
+        text = f"All checks passed, and nothing was written. The import would copy {listed}."
+    fields = {"dry_run": True, **{f"{noun}_count": count for noun, count in counts.items()}}
+    return with_differences(Result(fields, Text(text)), differences)
 
 
-def _with_omissions(result: Result, index: ExportIndex, old: V3Server | None) -> Result:
-    """Add what the import leaves out to a result."""
-    skipped = dict(sorted((+index.skipped).items()))
+def _with_caveats(result: Result, index: ExportIndex, old: V3Server | None) -> Result:
+    """Add to a result what the import could not read from a running v3."""
     lacking = sum(index.log(channel).message_count for channel in index.channels()) - (old.readable_count if old else 0)
-    lines = ["Left out:", *(printable(f"- {what}: {count:,}") for what, count in skipped.items())] if skipped else []
-    if lacking:
-        cause = (
-            "v3 shows them to no member"
-            if old
-            else "only a running v3 (--from) has those, and knows which sends failed"
-        )
-        lines.append(f"{format_count(lacking, 'message')} may lack streamed text and flags: {cause}.")
-    data, shown, status = result
-    assert isinstance(data, dict)
-    data = {**data, "skipped": skipped, "may_lack_streams": lacking}
-    return Result(data, Group(shown, *map(Text, lines)), status)
+    cause = "v3's history shows them to no member" if old else "only a running v3 (--from) has those"
+    lines = [f"{format_count(lacking, 'message')} may lack streamed text and flags: {cause}."] if lacking else []
+    if old and not old.has_lists:
+        lines.append("Users' lists were not compared with v3's: --from has no /conversation/list.")
+    return extend(result, {"may_lack_streams": lacking, "has_v3_lists": bool(old and old.has_lists)}, lines)

@@ -1,94 +1,169 @@
-"""Reads from a running WuKongIM v3 what its export lacks: streams, message flags, and the confirmed end of each log."""
+"""Compares a running WuKongIM v3 with its export, and keeps what the export lacks: streams, flags and users' lists.
 
-from collections import deque
-from collections.abc import AsyncIterator
-from typing import Final
+All of v3 is read before the import writes, because a message that is copied without its stream cannot get it later.
+v3's answers never shorten the export: before beta.10, a cluster omits the newest message of each chat from its history.
+"""
+
+import asyncio
+import sqlite3
+from collections.abc import AsyncIterator, Awaitable, Callable
+from functools import partial
+from typing import Final, TypeVar
 
 import msgspec
 
-from wukong.channel.ids import ChannelId, peer_of
+from wukong.channel.ids import ChannelId, has_reserved_characters, peer_of
 from wukong.cli.common.options import channel_name
+from wukong.cli.imports import servers
 from wukong.cli.imports.old_server import PAGE_MESSAGES, MessageRow
-from wukong.cli.imports.servers import RetryingClient
-from wukong.cli.imports.v3_index import ExportIndex
-from wukong.client.errors import AnswerTooLarge, ApiRefused
+from wukong.cli.imports.transfer import Difference, ImportProgress, process_concurrently
+from wukong.cli.imports.v3_index import EXPORT_AGAIN, ExportIndex
+from wukong.cli.imports.v3_lists import ListedChat, UnresolvedChats, fetch_list
+from wukong.client.errors import AnswerTooLarge, ApiRefused, ApiUnavailable
 from wukong.client.requests import channel_body
-from wukong.constants import PERSON
+from wukong.constants import PERSON, SYSTEM_UID
+from wukong.util.printable import printable
 
-# The last messages of a log that are looked up. If v3 has none of so many, they are no failed sends.
-TAIL_MESSAGES: Final = 100
-# The search for messages that the export lacks ends so far after its last one.
+# If v3 omits so many messages at the end of a log, it does not have the exported data.
+MAX_OMITTED_MESSAGES: Final = 100
+# Members as whom a history is requested, until v3 accepts one.
+_READERS: Final = 3
+# The search for messages that the export lacks ends if v3 has none so far after the last exported one.
 _LOOK_AHEAD_SEQS: Final = 10_000
+# v3 answers 400 also to internal errors, as while a node is down. Only these texts are about the user or the channel.
+_FINAL_REFUSALS: Final = ("membership required", "channel disbanded")
+
+_TABLES: Final = """
+CREATE TABLE details (type, id, seq, row, PRIMARY KEY (type, id, seq));
+CREATE TABLE lists (uid PRIMARY KEY, chats);
+BEGIN;
+"""
+
+T = TypeVar("T")
+
+
+class _ShownMessage(MessageRow, frozen=True, kw_only=True):
+    version: int | str = 0
 
 
 class _Page(msgspec.Struct, frozen=True):
-    messages: list[MessageRow] | None
+    messages: list[_ShownMessage] | None
     more: int = 0
 
 
 class V3Server:
-    """Reads each channel's history as the member who sees most of it."""
+    """Reads each user's list, and each channel's history as the member who sees most of it."""
 
-    def __init__(self, client: RetryingClient, index: ExportIndex) -> None:
+    def __init__(self, client: servers.RetryingClient, index: ExportIndex) -> None:
         self._client, self._index = client, index
-        self._readers: dict[ChannelId, str] = {}
+        self._db = sqlite3.connect("", isolation_level=None)
+        self._db.executescript(_TABLES)
         self._refusal: ApiRefused | None = None
+        self._has_read_history = False
         self.readable_count = 0
-        """The messages of the export whose streams and flags v3 returns."""
+        """The messages of the export whose streams and flags v3 has returned."""
+        self.has_lists = True
+        """False if the server lacks the route for users' lists."""
+        self.differences: set[Difference] = set()
 
-    async def confirm_end(self, channel: ChannelId) -> None:
-        """Cut unconfirmed messages off a channel's log. Raises ValueError if v3 has other messages than the export."""
-        index, positions = self._index, self._index.positions(channel)
-        if not positions:
+    def close(self) -> None:
+        self._db.close()
+
+    async def read(self, progress: ImportProgress) -> None:
+        """Read v3, and tell the index of later messages.
+
+        Raises ValueError if v3 contradicts the export, and ApiUnavailable if it keeps failing."""
+        channels = self._index.channels()
+        progress.start_stage("reading v3's history", len(channels))
+        await process_concurrently(channels, self._read_channel, progress.advance)
+        if self._refusal is not None and not self._has_read_history:
+            raise ValueError(
+                f"--from refuses every channel: {printable(self._refusal.msg)}. Is it the server that was exported?"
+            )
+        uids = [uid for uid in self._index.uids() if uid != SYSTEM_UID and not has_reserved_characters(uid)]
+        progress.start_stage("reading v3's lists", len(uids))
+        await process_concurrently(uids, self._read_list, progress.advance)
+
+    def add_details(self, log: ChannelId, row: MessageRow) -> MessageRow:
+        """Add to an exported message what only v3's API returns."""
+        query = "SELECT row FROM details WHERE type = ? AND id = ? AND seq = ?"
+        found = self._db.execute(query, (log.type, log.id, row.message_seq)).fetchone()
+        return _with_details(row, msgspec.json.decode(found[0], type=MessageRow)) if found else row
+
+    def list_of(self, uid: str) -> dict[ChannelId, ListedChat] | None:
+        """Return a user's list in v3, or None if it was not read."""
+        found = self._db.execute("SELECT chats FROM lists WHERE uid = ?", (uid,)).fetchone()
+        return dict(msgspec.json.decode(found[0], type=list[tuple[ChannelId, ListedChat]])) if found else None
+
+    async def _retry(self, read: Callable[[], Awaitable[T]]) -> T:
+        """Repeat a read while v3 reports an internal error."""
+        pauses_s = iter(servers.PAUSES_S)
+        while True:
+            try:
+                return await read()
+            except (ApiRefused, UnresolvedChats) as error:
+                if isinstance(error, ApiRefused) and (error.http_status != 400 or _is_final(error)):
+                    raise
+                if (pause_s := next(pauses_s, None)) is None:
+                    cause = printable(error.msg if isinstance(error, ApiRefused) else error.text)
+                    advice = "Nothing was written. Wait until all nodes of v3 are ready, and run the command again"
+                    raise ApiUnavailable(self._client.base_url, error.path, f"{cause}. {advice}") from None
+            await asyncio.sleep(pause_s)
+
+    # -- history --
+
+    async def _read_channel(self, channel: ChannelId) -> None:
+        readers = sorted((position.hidden_seq, uid) for uid, position in self._index.positions(channel).items())
+        for hidden_seq, uid in readers[:_READERS]:
+            compare = partial(self._compare_history, channel, uid, hidden_seq)
+            try:
+                # v3 also has only an internal error for a channel to which nobody has ever sent.
+                count = await (self._retry(compare) if self._index.is_in_query(channel) else compare())
+            except ApiRefused as refusal:
+                if refusal.http_status != 400:
+                    raise
+                if _is_final(refusal):
+                    self._refusal = refusal
+                continue
+            self._has_read_history = True
+            self.readable_count += count
             return
-        hidden_seq, uid = min((position.hidden_seq, uid) for uid, position in positions.items())
-        log, tail, visible_count = index.log(channel), deque[tuple[int, int]](maxlen=TAIL_MESSAGES), 0
-        last_seq = log.floor_seq
-        for record in index.messages(channel):
-            if record.message_seq > hidden_seq:
-                tail.append((record.message_seq, record.message_id))
-                visible_count += 1
-            else:
-                last_seq = record.message_seq
-        ids, name = dict(tail), channel_name(channel.type, channel.id)
-        try:
-            async for row in self._read(channel, uid, min(ids, default=log.last_seq + 1), 0):
-                if ids.get(row.message_seq) != row.message_id:
-                    raise ValueError(
-                        f"v3 has a message {row.message_seq} in {name} that the export lacks: it was sent later, or "
-                        "the exported node was behind. Keep clients and back ends away from v3, and export again"
-                    )
-                last_seq = row.message_seq
-        except ApiRefused as refusal:
-            if refusal.http_status != 400:
-                raise
-            self._refusal = refusal
-            return
-        unconfirmed = sum(seq > last_seq for seq in ids)
-        if unconfirmed == TAIL_MESSAGES:
-            raise ValueError(f"v3 lacks the last {unconfirmed} exported messages of {name}. Export again")
-        index.set_end(channel, last_seq, log.message_count - unconfirmed)
-        index.skipped["messages whose sending v3 never confirmed"] += unconfirmed
-        self._readers[channel] = uid
-        self.readable_count += visible_count - unconfirmed
 
-    def check_was_readable(self) -> None:
-        """Raise ValueError if v3 has refused all channels, as another installation would."""
-        if self._refusal is not None and not self.readable_count:
-            raise ValueError(f"--from refuses every channel: {self._refusal.msg}. Is it the server that was exported?")
+    async def _compare_history(self, channel: ChannelId, uid: str, hidden_seq: int) -> int:
+        """Compare a member's history with the export, and keep its details. Returns the number of messages in both."""
+        index, name = self._index, channel_name(channel.type, channel.id)
+        log, count = index.log(channel), 0
+        records = (record for record in index.messages(channel) if record.message_seq > hidden_seq)
+        async for row in self._history(channel, uid, max(hidden_seq, log.floor_seq) + 1):
+            seq = row.message_seq
+            if seq > log.end_seq:
+                index.add_proof(channel, seq)
+                continue
+            record = next((each for each in records if each.message_seq >= seq), None)
+            if record is None or (record.message_seq, record.message_id) != (seq, row.message_id):
+                raise ValueError(f"v3 has a message {seq} in {name} that the export lacks. {EXPORT_AGAIN}")
+            if version := int(row.version or 0):
+                edit = index.latest_edit(channel, record)
+                if edit is None or edit.version < version:
+                    self.differences.add(Difference(f"lost: the latest edit of message {seq}", channel, ""))
+            if (details := _with_details(MessageRow(), row)) != MessageRow():
+                values = channel.type, channel.id, seq, msgspec.json.encode(details)
+                self._db.execute("INSERT OR REPLACE INTO details VALUES (?, ?, ?, ?)", values)
+            count += 1
+        if (omitted_count := sum(1 for _ in records)) >= MAX_OMITTED_MESSAGES:
+            raise ValueError(
+                f"v3 lacks the last {omitted_count:,} exported messages of {name}. Check that --from is the server "
+                "that was exported, and wait until all its nodes have caught up"
+            )
+        return count
 
-    async def messages(self, channel: ChannelId, first_seq: int, last_seq: int) -> dict[int, MessageRow]:
-        """Return the messages of a range that some member sees, by seq."""
-        if (uid := self._readers.get(channel)) is None:
-            return {}
-        return {row.message_seq: row async for row in self._read(channel, uid, first_seq, last_seq + 1)}
-
-    async def _read(self, channel: ChannelId, uid: str, seq: int, end_seq: int) -> AsyncIterator[MessageRow]:
-        """Yield the messages from `seq` to before end_seq, or with 0 to the end."""
+    async def _history(self, channel: ChannelId, uid: str, seq: int) -> AsyncIterator[_ShownMessage]:
+        """Yield a member's messages from `seq` to the end."""
         name, limit = peer_of(channel.id, uid) if channel.type == PERSON else channel.id, PAGE_MESSAGES
         body = channel_body(name, channel.type, login_uid=uid, pull_mode=1, event_summary_mode="full")
-        while seq < (end_seq or self._index.log(channel).last_seq + _LOOK_AHEAD_SEQS):
-            span = {"start_message_seq": seq, "end_message_seq": end_seq, "limit": limit}
+        end_seq = self._index.log(channel).end_seq
+        while True:
+            span = {"start_message_seq": seq, "end_message_seq": 0, "limit": limit}
             try:
                 page = await self._client.post(_Page, "/channel/messagesync", {**body, **span})
             except AnswerTooLarge:
@@ -96,9 +171,43 @@ class V3Server:
                     raise
                 limit = max(1, limit // 4)
                 continue
-            for row in page.messages or ():
+            rows = [row for row in page.messages or () if row.message_seq >= seq]
+            for row in rows:
                 yield row
-            if not page.more:
+            # v3 removes internal records from a page before it sets `more`, so that is 0 also in the middle of a log.
+            is_last_page = not page.more and seq + limit > end_seq
+            if is_last_page or (not rows and seq > end_seq + _LOOK_AHEAD_SEQS):
                 return
-            # A page of internal records is empty.
-            seq = max(seq, page.messages[-1].message_seq) + 1 if page.messages else seq + limit
+            seq = rows[-1].message_seq + 1 if rows else seq + limit
+
+    # -- lists --
+
+    async def _read_list(self, uid: str) -> None:
+        if not self.has_lists:
+            return
+        try:
+            listed = await self._retry(partial(fetch_list, self._client, uid))
+        except ApiRefused as refusal:
+            if refusal.http_status != 404:
+                raise
+            self.has_lists = False
+            return
+        chats = [(channel, chat) for channel, chat in listed.items() if self._index.is_chat(channel)]
+        for channel, chat in chats:
+            if not self._index.has_membership(channel, uid):
+                raise ValueError(
+                    f"v3 lists {channel_name(channel.type, channel.id)} for the user {printable(uid)}, but the export "
+                    f"lacks this membership. {EXPORT_AGAIN}"
+                )
+            self._index.add_proof(channel, chat.last_seq)
+        self._db.execute("INSERT INTO lists VALUES (?, ?)", (uid, msgspec.json.encode(chats)))
+
+
+def _is_final(refusal: ApiRefused) -> bool:
+    return any(text in refusal.msg for text in _FINAL_REFUSALS)
+
+
+def _with_details(row: MessageRow, shown: MessageRow) -> MessageRow:
+    return msgspec.structs.replace(
+        row, setting=shown.setting, expire=shown.expire, topic=shown.topic, event_meta=shown.event_meta
+    )

@@ -1,0 +1,75 @@
+"""Predicts from an export of WuKongIM v3 what will differ after the import. The dry run and the report show it."""
+
+from collections import Counter
+from typing import Final
+
+from wukong.channel.ids import ChannelId, has_reserved_characters, implicit_members
+from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
+from wukong.channel.permissions import WITHOUT_CHANNEL_FLAGS
+from wukong.cli.imports.old_server import is_stray_channel
+from wukong.cli.imports.transfer import WITHOUT_MEMBERS, Difference
+from wukong.cli.imports.v3_index import ExportIndex
+from wukong.constants import GROUP, PERSON, SYSTEM_UID
+
+_UNUSABLE_UID: Final = "copied, but logins or calls refuse a uid with @, #, & or a control character"
+
+
+class Forecast:
+    """The differences between v3 and the new server that follow from the export."""
+
+    def __init__(self, index: ExportIndex) -> None:
+        self._index = index
+        self.changes = Counter[str]()
+        """The number of differences that lose no message and fail nothing, by their description."""
+        self.leaving: set[tuple[ChannelId, str]] = set()
+        """The conversations, as channel and uid, that v3 lists and the new server does not."""
+        self.differences = [
+            *(Difference(text, log, "") for log, text in index.lost.items()),
+            *(Difference("not copied: no channel can have this id", each, "") for each in index.unusable),
+            *(Difference(_UNUSABLE_UID, None, uid) for uid in index.uids() if has_reserved_characters(uid)),
+        ]
+        """The differences that fail the import."""
+        for channel in index.channels():
+            if channel not in index.lost:
+                self._add_conversations(channel)
+            self._add_rules(channel)
+            log = index.log(channel)
+            self.changes["channels whose next message gets the seq of an internal record"] += log.last_seq < log.end_seq
+
+    def _add_conversations(self, channel: ChannelId) -> None:
+        index, log = self._index, self._index.log(channel)
+        members = {
+            *implicit_members(channel),
+            *(() if channel.type in WITHOUT_MEMBERS else index.items(channel, "members")),
+        }
+        for uid, position in index.positions(channel).items():
+            is_listed_in_v3 = position.is_activated or position.hidden_seq < log.end_seq
+            if uid == SYSTEM_UID or not is_listed_in_v3:
+                continue
+            if channel.type in TYPES_WITHOUT_CONVERSATIONS:
+                cause = "live rooms and temporary channels have none"
+            elif uid not in members:
+                cause = "the user is no subscriber"
+            elif log.message_count and position.hidden_seq < log.last_seq:
+                self.changes["activated conversations that are sorted by their last message"] += position.is_activated
+                continue
+            elif position.is_activated:
+                cause = "they were activated, but the user sees no message"
+            else:
+                cause = "all their messages are deleted"
+            self.changes[f"conversations that leave the list, because {cause}"] += 1
+            self.leaving.add((channel, uid))
+
+    def _add_rules(self, channel: ChannelId) -> None:
+        """Count the flags and lists that only one of the servers obeys."""
+        index, changes, flags = self._index, self.changes, self._index.items(channel, "flags")
+        if is_stray_channel(channel):
+            changes["users who cannot log in, because their own channel has a ban that v3 ignores"] += "ban" in flags
+            changes["users with allow_stranger, which has no effect here"] += "allow_stranger" in flags
+        elif channel.type in WITHOUT_CHANNEL_FLAGS:
+            changes["disbanded channels that accept messages, because their type has no flags"] += "disband" in flags
+        elif channel.type != GROUP:
+            changes["channels that refuse messages, because they have a ban that v3 ignores"] += "ban" in flags
+        if channel.type not in (PERSON, GROUP, *WITHOUT_CHANNEL_FLAGS):
+            has_lists = bool(index.items(channel, "deny") or index.items(channel, "allow"))
+            changes["channels with a denylist or allowlist that v3 ignores, and that applies here"] += has_lists
