@@ -75,9 +75,11 @@ async def streamed_seqs(target: Target) -> list[int]:
 # -- history --
 
 
-async def test_messages_that_the_history_omits_are_kept_and_counted(target: Target, tmp_path: Path) -> None:
+async def test_messages_whose_text_the_history_omits_are_kept_and_counted(target: Target, tmp_path: Path) -> None:
     rows = sample_rows()
-    async with serving_history(in_lunch(lambda: lunch_of(rows)[1::2])) as url:
+    history = lunch_of(rows)
+    history = [history[0] | {"event_meta": None}, history[1], history[3]]
+    async with serving_history(in_lunch(lambda: history)) as url:
         report = await target.report(*write_export(tmp_path / "export", rows), "--from", url)
     assert (await target.seqs("alice"), await streamed_seqs(target)) == ([1, 2, 3, 4, 5], [2, 4])
     assert (report["may_lack_streams"], report["has_v3_lists"], await next_seq(target)) == (7, False, 6)

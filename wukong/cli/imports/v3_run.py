@@ -117,7 +117,7 @@ def _describe(index: ExportIndex, forecast: Forecast) -> Result:
 def _with_caveats(result: Result, index: ExportIndex, old: V3Server | None) -> Result:
     """Add to a result what the import could not read from a running v3."""
     lacking = sum(index.log(channel).message_count for channel in index.channels()) - (old.readable_count if old else 0)
-    cause = "v3's history shows them to no member" if old else "only a running v3 (--from) has those"
+    cause = "v3's history does not return those" if old else "only a running v3 (--from) has those"
     lines = [f"{format_count(lacking, 'message')} may lack streamed text and flags: {cause}."] if lacking else []
     if old and not old.has_lists:
         lines.append("Users' lists were not compared with v3's: --from has no /conversation/list.")

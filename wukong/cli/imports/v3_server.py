@@ -21,7 +21,7 @@ from wukong.cli.imports.v3_index import EXPORT_AGAIN, ExportIndex
 from wukong.cli.imports.v3_lists import ListedChat, UnresolvedChats, fetch_list
 from wukong.client.errors import AnswerTooLarge, ApiRefused, ApiUnavailable
 from wukong.client.requests import channel_body
-from wukong.constants import PERSON, SYSTEM_UID
+from wukong.constants import PERSON, SETTING_STREAM, SYSTEM_UID
 from wukong.util.printable import printable
 
 # If v3 omits so many messages at the end of a log, it does not have the exported data.
@@ -130,7 +130,7 @@ class V3Server:
             return
 
     async def _compare_history(self, channel: ChannelId, uid: str, hidden_seq: int) -> int:
-        """Compare a member's history with the export, and keep its details. Returns the number of messages in both."""
+        """Compare a member's history with the export, and keep its details. Returns the number of whole messages."""
         index, name = self._index, channel_name(channel.type, channel.id)
         log, count = index.log(channel), 0
         records = (record for record in index.messages(channel) if record.message_seq > hidden_seq)
@@ -149,7 +149,8 @@ class V3Server:
             if (details := _with_details(MessageRow(), row)) != MessageRow():
                 values = channel.type, channel.id, seq, msgspec.json.encode(details)
                 self._db.execute("INSERT OR REPLACE INTO details VALUES (?, ?, ?, ?)", values)
-            count += 1
+            # v3 forgets the content of a stream that is open when it stops.
+            count += not (row.setting & SETTING_STREAM and row.event_meta is None)
         if (omitted_count := sum(1 for _ in records)) >= MAX_OMITTED_MESSAGES:
             raise ValueError(
                 f"v3 lacks the last {omitted_count:,} exported messages of {name}. Check that --from is the server "
