@@ -69,7 +69,7 @@ async def next_seq(target: Target, name: str = "lunch") -> Any:
 
 
 async def streamed_seqs(target: Target) -> list[int]:
-    return [each["message_seq"] for each in await target.api.history("alice", "lunch") if "event_meta" in each]
+    return [each["message_seq"] for each in await target.api.history("alice", "lunch") if each.get("stream_data")]
 
 
 # -- history --
