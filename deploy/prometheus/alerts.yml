@@ -130,7 +130,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the last complete backup of {{ or $labels.cluster $labels.job }} is older than wukong.backupOverdueAfter"
+          summary: "a backup of {{ or $labels.cluster $labels.job }}, or its copy to another machine, is overdue"
           what: "Run `wukong backup`, and check the job that should run it: docs/operating.md, Backups."
 
       - alert: NodeLags

@@ -3,8 +3,11 @@
 import random
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from wukong.backup.framing import Pair, encode_pairs
 from wukong.backup.manifest import FORMAT, Backup, Manifest, SlotPart, file_name, read_backup, write_manifest
+from wukong.backup.restore_point import RestorePoint, choose_point
 from wukong.backup.slot_file import ENTRIES, ROWS, SlotWriter
 from wukong.node.node import APPLIED_KEY
 
@@ -43,19 +46,19 @@ def make(
     number: str = "",
     cluster: str = "c1",
     at_ms: int = 2,
+    **fields: object,
 ) -> Backup:
-    """Create a backup. contents: for each slot its kind ("rows" or "entries"), index, term and pairs."""
+    """Create a backup. contents: for each slot its kind ("rows" or "entries"), index, term and pairs.
+
+    fields: further ones of the manifest."""
     folder.mkdir(parents=True)
     parts = []
     for slot, (kind, index, term, pairs) in enumerate(contents):
         code = ROWS if kind == "rows" else ENTRIES
         part = write_file(folder / file_name(slot, code), slot, code, pairs)
         before = base.manifest.slots[slot] if base is not None and kind != "rows" else None
-        fields = {name: getattr(part, name) for name in part.__struct_fields__}
-        fields |= {"index": index, "term": term}
-        if before is not None:
-            fields |= {"from_index": before.index, "from_term": before.term}
-        parts.append(SlotPart(**fields))
+        start = {"from_index": before.index, "from_term": before.term} if before else {}
+        parts.append(replace(part, index=index, term=term, **start))
     write_manifest(
         folder,
         Manifest(
@@ -66,13 +69,23 @@ def make(
             node=1,
             version="0",
             entries=1,
-            began_ms=1,
+            began_ms=at_ms - 1,
             at_ms=at_ms,
             slot_count=len(parts),
             slots=parts,
+            **fields,
         ),
     )
     return read_backup(folder)
+
+
+def point_of(path: Path) -> RestorePoint:
+    """The point that `wukong restore` chooses for a backup or a directory."""
+    return choose_point(path)[1]
+
+
+def select_backup(path: Path) -> Backup:
+    return point_of(path).backup
 
 
 def some_rows(rng: random.Random, count: int) -> list[Pair]:

@@ -8,7 +8,7 @@ from tests.backup.backup_files import applied, make
 from tests.channel.slot import Slot
 from wukong.backup.deletions import Selection, open_deletions
 from wukong.backup.framing import entry_pair
-from wukong.backup.history import History
+from wukong.backup.lineage import Lineage
 from wukong.channel.commands import EditMessage, SendMessage, TrimMessages, encode_command, encode_entry, encode_pack
 from wukong.channel.ids import ChannelId
 from wukong.channel.row_keys import channel_part
@@ -24,7 +24,7 @@ def test_an_edit_in_the_pack_of_the_deletion_counts(tmp_path: Path, log_format: 
     commands = EditMessage(GROUP, 1, message_id, 0, "r", bytes(8), b"new"), TrimMessages(GROUP, False, 1)
     entry = encode_entry([encode_pack(2, 1, 1, 0, slot.now_ms, list(map(encode_command, commands)))])
     full = make(tmp_path / "1", [("rows", 5, 1, [applied(5, 1), *slot.rows().items()])])
-    later = make(tmp_path / "2", [("entries", 6, 1, [entry_pair(6, 1, bytes([REGULAR]) + entry)])], full, at_ms=3)
-    with open_deletions(History([full, later]), 0, Selection(0), lambda size: None) as deletions:
+    make(tmp_path / "2", [("entries", 6, 1, [entry_pair(6, 1, bytes([REGULAR]) + entry)])], full, at_ms=3)
+    with open_deletions(Lineage(tmp_path).only_history(), 0, Selection(0), lambda size: None) as deletions:
         found = [(saved.message.payload, verified) for saved, verified in deletions.messages(channel_part(GROUP))]
     assert found == [(b"new", is_verified)]

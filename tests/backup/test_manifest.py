@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.backup.backup_files import applied, make
+from tests.backup.backup_files import applied, make, select_backup
 from wukong.backup.framing import entry_pair
 from wukong.backup.manifest import (
     MANIFEST,
@@ -12,7 +12,6 @@ from wukong.backup.manifest import (
     backup_chain,
     list_backups,
     read_backup,
-    select_backup,
     slot_sources,
 )
 from wukong.errors import DataError

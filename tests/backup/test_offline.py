@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.backup.backup_files import applied, make
+from tests.backup.backup_files import applied, make, point_of, select_backup
 from tests.released.write import DATA
 from wukong.backup import offline
-from wukong.backup.manifest import backup_chain, select_backup, verify
+from wukong.backup.manifest import backup_chain, verify
 from wukong.backup.restore import Target, restore, restored_formation
-from wukong.backup.restore_point import point_at_time
+from wukong.backup.restore_point import choose_point
 from wukong.backup.times import parse_time
 from wukong.channel.commands import SendMessage, encode_command, encode_entry, encode_pack
 from wukong.channel.ids import ChannelId
@@ -40,7 +40,7 @@ def data_of(tmp_path: Path, node: int, *, messages: int, term: int = 4) -> Path:
     contents = [("rows", 9, 2, [applied(9, 2)])] * SLOTS
     backup = make(tmp_path / f"made-{node}", contents, number="1")
     directory = tmp_path / f"data-{node}"
-    restore(backup, Target(node, directory), FORMATION)
+    restore(point_of(backup.path), Target(node, directory), FORMATION)
     with closing(Wal.open(directory / "wal", node_id=node, group_count=SLOTS)) as wal:
         log = wal.logs[1]
         log.add(NO_OP_COMMAND, 10, term)
@@ -58,7 +58,7 @@ def data_of(tmp_path: Path, node: int, *, messages: int, term: int = 4) -> Path:
 def payloads(backups: Path, tmp_path: Path) -> list[bytes]:
     """Payloads of the messages in a restored node."""
     target = tmp_path / "restored"
-    restore(select_backup(backups), Target(2, target), FORMATION)
+    restore(point_of(backups), Target(2, target), FORMATION)
     with closing(RocksStore(str(target / "store"))) as store:
         state = State(1, Overlay(store).view(slot_prefix(1, 0)))
         found = messages_between(state, channel_part(LUNCH), is_cmd=False, first=1, last=100, limit=100)
@@ -104,7 +104,7 @@ def test_a_directory_of_a_released_version_can_be_backed_up(tmp_path: Path, vers
     taken = offline.back_up_directories(tmp_path / "backups", [tmp_path / "data"])
     assert everything_of(tmp_path / "data") == before
     assert taken.backup.manifest.pairs > 300
-    restore(select_backup(tmp_path / "backups"), Target(1, tmp_path / "new"), restored_formation(5, [1]))
+    restore(point_of(tmp_path / "backups"), Target(1, tmp_path / "new"), restored_formation(5, [1]))
 
 
 def test_a_running_node_is_refused_and_none_can_start_during_the_backup(tmp_path: Path) -> None:
@@ -169,8 +169,8 @@ def test_times_between_the_previous_backup_and_the_last_entry_can_be_restored(tm
     make(backups / "1", [("rows", 9, 2, [applied(9, 2)])] * SLOTS, cluster=f"{FORMATION.cluster:x}")
     offline.back_up_directories(backups, [data_of(tmp_path, 1, messages=5)])
     last_ms = select_backup(backups).manifest.began_ms
-    assert point_at_time(backups, parse_time("1699999999")).sources[1].end == (10, 4)
-    assert point_at_time(backups, parse_time("1700000000")).sources[1].end == (15, 4)
+    assert choose_point(backups, parse_time("1699999999"))[1].sources[1].end == (10, 4)
+    assert choose_point(backups, parse_time("1700000000"))[1].sources[1].end == (15, 4)
     assert last_ms == max(FIRST_MS, 1_700_000_000_000)
 
 

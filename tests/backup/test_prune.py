@@ -8,6 +8,7 @@ import pytest
 
 from tests.backup.backup_files import applied, make
 from wukong.backup.framing import entry_pair
+from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup, backup_chain, backup_name, list_backups, verify
 from wukong.backup.prune import delete_backups, plan_pruning
 
@@ -34,20 +35,20 @@ def test_the_newest_full_backups_and_their_increments_are_kept(tmp_path: Path) -
     for day in (10, 20, 30):
         first = full(tmp_path, day)
         later(later(first, day + 1), day + 2)
-    found = plan_pruning(tmp_path, 2)
+    found = plan_pruning(Lineage(tmp_path), 2)
     assert days(found.kept) == [20, 21, 22, 30, 31, 32]
     assert days(found.obsolete) == [10, 11, 12]
     delete_backups([each.path for each in reversed(found.obsolete)])
     assert [each.name for each in list_backups(tmp_path)] == [backup_name(day) for day in days(found.kept)]
     assert all(verify(backup_chain(each)) == [] for each in found.kept)
-    assert plan_pruning(tmp_path, 2).obsolete == plan_pruning(tmp_path, 3).obsolete == []
+    assert plan_pruning(Lineage(tmp_path), 2).obsolete == plan_pruning(Lineage(tmp_path), 3).obsolete == []
 
 
 def test_the_base_of_the_newest_backup_is_kept_however_old_it_is(tmp_path: Path) -> None:
     old = full(tmp_path, 1)
     full(tmp_path, 2)
     later(old, 3)
-    found = plan_pruning(tmp_path, 1)
+    found = plan_pruning(Lineage(tmp_path), 1)
     assert (days(found.kept), days(found.obsolete)) == ([1, 3], [2])
 
 
@@ -55,7 +56,7 @@ def test_backups_are_counted_per_cluster(tmp_path: Path) -> None:
     for day in (1, 2, 3):
         full(tmp_path, day)
         full(tmp_path, day + 10, "c2")
-    assert days(plan_pruning(tmp_path, 1).obsolete) == [1, 2, 11, 12]
+    assert days(plan_pruning(Lineage(tmp_path), 1).obsolete) == [1, 2, 11, 12]
 
 
 def test_an_incomplete_backup_does_not_count_as_kept(tmp_path: Path) -> None:
@@ -63,7 +64,7 @@ def test_an_incomplete_backup_does_not_count_as_kept(tmp_path: Path) -> None:
         full(tmp_path, day)
     os.truncate(tmp_path / backup_name(3) / "slot-000.rows", 30)
     (tmp_path / backup_name(4)).mkdir()
-    found = plan_pruning(tmp_path, 1)
+    found = plan_pruning(Lineage(tmp_path), 1)
     assert (days(found.kept), days(found.obsolete)) == ([2, 3], [1])
     assert [backup_name(day) in text for day, text in zip((4, 3), found.unreadable, strict=True)] == [True, True]
 
@@ -76,4 +77,4 @@ def test_an_interrupted_backup_is_deleted_but_not_one_in_progress(tmp_path: Path
     (folder / "slot-000.rows").write_bytes(b"some")
     for each in (folder / "slot-000.rows", folder):
         os.utime(each, (time.time() - age_s,) * 2)
-    assert plan_pruning(tmp_path, 1).interrupted == ([folder] if age_s else [])
+    assert plan_pruning(Lineage(tmp_path), 1).interrupted == ([folder] if age_s else [])

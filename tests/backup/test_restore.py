@@ -2,14 +2,16 @@
 
 import json
 import random
+import shutil
 from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from tests.backup.backup_files import applied, make, some_rows
+from tests.backup.backup_files import applied, make, point_of, some_rows
 from wukong.backup.framing import Pair, entry_pair
-from wukong.backup.manifest import Backup
+from wukong.backup.manifest import Backup, write_manifest
 from wukong.backup.restore import Target, check_empty, restore, restored_formation
 from wukong.errors import DataError
 from wukong.node.node import APPLIED_KEY
@@ -42,7 +44,7 @@ def later(backup: Backup, entries: list[Pair], index: int) -> Backup:
 def test_a_restored_directory_has_the_rows_and_a_log_and_belongs_to_the_node(tmp_path: Path, backup: Backup) -> None:
     directory = tmp_path / "data"
     told: list[tuple[int, int]] = []
-    assert restore(backup, Target(2, directory), FORMATION, lambda *step: told.append(step)) == backup.manifest.pairs
+    restore(point_of(backup.path), Target(2, directory), FORMATION, lambda *step: told.append(step))
     assert told[-1] == (2, 0)
     with closing(DataDir(directory, node_id=2, slot_count=2)) as found:
         assert found.formation == FORMATION
@@ -54,7 +56,8 @@ def test_a_restored_directory_has_the_rows_and_a_log_and_belongs_to_the_node(tmp
         for slot, rows in ((0, rows_of(1, 9, 2)), (1, rows_of(2, 12, 3))):
             prefix = slot_prefix(slot, 0)
             stored = {key[6:]: value for key, value in store.scan(prefix, prefix_end(prefix))}
-            assert stored == {**dict(rows), b"z": stored[b"z"], **({b"Zr": b""} if slot == 0 else {})}
+            marks = {b"Zr": b"", b"Cl": stored[b"Cl"]} if slot == 0 else {}
+            assert stored == {**dict(rows), b"z": stored[b"z"], **marks}
     wal = Wal.open(directory / "wal", node_id=2, group_count=2)
     with closing(wal):
         members = tuple(Member(node, disk, True) for node, disk in FORMATION.members)
@@ -68,7 +71,7 @@ def test_a_restored_directory_has_the_rows_and_a_log_and_belongs_to_the_node(tmp
 
 def test_log_entries_are_applied_to_the_restored_rows(tmp_path: Path, backup: Backup) -> None:
     newest = later(backup, [entry_pair(10, 2, b"\1"), entry_pair(11, 4, b"\1")], 11)
-    restore(newest, Target(1, tmp_path / "data"), FORMATION)
+    restore(point_of(newest.path), Target(1, tmp_path / "data"), FORMATION)
     with closing(RocksStore(str(tmp_path / "data" / "store"))) as store:
         assert store.get(slot_prefix(0, 0) + APPLIED_KEY) == applied(11, 4)[1]
         assert store.get(slot_prefix(1, 0) + APPLIED_KEY) == applied(20, 4)[1]
@@ -84,36 +87,41 @@ def test_log_entries_are_applied_to_the_restored_rows(tmp_path: Path, backup: Ba
         ([entry_pair(10, 4, b"\0\xff")], 10, "cannot be applied"),
     ],
 )
-def test_invalid_entries_abort_the_restore_and_no_node_starts_there(
+def test_invalid_entries_abort_the_restore_and_leave_no_files(
     tmp_path: Path, backup: Backup, entries: list[Pair], index: int, told: str
 ) -> None:
     directory = tmp_path / "data"
     with pytest.raises(DataError, match=told):
-        restore(later(backup, entries, index), Target(1, directory), FORMATION)
-    check_no_start(directory)
+        restore(point_of(later(backup, entries, index).path), Target(1, directory), FORMATION)
+    assert not directory.exists()
 
 
-def check_no_start(directory: Path) -> None:
+def test_no_node_starts_in_the_directory_of_a_restore_that_was_killed(tmp_path: Path, backup: Backup) -> None:
+    def copy_as_it_is(slots: int, size: int) -> None:
+        shutil.copytree(tmp_path / "data", tmp_path / "killed", dirs_exist_ok=True)
+
+    restore(point_of(backup.path), Target(1, tmp_path / "data"), FORMATION, copy_as_it_is)
     with pytest.raises(DataError, match=r"no node\.json"):
-        DataDir(directory, node_id=1, slot_count=2)
+        DataDir(tmp_path / "killed", node_id=1, slot_count=2)
+    with pytest.raises(DataError, match="not empty"):
+        check_empty(tmp_path / "killed")
 
 
-def test_a_damaged_file_aborts_the_restore_and_no_node_starts_there(tmp_path: Path, backup: Backup) -> None:
+def test_a_damaged_file_aborts_the_restore_and_leaves_no_files(tmp_path: Path, backup: Backup) -> None:
     path = backup.path / backup.manifest.slots[1].file
     content = bytearray(path.read_bytes())
     content[-40] ^= 1
     path.write_bytes(content)
+    (tmp_path / "data" / "lost+found").mkdir(parents=True)
     with pytest.raises(DataError, match=str(path)):
-        restore(backup, Target(1, tmp_path / "data"), FORMATION)
-    check_no_start(tmp_path / "data")
-    with pytest.raises(DataError, match="not empty"):
-        check_empty(tmp_path / "data")
+        restore(point_of(backup.path), Target(1, tmp_path / "data"), FORMATION)
+    assert [each.name for each in (tmp_path / "data").iterdir()] == ["lost+found"]
 
 
 def test_rows_with_a_different_index_than_the_manifest_are_refused(tmp_path: Path) -> None:
     wrong = make(tmp_path / "b" / "1", [("rows", 9, 2, rows_of(1, 8, 2))])
     with pytest.raises(DataError, match="leads to entry"):
-        restore(wrong, Target(1, tmp_path / "data"), FORMATION)
+        restore(point_of(wrong.path), Target(1, tmp_path / "data"), FORMATION)
 
 
 def test_a_directory_that_is_not_empty_is_refused(tmp_path: Path, backup: Backup) -> None:
@@ -123,16 +131,14 @@ def test_a_directory_that_is_not_empty_is_refused(tmp_path: Path, backup: Backup
     check_empty(directory)
     (directory / "notes").write_text("mine")
     with pytest.raises(DataError, match="holds notes"):
-        restore(backup, Target(1, directory), FORMATION)
+        restore(point_of(backup.path), Target(1, directory), FORMATION)
     assert sorted(each.name for each in directory.iterdir()) == ["lost+found", "notes"]
 
 
 def test_a_backup_of_a_newer_program_is_refused_before_anything_is_written(tmp_path: Path, backup: Backup) -> None:
-    import msgspec
-
-    newer = backup._replace(manifest=msgspec.structs.replace(backup.manifest, entries=99))
+    write_manifest(backup.path, replace(backup.manifest, entries=99))
     with pytest.raises(DataError, match="newer program"):
-        restore(newer, Target(1, tmp_path / "data"), FORMATION)
+        restore(point_of(backup.path), Target(1, tmp_path / "data"), FORMATION)
     assert not (tmp_path / "data").exists()
 
 
@@ -147,7 +153,7 @@ def test_disk_ids_are_derived_from_the_cluster_id() -> None:
 
 
 def test_a_restored_node_json_has_the_same_fields_as_one_of_a_node(tmp_path: Path, backup: Backup) -> None:
-    restore(backup, Target(3, tmp_path / "data"), FORMATION)
+    restore(point_of(backup.path), Target(3, tmp_path / "data"), FORMATION)
     facts = json.loads((tmp_path / "data" / "node.json").read_text())
     with closing(DataDir(tmp_path / "other", node_id=3, slot_count=2)) as other:
         other.require_log()

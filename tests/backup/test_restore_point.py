@@ -8,13 +8,14 @@ from msgspec.structs import replace
 
 from tests.backup.backup_files import applied, make, write_file
 from wukong.backup.framing import entry_pair
-from wukong.backup.history import read_histories
+from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup, file_name, read_backup, write_manifest
-from wukong.backup.restore_point import point_at_time
+from wukong.backup.restore_point import choose_point
 from wukong.backup.slot_file import ENTRIES
 from wukong.backup.times import ParsedTime
 from wukong.channel.commands import encode_entry, encode_pack
 from wukong.errors import DataError
+from wukong.limits import HOUR_MS
 from wukong.raft.log import REGULAR
 
 
@@ -49,7 +50,7 @@ class Directory:
 
 def replayed(path: Path, at_ms: int) -> tuple[int, int]:
     """The indexes at which the replay of slot 0 begins and ends."""
-    source = point_at_time(path, ParsedTime(at_ms, True, "then")).sources[0]
+    source = choose_point(path, ParsedTime(at_ms, True, "then"))[1].sources[0]
     return source.rows[1].index, source.end[0]
 
 
@@ -62,7 +63,7 @@ def test_exactly_the_listed_times_and_the_backups_themselves_are_reached(tmp_pat
     take(110, take(100, deleted), is_full=True)
     shutil.rmtree(deleted.path)
     spans = [(10, 38), (50, 58), (70, 78), (110, 110)]
-    assert read_histories(tmp_path)[0].spans() == spans
+    assert Lineage(tmp_path).branches[0].spans() == spans
     for ms in range(120):
         if ms in (40, 60, 80) or any(first <= ms <= last for first, last in spans):
             assert replayed(tmp_path, ms) == (max(full for full in (10, 30, 50, 70, 110) if full <= ms), ms)
@@ -91,7 +92,7 @@ def test_backups_that_ran_at_the_same_time_leave_no_gap(tmp_path: Path) -> None:
     first = take(10)
     take(20, first, is_full=True)
     take(40, take(30, first))
-    assert read_histories(tmp_path)[0].spans() == [(10, 38)]
+    assert Lineage(tmp_path).branches[0].spans() == [(10, 38)]
     assert [replayed(tmp_path, ms)[1] for ms in range(10, 39)] == [*range(10, 39)]
 
 
@@ -103,11 +104,36 @@ def test_earlier_rows_replace_a_missing_file(tmp_path: Path) -> None:
     assert replayed(tmp_path, 25) == (10, 25)
 
 
-def test_a_backup_chooses_the_cluster_if_several_reach_the_time(tmp_path: Path) -> None:
+def test_a_backup_chooses_the_cluster_if_the_directory_has_several(tmp_path: Path) -> None:
     old, new = Directory(tmp_path), Directory(tmp_path, "c2")
     old.take(30, old.take(10))
     new.take(40, new.take(20))
-    assert (replayed(tmp_path, 15), replayed(tmp_path, 35)) == ((10, 15), (20, 35))
-    with pytest.raises(DataError, match="several clusters"):
-        replayed(tmp_path, 25)
-    assert replayed(tmp_path / "10-c1", 25) == (10, 25)
+    for at_ms in (15, 25, 35):
+        with pytest.raises(DataError, match="2 installations"):
+            replayed(tmp_path, at_ms)
+    assert (replayed(tmp_path / "10-c1", 25), replayed(tmp_path / "20-c2", 25)) == ((10, 25), (20, 25))
+
+
+@pytest.mark.parametrize("error_ms", [-8 * HOUR_MS, 8 * HOUR_MS])
+@pytest.mark.parametrize("is_full", [False, True])
+@pytest.mark.parametrize("wrong", [20, 30, 40])
+def test_a_backup_with_a_wrong_time_changes_no_restore(
+    tmp_path: Path, wrong: int, is_full: bool, error_ms: int
+) -> None:
+    backups, previous = Directory(tmp_path), None
+    for at in range(10, 70, 10):
+        previous = backups.take(at, previous, is_full=is_full or at == 50)
+        path, manifest = previous
+        if at == wrong:
+            write_manifest(path, replace(manifest, began_ms=at - 2 + error_ms, at_ms=at + error_ms))
+    assert Lineage(tmp_path).branches[0].spans() == [(10, 58)]
+    assert [replayed(tmp_path, ms)[1] for ms in range(10, 59)] == [*range(10, 59)]
+
+
+@pytest.mark.parametrize("error_ms", [-8 * HOUR_MS, 8 * HOUR_MS])
+def test_entries_of_a_wrong_clock_are_included_if_a_later_one_is(tmp_path: Path, error_ms: int) -> None:
+    backups = Directory(tmp_path)
+    backups.pack_times = {index: [index + error_ms] for index in (13, 14)}
+    backups.take(20, backups.take(10))
+    points = [choose_point(tmp_path, ParsedTime(ms, True, "then"))[1] for ms in (11, 14, 15)]
+    assert [(each.positions[0][0], each.misdated_count) for each in points] == [(11, 0), (12, 4), (15, 0)]

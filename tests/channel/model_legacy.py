@@ -15,6 +15,7 @@ _ADDED_COMMANDS = {
     9: "SetChat",
     10: "AddOfflineEvent BlockUser CountReport SetModerators SetChatRules SetChatData MuteAsModerator",
     11: "DismissReports ImportHistory ImportTombstones RecordBackup RecordErasure SetInstallationId UndeleteMessages",
+    12: "RecordBackupCopy",
 }
 _FIRST_FORMATS = {name: log_format for log_format, names in _ADDED_COMMANDS.items() for name in names.split()}
 

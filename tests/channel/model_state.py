@@ -397,7 +397,7 @@ class ModelState:
         self.replacements: dict[bytes, ListReplacement] = {}
         self.pending_copies: dict[int, tuple[int, str, Command]] = {}
         self.epoch = 0
-        self.last_backup_ms = 0
+        self.last_backup_ms = self.last_copy_ms = 0
         self.installation_id = ""
         # The digest of each erasure, and the last message id before it.
         self.erasures: list[tuple[bytes, int]] = []

@@ -25,7 +25,7 @@ from wukong.store.generations import Generations
 from wukong.store.overlay import prefix_end
 from wukong.store.rocks import RocksStore
 
-FILTERS = (APPLIED_KEY, b"S", b"N", b"Cn", b"Z", row_keys.LAST_BACKUP)
+FILTERS = (APPLIED_KEY, b"S", b"N", b"Cn", b"Z", row_keys.LAST_BACKUP, row_keys.LINEAGE)
 """Rows that record current and former nodes, the log position, restores and backups."""
 
 SAME_SLOTS = {"wukong": {"slotCount": SLOT_COUNT}}

@@ -7,9 +7,8 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from wukong.backup.manifest import Backup, backup_chain, slot_sources
+from wukong.backup.manifest import Backup, backup_chain, check_format, slot_sources
 from wukong.backup.replay import SlotReplay
-from wukong.backup.restore import check_format
 from wukong.channel import row_keys
 from wukong.channel.commands import RestoredLane, RestoreEvents
 from wukong.channel.effects import Message

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from wukong.backup.channel_backup import SavedMessage, newest_messages, temporary_store, with_stream
-from wukong.backup.history import History
+from wukong.backup.lineage import History
 from wukong.backup.replay import SlotReplay
 from wukong.channel import row_keys
 from wukong.channel.commands import RestoreEvents
@@ -186,7 +186,7 @@ def open_deletions(
 ) -> Iterator[SlotDeletions]:
     """Replay a slot's history, and give the block its deleted messages. Blocks; raises DataError or OSError."""
     # If the time lies in a gap, the messages are in the backup before it.
-    times_ms = (each.manifest.at_ms for each in history.backups)
+    times_ms = (at_ms for _, at_ms in history.dated_backups())
     stretches = history.stretches(slot, max((each for each in times_ms if each <= selection.since_ms), default=0))
     if not stretches:
         raise DataError(f"no backup has the rows of slot {slot}. Put the full backup back into the same directory")

@@ -1,7 +1,7 @@
 """Selects backups that are no longer needed, and deletes them.
 
-A full backup and all backups that build on it form a set, which is as old as its newest backup. The newest sets of each
-cluster are kept. Folders that cannot be read are never deleted.
+A full backup and all backups that build on it form a set, which is as old as its newest backup. Each history keeps its
+newest sets, by lineage and log position. Folders that cannot be read are never deleted.
 """
 
 import shutil
@@ -10,7 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from wukong.backup.manifest import UNFINISHED, Backup, list_backups
+from wukong.backup.branch import Branch
+from wukong.backup.lineage import History, Lineage, has_replaced
+from wukong.backup.manifest import UNFINISHED, Backup
 from wukong.limits import HOUR_MS
 from wukong.util.process import fsync_directory
 
@@ -29,36 +31,45 @@ class PrunePlan(NamedTuple):
     """For each folder that is neither counted nor deleted, the reason."""
     unused_logs: list[Path]
     """Entries in kept full backups that continue an obsolete one. They are useless, and may have erased text."""
+    histories: list[History]
+    """Those whose sets were counted separately."""
+
+    def execute(self) -> None:
+        """Delete the files. Raises OSError."""
+        for log in self.unused_logs:
+            log.unlink(missing_ok=True)
+        # Each backup goes before its base, so that the remaining ones can be restored after an interruption.
+        delete_backups([*self.interrupted, *(each.path for each in reversed(self.obsolete))])
 
 
-def plan_pruning(directory: Path, keep: int, *, across_clusters: bool = False) -> PrunePlan:
-    """Decide which backups to delete: all but each cluster's newest `keep` full ones and their incremental ones.
+def plan_pruning(lineage: Lineage, keep: int, *, across_clusters: bool = False) -> PrunePlan:
+    """Decide which backups to delete: all but each history's newest `keep` full ones and their incremental ones.
 
-    across_clusters: treat all clusters as one. Raises DataError if the directory does not exist.
+    across_clusters: a history also includes those that it seems to have replaced in a restore before version 0.8.
     """
-
-    def cluster_of(backup: Backup) -> str:
-        return "" if across_clusters else backup.manifest.cluster
-
-    entries = list_backups(directory)
-    backups = [each.backup for each in entries if each.backup is not None]
-    interrupted = [directory / each.name for each in entries if each.name.endswith(UNFINISHED)]
-    unreadable = [each.problem for each in entries if each.backup is None and not each.name.endswith(UNFINISHED)]
-    by_id = {each.manifest.id: each for each in backups}
-    sets: dict[str, list[Backup]] = {}
-    for each in backups:
-        sets.setdefault(_root(each, by_id).manifest.id, []).append(each)
-    complete: dict[str, list[int]] = {}
-    for root, members in sets.items():
-        if not by_id[root].manifest.base and all(each.is_complete() for each in members):
-            complete.setdefault(cluster_of(members[0]), []).append(members[-1].manifest.at_ms)
-    # If there are fewer sets, nothing is deleted.
-    keep_from = {cluster: sorted(times)[-keep] for cluster, times in complete.items() if len(times) >= keep}
-    obsolete_sets = {
-        root for root, each in sets.items() if each[-1].manifest.at_ms < keep_from.get(cluster_of(each[0]), 0)
-    }
-    kept = [each for each in backups if _root(each, by_id).manifest.id not in obsolete_sets]
-    obsolete = [each for each in backups if _root(each, by_id).manifest.id in obsolete_sets]
+    found = lineage.open_histories()
+    replaced = [each for each in found if across_clusters and any(has_replaced(other, each) for other in found)]
+    histories = [each for each in found if each not in replaced]
+    open_branches = [segment.branch for history in found for segment in history.segments]
+    retired = [branch for branch in lineage.branches if branch not in open_branches]
+    kept_ids = set() if histories else {each.manifest.id for branch in retired for each in branch.backups}
+    for history in histories:
+        earlier = [each for each in replaced if has_replaced(history, each)]
+        branches = dict.fromkeys(segment.branch for each in (*earlier, history) for segment in each.segments)
+        # Retired sets count as the oldest, so that they never take the place of another one.
+        sets = [members for branch in (*retired, *branches) for members in _divide_into_sets(branch)]
+        complete = [number for number, members in enumerate(sets) if _is_complete(members)]
+        # If there are fewer sets, nothing is deleted.
+        first = complete[-keep] if len(complete) >= keep else 0
+        furthest = {each.manifest.id for each in history.branch.furthest}
+        for number, members in enumerate(sets):
+            ids = {each.manifest.id for each in members}
+            if number >= first or ids & furthest:
+                kept_ids |= ids
+    backups = [backup for branch in lineage.branches for backup in branch.backups]
+    kept = [each for each in backups if each.manifest.id in kept_ids]
+    obsolete = [each for each in backups if each.manifest.id not in kept_ids]
+    unreadable = list(lineage.unreadable().values())
     unreadable += [
         f"{each.path} has missing or incomplete files: it is not counted" for each in kept if not each.is_complete()
     ]
@@ -69,16 +80,25 @@ def plan_pruning(directory: Path, keep: int, *, across_clusters: bool = False) -
         if manifest.previous in obsolete_ids
         for part in manifest.history.values()
     ]
-    return PrunePlan(kept, obsolete, [each for each in interrupted if _is_interrupted(each)], unreadable, unused_logs)
+    unfinished = [lineage.directory / each.name for each in lineage.folders if each.name.endswith(UNFINISHED)]
+    return PrunePlan(kept, obsolete, list(filter(_is_interrupted, unfinished)), unreadable, unused_logs, histories)
 
 
-def _root(backup: Backup, by_id: dict[str, Backup]) -> Backup:
-    """The full backup on which a backup builds, or if one in between is missing, the oldest one that is left."""
-    seen = set()
-    while (base := by_id.get(backup.manifest.base)) is not None and base.manifest.id not in seen:
-        seen.add(base.manifest.id)
-        backup = base
-    return backup
+def _divide_into_sets(branch: Branch) -> list[list[Backup]]:
+    """Return a branch's sets, oldest first. Each begins with its full backup, or with the oldest one that is left."""
+    successors: dict[str, list[Backup]] = {}
+    ranks = {each.manifest.id: rank for rank, each in enumerate(branch.backups)}
+    for each in branch.backups:
+        successors.setdefault(each.manifest.base, []).append(each)
+    sets = [[each] for each in branch.backups if each.manifest.base not in ranks]
+    for members in sets:
+        for member in members:
+            members.extend(successors.pop(member.manifest.id, ()))
+    return sorted(sets, key=lambda members: max(ranks[each.manifest.id] for each in members))
+
+
+def _is_complete(members: list[Backup]) -> bool:
+    return not members[0].manifest.base and all(each.is_complete() for each in members)
 
 
 def _is_interrupted(folder: Path) -> bool:

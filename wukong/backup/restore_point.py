@@ -3,91 +3,179 @@
 A slot ends before its first entry with a pack that is later than the time. A pack gets its time after its commands were
 requested, so nothing that was requested later is included. It gets it before it enters the log, so no later pack
 precedes an entry that was acknowledged by then. Both hold as far as the clocks of the nodes agree.
+
+An entry whose time lies outside its backup's period is from a wrong clock. It is included if an included one follows.
 """
 
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from wukong.backup.history import History, Stretch, read_histories
-from wukong.backup.manifest import Backup, SlotSource, backup_chain, slot_sources
+from wukong.backup.branch import Branch, Positions, Stretch
+from wukong.backup.identity import find_rows
+from wukong.backup.lineage import Lineage, Segment
+from wukong.backup.manifest import Backup, SlotSource, backup_chain, check_format, slot_sources
 from wukong.backup.replay import read_entries
-from wukong.backup.restore import check_format
+from wukong.backup.slot_file import DAMAGE_ADVICE
 from wukong.backup.times import ParsedTime, format_time
+from wukong.channel import row_keys
+from wukong.channel.rows import decode_slot
 from wukong.errors import DataError
+from wukong.limits import MAX_CLOCK_AHEAD_MS, MINUTE_MS
 
 _LIST_ADVICE: Final = "`wukong backup list` shows all times that can be restored"
+# An entry can be committed after a backup that began later, as when its node was cut off for a while.
+_LATE_ENTRY_MS: Final = 10 * MINUTE_MS
 
 
 class RestorePoint(NamedTuple):
     """The state to which a cluster is restored."""
 
+    branch: Branch
     backup: Backup
     """The newest backup that is needed."""
     sources: list[SlotSource]
     at_ms: int
+    reason: str
+    """Why this backup was chosen, for the operator."""
+    misdated_count: int = 0
+    """Entries that are left out although they may be from before the time, because their clock was wrong."""
+
+    @property
+    def positions(self) -> Positions:
+        return [source.end for source in self.sources]
 
     @property
     def identity(self) -> str:
         """A text that is the same for two restores exactly if they lead to the same rows."""
-        return " ".join([self.backup.manifest.cluster, *("{}.{}".format(*source.end) for source in self.sources)])
+        return " ".join([self.backup.manifest.cluster, *("{}.{}".format(*end) for end in self.positions)])
+
+    def newest_entry_ms(self) -> int:
+        """The time of the newest entry that is restored; 0 if there is none. Raises DataError."""
+        return max(map(_newest_entry_ms, self.sources))
 
 
-def point_of_backup(backup: Backup) -> RestorePoint:
-    """Return the point that has all of a backup. Raises DataError if a backup on which it builds is missing."""
-    check_format(backup)
-    return RestorePoint(backup, slot_sources(backup_chain(backup)), backup.manifest.at_ms)
+def choose_point(path: Path, time: ParsedTime | None = None) -> tuple[Lineage, RestorePoint]:
+    """Find the point for an operator's path, a backup or a directory of them, and perhaps a time. Writes nothing.
 
-
-def point_at_time(path: Path, time: ParsedTime) -> RestorePoint:
-    """Find the point for a time in a directory of backups; if the path is a backup, in those of its cluster.
-
-    Reads the entries around that time, and writes nothing. Raises DataError unless exactly one cluster reaches it.
+    Raises DataError if the directory has several histories, or the backups do not reach the point.
     """
-    histories = read_histories(path)
-    points = [point for history in histories if (point := _find_point(history, time.ms))]
+    lineage, named = Lineage.around(path)
+    if time is not None:
+        return lineage, _point_at_time(lineage, named, time)
+    if named is not None:
+        return lineage, _point_of(lineage.branch_of(named), named, "the command names it")
+    branch = lineage.only_history().branch
+    point = _point_of(branch, branch.newest, "it has the furthest log positions of the directory's history")
+    for other in {each.path: each for each in branch.furthest if each is not branch.newest}.values():
+        sources = _point_of(branch, other, "").sources
+        slots = [slot for slot, each in enumerate(branch.furthest) if each is other]
+        for slot in slots:
+            point.sources[slot] = sources[slot]
+        point = point._replace(reason=f"{point.reason}, but {other.path.name} has more of {len(slots)} of the slots")
+    return lineage, point
+
+
+def _point_of(branch: Branch, backup: Backup, reason: str) -> RestorePoint:
+    """Return the point that has all of a backup. Raises DataError if a file that it needs is missing."""
+    check_format(backup)
+    sources = slot_sources(backup_chain(backup))
+    for path, part in (each for source in sources for each in (source.rows, *source.entries)):
+        if not path.exists():
+            raise DataError(f"{path} is missing. {DAMAGE_ADVICE}")
+        if (size := path.stat().st_size) != part.size_bytes:
+            raise DataError(f"{path}: byte {size}: the file should have {part.size_bytes} bytes. {DAMAGE_ADVICE}")
+    return RestorePoint(branch, backup, sources, backup.manifest.at_ms, reason)
+
+
+def _point_at_time(lineage: Lineage, named: Backup | None, time: ParsedTime) -> RestorePoint:
+    """Find the point for a time in the directory's history, or in that of a named backup."""
+    if named is None:
+        # The other open histories are those that a restore before version 0.8 has replaced.
+        lineage.only_history()
+        histories = lineage.open_histories()
+    else:
+        histories = [lineage.history_of(lineage.branch_of(named))]
+    segments = [segment for history in histories for segment in history.segments]
+    points = [point for segment in segments if (point := _find_point(segment, time.ms))]
     if not points:
-        raise DataError(f"cannot restore to {time.description}: {_why_unreachable(path, histories, time.ms)}")
-    if len(points) > 1:
-        choices = ", ".join(f"{each.backup.path} for cluster {each.backup.manifest.cluster}" for each in points)
-        raise DataError(f"the backups of several clusters reach {time.description}. Instead of {path}, give {choices}")
-    return points[0]
+        raise DataError(f"cannot restore to {time.description}: {_why_unreachable(lineage, segments, time.ms)}")
+    if len(points) > 1 and named is None:
+        choices = ", ".join(f"{each.backup.path} for cluster {each.branch.cluster}" for each in points)
+        raise DataError(
+            f"the backups of several clusters reach {time.description}. Instead of {lineage.directory}, give {choices}"
+        )
+    return points[-1]
 
 
-def _find_point(history: History, at_ms: int) -> RestorePoint | None:
+def _find_point(segment: Segment, at_ms: int) -> RestorePoint | None:
+    branch = segment.branch
     stretches = [
         stretch
-        for slot in range(history.slot_count)
-        for stretch in history.stretches(slot, at_ms)[:1]
+        for slot in range(branch.slot_count)
+        for stretch in branch.stretches(slot, at_ms)[:1]
         if stretch.span.from_ms <= at_ms <= stretch.span.to_ms
     ]
-    if len(stretches) < history.slot_count:
-        # The time in the name of the last backup is a moment after the end of its span, and means all of it.
-        return next((point_of_backup(each) for each in history.backups if each.manifest.at_ms == at_ms), None)
-    sources = [_cut(stretch, at_ms) for stretch in stretches]
-    needed = [stretch.backups[len(source.entries)] for stretch, source in zip(stretches, sources, strict=True)]
-    return RestorePoint(max(needed, key=lambda each: each.manifest.at_ms), sources, at_ms)
+    if len(stretches) == branch.slot_count:
+        sources, counts = zip(*(_cut(branch, stretch, at_ms) for stretch in stretches), strict=True)
+        needed = [stretch.backups[len(source.entries)] for stretch, source in zip(stretches, sources, strict=True)]
+        backup = max(needed, key=lambda each: each.manifest.progress)
+        point = RestorePoint(branch, backup, list(sources), at_ms, "its log reaches that time", sum(counts))
+    # The time in the name of the last backup is a moment after the end of its span, and means all of it.
+    elif named := [each for each in branch.backups if each.manifest.at_ms == at_ms]:
+        point = _point_of(branch, named[-1], "it was taken at that time")
+    else:
+        return None
+    return point if segment.includes(point.positions) else None
 
 
-def _cut(stretch: Stretch, at_ms: int) -> SlotSource:
-    """End a slot's history at a time within its span."""
+def _cut(branch: Branch, stretch: Stretch, at_ms: int) -> tuple[SlotSource, int]:
+    """End a slot's history at a time within its span. Also returns the number of misdated entries right after it."""
     rows, files, _ = stretch.source
-    for count, (backup, (path, part)) in enumerate(zip(stretch.backups[1:], files, strict=True), 1):
+    misdated_count = 0
+    # The last entry that is included: its number of files, and its position.
+    end: tuple[int, tuple[int, int] | None] = 0, None
+    for count, (path, part) in enumerate(files, 1):
+        previous, backup = stretch.backups[count - 1 : count + 1]
         check_format(backup)
+        began_ms, latest_ms = branch.dates(backup)
         # An earlier backup is included as a whole, even if a wrong clock gave one of its packs a later time.
-        if backup.manifest.at_ms > at_ms:
-            position = part.from_index, part.from_term
+        if latest_ms <= at_ms:
+            end, misdated_count = (count, None), 0
+        else:
+            plausible = range(branch.dates(previous).began_ms - _LATE_ENTRY_MS, latest_ms + MAX_CLOCK_AHEAD_MS)
             for entry in read_entries(path, part):
-                if any(pack.now_ms > at_ms for pack in entry.packs):
-                    return SlotSource(rows, files[:count], position)
-                position = entry.position
+                times_ms = [pack.now_ms for pack in entry.packs]
+                if not all(each in plausible for each in times_ms):
+                    misdated_count += 1
+                elif any(each > at_ms for each in times_ms):
+                    return SlotSource(rows, files[: end[0]], end[1]), misdated_count
+                elif times_ms or not misdated_count:
+                    end, misdated_count = (count, entry.position), 0
         # Later backups must not change the result: some machines of a restore may not have them.
-        if backup.manifest.began_ms >= at_ms:
-            return SlotSource(rows, files[:count])
-    return stretch.source
+        if began_ms >= at_ms:
+            break
+    return SlotSource(rows, files[: end[0]], end[1]), misdated_count
 
 
-def _why_unreachable(path: Path, histories: list[History], at_ms: int) -> str:
-    ends_ms = [end_ms for history in histories for span in history.spans() for end_ms in span]
+def _newest_entry_ms(source: SlotSource) -> int:
+    if source.cut is None and source.last.time_ms:
+        return source.last.time_ms
+    for path, part in reversed(source.entries):
+        entries = (each for each in read_entries(path, part) if each.position <= source.end)
+        if time_ms := max((pack.now_ms for entry in entries for pack in entry.packs), default=0):
+            return time_ms
+    path, part = source.rows
+    if part.time_ms:
+        return part.time_ms
+    row = find_rows(path, part, (row_keys.SLOT,)).get(row_keys.SLOT)
+    return decode_slot(row).time_ms if row else 0
+
+
+def _why_unreachable(lineage: Lineage, segments: list[Segment], at_ms: int) -> str:
+    for branch in lineage.branches:
+        if any(from_ms <= at_ms <= to_ms for from_ms, to_ms in branch.spans()):
+            return f"only a branch outside this history reaches it. To restore that one, give {branch.newest.path}"
+    ends_ms = [end_ms for segment in segments for span in segment.branch.spans() for end_ms in span]
     earlier, later = [each for each in ends_ms if each < at_ms], [each for each in ends_ms if each > at_ms]
     if earlier and later:
         gap = f"{format_time(max(earlier))} and {format_time(min(later))}"
@@ -96,4 +184,4 @@ def _why_unreachable(path: Path, histories: list[History], at_ms: int) -> str:
         return f"the backups end at {format_time(max(earlier))}. Take another backup of the cluster. {_LIST_ADVICE}"
     if later:
         return f"the backups begin at {format_time(min(later))}. {_LIST_ADVICE}"
-    return f"{path} contains no complete backups"
+    return f"{lineage.directory} contains no complete backups"

@@ -115,6 +115,14 @@ CASES = {
         ],
     ),
     "a backup in time": (cluster_status(slots=[], last_backup=BackupStatus(1, 7_199, 7_200)), []),
+    "an overdue copy": (
+        cluster_status(slots=[], last_backup=BackupStatus(1, 5, 7_200, 1, 7_200)),
+        ["the copy of the backups is overdue: none has left the machine for over 2 h"],
+    ),
+    "a restored cluster": (
+        cluster_status(slots=[], needs_first_backup=True),
+        ["a backup is due: the cluster was restored, and no time since then can be restored"],
+    ),
     "an overdue backup": (
         cluster_status(slots=[], last_backup=BackupStatus(1, 7_200, 7_200)),
         ["a backup is overdue: the last complete one is over 2 h old"],

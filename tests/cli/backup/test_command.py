@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.backup.backup_files import applied, make
-from tests.cli.conftest import RunWukong
+from tests.cli.conftest import RunWukong, json_output
 from tests.support.http import open_api
 from tests.support.server import ServerProcess
 from wukong.backup.framing import entry_pair
@@ -35,8 +35,8 @@ def test_back_up_list_verify_and_restore(on_node: RunWukong, node: ServerProcess
     assert json.loads(increment.stdout)["slots_in_full"] == 0
     listed = on_node("backup", "list", backups).stdout.splitlines()
     assert ["full" in line for line in listed[:2]] == [True, False]
-    assert "can be restored --until" in listed[3]
-    times = [*listed[4].split(" to "), *(line.split()[0] for line in listed[:2])]
+    assert "can be restored --until" in listed[4]
+    times = [*listed[5].split(" to "), *(line.split()[0] for line in listed[:2])]
     for number, time in enumerate(times):
         pasted = on_node("restore", backups, "--data-dir", tmp_path / f"until-{number}", "--until", time)
         assert "--until was read as 2" in pasted.stdout, pasted.stderr
@@ -112,12 +112,33 @@ def test_prune_deletes_old_backups(wukong: RunWukong, tmp_path: Path) -> None:
     assert "deleted 0 backups" in wukong("backup", "prune", tmp_path, "--keep", 1).stdout
 
 
-def test_prune_names_the_backups_of_an_earlier_cluster_and_can_delete_them(wukong: RunWukong, tmp_path: Path) -> None:
-    for day, cluster in enumerate(("c1", "c2", "c2"), 1):
-        make(tmp_path / str(day), [("rows", 5, 1, [applied(5, 1)])], at_ms=day, cluster=cluster)
-    assert "1 backup of another cluster (c1) kept" in wukong("backup", "prune", tmp_path, "--keep", 1).stdout
+def test_prune_names_the_backups_from_before_a_restore_by_0_7_and_can_delete_them(
+    wukong: RunWukong, tmp_path: Path
+) -> None:
+    for day, cluster, epoch in ((10, "c1", "0"), (20, "c2", "15"), (30, "c2", "15")):
+        make(tmp_path / str(day), [("rows", day, 1, [applied(day, 1)])], at_ms=day, cluster=cluster, epoch=epoch)
+    text = wukong("backup", "prune", tmp_path, "--keep", 1).stdout
+    assert "counted separately" in text and "cluster c1" in text and "Add --across-clusters" in text
     done = json.loads(wukong("backup", "prune", tmp_path, "--keep", 1, "--across-clusters", "--json").stdout)
-    assert (done["deleted"], done["kept"]) == (["1"], ["3"])
+    assert (done["deleted"], done["kept"]) == (["10"], ["30"])
+
+
+def test_a_retired_installation_leaves_one_history_until_its_mark_is_deleted(wukong: RunWukong, tmp_path: Path) -> None:
+    for day, name in ((10, "real"), (20, "empty")):
+        make(tmp_path / name, [("rows", 5, 1, [applied(5, 1)])], at_ms=day, cluster=str(day), installation=name)
+    refusal = wukong("restore", tmp_path, "--dry-run", "--json")
+    assert refusal.exit_code == 1
+    assert f"wukong backup retire {tmp_path / 'empty'} --installation" in json.loads(refusal.stdout)["error"]
+    assert "is no backup" in wukong("backup", "retire", tmp_path).stderr
+    (mark,) = json_output(wukong("backup", "retire", tmp_path / "empty", "--installation", "--json"))["marks"]
+    assert json_output(wukong("restore", tmp_path, "--dry-run", "--json"))["from"] == str(tmp_path / "real")
+    assert [row["branch"] for row in json_output(wukong("backup", "list", tmp_path, "--json"))] == [
+        "current",
+        "retired",
+    ]
+    assert "nothing was retired" in wukong("backup", "retire", tmp_path / "real").stderr
+    Path(mark).unlink()
+    assert "2 installations" in wukong("backup", "verify", tmp_path).stderr
 
 
 def test_the_entries_in_a_full_backup_are_verified_until_the_previous_one_is_pruned(

@@ -5,13 +5,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from tests.api.calls import Api
 from tests.backup.backup_files import applied, make
 from tests.support.backups import backups_of, write_logs
 from tests.support.stack import Stack
-from wukong.backup.history import History
 from wukong.backup.manifest import Backup, backup_chain, list_backups, read_part, verify
 from wukong.channel.ids import ChannelId
 from wukong.cli.backup import download
@@ -160,7 +158,7 @@ async def test_incremental_backup_has_the_entries_since_its_base(server: Server,
     assert verify(backup_chain(second)) == []
 
 
-async def test_slot_with_a_truncated_log_is_downloaded_in_full(server: Server, tmp_path: Path) -> None:
+async def test_a_slot_with_a_truncated_log_makes_the_backup_a_full_one(server: Server, tmp_path: Path) -> None:
     first = await server.take(tmp_path)
     await server.send(40)
     slot = server.stack.node.slot("g")
@@ -174,14 +172,12 @@ async def test_slot_with_a_truncated_log_is_downloaded_in_full(server: Server, t
 
     server.harm = trimmed
     second = await server.take(tmp_path, is_incremental=True)
-    assert [part.kind for part in second.manifest.slots] == ["entries" if each != slot else "rows" for each in range(3)]
+    server.check(second)
+    assert (second.manifest.base, second.manifest.history.keys()) == ("", {0, 1, 2} - {slot})
     names = sorted(path.name for path in second.path.iterdir())
-    assert names == sorted(["manifest.json", *(part.file for part in second.manifest.slots)])
+    assert names == sorted(["manifest.json", *(part.file for part in second.manifest.parts)])
     assert verify(backup_chain(second)) == []
     assert server.download.gap_from_ms == first.manifest.at_ms
-    # A real backup takes its snapshot a moment after it began.
-    second = Backup(second.path, replace(second.manifest, at_ms=second.manifest.began_ms + 5))
-    assert [span.to_ms for span in History([first, second]).spans()] == [first.manifest.at_ms, second.manifest.at_ms]
 
 
 async def test_a_backup_moves_to_another_node_if_only_that_has_the_log(server: Server, tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.backup.backup_files import select_backup
 from tests.cli.conftest import RunWukong
 from tests.support.cluster import running_cluster
 from tests.support.forkserver import run_wukong
@@ -29,7 +30,7 @@ async def test_every_node_reports_an_overdue_backup_also_after_a_restart(tmp_pat
 
         assert node.metrics()[METRIC] == 0 and not is_overdue()
         assert run_wukong("backup", tmp_path / "backups", "--api", nodes[1].http_url)[0] == 0
-        at_s = manifest.select_backup(tmp_path / "backups").manifest.at_ms / 1000
+        at_s = select_backup(tmp_path / "backups").manifest.at_ms / 1000
         await until(lambda: {each.metrics()[METRIC] for each in nodes} == {at_s})
         nodes.kill()
         await asyncio.to_thread(nodes.start)

@@ -14,12 +14,12 @@ from wukong.api.admin.restoring import RestoreBody, RestoredShape
 from wukong.api.data.channel_names import parse_operator_channel
 from wukong.backup.channel_backup import message_batches, newest_messages, open_channel, with_stream
 from wukong.backup.deletions import Selection
-from wukong.backup.history import History, read_histories
-from wukong.backup.manifest import Backup, select_backup
+from wukong.backup.lineage import History, Lineage
+from wukong.backup.manifest import Backup
 from wukong.backup.times import format_time
 from wukong.channel.effects import Message
 from wukong.channel.formats import UNDELETE_FORMAT
-from wukong.channel.ids import ChannelId
+from wukong.channel.ids import ChannelId, slot_of
 from wukong.channel.messages.messages import is_erased, last_seq
 from wukong.channel.messages.retention import first_seq
 from wukong.channel.row_keys import channel_part
@@ -39,16 +39,23 @@ async def restore_channel(
     admin: RestoreClient, path: Path, channel_id: str, kind: int, progress: ProgressCallback
 ) -> Result:
     """Restore a channel's deleted and erased messages. Fails, and says where they are, if it cannot reach them."""
-    channel, backup = parse_operator_channel(channel_id, kind), select_backup(path)
-    part, history = channel_part(channel), next(iter(read_histories(backup.path)), History([backup]))
+    channel, (lineage, named) = parse_operator_channel(channel_id, kind), Lineage.around(path)
     before, status = await admin.read_retention(channel), await admin.read_status()
+    own = await admin.find_history(lineage, status) if status.format >= UNDELETE_FORMAT else None
+    if named and own and not any(named in segment.branch for segment in own.segments):
+        own = None
+    history = own or (lineage.history_of(lineage.branch_of(named)) if named else lineage.only_history())
+    part, backup = (
+        channel_part(channel),
+        named or history.branch.furthest[slot_of(channel.id, history.branch.slot_count)],
+    )
     run = Undeletion(admin, history, Selection(0, kind, channel.id), progress)
     missing: list[str] = []
     with ExitStack() as stack:
         with interruptible():
             state = stack.enter_context(open_channel(backup, channel, run.show_progress))
         first, last = first_seq(state.peek_head(part)), min(last_seq(state, channel), before.last_seq)
-        if status.format >= UNDELETE_FORMAT and await admin.is_own(history, status):
+        if own:
             await run.run(handled_seqs=range(first, last + 1))
         else:
             with interruptible():
@@ -135,15 +142,16 @@ def _locate_missing(history: History, channel: ChannelId, saved_seqs: range, sto
             f"Not restored: messages {saved_seqs.stop} to {stored_seq - 1}, which were sent after this backup. Take a "
             "backup now; `--deleted-since TIME` finds them in its log."
         )
-    if oldest_seq > 1 and (count := bisect_left(history.backups, True, key=lacks_them)):
-        lines.append(f"Not restored: the messages before {oldest_seq}. {_advise(history.backups[count - 1])}")
+    backups = [each for each, _ in history.dated_backups()]
+    if oldest_seq > 1 and (count := bisect_left(backups, True, key=lacks_them)):
+        lines.append(f"Not restored: the messages before {oldest_seq}. {_advise(backups[count - 1])}")
     return lines
 
 
 def _locate_erased(history: History, messages: Iterable[Message]) -> list[str]:
     """Name the backup from before the newest erasure among these messages, if there is one."""
     erased_ms = max((each.change.at_ms for each in messages if is_erased(each) and each.change), default=0)
-    earlier = [each for each in history.backups if each.manifest.at_ms < erased_ms]
+    earlier = [each for each, at_ms in history.dated_backups() if at_ms < erased_ms]
     return (
         [f"Not restored: messages that were erased at {format_time(erased_ms)}. {_advise(earlier[-1])}"]
         if earlier

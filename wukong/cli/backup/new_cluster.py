@@ -1,27 +1,37 @@
 """`wukong restore --data-dir`: creates the data directories of a new cluster from backups."""
 
+import shlex
+import sys
 from pathlib import Path
 from typing import Any
 
 import typer
 
-from wukong.backup.history import newest_backups
-from wukong.backup.manifest import select_backup
+from wukong.backup.lineage import Lineage
 from wukong.backup.restore import Target, check_empty, check_ids, restored_formation
 from wukong.backup.restore import restore as write
-from wukong.backup.restore_point import RestorePoint, point_at_time, point_of_backup
+from wukong.backup.restore_point import RestorePoint, choose_point
 from wukong.backup.times import format_time
+from wukong.cli.backup.plan import make_plan
 from wukong.cli.backup.shared import read_time, show_progress
-from wukong.cli.common.output import Result, os_errors_at
+from wukong.cli.common.output import Result, os_errors_at, print_result
 from wukong.errors import DataError
 from wukong.store.datadir import random_id
 
 
 def restore_nodes(
-    path: Path, data_dir: list[Path], node_id: list[int], nodes: str, cluster_id: str, until: str | None
+    path: Path,
+    data_dir: list[Path],
+    node_id: list[int],
+    nodes: str,
+    cluster_id: str,
+    until: str | None,
+    *,
+    is_dry_run: bool,
+    as_json: bool,
 ) -> Result:
     """Restore some or all nodes of a new cluster. The arguments are the command's options."""
-    if len(data_dir) != len(node_id):
+    if data_dir and len(data_dir) != len(node_id):
         raise typer.BadParameter("give one --node-id per --data-dir")
     try:
         members = [int(member) for member in nodes.split(",")] if nodes else node_id
@@ -41,39 +51,56 @@ def restore_nodes(
         )
     for directory in data_dir:
         check_empty(directory)
-    point = point_at_time(path, time) if time else point_of_backup(select_backup(path))
+    lineage, point = choose_point(path, time)
     if cluster_id:
-        _check_cluster_id(cluster, point)
-    backup, formation = point.backup, restored_formation(cluster, members, point.identity)
-    created = []
+        _check_cluster_id(lineage, cluster, point)
+    plan = make_plan(lineage, point)
+    text = (f"--until was read as {time.description}.\n" if time else "") + plan.text
+    value = {
+        "from": str(point.backup.path),
+        "at_ms": point.at_ms,
+        "slot_count": len(point.sources),
+        "plan": plan.value,
+        "dry_run": is_dry_run,
+    }
+    if is_dry_run:
+        return Result(value, text)
+    if as_json:
+        sys.stderr.write(text)
+    else:
+        print_result(Result(None, text), as_json=False)
+    formation, created = restored_formation(cluster, members, point.identity), []
     for node, directory in zip(node_id, data_dir, strict=True):
-        with show_progress(f"node {node} as of {format_time(point.at_ms)}") as on_progress, os_errors_at(directory):
-            write(backup, Target(node, directory), formation, on_progress, point.sources)
+        with show_progress(f"restoring node {node}") as on_progress, os_errors_at(directory):
+            write(point, Target(node, directory), formation, on_progress)
         created.append({"node": node, "data_dir": str(directory), "disk": f"{dict(formation.members)[node]:x}"})
-    slots = backup.manifest.slot_count
-    value = {"from": str(backup.path), "at_ms": point.at_ms, "cluster": f"{cluster:x}", "slot_count": slots}
-    heading = f"--until was read as {time.description}.\n" if time else ""
-    return Result(value | {"nodes": created}, heading + _next_steps(point, cluster, members, created))
+    value |= {"cluster": f"{cluster:x}", "nodes": created}
+    return Result(value, _next_steps(point, cluster, members, created))
 
 
-def _check_cluster_id(cluster: int, point: RestorePoint) -> None:
-    """Refuse the id of a cluster with another history, because the new cluster's backups would continue its backups."""
-    for path, manifest in newest_backups(point.backup.path.absolute().parent):
-        if manifest.cluster != f"{cluster:x}":
-            continue
-        is_same_position = [part.position for part in manifest.slots] == [source.end for source in point.sources]
-        if manifest.cluster != point.backup.manifest.cluster or not is_same_position:
-            raise DataError(f"the cluster of {path} already has the id {cluster:x}. Choose a new --cluster-id")
+def _check_cluster_id(lineage: Lineage, cluster: int, point: RestorePoint) -> None:
+    """Refuse the id of a cluster with another history, because the nodes of the two could connect to each other."""
+    for branch in lineage.branches:
+        if branch.cluster == f"{cluster:x}" and (
+            branch.cluster != point.branch.cluster or branch.end != point.positions
+        ):
+            raise DataError(
+                f"the cluster of {branch.newest.path} already has the id {cluster:x}. Choose a new --cluster-id"
+            )
 
 
 def _next_steps(point: RestorePoint, cluster: int, members: list[int], created: list[dict[str, Any]]) -> str:
-    at = format_time(point.at_ms)
-    lines = [f"node {each['node']}: {each['data_dir']}" for each in created]
+    lines = ["", *(f"Restored node {each['node']}: {each['data_dir']}" for each in created)]
     lines += [
-        f"cluster {cluster:x} of node{'s' * (len(members) > 1)} {', '.join(map(str, members))}, as of {at}.",
+        f"The new cluster is {cluster:x}, of node{'s' * (len(members) > 1)} {', '.join(map(str, members))}.",
         f"Start with dataDir and cluster.nodeId as above and wukong.slotCount {len(point.sources)}"
         + (", and with all nodes in initNodes." if len(members) > 1 else "."),
         "The original nodes must not serve these clients any more.",
-        "Users and messages that were erased, forgotten or recalled after that time are back: remove them again.",
+        "Erasures, recalls and bans after the restored entries are undone: repeat them. Then take a full backup.",
     ]
+    if point.positions != point.branch.end and not point.branch.is_retired:
+        newest = shlex.quote(str(point.branch.newest.path))
+        lines.append(
+            f"After that backup, unless this is a rehearsal, give up the old branch: wukong backup retire {newest}"
+        )
     return "\n".join(lines)

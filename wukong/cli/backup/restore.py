@@ -20,6 +20,7 @@ DEFAULT_NODE = 1_001
 @command
 def restore(
     path: BackupPath,
+    as_json: bool,
     data_dir: Annotated[
         list[Path],
         typer.Option(
@@ -64,7 +65,9 @@ def restore(
             metavar="TIME",
         ),
     ] = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="With --deleted-since: only count the messages.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only show the plan; with --deleted-since, only count the messages.")
+    ] = False,
     unverified: Annotated[
         bool,
         typer.Option(
@@ -78,6 +81,8 @@ def restore(
 
     Example: wukong restore /backups --data-dir /data --node-id 1001
 
+    Only the plan: wukong restore /backups --dry-run
+
     As it was at a time: wukong restore /backups --data-dir /data --until "2026-03-01 14:05:30 UTC"
 
     Three nodes: wukong restore /backups --data-dir a --node-id 1 --data-dir b --node-id 2 --data-dir c --node-id 3
@@ -88,21 +93,22 @@ def restore(
 
     Undo a wrong retention policy: wukong restore /backups --deleted-since "2026-03-01 14:00 UTC" --dry-run
     """
-    if until is not None and not data_dir:
+    is_for_running_cluster = bool(channel or deleted_since is not None)
+    if until is not None and not data_dir and (is_for_running_cluster or not dry_run):
         raise typer.BadParameter("--until creates a new cluster, and needs --data-dir")
-    if (dry_run or unverified) and deleted_since is None:
-        raise typer.BadParameter("--dry-run and --unverified need --deleted-since")
+    if (unverified or (dry_run and channel)) and deleted_since is None:
+        raise typer.BadParameter("--unverified, and --dry-run with --channel, need --deleted-since")
     if channel == "" and not data_dir:
         # An unset variable in a script must not select all channels.
         raise typer.BadParameter("--channel is empty")
-    if bool(data_dir) == bool(channel or deleted_since is not None):
+    if data_dir if is_for_running_cluster else not (data_dir or dry_run):
         raise typer.BadParameter(
             "give --data-dir for a new node, or --channel or --deleted-since for messages of a running cluster"
         )
-    if data_dir:
+    if not is_for_running_cluster:
         from wukong.cli.backup.new_cluster import restore_nodes
 
-        return restore_nodes(path, data_dir, node_id, nodes, cluster_id, until)
+        return restore_nodes(path, data_dir, node_id, nodes, cluster_id, until, is_dry_run=dry_run, as_json=as_json)
     from wukong.cli.backup.channel import restore_channel
     from wukong.cli.backup.restore_client import run_restore
     from wukong.cli.backup.undelete import restore_deleted

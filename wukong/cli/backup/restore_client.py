@@ -10,7 +10,7 @@ import msgspec
 from wukong.api.admin.restoring import DeletionsBody, DeletionsShape
 from wukong.api.monitoring.status import ClusterStatus
 from wukong.backup.channel_backup import TEMPORARY_PREFIX, temporary_root
-from wukong.backup.history import History
+from wukong.backup.lineage import History, Lineage
 from wukong.channel.ids import ChannelId
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.options import channel_name
@@ -39,12 +39,10 @@ class RestoreClient(FailoverClient):
     async def read_status(self) -> ClusterStatus:
         return await self.ask(ClusterStatus, "GET", "/cluster/status")
 
-    async def is_own(self, history: History, status: ClusterStatus) -> bool:
-        """Whether the backups are of the running cluster, and not of another restore with the same cluster id."""
-        if history.cluster != status.cluster:
-            return False
+    async def find_history(self, lineage: Lineage, status: ClusterStatus) -> History | None:
+        """Return the history of the running cluster, if the directory has a backup of it. Needs log format 11."""
         page = await self.post_with_retries(DeletionsShape, "/restore/deletions", DeletionsBody(0))
-        return all(each.manifest.may_have_epoch(page.epoch) for each in history.backups)
+        return next(map(lineage.history_of, lineage.branches_of(status.cluster, page.epoch)), None)
 
     async def read_retention(self, channel: ChannelId) -> RetentionState:
         """Read a channel's policy and range of seqs. Raises WukongError if it has never had a message."""

@@ -1,9 +1,9 @@
-"""Arguments and the progress line that `wukong backup` and `wukong restore` share."""
+"""Arguments, output and the progress line that `wukong backup` and `wukong restore` share."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from rich.filesize import decimal
@@ -11,6 +11,9 @@ from rich.filesize import decimal
 from wukong.backup.times import ParsedTime, parse_time
 from wukong.cli.common import options
 from wukong.cli.common.progress import progress
+
+if TYPE_CHECKING:
+    from wukong.backup.manifest import Backup
 
 BackupPath = Annotated[
     Path,
@@ -24,6 +27,27 @@ def read_time(option: str, text: str) -> ParsedTime:
         return parse_time(text)
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint=option) from None
+
+
+def backup_json(backup: "Backup") -> dict[str, Any]:
+    """Describe a backup for --json."""
+    manifest = backup.manifest
+    return {
+        "name": backup.path.name,
+        "path": str(backup.path),
+        "id": manifest.id,
+        "base": manifest.base,
+        "cluster": manifest.cluster,
+        "installation": manifest.installation,
+        "node": manifest.node,
+        "version": manifest.version,
+        "at_ms": manifest.at_ms,
+        "slots": manifest.slot_count,
+        "slots_in_full": sum(part.kind == "rows" for part in manifest.slots),
+        "pairs": manifest.pairs,
+        "bytes": manifest.bytes,
+        "size_bytes": manifest.size_bytes,
+    }
 
 
 @contextmanager

@@ -33,7 +33,7 @@ class Reason(Enum):
     )
     BEFORE_BACKUPS = (
         "they were deleted before the oldest usable backup. If you have older backups, copy them into {directory} and "
-        "repeat this command"
+        "repeat this command. Those from before a restore by 0.7 or older only work with `--channel` and no time"
     )
 
 

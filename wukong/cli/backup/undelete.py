@@ -26,8 +26,8 @@ from wukong.api.admin.retention import PolicyShape
 from wukong.api.data.channel_names import parse_operator_channel
 from wukong.backup.channel_backup import MessageBatch, SavedMessage, message_batches, newest_messages
 from wukong.backup.deletions import Selection, SlotDeletions, open_deletions
-from wukong.backup.history import History, read_histories
-from wukong.backup.restore import check_format
+from wukong.backup.lineage import History, Lineage
+from wukong.backup.manifest import check_format
 from wukong.backup.times import ParsedTime
 from wukong.channel.effects import Message
 from wukong.channel.formats import UNDELETE_FORMAT
@@ -92,7 +92,7 @@ class Undeletion:
         self._slot = self._read_bytes = 0
         self._shown_at = time.monotonic()
         self.restored = self.empty = self.present = self.channels = 0
-        self.shortfalls = Shortfalls(shlex.quote(str(history.backups[-1].path.parent)))
+        self.shortfalls = Shortfalls(shlex.quote(str(history.branch.newest.path.parent)))
         self.faults: list[str] = []
         """The problem of each slot whose backups cannot be read."""
 
@@ -102,8 +102,8 @@ class Undeletion:
         handled_seqs: the caller restores these from a single backup afterwards, so they never count as a shortfall.
         """
         self._handled_seqs = handled_seqs
-        check_format(self._history.backups[-1])
-        channel_id, slot_count = self._selection.channel_id, self._history.slot_count
+        check_format(self._history.branch.newest)
+        channel_id, slot_count = self._selection.channel_id, self._history.branch.slot_count
         for slot in [slot_of(channel_id, slot_count)] if channel_id else range(slot_count):
             self._slot = slot
             try:
@@ -206,7 +206,7 @@ class Undeletion:
         """Update the progress line, if that is due. read_bytes: read from backups since the previous call."""
         self._read_bytes += read_bytes
         if time.monotonic() - self._shown_at >= _PROGRESS_INTERVAL_S:
-            self._shown_at, slot_count = time.monotonic(), self._history.slot_count
+            self._shown_at, slot_count = time.monotonic(), self._history.branch.slot_count
             done = f"{decimal(self._read_bytes)} read, {format_count(self.restored, 'message')}"
             self._progress(f"slot {self._slot + 1} of {slot_count}: {done}", self._slot, slot_count)
 
@@ -264,10 +264,10 @@ async def _own_history(admin: RestoreClient, path: Path) -> History:
             f"the cluster has log format {status.format}, and this needs {UNDELETE_FORMAT}. Take a backup now, and run "
             "`wukong cluster upgrade` once every node has the new version. Until then, use --channel without a time"
         )
-    for history in read_histories(path):
-        if await admin.is_own(history, status):
-            return history
+    lineage, _ = Lineage.around(path)
+    if history := await admin.find_history(lineage, status):
+        return history
     raise WukongError(
-        f"{path} has no backup of cluster {status.cluster}, which runs at {admin.base_url}. Check the directory and "
-        "--api. Backups from before the cluster itself was restored only work with --channel without a time"
+        f"{lineage.directory} has no backup of cluster {status.cluster}, which runs at {admin.base_url}. Check the "
+        "directory and --api. If the cluster was just restored, take a backup of it into this directory first"
     )

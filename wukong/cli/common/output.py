@@ -106,10 +106,16 @@ def os_errors_at(path: object) -> Iterator[None]:
 def exit_with_error(error: BaseException, *, as_json: bool = False) -> NoReturn:
     """Print the error with advice, with --json to stdout too, and end the command with its exit status."""
     text, status = explain_error(error)
-    warn(text)
+    warn_of_error(text, error)
     if as_json:
-        print_json({"error": text})
+        print_json({"error": "\n".join([text, *getattr(error, "__notes__", ())])})
     raise typer.Exit(status) from None
+
+
+def warn_of_error(text: str, error: BaseException) -> None:
+    """Print an error's message, and below it its notes, each on one line."""
+    for line in (text, *getattr(error, "__notes__", ())):
+        warn(line)
 
 
 def explain_error(error: BaseException) -> tuple[str, int]:

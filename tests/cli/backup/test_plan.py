@@ -1,0 +1,168 @@
+"""The plan of a restore, and the branches that restores and old copies of a data directory begin."""
+
+import json
+import shutil
+import time
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.forkserver import run_wukong
+from tests.support.server import ServerProcess
+
+SETTINGS = {"wukong": {"slotCount": 2}, "managerToken": "an-operator-s-token"}
+
+
+class Site:
+    """A server with a group and a backup of it."""
+
+    def __init__(self, folder: Path) -> None:
+        self.backups, self.node = folder / "backups", ServerProcess(folder / "node", SETTINGS)
+
+    def run(self, *arguments: object) -> tuple[int, str, str]:
+        return run_wukong(*arguments, "--api", self.node.http_url, "--token", SETTINGS["managerToken"])
+
+    def do(self, *arguments: object) -> Any:
+        status, output, errors = self.run(*arguments, "--json")
+        assert status == 0, errors
+        return json.loads(output)
+
+    def post(self, path: str, **body: object) -> None:
+        request = urllib.request.Request(
+            self.node.http_url + path, json.dumps(body).encode(), {"token": SETTINGS["managerToken"]}
+        )
+        urllib.request.urlopen(request).close()
+
+    def send(self, *uids: str) -> None:
+        for uid in uids:
+            self.post("/message/send", from_uid=uid, channel_id="lunch", channel_type=2, payload=[1])
+
+    def back_up(self) -> dict[str, Any]:
+        return self.do("backup", self.backups, "--incremental")
+
+    def restore(self, source: object) -> None:
+        self.node.stop()
+        shutil.rmtree(self.node.data_dir)
+        self.do("restore", source, "--data-dir", self.node.data_dir)
+        self.node.start()
+
+    def problems(self) -> list[str]:
+        with self.node.open("/cluster/status", 5) as answer:
+            return [each["name"] for each in json.load(answer)["troubles"]]
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    site = Site(tmp_path)
+    site.node.start()
+    try:
+        site.post("/channel", channel_id="lunch", channel_type=2, subscribers=["ann", "bob", "cat", "dan"])
+        site.send("ann", "bob", "cat", "dan")
+        site.first = site.back_up()
+        yield site
+    finally:
+        site.node.kill()
+
+
+def test_the_plan_names_what_the_operator_has_to_repeat(site: Site, tmp_path: Path) -> None:
+    site.post("/erase", uid="ann")
+    site.post("/erase", uid="bob", channel_id="lunch", channel_type=2)
+    site.post("/erase", uid="silent")
+    site.post("/erase", uid="unnamed", channel_id="lunch", channel_type=2)
+    site.post("/message/erase", channel_id="lunch", channel_type=2, message_seq=3)
+    site.back_up()
+    site.post("/user/forget", uid="dan")
+    for uid in ("troll\x1b[2J", "pardoned"):
+        site.post("/user/ban", uid=uid)
+    site.post("/user/unban", uid="pardoned")
+    site.post("/user/device_quit", uid="eve", device_flag=1)
+    last = site.do("backup", site.backups)
+
+    plan = site.do("restore", site.first["path"], "--dry-run")["plan"]
+    assert {(each["kind"], each["uid"], each.get("channel_id")) for each in plan["later_changes"]} == {
+        ("erasure", "ann", None),
+        ("erasure", "bob", "lunch"),
+        ("erasure", "silent", None),
+        ("erased_message", "cat", "lunch"),
+        ("forgotten", "dan", None),
+        ("ban", "troll\x1b[2J", None),
+        ("logout", "eve", None),
+    }
+    ((from_ms, to_ms),) = (each.values() for each in plan["uncovered"])
+    assert plan["newest_entry_ms"] <= site.first["at_ms"] < from_ms <= last["at_ms"] and to_ms is None
+
+    command = "restore", site.first["path"], "--data-dir", tmp_path / "data"
+    text = site.run(*command, "--dry-run")[1]
+    assert "erased the messages of user bob in group lunch" in text and "1 further erasure" in text
+    assert "\x1b" not in text and not (tmp_path / "data").exists()
+    assert site.run(*command)[1].startswith(text)
+    assert site.do("restore", site.backups, "--dry-run")["plan"]["later_changes"] == []
+
+
+def test_the_plan_names_gaps_and_reads_on_in_a_restored_cluster(site: Site) -> None:
+    site.post("/user/ban", uid="in-the-gap")
+    site.do("purge", "--yes")
+    after_purge = site.back_up()
+    assert after_purge["base"] == "", "the operator may delete all earlier backups"
+    site.send("ann")
+    site.back_up()
+    site.restore(site.backups)
+    after_restore = site.back_up()
+    site.post("/user/ban", uid="later")
+    site.back_up()
+    plan = site.do("restore", site.first["path"], "--dry-run")["plan"]
+    assert [each["uid"] for each in plan["later_changes"]] == ["later"]
+    assert [each["to_ms"] for each in plan["uncovered"]] == [after_purge["at_ms"], after_restore["at_ms"], None]
+
+
+def test_a_restored_cluster_asks_for_a_backup(site: Site) -> None:
+    site.back_up()
+    site.restore(site.backups)
+    assert "backup" in site.problems()
+    assert site.back_up()["histories"] == 1
+    assert "backup" not in site.problems()
+
+
+def test_retention_is_undone_across_a_restore_without_what_the_parent_did_after_the_fork(site: Site) -> None:
+    since_ms = time.time_ns() // 1_000_000
+
+    def keep_one() -> None:
+        site.post("/retention/set", channel_id="lunch", channel_type=2, count=1)
+        site.post("/retention/run", channel_id="lunch", channel_type=2)
+        site.post("/retention/clear", channel_id="lunch", channel_type=2)
+
+    keep_one()
+    fork = site.back_up()
+    site.send("bob", "bob")
+    keep_one()
+    site.back_up()
+    site.restore(fork["path"])
+    site.back_up()
+    site.send("ann", "ann")
+    keep_one()
+    assert site.back_up()["histories"] == 2
+    assert site.do("restore", site.backups, "--deleted-since", since_ms)["restored"] == 5
+    senders = [each["from_uid"] for each in site.do("history", "lunch")]
+    assert senders == ["ann", "bob", "cat", "dan", "ann", "ann"]
+
+
+@pytest.mark.parametrize("count", [1, 5])
+def test_a_node_that_runs_on_an_old_copy_of_its_data_begins_a_branch(site: Site, tmp_path: Path, count: int) -> None:
+    site.node.stop()
+    shutil.copytree(site.node.data_dir, tmp_path / "copy")
+    site.node.start()
+    site.send(*["ann"] * 3)
+    site.back_up()
+    site.node.stop()
+    shutil.rmtree(site.node.data_dir)
+    shutil.move(tmp_path / "copy", site.node.data_dir)
+    site.node.start()
+    site.send(*["bob"] * count)
+    first = site.back_up()
+    assert (first["base"], first["histories"]) == ("", 2)
+    site.send(*["bob"] * 5)
+    assert site.back_up()["base"] == first["id"]
+    assert "started from an old copy" in site.run("restore", site.backups, "--dry-run")[2]

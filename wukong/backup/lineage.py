@@ -1,0 +1,213 @@
+"""Lineage: how the branches in a directory of backups descend from each other, and which of them are current.
+
+A restore begins a new branch, whose parent is the branch of its backup. If the parent has nothing beyond the fork, the
+two form one history. Otherwise both went on, and only the operator knows which one counts. See docs/design/backups.md.
+"""
+
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from wukong.backup.branch import Branch, Positions, Stretch, group_by_branch
+from wukong.backup.manifest import MANIFEST, UNFINISHED, Backup, list_backups, read_backup
+from wukong.backup.times import format_time
+from wukong.errors import DataError
+
+
+class Segment(NamedTuple):
+    """A branch as part of a history."""
+
+    branch: Branch
+    end: Positions
+    """Where the next branch has left it. For the last one, its own end."""
+
+    def includes(self, positions: Positions) -> bool:
+        return all(index <= last for (index, _), (last, _) in zip(positions, self.end, strict=True))
+
+
+class History(NamedTuple):
+    """A branch and those of its ancestors that the directory has, oldest first."""
+
+    segments: list[Segment]
+
+    @property
+    def branch(self) -> Branch:
+        return self.segments[-1].branch
+
+    def dated_backups(self) -> Iterator[tuple[Backup, int]]:
+        """Yield the backups that have nothing of another history, oldest first, each with its corrected time."""
+        for segment in self.segments:
+            for backup in segment.branch.backups:
+                if segment.includes([part.position for part in backup.manifest.slots]):
+                    yield backup, segment.branch.dates(backup).at_ms
+
+    def stretches(self, slot: int, since_ms: int) -> list[Stretch]:
+        """Like `Branch.stretches`, across restores. A gap lies between each fork and the next backup."""
+        found: list[Stretch] = []
+        for branch, end in reversed(self.segments):
+            found = branch.stretches(slot, since_ms, end[slot]) + found
+            if found and found[0].span.from_ms <= since_ms:
+                break
+        return found
+
+
+class Lineage:
+    """All backups of a directory. Raises DataError if it does not exist."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.folders = list_backups(directory)
+        self.branches = group_by_branch([each.backup for each in self.folders if each.backup])
+        """Each one comes after its ancestors."""
+        if len(self.branches) > 1:
+            self.branches.sort(key=lambda each: (each.restored_ms, each.rollback))
+
+    @classmethod
+    def around(cls, path: Path) -> tuple["Lineage", Backup | None]:
+        """Read the directory at an operator's path. If the path is a backup, read its directory, and return it too."""
+        if not (path / MANIFEST).exists():
+            return cls(path), None
+        backup = read_backup(path)
+        lineage = cls(path.resolve().parent)
+        if not any(backup in branch for branch in lineage.branches):
+            raise DataError(f"{path} is from a backup or a deletion that was interrupted. Use another backup")
+        return lineage, backup
+
+    def branch_of(self, backup: Backup) -> Branch:
+        return next(branch for branch in self.branches if backup in branch)
+
+    def branches_of(self, cluster: str, epoch: str) -> list[Branch]:
+        """The branches of a cluster, the last one first. It has several if it has run on an old copy of its data."""
+        return [branch for branch in reversed(self.branches) if branch.is_of(cluster, epoch)]
+
+    def history_of(self, branch: Branch) -> History:
+        segments = [Segment(branch, branch.end)]
+        while fork := segments[-1].branch.identity.parent:
+            known = [each.branch for each in segments]
+            candidates = reversed(self.branches_of(fork.cluster, fork.epoch))
+            parent = next((each for each in candidates if each.rollback == fork.rollback and each not in known), None)
+            if parent is None or parent.slot_count != branch.slot_count:
+                break
+            segments.append(Segment(parent, fork.positions))
+        return History(segments[::-1])
+
+    def installation_of(self, branch: Branch) -> str:
+        """A branch's installation id. Before log format 11 there is none, and its cluster's id stands in."""
+        return branch.identity.installation or f"cluster-{branch.cluster}"
+
+    def active_branches(self) -> list[Branch]:
+        """The branches that are not retired, without those of restored directories in which no node has run."""
+        branches = [each for each in self.branches if not each.is_retired]
+        return [each for each in branches if not _is_unused(each, branches)]
+
+    def open_histories(self) -> list[History]:
+        """The history of each active branch, unless a recorded descendant has all of that branch."""
+        histories = [self.history_of(each) for each in self.active_branches()]
+        ancestors = [segment for history in histories for segment in history.segments[:-1]]
+        continued = [segment.branch for segment in ancestors if segment.includes(segment.branch.end)]
+        return [history for history in histories if history.branch not in continued]
+
+    def current_histories(self) -> list[History]:
+        """The histories between which a restore would have to choose. Normally there is one."""
+        histories = self.open_histories()
+        return [
+            history
+            for history in histories
+            if not any(
+                has_replaced(other, history) and Segment(other.branch, other.branch.end).includes(history.branch.end)
+                for other in histories
+            )
+        ]
+
+    def only_history(self) -> History:
+        """Return the directory's history. Raises DataError, which lists them, if there are several or none."""
+        histories = self.current_histories()
+        if len(histories) > 1:
+            raise self.choice_error(histories)
+        if histories:
+            self._check_newest_is_readable(histories[0].branch.newest)
+            return histories[0]
+        if self.branches:
+            newest = self.branches[-1].newest.path
+            raise DataError(f"all backups in {self.directory} are retired. Name one of them, such as {newest}")
+        self._check_newest_is_readable(None)
+        raise DataError(f"{self.directory} contains no backups")
+
+    def unreadable(self) -> dict[str, str]:
+        """For each folder whose manifest cannot be read, the reason. Interrupted backups are left out."""
+        return {name: problem for name, backup, problem in self.folders if not backup and not name.endswith(UNFINISHED)}
+
+    def _check_newest_is_readable(self, newest: Backup | None) -> None:
+        """Raise DataError if a folder without a manifest may be the newest backup. Only its name can tell."""
+        names = [each.name for each in self.folders]
+        later = names[names.index(newest.path.name) :] if newest else names
+        unreadable = self.unreadable()
+        if problem := next((unreadable[name] for name in reversed(later) if name in unreadable), ""):
+            advice = f". The newest readable one is {newest.path}" if newest else ""
+            raise DataError(f"the newest backup cannot be used: {problem}{advice}")
+
+    def choice_error(self, histories: list[History]) -> DataError:
+        """Return an error whose notes list the histories, with the commands that choose between them."""
+        installations = [self.installation_of(each.branch) for each in histories]
+        count = len(set(installations))
+        what = f"{count} installations" if count > 1 else f"{len(histories)} branches that have each gone on"
+        error = DataError(f"{self.directory} has the backups of {what}, and only you know which one counts:")
+        for history, installation in zip(histories, installations, strict=True):
+            path = shlex.quote(str(history.branch.newest.path))
+            option = " --installation" if count > 1 and installations.count(installation) == 1 else ""
+            error.add_note(f"  - {self.describe(history.branch)}")
+            error.add_note(f"    To use this one, give {path} instead of the directory")
+            error.add_note(f"    If it is no longer needed: wukong backup retire {path}{option}")
+        return error
+
+    def installation_branches(self, branch: Branch) -> list[Branch]:
+        """All branches of a branch's installation. Before log format 11, only recorded parents show which they are."""
+        related = [each for each in self.branches if self.installation_of(each) == self.installation_of(branch)]
+        return list(dict.fromkeys(segment.branch for each in related for segment in self.history_of(each).segments))
+
+    def describe(self, branch: Branch) -> str:
+        """Say in one line what an operator needs to recognise a branch."""
+        origin = "never restored"
+        if branch.rollback:
+            origin = "started from an old copy of its data"
+        elif fork := branch.identity.parent:
+            origin = f"restored from cluster {fork.cluster}"
+        elif branch.restored_ms:
+            origin = f"restored on {format_time(branch.restored_ms // 1000 * 1000)}"
+        first, last = (format_time(each.manifest.at_ms // 1000 * 1000) for each in (branch.backups[0], branch.newest))
+        backups = (
+            f"{len(branch.backups):,} backups from {first} to {last}" if branch.backups[1:] else f"1 backup of {last}"
+        )
+        full = next((each for _, each in reversed(branch.backups) if not each.base), None)
+        size = f", with {sum(part.pairs for part in full.slots):,} rows" if full else ""
+        installation = branch.identity.installation or "unknown"
+        return f"cluster {branch.cluster} of installation {installation}, {origin}: {backups}{size}"
+
+
+def has_replaced(later: History, earlier: History) -> bool:
+    """Whether a restore that recorded no parent, as before version 0.8, seems to have replaced a history.
+
+    Only clocks can tell: the earlier one has no backup from after that restore."""
+    root, last = later.segments[0].branch, earlier.branch
+    return (
+        root is not earlier.segments[0].branch
+        and root.identity.parent is None
+        and root.slot_count == last.slot_count
+        and last.identity.installation in ("", root.identity.installation)
+        and max(last.restored_ms, *(each.manifest.began_ms for each in last.backups)) < root.restored_ms
+    )
+
+
+def _is_unused(branch: Branch, branches: list[Branch]) -> bool:
+    """Whether a branch ends at its fork, and its parent or a sibling has the same data."""
+    fork = branch.identity.parent
+    return (
+        fork is not None
+        and list(branch.end) == fork.positions
+        and any(
+            each.is_of(fork.cluster, fork.epoch) or (each.identity.parent == fork and each.end != branch.end)
+            for each in branches
+            if each is not branch
+        )
+    )

@@ -1,0 +1,179 @@
+"""`wukong backup job`: the hourly job, which takes a backup, deletes old ones, and copies the directory with restic.
+
+Each step runs if it is safe, whatever happened to the others. The job fails if any of them has.
+"""
+
+import fcntl
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime, timedelta
+from pathlib import Path
+from typing import Final
+
+from wukong.api.monitoring.status import ClusterStatus
+from wukong.backup.lineage import Lineage
+from wukong.backup.manifest import Backup, verify
+from wukong.backup.prune import delete_backups, plan_pruning
+from wukong.channel.formats import BACKUP_COPY_FORMAT
+from wukong.cli.backup import restic
+from wukong.cli.backup.take import take_backup
+from wukong.cli.common.api_clients import FailoverClient
+from wukong.cli.common.output import (
+    EXIT_REFUSED,
+    Result,
+    explain_error,
+    format_count,
+    interruptible,
+    os_errors_at,
+    warn_of_error,
+)
+from wukong.errors import DataError, WukongError
+
+# Each file has the day on which its daily steps last succeeded. So the next run makes up for a failed or missed one.
+FULL_DAY_FILE: Final = ".last-full-day"
+COPY_DAY_FILE: Final = ".last-copy-day"
+_DAY_BEGINS: Final = timedelta(hours=4)
+_NO_COPIES: Final = "none"
+
+
+class Job:
+    """One run of the job. lock: the descriptor of the directory's lock."""
+
+    def __init__(self, admin: FailoverClient, directory: Path, lock: int) -> None:
+        self._admin = admin
+        self._directory = directory
+        self._lock = lock
+        self._day = f"{datetime.now().astimezone() - _DAY_BEGINS:%Y-%m-%d}"
+        self._taken: Backup | None = None
+        self._has_daily_backup = False
+        self.lines: list[str] = []
+        self.failed: list[str] = []
+        """Names of the steps that have failed."""
+
+    async def run(self, keep: str, keep_snapshots: str) -> None:
+        is_daily = self._is_due(FULL_DAY_FILE)
+        if is_daily:
+            with self._step("the full backup"):
+                await self._back_up(is_incremental=False)
+                self._has_daily_backup = True
+                self._record_day(FULL_DAY_FILE)
+        if self._taken is None:
+            # If the full one did not fit on the disk, this one may. The log archive does not wait.
+            with self._step("the incremental backup"):
+                await self._back_up(is_incremental=True)
+        # Pruning may delete the last backups of a retired installation, whose snapshots are then still to be adopted.
+        before = Lineage(self._directory)
+        with self._step("the check of the directory"):
+            if len(histories := before.current_histories()) > 1:
+                raise before.choice_error(histories)
+        if is_daily:
+            with self._step("the deletion of old backups"):
+                self._prune(before, keep)
+        with self._step("the copy"):
+            await self._copy(before, keep_snapshots)
+
+    async def _back_up(self, *, is_incremental: bool) -> None:
+        backup, result = await take_backup(self._admin, self._directory, is_incremental=is_incremental)
+        if faults := verify([backup]):
+            # Otherwise it would count as a backup to keep, and make a good one expire.
+            delete_backups([backup.path])
+            raise DataError(f"the new backup was damaged on the disk, and is deleted: {faults[0]}")
+        self._taken = backup
+        self.lines.append(result.text)
+
+    def _prune(self, lineage: Lineage, keep: str) -> None:
+        if not keep.strip().isdecimal() or not int(keep):
+            raise ValueError(f'KEEP_FULL_BACKUPS is "{keep}"; set it to a number from 1 on')
+        plan = plan_pruning(lineage, int(keep), across_clusters=True)
+        plan.execute()
+        self.lines += [*plan.unreadable, f"deleted {format_count(len(plan.obsolete), 'old backup')}"]
+
+    async def _copy(self, lineage: Lineage, keep_snapshots: str) -> None:
+        stamp = self._directory / COPY_DAY_FILE
+        if os.environ.get("RESTIC_REPOSITORY") == _NO_COPIES:
+            await self._record_copy(0)
+            stamp.unlink(missing_ok=True)
+            return
+        if not restic.is_configured():
+            if stamp.exists():
+                raise WukongError(
+                    "earlier runs made copies, but this one has no RESTIC_REPOSITORY. Check how the job gets its "
+                    f"settings. To stop making copies, set RESTIC_REPOSITORY={_NO_COPIES}"
+                )
+            return
+        restic.check_line_ends()
+        # Without a new backup, the copy still saves those that an earlier run could not copy.
+        branch = lineage.branch_of(self._taken) if self._taken else lineage.only_history().branch
+        repository = restic.Repository(self._directory, lineage.installation_of(branch), branch.cluster, self._lock)
+        with interruptible():
+            repository.copy()
+        self.lines.append("copied the directory with restic")
+        if self._taken is not None:
+            with self._step("recording the copy"):
+                stamp.touch()
+                await self._record_copy(self._taken.manifest.at_ms)
+            with self._step("the upkeep of the repository"), interruptible():
+                self._maintain(repository, lineage, keep_snapshots)
+
+    def _maintain(self, repository: restic.Repository, lineage: Lineage, keep_snapshots: str) -> None:
+        # Next to a single history, all other branches are retired or have been replaced.
+        branches = lineage.branches if len(lineage.current_histories()) == 1 else []
+        installations = {
+            name for each in branches for name in (lineage.installation_of(each), f"cluster-{each.cluster}")
+        }
+        snapshots = repository.sort_out(
+            installations, {each.path.name for branch in branches for each in branch.backups}
+        )
+        if self._has_daily_backup or self._is_due(COPY_DAY_FILE):
+            with self._step("the deletion of old snapshots"):
+                repository.check()
+                repository.expire(snapshots, keep_snapshots)
+                self._record_day(COPY_DAY_FILE)
+        repository.report_others(snapshots)
+
+    async def _record_copy(self, at_ms: int) -> None:
+        """Give the cluster the time of the copied backup, for its warning of overdue ones."""
+        if (await self._admin.ask(ClusterStatus, "GET", "/cluster/status")).format < BACKUP_COPY_FORMAT:
+            self.lines.append("the cluster can watch the copies only after its upgrade is complete")
+        else:
+            await self._admin.change("/backup/copied", {"at_ms": at_ms})
+
+    def _is_due(self, name: str) -> bool:
+        try:
+            return (self._directory / name).read_bytes().strip() != self._day.encode()
+        except FileNotFoundError:
+            return True
+
+    def _record_day(self, name: str) -> None:
+        (self._directory / name).write_text(f"{self._day}\n")
+
+    @contextmanager
+    def _step(self, name: str) -> Iterator[None]:
+        try:
+            with os_errors_at(self._directory):
+                yield
+        except (WukongError, OSError, TimeoutError, ValueError) as error:
+            self.failed.append(name)
+            warn_of_error(f"{name} has failed: {explain_error(error)[0]}", error)
+
+
+async def run_job(admin: FailoverClient, directory: Path, keep: str, keep_snapshots: str) -> Result:
+    """Run the job unless another one uses the directory. keep, keep_snapshots: the settings as they were given."""
+    if not os.path.isdir(directory):  # noqa: ASYNC240 - nothing else runs in this event loop
+        raise DataError(f"there is no directory {directory}. Create it, or mount its disk")
+    os.umask(0o077)
+    # The lock ends with the job's processes, so a crash leaves none behind.
+    with open(directory / ".lock", "a") as lock:  # noqa: ASYNC230
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise WukongError(
+                f"another job still uses {directory}; if this repeats, check whether that job hangs"
+            ) from None
+        job = Job(admin, directory, lock.fileno())
+        await job.run(keep, keep_snapshots)
+    summary = [f"Failed: {', '.join(job.failed)}."] if job.failed else []
+    return Result(
+        {"done": job.lines, "failed": job.failed}, "\n".join(job.lines + summary), EXIT_REFUSED if job.failed else 0
+    )

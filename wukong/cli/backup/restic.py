@@ -1,0 +1,158 @@
+"""The backup job's copy to a restic repository.
+
+Each snapshot is tagged with its installation, and only the job's own installation ever loses snapshots. So the job of
+a server that has started empty cannot make those of the real one expire.
+"""
+
+import json
+import os
+import subprocess
+from datetime import datetime, timedelta
+from pathlib import Path, PurePosixPath
+from typing import Any, Final, NamedTuple
+
+from wukong.cli.common.output import format_count, warn
+from wukong.errors import WukongError
+
+_TAG: Final = "wukong"
+_MISDATED_TAG: Final = "wukong-misdated"
+_INSTALLATION_TAG: Final = "installation="
+_CLUSTER_TAG: Final = "cluster="
+# restic reads all files again unless the previous snapshot has the same host, and each pod has a new name.
+_HOST: Final = "wukong"
+_EXCLUDED: Final = ("*.unfinished", "lost+found", ".lock", ".last-*")
+# The length of a command line is limited.
+_IDS_PER_COMMAND: Final = 500
+_CLOCK_JUMP: Final = timedelta(days=2)
+
+
+class Snapshot(NamedTuple):
+    id: str
+    time: datetime
+    tags: list[str]
+
+    @property
+    def installation(self) -> str:
+        """Empty for a snapshot of the job before version 0.8."""
+        tags = (each for each in self.tags if each.startswith(_INSTALLATION_TAG))
+        return next(tags, "").removeprefix(_INSTALLATION_TAG)
+
+
+def is_configured() -> bool:
+    """Whether the operator has set restic up. A password without a repository counts, and then fails."""
+    names = ("REPOSITORY", "REPOSITORY_FILE", "PASSWORD", "PASSWORD_FILE", "PASSWORD_COMMAND")
+    return any(os.environ.get(f"RESTIC_{name}") for name in names)
+
+
+def check_line_ends() -> None:
+    """Raise ValueError if a shell has read restic's variables from a file with Windows line ends."""
+    names = sorted(name for name, value in os.environ.items() if name.startswith("RESTIC_") and value.endswith("\r"))
+    if names:
+        raise ValueError(
+            f"{', '.join(names)} end with a carriage return. Save the settings with Unix line ends. If the repository "
+            "was created like this, its password has that character too: run `restic key passwd` first"
+        )
+
+
+class Repository:
+    """The repository that restic's variables name. Methods block, and raise WukongError if restic fails.
+
+    lock: a file descriptor that restic inherits, so that the job's lock outlasts a job that was killed.
+    """
+
+    def __init__(self, directory: Path, installation: str, cluster: str, lock: int) -> None:
+        self._directory = directory
+        self._installation = installation
+        self._installation_tag, self._cluster_tag = _INSTALLATION_TAG + installation, _CLUSTER_TAG + cluster
+        self._lock = lock
+
+    def copy(self) -> None:
+        """Save the whole directory as a snapshot."""
+        # Removes only stale locks, such as that of a job that was killed.
+        self._run("unlock")
+        tags = f"{_TAG},{self._installation_tag},{self._cluster_tag}"
+        self._run("backup", ".", "--host", _HOST, "--tag", tags, *(f"--exclude={each}" for each in _EXCLUDED))
+
+    def sort_out(self, installations: set[str], backup_names: set[str]) -> list[Snapshot]:
+        """After a copy, correct the tags of earlier snapshots. Returns all snapshots of the job, oldest first.
+
+        Snapshots of the given installations, and untagged ones with one of the given backups, become this one's."""
+        snapshots, now = self._list(), datetime.now().astimezone()
+        # After a wrong clock, restic would take one of these for the latest.
+        misdated = [each for each in snapshots if each.time > now and {_TAG, self._cluster_tag} <= set(each.tags)]
+        self._run_with_ids(["tag", "--remove", _TAG, "--add", _MISDATED_TAG], misdated)
+        adopted = [each for each in snapshots if each.installation in installations - {self._installation}]
+        adopted += self._find_untagged([each for each in snapshots if not each.installation], backup_names)
+        self._run_with_ids(["tag", "--set", f"{_TAG},{self._installation_tag}"], adopted)
+        return self._list() if adopted else snapshots
+
+    def _find_untagged(self, untagged: list[Snapshot], backup_names: set[str]) -> list[Snapshot]:
+        """Return those that have one of the backups, or share a backup with a later one of the result."""
+        if not untagged or not backup_names:
+            return []
+        rows = json.loads(self._run("find", "--json", "--tag", _TAG, "manifest.json"))
+        names = {row["snapshot"]: {PurePosixPath(each["path"]).parent.name for each in row["matches"]} for row in rows}
+        found = []
+        for snapshot in reversed(untagged):
+            if backup_names & names.get(snapshot.id, set()):
+                backup_names = backup_names | names[snapshot.id]
+                found.append(snapshot)
+        return found
+
+    def expire(self, snapshots: list[Snapshot], duration: str) -> None:
+        """Delete this installation's old snapshots, unless the clock may have jumped ahead."""
+        now = datetime.now().astimezone()
+        times = [each.time for each in snapshots if each.installation == self._installation]
+        if times[-1] > now:
+            warn(f"snapshots are dated in the future. `restic snapshots --tag {_MISDATED_TAG}` lists them")
+        if len(past := [each for each in times if each <= now]) > 1 and past[-1] - past[-2] > _CLOCK_JUMP:
+            warn("the previous snapshot is days old, so no snapshot is deleted today. Check this machine's clock")
+            return
+        # By default, restic would keep the last snapshots of a former host, and some unused data with erased messages.
+        selection = "--tag", self._installation_tag, "--group-by="
+        self._run("forget", *selection, "--keep-within", duration, "--prune", "--max-unused=0")
+
+    def check(self) -> None:
+        self._run("check")
+
+    def report_others(self, snapshots: list[Snapshot]) -> None:
+        """Name the snapshots of other installations. Fails if they were there first, as after a lost machine."""
+        others = [each for each in snapshots if each.installation != self._installation]
+        if not others:
+            return
+        names = ", ".join(sorted({each.installation or "untagged" for each in others}))
+        text = (
+            f"the repository has {format_count(len(others), 'snapshot')} of another installation ({names}), which the "
+            "job never deletes. If this server has started empty by mistake, restore it from them. Otherwise delete "
+            f"them: `restic snapshots --tag {_TAG} --group-by tags` shows their ids for `restic forget --prune`"
+        )
+        if snapshots[0] in others:
+            raise WukongError(text)
+        warn(text)
+
+    def _list(self) -> list[Snapshot]:
+        rows: list[dict[str, Any]] = json.loads(self._run("snapshots", "--json", "--tag", _TAG, "--tag", _MISDATED_TAG))
+        snapshots = (Snapshot(row["id"], datetime.fromisoformat(row["time"]), row["tags"]) for row in rows)
+        return sorted(snapshots, key=lambda each: each.time)
+
+    def _run_with_ids(self, arguments: list[str], snapshots: list[Snapshot]) -> None:
+        for start in range(0, len(snapshots), _IDS_PER_COMMAND):
+            self._run(*arguments, *(each.id for each in snapshots[start : start + _IDS_PER_COMMAND]))
+
+    def _run(self, *arguments: str) -> str:
+        """Run restic, and return its output. Its errors go to the job's stderr."""
+        try:
+            done = subprocess.run(
+                ["restic", *arguments],
+                cwd=self._directory,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                text=True,
+                check=False,
+                pass_fds=[self._lock],
+            )
+        except FileNotFoundError:
+            raise WukongError("restic is not installed, or not in the job's PATH") from None
+        if done.returncode:
+            raise WukongError(f"`restic {arguments[0]}` has exited with status {done.returncode}; its message is above")
+        return done.stdout

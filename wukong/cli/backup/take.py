@@ -1,0 +1,73 @@
+"""`wukong backup DIR`: takes a backup of a running cluster or of stopped nodes, and reports it."""
+
+import time
+from pathlib import Path
+from typing import Any, Final
+
+from rich.filesize import decimal
+
+from wukong.backup.lineage import Lineage
+from wukong.backup.manifest import Backup
+from wukong.backup.times import format_time
+from wukong.cli.backup.download import BackupDownload
+from wukong.cli.backup.shared import backup_json, show_progress
+from wukong.cli.common.api_clients import FailoverClient
+from wukong.cli.common.output import Result, format_count, interruptible, os_errors_at, warn, warn_of_error
+
+START_TIMEOUT_S: Final = 30.0
+
+
+async def take_backup(admin: FailoverClient, directory: Path, *, is_incremental: bool) -> tuple[Backup, Result]:
+    """Back up a running cluster. Raises the errors of `BackupDownload.run`."""
+    started = time.monotonic()
+    admin.timeout_s = START_TIMEOUT_S
+    with show_progress("backing up") as on_progress, os_errors_at(directory):
+        download = BackupDownload(admin, on_progress)
+        backup = await download.run(directory, is_incremental=is_incremental)
+    value, text = _summarize(backup, time.monotonic() - started)
+    value |= {"full_reason": download.full_reason, "gap_from_ms": download.gap_from_ms}
+    if download.gap_from_ms:
+        warn(
+            f"no time between {format_time(download.gap_from_ms)} and this backup can be restored, because the log "
+            "lacks changes. Unless it was purged, back up more often, and give --api all nodes"
+        )
+    if download.full_reason:
+        text += f"\nThis is a full backup, because {download.full_reason}."
+    return backup, Result(value, text)
+
+
+def back_up_stopped_node(directory: Path, data: list[Path]) -> Result:
+    """Back up data directories. Says so if an earlier backup has more than they do."""
+    from wukong.backup import offline
+
+    started = time.monotonic()
+    with show_progress("reading") as on_progress, os_errors_at(directory), interruptible():
+        backup, late, source_nodes = offline.back_up_directories(directory, data, on_progress)
+    value, text = _summarize(backup, time.monotonic() - started)
+    text += f"\nIncludes {format_count(late, 'change')} that may not have been committed"
+    text += "; senders may have got an acknowledgement." if late else "."
+    furthest = zip(Lineage(directory).branch_of(backup).furthest, backup.manifest.slots, strict=True)
+    ahead = [each.path.name for each, part in furthest if each.manifest.slots[part.slot].progress > part.progress]
+    if ahead:
+        text += (
+            f"\nThese disks lagged: {', '.join(sorted(set(ahead)))} has more of {format_count(len(ahead), 'slot')}. "
+            f"Restore {directory}, not this backup alone: each slot then comes from the backup that has most of it."
+        )
+    return Result(value | {"late_entries": late, "slots_of": source_nodes, "slots_behind": len(ahead)}, text)
+
+
+def warn_of_other_histories(directory: Path) -> int:
+    """Warn if a restore from the directory would have to choose between histories. Returns their number."""
+    lineage = Lineage(directory)
+    if len(histories := lineage.current_histories()) > 1:
+        error = lineage.choice_error(histories)
+        warn_of_error(f"the backup is complete, but {error}", error)
+    return len(histories)
+
+
+def _summarize(backup: Backup, took_s: float) -> tuple[dict[str, Any], str]:
+    manifest = backup.manifest
+    return backup_json(backup) | {"seconds": round(took_s, 3)}, (
+        f"{backup.path}: {'incremental' if manifest.base else 'full'}, {len(manifest.slots)} slots, {manifest.pairs:,} "
+        f"rows and entries, {decimal(manifest.bytes)} in {decimal(manifest.size_bytes)}, {took_s:.1f} s"
+    )
