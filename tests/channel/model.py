@@ -485,7 +485,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports):
     def _on_RecordBackupCopy(self, command: commands.RecordBackupCopy) -> Reply:
         kept_ms = self.last_copy_ms if self.last_copy_ms <= self.now_ms and command.at_ms else 0
         self.last_copy_ms = max(kept_ms, min(command.at_ms, self.now_ms))
-        return DONE
+        return Reply()
 
     def _on_RecordBackup(self, command: commands.RecordBackup) -> Reply:
         kept_ms = self.last_backup_ms if self.last_backup_ms <= self.now_ms else 0

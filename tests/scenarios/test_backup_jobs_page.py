@@ -3,7 +3,7 @@
 import fcntl
 import json
 import os
-import shutil
+import re
 import subprocess
 import sys
 import time
@@ -13,11 +13,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.debian import program
-from tests.support.http import open_api, payload_of
+from tests.support.forkserver import forkserver
 from tests.support.pages import DOCS, blocks_of
 from tests.support.server import ROOT, ServerProcess
 from wukong.backup.manifest import list_backups
-from wukong.client import AdminClient
 
 pytestmark = [pytest.mark.timeout(400), pytest.mark.skipif(sys.platform != "linux", reason="the job is for Linux")]
 TOKEN = "an-operator-s-token"
@@ -64,6 +63,9 @@ class Machine:
     def restic(self, arguments: str) -> str:
         return self.run(f"set -a; . /etc/wukong/backup.env; restic {arguments}")
 
+    def snapshots(self) -> list[dict]:
+        return json.loads(self.restic("snapshots --json"))
+
     def begin_next_day(self) -> None:
         (self.backups / ".last-full-day").write_text("2020-01-01\n")
 
@@ -79,7 +81,16 @@ def machine(tmp_path: Path, own_server: Callable[..., ServerProcess]) -> Machine
     return Machine(tmp_path, node)
 
 
-def test_the_job_makes_up_for_a_failed_full_backup_and_prunes_only_after_it(machine: Machine) -> None:
+@pytest.fixture
+def with_restic(machine: Machine) -> Machine:
+    """A machine whose job has made its first copy."""
+    (machine.bin / "restic").symlink_to(program("restic", "restic"))
+    machine.configure(block_with("RESTIC_REPOSITORY="), RESTIC_REPOSITORY=machine.folder / "repository")
+    machine.run(block_with("restic init"))
+    return machine
+
+
+def test_the_job_makes_up_for_a_failed_full_backup(machine: Machine) -> None:
     machine.configure(KEEP_FULL_BACKUPS=1)
     machine.run(CRON_JOB)
     machine.run(CRON_JOB)
@@ -95,30 +106,80 @@ def test_the_job_makes_up_for_a_failed_full_backup_and_prunes_only_after_it(mach
     assert machine.kinds() == ["full"]
 
 
-async def test_restic_forgets_old_snapshots_and_restores_a_lost_machine(
-    machine: Machine, own_server: Callable[..., ServerProcess]
-) -> None:
-    (machine.bin / "restic").symlink_to(program("restic", "restic"))
-    machine.configure(block_with("RESTIC_REPOSITORY="), RESTIC_REPOSITORY=machine.folder / "repository")
-    async with AdminClient(machine.node.http_url, TOKEN) as admin:
-        message = {"from_uid": "alice", "channel_id": "bob", "channel_type": 1}
-        await admin.call("POST", "/message/send", body={**message, "payload": list(b"in the full one")})
-        machine.run(block_with("restic init"))
-        for tag in ("wukong", "unrelated"):
-            machine.restic(f"backup /backups --tag {tag} --host former --time '2020-01-01 00:00:00'")
+def test_a_wrong_setting_fails_the_job_but_not_its_backup(machine: Machine) -> None:
+    machine.configure(KEEP_FULL_BACKUPS="seven", RESTIC_PASSWORD="'a password'\r")
+    errors = machine.run(CRON_JOB, succeeds=False)
+    assert 'KEEP_FULL_BACKUPS is "seven"' in errors and "RESTIC_PASSWORD" in errors and "Unix line ends" in errors
+    assert machine.kinds() == ["full"]
+
+
+def test_a_backup_that_is_damaged_on_the_disk_takes_the_place_of_no_other(machine: Machine) -> None:
+    machine.configure(KEEP_FULL_BACKUPS=1)
+    machine.run(CRON_JOB)
+    (first,) = machine.backups.glob("*Z")
+    machine.begin_next_day()
+    damage = "import wukong.backup.slot_file as m; m.sync_file = lambda fd: __import__('os').pwrite(fd, b'xx', 40)"
+    arguments = "backup", "job", str(machine.backups), "--keep=1", f"--api={machine.node.http_url}", f"--token={TOKEN}"
+    assert forkserver(ROOT).start(list(arguments), machine.folder / "log", damage).wait(90) == 1
+    assert "damaged on the disk" in (machine.folder / "log").read_text()
+    assert list(machine.backups.glob("*Z")) == [first]
+
+
+def test_the_service_reads_the_settings_as_cron_does(machine: Machine) -> None:
+    unit = (ROOT / "deploy/wukong-backup.service").read_text()
+    (command,) = re.findall(r"^ExecStart=/bin/(.*)", unit, re.MULTILINE)
+    machine.configure(block="export WUKONG_API=http://127.0.0.1:1\n")
+    assert "127.0.0.1:1" in machine.run(command, succeeds=False)
+
+
+def test_once_there_was_a_copy_the_job_and_the_cluster_notice_that_copies_stop(with_restic: Machine) -> None:
+    machine = with_restic
+
+    def last_backup() -> dict[str, int]:
+        with machine.node.open("/cluster/status", 5) as answer:
+            return json.load(answer)["last_backup"]
+
+    copied_ms = last_backup()["at_ms"]
+    machine.configure(RESTIC_PASSWORD="wrong")
+    assert "the copy has failed" in machine.run(CRON_JOB, succeeds=False)
+    machine.configure(RESTIC_PASSWORD="", RESTIC_REPOSITORY="")
+    assert "earlier runs made copies" in machine.run(CRON_JOB, succeeds=False)
+    assert last_backup()["copy_at_ms"] == copied_ms < last_backup()["at_ms"]
+    machine.configure(RESTIC_REPOSITORY="none")
+    machine.run(CRON_JOB)
+    assert last_backup()["copy_at_ms"] == 0
+
+
+def test_restic_forgets_old_snapshots_of_this_installation_only(with_restic: Machine) -> None:
+    machine = with_restic
+    (own,) = machine.snapshots()
+    assert own["hostname"] == "wukong"
+    other = machine.folder / "other" / "2020-01-01T000000.000Z"
+    other.mkdir(parents=True)
+    (other / "manifest.json").write_text("{}")
+    old = "--host former --time '2020-01-01 00:00:00'"
+    machine.restic(f"backup /backups --tag wukong {old}")
+    machine.restic(f"backup /backups --tag unrelated {old}")
+    machine.restic(f"backup /other --tag wukong {old}")
+    machine.restic(f"backup /other --tag wukong,installation=real {old.replace('2020', '2019')}")
+    machine.restic(f"backup /backups --tag {','.join(own['tags'])} --time '2100-01-01 00:00:00'")
+    machine.begin_next_day()
+    assert "2 snapshots of another installation (real, untagged)" in machine.run(CRON_JOB, succeeds=False)
+    snapshots = machine.snapshots()
+    former = sorted((each["tags"], Path(each["paths"][0]).name) for each in snapshots if each["hostname"] == "former")
+    assert former == [(["unrelated"], "backups"), (["wukong"], "other"), (["wukong", "installation=real"], "other")]
+    assert own["id"] in [each["id"] for each in snapshots], "a snapshot from the future makes no other one old"
+    latest = json.loads(machine.restic("snapshots --json --tag wukong latest"))
+    assert latest[0]["time"] < "2100"
+
+
+def test_no_snapshot_is_deleted_when_the_clock_may_have_jumped(with_restic: Machine) -> None:
+    machine = with_restic
+    (own,) = machine.snapshots()
+    machine.restic(f"backup /backups --tag {','.join(own['tags'])} --time '2020-01-01 00:00:00'")
+    machine.restic(f"forget {own['id']}")
+    for _ in range(2):
         machine.begin_next_day()
         machine.run(CRON_JOB)
-        await admin.call("POST", "/message/send", body={**message, "payload": list(b"in the incremental one")})
-    machine.run(CRON_JOB)
-    assert machine.kinds() == ["full", "full", "incremental"]
-    snapshots = json.loads(machine.restic("snapshots --json"))
-    assert [each["tags"] for each in snapshots if each["hostname"] == "former"] == [["unrelated"]]
-
-    machine.node.kill()
-    shutil.rmtree(machine.backups)
-    machine.run(block_with("restic restore"))
-    restored = own_server("new", dataDir=str(machine.folder / "data"), wukong={"slotCount": 2})
-    restored.start()
-    async with open_api(restored.http_url) as api:
-        found = await api.history("alice", "bob", kind=1)
-    assert list(map(payload_of, found)) == [b"in the full one", b"in the incremental one"]
+        assert len(machine.snapshots()) == 2
+    assert min(each["time"] for each in machine.snapshots()) > "2021"

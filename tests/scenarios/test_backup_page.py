@@ -1,78 +1,150 @@
-"""The commands of docs/backup.md, run as written. Only absolute paths and the time of a restore are replaced."""
+"""The accidents of docs/backup.md, with its commands. Paths and times are replaced, and the test plays systemd."""
 
-import asyncio
+import json
 import os
+import re
+import shutil
 import subprocess
 import sys
 import time
+import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.support.http import Api, open_api, payload_of
-from tests.support.pages import Block, blocks_of
+from tests.support.debian import program
+from tests.support.pages import blocks_of
 from tests.support.server import ROOT, ServerProcess
 from wukong.backup.times import format_time
 
-pytestmark = pytest.mark.timeout(280)
+pytestmark = [pytest.mark.timeout(280), pytest.mark.skipif(sys.platform != "linux", reason="the job is for Linux")]
 EXAMPLE_TIME = "2026-03-01 14:05:30 UTC"
-DELETED = [("lunch", 2), ("alice@bob", 1)]
+TOKEN = "an-operator-s-token"
+SECTIONS = dict(each.split("\n", 1) for each in (ROOT / "docs/backup.md").read_text().split("\n## ")[1:])
+CHATS = ({"channel_id": "lunch", "channel_type": 2}, {"channel_id": "bob", "channel_type": 1})
 
 
-async def texts(api: Api) -> list[list[bytes]]:
-    found = await api.history("alice", "lunch"), await api.history("alice", "bob", kind=1)
-    return [[payload_of(each) for each in some] for some in found]
+class Site:
+    """A server with two chats, and a backup from before their last messages."""
 
+    def __init__(self, folder: Path) -> None:
+        self.folder, self.variables = folder, {}
+        self.node = ServerProcess(folder / "node", {"managerToken": TOKEN, "wukong": {"slotCount": 2}})
+        (folder / "backups").mkdir()
+        (folder / "wukong").write_text(f'#!/bin/sh\nexec {sys.executable} -P -m wukong "$@"\n')
+        (folder / "wukong").chmod(0o755)
 
-async def erase(api: Api) -> None:
-    for channel_id, kind in DELETED:
-        await api.post("/erase", {"uid": "alice", "channel_id": channel_id, "channel_type": kind})
+    def fill(self) -> None:
+        self.node.start()
+        self.post("/channel", CHATS[0] | {"subscribers": ["alice", "bob"]})
+        self.send()
+        self.shell("wukong backup job /backups")
+        self.send()
+        self.before, self.time = self.payloads(), format_time(time.time_ns() // 1_000_000)
 
+    def post(self, path: str, body: dict) -> dict:
+        request = urllib.request.Request(self.node.http_url + path, json.dumps(body).encode(), {"token": TOKEN})
+        with urllib.request.urlopen(request) as answer:
+            return json.load(answer)
 
-def test_the_documented_commands_work_in_order(tmp_path: Path) -> None:
-    node = ServerProcess(tmp_path / "node")
-    (tmp_path / "bin").mkdir()
-    program = tmp_path / "bin" / "wukong"
-    program.write_text(f'#!/bin/sh\nexec {sys.executable} -m wukong "$@"\n')
-    program.chmod(0o755)
+    def send(self) -> None:
+        for chat in CHATS:
+            self.post("/message/send", chat | {"from_uid": "alice", "payload": list(b"%d" % time.time_ns())})
 
-    def run(block: Block, data: Path) -> str:
-        text = block.text.replace(EXAMPLE_TIME, format_time(time.time_ns() // 1_000_000))
-        text = text.replace("/backups", str(tmp_path / "backups")).replace(" /data", f" {data}")
-        path = f"{program.parent}:{os.environ['PATH']}"
-        environment = {**os.environ, "PATH": path, "PYTHONPATH": str(ROOT), "WUKONG_API": node.http_url}
+    def payloads(self) -> list[str]:
+        pages = (self.post("/channel/messagesync", chat | {"login_uid": "alice", "limit": 10}) for chat in CHATS)
+        return [each["payload"] for page in pages for each in page["messages"]]
+
+    def shell(self, text: str, *, succeeds: bool = True) -> str:
+        environment = {
+            **os.environ,
+            **self.variables,
+            "PATH": f"{self.folder}:{os.environ['PATH']}",
+            "PYTHONPATH": str(ROOT),
+            "DATA": str(self.node.data_dir),
+            "WUKONG_API": self.node.http_url,
+            "WUKONG_TOKEN": TOKEN,
+        }
+        text = text.replace(" /backups", f" {self.folder}/backups")
         done = subprocess.run(
-            ["bash", "-euc", text], env=environment, cwd=tmp_path, capture_output=True, text=True, check=False
+            ["bash", "-uc", text], env=environment, cwd=self.folder, capture_output=True, text=True, check=False
         )
-        assert done.returncode == 0, f"line {block.line}: {text}\n{done.stdout}\n{done.stderr}"
-        return done.stdout
+        assert (done.returncode == 0) == succeeds, f"{text}\n{done.stdout}\n{done.stderr}"
+        return done.stdout + done.stderr
 
-    async def with_api(work: object) -> object:
-        async with open_api(node.http_url) as api:
-            return await work(api)  # type: ignore[operator]
+    def follow(self, section: str, blocks: slice = slice(None), **replacements: str) -> None:
+        """Run the lines of a section's blocks."""
+        for line in "".join(each.text for each in blocks_of(SECTIONS[section])[blocks]).splitlines():
+            if line.startswith("systemctl stop") and line.endswith(" wukong"):
+                self.node.stop()
+            elif line == "systemctl start wukong":
+                self.node.start()
+            elif not line.startswith("systemctl"):
+                for old, new in {EXAMPLE_TIME: self.time, **replacements}.items():
+                    line = line.replace(old, new)
+                self.shell(line)
 
-    async def fill(api: Api) -> None:
-        await api.create("lunch", ["alice", "bob"])
-        await api.send("alice", "lunch", b"in the group")
-        await api.send("alice", "bob", b"between two", kind=1)
 
-    blocks = [each for each in blocks_of((ROOT / "docs/backup.md").read_text()) if "wukong " in each.text]
-    assert len(blocks) == 7
-    node.start()
+@pytest.fixture
+def site(tmp_path: Path) -> Iterator[Site]:
+    site = Site(tmp_path)
     try:
-        asyncio.run(with_api(fill))
-        before = asyncio.run(with_api(texts))
-        for number, block in enumerate(blocks):
-            if "--data " in block.text:
-                assert node.stop() == 0
-                run(block, node.data_dir)
-                node.start()
-            elif "--channel" in block.text:
-                asyncio.run(with_api(erase))
-                assert asyncio.run(with_api(texts)) != before
-                assert run(block, tmp_path).count("1 message restored") == 2
-                assert asyncio.run(with_api(texts)) == before
-            else:
-                run(block, tmp_path / f"data-{number}")
+        site.fill()
+        yield site
     finally:
-        node.kill()
+        site.node.kill()
+
+
+def test_backups_are_taken_and_a_time_is_restored(site: Site) -> None:
+    site.follow("Take backups")
+    site.send()
+    site.follow("Restore to a point in time")
+    site.node.stop()
+    site.follow("I have lost the machine", slice(3, None), **{"--node-id": f'--until "{site.time}" --node-id'})
+    assert site.payloads() == site.before
+    assert "wukong backup retire" in site.shell("wukong backup job /backups", succeeds=False)
+
+
+def test_a_remaining_disk_becomes_a_node_of_a_new_cluster(site: Site) -> None:
+    site.node.stop()
+    site.follow("I have lost most nodes", **{"--node-id 1 --nodes 1,2,3": "--node-id 1001 --nodes 1001"})
+    assert site.payloads() == site.before
+
+
+def test_a_lost_machine_returns_from_restic_although_the_job_has_saved_an_empty_server(site: Site) -> None:
+    (site.folder / "restic").symlink_to(program("restic", "restic"))
+    site.variables = {"RESTIC_REPOSITORY": str(site.folder / "repository"), "RESTIC_PASSWORD": "secret"}
+    site.shell("restic init && wukong backup job /backups")
+    (snapshot,) = json.loads(site.shell("restic snapshots --json"))
+    site.node.kill()
+    shutil.rmtree(site.node.data_dir)
+    site.node.start()
+    errors = site.shell("rm -r /backups; mkdir /backups; wukong backup job /backups", succeeds=False)
+    assert "If this server has started empty" in errors
+
+    site.follow("I have lost the machine", slice(2), SNAPSHOT_ID=snapshot["id"])
+    _, retire_empty = re.findall(
+        "wukong backup retire .*", site.shell("wukong restore /backups --dry-run", succeeds=False)
+    )
+    site.shell(retire_empty)
+    site.follow("I have lost the machine", slice(2, None))
+    assert site.payloads() == site.before
+    assert "another installation" not in site.shell("wukong backup job /backups")
+
+
+def test_messages_return_after_retention(site: Site) -> None:
+    site.post("/retention/set", CHATS[0] | {"count": 1})
+    site.post("/retention/run", CHATS[0])
+    assert site.payloads() != site.before
+    site.shell("wukong retention clear lunch")
+    site.follow("I have lost messages to retention")
+    assert site.payloads() == site.before
+
+
+def test_messages_return_after_an_erasure_that_the_job_has_saved(site: Site) -> None:
+    site.shell("wukong erase alice --yes && wukong backup job /backups")
+    assert site.payloads() != site.before
+    site.follow("I have lost messages to an erasure")
+    assert site.payloads() == site.before
+    site.shell("wukong backup job /backups")

@@ -36,6 +36,7 @@ FOR_OPERATORS = [
     ("POST", "/backup/rows", {"id": "x", "slot": 0, "after": ""}),
     ("POST", "/backup/entries", {"id": "x", "slot": 0, "after": 0}),
     ("POST", "/backup/end", {"id": "x"}),
+    ("POST", "/backup/copied", {"at_ms": 0}),
     ("POST", "/import/channel", GROUP),
     ("POST", "/import/messages", {**GROUP, "messages": []}),
     ("POST", "/import/chats", {"uid": "alice", "chats": []}),

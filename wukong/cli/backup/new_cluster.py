@@ -101,6 +101,6 @@ def _next_steps(point: RestorePoint, cluster: int, members: list[int], created: 
     if point.positions != point.branch.end and not point.branch.is_retired:
         newest = shlex.quote(str(point.branch.newest.path))
         lines.append(
-            f"After that backup, unless this is a rehearsal, give up the old branch: wukong backup retire {newest}"
+            f"If this cluster replaces the old one, give that up after the backup: wukong backup retire {newest}"
         )
     return "\n".join(lines)

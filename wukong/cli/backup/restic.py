@@ -49,7 +49,7 @@ def check_line_ends() -> None:
     names = sorted(name for name, value in os.environ.items() if name.startswith("RESTIC_") and value.endswith("\r"))
     if names:
         raise ValueError(
-            f"{', '.join(names)} end with a carriage return. Save the settings with Unix line ends. If the repository "
+            f"a carriage return ends {', '.join(names)}. Save the settings with Unix line ends. If the repository "
             "was created like this, its password has that character too: run `restic key passwd` first"
         )
 
