@@ -52,6 +52,8 @@ class Job:
         """Names of the steps that have failed."""
 
     async def run(self, keep: str, keep_snapshots: str) -> None:
+        with self._step("the check of the settings"):
+            _check_line_ends("WUKONG_")
         is_daily = self._is_due(FULL_DAY_FILE)
         if is_daily:
             with self._step("the full backup"):
@@ -102,7 +104,7 @@ class Job:
                     f"settings. To stop making copies, set RESTIC_REPOSITORY={_NO_COPIES}"
                 )
             return
-        restic.check_line_ends()
+        _check_line_ends("RESTIC_", ". If the repository's password has one too, first run `restic key passwd`")
         # Without a new backup, the copy still saves those that an earlier run could not copy.
         branch = lineage.branch_of(self._taken) if self._taken else lineage.only_history().branch
         repository = restic.Repository(self._directory, lineage.installation_of(branch), branch.cluster, self._lock)
@@ -156,6 +158,12 @@ class Job:
         except (WukongError, OSError, TimeoutError, ValueError) as error:
             self.failed.append(name)
             warn_of_error(f"{name} has failed: {explain_error(error)[0]}", error)
+
+
+def _check_line_ends(prefix: str, advice: str = "") -> None:
+    """Raise ValueError if a shell has read variables with this prefix from a file with Windows line ends."""
+    if names := sorted(name for name, value in os.environ.items() if name.startswith(prefix) and value.endswith("\r")):
+        raise ValueError(f"a carriage return ends {', '.join(names)}. Save the settings with Unix line ends{advice}")
 
 
 async def run_job(admin: FailoverClient, directory: Path, keep: str, keep_snapshots: str) -> Result:

@@ -44,16 +44,6 @@ def is_configured() -> bool:
     return any(os.environ.get(f"RESTIC_{name}") for name in names)
 
 
-def check_line_ends() -> None:
-    """Raise ValueError if a shell has read restic's variables from a file with Windows line ends."""
-    names = sorted(name for name, value in os.environ.items() if name.startswith("RESTIC_") and value.endswith("\r"))
-    if names:
-        raise ValueError(
-            f"a carriage return ends {', '.join(names)}. Save the settings with Unix line ends. If the repository "
-            "was created like this, its password has that character too: run `restic key passwd` first"
-        )
-
-
 class Repository:
     """The repository that restic's variables name. Methods block, and raise WukongError if restic fails.
 
