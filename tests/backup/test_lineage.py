@@ -1,5 +1,7 @@
 """Which backups of a directory are the newest, and which may be deleted, with restores and wrong clocks."""
 
+import cProfile
+import pstats
 import tracemalloc
 from pathlib import Path
 
@@ -11,7 +13,9 @@ from wukong.backup.framing import entry_pair
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup, Fork
 from wukong.backup.prune import plan_pruning
+from wukong.backup.restore_point import choose_point
 from wukong.channel import row_keys
+from wukong.cli.backup.plan import make_plan
 from wukong.errors import DataError
 
 
@@ -137,3 +141,22 @@ def test_the_periods_of_many_backups_with_equal_and_wrong_times_take_little_memo
     peak_bytes = tracemalloc.get_traced_memory()[1]
     tracemalloc.stop()
     assert spans == [(50, 50)] and peak_bytes < 1_000_000
+
+
+@pytest.mark.parametrize("full_every", [1, 24, 1_000])
+def test_ten_times_as_many_backups_cost_ten_times_as_many_calls(tmp_path: Path, full_every: int) -> None:
+    def count_calls(count: int) -> int:
+        cluster = Cluster(tmp_path / str(count), "a")
+        first = backup = cluster.full(10)
+        for index in range(11, 10 + count):
+            backup = cluster.incremental(backup) if index % full_every else cluster.full(index)
+        with cProfile.Profile() as profile:
+            lineage, point = choose_point(first.path)
+            make_plan(lineage, point)
+            plan_pruning(lineage, 1)
+            lineage.branches[0].spans()
+            choose_point(cluster.directory)
+        return pstats.Stats(profile).total_calls
+
+    count_calls(2)
+    assert count_calls(300) < 11 * count_calls(30)
