@@ -22,8 +22,7 @@ from wukong.channel.commands import (
     encode_pack,
 )
 from wukong.channel.copies import COPY_SETTINGS
-from wukong.channel.effects import ChatChanged, ContentErased, Message
-from wukong.channel.ids import ChannelId
+from wukong.channel.effects import ChatChanged, ContentErased
 from wukong.channel.machine import apply_pack
 from wukong.channel.rows import Settings, encode
 from wukong.channel.state import State
@@ -72,6 +71,7 @@ CHAPTERS = (
     "golden_v11_installation.json",
     "golden_v11_imports.json",
     "golden_v12_members.json",
+    "golden_v12_backups.json",
 )
 
 
@@ -79,16 +79,9 @@ def _settings(version: int, log_format: int) -> PutCopy:
     return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=log_format)))
 
 
-_CLASS = ChannelId(2, "class")
-_MESSAGE = Message(1 << 50, 1, 2, 0, "kept", "n1", 1_700_000_000, b"erased alone")
-
 NEW: list[list[Command]] = [
-    [_settings(16, 11), commands.PutChannel(_CLASS, None, ["early", "kept", "left"])],
-    [_settings(17, 12), commands.PutChannel(_CLASS, None, ["late"]), commands.RemoveMembers(_CLASS, ["left"])],
-    [commands.PutChannel(_CLASS, None, ["kept", "new"], True), commands.ImportMembers(_CLASS, ["imported"])],
-    [commands.PutChannel(_CLASS, None, ["early", "imported", "kept"], True)],
-    [commands.ImportMessages(_CLASS, False, [_MESSAGE]), commands.EraseMessages(_CLASS, False, "kept", [1])],
-    [commands.RestoreMessages(_CLASS, [_MESSAGE])],
+    [_settings(18, 11), commands.RecordBackupCopy(NOW_MS - 2)],
+    [_settings(19, 12), commands.RecordBackupCopy(0), commands.RecordBackupCopy(NOW_MS - 1)],
 ]
 
 

@@ -151,6 +151,24 @@ def test_an_erasure_in_the_newest_backup_leads_to_the_backup_before_it(chat: Cha
     assert (answer["restored"], answer["unerased_uids"]) == (3, ["ann"])
 
 
+@pytest.mark.parametrize("is_in_backup", [False, True])
+def test_recalled_messages_are_named_instead_of_counted_as_present(
+    chat: Chat, node: ServerProcess, is_in_backup: bool
+) -> None:
+    async def recall() -> None:
+        async with open_api(node.http_url) as api:
+            for message in (await api.history("ann", chat.name))[1:]:
+                named = {"login_uid": "ann", "message_id": str(message["message_id"])}
+                await api.post("/message/revoke", {"channel_id": chat.name, "channel_type": 2, **named})
+
+    asyncio.run(recall())
+    if is_in_backup:
+        chat.back_up()
+    result = chat.wukong("restore", chat.backups, "--channel", chat.name)
+    assert result.exit_code == 1 and "2 recalled messages (seq 2, 3)" in result.output
+    assert "1 of the backup's were present" in result.output
+
+
 def test_an_erasure_after_retention_is_reported_and_undone_by_an_earlier_backup(chat: Chat) -> None:
     chat.keep_one()
     chat.do("erase", "ann", "--channel", chat.name, "--yes")

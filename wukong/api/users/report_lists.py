@@ -123,11 +123,6 @@ class _Ranking:
     is_cut: bool = False
     """Whether it lacks further messages because of its limit."""
 
-    def sort(self) -> None:
-        self.messages.sort()
-        self.is_cut |= len(self.messages) > RANKING_LIMIT_COUNT
-        del self.messages[RANKING_LIMIT_COUNT:]
-
     def can_continue(self, after: Position) -> bool:
         """Whether it has the messages after a cursor, and is no older than the ranking of the previous page."""
         is_new = self.at_ms >= int.from_bytes(after[1][-_TIME_BYTES:], "big")
@@ -174,10 +169,9 @@ class ReportLists:
         ranking = _Ranking(self._slots.now_ms, after)
         async for message in self._read_messages(query, ranking.totals):
             if after is None or message[0] > after:
-                ranking.messages.append(message)
-            if len(ranking.messages) > 2 * RANKING_LIMIT_COUNT:
-                ranking.sort()
-        ranking.sort()
+                ranking.is_cut |= len(ranking.messages) == RANKING_LIMIT_COUNT
+                # One sort at the end would block the event loop.
+                _keep_first(ranking.messages, message, RANKING_LIMIT_COUNT)
         ranking.total = ranking.totals.total()
         return ranking
 

@@ -9,6 +9,7 @@ from bisect import bisect_left
 from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
+from typing import Final
 
 from wukong.api.admin.restoring import RestoreBody, RestoredShape
 from wukong.api.data.channel_names import parse_operator_channel
@@ -33,6 +34,8 @@ from wukong.cli.common.output import EXIT_REFUSED, Result, format_count, interru
 from wukong.cli.common.progress import ProgressCallback
 from wukong.errors import DataError
 from wukong.util.printable import printable
+
+_NAMED_SEQS_COUNT: Final = 20
 
 
 async def restore_channel(
@@ -63,15 +66,15 @@ async def restore_channel(
             if not missing:
                 run.shortfalls.add(Reason.BEFORE_BACKUPS, channel, min(first, before.first_seq) - 1)
         undeleted = range((await admin.read_retention(channel)).first_seq, before.first_seq)
-        count, from_backup, unerased_uids = await _send(
+        count, from_backup, unerased_uids, recalled_seqs = await _send(
             admin, state, channel, newest_messages(state, part, first, last), run
         )
         overlap = len(range(max(first, undeleted.start), min(last + 1, undeleted.stop)))
         # A message can return as erased first, and then get its content from the backup. It counts once.
         restored = run.restored + min(from_backup, max(count - overlap, 0))
         erased = _locate_erased(history, newest_messages(state, part, first, last))
-    present = max(count - overlap - from_backup, 0)
-    problems = [*missing, *run.shortfalls.lines(), *run.faults, *erased]
+    present = max(count - overlap - from_backup - len(recalled_seqs), 0)
+    problems = [*missing, *run.shortfalls.lines(), *run.faults, *erased, *_name_recalled(recalled_seqs)]
     lines = [summarize(channel_name(kind, channel_id), restored, present, before.policy)]
     if from_backup:
         lines.append(
@@ -95,6 +98,7 @@ async def restore_channel(
         "restored": restored,
         "present": present,
         "unerased_uids": unerased_uids,
+        "recalled_seqs": recalled_seqs,
         "policy": before.policy,
         "problems": problems,
     }
@@ -106,21 +110,32 @@ async def restore_channel(
 
 async def _send(
     admin: RestoreClient, state: State, channel: ChannelId, messages: Iterable[Message], run: Undeletion
-) -> tuple[int, int, list[str]]:
+) -> tuple[int, int, list[str], list[int]]:
     """Send messages of a backup to the cluster.
 
-    Returns their number, how many of them it has restored, and the senders of those that were erased.
+    Returns their number, how many it has restored, the senders of those that were erased, and the recalled seqs.
     """
     count = restored = 0
     unerased_uids: set[str] = set()
+    recalled_seqs: list[int] = []
     for batch in message_batches(with_stream(state, channel, each) for each in messages):
         body = RestoreBody(channel.id, channel.type, encode(batch.messages), encode(batch.events))
         answer = await admin.post_with_retries(RestoredShape, "/restore/messages", body)
         restored += answer.restored
         unerased_uids.update(answer.unerased_uids)
+        recalled_seqs += answer.recalled_seqs
         count += len(batch.messages)
         run.show_progress(len(body.messages))
-    return count, restored, sorted(unerased_uids)
+    return count, restored, sorted(unerased_uids), sorted(recalled_seqs)
+
+
+def _name_recalled(seqs: list[int]) -> list[str]:
+    names = ", ".join(map(str, seqs[:_NAMED_SEQS_COUNT])) + (", ..." if seqs[_NAMED_SEQS_COUNT:] else "")
+    text = (
+        f"Not restored: the content of {format_count(len(seqs), 'recalled message')} (seq {names}). Only a restore of "
+        "the whole cluster with --until undoes a recall."
+    )
+    return [text] if seqs else []
 
 
 def _locate_missing(history: History, channel: ChannelId, saved_seqs: range, stored_seq: int) -> list[str]:
