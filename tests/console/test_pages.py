@@ -329,10 +329,9 @@ async def test_a_search_includes_its_last_minute(api: Api, page: Page) -> None:
     await api.send("gina", "hugo", b"hello", kind=1)
     await open_page(page, "messages?from=gina")
     found = page.get_by_role("region", name="Messages").get_by_role("row").nth(1)
-    minute = (await found.get_by_role("cell").first.inner_text())[:5]
-    day = await page.evaluate("new Date().toLocaleDateString('sv')")
+    minute = (await found.get_by_role("cell").first.inner_text())[:16]
     for label in ("Not before", "Not after"):
-        await page.get_by_label(label).fill(f"{day}T{minute}")
+        await page.get_by_label(label).fill(minute.replace(" ", "T"))
     await page.get_by_role("button", name="Find").click()
     await expect(page).to_have_url(re.compile("until="))
     await expect(found).to_contain_text("hello")

@@ -42,7 +42,7 @@ export const columns = {
   type: () => ({ label: t("Type"), cell: (row) => typeName(row.channel_type) }),
   uid: () => ({ label: "uid", cell: (row) => html`<${UserLink} uid=${row.uid} />` }),
   from: () => ({ label: t("From"), cell: (row) => html`<${UserLink} uid=${row.from_uid} />` }),
-  time: () => ({ label: t("Time"), cell: (row) => clock(row.timestamp * 1000) }),
+  time: () => ({ label: t("Time"), kind: "time", cell: (row) => clock(row.timestamp * 1000) }),
   content: () => ({ label: t("Content"), kind: "wide", cell: (row) => html`<${Content} row=${row} />` }),
   explain: (uid) => actions((row) => html`<a class="button small" href=${pageUrl("explain", { id: row.channel_id, type: row.channel_type, seq: row.message_seq, uid })}>${t("Explain")}</a>`),
 };

@@ -87,7 +87,7 @@ export function Changes() {
           rows=${changes}
           empty=${t("No changes yet.")}
           columns=${[
-            { label: t("Time"), cell: (row) => clock(row.until_ms) },
+            { label: t("Time"), kind: "time", cell: (row) => clock(row.until_ms) },
             { label: t("Who"), cell: (row) => html`<b>${operatorName(row.who)}</b><div class="muted">${row.address}</div>` },
             { label: t("What"), kind: "wide", cell: (row) => html`${changeName(row.what)}${row.count > 1 ? ` × ${number(row.count)}` : ""}
               <div class="muted">${describeFields(row)}</div>` },

@@ -61,7 +61,7 @@ function List({ find }) {
             columns.channel(), columns.type(),
             { label: t("Members"), kind: "num", cell: (row) => number(row.channel_type === PERSON ? 2 : row.members) },
             { label: t("Last message no."), kind: "num", cell: (row) => number(row.last_message_seq) },
-            { label: t("Newest message"), cell: (row) => clock(row.last_timestamp * 1000) },
+            { label: t("Newest message"), kind: "time", cell: (row) => clock(row.last_timestamp * 1000) },
             { label: t("Slot"), kind: "num", cell: (row) => row.slot },
           ]}
         />
@@ -149,7 +149,7 @@ function Members({ id, type, isAdmin, version, changed }) {
           empty=${type === PERSON ? t("Both users are members by the channel's id.") : begins && t("No member's uid begins with this text. Case matters.")}
           columns=${[
             columns.uid(),
-            { label: t("Member since"), cell: (row) => timeRange(row.since_ms) },
+            { label: t("Member since"), kind: "time", cell: (row) => timeRange(row.since_ms) },
             { label: t("Receives from message no."), kind: "num", cell: (row) => number(row.since_seq) },
             isAdmin && actions((row) => html`<button class="small danger" aria-label=${t("Remove {uid}", { uid: row.uid })} onClick=${() => remove(row.uid)}>${t("Remove")}</button>`),
           ]}

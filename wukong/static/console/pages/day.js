@@ -90,7 +90,7 @@ function Logins({ uid, since, until }) {
           rows=${logins}
           empty=${t("None on this day, or its records have been deleted: see wukong.loginRetention.")}
           columns=${[
-            { label: t("Time"), cell: (login) => clock(login.at_ms) },
+            { label: t("Time"), kind: "time", cell: (login) => clock(login.at_ms) },
             { label: t("Device"), cell: (login) => html`<${Device} login=${login} />` },
             { label: t("From"), cell: (login) => html`${login.address}<div class="muted">${t("Node {n}", { n: login.node })}</div>` },
             { label: t("Result"), kind: "wide", cell: (login) => html`<${Outcome} login=${login} />` },

@@ -61,8 +61,8 @@ export const Restricted = ({ data, empty, isAdmin }) => html`<${Loaded} data=${d
     columns=${[
       columns.uid(),
       { label: t("What"), cell: (row) => html`${t(row.kind === "ban" ? "banned" : "muted")}${row.channel_id && html`<div><span class="muted">${t("only in")}</span> <${ChannelLink} id=${row.channel_id} type=${row.channel_type} /></div>`}` },
-      { label: t("Since"), cell: (row) => clock(row.since * 1000) },
-      { label: t("Until"), cell: (row) => (row.until ? clock(row.until * 1000) : t("Until it is lifted")) },
+      { label: t("Since"), kind: "time", cell: (row) => clock(row.since * 1000) },
+      { label: t("Until"), kind: "time", cell: (row) => (row.until ? clock(row.until * 1000) : t("Until it is lifted")) },
       { label: t("Why"), kind: "wide", cell: (row) => html`${row.why || NOTHING}${row.by && html`<div class="muted">${t("Set by: {name}", { name: operatorName(row.by) })}</div>`}` },
       isAdmin && actions((row) => html`<button class="small" aria-label=${t("Lift it for {uid}", { uid: row.uid })} onClick=${() => askLift(row, data.reload)}>${t("Lift")}</button>`),
     ]}

@@ -65,7 +65,7 @@ function Installed({ node, isAdmin }) {
         { label: t("Name"), cell: (row) => html`<b>${row.no}</b>` },
         { label: t("Version"), cell: (row) => row.version ?? "" },
         { label: t("State"), cell: (row) => html`<${Badge} tone=${row.status === RUNS ? "good" : "bad"}>${row.status === RUNS ? t("runs") : t("does not run")}<//>` },
-        { label: t("Since"), cell: (row) => clock(Date.parse(row.created_at)) },
+        { label: t("Since"), kind: "time", cell: (row) => clock(Date.parse(row.created_at)) },
         { label: t("Does"), kind: "wide", cell: (row) => (row.methods ?? []).join(", ") },
         { label: t("Answers for"), kind: "wide", cell: (row) => row.uids.map((uid) => html`<${UserLink} uid=${uid} /> `) },
         isAdmin && actions((row) => html`<div class="buttons">

@@ -98,7 +98,7 @@ function Kept({ policies, more, kept, complete, isAdmin, changed }) {
           { label: t("Type"), cell: (row) => html`<b>${typeName(row.channel_type)}</b>` },
           { label: t("Channels"), kind: "num", cell: (row) => number(row.channels) },
           { label: t("Messages"), kind: "num", cell: (row) => number(row.messages) },
-          { label: t("Oldest message"), cell: (row) => clock((row.oldest ?? 0) * 1000) },
+          { label: t("Oldest message"), kind: "time", cell: (row) => clock((row.oldest ?? 0) * 1000) },
           { label: t("Kept"), cell: (row) => describeLimits(row.policy ?? {}) },
           isAdmin && actions((row) => html`<${Buttons} place=${{ channel_type: row.channel_type }} policy=${row.policy} changed=${changed} />`),
         ]}

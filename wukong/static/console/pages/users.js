@@ -175,7 +175,7 @@ function User({ uid, query, isAdmin }) {
               </div>` },
               { label: t("Read up to"), kind: "num", cell: (row) => number(row.readed_to_msg_seq) },
               { label: t("Last message no."), kind: "num", cell: (row) => number(row.last_msg_seq) },
-              { label: t("Changed"), cell: (row) => clock(row.updated_at * 1000) },
+              { label: t("Changed"), kind: "time", cell: (row) => clock(row.updated_at * 1000) },
             ]}
           />
           ${chats.pager}`}
@@ -206,8 +206,8 @@ function Devices({ uid }) {
           empty=${t("None, or the records have been deleted: see wukong.loginRetention.")}
           columns=${[
             { label: t("Device"), cell: (row) => html`<${Device} login=${row} />` },
-            { label: t("State"), cell: (row) => (row.ended_ms ? t("until {time}", { time: clock(row.ended_ms) }) : html`<${Badge} tone="good">${t("connected")}<//>`) },
-            { label: t("Last login"), cell: (row) => clock(row.at_ms) },
+            { label: t("State"), kind: "time", cell: (row) => (row.ended_ms ? t("until {time}", { time: clock(row.ended_ms) }) : html`<${Badge} tone="good">${t("connected")}<//>`) },
+            { label: t("Last login"), kind: "time", cell: (row) => clock(row.at_ms) },
             { label: t("From"), cell: (row) => row.address },
             { label: t("Logins"), kind: "num", cell: (row) => number(row.count) },
           ]}

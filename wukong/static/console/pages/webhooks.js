@@ -69,7 +69,7 @@ function Refused({ total, isAdmin }) {
               { label: t("Event"), kind: "mono", cell: (row) => row.event },
               { label: t("About"), kind: "wide", cell: describeEvent },
               { label: t("Last answer"), cell: (row) => row.reason },
-              { label: t("Since"), cell: (row) => clock(row.since) },
+              { label: t("Since"), kind: "time", cell: (row) => clock(row.since) },
               isAdmin && actions((row) => html`<div class="buttons">
                 <button class="small" aria-label=${`${t("Send again")} ${row.id}`} onClick=${() => resend({ ids: [row.id] })}>${t("Send again")}</button>
                 <button class="small danger" aria-label=${`${t("Drop")} ${row.id}`} onClick=${() => askDrop({ ids: [row.id] }, t("Drop this event?"))}>${t("Drop")}</button>
@@ -134,7 +134,7 @@ export function Webhooks({ isAdmin }) {
           { label: t("Waiting"), kind: "num", cell: (row) => number(row.webhook_records) },
           { label: t("Oldest"), kind: "num", cell: (row) => age(row.webhook_oldest_s) },
           { label: t("Last error"), kind: "wide", cell: (row) => row.webhook_error || NOTHING },
-          { label: t("When"), cell: (row) => clock(row.webhook_error_ms) },
+          { label: t("When"), kind: "time", cell: (row) => clock(row.webhook_error_ms) },
         ]}
       />
     <//>
