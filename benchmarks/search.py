@@ -27,7 +27,8 @@ from wukong.channel.ids import ChannelId
 from wukong.constants import GROUP
 from wukong.errors import Unavailable
 from wukong.search.indexer import Indexer
-from wukong.util.clock import SystemClock, cancel_and_wait
+from wukong.util.clock import SystemClock
+from wukong.util.tasks import cancel_and_wait
 
 CHANNELS, THEIRS = 5_000, 500
 TEXTS, SAMPLE, QUESTIONS = 50_000, 20_000, 100

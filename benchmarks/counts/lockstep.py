@@ -57,7 +57,7 @@ class VirtualClock:
         """Replace the clocks of the module `time`, with functions that are about as cheap."""
         for name in ("monotonic", "time", "time_ns"):
             setattr(time, name, partial(getattr, self, name))
-        # The pacer and the rate limit of calls would otherwise depend on the speed of the machine.
+        # The scheduler and the rate limit of calls would otherwise depend on the speed of the machine.
         time.thread_time = time.process_time = float
 
 

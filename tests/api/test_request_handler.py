@@ -11,7 +11,7 @@ from tests.support.waiting import until
 from wukong.api.access.auth import OperatorTokens
 from wukong.api.data.members import Members
 from wukong.api.options import ApiOptions
-from wukong.util.clock import TaskThrottle
+from wukong.util.work_queue import TaskAdmissionQueue
 
 
 @pytest.mark.parametrize(
@@ -74,10 +74,10 @@ async def test_with_the_manager_token_everything_is_as_usual() -> None:
 async def test_health_checks_are_answered_under_load(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     is_over = asyncio.Event()
 
-    async def turn(_: TaskThrottle) -> None:
+    async def turn(_: TaskAdmissionQueue) -> None:
         await is_over.wait()
 
-    monkeypatch.setattr(TaskThrottle, "wait_turn", turn)
+    monkeypatch.setattr(TaskAdmissionQueue, "wait_turn", turn)
     change = asyncio.create_task(api.post("/channel", GROUP))
     assert (await api.call("GET", "/health")).status == 200
     assert not change.done()

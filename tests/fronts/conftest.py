@@ -22,7 +22,7 @@ from wukong.gateway.messages import TCP, WEBSOCKET
 from wukong.gateway.pool.pool import GatewayPool
 from wukong.limits import MIB
 from wukong.util.clock import SystemClock
-from wukong.util.clock import cancel_and_wait as cancel_tasks
+from wukong.util.tasks import cancel_and_wait as cancel_tasks
 
 SECRET = "correct horse battery staple"
 HOST = "127.0.0.1"

@@ -15,7 +15,8 @@ from wukong.gateway.changed_content import ChangedContent
 from wukong.protocol.event_frame import SharedEvent, StreamedMessage
 from wukong.protocol.packets import Event
 from wukong.protocol.recv_frame import RecvView
-from wukong.util.clock import TimeSlice, cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
+from wukong.util.work_queue import TimeSlice
 
 CHANNEL = ChannelId(make_view(1).channel_type, "stored")
 

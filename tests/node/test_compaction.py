@@ -22,7 +22,7 @@ from wukong.node.compaction import Compactor
 from wukong.node.purge import Purger
 from wukong.store.generations import META_PREFIX
 from wukong.store.rocks import RocksStore
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 GROUP = ChannelId(2, "lunch")
 SECRET = "w3f9a1c07be52d84"

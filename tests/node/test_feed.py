@@ -31,7 +31,8 @@ from wukong.node.feed_messages import (
 from wukong.node.node import Node
 from wukong.raft.runtime import Runtime
 from wukong.raft.wal import Wal
-from wukong.util.clock import SystemClock, TaskSet, cancel_and_wait
+from wukong.util.clock import SystemClock
+from wukong.util.tasks import TaskSet, cancel_and_wait
 
 
 class Core:

@@ -9,7 +9,7 @@ from tests.support.stack import Stack
 from tests.support.waiting import until
 from wukong.channel.ids import ChannelId
 from wukong.plugins.service import Plugins
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 LUNCH = ChannelId(2, "lunch")
 

@@ -13,7 +13,7 @@ from wukong.plugins import feeder
 from wukong.plugins.feeder import MessageFeeder, PoisonTracker
 from wukong.plugins.framing import PluginCallFailed
 from wukong.plugins.schema import MessageBatch
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 CHAT = ChannelId(1, "alice@bob")
 

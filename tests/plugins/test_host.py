@@ -10,7 +10,7 @@ from wukong.plugins import framing, schema
 from wukong.plugins.connections import PluginConnection
 from wukong.plugins.host import PluginHost
 from wukong.util import protobuf
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 
 async def test_a_plugin_that_disconnects_while_an_older_one_stops_does_not_count_as_running(tmp_path: Path) -> None:

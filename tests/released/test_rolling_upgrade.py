@@ -21,7 +21,7 @@ from tests.support.server import ROOT
 from tests.support.waiting import until
 from tests.support.wire import GROUP, SUCCESS, CallFailed, Client, Kind, unique
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 SECRET = "a secret that signs the tokens of this test"
 STEP_TIMEOUT_S = 60

@@ -24,7 +24,7 @@ from wukong.search import indexer as indexer_module
 from wukong.search.messages import SearchQuery
 from wukong.search.tokenizer import parse_query
 from wukong.util import supervisor
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 WORDS = ["lunch", "noon", "北京", "上海", "火车", "학교"]
 GROUPS = [ChannelId(2, f"g{number}") for number in range(4)]

@@ -11,7 +11,7 @@ from wukong.channel.commands import EVENT_DELTA, PostEvent, SendMessage
 from wukong.channel.ids import ChannelId
 from wukong.constants import SETTING_STREAM
 from wukong.search import indexer
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 CHAT = ChannelId(1, "ann@ben")
 FOUND = [(CHAT.id, 1)]

@@ -16,7 +16,7 @@ from wukong.errors import Unavailable
 from wukong.search.index import Index
 from wukong.search.messages import IndexedMessage, LastSeqsRequest
 from wukong.search.process_client import SearchProcess, keep_search_process
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 
 @asynccontextmanager

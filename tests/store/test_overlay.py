@@ -12,7 +12,7 @@ from tests.store.conftest import everything, model_scan
 from tests.support.memory_store import MemoryStore
 from wukong.store.interface import Store
 from wukong.store.overlay import Overlay, prefix_end
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 PREFIX = b"\x00\x01\x00\x00\x00\x07"
 NEIGHBOURS = (b"\x00\x01\x00\x00\x00\x06\xff\xff", b"\x00\x01\x00\x00\x00\x08", b"\x00\x01\x00\x00", b"\xff\xff")

@@ -21,9 +21,9 @@ from tests.util.supervised import Text
 from wukong import __version__
 from wukong.util import installation
 from wukong.util import supervisor as supervisor_module
-from wukong.util.clock import cancel_and_wait
 from wukong.util.process import start_module
 from wukong.util.supervisor import Child, Supervisor
+from wukong.util.tasks import cancel_and_wait
 
 MODULE = "tests.util.supervised"
 

@@ -15,8 +15,8 @@ from tests.support.waiting import until
 from tests.support.webhooks import Request, webhook_receiver
 from tests.webhook.backend import OFFLINE_EVENT, WebhookEnvironment
 from wukong.util import supervisor
-from wukong.util.clock import cancel_and_wait
 from wukong.util.process import start_module
+from wukong.util.tasks import cancel_and_wait
 from wukong.webhook import process_client
 from wukong.webhook.process_client import WebhookProcess
 

@@ -5,7 +5,7 @@ import random
 from collections import Counter
 
 from tests.support.waiting import run_pending
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 from wukong.workers.webhook_shares import WebhookShares
 
 SLOTS_COUNT = 16

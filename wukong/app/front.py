@@ -31,8 +31,9 @@ from wukong.fronts.front import Front
 from wukong.fronts.handshake import Addresses
 from wukong.gateway.messages import TCP, WEBSOCKET, WSS
 from wukong.util import process
-from wukong.util.clock import Clock, SystemClock, cancel_and_wait
+from wukong.util.clock import Clock, SystemClock
 from wukong.util.metrics import MetricSpec, counter, gauge, info_gauge, with_single_label
+from wukong.util.tasks import cancel_and_wait
 
 log = logging.getLogger("wukong")
 

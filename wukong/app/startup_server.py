@@ -26,9 +26,10 @@ from wukong.config import Address, Config
 from wukong.config.keys import ManagerConfig
 from wukong.console.manager import ManagerAccess
 from wukong.errors import ListenError, wrap_listen_errors
-from wukong.util.clock import Clock, cancel_and_wait
+from wukong.util.clock import Clock
 from wukong.util.metrics import MetricSpec, gauge, info_gauge
 from wukong.util.process import bind_sockets
+from wukong.util.tasks import cancel_and_wait
 
 OPEN_DELAY_S = 0.5
 """A start that is faster than this does without the startup server."""

@@ -29,7 +29,8 @@ from wukong.store.datadir import STORE_FOLDER, WORKERS_FOLDER
 from wukong.store.rocks import RocksStore
 from wukong.util import process
 from wukong.util.child import Parent
-from wukong.util.clock import SystemClock, TaskSet
+from wukong.util.clock import SystemClock
+from wukong.util.tasks import TaskSet
 from wukong.workers import messages
 from wukong.workers.messages import ToWorker
 from wukong.workers.proxies import CoreHooks

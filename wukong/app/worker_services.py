@@ -25,7 +25,7 @@ from wukong.gateway.messages import Heartbeat
 from wukong.gateway.pool.handle import NO_HEARTBEAT
 from wukong.util import process
 from wukong.util.child import Parent
-from wukong.util.clock import TaskSet
+from wukong.util.tasks import TaskSet
 from wukong.webhook.sender import BackEnds, Options, WebhookSender
 from wukong.webhook.unacknowledged import UnacknowledgedMessages
 from wukong.workers import messages

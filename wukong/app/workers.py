@@ -25,9 +25,9 @@ from wukong.node.origins import worker_start_number
 from wukong.pre_send_hooks.messages import HookFailed, HookRequest
 from wukong.pre_send_hooks.pipeline import Decision
 from wukong.util.buckets import Charges, SharedBuckets
-from wukong.util.clock import TaskSet, cancel_and_wait, wait_for_event
 from wukong.util.metrics import MetricSpec, counter, gauge
 from wukong.util.supervisor import Child, Supervisor
+from wukong.util.tasks import TaskSet, cancel_and_wait, wait_for_event
 from wukong.workers import messages
 from wukong.workers.handle import WorkerHandle
 from wukong.workers.messages import REPORT_INTERVAL_S, ToCore

@@ -32,9 +32,12 @@ from wukong.limits import LIST_SLICE_ROWS, MAX_PAYLOAD_BYTES, MIB
 from wukong.node.node import Node
 from wukong.pre_send_hooks.pipeline import PreSendHooks
 from wukong.protocol.reasons import reason_text
-from wukong.util.clock import Clock, Throttle, backoff_s, cancel_and_wait
+from wukong.util.backoff import backoff_s
+from wukong.util.clock import Clock
+from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import MetricSpec, counter, gauge
 from wukong.util.printable import printable
+from wukong.util.tasks import cancel_and_wait
 from wukong.webhook.signature import signed_headers
 
 log = logging.getLogger(__name__)
@@ -119,7 +122,7 @@ class Bots:
         self._tasks: dict[asyncio.Task[None], int] = {}  # with their slots
         # Slots and uids of queues that are over their limit.
         self._discarding: set[tuple[int, str]] = set()
-        self._log_throttle = Throttle(clock, LOG_INTERVAL_S)
+        self._log_throttle = LogThrottle(clock, LOG_INTERVAL_S)
         self._is_closed = False
 
     # -- lifecycle --

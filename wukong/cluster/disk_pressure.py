@@ -17,7 +17,7 @@ from collections.abc import Callable
 from wukong.cluster.reconciler import Context, Reconciler
 from wukong.limits import KIB
 from wukong.node.disk_monitor import DISK_BYTES_PER_LOG_BYTE, LOG_SHARE, DiskMonitor
-from wukong.util.clock import Throttle
+from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import MetricSpec, format_bytes, gauge
 
 log = logging.getLogger(__name__)
@@ -41,7 +41,7 @@ class DiskPressure(Reconciler):
         self._on_change = on_change
         self._full_peers: set[int] = set()  # other nodes that report a full disk
         self._was_full = False
-        self._may_warn = Throttle(self._clock, _WARNING_INTERVAL_S)
+        self._may_warn = LogThrottle(self._clock, _WARNING_INTERVAL_S)
         self.refusal_reason = ""
         """Why this node refuses commands that make the data grow. Empty while it accepts them."""
         self.is_suspended = False

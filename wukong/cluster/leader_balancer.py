@@ -15,7 +15,7 @@ import msgspec
 from wukong.channel import nodes
 from wukong.channel.nodes import NodeRow
 from wukong.cluster.reconciler import Context, Reconciler
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 log = logging.getLogger(__name__)
 

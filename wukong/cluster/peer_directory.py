@@ -25,7 +25,8 @@ from wukong.cluster.links.addresses import split_address
 from wukong.cluster.links.kinds import FORWARD, RAFT, SNAPSHOT
 from wukong.cluster.message_router import MessageRouter
 from wukong.store.datadir import Formation
-from wukong.util.clock import Clock, Throttle
+from wukong.util.clock import Clock
+from wukong.util.log_throttle import LogThrottle
 
 log = logging.getLogger(__name__)
 
@@ -77,7 +78,7 @@ class PeerDirectory:
         self._cluster_nodes: set[int] = set()  # nodes whose last info names this cluster
         self._contact_at: dict[int, float] = {}
         self._logged: dict[int, str] = {}  # node -> problem with its info that was logged last
-        self._may_log_error = Throttle(clock, _ERROR_INTERVAL_S)
+        self._may_log_error = LogThrottle(clock, _ERROR_INTERVAL_S)
         self._disconnected_since_info: set[int] = set()  # nodes whose link has closed since their last accepted info
         # node -> (boot, since): another process that was rejected
         self._suspected_copies: dict[int, tuple[int, float]] = {}

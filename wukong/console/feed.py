@@ -16,7 +16,8 @@ from wukong.api.monitoring.metrics_history import HistoryShape
 from wukong.api.monitoring.node_metrics import NodeMetrics, with_slow_durations
 from wukong.api.monitoring.status import ClusterStatus, NodeStatus
 from wukong.errors import RequestRefused, Unavailable
-from wukong.util.clock import Clock, cancel_and_wait
+from wukong.util.clock import Clock
+from wukong.util.tasks import cancel_and_wait
 
 INTERVAL_S = 2.0
 REQUEST_TIMEOUT_S = 1.5

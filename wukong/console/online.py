@@ -8,7 +8,8 @@ from typing import Final
 
 from wukong.api.data.slots import PAGE_LIMIT, Slots
 from wukong.channel.queries import online_uids
-from wukong.util.clock import Clock, TimeSlice
+from wukong.util.clock import Clock
+from wukong.util.work_queue import TimeSlice
 
 MIN_REUSE_S: Final = 2.0
 REUSE_FACTOR: Final = 20

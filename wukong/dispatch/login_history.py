@@ -20,7 +20,8 @@ import msgspec
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 from wukong.dispatch.session_registry import LocalSession
 from wukong.limits import DAY_MS, MIB, SECOND_MS
-from wukong.util.clock import Clock, Throttle
+from wukong.util.clock import Clock
+from wukong.util.log_throttle import LogThrottle
 from wukong.util.process import sync_file_data
 
 log = logging.getLogger(__name__)
@@ -128,7 +129,7 @@ class LoginHistory(LoginRecorder):
         self._blocks: dict[Path, list[_Block]] = {}
         self._write_lock = asyncio.Lock()
         self._find_lock = asyncio.Lock()
-        self._log_throttle = Throttle(clock, 60.0)
+        self._log_throttle = LogThrottle(clock, 60.0)
         # Sessions without an end in the files ended with the previous process.
         self.record_all_ended(NODE_ENDED)
 

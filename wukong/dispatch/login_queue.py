@@ -6,7 +6,8 @@ from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
 from typing import Any
 
-from wukong.util.clock import WorkQueue, cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
+from wukong.util.work_queue import WorkQueue
 
 Step = Callable[[], object]
 

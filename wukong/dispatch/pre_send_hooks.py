@@ -22,7 +22,7 @@ from wukong.node.node import Node
 from wukong.pre_send_hooks.messages import HookFailed, HookRequest
 from wukong.pre_send_hooks.pipeline import STORE, Decision, PreSendHooks
 from wukong.protocol.packets import Send
-from wukong.util.clock import TaskSet, cancel_and_wait
+from wukong.util.tasks import TaskSet, cancel_and_wait
 
 PENDING_LIMIT_COUNT: Final = 8_192
 PENDING_LIMIT_BYTES: Final = 64 * MIB

@@ -25,7 +25,8 @@ from wukong.config.values import NodeAddress
 from wukong.fronts.handshake import Addresses
 from wukong.fronts.node_link import NodeLink
 from wukong.gateway.listener import Listener, Listeners
-from wukong.util.clock import Clock, backoff_s
+from wukong.util.backoff import backoff_s
+from wukong.util.clock import Clock
 
 log = logging.getLogger("wukong")
 

@@ -15,7 +15,7 @@ from wukong.protocol import proxy
 from wukong.protocol.proxy import BadProxyHeader, ProxyAddress
 from wukong.protocol.wrong_port import refuse_if_http
 from wukong.util import process
-from wukong.util.clock import TaskSet
+from wukong.util.tasks import TaskSet
 
 log = logging.getLogger(__name__)
 

@@ -12,7 +12,8 @@ from wukong.dispatch import login
 from wukong.gateway.messages import ToCore, Unacknowledged
 from wukong.gateway.retransmission import PendingRecvack, Retransmission
 from wukong.protocol.recv_frame import RecvView
-from wukong.util.clock import Clock, TimeSlice
+from wukong.util.clock import Clock
+from wukong.util.work_queue import TimeSlice
 
 SCAN_INTERVAL_S: Final = 1.0
 IN_FLIGHT_MS: Final = 5_000

@@ -16,7 +16,7 @@ from wukong.dispatch.gateway import ContentChange
 from wukong.limits import MIB
 from wukong.protocol.event_frame import SharedEvent
 from wukong.protocol.recv_frame import RecvView
-from wukong.util.clock import wait_for_event
+from wukong.util.tasks import wait_for_event
 
 SWEEP_INTERVAL_S: Final = 30.0
 TABLE_LIMIT_BYTES: Final = 8 * MIB

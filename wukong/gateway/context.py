@@ -22,7 +22,8 @@ from wukong.gateway.timer_wheel import TimerWheel
 from wukong.gateway.trusted_proxies import ProxyHeaderLog, TrustedProxies
 from wukong.protocol.connection import ConnectionOptions
 from wukong.protocol.crypto import SALT_BYTES, make_salt
-from wukong.util.clock import Clock, WorkQueue
+from wukong.util.clock import Clock
+from wukong.util.work_queue import WorkQueue
 
 log = logging.getLogger(__name__)
 

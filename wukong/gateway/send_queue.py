@@ -18,7 +18,7 @@ from wukong.protocol.codec import EncodeError
 from wukong.protocol.connection import Connection
 from wukong.protocol.event_frame import SharedEvent
 from wukong.protocol.recv_frame import RecvView
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 log = logging.getLogger(__name__)
 

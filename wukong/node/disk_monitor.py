@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Final
 
 from wukong.store.disk_usage import RESUME_FACTOR, DiskLevel, DiskUsage, disk_level, low_limit_bytes, reserve_bytes_for
-from wukong.util.clock import wait_for_event
+from wukong.util.tasks import wait_for_event
 
 log = logging.getLogger(__name__)
 

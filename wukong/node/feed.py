@@ -28,7 +28,8 @@ from wukong.node.feed_messages import (
 from wukong.node.node import Node
 from wukong.raft.runtime import Runtime
 from wukong.raft.statemachine import Committed
-from wukong.util.clock import Clock, Paced, TaskSet, cancel_and_wait, wait_for_event
+from wukong.util.clock import Clock
+from wukong.util.tasks import CoalescedCallback, TaskSet, cancel_and_wait, wait_for_event
 
 WRITE_INTERVAL_S: Final = 0.1
 _TICKS_PER_SECOND: Final = 10
@@ -76,7 +77,7 @@ class Feed:
         self._entries_bytes = 0  # since the last write
         self._packs: list[tuple[int, bytes]] = []
         self._reads: list[tuple[Subscriber, list[Read]]] = []
-        self._round = Paced(self._begin_round)
+        self._round = CoalescedCallback(self._begin_round)
         self._tasks = TaskSet()
         self._has_lost_worker = asyncio.Event()
         self._measured_at = self._monotonic(), thread_time()

@@ -26,7 +26,7 @@ from wukong.node.node import APPLIED_KEY, Node, read_applied
 from wukong.node.origins import node_of
 from wukong.store.generations import current_prefixes
 from wukong.store.interface import SecondaryStore
-from wukong.util.clock import Paced
+from wukong.util.tasks import CoalescedCallback
 
 _CATCH_UP_ATTEMPTS: Final = 10
 _MISSED_WRITES_LIMIT_COUNT: Final = 10
@@ -54,7 +54,7 @@ class Follower:
         self._node: Node | None = None
         self._prefixes: list[bytes] = []
         self._missed_writes: list[dict[int, tuple[int, int]]] = []  # in a row
-        self._round = Paced(self._send_requests)
+        self._round = CoalescedCallback(self._send_requests)
         self._packs: list[tuple[int, bytes]] = []
         self._read_numbers = count()
         self._unsent_reads: dict[tuple[tuple[int, ...], float], Read] = {}

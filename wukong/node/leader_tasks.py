@@ -17,8 +17,8 @@ SWEEP_S = 5.0
 PAUSE_LIMIT_S = 0.01
 
 
-class Pacer:
-    """Throttles a long job made of many log commands, so that it takes at most half the time while others wait.
+class DutyCycleLimiter:
+    """Slows a long job made of many log commands, so that it takes at most half the time while others wait.
 
     After a step it pauses as long as the step took, if other commands were applied meanwhile.
 
@@ -66,7 +66,7 @@ class LeaderTasks:
         self._previously_pending: dict[int, set[int]] = {}
         self._checked_outboxes_at = 0.0
         self._replacing_slot: int | None = None  # slot with a slice in progress, or the last one
-        self._pacer: Pacer | None = None  # measures the slice in progress
+        self._limiter: DutyCycleLimiter | None = None  # measures the slice in progress
         self._timer: asyncio.TimerHandle | None = None
 
     def leader_changed(self, slot: int) -> None:
@@ -77,7 +77,7 @@ class LeaderTasks:
 
     def stop(self) -> None:
         """Cancel the member list replacement in progress, when the node stops or loses the slot. `poll` resumes it."""
-        self._replacing_slot = self._pacer = None
+        self._replacing_slot = self._limiter = None
         if self._timer is not None:
             self._timer.cancel()
 
@@ -110,18 +110,18 @@ class LeaderTasks:
         for slot in (*range(first, len(self._states)), *range(first)):
             if (rows := self._states[slot].replacements) and self._leaders[slot] == self._node_id:
                 self._replacing_slot = slot
-                self._pacer = Pacer(self._applied_commands)
+                self._limiter = DutyCycleLimiter(self._applied_commands)
                 self._propose(
-                    slot, ContinueReplacement(next(iter(rows))), partial(self._handle_reply, slot, self._pacer)
+                    slot, ContinueReplacement(next(iter(rows))), partial(self._handle_reply, slot, self._limiter)
                 )
                 return
 
-    def _handle_reply(self, slot: int, pacer: Pacer, reply: Reply | None) -> None:
-        if pacer is not self._pacer:
+    def _handle_reply(self, slot: int, limiter: DutyCycleLimiter, reply: Reply | None) -> None:
+        if limiter is not self._limiter:
             return  # outdated, another slot has started meanwhile
         if reply is None:
             self.stop()
-        elif pause_s := pacer.pause_s():
+        elif pause_s := limiter.pause_s():
             self._timer = asyncio.get_running_loop().call_later(pause_s, self._continue, slot)
         else:
             self._continue(slot)

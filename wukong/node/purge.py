@@ -13,8 +13,8 @@ from wukong.limits import MINUTE_MS
 from wukong.node.compaction import Compactor
 from wukong.node.node import Node
 from wukong.store.rocks import RocksStore
-from wukong.util.clock import wait_for_event
 from wukong.util.metrics import MetricSpec, format_bytes, gauge
+from wukong.util.tasks import wait_for_event
 
 log = logging.getLogger(__name__)
 

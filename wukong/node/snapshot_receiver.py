@@ -18,7 +18,8 @@ from wukong.node.snapshot_sender import Send
 from wukong.raft.log import Snapshot
 from wukong.store.generations import Generations, slot_prefix
 from wukong.store.interface import Store
-from wukong.util.clock import Clock, wait_for_event
+from wukong.util.clock import Clock
+from wukong.util.tasks import wait_for_event
 
 logger = logging.getLogger(__name__)
 

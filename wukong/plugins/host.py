@@ -13,8 +13,8 @@ from wukong.plugins.framing import Frame, PluginCallFailed
 from wukong.plugins.programs import STOP_TIMEOUT_S, PluginPrograms, Program, ProgramOwner
 from wukong.plugins.schema import PluginInfo
 from wukong.util import protobuf
-from wukong.util.clock import TaskSet
 from wukong.util.protobuf import ProtobufMessage
+from wukong.util.tasks import TaskSet
 
 T = TypeVar("T", bound=ProtobufMessage)
 

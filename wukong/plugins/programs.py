@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import IO, Final, Protocol
 
 from wukong.plugins.launch import CANNOT_RUN
-from wukong.util.clock import TaskSet
+from wukong.util.tasks import TaskSet
 
 log = logging.getLogger(__name__)
 

@@ -22,7 +22,7 @@ from wukong.plugins.host import CallHandler, PluginHost
 from wukong.plugins.install import install_plugins
 from wukong.plugins.programs import find_programs
 from wukong.plugins.schema import PluginInfo
-from wukong.util.clock import cancel_and_wait, do_nothing
+from wukong.util.tasks import cancel_and_wait, do_nothing
 
 log = logging.getLogger(__name__)
 

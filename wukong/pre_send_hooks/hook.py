@@ -11,7 +11,8 @@ from wukong.channel.permissions import SYSTEM_ERROR
 from wukong.limits import MAX_PAYLOAD_BYTES, edit_limit_bytes
 from wukong.pre_send_hooks.adaptive_limit import AdaptiveLimit
 from wukong.pre_send_hooks.messages import STORE, HookClient, HookFailed, HookRequest, HookResult
-from wukong.util.clock import Clock, Throttle
+from wukong.util.clock import Clock
+from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import Histogram
 from wukong.util.poison import PoisonDetector, Suspect
 from wukong.util.printable import printable
@@ -106,7 +107,7 @@ class PreSendHook:
         self.order = self.priority, _UNCONFIGURED
         self._limit = AdaptiveLimit(self.requests_limit)
         self._halved_at = self._succeeded_at = -math.inf
-        self._log_throttle = Throttle(self.clock, _LOG_INTERVAL_S)
+        self._log_throttle = LogThrottle(self.clock, _LOG_INTERVAL_S)
         self._failures = 0  # in a row
         self._retry_at = 0.0
         self._is_testing = False

@@ -52,9 +52,11 @@ from wukong.search.messages import (
     StreamingRequest,
 )
 from wukong.search.process_client import SearchProcess, keep_search_process
-from wukong.util.clock import Clock, TimeSlice, cancel_and_wait, wait_for_event
+from wukong.util.clock import Clock
 from wukong.util.metrics import MetricSpec, gauge
 from wukong.util.process import fsync_directory
+from wukong.util.tasks import cancel_and_wait, wait_for_event
+from wukong.util.work_queue import TimeSlice
 
 PAYLOAD_LIMIT_BYTES: Final = 64 * KIB
 """Larger payloads are pictures and files. Their texts are not indexed."""

@@ -14,10 +14,10 @@ from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Final, Generic, TypeVar
 
 from wukong.util.child import HEARTBEAT_INTERVAL_S, PIPE_LIMIT_BYTES, Heartbeat, LogRecord
-from wukong.util.clock import cancel_and_wait
 from wukong.util.installation import is_package_replaced
 from wukong.util.pipe import Pipe
 from wukong.util.process import ChildUsage, start_module
+from wukong.util.tasks import cancel_and_wait
 
 log = logging.getLogger(__name__)
 

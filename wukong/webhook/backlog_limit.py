@@ -14,7 +14,7 @@ from wukong.channel.integrations import dead_letters, webhooks
 from wukong.channel.integrations.webhooks import EVENT_NAMES
 from wukong.errors import WukongError
 from wukong.node.node import Node
-from wukong.util.clock import Throttle
+from wukong.util.log_throttle import LogThrottle
 from wukong.webhook.delivery import DeliveryTotals
 
 log = logging.getLogger(__name__)
@@ -34,7 +34,7 @@ class BacklogLimit:
     _node: Node
     _led_slots: AbstractSet[int]
     _totals: DeliveryTotals
-    _log_throttle: Throttle
+    _log_throttle: LogThrottle
     has_back_end: bool
     dead_letters_bytes: int
 

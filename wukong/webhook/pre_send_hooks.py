@@ -14,7 +14,8 @@ from wukong.pre_send_hooks.messages import HookFailed, HookRequest, HookResult
 from wukong.pre_send_hooks.pipeline import PreSendHooks
 from wukong.protocol.reasons import ReasonCode
 from wukong.util import process
-from wukong.util.clock import Clock, cancel_and_wait
+from wukong.util.clock import Clock
+from wukong.util.tasks import cancel_and_wait
 from wukong.webhook.signature import signed_headers
 from wukong.webhook.transport import DeliveryFailed, HttpTransport
 

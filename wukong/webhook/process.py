@@ -11,7 +11,7 @@ import uvloop
 from wukong import tls
 from wukong.util import process
 from wukong.util.child import Parent
-from wukong.util.clock import TaskSet
+from wukong.util.tasks import TaskSet
 from wukong.webhook.messages import AddBackEnd, Post, ReloadCertificates, Result, ToProcess
 from wukong.webhook.transport import DeliveryFailed, HttpTransport, Outcome
 

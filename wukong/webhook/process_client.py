@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from wukong.limits import MIB
-from wukong.util.clock import cancel_and_wait
 from wukong.util.supervisor import Child, Supervisor
+from wukong.util.tasks import cancel_and_wait
 from wukong.webhook.messages import AddBackEnd, Post, ReloadCertificates, Result
 from wukong.webhook.transport import DeliveryFailed, HttpTransport, Outcome
 

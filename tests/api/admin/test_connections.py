@@ -13,7 +13,7 @@ from tests.support.stack import NODE_ID, connection_info
 from wukong.api.admin import connections
 from wukong.api.http.times import format_age, format_time
 from wukong.errors import RequestRefused, Unavailable
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 OTHER = 7
 

@@ -16,7 +16,7 @@ from wukong.cluster.control_channel import Body
 from wukong.constants import LEVEL_MASTER, LEVEL_SLAVE
 from wukong.errors import RequestRefused
 from wukong.node.ended_sessions import KEPT_S
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 pytestmark = pytest.mark.usefixtures("idle_time")
 

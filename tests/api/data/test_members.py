@@ -19,7 +19,7 @@ from wukong.channel.queries import member_page
 from wukong.channel.rows import Settings
 from wukong.channel.state import State
 from wukong.errors import Unavailable
-from wukong.node.leader_tasks import LeaderTasks, Pacer
+from wukong.node.leader_tasks import DutyCycleLimiter, LeaderTasks
 
 GROUP = ChannelId(2, "g")
 
@@ -50,7 +50,9 @@ async def test_a_long_list_leaves_half_of_the_time_for_other_commands(monkeypatc
     stack = await Stack().start(Settings(format=2))
     slots, loop = Slots(stack.node), asyncio.get_running_loop()
     pauses: list[float] = []
-    monkeypatch.setattr(Pacer, "pause_s", lambda self, due=Pacer.pause_s: pauses.append(due(self)) or pauses[-1])
+    monkeypatch.setattr(
+        DutyCycleLimiter, "pause_s", lambda self, due=DutyCycleLimiter.pause_s: pauses.append(due(self)) or pauses[-1]
+    )
     while stack.node.in_flight:
         await asyncio.sleep(0)
     await Members(slots).put_members(GROUP, OLD)

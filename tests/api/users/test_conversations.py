@@ -23,7 +23,7 @@ from wukong.api.users.conversation_sync import (
 from wukong.channel.commands import CONVERSATION_OP_CLEAR, SendMessage, UpdateConversation
 from wukong.channel.ids import ChannelId, stored_channel
 from wukong.channel.messages.dialects import V2
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 G = ChannelId(2, "g")
 MAX_COUNT = 6

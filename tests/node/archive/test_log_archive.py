@@ -15,7 +15,7 @@ from wukong.limits import DAY_MS, GIB, HOUR_MS, MINUTE_MS
 from wukong.node.archive import log_archive
 from wukong.node.archive.files import ArchiveFiles
 from wukong.raft.config import RaftConfig
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 
 class Site:

@@ -23,8 +23,9 @@ from wukong.api.http.request import Handler, page_size, read_raw_body
 from wukong.api.http.route import get, operation_at_path
 from wukong.errors import RequestRefused
 from wukong.limits import KIB, MIB
-from wukong.util.clock import Clock, do_nothing
+from wukong.util.clock import Clock
 from wukong.util.printable import printable, printable_values
+from wukong.util.tasks import do_nothing
 
 log = logging.getLogger(__name__)
 

@@ -36,7 +36,7 @@ from wukong.channel.rows import Bot
 from wukong.config.values import ToleratedValueError, url
 from wukong.errors import RequestRefused
 from wukong.limits import LIST_SLICE_ROWS, MAX_BOT_PLUGINS, MAX_BOT_URL_BYTES, MAX_BOTS
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 _HOME_SLOT = 0
 _UID_EMPTY = "uid is empty"

@@ -27,7 +27,8 @@ from wukong.dispatch.session_registry import LocalSession, SessionRegistry
 from wukong.gateway.pool.pool import GatewayPool
 from wukong.gateway.statistics import ConnectionInfo
 from wukong.util import process
-from wukong.util.clock import Clock, TimeSlice
+from wukong.util.clock import Clock
+from wukong.util.work_queue import TimeSlice
 
 NODE_UNKNOWN = "节点不存在！"
 

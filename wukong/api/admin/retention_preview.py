@@ -21,7 +21,7 @@ from wukong.channel.queries import channel_heads
 from wukong.channel.row_keys import channel_part
 from wukong.channel.rows import Head
 from wukong.limits import DAY_MS, SECOND_MS
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 TIME_LIMIT_S = 3.0
 """After this time the counts so far are returned."""

@@ -26,7 +26,7 @@ from wukong.channel.integrations.dead_letters import (
 )
 from wukong.channel.integrations.webhooks import EVENT_NAMES, KIND_INDEXES, enabled_kinds
 from wukong.errors import RequestRefused
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 # Maximum duration of the work for one request.
 RUN_LIMIT_S = 3.0

@@ -18,7 +18,7 @@ from wukong.channel.members.temporary_members import TemporaryMember, temporary_
 from wukong.channel.users.presence import last_session_end
 from wukong.errors import RequestRefused, Unavailable
 from wukong.limits import LIST_SLICE_ROWS, MAX_CLOCK_AHEAD_MS, SECOND_MS
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 log = logging.getLogger(__name__)
 

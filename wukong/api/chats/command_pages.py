@@ -15,7 +15,7 @@ from wukong.channel.messages.messages import message_size_bytes
 from wukong.channel.rows import decode_head, decode_user
 from wukong.channel.users.command_messages import has_unacknowledged_sync, pending_commands
 from wukong.limits import MIB
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 DEFAULT_LIMIT = 200
 # The commands of a slot are read without a pause, so this also limits how long the event loop is blocked.

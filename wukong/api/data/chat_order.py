@@ -11,7 +11,7 @@ from wukong.channel.messages.dialects import STORED, Dialect
 from wukong.channel.row_keys import channel_of_part
 from wukong.channel.rows import Head, UserRow, decode_head, decode_user
 from wukong.channel.state import State
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 # Conversations that are sorted without a pause.
 _RUN_COUNT = 1_000

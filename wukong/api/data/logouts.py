@@ -16,7 +16,7 @@ from wukong.cluster.control_channel import Body
 from wukong.errors import RequestRefused, Unavailable
 from wukong.node.node import Node
 from wukong.node.origins import node_of
-from wukong.util.clock import SharedRounds
+from wukong.util.tasks import SharedRounds
 
 AWAIT_LOGOUT: Final = Method[Logout, None]("await logout", Logout, None)
 """From a worker to its core."""

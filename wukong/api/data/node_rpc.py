@@ -24,7 +24,7 @@ from wukong.channel import nodes
 from wukong.cluster.control_channel import Body, int_field
 from wukong.cluster.controller import Controller
 from wukong.errors import RequestRefused, Unavailable
-from wukong.util.clock import SharedRounds, cancel_and_wait
+from wukong.util.tasks import SharedRounds, cancel_and_wait
 
 log = logging.getLogger(__name__)
 

@@ -9,8 +9,8 @@ from typing import Any, Final, Generic, TypeVar
 import msgspec
 
 from wukong.errors import Unavailable
-from wukong.util.clock import TaskSet, do_nothing
 from wukong.util.pipe import build_decoder, encode_value
+from wukong.util.tasks import TaskSet, do_nothing
 
 log = logging.getLogger(__name__)
 

@@ -12,7 +12,8 @@ from wukong.channel.ids import ChannelId
 from wukong.dispatch.delivery_history import DeliveryHistory, EndedSession, Push, session_key
 from wukong.dispatch.session_registry import LocalSession, SessionRegistry
 from wukong.pre_send_hooks.pipeline import HookRecord
-from wukong.util.clock import Clock, SystemClock, TimeSlice
+from wukong.util.clock import Clock, SystemClock
+from wukong.util.work_queue import TimeSlice
 
 RECEIVERS_LIMIT_COUNT = 5_000
 """Receivers of a message that a node lists; a message with more receivers has no counts."""

@@ -49,7 +49,7 @@ from wukong.channel.users.presence import Session, ended_sessions_of, sessions_o
 from wukong.constants import AGENT, GROUP, PERSON
 from wukong.errors import RequestRefused, Unavailable
 from wukong.node.origins import node_of
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 RPC_NAME = "deliveries"
 """Name of the request to other nodes."""

@@ -22,8 +22,8 @@ import msgspec
 from wukong.api.http.encoding import describe_invalid_utf_8, to_utf_8
 from wukong.api.http.fields import Tolerant, description_of, without_description
 from wukong.limits import KIB
-from wukong.util.clock import TimeSlice
 from wukong.util.surrogates import describe_lone_surrogate
+from wukong.util.work_queue import TimeSlice
 
 T = TypeVar("T")
 

@@ -10,7 +10,7 @@ from multidict import CIMultiDict
 from wukong.api.http.connections import HTTP_CONNECTIONS
 from wukong.api.http.request import HEAD
 from wukong.limits import KIB
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 # Longer lists are sent in chunks of this size.
 PIECE_BYTES = 256 * KIB

@@ -10,8 +10,8 @@ from aiohttp import web
 from wukong.api.http.connections import HTTP_CONNECTIONS, HttpConnections
 from wukong.api.http.log import aiohttp_logger
 from wukong.api.http.parser import HttpRunner
-from wukong.util.clock import TaskSet
 from wukong.util.process import bind_sockets
+from wukong.util.tasks import TaskSet
 
 log = logging.getLogger(__name__)
 

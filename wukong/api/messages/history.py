@@ -28,7 +28,7 @@ from wukong.channel.messages.gaps import read_gaps
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id, with_sender
 from wukong.constants import PERSON
 from wukong.limits import MAX_HISTORY_MESSAGES
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 _NO_CHANNEL = "channel_id不能为空"
 

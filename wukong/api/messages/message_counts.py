@@ -11,7 +11,7 @@ from wukong.api.http.body import Int
 from wukong.api.http.request import page_size
 from wukong.api.http.route import get
 from wukong.channel.messages.message_counts import HOUR_MS, HOURS, KEPT_DAYS, message_counts_by_hour
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 DEFAULT_COUNT = 90
 

@@ -11,8 +11,8 @@ from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
 
 from wukong.api.http.route import get
-from wukong.util.clock import TimeSlice
 from wukong.util.metrics import COUNTER, GAUGE, HISTOGRAM, Histogram, MetricSpec
+from wukong.util.work_queue import TimeSlice
 
 
 class MetricCollector(Collector):

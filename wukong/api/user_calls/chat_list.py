@@ -14,7 +14,7 @@ from wukong.api.user_calls.fields import ChatFields, Number, OptionalChatFields,
 from wukong.api.user_calls.list_pass import LIST_LIMIT_COUNT, Listed, ListPass, Selection
 from wukong.channel.ids import ChannelId, shown_id, stored_channel
 from wukong.limits import KIB
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 CHATS_LIMIT_COUNT: Final = 200
 TAGS_LIMIT_COUNT: Final = 2 * LIST_LIMIT_COUNT

@@ -10,7 +10,7 @@ from wukong.api.user_calls.entries import PREFIX_BYTES, TAG_BYTES, Entries, Tagg
 from wukong.channel.ids import ChannelId
 from wukong.constants import PERSON
 from wukong.node.chat_lists import Chat
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 LIST_LIMIT_COUNT: Final = 20_000
 _SORTED_PER_STEP: Final = 1_000

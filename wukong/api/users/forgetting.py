@@ -41,7 +41,7 @@ from wukong.dispatch.delivery_history import DeliveryHistory
 from wukong.dispatch.login_history import LoginHistory
 from wukong.errors import Unavailable
 from wukong.protocol.packets import is_valid_uid
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 log = logging.getLogger(__name__)
 

@@ -30,7 +30,7 @@ from wukong.channel.users.moderation import would_shorten
 from wukong.constants import GROUP, PERSON
 from wukong.errors import RequestRefused
 from wukong.limits import MAX_REASON_CHARS, SECOND_MS
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 MAX_RESTRICTION_S = 3_650 * 24 * 3_600
 

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from wukong.channel.commands import ReportedContent
 from wukong.limits import KIB, MAX_REPORTED_BYTES
-from wukong.util.clock import TimeSlice
 from wukong.util.json_values import scan_values
 from wukong.util.printable import INVISIBLE_CHARACTERS
+from wukong.util.work_queue import TimeSlice
 
 _Path = tuple[str, ...]
 

@@ -25,7 +25,7 @@ from wukong.channel.users.report_rows import Report, open_reports, reported_cont
 from wukong.constants import GROUP
 from wukong.errors import RequestRefused
 from wukong.limits import MIB, MINUTE_MS, SECOND_MS
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 REPORTED_PAYLOADS_LIMIT_BYTES = 16 * MIB
 """Total bytes of present payloads in the list of reports, because many users may report the same large picture."""

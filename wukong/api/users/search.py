@@ -20,7 +20,7 @@ from wukong.channel.queries import devices, find_channel_uids, find_device_uids,
 from wukong.channel.row_keys import listed_key
 from wukong.channel.users.presence import sessions_of
 from wukong.errors import RequestRefused
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 DEFAULT_LIMIT = 50
 MAX_LIMIT = 100

@@ -17,7 +17,7 @@ from wukong.channel.ids import has_reserved_characters
 from wukong.channel.permissions import SUCCESS
 from wukong.channel.users.presence import EARLIER_TOKENS_COUNT, hash_token, last_session_end, sessions_of
 from wukong.limits import KIB, MIB, SECOND_MS
-from wukong.util.clock import TimeSlice
+from wukong.util.work_queue import TimeSlice
 
 ALL_DEVICES = -1
 MAX_DEVICE_FLAG = 255

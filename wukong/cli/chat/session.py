@@ -14,7 +14,7 @@ from wukong.cli.chat.terminal import Terminal, single_line
 from wukong.cli.common.output import explain_error, marked_text, unread_text
 from wukong.client import AdminClient, ChannelType, Client, Event, Message, State, StateChange, text_payload
 from wukong.client.errors import ApiError, ApiRefused, ClientError, describe_error
-from wukong.util.clock import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait
 
 HISTORY_COUNT: Final = 10
 HISTORY_LIMIT_COUNT: Final = 200

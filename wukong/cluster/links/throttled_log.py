@@ -3,7 +3,8 @@
 import logging
 from collections import Counter
 
-from wukong.util.clock import Clock, Throttle
+from wukong.util.clock import Clock
+from wukong.util.log_throttle import LogThrottle
 
 log = logging.getLogger("wukong.links")
 
@@ -15,7 +16,7 @@ class ThrottledLog:
     """
 
     def __init__(self, clock: Clock, interval_s: float) -> None:
-        self._may_log = Throttle(clock, interval_s)
+        self._may_log = LogThrottle(clock, interval_s)
         self._suppressed: Counter[tuple[str, int]] = Counter()
 
     def write(self, level: int, key: tuple[str, int], text: str, error: BaseException | None = None) -> None:

@@ -42,8 +42,10 @@ from wukong.protocol.event_frame import SharedEvent
 from wukong.protocol.packets import Sendack
 from wukong.protocol.recv_frame import RecvView
 from wukong.util import process
-from wukong.util.clock import Clock, TaskSet, TimeSlice, cancel_and_wait
+from wukong.util.clock import Clock
 from wukong.util.process import LISTEN_BACKLOG
+from wukong.util.tasks import TaskSet, cancel_and_wait
+from wukong.util.work_queue import TimeSlice
 
 log = logging.getLogger(__name__)
 

@@ -21,7 +21,9 @@ from wukong.gateway.trusted_proxies import TrustedProxies
 from wukong.protocol.event_frame import SharedEvent, StreamedMessage
 from wukong.protocol.recv_frame import RecvView
 from wukong.util import process
-from wukong.util.clock import Clock, TaskSet, TimeSlice
+from wukong.util.clock import Clock
+from wukong.util.tasks import TaskSet
+from wukong.util.work_queue import TimeSlice
 
 _MARKS_INTERVAL_S: Final = 0.01
 """Interval in which RECVACKs are reported to the core's delivery history, in batches to save CPU time."""

@@ -13,7 +13,7 @@ from wukong.node.snapshot_sender import Send
 from wukong.raft.filter import committed_append
 from wukong.raft.log import FIRST_INDEX, Entry
 from wukong.raft.runtime import Runtime
-from wukong.util.clock import TaskSet, cancel_and_wait
+from wukong.util.tasks import TaskSet, cancel_and_wait
 
 log = logging.getLogger(__name__)
 

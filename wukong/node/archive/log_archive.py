@@ -13,7 +13,8 @@ from wukong.node.archive.reader import LogReader
 from wukong.raft.log import REGULAR, Entry
 from wukong.raft.runtime import Runtime
 from wukong.raft.wal import Wal
-from wukong.util.clock import Clock, Throttle
+from wukong.util.clock import Clock
+from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import MetricSpec, gauge
 
 log = logging.getLogger(__name__)
@@ -47,7 +48,7 @@ class LogArchive:
         self._configured_bytes = self._limit_bytes = limit_bytes
         self._saving = asyncio.Lock()
         self._is_too_large = asyncio.Event()
-        self._may_warn = Throttle(clock, _WARNING_INTERVAL_S)
+        self._may_warn = LogThrottle(clock, _WARNING_INTERVAL_S)
         runtime.before_trim = self._save
 
     def metrics(self) -> list[MetricSpec]:

@@ -20,7 +20,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from wukong.limits import MAX_CALLS_PER_NODE
 from wukong.node.node import Node
-from wukong.util.clock import Clock, TimeSlice, cancel_and_wait
+from wukong.util.clock import Clock
+from wukong.util.tasks import cancel_and_wait
+from wukong.util.work_queue import TimeSlice
 
 SHARE: Final = 1 / 3
 """Of the event loop's time, for all calls together."""
@@ -55,7 +57,7 @@ class _Paused(NamedTuple):
     turn: asyncio.Future[None]
 
 
-class CallPacer:
+class CallScheduler:
     """Measures the time that calls occupy the event loop, and decides when the next ones start, and how many.
 
     message_count: returns a number that grows with each message."""

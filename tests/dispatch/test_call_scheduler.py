@@ -9,9 +9,9 @@ from tests.support.clock import FakeClock
 from tests.support.stack import Stack
 from tests.support.waiting import run_pending
 from wukong.channel.commands import SetToken
-from wukong.dispatch import call_pacer
-from wukong.dispatch.call_pacer import BURST_S, SHARE, CallPacer, Usage
-from wukong.util.clock import TimeSlice
+from wukong.dispatch import call_scheduler as call_scheduler
+from wukong.dispatch.call_scheduler import BURST_S, SHARE, CallScheduler, Usage
+from wukong.util.work_queue import TimeSlice
 
 CALL_S = 0.001
 
@@ -22,7 +22,7 @@ class Flood:
     def __init__(self, stack: Stack, clock: FakeClock) -> None:
         self.clock = clock
         self.message_count = 0
-        self.pacer = CallPacer(stack.node, clock, lambda: self.message_count)
+        self.scheduler = CallScheduler(stack.node, clock, lambda: self.message_count)
 
     async def call(self) -> None:
         self.clock.advance(CALL_S)
@@ -41,24 +41,26 @@ class Flood:
 
         async def measured() -> float:
             self.message_count += 1
-            return await self.pacer.measure(call(), Usage())
+            return await self.scheduler.measure(call(), Usage())
 
         task = asyncio.create_task(measured())
-        await self.pacer.finish_round([task])
+        await self.scheduler.finish_round([task])
         return task
 
     async def share(self, *, messages: int, other_work_s: float = 0.0) -> float:
         """Run rounds, each with these messages and other work, and return the calls' share of the time."""
 
         async def measured() -> None:
-            await self.pacer.measure(self.call(), Usage())
+            await self.scheduler.measure(self.call(), Usage())
 
-        started_at, used_s = self.clock.monotonic(), self.pacer.used_s
-        while self.pacer.used_s - used_s < 20 * BURST_S:
+        started_at, used_s = self.clock.monotonic(), self.scheduler.used_s
+        while self.scheduler.used_s - used_s < 20 * BURST_S:
             self.message_count += messages
             asyncio.get_running_loop().call_soon(self.clock.advance, other_work_s)
-            await self.pacer.finish_round([asyncio.create_task(measured()) for _ in range(self.pacer.round_size)])
-        return (self.pacer.used_s - used_s) / (self.clock.monotonic() - started_at)
+            await self.scheduler.finish_round(
+                [asyncio.create_task(measured()) for _ in range(self.scheduler.round_size)]
+            )
+        return (self.scheduler.used_s - used_s) / (self.clock.monotonic() - started_at)
 
 
 @pytest.fixture
@@ -76,7 +78,7 @@ async def flood(monkeypatch: pytest.MonkeyPatch) -> Flood:
 
 async def test_calls_leave_most_of_the_time_to_messages_and_start_one_by_one(flood: Flood) -> None:
     assert await flood.share(messages=1) == pytest.approx(SHARE, rel=0.1)
-    assert flood.pacer.round_size == 1
+    assert flood.scheduler.round_size == 1
 
 
 async def test_calls_get_all_of_the_time_without_messages(flood: Flood) -> None:
@@ -100,8 +102,8 @@ def crowd(flood: Flood, monkeypatch: pytest.MonkeyPatch) -> Flood:
                 await sleep(CALL_S / 10)
 
     monkeypatch.setattr(asyncio, "sleep", pause)
-    monkeypatch.setattr(call_pacer, "_WAIT_S", 0)
-    monkeypatch.setattr(call_pacer, "LONG_BURST_S", BURST_S)
+    monkeypatch.setattr(call_scheduler, "_WAIT_S", 0)
+    monkeypatch.setattr(call_scheduler, "LONG_BURST_S", BURST_S)
     return flood
 
 
@@ -111,13 +113,13 @@ async def test_a_cheap_call_overtakes_expensive_ones_which_keep_to_their_share(c
     cheap_end = await (await crowd.start(5))
     ends = await asyncio.gather(*expensive)
     assert cheap_end < min(ends) and cheap_end - started_at < (max(ends) - started_at) / 10
-    assert crowd.pacer.used_s / (max(ends) - started_at) == pytest.approx(SHARE, rel=0.1)
+    assert crowd.scheduler.used_s / (max(ends) - started_at) == pytest.approx(SHARE, rel=0.1)
 
 
 async def test_an_expensive_call_ends_although_cheaper_ones_keep_coming_and_few_are_paused(
     crowd: Flood, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(call_pacer, "PAUSED_LIMIT_COUNT", 5)
+    monkeypatch.setattr(call_scheduler, "PAUSED_LIMIT_COUNT", 5)
     expensive, cheaper = await crowd.start(200), []
     while not expensive.done():
         cheaper.append(await crowd.start(20))
@@ -137,21 +139,21 @@ async def test_the_time_in_which_a_call_waits_is_not_counted_and_it_can_be_cance
         return "done"
 
     usage = Usage()
-    assert await flood.pacer.measure(call(), usage) == "done"
+    assert await flood.scheduler.measure(call(), usage) == "done"
     assert usage.cpu_s == pytest.approx(2 * CALL_S, rel=0.01)
-    assert flood.pacer.used_s == pytest.approx(2 * CALL_S, rel=0.01)
+    assert flood.scheduler.used_s == pytest.approx(2 * CALL_S, rel=0.01)
 
 
 async def test_a_long_call_continues_only_after_the_proposals_of_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(call_pacer, "_WAIT_S", 60)
+    monkeypatch.setattr(call_scheduler, "_WAIT_S", 60)
     stack = await Stack().start()
-    pacer = CallPacer(stack.node, stack.clock, lambda: 1)
+    scheduler = CallScheduler(stack.node, stack.clock, lambda: 1)
 
     async def two_slices() -> None:
         await TimeSlice().yield_now()
 
     async def call() -> None:
-        await pacer.measure(two_slices(), Usage())
+        await scheduler.measure(two_slices(), Usage())
 
     stack.log.hold = True
     stack.node.propose(0, SetToken("ann", 0, b"", 0), None)

@@ -1,0 +1,79 @@
+"""Helpers that own, cancel, await and combine asyncio tasks and callbacks."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from typing import Any
+
+
+async def cancel_and_wait(tasks: Iterable[asyncio.Task[Any] | None]) -> None:  # any result
+    """Cancel the tasks and wait until they have ended. Entries that are None are skipped."""
+    running = [task for task in tasks if task is not None]
+    for task in running:
+        task.cancel()
+    await asyncio.gather(*running, return_exceptions=True)
+
+
+class TaskSet(set[asyncio.Task[None]]):
+    """Set of running background tasks, which keeps them from garbage collection. Each leaves the set when it ends."""
+
+    def start(self, work: Coroutine[Any, Any, None], name: str | None = None) -> asyncio.Task[None]:
+        """Run a coroutine as a task in this set."""
+        task = asyncio.get_running_loop().create_task(work, name=name)
+        self.add(task)
+        task.add_done_callback(self.discard)
+        return task
+
+
+async def do_nothing() -> None:
+    """The default of a callback that is awaited."""
+
+
+async def wait_for_event(event: asyncio.Event, timeout_s: float) -> bool:
+    """Wait until the event is set, for at most timeout_s. Returns False if the time ran out."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            return await event.wait()
+    except TimeoutError:
+        return False
+
+
+class SharedRounds:
+    """Runs some work for many tasks, one round at a time. A round counts for all that have come before its start."""
+
+    def __init__(self) -> None:
+        self._lock = asyncio.Lock()
+        self._joined_count = self._served_count = 0
+
+    async def join(self, work: Callable[[], Awaitable[object]]) -> None:
+        """Wait for the end of a round that starts after this call. All tasks must pass the same work."""
+        self._joined_count += 1
+        position = self._joined_count
+        async with self._lock:
+            if position > self._served_count:
+                last_position = self._joined_count
+                await work()
+                self._served_count = last_position
+
+
+class CoalescedCallback:
+    """Runs `act` soon after a request, but at most once in `interval_s`, so that requests under load share a run."""
+
+    def __init__(self, act: Callable[[], None]) -> None:
+        self.interval_s = 0.0
+        self._act = act
+        self._loop = asyncio.get_running_loop()
+        self._is_requested = self._is_scheduled = False
+
+    def request(self) -> None:
+        self._is_requested = True
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._loop.call_soon(self._run)
+
+    def _run(self) -> None:
+        is_requested, self._is_requested = self._is_requested, False
+        self._is_scheduled = is_requested and self.interval_s > 0
+        if self._is_scheduled:
+            self._loop.call_later(self.interval_s, self._run)
+        if is_requested:
+            self._act()
