@@ -30,7 +30,7 @@ from benchmarks.day import Apps
 from benchmarks.day_site import Clients, PushBackEnd, Site, run_jobs
 from benchmarks.figures import format_figures, format_names, medians
 from benchmarks.servers import Server, compared_servers, serving
-from wukong.channel import row_keys
+from wukong.channel.schema import row_keys
 from wukong.constants import PERSON
 from wukong.store.generations import META_PREFIX
 from wukong.store.rocks import RocksStore

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from benchmarks.figures import medians
 from benchmarks.replica import Replica, running_replica
 from wukong.channel.commands import PutChannel
-from wukong.channel.ids import ChannelId, person_id
+from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.constants import GROUP, PERSON
 
 CHANNELS = 1_000

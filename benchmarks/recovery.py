@@ -27,7 +27,7 @@ import psutil
 from tests.support.cluster import ClusterProcesses, NodeProcess
 from tests.support.server import ROOT
 from wukong.channel.commands import SendMessage, encode_command, encode_entry, encode_pack
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.client import AdminClient
 from wukong.constants import GROUP
 from wukong.limits import MIB

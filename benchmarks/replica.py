@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from wukong.channel.commands import SendMessage
-from wukong.channel.ids import ChannelId
-from wukong.channel.replies import Reply
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
 from wukong.node.node import Node
 from wukong.raft.runtime import Runtime
 from wukong.raft.wal import Wal

@@ -25,8 +25,8 @@ sys.path.insert(0, str(ROOT))
 
 from tests.support.server import ServerProcess  # noqa: E402
 from wukong.channel.commands import SendMessage  # noqa: E402
-from wukong.channel.ids import ChannelId, person_id  # noqa: E402
-from wukong.channel.replies import Reply  # noqa: E402
+from wukong.channel.schema.ids import ChannelId, person_id  # noqa: E402
+from wukong.channel.schema.replies import Reply  # noqa: E402
 from wukong.constants import PERSON  # noqa: E402
 from wukong.node.node import Node  # noqa: E402
 from wukong.raft.runtime import Runtime  # noqa: E402

@@ -23,7 +23,7 @@ from benchmarks.replica import Replica, running_replica
 from wukong.api.data.slots import Slots
 from wukong.api.data.text_search import TextQuery, TextSearch
 from wukong.channel.commands import PutChannel
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import GROUP
 from wukong.errors import Unavailable
 from wukong.search.indexer import Indexer

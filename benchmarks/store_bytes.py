@@ -20,7 +20,7 @@ from benchmarks import stored_chats
 from benchmarks.figures import format_figures, format_names
 from benchmarks.stored_chats import CHAT_MESSAGES_COUNT, ROOT, channel_of, prefix_of
 from wukong.channel.messages.idempotency import idempotency_key
-from wukong.channel.row_keys import MESSAGE, channel_part, seq_part
+from wukong.channel.schema.row_keys import MESSAGE, channel_part, seq_part
 from wukong.store.generations import META_PREFIX
 from wukong.store.rocks import RocksStore
 

@@ -13,7 +13,7 @@ _NAME = re.compile(r"\bwukong(?=\.(?:\w|\{))")
 def modules_of(folder: Path) -> list[Path]:
     """`client` and what it imports, relative to the server's package."""
     found: set[Path] = set()
-    waiting = [path.relative_to(folder) for path in (folder / "client").glob("*.py")]
+    waiting = [path.relative_to(folder) for path in (folder / "client").rglob("*.py")]
     while waiting:
         module = waiting.pop()
         if module in found:

@@ -12,7 +12,7 @@ from typing import Any
 from benchmarks.counts.lockstep import Steps
 from benchmarks.counts.network import Network
 from benchmarks.day_mix import PHONE
-from wukong.client.wire import ClientProtocol, Received
+from wukong.client.connection.wire import ClientProtocol, Received
 from wukong.constants import GROUP, LEVEL_MASTER, LEVEL_SLAVE, RED_DOT
 from wukong.protocol.crypto import ClientHandshake
 from wukong.protocol.json_stream import JsonSplitter

@@ -82,7 +82,7 @@ class Reads:
         frame: FrameType | None = sys._getframe()
         while frame is not None and frame.f_code.co_name != "apply_pack":
             frame = frame.f_back
-        # The kinds are the prefixes in wukong/channel/row_keys.py.
+        # The kinds are the prefixes in wukong/channel/schema/row_keys.py.
         row = key[_SLOT_PREFIX_BYTES:]
         kind = row[: 2 if row[:1] == b"C" else 1].decode("latin1")
         self._counts[f"{'apply' if frame else 'query'} {kind} {result}"] += 1

@@ -17,8 +17,8 @@ from wukong.api.data.slots import Slots
 from wukong.api.http.route import OK, Ok
 from wukong.api.monitoring.status import ClusterStatus, MemberStatus, NodeStatus, SlotStatus
 from wukong.channel.commands import Command
-from wukong.channel.replies import Reply
-from wukong.channel.rows import Settings
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.rows import Settings
 from wukong.channel.state import State
 
 

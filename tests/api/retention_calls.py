@@ -3,7 +3,7 @@
 from typing import Any
 
 from tests.api.calls import OK, Api
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 
 G = ChannelId(2, "g")
 OTHER = ChannelId(2, "other")

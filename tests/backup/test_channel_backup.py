@@ -5,9 +5,9 @@ import pytest
 from tests.channel.slot import Slot
 from wukong.backup.channel_backup import MessageBatch, message_batches, newest_messages, with_stream
 from wukong.channel.commands import EVENT_ERROR, PostEvent, SendMessage
-from wukong.channel.ids import ChannelId
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import encode
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import encode
 from wukong.limits import KIB, MAX_STRING_BYTES, MIB
 
 GROUP = ChannelId(2, "g")

@@ -10,8 +10,8 @@ from wukong.backup.deletions import Selection, open_deletions
 from wukong.backup.framing import entry_pair
 from wukong.backup.lineage import Lineage
 from wukong.channel.commands import EditMessage, SendMessage, TrimMessages, encode_command, encode_entry, encode_pack
-from wukong.channel.ids import ChannelId
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 from wukong.raft.log import REGULAR
 
 GROUP = ChannelId(2, "g")

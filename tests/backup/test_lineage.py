@@ -14,7 +14,7 @@ from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup, Fork
 from wukong.backup.prune import plan_pruning
 from wukong.backup.restore_point import choose_point
-from wukong.channel import row_keys
+from wukong.channel.schema import row_keys
 from wukong.cli.backup.plan import make_plan
 from wukong.errors import DataError
 

@@ -15,9 +15,9 @@ from wukong.backup.restore import Target, restore, restored_formation
 from wukong.backup.restore_point import choose_point
 from wukong.backup.times import parse_time
 from wukong.channel.commands import SendMessage, encode_command, encode_entry, encode_pack
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.messages import FIRST_MS, messages_between
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.constants import GROUP
 from wukong.errors import DataError

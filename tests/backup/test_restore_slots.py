@@ -4,11 +4,11 @@ from tests.support.memory_store import MemoryStore
 from tests.support.stack import NODE_ID, Stack
 from wukong.api.users.users import UidsBody
 from wukong.backup.restore import apply_entry, clear_cluster_state
-from wukong.channel import nodes
+from wukong.channel.cluster import nodes
+from wukong.channel.cluster.nodes import NodeRow
 from wukong.channel.commands import PutNode
 from wukong.channel.integrations import webhooks
-from wukong.channel.nodes import NodeRow
-from wukong.channel.rows import Settings
+from wukong.channel.schema.rows import Settings
 from wukong.channel.state import State
 from wukong.channel.users import presence
 from wukong.raft.log import MEMBERSHIP, NO_OP_COMMAND, REGULAR

@@ -16,10 +16,10 @@ from tests.support.stack import Stack
 from tests.support.waiting import until
 from wukong.bots.service import Bots
 from wukong.channel.commands import OP_SET, BindBot, PutChannel
-from wukong.channel.effects import EventPush
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.integrations.bot_queue import bots_with_questions
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import EventPush
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 from wukong.constants import GROUP, PERSON
 from wukong.pre_send_hooks.pipeline import PreSendHooks
 from wukong.util.clock import SystemClock

@@ -31,11 +31,11 @@ from wukong.channel.commands import (
     SetToken,
     UpdateList,
 )
-from wukong.channel.formats import CHECKED_ANSWERS_FORMAT
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.integrations.bot_queue import list_questions
 from wukong.channel.integrations.webhooks import NOTIFY, OFFLINE, pending_records
-from wukong.channel.rows import Settings, encode
+from wukong.channel.schema.formats import CHECKED_ANSWERS_FORMAT
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings, encode
 from wukong.constants import PERSON
 from wukong.pre_send_hooks.hook import PreSendHook
 from wukong.pre_send_hooks.messages import HookRequest, HookResult

@@ -10,8 +10,8 @@ from aiohttp import web
 from tests.bots.environment import Answer, BotEnvironment, FakeProgram, bot_environment, said, text
 from tests.support.waiting import until
 from wukong.bots import service
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.integrations.bot_queue import bots_with_questions
+from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.constants import GROUP, PERSON
 
 QUESTIONS = 12

@@ -30,7 +30,13 @@ from tests.support.conversations import read_conversation
 from tests.support.memory_store import MemoryStore
 from wukong.channel import commands
 from wukong.channel.commands import decode_entry, encode_command, encode_entry, encode_pack
-from wukong.channel.effects import (
+from wukong.channel.integrations.webhooks import EVENT_NAMES, OFFLINE, cursor
+from wukong.channel.machine import Outcome, apply_pack
+from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
+from wukong.channel.messages.edits import request_digest
+from wukong.channel.permissions import SUCCESS, is_denied
+from wukong.channel.queries import channels_with_rows
+from wukong.channel.schema.effects import (
     BlocksChanged,
     Effect,
     EventPush,
@@ -50,15 +56,9 @@ from wukong.channel.effects import (
     WebhookAdded,
     WebhookDelivered,
 )
-from wukong.channel.ids import ChannelId, implicit_members
-from wukong.channel.integrations.webhooks import EVENT_NAMES, OFFLINE, cursor
-from wukong.channel.machine import Outcome, apply_pack
-from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
-from wukong.channel.messages.edits import request_digest
-from wukong.channel.permissions import SUCCESS, is_denied
-from wukong.channel.queries import channels_with_rows
-from wukong.channel.replies import LIST_BUSY, Reply
-from wukong.channel.rows import Replacement, UserRow
+from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.channel.schema.replies import LIST_BUSY, Reply
+from wukong.channel.schema.rows import Replacement, UserRow
 from wukong.channel.state import KeyValue, State
 from wukong.channel.users.command_messages import pending_commands
 from wukong.constants import CUSTOMER_SERVICE, PERSON

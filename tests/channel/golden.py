@@ -22,9 +22,9 @@ from wukong.channel.commands import (
     encode_pack,
 )
 from wukong.channel.copies import COPY_SETTINGS
-from wukong.channel.effects import ChatChanged, ContentErased
 from wukong.channel.machine import apply_pack
-from wukong.channel.rows import Settings, encode
+from wukong.channel.schema.effects import ChatChanged, ContentErased
+from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
 

@@ -6,11 +6,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tests.channel.model_state import ERASED, Channel, as_sent
 from tests.channel.steps import UIDS, random_channel, random_pair
-from wukong.channel import commands, row_keys
-from wukong.channel.ids import ChannelId
+from wukong.channel import commands
 from wukong.channel.messages.edits import request_digest
 from wukong.channel.messages.reactions import reacted_seqs
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 
 if TYPE_CHECKING:
     from tests.channel.environment import ChannelEnvironment

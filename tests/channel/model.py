@@ -37,14 +37,15 @@ from tests.channel.model_state import (
 )
 from wukong import limits
 from wukong.channel import commands
-from wukong.channel.effects import Change, Message
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations import bot_queue
-from wukong.channel.messages import bot_answers, restoring, retention
-from wukong.channel.messages.erasure_records import erasure_digest
-from wukong.channel.replies import PostedEvent, Reply
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Replacement
+from wukong.channel.messages import bot_answers
+from wukong.channel.messages.deletion import restoring, retention
+from wukong.channel.messages.deletion.erasure_records import erasure_digest
+from wukong.channel.schema.effects import Change, Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import PostedEvent, Reply
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Replacement
 
 
 def _is_erased(message: Message) -> bool:

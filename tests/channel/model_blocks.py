@@ -2,9 +2,10 @@
 
 from tests.channel.model_members import Members
 from tests.channel.model_state import ADD, DENY, OK, PERSON, REFUSED, REMOVE
-from wukong.channel import commands, replies
-from wukong.channel.ids import ChannelId
-from wukong.channel.replies import Reply
+from wukong.channel import commands
+from wukong.channel.schema import replies
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
 from wukong.channel.users import blocks, daily_limits
 from wukong.channel.users.daily_limits import DailyLimit
 

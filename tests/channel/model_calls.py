@@ -21,11 +21,12 @@ from tests.channel.model_state import (
     ModelState,
     Stored,
 )
-from wukong.channel import commands, replies
-from wukong.channel.ids import ChannelId
+from wukong.channel import commands
 from wukong.channel.permissions import ONLY_MODERATORS_POST
-from wukong.channel.replies import MESSAGE_LOCKED, NOT_A_MEMBER, NOT_FOUND, NOT_THE_AUTHOR, Reply
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema import replies
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import MESSAGE_LOCKED, NOT_A_MEMBER, NOT_FOUND, NOT_THE_AUTHOR, Reply
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.users import preferences
 from wukong.constants import LOCKED
 

@@ -5,9 +5,9 @@ import msgspec
 from tests.channel.model_calls import Calls
 from tests.channel.model_state import ERASED, OK, Channel, Stored, as_sent
 from wukong.channel import commands
-from wukong.channel.effects import Change, ChangedMessage, Message
 from wukong.channel.messages import pins, reactions
-from wukong.channel.replies import Reply
+from wukong.channel.schema.effects import Change, ChangedMessage, Message
+from wukong.channel.schema.replies import Reply
 
 NOT_FOUND, NOT_UPDATABLE, REQUEST_CONFLICT, VERSION_CONFLICT = 300, 301, 302, 303
 TOO_MANY_REACTIONS, TOO_MANY_PINS = 304, 305

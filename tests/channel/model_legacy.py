@@ -2,8 +2,8 @@
 
 from tests.channel.model_state import CLEAR_UNREAD, DELETE_CHAT, PERSON, Channel, ConversationState, ModelState
 from wukong.channel import commands
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import LOCKED
 
 # Written down a second time, so that the model notices a change of a command's `since_format`.

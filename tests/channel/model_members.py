@@ -30,14 +30,15 @@ from tests.channel.model_state import (
     normalize_uids,
     stored_pair_id,
 )
-from wukong.channel import commands, list_replacement
+from wukong.channel import commands
 from wukong.channel.commands import BAN_USER, MUTE_USER
-from wukong.channel.ids import ChannelId
+from wukong.channel.lists import list_replacement
 from wukong.channel.members import read_positions
-from wukong.channel.messages import receipts
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import channel_part, read_channel_part
-from wukong.channel.rows import Settings, encode
+from wukong.channel.messages.views import receipts
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import channel_part, read_channel_part
+from wukong.channel.schema.rows import Settings, encode
 
 
 class Members(Calls):

@@ -2,11 +2,12 @@
 
 from tests.channel.model_calls import Calls
 from tests.channel.model_state import DENIED, OK, REFUSED, REPORT, Channel
-from wukong.channel import commands, replies
-from wukong.channel.effects import Message
+from wukong.channel import commands
 from wukong.channel.legacy import shared_limits
 from wukong.channel.messages.messages import ERASED
-from wukong.channel.replies import Reply
+from wukong.channel.schema import replies
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.replies import Reply
 from wukong.channel.users import reports
 
 

@@ -5,8 +5,9 @@ import msgspec
 from tests.channel.model_calls import Calls
 from tests.channel.model_state import AGENT, DENIED, LIVE, OK, PERSON, REFUSED, TEMP
 from tests.channel.model_users import Users
-from wukong.channel import commands, replies
-from wukong.channel.replies import Reply
+from wukong.channel import commands
+from wukong.channel.schema import replies
+from wukong.channel.schema.replies import Reply
 
 
 class Roles(Calls, Users):

@@ -7,11 +7,11 @@ from typing import Any
 from zlib import crc32
 
 from wukong.channel.commands import ChannelInfo, Command, NodeRow, ReportedContent, RetentionPolicy, StageMembers
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.webhooks import ChangeEvent
-from wukong.channel.replies import Reply
-from wukong.channel.rows import Replacement, Settings
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.rows import Replacement, Settings
 from wukong.channel.users.conversation_reads import Conversation
 
 PERSON, CUSTOMER_SERVICE, INFO, TEMP, LIVE, VISITORS, AGENT = 1, 3, 6, 8, 9, 10, 11

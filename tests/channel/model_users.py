@@ -26,12 +26,12 @@ from tests.channel.model_state import (
 from wukong.channel import commands
 from wukong.channel.commands import BAN_USER, MUTE_USER
 from wukong.channel.copies import COPY_USER
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations import dead_letters, webhooks
 from wukong.channel.legacy import shared_limits
-from wukong.channel.replies import LONGER_RESTRICTION, NOT_FOUND, VERSION_CONFLICT, Reply
-from wukong.channel.rows import rows_per_command
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import LONGER_RESTRICTION, NOT_FOUND, VERSION_CONFLICT, Reply
+from wukong.channel.schema.rows import rows_per_command
 from wukong.channel.users import moderation, presence
 
 

@@ -3,13 +3,13 @@
 from tests.channel.steps import START_MS
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import Command, Pack, PutSettings, decode_entry, encode_entry, encode_pack
-from wukong.channel.effects import Effect, FanOut, Propagate
-from wukong.channel.ids import ChannelId
 from wukong.channel.machine import Outcome, apply_pack
 from wukong.channel.messages.messages import messages_between
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Settings, encode
+from wukong.channel.schema.effects import Effect, FanOut, Propagate
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
 

@@ -7,7 +7,7 @@ import pytest
 from tests.channel.slot import Slot
 from wukong.channel.commands import DeleteOutboxRecords, PutCopy, PutSettings, RaiseFormat, UpdateSystemUids
 from wukong.channel.copies import COPY_SETTINGS, pending_copies, settings_version
-from wukong.channel.rows import Settings, encode
+from wukong.channel.schema.rows import Settings, encode
 
 ADD, REMOVE, SET, CLEAR = 0, 1, 2, 3
 

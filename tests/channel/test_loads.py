@@ -28,11 +28,11 @@ from wukong.channel.commands import (
     decode_entry,
     encode_entry,
 )
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.messages import last_seq
-from wukong.channel.rows import Settings, encode
 from wukong.channel.rule_table import bound_of
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings, encode
 from wukong.constants import NO_PERSIST
 from wukong.errors import TooMuchToWrite
 from wukong.limits import KIB, MAX_STRING_BYTES, MIB

@@ -22,9 +22,9 @@ from tests.channel.environment import SLOT, ChannelEnvironment
 from tests.channel.steps import random_steps
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import EndIncarnation, Pack, decode_entry, encode_command, encode_entry, encode_pack
-from wukong.channel.effects import Effect, IncarnationEnded, WebhookAdded
 from wukong.channel.machine import apply_pack
-from wukong.channel.rows import UserRow, encode, encode_user
+from wukong.channel.schema.effects import Effect, IncarnationEnded, WebhookAdded
+from wukong.channel.schema.rows import UserRow, encode, encode_user
 from wukong.channel.state import State
 from wukong.store.interface import Store
 from wukong.store.overlay import Overlay

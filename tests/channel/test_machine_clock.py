@@ -8,8 +8,8 @@ from tests.channel.checks import audit_lanes
 from tests.channel.slot import Slot
 from tests.channel.steps import make_lanes_small
 from wukong.channel.commands import EVENT_DELTA, Pack, PostEvent, SendMessage, StartIncarnation
-from wukong.channel.ids import ChannelId
-from wukong.channel.replies import Reply
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
 from wukong.constants import NO_PERSIST
 
 GROUP = ChannelId(2, "g")

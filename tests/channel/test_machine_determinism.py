@@ -8,7 +8,7 @@ from pathlib import Path
 from random import Random
 
 from tests.channel.test_machine_batching import a_log, serial
-from wukong.channel.rows import encode
+from wukong.channel.schema.rows import encode
 
 ROOT = Path(__file__).parents[2]
 

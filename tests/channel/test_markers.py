@@ -7,8 +7,9 @@ import pytest
 from tests.channel.environment import failure_of
 from tests.channel.steps import Step
 from wukong.channel.commands import PutSettings
-from wukong.channel.messages import edits, retention
-from wukong.channel.rows import Settings, encode
+from wukong.channel.messages import edits
+from wukong.channel.messages.deletion import retention
+from wukong.channel.schema.rows import Settings, encode
 
 STEPS = [
     Step("do", command=PutSettings(encode(Settings(format=8, webhook_on=True, webhook_events=["msg.change"])))),

@@ -8,7 +8,7 @@ import pytest
 from tests.channel.slot import Slot
 from wukong.channel import queries
 from wukong.channel.commands import OpenSession, PutChannel, QuitDevices, SendMessage, SetToken
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.state import State
 from wukong.constants import GROUP, PERSON
 

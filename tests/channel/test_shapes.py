@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, person_id
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 from wukong.channel.shapes import shape_message
 
 SETTINGS = Settings()

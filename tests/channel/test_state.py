@@ -6,9 +6,9 @@ from tests.channel.slot import Slot
 from tests.channel.steps import CHANNELS, UIDS
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import PutChannel, SendMessage
-from wukong.channel.ids import ChannelId
-from wukong.channel.row_keys import channel_part, prefix_end, read_channel_part, seq_part, text_part
-from wukong.channel.rows import Head, encode
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part, prefix_end, read_channel_part, seq_part, text_part
+from wukong.channel.schema.rows import Head, encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
 

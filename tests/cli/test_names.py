@@ -9,7 +9,7 @@ import pytest
 from tests.cli.conftest import RunWukong
 from tests.support.released import released_program
 from tests.support.server import ROOT, ServerProcess
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.cli.common.output import print_rich
 from wukong.cli.imports.report import render_report
 from wukong.cli.imports.transfer import ChannelReport, ChannelSummary, Difference, Report

@@ -8,10 +8,10 @@ from unittest.mock import Mock
 
 from tests.channel.slot import Slot
 from tests.support.clock import FakeClock
-from wukong.channel import nodes
+from wukong.channel.cluster import nodes
 from wukong.channel.commands import Command, NodeRow, PutNode, StartIncarnation
-from wukong.channel.formats import FINAL_FORMAT
-from wukong.channel.replies import Reply
+from wukong.channel.schema.formats import FINAL_FORMAT
+from wukong.channel.schema.replies import Reply
 from wukong.channel.state import State
 from wukong.cluster.controller import Controller
 from wukong.cluster.led_slots import LedSlots
@@ -20,7 +20,7 @@ from wukong.cluster.peers import Peers
 from wukong.cluster.proposer import Proposer
 from wukong.cluster.reconciler import Context
 from wukong.errors import NotLeader, Unavailable
-from wukong.node.proposal_queue import OnReply
+from wukong.node.proposals.proposal_queue import OnReply
 from wukong.node.watermarks import Watermarks
 from wukong.raft.log import Change, Member, Snapshot, after_change
 from wukong.util.metrics import Histogram

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from wukong.channel.nodes import MAX_NODES
+from wukong.channel.cluster.nodes import MAX_NODES
 from wukong.cluster.bootstrap import Bootstrap, NodeInfo, read_node_info
 from wukong.cluster.links.options import LinkOptions
 from wukong.errors import DataError

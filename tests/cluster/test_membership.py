@@ -8,8 +8,8 @@ from typing import NamedTuple
 import pytest
 
 from tests.cluster.control_fakes import FakeNodeInfo, ReconcilerEnvironment, row, rows, voters
+from wukong.channel.cluster.nodes import MAX_NODES
 from wukong.channel.commands import FinishNodeRemoval, NodeRow, PutNode, StartNodeRemoval
-from wukong.channel.nodes import MAX_NODES
 from wukong.cluster.membership import (
     Membership,
     MembershipOptions,

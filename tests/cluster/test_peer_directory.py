@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from tests.support.clock import FakeClock
-from wukong.channel.nodes import MAX_NODES
+from wukong.channel.cluster.nodes import MAX_NODES
 from wukong.cluster.bootstrap import Bootstrap, NodeInfo
 from wukong.cluster.links.kinds import CONTROL, FORWARD, RAFT, SNAPSHOT
 from wukong.cluster.message_router import MessageRouter

@@ -9,7 +9,7 @@ from tests.compat.js_client import HERE, install
 from tests.support.cluster import running_cluster
 from tests.support.http import open_api, payload_of
 from tests.support.server import ServerProcess
-from wukong.channel.ids import person_id
+from wukong.channel.schema.ids import person_id
 
 
 def run_sdk(node: ServerProcess, on_step: Callable[[str], None] = lambda line: None) -> None:

@@ -11,7 +11,7 @@ from tests.api.accounts import TOKEN
 from tests.console.test_server import OURS, READONLY, ConsoleVisit
 from wukong.api.messages.changed_message import ChangedMessageBody
 from wukong.api.messages.edits import Edits
-from wukong.channel.messages.dialects import V2
+from wukong.channel.messages.views.dialects import V2
 from wukong.console import newest_messages
 from wukong.constants import NO_PERSIST, SYNC_ONCE
 from wukong.node import node

@@ -8,9 +8,9 @@ from typing import Any
 
 from tests.support.clock import FakeClock
 from tests.support.stack import NODE_ID, Stack, make_session
-from wukong.channel.effects import Effect, FanOut, Message
-from wukong.channel.ids import ChannelId
 from wukong.channel.permissions import SUCCESS
+from wukong.channel.schema.effects import Effect, FanOut, Message
+from wukong.channel.schema.ids import ChannelId
 from wukong.dispatch.audience import Audience
 from wukong.dispatch.delivery_history import AckBuffer, DeliveryHistory
 from wukong.dispatch.dispatcher import Dispatcher

@@ -3,7 +3,7 @@
 import random
 
 from tests.support.stack import make_session
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.dispatch.audience import Audience
 from wukong.dispatch.session_registry import LocalSession
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.dispatch.environment import SessionStack
 from wukong.channel.commands import PutChannel, RemoveMembers
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import GROUP
 from wukong.dispatch.audience_audit import CHANNELS_PER_RUN, LOG_LINES_PER_RUN, USERS_LIMIT, AudienceAudit
 from wukong.dispatch.session_registry import OPEN

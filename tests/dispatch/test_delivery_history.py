@@ -4,7 +4,7 @@ import pytest
 
 from tests.dispatch.environment import record_acks
 from tests.support.stack import make_session
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.dispatch.delivery_history import (
     ENDED_BYTES,
     PAGES,

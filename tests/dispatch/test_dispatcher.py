@@ -16,8 +16,8 @@ from wukong.channel.commands import (
     SendMessage,
     SetChatRules,
 )
-from wukong.channel.effects import EventPush, ExtraChanged, FanOut, MembersChanged, Message
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.effects import EventPush, ExtraChanged, FanOut, MembersChanged, Message
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import SETTING_STREAM
 
 

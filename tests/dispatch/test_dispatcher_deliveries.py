@@ -3,7 +3,7 @@
 import pytest
 
 from tests.dispatch.environment import GROUP, DispatchEnvironment
-from wukong.channel.effects import SessionEnded
+from wukong.channel.schema.effects import SessionEnded
 from wukong.dispatch.delivery_history import DeliveryHistory, Push
 from wukong.dispatch.login import CLIENT_CLOSED, FENCED, KICKED, REPLACED
 from wukong.limits import MIB

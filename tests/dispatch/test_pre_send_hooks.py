@@ -10,7 +10,7 @@ from tests.pre_send_hooks.fake_hooks import FakeHookClient, fail
 from tests.support.clock import FakeClock
 from tests.support.waiting import until
 from wukong.channel.commands import EndIncarnation, PutChannel
-from wukong.channel.rows import Settings
+from wukong.channel.schema.rows import Settings
 from wukong.dispatch import pre_send_hooks
 from wukong.dispatch.login import CLIENT_CLOSED
 from wukong.pre_send_hooks.hook import PreSendHook

@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
-from wukong.channel.effects import EventPush, FanOut, Message
-from wukong.channel.ids import ChannelId, person_id
+from wukong.channel.schema.effects import EventPush, FanOut, Message
+from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.dispatch import recipients
 
 SYSTEM = "____system"

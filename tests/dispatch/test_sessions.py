@@ -9,7 +9,7 @@ from tests.dispatch.environment import SessionStack
 from tests.support.stack import make_session
 from tests.support.waiting import run_pending
 from wukong.channel.commands import OpenSession, PutChannel, RemoveMembers, SendMessage
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.users.presence import sessions_of
 from wukong.dispatch.login import CLIENT_CLOSED, Login
 from wukong.errors import Unavailable

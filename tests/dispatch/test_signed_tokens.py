@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from tests.dispatch.environment import SessionStack
 from tests.support.clock import FakeClock
 from tests.support.waiting import until
-from wukong.channel.rows import Settings
+from wukong.channel.schema.rows import Settings
 from wukong.config.token_keys import TokenKey, load_token_keys
 from wukong.dispatch.login import Login
 from wukong.dispatch.signed_tokens import CLOCK_SKEW_S, TokenGrant, TokenRefused, looks_signed, verify_token

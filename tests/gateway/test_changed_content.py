@@ -7,7 +7,7 @@ import pytest
 from tests.gateway.conftest import Environment
 from tests.gateway.fakes import make_view
 from tests.support.waiting import until
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import EMPTY_PAYLOAD
 from wukong.dispatch.gateway import ContentChange
 from wukong.gateway import changed_content

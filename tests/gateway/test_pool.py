@@ -13,7 +13,7 @@ from tests.gateway.fakes import FakeSessions, group_view, make_view
 from tests.support.certificates import write_certificate
 from tests.support.connection import Closed, Connection, connect_packet
 from tests.support.waiting import until
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.config import Address, Config
 from wukong.config.keys import WssConfig, WukongConfig
 from wukong.config.tls import read_certificate

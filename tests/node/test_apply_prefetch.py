@@ -9,8 +9,8 @@ from tests.support.cluster import ClusterProcesses
 from tests.support.http import open_api
 from tests.support.memory_store import MemoryStore
 from wukong.channel.commands import SendMessage, encode_command, encode_entry, encode_pack
-from wukong.channel.ids import ChannelId
 from wukong.channel.rule_table import keys_of
+from wukong.channel.schema.ids import ChannelId
 from wukong.node.apply_prefetch import APPENDS_PER_CHECK, READ_LIMIT_KEYS, READS_LIMIT_COUNT, ApplyPrefetcher
 from wukong.raft.log import ENTRY, HARD_STATE, NO_OP_COMMAND, REGULAR, Record
 from wukong.store.overlay import Overlay

@@ -4,10 +4,10 @@ import pytest
 
 from tests.support.stack import Stack
 from wukong.channel.commands import PutChannel, RemoveMembers
-from wukong.channel.ids import ChannelId
 from wukong.channel.indexes.chat_lists import ChatListIndex
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import decode_head
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import decode_head
 from wukong.node import chat_lists
 from wukong.node.chat_lists import Chat
 

@@ -13,9 +13,9 @@ from tests.support.stack import Stack
 from tests.support.waiting import run_pending, until
 from wukong.api.admin.retention import EraseBody
 from wukong.channel.commands import EraseMessages, PutChannel, React, RecallMessage, TrimMessages
-from wukong.channel.ids import ChannelId
 from wukong.channel.queries import log_key
-from wukong.channel.row_keys import MESSAGE
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import MESSAGE
 from wukong.limits import KIB
 from wukong.node import compaction, purge
 from wukong.node.compaction import Compactor

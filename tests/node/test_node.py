@@ -9,10 +9,10 @@ from tests.support.memory_store import MemoryStore
 from tests.support.stack import InProcessLog, Stack
 from tests.support.waiting import run_pending
 from wukong.channel.commands import LIST_DENY, OP_ADD, PutChannel, RemoveMembers, SendMessage, UpdateList, decode_entry
-from wukong.channel.effects import FanOut, MembersChanged
-from wukong.channel.ids import ChannelId, person_id
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.effects import FanOut, MembersChanged
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import channel_part
 from wukong.errors import NotProposed, Unavailable
 from wukong.node.node import LONG_LISTS_IN_FLIGHT, Node
 

@@ -21,11 +21,11 @@ from wukong.channel.commands import (
     encode_command,
     encode_pack,
 )
-from wukong.channel.effects import FanOut, SessionStarted
-from wukong.channel.ids import ChannelId
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Settings, encode
+from wukong.channel.schema.effects import FanOut, SessionStarted
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.users.presence import online_among, sessions_of
 from wukong.errors import Unavailable
 from wukong.node.node import APPLIED_KEY, Node

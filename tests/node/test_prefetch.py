@@ -9,9 +9,9 @@ from tests.api.calls import Api
 from tests.dispatch.environment import SessionStack
 from tests.support.memory_store import MemoryStore
 from tests.support.waiting import until
-from wukong.channel import row_keys
 from wukong.channel.commands import PutChannel, RemoveMembers
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.ids import ChannelId
 from wukong.node import chat_lists
 from wukong.store.generations import META_PREFIX
 

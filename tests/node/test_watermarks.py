@@ -8,8 +8,8 @@ from tests.support.clock import FakeClock
 from tests.support.stack import NODE_ID, InProcessLog, Stack
 from tests.support.waiting import run_pending
 from wukong.channel.commands import EndIncarnation, PutChannel
-from wukong.channel.ids import ChannelId
-from wukong.node.origins import origin_of
+from wukong.channel.schema.ids import ChannelId
+from wukong.node.proposals.origins import origin_of
 from wukong.node.watermarks import UNREPORTED_MARGIN_MS
 
 OTHER = NODE_ID + 1

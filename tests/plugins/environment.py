@@ -7,7 +7,7 @@ from typing import Any
 from tests.plugins.fake_plugin import recorded_lines
 from tests.support.stack import Stack
 from tests.support.waiting import until
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.plugins.service import Plugins
 from wukong.util.tasks import cancel_and_wait
 

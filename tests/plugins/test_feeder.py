@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.stack import Stack
 from wukong.channel.commands import EraseMessages, SetFollowers
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.plugins import feeder
 from wukong.plugins.feeder import MessageFeeder, PoisonTracker
 from wukong.plugins.framing import PluginCallFailed

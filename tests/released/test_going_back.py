@@ -18,7 +18,7 @@ from tests.support.forkserver import run_wukong
 from tests.support.http import open_api
 from tests.support.released import FORMATS, released_program
 from tests.support.server import ServerProcess
-from wukong.channel.formats import FINAL_FORMAT
+from wukong.channel.schema.formats import FINAL_FORMAT
 from wukong.limits import DAY_MS, MIB
 from wukong.raft.wal import Wal
 from wukong.store.datadir import FORMAT

@@ -25,8 +25,8 @@ from wukong.channel.commands import (
     encode_entry,
     encode_pack,
 )
-from wukong.channel.replies import Reply
-from wukong.channel.rows import decode_settings, encode
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.rows import decode_settings, encode
 
 NEWEST_TAG = {"0.1": 36, "0.2": 43, "0.3": 55, "0.4": 70, "0.5": 73, "0.6": 80, "0.7": 87}
 NEWER_COMMANDS: dict[str, tuple[type[Command], ...]] = {

@@ -17,8 +17,8 @@ from tests.scenarios.conftest import open_clients
 from tests.support.cluster import SLOT_COUNT, ClusterProcesses, running_cluster
 from tests.support.http import Api, open_api, payload_of
 from tests.support.server import ROOT, ServerProcess
-from wukong.channel import row_keys
-from wukong.channel.rows import SlotRow
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.rows import SlotRow
 from wukong.limits import MIB
 from wukong.node.node import APPLIED_KEY
 from wukong.store.generations import Generations

@@ -21,9 +21,9 @@ from tests.support.debian import program
 from tests.support.forkserver import forkserver
 from tests.support.released import COMMITS, released_program, text_of
 from tests.support.server import ROOT, ServerProcess
-from wukong.channel.ids import ChannelId, slot_of
 from wukong.channel.messages.messages import messages_between
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.ids import ChannelId, slot_of
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.limits import DAY_MS, HOUR_MS
 from wukong.store.generations import slot_prefix

@@ -9,7 +9,7 @@ from urllib.request import urlopen
 from tests.support.certificates import write_certificate
 from tests.support.server import ROOT, ServerProcess, free_ports
 from tests.support.webhooks import WebhookReceiver
-from wukong.channel.rows import Settings
+from wukong.channel.schema.rows import Settings
 from wukong.config import config_keys
 
 USED_WHILE_LOADING = {"stress"}

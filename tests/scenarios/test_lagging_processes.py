@@ -150,7 +150,7 @@ async def test_a_kick_a_plugin_and_a_reload_wait_for_a_paused_worker(
 
 NEVER_CONFIRM_AFTER_A_LOGIN = """
 from wukong.dispatch.sessions import Sessions
-from wukong.node.follower import Follower
+from wukong.node.workers.follower import Follower
 answer = Sessions._answer_login
 Sessions._answer_login = lambda *arguments: (answer(*arguments), setattr(Follower, "handle", lambda *_: None))
 """
@@ -160,7 +160,9 @@ async def test_a_logout_ends_a_worker_that_sends_heartbeats_but_confirms_nothing
     own_server: Callable[..., ServerProcess], own_clients: Clients
 ) -> None:
     server = own_server(wukong={"workers": 1})
-    server.before = changed("wukong.node.confirmations.STUCK_CHECKS", 2) + also_in_workers(NEVER_CONFIRM_AFTER_A_LOGIN)
+    server.before = changed("wukong.node.workers.confirmations.STUCK_CHECKS", 2) + also_in_workers(
+        NEVER_CONFIRM_AFTER_A_LOGIN
+    )
     await asyncio.to_thread(server.start)
     ann = await own_clients.connect("ann", to=server)
     ann.leaving = True

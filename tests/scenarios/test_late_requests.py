@@ -8,7 +8,7 @@ import pytest
 from tests.support.cluster import running_cluster
 from tests.support.http import open_api
 from tests.support.server import KEEP_PAUSED_WORKERS, changed
-from wukong.node.callers import STALL_S
+from wukong.node.proposals.callers import STALL_S
 
 with_each_process_paused = pytest.mark.parametrize(("workers", "paused"), [(0, "node"), (1, "core"), (1, "worker")])
 USE_PAUSED_WORKERS = KEEP_PAUSED_WORKERS + changed("wukong.gateway.pool.handle._LATE_HEARTBEATS", 1_000)

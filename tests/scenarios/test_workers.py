@@ -400,7 +400,7 @@ async def test_clients_that_came_while_no_worker_served_leave_the_core_only_if_i
     own_server: Callable[..., ServerProcess], is_busy: bool
 ) -> None:
     server = own_server(wukong={"workers": 1})
-    server.before = changed("wukong.node.feed._BUSY_SHARE", -1 if is_busy else 2)
+    server.before = changed("wukong.node.workers.feed._BUSY_SHARE", -1 if is_busy else 2)
     server.before += changed("wukong.gateway.pool.handle._WAIT_HEARTBEATS", 0)
     server.before += KEEP_PAUSED_WORKERS + REPORT_EACH_DECISION_TO_MOVE
     await asyncio.to_thread(server.start)

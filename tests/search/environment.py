@@ -11,10 +11,10 @@ from wukong.channel.commands import (
     EditMessage,
     RecallMessage,
 )
-from wukong.channel.effects import MessagesRemoved
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.messages import stored_message
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.effects import MessagesRemoved
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 from wukong.search.indexer import Indexer
 from wukong.search.messages import CompleteUntil
 from wukong.util.clock import SystemClock

@@ -14,10 +14,10 @@ import pytest
 from tests.search.environment import SearchEnvironment
 from tests.support.waiting import until
 from wukong.channel.commands import AnswerQuestion, EraseMessages, PutChannel, RemoveMembers, TrimMessages
-from wukong.channel.effects import Message
-from wukong.channel.formats import NEWEST_FORMAT
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 from wukong.errors import Unavailable
 from wukong.search import index as index_module
 from wukong.search import indexer as indexer_module

@@ -8,7 +8,7 @@ import pytest
 from tests.search.environment import SearchEnvironment
 from tests.support.waiting import until
 from wukong.channel.commands import EVENT_DELTA, PostEvent, SendMessage
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import SETTING_STREAM
 from wukong.search import indexer
 from wukong.util.tasks import cancel_and_wait

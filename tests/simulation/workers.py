@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from tests.simulation.gateway import SimPool
 from tests.simulation.process import DIGEST_EVERY, Process
 from tests.support.memory_store import MemorySecondary
-from wukong.channel.formats import WORKERS_FORMAT
+from wukong.channel.schema.formats import WORKERS_FORMAT
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 from wukong.gateway import messages as gateway
 from wukong.gateway.pool.handle import GatewayHandle
-from wukong.node.feed import Feed, Subscriber
-from wukong.node.feed_messages import Entries, RoundLength, ToFollower
-from wukong.node.follower import Diverged, Follower
 from wukong.node.node import Node
-from wukong.node.origins import origin_of, worker_start_number
+from wukong.node.proposals.origins import origin_of, worker_start_number
+from wukong.node.workers.feed import Feed, Subscriber
+from wukong.node.workers.feed_messages import Entries, RoundLength, ToFollower
+from wukong.node.workers.follower import Diverged, Follower
 from wukong.workers.messages import REPORT_INTERVAL_S
 
 if TYPE_CHECKING:

@@ -1,8 +1,8 @@
 """Reads a conversation with the parameters that the tests' model has."""
 
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.chat_view import view_of
-from wukong.channel.messages.dialects import STORED
+from wukong.channel.messages.views.chat_view import view_of
+from wukong.channel.messages.views.dialects import STORED
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.state import State
 from wukong.channel.users import conversation_reads
 from wukong.channel.users.conversation_reads import Conversation

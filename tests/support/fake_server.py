@@ -19,7 +19,7 @@ from aiohttp import WSMsgType, web
 from tests.support.ports import free_port
 from tests.support.stack import Stack
 from wukong.channel.commands import SendMessage
-from wukong.channel.ids import ChannelId, person_id
+from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.client import ChannelHead, Message
 from wukong.constants import NO_PERSIST, RED_DOT, SYNC_ONCE
 from wukong.protocol.connection import (

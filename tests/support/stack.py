@@ -11,13 +11,13 @@ from tests.support.waiting import run_pending
 from wukong.api.admin.connections import LocalConnections
 from wukong.api.use_cases import UseCases
 from wukong.channel.commands import Command, OpenSession, PutSettings, SendMessage, decode_entry
-from wukong.channel.effects import Effect, Message
-from wukong.channel.formats import NEWEST_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.messages import messages_between
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Settings, encode
+from wukong.channel.schema.effects import Effect, Message
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Settings, encode
 from wukong.dispatch.session_registry import LocalSession, SessionRegistry
 from wukong.gateway.statistics import ConnectionInfo, Counters
 from wukong.node.node import Node

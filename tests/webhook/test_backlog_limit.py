@@ -8,7 +8,7 @@ from tests.support.stack import NODE_ID
 from tests.support.waiting import until
 from tests.webhook.backend import GROUP, NOTIFY, OFFLINE_EVENT, FakeBackEnd
 from tests.webhook.conftest import Make
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.webhook import backlog_limit
 
 SLOTS = 4

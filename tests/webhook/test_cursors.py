@@ -9,9 +9,9 @@ import pytest
 from tests.channel.slot import Slot
 from tests.support.waiting import until
 from wukong.channel.commands import AdvanceWebhooks, PutChannel, SendMessage
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.webhooks import NOTIFY, ROWS_PER_COMMAND, cursor
-from wukong.channel.replies import Reply
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
 from wukong.webhook import cursors
 from wukong.webhook.cursors import Cursors
 

@@ -12,9 +12,9 @@ import pytest
 
 from tests.webhook.backend import NOTIFY, OFFLINE_EVENT, FakeBackEnd, WebhookEnvironment
 from tests.webhook.conftest import Make
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.integrations.dead_letters import list_dead_letters
 from wukong.channel.integrations.webhooks import EVENT_NAMES
+from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.webhook.transport import Outcome
 
 # SEEDS=0-1000 for more.

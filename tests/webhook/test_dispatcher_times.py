@@ -11,7 +11,7 @@ import pytest
 from tests.simulation.loop import ProcessClock, ProcessLoop, Scheduler
 from tests.webhook.backend import GROUP, NOTIFY, OFFLINE_EVENT, WebhookEnvironment
 from wukong.channel.commands import PutChannel
-from wukong.channel.ids import ChannelId, person_id
+from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.webhook.transport import DeliveryFailed, Outcome
 
 CALM = ChannelId(2, "calm")

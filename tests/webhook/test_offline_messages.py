@@ -25,9 +25,9 @@ from wukong.channel.commands import (
     SetModerators,
     SetToken,
 )
-from wukong.channel.formats import CHAT_RULES_FORMAT, USER_CALLS_FORMAT
-from wukong.channel.ids import ChannelId, stored_channel
 from wukong.channel.integrations.webhooks import OFFLINE, pending_records
+from wukong.channel.schema.formats import CHAT_RULES_FORMAT, USER_CALLS_FORMAT
+from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.webhook import cursors, dispatcher, offline_messages
 
 PAIR = stored_channel("a", 1, "b")

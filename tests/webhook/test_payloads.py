@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.integrations.webhooks import ChangeEvent
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 from wukong.webhook.payloads import (
     encode_change,
     encode_message,

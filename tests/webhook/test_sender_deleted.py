@@ -6,8 +6,8 @@ from tests.support.waiting import until
 from tests.webhook.backend import GROUP, NOTIFY, OFFLINE_EVENT, FakeBackEnd
 from tests.webhook.conftest import Make
 from wukong.channel.commands import AddDeadLetter, AdvanceWebhooks, EraseMessages, ReleaseDeadLetters
-from wukong.channel.formats import NEWEST_FORMAT
 from wukong.channel.integrations import webhooks
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.webhook import offline_messages
 from wukong.webhook.delivery import MemoryBudget
 

@@ -9,8 +9,8 @@ from tests.support.waiting import until
 from tests.webhook.backend import GROUP, NOTIFY, OFFLINE_EVENT, FakeBackEnd, WebhookEnvironment
 from tests.webhook.conftest import Make
 from wukong.channel.commands import PutChannel, ReleaseDeadLetters
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.integrations.dead_letters import list_dead_letters
+from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.webhook import delivery, dispatcher
 from wukong.webhook.transport import Outcome
 

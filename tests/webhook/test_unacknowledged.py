@@ -10,10 +10,10 @@ from tests.support.waiting import until
 from tests.webhook.backend import GROUP, OFFLINE_EVENT, FakeBackEnd
 from tests.webhook.conftest import Make
 from wukong.channel import commands
-from wukong.channel.formats import UNACKNOWLEDGED_FORMAT
-from wukong.channel.ids import ChannelId, stored_channel
 from wukong.channel.messages.messages import stored_message
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.formats import UNACKNOWLEDGED_FORMAT
+from wukong.channel.schema.ids import ChannelId, stored_channel
+from wukong.channel.schema.row_keys import channel_part
 from wukong.webhook import unacknowledged
 from wukong.webhook.unacknowledged import UnacknowledgedMessages
 

@@ -5,7 +5,7 @@ import pytest
 from tests.webhook.backend import NOTIFY, OFFLINE_EVENT, FakeBackEnd
 from tests.webhook.conftest import Make
 from wukong.channel.commands import OpenSession, SetToken
-from wukong.channel.ids import ChannelId, person_id
+from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.constants import LEVEL_SLAVE, NO_PERSIST, SYNC_ONCE
 
 

@@ -21,10 +21,10 @@ from wukong.config.tls import tls_context_from_pem
 from wukong.config.values import OFF
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 from wukong.dispatch.login_history import LoginRecorder
-from wukong.node.feed_messages import ToFollower
-from wukong.node.follower import Diverged, Follower, SlotReplaced
 from wukong.node.node import Node
-from wukong.node.origins import origin_of
+from wukong.node.proposals.origins import origin_of
+from wukong.node.workers.feed_messages import ToFollower
+from wukong.node.workers.follower import Diverged, Follower, SlotReplaced
 from wukong.store.datadir import STORE_FOLDER, WORKERS_FOLDER
 from wukong.store.rocks import RocksStore
 from wukong.util import process

@@ -15,13 +15,13 @@ from wukong.api.access.audit_log import AuditLog
 from wukong.api.data.worker_rpc import Answer, Call
 from wukong.api.http.parser import RequestFilter
 from wukong.app.node_core import NodeCore
-from wukong.channel.formats import WORKERS_FORMAT
+from wukong.channel.schema.formats import WORKERS_FORMAT
 from wukong.config import Config
 from wukong.dispatch.login_history import NODE_ENDED
 from wukong.gateway.messages import CloseSome
-from wukong.node.feed import Feed, Subscriber
-from wukong.node.feed_messages import ToFeed
-from wukong.node.origins import worker_start_number
+from wukong.node.proposals.origins import worker_start_number
+from wukong.node.workers.feed import Feed, Subscriber
+from wukong.node.workers.feed_messages import ToFeed
 from wukong.pre_send_hooks.messages import HookFailed, HookRequest
 from wukong.pre_send_hooks.pipeline import Decision
 from wukong.util.buckets import Charges, SharedBuckets

@@ -9,16 +9,16 @@ from typing import Final, NamedTuple
 
 from wukong.backup.manifest import Backup, backup_chain, check_format, slot_sources
 from wukong.backup.replay import SlotReplay
-from wukong.channel import row_keys
 from wukong.channel.commands import RestoredLane, RestoreEvents
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, slot_of
+from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND
 from wukong.channel.messages.messages import message_size_bytes, messages_up_to_size
-from wukong.channel.messages.retention import MESSAGES_PER_COMMAND
 from wukong.channel.messages.streams import has_message_stream, read_message_stream
 from wukong.channel.queries import channels_with_id
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, slot_of
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.errors import DataError
 from wukong.limits import KIB, MIB

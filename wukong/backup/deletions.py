@@ -13,17 +13,17 @@ import msgspec
 from wukong.backup.channel_backup import SavedMessage, newest_messages, temporary_store, with_stream
 from wukong.backup.lineage import History
 from wukong.backup.replay import SlotReplay
-from wukong.channel import row_keys
 from wukong.channel.commands import RestoreEvents
-from wukong.channel.effects import Message, decode_message
-from wukong.channel.formats import UNDELETE_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.changes import last_change
+from wukong.channel.messages.deletion.retention import first_seq, may_have_trims_since, trims_of
 from wukong.channel.messages.messages import stored_message
-from wukong.channel.messages.retention import first_seq, may_have_trims_since, trims_of
 from wukong.channel.queries import channel_heads
-from wukong.channel.row_keys import channel_part, read_channel_part, seq_part
-from wukong.channel.rows import Head, encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message, decode_message
+from wukong.channel.schema.formats import UNDELETE_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part, read_channel_part, seq_part
+from wukong.channel.schema.rows import Head, encode
 from wukong.channel.state import State
 from wukong.constants import SETTING_STREAM
 from wukong.errors import DataError

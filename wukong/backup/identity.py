@@ -10,7 +10,7 @@ from typing import NamedTuple
 import msgspec
 
 from wukong.backup.manifest import Fork, SlotPart, read_part
-from wukong.channel import row_keys
+from wukong.channel.schema import row_keys
 from wukong.channel.state import State
 
 

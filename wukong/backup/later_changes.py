@@ -12,9 +12,9 @@ from wukong.backup.manifest import Backup
 from wukong.backup.replay import read_entries
 from wukong.backup.restore_point import RestorePoint
 from wukong.channel import commands
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.erasure_records import erasure_digest
-from wukong.channel.row_keys import channel_part
+from wukong.channel.messages.deletion.erasure_records import erasure_digest
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import PERSON
 from wukong.errors import DataError
 

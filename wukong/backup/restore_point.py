@@ -17,8 +17,8 @@ from wukong.backup.manifest import Backup, SlotSource, backup_chain, check_forma
 from wukong.backup.replay import read_entries
 from wukong.backup.slot_file import DAMAGE_ADVICE
 from wukong.backup.times import ParsedTime, format_time
-from wukong.channel import row_keys
-from wukong.channel.rows import decode_slot
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.rows import decode_slot
 from wukong.errors import DataError
 from wukong.limits import MAX_CLOCK_AHEAD_MS, MINUTE_MS
 

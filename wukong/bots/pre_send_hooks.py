@@ -2,7 +2,7 @@
 
 from wukong.bots.reply_writer import ReplyWriter
 from wukong.bots.response_parser import BadResponse
-from wukong.channel.ids import shown_id
+from wukong.channel.schema.ids import shown_id
 from wukong.constants import DeviceFlag
 from wukong.pre_send_hooks.messages import HookFailed, HookRequest
 from wukong.pre_send_hooks.pipeline import PreSendHooks

@@ -5,8 +5,8 @@ from typing import Annotated
 
 import msgspec
 
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, shown_id
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, shown_id
 from wukong.constants import NO_PERSIST, SYNC_ONCE
 from wukong.pre_send_hooks.messages import MessageBody
 

@@ -4,7 +4,7 @@ import asyncio
 from collections import deque
 from dataclasses import dataclass, field
 
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.util.poison import PoisonDetector, Suspect
 
 

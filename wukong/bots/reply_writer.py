@@ -19,15 +19,15 @@ from wukong.channel.commands import (
     Command,
     PostEvent,
 )
-from wukong.channel.ids import shown_id
 from wukong.channel.integrations import bot_queue
 from wukong.channel.integrations.bot_queue import Question
 from wukong.channel.messages.bot_answers import unfinished_answer
 from wukong.channel.messages.streams import FINISH_LANE, MAIN_LANE, read_event_meta
 from wukong.channel.permissions import SUCCESS
-from wukong.channel.replies import EVENT_LATE
-from wukong.channel.replies import Reply as LogReply
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.ids import shown_id
+from wukong.channel.schema.replies import EVENT_LATE
+from wukong.channel.schema.replies import Reply as LogReply
+from wukong.channel.schema.row_keys import channel_part
 from wukong.errors import TooMuchToWrite, Unavailable
 from wukong.limits import KIB, MAX_EVENT_LANE_BYTES
 from wukong.node.node import Node

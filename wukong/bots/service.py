@@ -24,7 +24,7 @@ from wukong.bots.response_parser import BadResponse, encode_text
 from wukong.channel.commands import DiscardQuestions
 from wukong.channel.integrations import bot_queue, bots
 from wukong.channel.messages.messages import ERASED
-from wukong.channel.replies import Reply as LogReply
+from wukong.channel.schema.replies import Reply as LogReply
 from wukong.channel.users.presence import sessions_of
 from wukong.constants import LEVEL_MASTER
 from wukong.errors import WukongError

@@ -1,21 +1,13 @@
 """Denylists and allowlists of channels and users."""
 
-from wukong.channel import commands, row_keys
+from wukong.channel import commands
 from wukong.channel.commands import LIST_DENY, OP_ADD, OP_CLEAR, OP_REMOVE, OP_SET
 from wukong.channel.copies import COPY_PAIR, pending_version, propagate
-from wukong.channel.effects import BlocksChanged
-from wukong.channel.formats import (
-    BLOCKS_FORMAT,
-    IN_APP_MODERATION_FORMAT,
-    LIST_SLICES_FORMAT,
-    READ_POSITIONS_FORMAT,
-)
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.integrations.webhooks import add_block_event
 from wukong.channel.legacy import conversations as legacy
-from wukong.channel.list_replacement import (
+from wukong.channel.lists.list_replacement import (
     is_staging_complete,
     normalize_uids,
     record_change,
@@ -25,12 +17,21 @@ from wukong.channel.list_replacement import (
 from wukong.channel.members import read_positions
 from wukong.channel.members.members import put_or_delete_user
 from wukong.channel.permissions import PAIR_ALLOWED, PAIR_DENIED, SYSTEM_ERROR
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Head, encode
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
 from wukong.channel.rules.registry import rule
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import BlocksChanged
+from wukong.channel.schema.formats import (
+    BLOCKS_FORMAT,
+    IN_APP_MODERATION_FORMAT,
+    LIST_SLICES_FORMAT,
+    READ_POSITIONS_FORMAT,
+)
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Head, encode
 from wukong.channel.state import Rows, State
 from wukong.constants import PERSON
 

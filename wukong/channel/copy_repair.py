@@ -10,12 +10,12 @@ from typing import Final
 
 import msgspec
 
-from wukong.channel import row_keys
 from wukong.channel.copies import _create_conversation, _decided_settings, datasource_uids, system_uids
-from wukong.channel.ids import ChannelId, peer_of, person_id, slot_of
 from wukong.channel.permissions import PAIR_ALLOWED, PAIR_DENIED, restrictions_of
-from wukong.channel.row_keys import channel_part, prefix_end, read_channel_part
-from wukong.channel.rows import decode_copy, decode_head, encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.ids import ChannelId, peer_of, person_id, slot_of
+from wukong.channel.schema.row_keys import channel_part, prefix_end, read_channel_part
+from wukong.channel.schema.rows import decode_copy, decode_head, encode
 from wukong.channel.state import State
 from wukong.channel.users.moderation import encode_flags_copy
 from wukong.constants import PERSON

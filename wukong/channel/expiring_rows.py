@@ -1,7 +1,7 @@
 """Rows that are deleted after a time: those that detect repeats of messages and edits, and those of slow mode."""
 
-from wukong.channel import row_keys
-from wukong.channel.row_keys import seq_part
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.row_keys import seq_part
 from wukong.channel.state import State
 
 EXPIRING_BYTES = 32

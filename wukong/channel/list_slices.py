@@ -1,19 +1,20 @@
 """Continues the replacement of a long member list, denylist or allowlist, one slice at a time."""
 
-from wukong.channel import commands, row_keys
+from wukong.channel import commands
 from wukong.channel.access_lists import change_list
 from wukong.channel.commands import LIST_ALLOW, LIST_DENY, OP_SET
-from wukong.channel.list_replacement import (
+from wukong.channel.lists.list_replacement import (
     delete_obsolete_rows,
     next_slice,
 )
 from wukong.channel.members.members import replace_members
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import read_channel_part
-from wukong.channel.rows import Head
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import Bound
 from wukong.channel.rules.registry import NoSubjects, rule
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import read_channel_part
+from wukong.channel.schema.rows import Head
 from wukong.channel.state import State
 from wukong.limits import LIST_SLICE_ROWS
 

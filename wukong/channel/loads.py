@@ -14,8 +14,6 @@ from wukong.channel.commands import (
     SendMessage,
     UpdateConversation,
 )
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.bot_queue import find_question
 from wukong.channel.messages.mentions import MENTION_FIELD
 from wukong.channel.messages.message_bounds import (
@@ -25,9 +23,11 @@ from wukong.channel.messages.message_bounds import (
     message_restoration,
 )
 from wukong.channel.messages.sending import bot_questions_bound
-from wukong.channel.rows import encode
 from wukong.channel.rule_table import bound_of, is_valid
 from wukong.channel.rules.bounds import Bound
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.constants import NO_PERSIST
 from wukong.errors import TooMuchToWrite

@@ -11,9 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from wukong.channel import row_keys
 from wukong.channel.commands import LIST_DENY
-from wukong.channel.ids import ChannelId, implicit_members
 from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
 from wukong.channel.messages.forgotten_marks import is_unmarked_author
 from wukong.channel.permissions import (
@@ -24,8 +22,10 @@ from wukong.channel.permissions import (
     decode_restriction,
     decode_user_restrictions,
 )
-from wukong.channel.row_keys import channel_part, prefix_end, read_channel_part, seq_part, text_part
-from wukong.channel.rows import Head, UserRow, decode_head, decode_user
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.channel.schema.row_keys import channel_part, prefix_end, read_channel_part, seq_part, text_part
+from wukong.channel.schema.rows import Head, UserRow, decode_head, decode_user
 from wukong.channel.state import State, scan_page
 from wukong.channel.users.presence import TokenRow, _split_ended
 from wukong.constants import PERSON

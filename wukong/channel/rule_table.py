@@ -7,13 +7,14 @@ from typing import Final
 
 # Importing a module declares its rules.
 # ruff: noqa: F401
-from wukong.channel import access_lists, copies, installation, last_backup, list_replacement, list_slices, nodes
+from wukong.channel import access_lists, copies, list_slices
+from wukong.channel.cluster import installation, last_backup, nodes
 from wukong.channel.commands import Command, Guarded
-from wukong.channel.formats import CHANGE_RECORDS_FORMAT
 from wukong.channel.guards import records
 from wukong.channel.guards.subjects import Subject
 from wukong.channel.integrations import bots, dead_letters, plugins, webhooks
 from wukong.channel.legacy import recent_changes
+from wukong.channel.lists import list_replacement
 from wukong.channel.members import (
     chat_data,
     chat_rules,
@@ -21,23 +22,13 @@ from wukong.channel.members import (
     slow_mode,
     temporary_members,
 )
-from wukong.channel.messages import (
-    bot_answers,
-    changes,
-    edits,
-    erasure_records,
-    imports,
-    pins,
-    reactions,
-    restoring,
-    retention,
-    sending,
-    streams,
-)
+from wukong.channel.messages import bot_answers, changes, edits, imports, pins, reactions, sending, streams
+from wukong.channel.messages.deletion import erasure_records, restoring, retention
 from wukong.channel.permissions import SYSTEM_ERROR
-from wukong.channel.replies import Reply
 from wukong.channel.rules.bounds import NOTHING, Bound, own_rows
 from wukong.channel.rules.registry import NoSubjects, rule, rules_of
+from wukong.channel.schema.formats import CHANGE_RECORDS_FORMAT
+from wukong.channel.schema.replies import Reply
 from wukong.channel.state import State
 from wukong.channel.users import (
     blocks,

@@ -12,7 +12,7 @@ import msgspec
 from wukong.channel.commands import EndIncarnation
 from wukong.cluster.reconciler import Context, Reconciler
 from wukong.limits import DEFAULT_NODE_GONE_AFTER_MS
-from wukong.node.origins import node_of
+from wukong.node.proposals.origins import node_of
 
 log = logging.getLogger(__name__)
 

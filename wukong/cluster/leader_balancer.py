@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
-from wukong.channel import nodes
-from wukong.channel.nodes import NodeRow
+from wukong.channel.cluster import nodes
+from wukong.channel.cluster.nodes import NodeRow
 from wukong.cluster.reconciler import Context, Reconciler
 from wukong.util.tasks import cancel_and_wait
 

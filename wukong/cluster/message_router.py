@@ -4,7 +4,7 @@ from wukong.cluster.bootstrap import NodeInfo
 from wukong.cluster.controller import Controller
 from wukong.cluster.links.kinds import CONTROL, FORWARD, RAFT, SNAPSHOT
 from wukong.node.node import Node
-from wukong.node.snapshots import Snapshots
+from wukong.node.snapshot_transfers import Snapshots
 from wukong.raft.runtime import Runtime
 
 

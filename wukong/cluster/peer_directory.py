@@ -19,7 +19,7 @@ from typing import Protocol
 
 import msgspec
 
-from wukong.channel.nodes import MAX_NODES
+from wukong.channel.cluster.nodes import MAX_NODES
 from wukong.cluster.bootstrap import OTHER_RESTORE, OTHER_RESTORE_ADVICE, Bootstrap, NodeInfo, read_node_info
 from wukong.cluster.links.addresses import split_address
 from wukong.cluster.links.kinds import FORWARD, RAFT, SNAPSHOT

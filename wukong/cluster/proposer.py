@@ -5,7 +5,7 @@ from collections.abc import Hashable
 
 from wukong.channel.commands import Command
 from wukong.channel.permissions import SUCCESS
-from wukong.channel.replies import Reply
+from wukong.channel.schema.replies import Reply
 from wukong.errors import WukongError
 from wukong.node.node import Node
 from wukong.util.clock import Clock

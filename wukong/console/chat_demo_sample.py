@@ -8,7 +8,7 @@ import msgspec
 from wukong.api.use_cases import UseCases
 from wukong.api.user_calls.calls import UserCallBody
 from wukong.channel.commands import ChannelInfo
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import GROUP, PERSON, RED_DOT
 from wukong.errors import RequestRefused
 

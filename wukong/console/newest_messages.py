@@ -9,8 +9,8 @@ from typing import Annotated, Final
 
 from wukong.api.messages.search import Search, SearchQuery, SearchShape
 from wukong.api.use_cases import UseCases
-from wukong.channel.ids import ChannelId
 from wukong.channel.queries import channel_heads
+from wukong.channel.schema.ids import ChannelId
 
 CHANNELS_LIMIT_COUNT: Final = 5_000
 """Channels that one request reads."""

@@ -12,9 +12,9 @@ from itertools import islice
 from random import Random
 from typing import TypeVar
 
-from wukong.channel.ids import ChannelId
 from wukong.channel.queries import user_page
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.constants import AGENT, PERSON
 from wukong.dispatch.audience import Audience

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.protocol.event_frame import SharedEvent
 from wukong.protocol.packets import Sendack
 from wukong.protocol.recv_frame import RecvView

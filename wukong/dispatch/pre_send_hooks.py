@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from typing import Final, Protocol
 
 from wukong.channel.commands import SendMessage
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.idempotency import find_duplicate_reply, replace_payload
-from wukong.channel.replies import Reply
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
 from wukong.constants import NO_PERSIST, SYNC_ONCE
 from wukong.dispatch.session_registry import SessionRegistry
 from wukong.errors import WukongError

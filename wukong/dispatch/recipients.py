@@ -8,8 +8,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from wukong.channel.effects import EventPush, FanOut
-from wukong.channel.ids import ChannelId, implicit_members, peer_of, split_pair
+from wukong.channel.schema.effects import EventPush, FanOut
+from wukong.channel.schema.ids import ChannelId, implicit_members, peer_of, split_pair
 from wukong.constants import AGENT, CMD_SUFFIX, GROUP, NO_PERSIST, PERSON, RED_DOT, SYNC_ONCE, SYSTEM_UID
 
 _PUSHED_FLAGS = NO_PERSIST | RED_DOT | SYNC_ONCE

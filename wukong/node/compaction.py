@@ -9,9 +9,9 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
-from wukong.channel import row_keys
-from wukong.channel.effects import ContentErased, MessagesRemoved
 from wukong.channel.queries import log_key
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import ContentErased, MessagesRemoved
 from wukong.errors import DataError
 from wukong.limits import GIB, MIB
 from wukong.node.node import Node

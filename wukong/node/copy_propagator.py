@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from wukong.channel.commands import DeleteOutboxRecords, encode_command
-from wukong.channel.effects import Propagate
-from wukong.channel.replies import Reply
+from wukong.channel.schema.effects import Propagate
+from wukong.channel.schema.replies import Reply
 from wukong.errors import Unavailable
 
 Propose = Callable[[int, bytes, Callable[[Reply | None], None]], None]

@@ -6,10 +6,10 @@ from functools import partial
 
 from wukong.channel import copies
 from wukong.channel.commands import Command, ContinueReplacement
-from wukong.channel.effects import Propagate
-from wukong.channel.replies import Reply
+from wukong.channel.schema.effects import Propagate
+from wukong.channel.schema.replies import Reply
 from wukong.channel.state import State
-from wukong.node.proposal_queue import OnReply
+from wukong.node.proposals.proposal_queue import OnReply
 
 # Interval at which outboxes are checked for copies that are still pending since the last check.
 SWEEP_S = 5.0

@@ -13,9 +13,9 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from wukong.channel.commands import decode_raw_pack
-from wukong.channel.rows import encode
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
-from wukong.node.origins import node_of
+from wukong.node.proposals.origins import node_of
 
 # For commands that no watermark covers: those of nodes before version 0.6, and the first ones of a node that rejoins.
 UNREPORTED_MARGIN_MS: Final = 1_000

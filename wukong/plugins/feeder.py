@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from wukong.channel.commands import AdvanceFollower
-from wukong.channel.effects import Message
 from wukong.channel.integrations import plugins
 from wukong.channel.integrations.plugins import FollowerRecord
 from wukong.channel.messages.messages import ERASED
+from wukong.channel.schema.effects import Message
 from wukong.errors import WukongError
 from wukong.node.node import Node
 from wukong.plugins.framing import PluginCallFailed

@@ -10,9 +10,9 @@ from typing import Any, Final
 import msgspec
 
 from wukong.channel.commands import PutPlugin, SetFollowers
-from wukong.channel.formats import PLUGINS_FORMAT
 from wukong.channel.integrations import plugins
 from wukong.channel.integrations.plugins import ON_EACH_NODE, ON_ONE_NODE, PluginRow, follower_name
+from wukong.channel.schema.formats import PLUGINS_FORMAT
 from wukong.errors import RequestRefused, Unavailable
 from wukong.node.node import Node
 from wukong.plugins import framing, schema

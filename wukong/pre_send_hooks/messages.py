@@ -4,7 +4,7 @@ from typing import Annotated, Final, NamedTuple, Protocol
 
 import msgspec
 
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 
 
 class MessageBody(msgspec.Struct, frozen=True, gc=False, kw_only=True):

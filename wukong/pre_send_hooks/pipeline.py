@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.pre_send_hooks.hook import OUTCOMES, HookConfig, HookScope, PreSendHook
 from wukong.pre_send_hooks.messages import HookFailed, HookRequest
 from wukong.util.clock import Clock

@@ -14,7 +14,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from wukong.channel.effects import (
+from wukong.channel.messages.changes import NUMBERS_PER_SCAN, feed_entries, last_change
+from wukong.channel.messages.idempotency import seqs_by_client_number
+from wukong.channel.messages.messages import ERASED, messages_up_to_size, stored_message, timestamp_of_id
+from wukong.channel.messages.streams import MAIN_LANE, read_event_meta
+from wukong.channel.queries import channel_heads
+from wukong.channel.schema.effects import (
     Effect,
     EventPush,
     FanOut,
@@ -25,14 +30,9 @@ from wukong.channel.effects import (
     MessagesImported,
     MessagesRemoved,
 )
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.changes import NUMBERS_PER_SCAN, feed_entries, last_change
-from wukong.channel.messages.idempotency import seqs_by_client_number
-from wukong.channel.messages.messages import ERASED, messages_up_to_size, stored_message, timestamp_of_id
-from wukong.channel.messages.streams import MAIN_LANE, read_event_meta
-from wukong.channel.queries import channel_heads
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Head
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Head
 from wukong.channel.shapes import stream_text
 from wukong.constants import SETTING_STREAM
 from wukong.errors import Unavailable

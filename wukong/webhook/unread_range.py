@@ -2,12 +2,12 @@
 
 from typing import NamedTuple
 
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, implicit_members
-from wukong.channel.messages.chat_view import view_of
-from wukong.channel.messages.dialects import CALLS
-from wukong.channel.messages.visibility import visibility_of
-from wukong.channel.rows import UserRow
+from wukong.channel.messages.views.chat_view import view_of
+from wukong.channel.messages.views.dialects import CALLS
+from wukong.channel.messages.views.visibility import visibility_of
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.channel.schema.rows import UserRow
 from wukong.channel.state import State
 
 

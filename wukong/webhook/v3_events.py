@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 from wukong.channel.shapes import MessageShape
 from wukong.constants import SYNC_ONCE
 

@@ -1,4 +1,4 @@
-"""Messages and calls between a core and its workers, besides those of the log (wukong/node/feed_messages.py)."""
+"""Messages and calls between a core and its workers, besides those of the log (wukong/node/workers)."""
 
 from typing import Any, Final
 
@@ -6,7 +6,7 @@ import msgspec
 
 from wukong.api.data.worker_rpc import Answer, Call, Method, Notice
 from wukong.gateway import messages as gateway
-from wukong.node.feed_messages import ToFeed, ToFollower
+from wukong.node.workers.feed_messages import ToFeed, ToFollower
 from wukong.pre_send_hooks.hook import HookScope
 from wukong.pre_send_hooks.messages import HookRequest
 from wukong.pre_send_hooks.pipeline import Decision

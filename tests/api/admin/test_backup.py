@@ -10,7 +10,7 @@ from tests.support.stack import NODE_ID, Stack
 from tests.support.waiting import until
 from wukong.api.admin.backup import LogTrimmed
 from wukong.backup.framing import FrameDecoder, Pair, decode_pairs
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import GROUP
 from wukong.errors import RequestRefused
 from wukong.node.node import APPLIED_KEY

@@ -7,9 +7,9 @@ from tests.support.clock import START_MS
 from tests.support.stack import Stack
 from wukong.api.admin import bots
 from wukong.channel.commands import AnswerQuestion
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.integrations.bot_queue import list_questions, read_queue
-from wukong.channel.rows import Settings
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 from wukong.constants import NO_PERSIST, PERSON
 
 URL = "http://10.0.0.5:8000/answer"

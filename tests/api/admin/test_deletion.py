@@ -11,11 +11,11 @@ from tests.api.edit_calls import GROUP, read_messages, send_text
 from tests.api.messages.test_reactions import react, summary
 from wukong.api.admin import retention
 from wukong.channel.commands import PostEvent, RestoreMessages
-from wukong.channel.effects import ExtraChanged, FanOut
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages import restoring
+from wukong.channel.messages.deletion import restoring
 from wukong.channel.messages.streams import has_message_stream
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.effects import ExtraChanged, FanOut
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 
 CHANNEL, WHERE = ChannelId(2, "g"), {"channel_id": "g", "channel_type": 2}
 

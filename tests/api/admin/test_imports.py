@@ -12,11 +12,11 @@ from tests.support.clock import START_MS
 from tests.support.stack import Stack
 from wukong.api.admin.imports import MAX_CONVERSATIONS, MAX_IMPORTED_PAYLOAD_BYTES, MAX_MESSAGES
 from wukong.channel.commands import ImportMessages
-from wukong.channel.effects import FanOut
-from wukong.channel.formats import NEWEST_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.imports import log_digest
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import FanOut
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 
 CHANNEL = {"channel_id": "old", "channel_type": 2}
 BANNED = ChannelId(2, "old")

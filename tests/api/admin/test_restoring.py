@@ -18,11 +18,11 @@ from wukong.channel.commands import (
     SendMessage,
     TrimMessages,
 )
-from wukong.channel.ids import ChannelId
-from wukong.channel.lanes import Lane, MessageStream
 from wukong.channel.messages.streams import read_event_meta
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.lanes import Lane, MessageStream
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import channel_part
 from wukong.errors import Unavailable
 
 GROUP, PART = ChannelId(2, "g"), channel_part(ChannelId(2, "g"))

@@ -14,10 +14,10 @@ from wukong.api.admin import retention
 from wukong.api.data.full_scan import MessageQuery
 from wukong.api.data.resumable_work import RunPosition, parse_cursor
 from wukong.channel.commands import EraseMessages, ImportMessages, TrimMessages
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, person_id
+from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND, message_size_bytes
 from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS, messages_between
-from wukong.channel.messages.retention import MESSAGES_PER_COMMAND, message_size_bytes
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.limits import DAY_MS
 
 ERASED = b'{"type":0}'

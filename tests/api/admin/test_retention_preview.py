@@ -6,7 +6,7 @@ from tests.api.calls import Api
 from tests.api.retention_calls import OTHER, G, keep, keep_type, run, write
 from tests.support.clock import START_MS
 from wukong.api.admin import retention_preview
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.limits import DAY_MS
 
 INFO = ChannelId(6, "news")

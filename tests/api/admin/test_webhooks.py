@@ -10,10 +10,10 @@ from tests.support.clock import START_MS
 from tests.support.stack import Stack
 from wukong.api.admin import webhooks
 from wukong.channel.commands import AddDeadLetter, PutChannel, PutSettings, SendMessage
-from wukong.channel.formats import EXTRAS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.webhooks import CHANGE, NOTIFY, OFFLINE, add_change_event, pending_records
-from wukong.channel.rows import Settings, encode
+from wukong.channel.schema.formats import EXTRAS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings, encode
 
 WANTED = Settings(webhook_on=True, format=2)
 GROUPS = [ChannelId(2, f"g{number}") for number in range(6)]

@@ -15,10 +15,10 @@ from tests.support.stack import Stack
 from wukong.api.data.channel_names import fnv1a_64
 from wukong.api.http.times import format_time
 from wukong.channel.commands import StageMembers
-from wukong.channel.effects import MembersChanged
-from wukong.channel.ids import ChannelId, person_id
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import MembersChanged
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Settings
 
 EMPTY_ID = "频道ID不能为空！"
 MISSING_ID = "channel_id不能为空！"

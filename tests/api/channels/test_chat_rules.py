@@ -9,9 +9,9 @@ import pytest
 from tests.api.calls import GROUP, OK, PAYLOAD, Api, create_group, history, send, seqs
 from tests.api.user_calls.users import User, send_many
 from tests.support.stack import Stack
-from wukong.channel.effects import ChatChanged
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import ChatChanged
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 from wukong.client import AdminClient
 from wukong.constants import ALL_GRANTS
 

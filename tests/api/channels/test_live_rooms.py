@@ -10,8 +10,8 @@ from tests.support.clock import START_MS
 from tests.support.stack import Stack
 from wukong.api.channels.member_expiry import MemberExpiry
 from wukong.channel.commands import CloseSession, EndIncarnation, OpenSession, PutChannel, StageMembers
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import Settings
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 from wukong.util.clock import Uptime
 
 ROOM = {"channel_id": "show", "channel_type": 9}

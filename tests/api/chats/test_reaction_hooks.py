@@ -12,9 +12,9 @@ from tests.support.stack import Stack
 from wukong.api.chats.actor import Actor
 from wukong.api.chats.message_changes import MessageChanges
 from wukong.api.data.app_commands import AppCommands
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.dialects import CALLS, V2
-from wukong.channel.rows import Settings
+from wukong.channel.messages.views.dialects import CALLS, V2
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 from wukong.errors import RequestRefused
 from wukong.limits import MIB
 from wukong.pre_send_hooks.hook import PreSendHook

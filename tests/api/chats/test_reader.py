@@ -12,7 +12,7 @@ from tests.support.stack import Stack
 from wukong import api as api_package
 from wukong.api.http.route import Ok, Operation, needs_dialect, post
 from wukong.api.messages.history import LogBody, MessagesShape
-from wukong.channel.rows import Settings
+from wukong.channel.schema.rows import Settings
 from wukong.channel.shapes import ConversationShape
 
 

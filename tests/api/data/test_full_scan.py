@@ -10,7 +10,7 @@ from tests.support.stack import Stack
 from wukong.api.data import full_scan, page_cache
 from wukong.api.data.full_scan import FullScan, MessageQuery
 from wukong.channel.commands import ChannelInfo, OpenSession, PutChannel, SetToken
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import GROUP, PERSON
 from wukong.errors import RequestRefused, Unavailable
 

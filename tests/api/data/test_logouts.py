@@ -10,8 +10,8 @@ from wukong.api.data.logouts import Logouts
 from wukong.api.data.node_rpc import NodeRpc
 from wukong.api.data.worker_rpc import WorkerRpc
 from wukong.channel.commands import EndIncarnation, OpenSession, QuitDevices, SetToken
-from wukong.channel.formats import NEWEST_FORMAT
-from wukong.channel.rows import Settings
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.rows import Settings
 from wukong.cluster.control_channel import Body
 from wukong.constants import LEVEL_MASTER, LEVEL_SLAVE
 from wukong.errors import RequestRefused

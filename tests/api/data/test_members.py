@@ -14,9 +14,9 @@ from wukong.channel.commands import (
     RemoveAllMembers,
     StartIncarnation,
 )
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.queries import member_page
-from wukong.channel.rows import Settings
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 from wukong.channel.state import State
 from wukong.errors import Unavailable
 from wukong.node.leader_tasks import DutyCycleLimiter, LeaderTasks

@@ -10,7 +10,7 @@ from tests.support.stack import NODE_ID, Stack
 from wukong.api.explain.delivery_facts import DeliveryFacts
 from wukong.api.explain.explain import Explanation, MessageExplainer
 from wukong.channel.commands import NodeRow, PutNode, SendMessage
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import GROUP
 from wukong.dispatch.delivery_history import DeliveryHistory
 from wukong.errors import RequestRefused, Unavailable

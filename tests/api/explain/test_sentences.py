@@ -12,8 +12,8 @@ from wukong.api.explain.recipients import Membership, MessageFacts, Sync
 from wukong.api.explain.sentences import END_REASONS, HOOK_OUTCOMES, REASONS, add_sentences, describe_change
 from wukong.api.monitoring.pre_send_hook_log import HookRequestFacts
 from wukong.api.monitoring.problem import Sentence
-from wukong.channel.effects import Change, ChangedMessage
 from wukong.channel.messages.messages import ERASED
+from wukong.channel.schema.effects import Change, ChangedMessage
 from wukong.constants import LOCKED
 from wukong.static import CONSOLE_DIRECTORY
 

@@ -10,7 +10,7 @@ from tests.api.calls import Api
 from tests.api.edit_calls import CHAT, GROUP, edit, read_messages, send_text
 from wukong.api.chats import reader
 from wukong.channel.commands import RaiseContentEpoch, TrimMessages
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.limits import MIB
 
 

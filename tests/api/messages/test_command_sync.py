@@ -8,7 +8,7 @@ from tests.api.calls import GROUP, OK, Api, create_group
 from tests.support.stack import Stack
 from wukong.api.use_cases import UseCases
 from wukong.channel.commands import AcknowledgeCommands, AcknowledgeSync
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 
 GROUPS = ["g", "h", "i"]
 ALL = [f"{group}{n}" for group in GROUPS for n in (1, 2, 3)]

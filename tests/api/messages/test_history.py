@@ -13,8 +13,8 @@ from wukong.api.chats.pages import V3_DEFAULT_LIMIT
 from wukong.api.data.channel_names import ChannelLog, log_for_user, log_from_stored_id
 from wukong.api.http.responses import PIECE_BYTES
 from wukong.api.messages.history import BATCH_MAX_ITEMS
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import Settings
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 
 G = ChannelId(2, "g")
 STORED = range(1, 7)

@@ -17,9 +17,9 @@ from wukong.api.data import members
 from wukong.api.http.route import Operation
 from wukong.api.messages import extras, receipts
 from wukong.channel.commands import RestoreMessages, TrimMessages
-from wukong.channel.formats import NEWEST_FORMAT
-from wukong.channel.ids import ChannelId, stored_channel
-from wukong.channel.rows import Settings
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.ids import ChannelId, stored_channel
+from wukong.channel.schema.rows import Settings
 from wukong.console import members as console_members
 from wukong.console.extras import ExtrasRoutes, MessageKey
 

@@ -11,9 +11,9 @@ from tests.support.stack import Stack
 from wukong.api.data.channel_names import ChannelLog, fnv1a_64
 from wukong.api.messages.messages import Messages, new_client_msg_no
 from wukong.channel.commands import ChannelInfo, PutChannel, SendMessage
-from wukong.channel.effects import FanOut
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import FanOut
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 from wukong.dispatch.latency_probes import LatencyProbes
 from wukong.errors import RequestRefused
 from wukong.limits import MAX_PAYLOAD_BYTES

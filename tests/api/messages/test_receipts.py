@@ -8,7 +8,7 @@ import pytest
 from tests.api.calls import Api
 from tests.api.edit_calls import CHAT, GROUP, edit, outcome, read_messages, send_text
 from wukong.api.messages import extras
-from wukong.channel.effects import ExtraChanged
+from wukong.channel.schema.effects import ExtraChanged
 
 USERS = ["a", "b", "c", "d"]
 

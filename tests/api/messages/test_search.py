@@ -10,8 +10,8 @@ from tests.api.calls import Api, read_pages
 from tests.support.stack import START_MS, Stack
 from wukong.api.messages import search
 from wukong.channel.commands import ChannelInfo, PutChannel
-from wukong.channel.ids import ChannelId, person_id
-from wukong.channel.rows import Settings
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 from wukong.constants import GROUP, PERSON
 from wukong.limits import HOUR_MS
 

@@ -20,11 +20,11 @@ from wukong.channel.commands import (
     EVENT_SNAPSHOT,
     PostEvent,
 )
-from wukong.channel.effects import EventPush
-from wukong.channel.formats import NEWEST_FORMAT
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.messages.streams import Content
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import EventPush
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 from wukong.channel.shapes import content_json
 from wukong.limits import MAX_EVENT_LANE_BYTES, MAX_EVENT_LANES, MAX_EVENT_PAYLOAD_BYTES
 

@@ -10,13 +10,13 @@ from tests.api.user_calls.users import User
 from tests.support.stack import Stack
 from wukong.api.data.app_commands import AppCommands
 from wukong.api.user_calls import blocks
-from wukong.channel import row_keys
 from wukong.channel.commands import SendMessage
-from wukong.channel.effects import BlocksChanged, ChatChanged, FanOut
-from wukong.channel.formats import BLOCKS_FORMAT
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.permissions import IN_DENYLIST, SUCCESS
-from wukong.channel.rows import Settings
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import BlocksChanged, ChatChanged, FanOut
+from wukong.channel.schema.formats import BLOCKS_FORMAT
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 from wukong.client import AdminClient, ApiRefused
 from wukong.constants import ALL_GRANTS, NO_PERSIST
 from wukong.limits import DAY_MS, HOUR_MS, MAX_BLOCKS_PER_DAY, MAX_BLOCKS_PER_USER

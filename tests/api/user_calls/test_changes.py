@@ -6,7 +6,7 @@ from tests.api.calls import GROUP, Api, create_group, seqs
 from tests.api.user_calls.users import User, send_many
 from wukong.api.user_calls import changes
 from wukong.channel.commands import RaiseContentEpoch
-from wukong.channel.effects import ExtraChanged
+from wukong.channel.schema.effects import ExtraChanged
 
 
 async def test_without_extras_it_continues_the_cursor_and_the_form_of_the_released_route(api: Api) -> None:

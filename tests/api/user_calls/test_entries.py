@@ -10,8 +10,8 @@ import pytest
 from tests.api.calls import GROUP, Api, create_group, send
 from tests.api.user_calls.users import User, ids, tags
 from tests.support.devices import Device, compare_lists
-from wukong.channel.effects import ChatChanged
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.effects import ChatChanged
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import ALL_GRANTS
 
 

@@ -10,8 +10,8 @@ from tests.api.calls import GROUP, PAYLOAD, Api, create_group, send
 from tests.api.user_calls.users import User
 from tests.support.stack import Stack
 from wukong.channel.commands import RaiseFormat, TrimMessages
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import Settings
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 from wukong.dispatch.rate_limiter import SendRateLimiter
 from wukong.limits import MAX_PAYLOAD_BYTES
 

@@ -8,7 +8,7 @@ import pytest
 from tests.api.calls import GROUP, OK, Api, create_group, send
 from tests.api.user_calls.users import User, code_of, send_many
 from wukong.channel.commands import Command
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import ALL_GRANTS
 
 ROOM = {"channel_id": "g", "channel_type": 9}

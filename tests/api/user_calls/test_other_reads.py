@@ -11,7 +11,7 @@ from tests.api.user_calls.users import User, ids, send_many
 from tests.search.environment import SearchEnvironment
 from wukong.api.data import text_search
 from wukong.api.use_cases import UseCases
-from wukong.channel.ids import ChannelId, stored_channel
+from wukong.channel.schema.ids import ChannelId, stored_channel
 
 COMMAND = {"sync_once": 1}
 

@@ -6,10 +6,10 @@ from tests.api.calls import GROUP, OK, Api, create_group, send
 from tests.api.user_calls.users import User, code_of, send_many
 from tests.support.devices import Chat, Device, compare_with_new_device
 from wukong.channel.commands import MuteInChannel
-from wukong.channel.ids import ChannelId
 from wukong.channel.legacy import shared_limits
 from wukong.channel.messages import pins, reactions
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import ALL_GRANTS
 
 CHANNEL = ChannelId(2, "g")

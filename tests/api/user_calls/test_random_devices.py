@@ -11,8 +11,8 @@ from tests.support.chat_life import GROUPS, ChatLife
 from tests.support.devices import Chat
 from tests.support.stack import Stack
 from wukong.api.user_calls import changes, chat_list
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
 from wukong.node import chat_lists
 
 

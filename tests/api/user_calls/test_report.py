@@ -10,10 +10,10 @@ from tests.api.user_calls.users import User, send_many
 from tests.support.stack import Stack
 from wukong.api.user_calls import reports as report_call
 from wukong.channel.commands import RemoveMembers
-from wukong.channel.formats import BLOCKS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.legacy import shared_limits
-from wukong.channel.rows import Settings
+from wukong.channel.schema.formats import BLOCKS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 from wukong.channel.users import daily_limits
 from wukong.constants import ALL_GRANTS
 from wukong.limits import DAY_MS, MAX_REPORTS_PER_DAY

@@ -4,7 +4,7 @@ from tests.api.calls import GROUP, Api, create_group, send
 from tests.api.user_calls.users import User, code_of, send_many
 from tests.support.stack import Stack
 from wukong.channel.commands import RaiseFormat
-from wukong.channel.rows import Settings
+from wukong.channel.schema.rows import Settings
 from wukong.constants import ALL_GRANTS
 
 SHARED = {**GROUP, "reports": "moderators"}

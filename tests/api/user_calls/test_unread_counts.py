@@ -9,9 +9,9 @@ import pytest
 from tests.api.calls import GROUP, Api, create_group, send
 from tests.api.user_calls.users import User, send_many, tags
 from wukong.channel.commands import EraseMessages, TrimMessages
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages import removed_seqs
-from wukong.channel.messages.retention import MAX_NAMED_MESSAGES
+from wukong.channel.messages.deletion.retention import MAX_NAMED_MESSAGES
+from wukong.channel.schema.ids import ChannelId
 
 CHANNEL = ChannelId(2, GROUP["channel_id"])
 

@@ -21,8 +21,8 @@ from wukong.api.users.conversation_sync import (
     parse_last_seqs,
 )
 from wukong.channel.commands import CONVERSATION_OP_CLEAR, SendMessage, UpdateConversation
-from wukong.channel.ids import ChannelId, stored_channel
-from wukong.channel.messages.dialects import V2
+from wukong.channel.messages.views.dialects import V2
+from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.util.work_queue import TimeSlice
 
 G = ChannelId(2, "g")

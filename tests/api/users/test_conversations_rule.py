@@ -30,9 +30,9 @@ from wukong.api.users.conversation_sync import (
 from wukong.api.users.conversations import ChangeConversationBody, Conversations
 from wukong.channel import commands
 from wukong.channel.commands import LIST_ALLOW, ChannelInfo, Command, PutChannel, SendMessage, UpdateList
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.dialects import V2
-from wukong.channel.replies import Reply
+from wukong.channel.messages.views.dialects import V2
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
 
 UIDS = ("ann", "ben", "cleo")
 STEPS_PER_GROUP = 60

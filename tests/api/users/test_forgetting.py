@@ -12,8 +12,8 @@ from wukong.api.data.worker_rpc import WorkerRpc
 from wukong.api.users import forgetting
 from wukong.api.users.forgetting import LoginEraser
 from wukong.channel.commands import LIST_DENY, OP_SET, ForgetLogins, NodeRow, PutNode, UpdateList
-from wukong.channel.effects import SessionEnded
-from wukong.channel.ids import ChannelId, stored_channel
+from wukong.channel.schema.effects import SessionEnded
+from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.channel.users import forgetting as queue
 from wukong.dispatch.delivery_history import DeliveryHistory
 from wukong.dispatch.login_history import LoginHistory

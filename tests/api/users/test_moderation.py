@@ -8,9 +8,9 @@ from tests.api.calls import OK, Api
 from tests.support.clock import START_MS
 from tests.support.stack import Stack
 from wukong.channel import permissions
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.permissions import BAN, SEND_BAN, SUCCESS
-from wukong.channel.rows import Settings
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 
 ROOM = ChannelId(2, "room")
 IN_ROOM = {"channel_id": "room", "channel_type": 2}

@@ -9,7 +9,7 @@ import pytest
 from tests.api.calls import Api, create_group
 from wukong.api.users import report_lists
 from wukong.channel.commands import ReportMessage
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 
 COUNTS = {("g", 2): 60, ("g1", 1): 3, ("g", 1): 2, ("h", 1): 2, ("h", 2): 1}
 PICTURE = "cGljdHVyZQ=="

@@ -10,10 +10,10 @@ import pytest
 from tests.api.calls import OK, Api
 from tests.support.stack import Stack
 from wukong.api.users import report_lists, reports
-from wukong.channel import row_keys
 from wukong.channel.commands import SendMessage
-from wukong.channel.ids import ChannelId, person_id
-from wukong.channel.rows import Settings
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 from wukong.limits import MAX_OPEN_REPORTS_PER_USER
 
 ROOM = ChannelId(2, "room")

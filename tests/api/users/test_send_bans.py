@@ -9,9 +9,9 @@ import pytest
 from tests.api.calls import GROUP, Api, create_group
 from tests.support.stack import Stack
 from wukong.channel.commands import RaiseFormat, SendMessage
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.permissions import SEND_BAN, SUCCESS
-from wukong.channel.rows import Settings
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings
 
 USER = {"uid": "a"}
 CHAT = {"channel_id": "a@b", "channel_type": 1}

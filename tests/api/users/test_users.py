@@ -7,9 +7,9 @@ import pytest
 from tests.api.calls import OK, Api
 from tests.support.stack import Stack
 from wukong.channel.commands import OpenSession, UpdateSystemUids
-from wukong.channel.effects import SessionEnded
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import Settings
+from wukong.channel.schema.effects import SessionEnded
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 from wukong.channel.users.presence import hash_token
 
 WRONG = ({"device_flag": "0"}, {"device_flag": 256}, {"device_flag": -1}, {"device_level": 1.5}, {"token": 5})

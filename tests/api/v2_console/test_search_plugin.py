@@ -11,8 +11,8 @@ from tests.api.calls import Api, send
 from tests.search.environment import SearchEnvironment
 from wukong.api.v2_console.search_plugin import highlight
 from wukong.channel.commands import PutChannel
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import Settings
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings
 
 GROUP = ChannelId(2, "lunch")
 

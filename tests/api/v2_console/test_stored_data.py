@@ -13,7 +13,7 @@ from tests.api.calls import GROUP, OK, Api
 from tests.api.fake_cluster import FakeAdmin
 from tests.support.stack import NODE_ID
 from wukong.api.v2_console.stored_data import MASK
-from wukong.channel.ids import person_id
+from wukong.channel.schema.ids import person_id
 
 PAYLOAD = base64.b64encode(b"hello?").decode()
 

@@ -6,17 +6,18 @@ from zlib import crc32
 import pytest
 
 from tests.channel.slot import Slot
-from wukong.channel import commands, row_keys
+from wukong.channel import commands
 from wukong.channel.commands import Guarded, PutChannel, RemoveAllMembers, RemoveMembers, encode_command
-from wukong.channel.effects import Message
-from wukong.channel.formats import CHANGE_RECORDS_FORMAT, GUARDS_FORMAT
 from wukong.channel.guards import records
 from wukong.channel.guards.subjects import ITEMS_LIMIT_COUNT
-from wukong.channel.ids import ChannelId
-from wukong.channel.replies import DEFERRED, OVERTAKEN
-from wukong.channel.row_keys import channel_part
 from wukong.channel.rule_table import RECORD_BOUND, RULES, subjects_of
 from wukong.channel.rules.registry import NoSubjects
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import CHANGE_RECORDS_FORMAT, GUARDS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import DEFERRED, OVERTAKEN
+from wukong.channel.schema.row_keys import channel_part
 from wukong.limits import DAY_MS, GUARD_RECORD_KEYS, GUARD_RECORD_MS
 
 TEAM, OTHER, BOB, ROOM = ChannelId(2, "team"), ChannelId(2, "other"), ChannelId(1, "bob"), ChannelId(9, "room")

@@ -6,10 +6,10 @@ from typing import Any
 from tests.channel.lists import indexed_members, member_uids
 from tests.channel.slot import Slot
 from wukong.channel.commands import PutChannel, RemoveMembers, SendMessage, SetChat
-from wukong.channel.formats import USER_CALLS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.indexes.member_pages import MemberPages
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.formats import USER_CALLS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 
 GROUP = ChannelId(2, "g")
 PART = channel_part(GROUP)

@@ -19,13 +19,13 @@ from wukong.channel.commands import (
     SendMessage,
     UpdateList,
 )
-from wukong.channel.effects import QuestionAdded
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.integrations import webhooks
 from wukong.channel.integrations.bot_queue import bots_with_questions, find_question, list_questions, read_queue
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.permissions import IN_DENYLIST, NOT_SUBSCRIBER
-from wukong.channel.row_keys import channel_part, seq_part
+from wukong.channel.schema.effects import QuestionAdded
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.row_keys import channel_part, seq_part
 from wukong.constants import AGENT, GROUP, NO_PERSIST, PERSON, SETTING_STREAM, SYNC_ONCE
 from wukong.limits import CONSECUTIVE_BOT_RESET_MS, MAX_CONSECUTIVE_BOT_MESSAGES
 

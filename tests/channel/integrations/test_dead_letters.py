@@ -2,9 +2,9 @@
 
 from tests.channel.slot import Slot
 from wukong.channel.commands import AddDeadLetter, AdvanceWebhooks, PutChannel, SendMessage
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.dead_letters import dead_letter_count, list_dead_letters
 from wukong.channel.integrations.webhooks import NOTIFY, OFFLINE, backlog
+from wukong.channel.schema.ids import ChannelId
 
 GROUP = ChannelId(2, "g")
 NO_LIMIT = 1 << 40

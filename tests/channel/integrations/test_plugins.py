@@ -17,7 +17,6 @@ from wukong.channel.commands import (
     StartNodeRemoval,
     TrimMessages,
 )
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations import plugins
 from wukong.channel.integrations.plugins import (
     ON_EACH_NODE,
@@ -29,6 +28,7 @@ from wukong.channel.integrations.plugins import (
     plugins_of_node,
     table_version,
 )
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import NO_PERSIST
 
 GROUP = ChannelId(2, "g")

@@ -8,7 +8,6 @@ import pytest
 from tests.channel.slot import Slot
 from tests.channel.steps import START_MS
 from wukong.channel.commands import AdvanceWebhooks, PutChannel, RecordOnlineRecipients, RemoveMembers, SendMessage
-from wukong.channel.ids import ChannelId
 from wukong.channel.indexes import webhook_tail
 from wukong.channel.integrations import webhooks
 from wukong.channel.integrations.webhooks import (
@@ -21,7 +20,8 @@ from wukong.channel.integrations.webhooks import (
     pending_ids,
     pending_records,
 )
-from wukong.channel.row_keys import seq_part
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import seq_part
 
 GROUP = ChannelId(2, "g")
 AGENT = ChannelId(11, "alice@bot")

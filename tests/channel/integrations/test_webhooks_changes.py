@@ -5,11 +5,11 @@ import pytest
 
 from tests.channel.slot import Slot
 from wukong.channel.commands import AddDeadLetter, AdvanceWebhooks, Command, PutChannel, ReleaseDeadLetters, SendMessage
-from wukong.channel.formats import EXTRAS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.dead_letters import dead_letter_count
 from wukong.channel.integrations.webhooks import CHANGE, NOTIFY, Backlog, add_change_event, backlog, pending_records
 from wukong.channel.permissions import SYSTEM_ERROR
+from wukong.channel.schema.formats import EXTRAS_FORMAT
+from wukong.channel.schema.ids import ChannelId
 
 GROUP = ChannelId(2, "g")
 NO_LIMIT = 1 << 40

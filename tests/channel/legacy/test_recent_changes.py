@@ -6,12 +6,13 @@ import pytest
 
 from tests.channel.guards.test_records import ADD, OTHER, REMOVE, RESET, ROOM, TEAM, guarded
 from tests.channel.slot import Slot
-from wukong.channel import commands, row_keys
+from wukong.channel import commands
 from wukong.channel.commands import PutChannel, RemoveMembers
-from wukong.channel.formats import GUARDS_FORMAT
 from wukong.channel.legacy import recent_changes
-from wukong.channel.replies import DEFERRED, OVERTAKEN
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import GUARDS_FORMAT
+from wukong.channel.schema.replies import DEFERRED, OVERTAKEN
+from wukong.channel.schema.row_keys import channel_part
 from wukong.limits import DAY_MS, KIB
 
 

@@ -8,11 +8,11 @@ import pytest
 from tests.channel.slot import Slot
 from tests.channel.steps import START_MS
 from wukong.channel.commands import ImportMessages, SendMessage
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.imports import FIRST_DIGEST, log_digest
 from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
-from wukong.channel.replies import IMPORT_CONFLICT, Reply
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import IMPORT_CONFLICT, Reply
 
 GROUP = ChannelId(2, "old")
 NODE = 1_001 << 12

@@ -5,13 +5,13 @@ import json
 import pytest
 
 from tests.channel.slot import Slot
-from wukong.channel import row_keys
 from wukong.channel.commands import RaiseFormat, RecallMessage, SendMessage, TrimMessages
-from wukong.channel.formats import EXACT_MENTIONS_FORMAT, EXTRAS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.mentions import newest_mention
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import UserRow
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import EXACT_MENTIONS_FORMAT, EXTRAS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import UserRow
 from wukong.limits import MAX_MENTIONS_PER_MESSAGE, MAX_STRING_BYTES, MENTIONING_PAYLOAD_BYTES
 
 GROUP = ChannelId(2, "g")

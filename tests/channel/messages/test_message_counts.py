@@ -2,8 +2,8 @@
 
 from tests.channel.slot import Slot
 from wukong.channel.commands import SendMessage
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.message_counts import HOUR_MS, HOURS, KEPT_DAYS, message_counts_by_hour
+from wukong.channel.schema.ids import ChannelId
 from wukong.constants import NO_PERSIST
 
 DAY_MS = HOURS * HOUR_MS

@@ -4,10 +4,10 @@ import pytest
 
 from tests.channel.slot import Slot
 from wukong.channel.commands import PutChannel, SendMessage, TrimMessages
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.idempotency import message_by_client_number, replace_payload
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import channel_part
 
 GROUP = ChannelId(2, "g")
 PART = channel_part(GROUP)

@@ -17,10 +17,10 @@ from wukong.channel.commands import (
     SendMessage,
     SetChatRules,
 )
-from wukong.channel.formats import OWN_STREAMS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.streams import LaneView, read_event_meta, stored_lanes
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.formats import OWN_STREAMS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import NO_PERSIST, SETTING_STREAM
 
 GROUP = ChannelId(2, "g")

@@ -5,8 +5,8 @@ from itertools import permutations
 import pytest
 from msgspec.structs import replace
 
-from tests.channel.messages.test_restoring import as_restored, delta, log
-from tests.channel.messages.test_retention import ALL, GROUP, PART, append
+from tests.channel.messages.deletion.test_restoring import as_restored, delta, log
+from tests.channel.messages.deletion.test_retention import ALL, GROUP, PART, append
 from tests.channel.slot import Slot
 from wukong.channel.commands import (
     Command,
@@ -21,7 +21,7 @@ from wukong.channel.commands import (
 )
 from wukong.channel.messages.idempotency import find_duplicate_reply, payload_digest
 from wukong.channel.messages.streams import has_message_stream
-from wukong.channel.replies import EVENT_LATE
+from wukong.channel.schema.replies import EVENT_LATE
 from wukong.constants import SETTING_STREAM
 from wukong.limits import DAY_MS, MAX_STRING_BYTES
 

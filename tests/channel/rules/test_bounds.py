@@ -12,17 +12,19 @@ from tests.channel import golden
 from tests.channel.environment import ChannelEnvironment
 from tests.channel.slot import Slot
 from tests.channel.steps import SYSTEM, keep_format, make_limits_small, random_steps
-from wukong.channel import commands, machine, row_keys
+from wukong.channel import commands, machine
 from wukong.channel.commands import Command, ContinueReplacement, Guarded, PutChannel, RemoveAllMembers
-from wukong.channel.formats import SLICE_BYTES_FORMAT
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages import edits, message_bounds, retention, sending
+from wukong.channel.messages import edits, message_bounds, sending
+from wukong.channel.messages.deletion import retention
 from wukong.channel.queries import member_page
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import channel_part
 from wukong.channel.rule_table import RULES, bound_of
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import LONGEST_IDS_BYTES, NOTHING
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import SLICE_BYTES_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.limits import LIST_SLICE_ROWS, MAX_EVENT_LANE_BYTES, MAX_STRING_BYTES, MIB
 

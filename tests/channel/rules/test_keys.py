@@ -3,7 +3,6 @@
 import pytest
 
 from tests.channel.slot import Slot
-from wukong.channel import row_keys
 from wukong.channel.commands import (
     CHECK_USER,
     CONVERSATION_OP_CLEAR,
@@ -18,9 +17,10 @@ from wukong.channel.commands import (
     SetToken,
     UpdateConversation,
 )
-from wukong.channel.formats import NEWEST_FORMAT
-from wukong.channel.ids import ChannelId, stored_channel
 from wukong.channel.rule_table import RULES, keys_of
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.channel.users.presence import hash_token
 from wukong.constants import GROUP, PERSON
 

@@ -22,8 +22,8 @@ from wukong.channel.commands import (
     UpdateList,
     UpdateSystemUids,
 )
-from wukong.channel.ids import ChannelId, person_id
-from wukong.channel.rows import Settings, encode
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.users.command_messages import pending_commands
 from wukong.constants import CUSTOMER_SERVICE, LIVE, PERSON, TEMP
 

@@ -15,10 +15,10 @@ from wukong.channel.commands import (
     RestrictUser,
     SendMessage,
 )
-from wukong.channel.effects import SessionEnded
-from wukong.channel.ids import ChannelId
 from wukong.channel.queries import restricted_users
-from wukong.channel.replies import Reply
+from wukong.channel.schema.effects import SessionEnded
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import Reply
 from wukong.channel.users.presence import QUIT_SESSIONS, sessions_of
 
 ROOM = ChannelId(2, "room")

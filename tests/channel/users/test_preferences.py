@@ -17,13 +17,13 @@ from wukong.channel.commands import (
     Guarded,
     SetChat,
 )
-from wukong.channel.effects import ChatChanged
-from wukong.channel.formats import CHAT_SWITCHES_FORMAT, USER_CALLS_FORMAT
-from wukong.channel.ids import ChannelId, stored_channel
 from wukong.channel.permissions import SYSTEM_ERROR
-from wukong.channel.replies import NOT_FOUND, OVERTAKEN, Reply
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import UserRow
+from wukong.channel.schema.effects import ChatChanged
+from wukong.channel.schema.formats import CHAT_SWITCHES_FORMAT, USER_CALLS_FORMAT
+from wukong.channel.schema.ids import ChannelId, stored_channel
+from wukong.channel.schema.replies import NOT_FOUND, OVERTAKEN, Reply
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import UserRow
 from wukong.channel.users.chat_switches import CHAT_SWITCHES, build_set_chat
 from wukong.limits import LIST_SLICE_ROWS, MAX_CHAT_SWITCHES, MAX_MUTE_TOGGLES, MAX_SWITCH_NAME_BYTES
 

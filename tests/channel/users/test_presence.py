@@ -16,7 +16,7 @@ from wukong.channel.commands import (
 from wukong.channel.integrations.webhooks import ONLINE, pending_records
 from wukong.channel.permissions import AUTH_FAIL, SUCCESS
 from wukong.channel.queries import devices
-from wukong.channel.replies import IMPORT_CONFLICT
+from wukong.channel.schema.replies import IMPORT_CONFLICT
 from wukong.channel.users import presence
 from wukong.channel.users.presence import is_session_sweep_due
 

@@ -11,7 +11,7 @@ from tests.backup.backup_files import applied, make
 from tests.support.backups import backups_of, write_logs
 from tests.support.stack import Stack
 from wukong.backup.manifest import Backup, backup_chain, list_backups, read_part, verify
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.cli.backup import download
 from wukong.cli.backup.download import BackupDownload
 from wukong.cli.common.api_clients import FailoverClient

@@ -6,8 +6,8 @@ import pytest
 
 from tests.support.fake_server import GROUP, PERSON, FakeServer
 from wukong.cli.common.raw_connection import RawConnection
+from wukong.client.connection.transport import host_and_port
 from wukong.client.errors import ConnectFailed, LoginRefused
-from wukong.client.transport import host_and_port
 from wukong.constants import NO_PERSIST, RED_DOT
 from wukong.protocol.packets import Recv, Sendack
 

@@ -6,7 +6,7 @@ import pytest
 from aiohttp import web
 
 from tests.compat import old_server
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.users.presence import hash_token
 from wukong.cli.imports import old_server as reading
 from wukong.cli.imports.old_server import (

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.cli.imports.old_server import Conversation
 from wukong.cli.imports.state import ImportState
 

@@ -17,11 +17,11 @@ from wukong.api.access.auth import OperatorTokens
 from wukong.api.options import ApiOptions
 from wukong.api.users.users import TokenBody
 from wukong.channel.commands import OpenSession, PutSettings, SendMessage
-from wukong.channel.effects import FanOut
-from wukong.channel.formats import NEWEST_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.permissions import BAN
-from wukong.channel.rows import Settings, encode
+from wukong.channel.schema.effects import FanOut
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.users.presence import hash_token
 from wukong.cli.imports import old_server, servers, transfer, v2_import
 from wukong.cli.imports.servers import RetryingClient

@@ -26,13 +26,13 @@ from wukong.channel.commands import (
     DiscardQuestions,
     PostEvent,
 )
-from wukong.channel.formats import BOTS_FORMAT
-from wukong.channel.ids import ChannelId, has_reserved_characters, shown_id
 from wukong.channel.integrations.bot_queue import bots_with_questions, find_question, list_questions
 from wukong.channel.integrations.bots import all_bots
 from wukong.channel.messages.bot_answers import unfinished_answer
 from wukong.channel.messages.streams import FINISH_LANE, MAIN_LANE
-from wukong.channel.rows import Bot
+from wukong.channel.schema.formats import BOTS_FORMAT
+from wukong.channel.schema.ids import ChannelId, has_reserved_characters, shown_id
+from wukong.channel.schema.rows import Bot
 from wukong.config.values import ToleratedValueError, url
 from wukong.errors import RequestRefused
 from wukong.limits import LIST_SLICE_ROWS, MAX_BOT_PLUGINS, MAX_BOT_URL_BYTES, MAX_BOTS

@@ -8,7 +8,7 @@ import msgspec
 from wukong.api.data.node_rpc import UNKNOWN_CALL, NodeRpc
 from wukong.api.data.slots import Slots
 from wukong.api.http.route import get, operator_post
-from wukong.channel.last_backup import last_backup_ms
+from wukong.channel.cluster.last_backup import last_backup_ms
 from wukong.cluster.control_channel import Body
 from wukong.errors import RequestRefused, Unavailable
 from wukong.node.purge import Purger

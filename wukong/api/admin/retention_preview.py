@@ -14,12 +14,12 @@ from wukong.api.http.body import Int, Uint8
 from wukong.api.http.fields import CHANNEL_TYPE
 from wukong.api.http.route import get
 from wukong.channel.commands import RetentionPolicy
-from wukong.channel.ids import ChannelId
+from wukong.channel.messages.deletion.retention import policy_of
 from wukong.channel.messages.messages import messages_between
-from wukong.channel.messages.retention import policy_of
 from wukong.channel.queries import channel_heads
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Head
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Head
 from wukong.limits import DAY_MS, SECOND_MS
 from wukong.util.work_queue import TimeSlice
 

@@ -16,8 +16,6 @@ from wukong.api.http.fields import CHANNEL_TYPE, FROM_UID, STORED_ID
 from wukong.api.http.request import refuse_if
 from wukong.api.http.route import get, operator_post
 from wukong.channel.commands import ReleaseDeadLetters
-from wukong.channel.formats import DEAD_LETTERS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.dead_letters import (
     RELEASED_PER_COMMAND,
     DeadLetter,
@@ -25,6 +23,8 @@ from wukong.channel.integrations.dead_letters import (
     list_dead_letters,
 )
 from wukong.channel.integrations.webhooks import EVENT_NAMES, KIND_INDEXES, enabled_kinds
+from wukong.channel.schema.formats import DEAD_LETTERS_FORMAT
+from wukong.channel.schema.ids import ChannelId
 from wukong.errors import RequestRefused
 from wukong.util.work_queue import TimeSlice
 

@@ -13,8 +13,8 @@ from collections.abc import Callable
 
 from wukong.api.data.slots import Slots, chunks
 from wukong.channel.commands import ExpireMembers
-from wukong.channel.ids import ChannelId
 from wukong.channel.members.temporary_members import TemporaryMember, temporary_members
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.users.presence import last_session_end
 from wukong.errors import RequestRefused, Unavailable
 from wukong.limits import LIST_SLICE_ROWS, MAX_CLOCK_AHEAD_MS, SECOND_MS

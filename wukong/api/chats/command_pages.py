@@ -9,10 +9,10 @@ from itertools import accumulate
 from wukong.api.data.slots import Slots
 from wukong.api.http.request import page_size
 from wukong.channel.commands import AcknowledgeCommands, AcknowledgeSync, RememberSync
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.messages import message_size_bytes
-from wukong.channel.rows import decode_head, decode_user
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import decode_head, decode_user
 from wukong.channel.users.command_messages import has_unacknowledged_sync, pending_commands
 from wukong.limits import MIB
 from wukong.util.work_queue import TimeSlice

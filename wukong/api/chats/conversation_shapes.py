@@ -5,8 +5,8 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from wukong.channel.messages.chat_view import ChatView
 from wukong.channel.messages.messages import stored_message
+from wukong.channel.messages.views.chat_view import ChatView
 from wukong.channel.shapes import ConversationShape, MessageShape
 from wukong.channel.users.chat_switches import switch_fields
 from wukong.channel.users.conversation_reads import Conversation, last_change_ms

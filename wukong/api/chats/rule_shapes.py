@@ -4,7 +4,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from wukong.channel.rows import NO_TIME_LIMIT, ChatRules
+from wukong.channel.schema.rows import NO_TIME_LIMIT, ChatRules
 
 History = Literal["all", "joined"]
 Who = Literal["members", "moderators"]

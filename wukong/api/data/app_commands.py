@@ -9,12 +9,12 @@ import msgspec
 
 from wukong.api.data.slots import Slots
 from wukong.channel.commands import SendMessage
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, shown_id, stored_channel
 from wukong.channel.messages.changes import read_pins
-from wukong.channel.messages.chat_view import view_of
-from wukong.channel.messages.dialects import STORED
-from wukong.channel.row_keys import channel_part
+from wukong.channel.messages.views.chat_view import view_of
+from wukong.channel.messages.views.dialects import STORED
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, shown_id, stored_channel
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.users.conversation_reads import read_conversation
 from wukong.channel.users.presence import is_online
 from wukong.constants import NO_PERSIST, PERSON, SYNC_ONCE

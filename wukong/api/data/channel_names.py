@@ -4,10 +4,10 @@ from typing import NamedTuple
 
 from wukong.api.data.slots import check_id
 from wukong.api.http.request import CHANNEL_ID_MISSING, CHANNEL_TYPE_ZERO, refuse_if
-from wukong.channel.ids import ChannelId, person_id, split_pair, stored_channel
 from wukong.channel.queries import channels_with_id
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Settings
+from wukong.channel.schema.ids import ChannelId, person_id, split_pair, stored_channel
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Settings
 from wukong.channel.state import State
 from wukong.constants import AGENT, PERSON
 from wukong.limits import MAX_CHANNEL_TYPE

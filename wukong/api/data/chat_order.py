@@ -5,11 +5,11 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from typing import NamedTuple
 
 from wukong.api.data.slots import Slots
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.chat_view import ChatView, view_of
-from wukong.channel.messages.dialects import STORED, Dialect
-from wukong.channel.row_keys import channel_of_part
-from wukong.channel.rows import Head, UserRow, decode_head, decode_user
+from wukong.channel.messages.views.chat_view import ChatView, view_of
+from wukong.channel.messages.views.dialects import STORED, Dialect
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_of_part
+from wukong.channel.schema.rows import Head, UserRow, decode_head, decode_user
 from wukong.channel.state import State
 from wukong.util.work_queue import TimeSlice
 

@@ -2,7 +2,7 @@
 
 from wukong.api.data.slots import Slots
 from wukong.channel.commands import EraseMessages
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 
 
 async def start_erasure_deadline(slots: Slots, channel: ChannelId) -> None:

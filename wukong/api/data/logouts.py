@@ -15,7 +15,7 @@ from wukong.api.data.worker_rpc import Method, WorkerRpc
 from wukong.cluster.control_channel import Body
 from wukong.errors import RequestRefused, Unavailable
 from wukong.node.node import Node
-from wukong.node.origins import node_of
+from wukong.node.proposals.origins import node_of
 from wukong.util.tasks import SharedRounds
 
 AWAIT_LOGOUT: Final = Method[Logout, None]("await logout", Logout, None)

@@ -20,7 +20,7 @@ from wukong.api.data.slots import Slots
 from wukong.api.data.worker_rpc import Method, WorkerRpc
 from wukong.api.http.body import Int
 from wukong.api.http.fields import NODE_ID
-from wukong.channel import nodes
+from wukong.channel.cluster import nodes
 from wukong.cluster.control_channel import Body, int_field
 from wukong.cluster.controller import Controller
 from wukong.errors import RequestRefused, Unavailable

@@ -5,9 +5,9 @@ from contextlib import suppress
 import msgspec
 
 from wukong.channel.commands import SendMessage
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, shown_id
 from wukong.channel.permissions import is_system
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, shown_id
 from wukong.channel.state import State
 from wukong.constants import NO_PERSIST, SYNC_ONCE, DeviceFlag
 from wukong.errors import RequestRefused, Unavailable

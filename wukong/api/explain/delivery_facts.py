@@ -8,7 +8,7 @@ import msgspec
 from wukong.api.data.worker_rpc import Method, WorkerRpc
 from wukong.api.http.fields import DEVICE_FLAG
 from wukong.api.monitoring.pre_send_hook_log import HookRequestFacts, hook_requests_of
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.dispatch.delivery_history import DeliveryHistory, EndedSession, Push, session_key
 from wukong.dispatch.session_registry import LocalSession, SessionRegistry
 from wukong.pre_send_hooks.pipeline import HookRecord

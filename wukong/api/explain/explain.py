@@ -33,22 +33,22 @@ from wukong.api.http.request import page_size, refuse_if, require
 from wukong.api.http.route import get
 from wukong.api.monitoring.pre_send_hook_log import HookRequestFacts
 from wukong.channel import permissions
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, implicit_members
+from wukong.channel.cluster.nodes import node_table
 from wukong.channel.messages.gaps import read_gaps
 from wukong.channel.messages.idempotency import message_by_client_number
 from wukong.channel.messages.messages import imported_seq, last_seq, message_by_id, stored_message, timestamp_of_id
-from wukong.channel.nodes import node_table
 from wukong.channel.permissions import is_denied
 from wukong.channel.queries import next_uid, user_page
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import UserRow
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import UserRow
 from wukong.channel.state import State
 from wukong.channel.users.blocks import has_blocked
 from wukong.channel.users.presence import Session, ended_sessions_of, sessions_of
 from wukong.constants import AGENT, GROUP, PERSON
 from wukong.errors import RequestRefused, Unavailable
-from wukong.node.origins import node_of
+from wukong.node.proposals.origins import node_of
 from wukong.util.work_queue import TimeSlice
 
 RPC_NAME = "deliveries"

@@ -5,14 +5,14 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from wukong.api.http.fields import FROM_UID
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, implicit_members
-from wukong.channel.messages.chat_view import view_of
-from wukong.channel.messages.dialects import V2
 from wukong.channel.messages.messages import stored_message
-from wukong.channel.messages.visibility import visibility_of
-from wukong.channel.row_keys import named_prefix, seq_part
-from wukong.channel.rows import Interval, UserRow
+from wukong.channel.messages.views.chat_view import view_of
+from wukong.channel.messages.views.dialects import V2
+from wukong.channel.messages.views.visibility import visibility_of
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.channel.schema.row_keys import named_prefix, seq_part
+from wukong.channel.schema.rows import Interval, UserRow
 from wukong.channel.state import State
 from wukong.constants import AGENT, PERSON
 

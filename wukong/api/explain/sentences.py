@@ -7,8 +7,8 @@ from wukong.api.explain.explanation import Explanation, NodeShape, UserFacts
 from wukong.api.explain.recipients import Membership, MessageFacts, Sync
 from wukong.api.monitoring.pre_send_hook_log import HookRequestFacts
 from wukong.api.monitoring.problem import ERROR, GOOD, WARNING, Sentence, Value, sentence
-from wukong.channel.effects import Message
 from wukong.channel.messages.messages import is_erased
+from wukong.channel.schema.effects import Message
 from wukong.constants import LOCKED
 
 _DEVICES = {0: "App", 1: "Web", 2: "PC"}

@@ -5,8 +5,8 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from wukong.channel.effects import Message
 from wukong.channel.messages.messages import ERASED
+from wukong.channel.schema.effects import Message
 
 
 class ChangeMarks(msgspec.Struct, frozen=True, kw_only=True):

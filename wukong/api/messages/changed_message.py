@@ -9,11 +9,11 @@ from wukong.api.data.channel_names import check_channel_type, log_for_user
 from wukong.api.http.fields import Required
 from wukong.api.http.request import CHANNEL_ID_MISSING, refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP
-from wukong.channel.ids import ChannelId
-from wukong.channel.replies import (
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import (
     NOT_UPDATABLE,
 )
-from wukong.channel.rows import Settings
+from wukong.channel.schema.rows import Settings
 from wukong.constants import PERSON
 
 EXAMPLE_MESSAGE: Final = {**EXAMPLE_GROUP, "login_uid": "alice", "message_id": "2003124412340256768"}

@@ -13,9 +13,9 @@ from wukong.api.http.body import Int, Uint64
 from wukong.api.http.fields import Required
 from wukong.api.http.request import refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, post
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId, peer_of
-from wukong.channel.messages.dialects import Dialect
+from wukong.channel.messages.views.dialects import Dialect
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, peer_of
 from wukong.channel.shapes import MessageShape, shape_message, with_sender
 from wukong.constants import PERSON
 

@@ -22,9 +22,9 @@ from wukong.api.http.request import BAD_FORMAT, CHANNEL_ID_MISSING, refuse_if, r
 from wukong.api.http.route import EXAMPLE_GROUP, SoftStatus, get, post
 from wukong.api.messages.extras import MessageExtras
 from wukong.api.messages.streams import LaneEnricher, includes_contents
-from wukong.channel.effects import Message
-from wukong.channel.messages.dialects import V3, Dialect
 from wukong.channel.messages.gaps import read_gaps
+from wukong.channel.messages.views.dialects import V3, Dialect
+from wukong.channel.schema.effects import Message
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id, with_sender
 from wukong.constants import PERSON
 from wukong.limits import MAX_HISTORY_MESSAGES

@@ -3,8 +3,8 @@
 from typing import Final
 
 from wukong.channel import permissions
-from wukong.channel.ids import ChannelId
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.constants import AGENT, CUSTOMER_SERVICE, GROUP, INFO, PERSON, SYSTEM_DEVICE_ID, VISITORS
 

@@ -6,7 +6,7 @@ from typing import Annotated
 import msgspec
 
 from wukong.api.http.fields import CLIENT_MSG_NO
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.pre_send_hooks.hook import OUTCOMES
 from wukong.pre_send_hooks.pipeline import HookRecord, PreSendHooks
 from wukong.util.metrics import quantile

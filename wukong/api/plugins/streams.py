@@ -16,7 +16,7 @@ from wukong.api.data.slots import Slots
 from wukong.api.http.request import refuse_if
 from wukong.api.messages.messages import HeaderBody, Messages
 from wukong.api.messages.streams import EventBody, Events
-from wukong.channel.messages.dialects import V2
+from wukong.channel.messages.views.dialects import V2
 from wukong.constants import SETTING_STREAM
 from wukong.errors import RequestRefused, WukongError
 from wukong.plugins.schema import Empty, Header, SendRequest, Sent, StreamChunk, StreamNumber

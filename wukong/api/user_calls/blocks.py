@@ -11,13 +11,13 @@ from wukong.api.user_calls.answers import NEXT_CURSOR, AnswerList
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.daily_limits import refuse_at_daily_limit
 from wukong.api.user_calls.fields import Fields
-from wukong.channel import row_keys
 from wukong.channel.commands import LIST_DENY, BlockUser
-from wukong.channel.formats import BLOCKS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.queries import list_page
-from wukong.channel.replies import NOT_ALLOWED, TOO_MANY_BLOCKS
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import BLOCKS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import NOT_ALLOWED, TOO_MANY_BLOCKS
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.users.blocks import may_be_blocked
 from wukong.constants import PERSON
 from wukong.errors import RequestRefused

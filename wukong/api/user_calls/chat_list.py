@@ -12,7 +12,7 @@ from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.entries import TAG_BYTES, Entries, Entry
 from wukong.api.user_calls.fields import ChatFields, Number, OptionalChatFields, PageBytes, Switch
 from wukong.api.user_calls.list_pass import LIST_LIMIT_COUNT, Listed, ListPass, Selection
-from wukong.channel.ids import ChannelId, shown_id, stored_channel
+from wukong.channel.schema.ids import ChannelId, shown_id, stored_channel
 from wukong.limits import KIB
 from wukong.util.work_queue import TimeSlice
 

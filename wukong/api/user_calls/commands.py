@@ -7,7 +7,7 @@ import msgspec
 from wukong.api.user_calls.answers import ANSWER_LIMIT_BYTES, MESSAGES_LIMIT_COUNT, AnswerList, with_text_ids
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import Fields, Switch
-from wukong.channel.ids import shown_id
+from wukong.channel.schema.ids import shown_id
 from wukong.channel.shapes import MessageShape, shape_message
 from wukong.constants import PERSON
 

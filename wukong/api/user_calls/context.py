@@ -8,9 +8,9 @@ from wukong.api.chats.operations import Chats
 from wukong.api.chats.reader import ChatReader, open_chat
 from wukong.api.data.slots import Slots
 from wukong.api.user_calls.fields import ChatFields, Fields, ReadFields
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.access import Access, Action
 from wukong.channel.messages.changes import content_epoch
+from wukong.channel.messages.views.access import Access, Action
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.users.blocks import has_blocked
 from wukong.constants import WRITE_GRANTS
 from wukong.errors import RequestRefused

@@ -9,8 +9,8 @@ from wukong.api.data.chat_order import newest_chats
 from wukong.api.user_calls.answers import AnswerList, shape_for_user
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import Fields, Number
-from wukong.channel.ids import shown_id, stored_channel
-from wukong.channel.messages.dialects import CALLS
+from wukong.channel.messages.views.dialects import CALLS
+from wukong.channel.schema.ids import shown_id, stored_channel
 from wukong.channel.shapes import ConversationShape
 from wukong.channel.users.conversation_reads import read_conversation
 from wukong.constants import PERSON

@@ -2,7 +2,7 @@
 
 from math import ceil
 
-from wukong.channel.replies import DAILY_LIMIT, Reply
+from wukong.channel.schema.replies import DAILY_LIMIT, Reply
 from wukong.errors import RequestRefused
 from wukong.limits import CALL_RETRY_AFTER_MS, MINUTE_MS
 

@@ -22,15 +22,15 @@ from wukong.api.user_calls.answers import (
 )
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.previews import cut_preview
-from wukong.channel.effects import Message
-from wukong.channel.formats import CHAT_SWITCHES_FORMAT, IN_APP_MODERATION_FORMAT
-from wukong.channel.ids import ChannelId, shown_id
 from wukong.channel.members.chat_data import read_chat_data
-from wukong.channel.messages.access import Access, Action
-from wukong.channel.messages.dialects import CALLS
+from wukong.channel.messages.views.access import Access, Action
+from wukong.channel.messages.views.dialects import CALLS
 from wukong.channel.permissions import mute_end_ms
-from wukong.channel.row_keys import channel_of_part, text_part
-from wukong.channel.rows import Head, decode_head, decode_user
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import CHAT_SWITCHES_FORMAT, IN_APP_MODERATION_FORMAT
+from wukong.channel.schema.ids import ChannelId, shown_id
+from wukong.channel.schema.row_keys import channel_of_part, text_part
+from wukong.channel.schema.rows import Head, decode_head, decode_user
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id, with_events
 from wukong.channel.users.blocks import blocks_version
 from wukong.channel.users.chat_switches import switch_fields, with_switches

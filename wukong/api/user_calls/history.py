@@ -24,8 +24,8 @@ from wukong.api.user_calls.answers import (
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.cursors import end_cursor
 from wukong.api.user_calls.fields import Number, ReadFields, Switch
-from wukong.channel.effects import Message
-from wukong.channel.messages.access import Action
+from wukong.channel.messages.views.access import Action
+from wukong.channel.schema.effects import Message
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id
 from wukong.limits import MAX_PINS_PER_CHANNEL
 

@@ -13,8 +13,8 @@ from wukong.api.messages.edits import ChangedShape, shape_change
 from wukong.api.user_calls.answers import shape_for_user
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ChatFields, Switch
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.access import MODERATOR_ACTIONS, Action
+from wukong.channel.messages.views.access import MODERATOR_ACTIONS, Action
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.shapes import MessageShape
 from wukong.errors import RequestRefused
 

@@ -14,10 +14,10 @@ from wukong.api.user_calls.answers import NEXT_CURSOR, AnswerList
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ChatFields
 from wukong.channel.commands import MuteAsModerator
-from wukong.channel.formats import CHAT_RULES_FORMAT
-from wukong.channel.messages.access import access_of
+from wukong.channel.messages.views.access import access_of
 from wukong.channel.permissions import is_system
 from wukong.channel.queries import muted_page, next_uid
+from wukong.channel.schema.formats import CHAT_RULES_FORMAT
 from wukong.channel.users.moderators import check_mute
 from wukong.errors import RequestRefused
 from wukong.limits import MAX_MODERATOR_MUTE_S, MAX_STRING_BYTES, SECOND_MS

@@ -3,11 +3,11 @@
 from typing import Final
 
 from wukong.api.user_calls.context import Call
-from wukong.channel.ids import implicit_members
-from wukong.channel.messages.access import Access, Action
-from wukong.channel.messages.receipts import ReadCounter, as_one_reader
+from wukong.channel.messages.views.access import Access, Action
+from wukong.channel.messages.views.receipts import ReadCounter, as_one_reader
 from wukong.channel.queries import user_page
-from wukong.channel.rows import UserRow
+from wukong.channel.schema.ids import implicit_members
+from wukong.channel.schema.rows import UserRow
 
 SMALL_CHAT_COUNT: Final = 100
 """Members up to which clients follow read counts. In larger chats, each reader would cause a call of every member."""

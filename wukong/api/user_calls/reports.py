@@ -13,11 +13,11 @@ from wukong.api.user_calls.daily_limits import refuse_at_daily_limit
 from wukong.api.user_calls.message_writes import MessageFields, target_of
 from wukong.api.users.reports import copy_content
 from wukong.channel.commands import CountReport, ReportMessage
-from wukong.channel.formats import BLOCKS_FORMAT
-from wukong.channel.messages.access import Action
+from wukong.channel.messages.views.access import Action
 from wukong.channel.permissions import SUCCESS
-from wukong.channel.replies import TOO_MANY_REPORTS
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.formats import BLOCKS_FORMAT
+from wukong.channel.schema.replies import TOO_MANY_REPORTS
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.users.daily_limits import digest_of
 from wukong.channel.users.report_rows import has_reported
 from wukong.channel.users.reports import has_room_for

@@ -8,8 +8,8 @@ from wukong.api.data.text_search import TextQuery
 from wukong.api.user_calls.answers import NEXT_CURSOR, AnswerList, shape_for_user
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import OptionalChatFields
-from wukong.channel.ids import ChannelId, shown_id
-from wukong.channel.messages.access import Action
+from wukong.channel.messages.views.access import Action
+from wukong.channel.schema.ids import ChannelId, shown_id
 from wukong.channel.shapes import MessageShape
 from wukong.errors import RequestRefused
 

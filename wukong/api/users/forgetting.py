@@ -32,9 +32,9 @@ from wukong.channel.commands import (
     UpdateSystemUids,
 )
 from wukong.channel.copies import system_uids
-from wukong.channel.formats import LIVE_ROOMS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.queries import channels_with_rows
+from wukong.channel.schema.formats import LIVE_ROOMS_FORMAT
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.users import forgetting
 from wukong.constants import PERSON
 from wukong.dispatch.delivery_history import DeliveryHistory

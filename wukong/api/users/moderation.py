@@ -19,13 +19,13 @@ from wukong.api.http.request import refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, get, ok_with_hint, operator_post
 from wukong.api.users.reports import MessageBody, Reports, read_message
 from wukong.channel.commands import BAN_USER, MUTE_USER, EraseMessages, MuteInChannel, RestrictUser
-from wukong.channel.formats import FAIR_LIMITS_FORMAT, LONGER_RESTRICTION_FORMAT, RESTRICTIONS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.legacy.shared_limits import MUTES_PER_CHANNEL
 from wukong.channel.permissions import Restriction, channel_mute_of, is_system, restrictions_of
 from wukong.channel.queries import muted_page, muted_users, next_uid, restricted_users
-from wukong.channel.replies import LONGER_RESTRICTION
-from wukong.channel.row_keys import channel_part
+from wukong.channel.schema.formats import FAIR_LIMITS_FORMAT, LONGER_RESTRICTION_FORMAT, RESTRICTIONS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import LONGER_RESTRICTION
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.users.moderation import would_shorten
 from wukong.constants import GROUP, PERSON
 from wukong.errors import RequestRefused

@@ -18,8 +18,8 @@ from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
 from wukong.api.http.request import refuse_if
 from wukong.api.http.route import get
 from wukong.api.messages.change_marks import ChangeMarks, change_marks
-from wukong.channel.ids import ChannelId
-from wukong.channel.row_keys import channel_part, seq_part
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part, seq_part
 from wukong.channel.shapes import STREAM_DATA
 from wukong.channel.users.report_rows import Report, open_reports, reported_content, reported_messages, tally_of
 from wukong.constants import GROUP

@@ -16,13 +16,13 @@ from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, get, operator_post
 from wukong.api.messages.change_marks import ChangeMarks, change_marks
 from wukong.api.users.report_excerpts import make_excerpt
 from wukong.channel.commands import ReportedContent, ReportMessage
-from wukong.channel.effects import Message
-from wukong.channel.formats import FAIR_LIMITS_FORMAT, REPORT_COPIES_FORMAT, RESTRICTIONS_FORMAT
-from wukong.channel.ids import ChannelId, person_id
 from wukong.channel.messages.messages import ERASED
-from wukong.channel.messages.visibility import visibility_of
-from wukong.channel.replies import TOO_MANY_REPORTS
-from wukong.channel.row_keys import channel_part
+from wukong.channel.messages.views.visibility import visibility_of
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import FAIR_LIMITS_FORMAT, REPORT_COPIES_FORMAT, RESTRICTIONS_FORMAT
+from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.channel.schema.replies import TOO_MANY_REPORTS
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.shapes import STREAM_DATA
 from wukong.channel.state import State
 from wukong.channel.users import report_rows, reports

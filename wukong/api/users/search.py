@@ -17,7 +17,7 @@ from wukong.api.http.body import Int
 from wukong.api.http.request import page_size, refuse_if
 from wukong.api.http.route import get
 from wukong.channel.queries import devices, find_channel_uids, find_device_uids, uids_with_prefix
-from wukong.channel.row_keys import listed_key
+from wukong.channel.schema.row_keys import listed_key
 from wukong.channel.users.presence import sessions_of
 from wukong.errors import RequestRefused
 from wukong.util.work_queue import TimeSlice

@@ -13,11 +13,11 @@ from wukong.api.http.route import EXAMPLE_GROUP, Refusal, get, post
 from wukong.api.messages.changed_message import read_decimal
 from wukong.api.users.moderation import UID_EMPTY
 from wukong.channel.commands import SetSendBan
-from wukong.channel.field_types import MAX_I63
-from wukong.channel.formats import EXTRAS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.permissions import DISBAND, WITHOUT_CHANNEL_FLAGS
-from wukong.channel.replies import NOT_FOUND, VERSION_CONFLICT
+from wukong.channel.schema.field_types import MAX_I63
+from wukong.channel.schema.formats import EXTRAS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import NOT_FOUND, VERSION_CONFLICT
 from wukong.channel.users.send_bans import SendBan, read_send_ban
 from wukong.constants import PERSON
 from wukong.errors import NotProposed, RequestRefused

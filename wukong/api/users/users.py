@@ -12,9 +12,9 @@ from wukong.api.http.request import refuse_if, require
 from wukong.api.http.route import OK, Ok, SoftStatus, get, post
 from wukong.channel.commands import OP_ADD, OP_REMOVE, OP_SET, QuitDevices, SetToken, UpdateSystemUids
 from wukong.channel.copies import datasource_uids, system_uids
-from wukong.channel.formats import LIVE_ROOMS_FORMAT
-from wukong.channel.ids import has_reserved_characters
 from wukong.channel.permissions import SUCCESS
+from wukong.channel.schema.formats import LIVE_ROOMS_FORMAT
+from wukong.channel.schema.ids import has_reserved_characters
 from wukong.channel.users.presence import EARLIER_TOKENS_COUNT, hash_token, last_session_end, sessions_of
 from wukong.limits import KIB, MIB, SECOND_MS
 from wukong.util.work_queue import TimeSlice

@@ -14,7 +14,7 @@ from wukong.api.data.text_search import Hit, TextQuery, TextSearch
 from wukong.api.http.body import Int, Uint8
 from wukong.api.http.route import post
 from wukong.api.v2_console.plugins import NOT_FOUND, PluginRoutes
-from wukong.channel.ids import ChannelId, peer_of, stored_channel
+from wukong.channel.schema.ids import ChannelId, peer_of, stored_channel
 from wukong.constants import PERSON
 from wukong.errors import RequestRefused
 from wukong.search.tokenizer import parse_query

@@ -29,10 +29,10 @@ from wukong.api.messages.change_marks import change_marks
 from wukong.api.messages.streams import Events, EventsShape, EventSyncBody
 from wukong.api.v2_console.nodes import ClusterRoutes, ConsoleSlot, path_int
 from wukong.channel.commands import LIST_ALLOW, LIST_DENY
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.dialects import V2
-from wukong.channel.rows import Head
+from wukong.channel.messages.views.dialects import V2
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Head
 from wukong.constants import COMMUNITY, CUSTOMER_SERVICE, DATA, GROUP, INFO, PERSON, SETTING_STREAM
 from wukong.errors import RequestRefused
 from wukong.util.clock import SystemClock

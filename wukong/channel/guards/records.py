@@ -5,13 +5,13 @@ A command is overtaken by a record that has one of its keys or has expired, that
 and that the command's own node does not know to be from an earlier request.
 """
 
-from wukong.channel import row_keys
 from wukong.channel.commands import Guarded
 from wukong.channel.guards.subjects import Keys, Subject, keys_of
 from wukong.channel.indexes.change_records import ChangeRecords, Expired, Record
-from wukong.channel.replies import DEFERRED, OVERTAKEN, Reply
-from wukong.channel.row_keys import prefix_end, seq_part
-from wukong.channel.rows import encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.replies import DEFERRED, OVERTAKEN, Reply
+from wukong.channel.schema.row_keys import prefix_end, seq_part
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.limits import GUARD_RECORD_KEYS, GUARD_RECORD_MS
 

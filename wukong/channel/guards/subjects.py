@@ -6,9 +6,9 @@ from zlib import crc32
 
 import msgspec
 
-from wukong.channel.formats import CHANGE_RECORDS_FORMAT
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import encode
+from wukong.channel.schema.formats import CHANGE_RECORDS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 
 ITEMS_LIMIT_COUNT = 1_024

@@ -11,9 +11,9 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from wukong.channel import row_keys
-from wukong.channel.row_keys import prefix_end
-from wukong.channel.rows import decode_user, encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.row_keys import prefix_end
+from wukong.channel.schema.rows import decode_user, encode
 from wukong.limits import MEMBER_INDEX_BYTES
 from wukong.util.sized_cache import SizedCache
 

@@ -3,8 +3,8 @@
 from collections import Counter
 from collections.abc import Container, Iterable, Mapping
 
-from wukong.channel.row_keys import uid_of_session_key
-from wukong.channel.rows import OriginRow, decode_session
+from wukong.channel.schema.row_keys import uid_of_session_key
+from wukong.channel.schema.rows import OriginRow, decode_session
 
 
 class SessionIndex:

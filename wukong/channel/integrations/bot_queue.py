@@ -10,12 +10,12 @@ ones, until a person writes there or CONSECUTIVE_BOT_RESET_MS have passed.
 
 import msgspec
 
-from wukong.channel import row_keys
 from wukong.channel.commands import SendMessage
-from wukong.channel.effects import Message, QuestionAdded, decode_message
-from wukong.channel.ids import ChannelId, implicit_members
-from wukong.channel.row_keys import channel_part, prefix_end, seq_part, text_part
-from wukong.channel.rows import encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message, QuestionAdded, decode_message
+from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.channel.schema.row_keys import channel_part, prefix_end, seq_part, text_part
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.constants import AGENT, PERSON, SETTING_STREAM, SYNC_ONCE
 from wukong.limits import CONSECUTIVE_BOT_RESET_MS, MAX_CONSECUTIVE_BOT_MESSAGES

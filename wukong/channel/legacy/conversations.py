@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 
-from wukong.channel import row_keys
 from wukong.channel.commands import CONVERSATION_OP_CLEAR, CONVERSATION_OP_DELETE, OP_ADD, OP_SET, UpdateConversation
-from wukong.channel.formats import NO_EMPTY_CONVERSATION_FORMAT
-from wukong.channel.ids import ChannelId, implicit_members
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Head, UserRow, decode_user
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import NO_EMPTY_CONVERSATION_FORMAT
+from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Head, UserRow, decode_user
 from wukong.channel.state import State
 from wukong.constants import CUSTOMER_SERVICE, LIVE
 

@@ -14,9 +14,9 @@ from typing import Any
 
 import msgspec
 
-from wukong.channel import row_keys
-from wukong.channel.effects import Message, decode_message
-from wukong.channel.row_keys import seq_part, text_part
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message, decode_message
+from wukong.channel.schema.row_keys import seq_part, text_part
 from wukong.channel.state import State
 from wukong.limits import MAX_MENTIONS_PER_MESSAGE, MIB
 

@@ -1,7 +1,7 @@
 """The limits of mutes and open reports in formats 3 to 10, which some users could use up for all others."""
 
-from wukong.channel import row_keys
-from wukong.channel.row_keys import read_channel_part
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.row_keys import read_channel_part
 from wukong.channel.state import State, scan_page
 
 MUTES_PER_CHANNEL = 10_000

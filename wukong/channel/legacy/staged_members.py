@@ -1,8 +1,8 @@
 """Long member lists in format 1 (version 0.1), where one command replaces the members by all staged parts."""
 
-from wukong.channel import row_keys
-from wukong.channel.list_replacement import is_staging_complete, normalize_uids
-from wukong.channel.row_keys import prefix_end, seq_part
+from wukong.channel.lists.list_replacement import is_staging_complete, normalize_uids
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.row_keys import prefix_end, seq_part
 from wukong.channel.state import State
 
 

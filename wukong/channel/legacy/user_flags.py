@@ -2,8 +2,8 @@
 
 from wukong.channel.commands import PutCopy
 from wukong.channel.copies import ALL_SLOTS, COPY_USER, propagate
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import USER_SEND_BAN, Head
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import USER_SEND_BAN, Head
 from wukong.channel.state import State
 from wukong.constants import PERSON
 

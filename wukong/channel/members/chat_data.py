@@ -1,15 +1,15 @@
 """Stores the JSON object that a back end keeps with a chat, such as its name and picture (docs/roles.md). Format 10."""
 
-from wukong.channel import row_keys
 from wukong.channel.commands import SetChatData
 from wukong.channel.guards import subjects
-from wukong.channel.ids import implicit_members
 from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS, announce_chat_change
-from wukong.channel.replies import DONE, Reply
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Head
 from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import rule
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.ids import implicit_members
+from wukong.channel.schema.replies import DONE, Reply
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Head
 from wukong.channel.state import State
 
 

@@ -6,14 +6,14 @@ They are part of the channel's head, so judging a message or a change by them re
 from msgspec.structs import replace
 
 from wukong.channel.commands import SetChatRules
-from wukong.channel.formats import IN_APP_MODERATION_FORMAT
 from wukong.channel.guards import subjects
 from wukong.channel.members.read_positions import announce_chat_change
-from wukong.channel.replies import DONE, Reply
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import DEFAULT_RULES, ChatRules, Head
 from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import rule
+from wukong.channel.schema.formats import IN_APP_MODERATION_FORMAT
+from wukong.channel.schema.replies import DONE, Reply
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import DEFAULT_RULES, ChatRules, Head
 from wukong.channel.state import State
 from wukong.constants import AGENT, PERSON
 

@@ -4,10 +4,10 @@ The positions are in the user's row, and only the user moves them. The row stays
 that they find their positions again, and records which messages were sent during their absence.
 """
 
-from wukong.channel.effects import ChatChanged
-from wukong.channel.formats import LEAVING_TIME_FORMAT, USER_CALLS_FORMAT
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import Preferences, UserRow
+from wukong.channel.schema.effects import ChatChanged
+from wukong.channel.schema.formats import LEAVING_TIME_FORMAT, USER_CALLS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Preferences, UserRow
 from wukong.channel.state import State
 from wukong.constants import LIVE, TEMP
 from wukong.limits import MAX_ABSENCES

@@ -4,10 +4,10 @@ from hashlib import blake2b
 
 import msgspec
 
-from wukong.channel import row_keys
-from wukong.channel.formats import FORGOTTEN_AUTHORS_FORMAT, FORGOTTEN_HISTORY_FORMAT
 from wukong.channel.messages.messages import last_sent_seq
-from wukong.channel.rows import Head, encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import FORGOTTEN_AUTHORS_FORMAT, FORGOTTEN_HISTORY_FORMAT
+from wukong.channel.schema.rows import Head, encode
 from wukong.channel.state import State
 
 _DIGEST_BYTES = 16

@@ -6,8 +6,8 @@ and pages. A log never ends with a gap. The head has the end of the last one, so
 
 import msgspec
 
-from wukong.channel import row_keys
-from wukong.channel.rows import Head, UserRow, encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.rows import Head, UserRow, encode
 from wukong.channel.state import State
 from wukong.limits import MAX_GAPS
 

@@ -4,19 +4,19 @@ from hashlib import blake2b
 
 import msgspec
 
-from wukong.channel import row_keys
 from wukong.channel.commands import DIGEST_BYTES, SendMessage
-from wukong.channel.effects import Message
 from wukong.channel.expiring_rows import EXPIRING_BYTES, put_expiring
-from wukong.channel.formats import (
+from wukong.channel.messages.messages import stored_message, undeleted_message
+from wukong.channel.messages.tombstones import find_tombstone, put_tombstone
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import (
     OWN_STREAMS_FORMAT,
     PAYLOAD_DIGEST_FORMAT,
     UNSTORED_STREAMS_FORMAT,
 )
-from wukong.channel.messages.messages import stored_message, undeleted_message
-from wukong.channel.messages.tombstones import find_tombstone, put_tombstone
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import channel_part, prefix_end, seq_part
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import channel_part, prefix_end, seq_part
 from wukong.channel.state import State
 from wukong.constants import NO_PERSIST, SETTING_STREAM
 

@@ -2,14 +2,14 @@
 
 from typing import Final
 
-from wukong.channel import row_keys
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages import mentions, reactions, streams
 from wukong.channel.messages.messages import stored_message
-from wukong.channel.row_keys import channel_part
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 
 # Rows for each message in a list: the message, its indexes, and its change with the feed and the webhook.

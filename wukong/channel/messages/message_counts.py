@@ -6,10 +6,10 @@ day with messages has one row with its 24 hours in UTC. Readers convert them to 
 
 import msgspec
 
-from wukong.channel import row_keys
-from wukong.channel.formats import COUNTS_FORMAT
-from wukong.channel.row_keys import prefix_end
-from wukong.channel.rows import encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import COUNTS_FORMAT
+from wukong.channel.schema.row_keys import prefix_end
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.limits import DAY_MS
 

@@ -8,11 +8,11 @@ bits, and always rise within a slot.
 from bisect import bisect_left
 from itertools import accumulate
 
-from wukong.channel import row_keys
-from wukong.channel.effects import Message, decode_message
-from wukong.channel.ids import ChannelId
-from wukong.channel.row_keys import channel_part, named_prefix, prefix_end, seq_part, waiting_key
-from wukong.channel.rows import Head
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message, decode_message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part, named_prefix, prefix_end, seq_part, waiting_key
+from wukong.channel.schema.rows import Head
 from wukong.channel.state import State
 
 # Flag of stored messages whose content was erased (retention.py) or recalled (edits.py).

@@ -1,21 +1,21 @@
 """Pins and unpins messages (docs/reactions.md). A pin is a change of its message that keeps the version."""
 
-from wukong.channel import row_keys
 from wukong.channel.commands import PinMessage
-from wukong.channel.effects import ExtraChanged, Message
-from wukong.channel.formats import FAIR_LIMITS_FORMAT
 from wukong.channel.guards import subjects
-from wukong.channel.ids import ChannelId
 from wukong.channel.integrations.webhooks import add_change_event
-from wukong.channel.messages.access import Action, access_of, action_in_apply, check_command
 from wukong.channel.messages.changes import Pin, check_target, read_pins, store_pinned
 from wukong.channel.messages.messages import stored_message
+from wukong.channel.messages.views.access import Action, access_of, action_in_apply, check_command
 from wukong.channel.permissions import is_moderator
-from wukong.channel.replies import TOO_MANY_PINS, Reply
-from wukong.channel.row_keys import channel_part, seq_part
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import Bound
 from wukong.channel.rules.registry import rule
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import ExtraChanged, Message
+from wukong.channel.schema.formats import FAIR_LIMITS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import TOO_MANY_PINS, Reply
+from wukong.channel.schema.row_keys import channel_part, seq_part
 from wukong.channel.state import State
 from wukong.limits import MAX_PINS_PER_CHANNEL
 

@@ -6,12 +6,12 @@ that far need the row. Each change of the list is a change of the channel's feed
 
 import msgspec
 
-from wukong.channel import row_keys
-from wukong.channel.effects import Message
-from wukong.channel.formats import REMOVED_SEQS_FORMAT
 from wukong.channel.members.read_positions import count_unread, read_seq_for_unread
 from wukong.channel.messages.messages import ERASED
-from wukong.channel.rows import UserRow, encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import REMOVED_SEQS_FORMAT
+from wukong.channel.schema.rows import UserRow, encode
 from wukong.channel.state import State
 from wukong.limits import MAX_REMOVED_SEQS
 

@@ -7,10 +7,10 @@ from hashlib import blake2b
 from struct import Struct
 from typing import NamedTuple
 
-from wukong.channel import row_keys
-from wukong.channel.effects import Message
 from wukong.channel.expiring_rows import put_expiring
-from wukong.channel.row_keys import prefix_end
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.row_keys import prefix_end
 from wukong.channel.state import State
 
 _HASH_BYTES = 12

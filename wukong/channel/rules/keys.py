@@ -1,7 +1,7 @@
 """Keys that several rules declare for the prefetch (docs/design/state.md, "Reads from disk")."""
 
-from wukong.channel.ids import ChannelId
-from wukong.channel.row_keys import HEAD, MEMBER, channel_part
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import HEAD, MEMBER, channel_part
 
 
 def head_and_member(channel: ChannelId, uid: str) -> list[bytes]:

@@ -7,10 +7,10 @@ from typing import Any, Final, Generic, TypeVar
 import msgspec
 
 from wukong.channel.commands import Command
-from wukong.channel.field_types import build_validator
 from wukong.channel.guards.subjects import Subject
-from wukong.channel.replies import Reply
 from wukong.channel.rules.bounds import Bound
+from wukong.channel.schema.field_types import build_validator
+from wukong.channel.schema.replies import Reply
 from wukong.channel.state import State
 
 C = TypeVar("C", bound=Command)

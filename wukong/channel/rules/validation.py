@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from wukong.channel.commands import Pack
-from wukong.channel.field_types import MAX_I63, StoredId, Text, Validator, build_validator
+from wukong.channel.schema.field_types import MAX_I63, StoredId, Text, Validator, build_validator
 
 _MAX_NODE = 0xFFFF
 

@@ -1,17 +1,17 @@
 """A user's blocks: the denylist of the channel of type 1 whose id is their uid. The back end changes it as well."""
 
-from wukong.channel import row_keys
 from wukong.channel.access_lists import list_subjects, update_list
 from wukong.channel.commands import LIST_DENY, OP_ADD, OP_REMOVE, BlockUser, UpdateList
-from wukong.channel.formats import IN_APP_MODERATION_FORMAT
 from wukong.channel.guards.subjects import Subject
-from wukong.channel.ids import ChannelId
-from wukong.channel.list_replacement import record_change
+from wukong.channel.lists.list_replacement import record_change
 from wukong.channel.permissions import SUCCESS, is_system
-from wukong.channel.replies import DONE, NOT_ALLOWED, TOO_MANY_BLOCKS, Reply
-from wukong.channel.row_keys import channel_part
 from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import rule
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import IN_APP_MODERATION_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import DONE, NOT_ALLOWED, TOO_MANY_BLOCKS, Reply
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.channel.users import daily_limits
 from wukong.constants import PERSON

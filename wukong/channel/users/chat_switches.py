@@ -6,8 +6,8 @@ from typing import Annotated, Any, Final, TypeVar, cast
 import msgspec
 
 from wukong.channel.commands import CHECK_NONE, SetChat
-from wukong.channel.ids import ChannelId
-from wukong.channel.rows import UserRow
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import UserRow
 
 CHAT_SWITCHES: Final[Mapping[str, str]] = {
     "muted": "The user has muted the chat, so msg.offline names them in `muted_uids`",

@@ -4,15 +4,12 @@ from collections.abc import Iterable
 
 import msgspec
 
-from wukong.channel import row_keys
 from wukong.channel.commands import (
     AcknowledgeCommands,
     AcknowledgeSync,
     RememberSync,
 )
-from wukong.channel.effects import Message
 from wukong.channel.guards import subjects
-from wukong.channel.ids import ChannelId, implicit_members
 from wukong.channel.members.members import put_or_delete_user
 from wukong.channel.messages.messages import (
     message_size_bytes,
@@ -21,8 +18,14 @@ from wukong.channel.messages.messages import (
     stored_message,
     update_first_named_command,
 )
-from wukong.channel.replies import Reply
-from wukong.channel.row_keys import (
+from wukong.channel.rules import bounds, keys
+from wukong.channel.rules.bounds import Bound
+from wukong.channel.rules.registry import NoSubjects, rule
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.row_keys import (
     channel_of_part,
     channel_part,
     named_prefix,
@@ -32,10 +35,7 @@ from wukong.channel.row_keys import (
     text_part,
     waiting_key,
 )
-from wukong.channel.rows import Head, UserRow, encode
-from wukong.channel.rules import bounds, keys
-from wukong.channel.rules.bounds import Bound
-from wukong.channel.rules.registry import NoSubjects, rule
+from wukong.channel.schema.rows import Head, UserRow, encode
 from wukong.channel.state import State
 from wukong.limits import MIB
 

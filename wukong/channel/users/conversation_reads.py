@@ -2,13 +2,13 @@
 
 import msgspec
 
-from wukong.channel.effects import Message
-from wukong.channel.ids import ChannelId
 from wukong.channel.members import read_positions
 from wukong.channel.messages.changes import last_change
-from wukong.channel.messages.chat_view import ChatView
 from wukong.channel.messages.messages import ERASED, messages_up_to_size, stored_message
-from wukong.channel.rows import Head, UserRow
+from wukong.channel.messages.views.chat_view import ChatView
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Head, UserRow
 from wukong.channel.state import State
 from wukong.limits import MIB
 

@@ -8,14 +8,14 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from wukong.channel import row_keys
 from wukong.channel.commands import DIGEST_BYTES, CountReport
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
-from wukong.channel.replies import DAILY_LIMIT, DONE, Reply
-from wukong.channel.rows import encode
 from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import rule
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.replies import DAILY_LIMIT, DONE, Reply
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.limits import DAY_MS, MAX_BLOCKS_PER_DAY, MAX_CLOCK_AHEAD_MS, MAX_REPORTS_PER_DAY
 

@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from wukong.channel import row_keys
-from wukong.channel.formats import LIVE_ROOMS_FORMAT
-from wukong.channel.rows import encode
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import LIVE_ROOMS_FORMAT
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 
 # Sessions of older incarnations count as ended when they began.

@@ -6,13 +6,15 @@ The role is part of the member's row, and members/members.py clears it on every 
 from msgspec.structs import replace
 
 from wukong.channel.commands import MuteAsModerator, SetModerators
-from wukong.channel.formats import IN_APP_MODERATION_FORMAT
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
 from wukong.channel.members.read_positions import announce_chat_change
-from wukong.channel.messages.access import Access, Action, access_of
+from wukong.channel.messages.views.access import Access, Action, access_of
 from wukong.channel.permissions import SUCCESS, ChannelMute, channel_mute_of, is_moderator
-from wukong.channel.replies import (
+from wukong.channel.rules import bounds
+from wukong.channel.rules.registry import rule
+from wukong.channel.schema.formats import IN_APP_MODERATION_FORMAT
+from wukong.channel.schema.replies import (
     DONE,
     LONGER_RESTRICTION,
     TARGET_IS_MODERATOR,
@@ -20,9 +22,7 @@ from wukong.channel.replies import (
     TOO_MANY_MUTES,
     Reply,
 )
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rules import bounds
-from wukong.channel.rules.registry import rule
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.channel.users.moderation import mute_bound, store_mute
 from wukong.constants import AGENT, PERSON

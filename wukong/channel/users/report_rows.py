@@ -5,11 +5,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from wukong.channel import row_keys
 from wukong.channel.commands import ReportedContent
-from wukong.channel.ids import ChannelId
-from wukong.channel.messages.report_copies import copy_prefix
-from wukong.channel.row_keys import channel_part, read_channel_part, seq_part
+from wukong.channel.messages.deletion.report_copies import copy_prefix
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part, read_channel_part, seq_part
 from wukong.channel.state import State, scan_page
 
 _REPORTER_DIGEST_BYTES = 16

@@ -6,24 +6,24 @@ one copy. It is deleted when the reports are closed, and when the message is era
 
 from hashlib import blake2b
 
-from wukong.channel import row_keys
 from wukong.channel.commands import CHECK_USER, DismissReports, ReportMessage
-from wukong.channel.effects import Message
-from wukong.channel.formats import BLOCKS_FORMAT, FAIR_LIMITS_FORMAT, REPORT_COPIES_FORMAT
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
 from wukong.channel.integrations.webhooks import add_report_event
 from wukong.channel.legacy import shared_limits
-from wukong.channel.messages.access import Action, check_command
+from wukong.channel.messages.deletion.report_copies import copies_bound, copy_prefix, count_copies, delete_copies
 from wukong.channel.messages.messages import is_erasable, stored_message
-from wukong.channel.messages.report_copies import copies_bound, copy_prefix, count_copies, delete_copies
+from wukong.channel.messages.views.access import Action, check_command
 from wukong.channel.permissions import SYSTEM_ERROR, is_moderator
-from wukong.channel.replies import DONE, NOT_FOUND, TOO_MANY_REPORTS, Reply
-from wukong.channel.row_keys import channel_part, prefix_end
-from wukong.channel.rows import encode
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
 from wukong.channel.rules.registry import rule
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import BLOCKS_FORMAT, FAIR_LIMITS_FORMAT, REPORT_COPIES_FORMAT
+from wukong.channel.schema.replies import DONE, NOT_FOUND, TOO_MANY_REPORTS, Reply
+from wukong.channel.schema.row_keys import channel_part, prefix_end
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import Rows, State, scan_slice
 from wukong.channel.users.report_rows import (
     Tally,

@@ -6,12 +6,12 @@ in force. A row has the version that earlier bans have reached, so a mute that e
 
 from typing import NamedTuple
 
-from wukong.channel import row_keys
-from wukong.channel.formats import EXTRAS_FORMAT
-from wukong.channel.ids import ChannelId
 from wukong.channel.permissions import restrictions_of
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import Head
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import EXTRAS_FORMAT
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Head
 from wukong.channel.state import State
 from wukong.constants import PERSON
 

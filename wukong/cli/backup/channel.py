@@ -18,13 +18,13 @@ from wukong.backup.deletions import Selection
 from wukong.backup.lineage import History, Lineage
 from wukong.backup.manifest import Backup
 from wukong.backup.times import format_time
-from wukong.channel.effects import Message
-from wukong.channel.formats import UNDELETE_FORMAT
-from wukong.channel.ids import ChannelId, slot_of
+from wukong.channel.messages.deletion.retention import first_seq
 from wukong.channel.messages.messages import is_erased, last_seq
-from wukong.channel.messages.retention import first_seq
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import encode
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import UNDELETE_FORMAT
+from wukong.channel.schema.ids import ChannelId, slot_of
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.cli.backup.restore_client import RestoreClient
 from wukong.cli.backup.shortfalls import Reason

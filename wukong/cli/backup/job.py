@@ -15,7 +15,7 @@ from wukong.api.monitoring.status import ClusterStatus
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup, verify
 from wukong.backup.prune import delete_backups, plan_pruning
-from wukong.channel.formats import BACKUP_COPY_FORMAT
+from wukong.channel.schema.formats import BACKUP_COPY_FORMAT
 from wukong.cli.backup import restic
 from wukong.cli.backup.take import take_backup
 from wukong.cli.common.api_clients import FailoverClient

@@ -11,7 +11,7 @@ from wukong.api.admin.restoring import DeletionsBody, DeletionsShape
 from wukong.api.monitoring.status import ClusterStatus
 from wukong.backup.channel_backup import TEMPORARY_PREFIX, temporary_root
 from wukong.backup.lineage import History, Lineage
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.options import channel_name
 from wukong.cli.common.output import Result, warn

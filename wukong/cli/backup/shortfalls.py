@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.cli.common.options import channel_name
 from wukong.cli.common.output import format_count
 

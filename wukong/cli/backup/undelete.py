@@ -29,14 +29,14 @@ from wukong.backup.deletions import Selection, SlotDeletions, open_deletions
 from wukong.backup.lineage import History, Lineage
 from wukong.backup.manifest import check_format
 from wukong.backup.times import ParsedTime
-from wukong.channel.effects import Message
-from wukong.channel.formats import UNDELETE_FORMAT
-from wukong.channel.ids import ChannelId, slot_of
+from wukong.channel.messages.deletion.retention import first_seq, trims_of
 from wukong.channel.messages.gaps import read_gaps
 from wukong.channel.messages.messages import message_size_bytes
-from wukong.channel.messages.retention import first_seq, trims_of
-from wukong.channel.row_keys import channel_part
-from wukong.channel.rows import encode
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import UNDELETE_FORMAT
+from wukong.channel.schema.ids import ChannelId, slot_of
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.cli.backup.restore_client import RestoreClient
 from wukong.cli.backup.shortfalls import Reason, Shortfalls

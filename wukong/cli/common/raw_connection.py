@@ -11,8 +11,8 @@ import time
 from collections.abc import Callable
 from typing import Final, cast
 
+from wukong.client.connection.wire import ClientProtocol, Received
 from wukong.client.errors import ConnectFailed, ConnectionLost, LoginRefused
-from wukong.client.wire import ClientProtocol, Received
 from wukong.constants import NO_PERSIST
 from wukong.errors import ProtocolError
 from wukong.protocol.crypto import ClientHandshake

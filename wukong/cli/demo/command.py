@@ -29,7 +29,7 @@ async def demo(
     from wukong.cli.common.api_clients import client_addresses
     from wukong.cli.common.progress import progress
     from wukong.cli.demo.variants import Demo
-    from wukong.client.transport import host_and_port
+    from wukong.client.connection.transport import host_and_port
     from wukong.util.process import raise_file_limit
 
     raise_file_limit()

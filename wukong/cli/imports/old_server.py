@@ -11,8 +11,8 @@ from urllib.parse import quote
 
 import msgspec
 
-from wukong.channel import ids
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema import ids
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.users.presence import hash_token
 from wukong.cli.imports.servers import RetryingClient
 from wukong.cli.imports.stream_lanes import Lanes

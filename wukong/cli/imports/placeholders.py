@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.cli.imports.old_server import Header, MessageRow, OldServerError
 from wukong.constants import EMPTY_PAYLOAD
 

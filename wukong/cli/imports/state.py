@@ -15,8 +15,8 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from wukong.channel.ids import ChannelId
 from wukong.channel.messages.imports import DIGEST_BYTES, FIRST_DIGEST
+from wukong.channel.schema.ids import ChannelId
 from wukong.cli.imports.old_server import CommandCursor, Conversation, Device
 from wukong.constants import AGENT, CMD_SUFFIX, PERSON
 

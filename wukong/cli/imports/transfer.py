@@ -10,8 +10,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from wukong.channel.ids import ChannelId, has_reserved_characters, split_pair
 from wukong.channel.messages.imports import log_digest
+from wukong.channel.schema.ids import ChannelId, has_reserved_characters, split_pair
 from wukong.cli.common.progress import ProgressCallback
 from wukong.cli.imports.old_server import (
     MessageRow,

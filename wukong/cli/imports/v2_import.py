@@ -9,7 +9,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
-from wukong.channel.ids import ChannelId, implicit_members
+from wukong.channel.schema.ids import ChannelId, implicit_members
 from wukong.cli.imports.old_server import (
     MAX_CONVERSATIONS,
     ConversationRow,

@@ -3,9 +3,9 @@
 from collections import Counter
 from typing import Final
 
-from wukong.channel.ids import ChannelId, has_reserved_characters, implicit_members
 from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
 from wukong.channel.permissions import WITHOUT_CHANNEL_FLAGS
+from wukong.channel.schema.ids import ChannelId, has_reserved_characters, implicit_members
 from wukong.cli.imports.old_server import is_stray_channel
 from wukong.cli.imports.transfer import WITHOUT_MEMBERS, Difference
 from wukong.cli.imports.v3_index import ExportIndex

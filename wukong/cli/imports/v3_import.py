@@ -7,12 +7,12 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from wukong.channel.formats import IMPORTED_HISTORY_FORMAT
-from wukong.channel.ids import ChannelId, implicit_members
 from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
 from wukong.channel.messages.gaps import Gap, rank_of
 from wukong.channel.messages.idempotency import payload_digest
 from wukong.channel.messages.imports import MAX_MESSAGE_ID
+from wukong.channel.schema.formats import IMPORTED_HISTORY_FORMAT
+from wukong.channel.schema.ids import ChannelId, implicit_members
 from wukong.cli.common.options import channel_name
 from wukong.cli.imports.old_server import Header, MessageRow, is_stray_channel
 from wukong.cli.imports.placeholders import empty_message

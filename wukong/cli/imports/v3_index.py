@@ -16,10 +16,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from wukong.channel.ids import ChannelId, implicit_members, person_id, split_pair
 from wukong.channel.messages.idempotency import payload_digest
 from wukong.channel.messages.imports import MAX_IMPORTED_SEQ, MAX_MESSAGE_ID
 from wukong.channel.messages.messages import LAST_MS
+from wukong.channel.schema.ids import ChannelId, implicit_members, person_id, split_pair
 from wukong.channel.users.presence import hash_token
 from wukong.cli.common.options import channel_name
 from wukong.cli.imports import v3_files as files

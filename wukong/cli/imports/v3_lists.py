@@ -4,7 +4,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from wukong.channel.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId
 from wukong.cli.imports.old_server import ConversationRow, stored_channel
 from wukong.cli.imports.servers import RetryingClient
 from wukong.client.errors import AnswerTooLarge, ApiUnavailable

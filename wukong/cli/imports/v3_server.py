@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from wukong.channel.ids import ChannelId, has_reserved_characters, peer_of
+from wukong.channel.schema.ids import ChannelId, has_reserved_characters, peer_of
 from wukong.cli.common.options import channel_name
 from wukong.cli.imports import servers
 from wukong.cli.imports.old_server import PAGE_MESSAGES, MessageRow

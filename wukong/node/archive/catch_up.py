@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from wukong.node.archive.reader import LogReader
-from wukong.node.snapshot_messages import Done, Entries, Offer, PullEntries, encode
-from wukong.node.snapshot_options import TransferProgress
-from wukong.node.snapshot_sender import Send
+from wukong.node.snapshots.messages import Done, Entries, Offer, PullEntries, encode
+from wukong.node.snapshots.options import TransferProgress
+from wukong.node.snapshots.sender import Send
 from wukong.raft.filter import committed_append
 from wukong.raft.log import FIRST_INDEX, Entry
 from wukong.raft.runtime import Runtime

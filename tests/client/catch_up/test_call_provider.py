@@ -1,0 +1,51 @@
+"""Answers that a real server gives only under overload, or in a race."""
+
+import asyncio
+from collections.abc import Callable
+
+import msgspec
+import pytest
+
+from wukong.client import ApiRefused, ApiUnavailable, SyncRefused
+from wukong.client.catch_up.call_provider import CallProvider
+from wukong.client.connection.calls import Caller
+from wukong.client.connection.json_wire import JsonProtocol
+from wukong.client.connection.wire import CallAnswer
+
+
+class RefusingConnection:
+    """Answers every call with one error. names: the calls that were made."""
+
+    def __init__(self, status: int, code: str, on_answer: Callable[[CallAnswer], None]) -> None:
+        self.wire = JsonProtocol()
+        self.names: list[str] = []
+        self._status, self._code, self._on_answer = status, code, on_answer
+
+    def write(self, frame: bytes) -> None:
+        request = msgspec.json.decode(frame)
+        self.names.append(request["params"]["name"])
+        answer = CallAnswer(int(request["id"][1:]), self._status, self._code)
+        asyncio.get_running_loop().call_soon(self._on_answer, answer)
+
+
+def refused_with(status: int, code: str) -> tuple[CallProvider, list[str]]:
+    caller = Caller(on_write=lambda: None)
+    caller.attach(connection := RefusingConnection(status, code, caller.handle_answer))
+    return CallProvider(caller), connection.names
+
+
+async def test_after_503_a_read_is_repeated_three_times_and_an_acknowledgement_never() -> None:
+    provider, names = refused_with(503, "unavailable")
+    await provider.commands_taken(1)
+    with pytest.raises(ApiUnavailable):
+        await provider.pull("g", 2, 0, 100)
+    assert names == ["commands", *["history"] * 4]
+
+
+@pytest.mark.parametrize(("code", "error"), [("channel_not_accessible", SyncRefused), ("banned", ApiRefused)])
+async def test_a_former_member_skips_missed_messages_but_a_banned_user_does_not(
+    code: str, error: type[Exception]
+) -> None:
+    provider, _ = refused_with(403, code)
+    with pytest.raises(error):
+        await provider.pull("g", 2, 0, 100)

@@ -1,0 +1,1 @@
+"""Replacement of long lists in slices, and the index of members that it reads."""

@@ -1,0 +1,1 @@
+"""Retention and erasure of messages, and their return from a backup."""

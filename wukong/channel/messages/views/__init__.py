@@ -1,0 +1,1 @@
+"""What a user sees of a chat, and what they may do in it."""

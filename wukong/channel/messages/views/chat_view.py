@@ -1,0 +1,272 @@
+"""One user's view of one chat: whether it is in their list, which messages they see, and which of them are unread.
+
+Every list and every history asks this view, and only the dialect makes their answers differ. Nothing but read positions
+is stored: the rest follows from the channel's head and the user's row. A view refuses nobody, so routes and calls that
+read a chat by its id get theirs from `open_chat`.
+"""
+
+from itertools import pairwise
+
+import msgspec
+
+from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS, count_unread
+from wukong.channel.messages.gaps import read_gaps, with_gaps_as_absences
+from wukong.channel.messages.mentions import IsBlocked, newest_mention
+from wukong.channel.messages.messages import imported_seq, last_sent_seq, stored_message
+from wukong.channel.messages.removed_seqs import count_removed
+from wukong.channel.messages.views.dialects import Checks, Dialect, EmptyChats, HistoryStart, ListedBy
+from wukong.channel.messages.views.visibility import Visibility, visibility_of
+from wukong.channel.permissions import is_denied
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.ids import ChannelId, implicit_members, peer_of, split_pair
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import DEFAULT_RULES, ChatRules, Head, UserRow
+from wukong.channel.state import State
+from wukong.constants import AGENT, PERSON, VISITORS
+
+
+class ChatView(msgspec.Struct, gc=False):
+    """A chat as a user sees it, valid until the slot's state changes. `view_of` reads it."""
+
+    state: State
+    channel: ChannelId
+    part: bytes
+    """The channel as it appears in the keys of rows."""
+    head: Head | None
+    uid: str
+    row: UserRow | None
+    dialect: Dialect
+    is_blocked: IsBlocked | None = None
+    """Set by the calls that leave out the mentions by blocked users."""
+    # Computed on first use.
+    _visibility: Visibility | None = None
+    _oldest_seq: int = 0
+
+    # -- whose chat it is --
+
+    @property
+    def is_stored_member(self) -> bool:
+        """Whether the user is a member by the channel's id or as a subscriber. An agent is no member of its chats."""
+        if self.channel.type == AGENT:
+            return self.uid == split_pair(self.channel.id)[0]
+        is_subscriber = self.channel.type != PERSON and self.row is not None and self.row.is_member
+        return is_subscriber or self.uid in implicit_members(self.channel)
+
+    @property
+    def is_moderator(self) -> bool:
+        return self.row is not None and self.row.is_moderator
+
+    @property
+    def rules(self) -> ChatRules:
+        return DEFAULT_RULES if self.head is None or self.head.rules is None else self.head.rules
+
+    @property
+    def has_chat(self) -> bool:
+        """Whether the user has what puts a chat into their list: a conversation, or a membership."""
+        channel, row, dialect = self.channel, self.row, self.dialect
+        if row is None or channel.type in TYPES_WITHOUT_CONVERSATIONS:
+            return False
+        if not dialect.lists_system_chat and self._is_system_chat:
+            return False
+        if dialect.listed_by is ListedBy.CONVERSATION:
+            return row.has_conversation
+        # Messages create no conversations for visitors and the users of agents.
+        is_guest = channel.type in (VISITORS, AGENT) and not row.is_member
+        return (row.has_conversation or is_guest) and self.head is not None and self.is_stored_member
+
+    @property
+    def is_hidden_by_denylist(self) -> bool:
+        """Whether the user is on the channel's denylist. A block hides no chat of two."""
+        if self.head is None or not self.head.denied or self.dialect.lists_denied:
+            return False
+        chats_of_two = (PERSON, AGENT) if self.dialect.listed_by is ListedBy.MEMBERSHIP else (PERSON,)
+        return self.channel.type not in chats_of_two and is_denied(self.state, self.channel, self.uid)
+
+    @property
+    def is_listable(self) -> bool:
+        """Whether the chat is in the user's list once it has a message that they have not deleted."""
+        return self.has_chat and not self.is_hidden_by_denylist
+
+    @property
+    def is_listed(self) -> bool:
+        """Whether the chat is in the user's list."""
+        if not self.is_listable:
+            return False
+        return self.has_content or (self.dialect.lists_opened_chats and self.row is not None and self.row.is_opened)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the user has left or the channel is disbanded. /conversation/list reports such a chat as deleted."""
+        return self.row is None or self.row.until_seq >= 0 or (self.head is not None and self.head.disband)
+
+    def lists_message_after(self, seq: int) -> bool:
+        """Whether the user's list has the chat with a stored message after this seq."""
+        if self.dialect.checks is Checks.MEMBERSHIP and self.has_ended:
+            return False  # the history would refuse the user
+        if (head := self.head) is not None:
+            begins_at_joining = head.limits_history or self.dialect.history_start is HistoryStart.JOINING
+            seq = max(seq, (self.oldest_seq if begins_at_joining else head.first_seq) - 1)
+        return max(seq, self.deleted_seq) < self.last_seq and self.is_listable
+
+    @property
+    def _is_system_chat(self) -> bool:
+        return self.channel.type == PERSON and peer_of(self.channel.id, self.uid) == self.state.settings.system_uid
+
+    @property
+    def has_content(self) -> bool:
+        """Whether the chat has something that the user has not deleted. In some dialects an empty chat counts."""
+        if self.dialect.empty_chats is EmptyChats.NONE:
+            return self.first_seq <= self.last_seq
+        if last_seq := self.last_seq:
+            return self.deleted_seq < last_seq
+        if self.dialect.empty_chats is EmptyChats.ALL:
+            return not self.deleted_seq
+        row = self.row
+        return row is not None and row.is_member and not (row.preferences and row.preferences.is_deleted_while_empty)
+
+    # -- which messages the user sees --
+
+    @property
+    def visibility(self) -> Visibility:
+        if self._visibility is None:
+            self._visibility = visibility_of(self.state, self.channel, self.uid, row=self.row, head=self.head)
+        return self._visibility
+
+    @property
+    def oldest_seq(self) -> int:
+        """The first message that exists for the user.
+
+        Retention has deleted earlier ones, or the chat's rules or the dialect hide them."""
+        if not self._oldest_seq:
+            stored_seq = 1 if self.head is None else self.head.first_seq
+            joined_seq = self._joined_seq if self.dialect.history_start is HistoryStart.JOINING else 0
+            self._oldest_seq = max(stored_seq, self.visibility.first_seq, joined_seq + 1)
+        return self._oldest_seq
+
+    @property
+    def history_version(self) -> tuple[int, int]:
+        """The version of the chat's rule on history and, while that is on, the log index of the user's joining."""
+        head, row = self.head, self.row
+        if head is None:
+            return 0, 0
+        joined_index = row.intervals[-1].from_index if head.limits_history and row is not None and row.is_member else 0
+        return head.history_rule_version, joined_index
+
+    @property
+    def deleted_seq(self) -> int:
+        """The user has deleted the chat up to this seq."""
+        return 0 if self.row is None else self.row.deleted_seq
+
+    @property
+    def undeleted_seq(self) -> int:
+        """The first message that exists for the user and that they have not deleted. Lists show no earlier one."""
+        return max(self.oldest_seq, self.deleted_seq + 1)
+
+    @property
+    def first_seq(self) -> int:
+        """The first message of the user's history."""
+        return self.oldest_seq if self.dialect.history_start is HistoryStart.OLDEST else self.undeleted_seq
+
+    @property
+    def _joined_seq(self) -> int:
+        """The channel's last message before the user last joined it."""
+        if self.row is None or not self.row.intervals or self.uid in implicit_members(self.channel):
+            return 0
+        seq = self.row.intervals[-1].from_seq
+        if self.head is not None and self.head.has_exact_joinings:
+            return seq
+        # WuKongIM v2 shows members all messages. That includes those whom a later pass of its import adds again, and
+        # those whom the back end adds because the old server did not list them.
+        return seq if seq and seq > imported_seq(self.state, self.part, is_cmd=False) else 0
+
+    @property
+    def begin_seq(self) -> int:
+        """The messages of the history that were sent to the user begin after this seq."""
+        row = self.row
+        if row is None or not row.intervals or self.uid in implicit_members(self.channel):
+            return self.first_seq - 1
+        # A member who was added again may still have unread messages from their earlier membership.
+        return max(min(row.intervals[0].from_seq, row.read_seq), self.first_seq - 1)
+
+    def seqs_as_member(self, after_seq: int) -> list[range]:
+        """The seqs after one, without those from before the user joined and from their absences."""
+        row = self.row or UserRow()
+        # The row forgets the absences below its read position, but may still have the periods around them.
+        passed = ((old.until_seq, min(new.from_seq, row.read_seq)) for old, new in pairwise(row.intervals))
+        start, found = max(after_seq, self.begin_seq) + 1, []
+        for left_seq, rejoined_seq in (*(each for each in passed if each[0] < each[1]), *row.absences):
+            found.append(range(start, left_seq + 1))
+            start = max(start, rejoined_seq + 1)
+        return [seqs for seqs in (*found, range(start, self.last_seq + 1)) if seqs]
+
+    @property
+    def last_seq(self) -> int:
+        """The last message that the user's list shows: the channel's newest, or the last before they left."""
+        row = self.row
+        if row is not None and row.until_seq >= 0 and self.dialect.listed_by is ListedBy.CONVERSATION:
+            return row.until_seq
+        return 0 if self.head is None else self.head.last_seq
+
+    @property
+    def last_message(self) -> Message | None:
+        """The stored message at `last_seq`, even if it is below `first_seq`."""
+        return stored_message(self.state, self.part, False, self.last_seq)
+
+    # -- what the list shows of it --
+
+    @property
+    def read_seq(self) -> int:
+        """The user's read position. Deleted messages, and those up to the user's own last one, count as read.
+
+        The next message need not be unread: it may have been sent while the user was no member."""
+        last, own = self.last_seq, last_sent_seq(self.state, self.part, self.uid)
+        read = max(0 if self.row is None else self.row.read_seq, min(self.undeleted_seq - 1, last))
+        return own if read < own <= last else read
+
+    def count_unread(self, read_seq: int) -> int:
+        """The number of messages after a read position that were sent while the user was a member."""
+        row, last_seq = self.row or UserRow(), self.last_seq
+        if self.head is not None and self.head.gap_seq > read_seq:
+            row = with_gaps_as_absences(row, read_gaps(self.state, self.part, self.head), last_seq)
+        count = count_unread(row, read_seq, last_seq)
+        if self.dialect.counts_removed or self.head is None or self.head.removed_seq <= read_seq:
+            return count
+        return count - count_removed(self.state, self.part, row, read_seq, last_seq)
+
+    @property
+    def mention_seq(self) -> int:
+        """The newest message that mentions the user and whose text they may see, or 0."""
+        if self.row is None:
+            return 0
+        seq = newest_mention(self.state, self.part, self.uid, self.row, self.last_seq, self.is_blocked)
+        if not seq or seq < self.oldest_seq:
+            return 0
+        if self.visibility.left_ms is None:
+            return seq
+        message = stored_message(self.state, self.part, False, seq)
+        return 0 if message is None or self.visibility.has_later_text(self.state, self.part, message) else seq
+
+    @property
+    def activity_s(self) -> int:
+        """The time by which lists are ordered: that of the message at `last_seq`, if the channel has any."""
+        head, row = self.head, self.row or UserRow()
+        if head is None or not head.last_seq:
+            return (row.created_ms if self.dialect.empty_chats is EmptyChats.JOINED else row.updated_ms) // 1000
+        if self.last_seq >= head.last_seq:
+            return head.last_ts
+        last = self.last_message
+        return min(head.last_ts, row.updated_ms // 1000 if last is None else last.timestamp)
+
+    @property
+    def active_ms(self) -> int:
+        """`activity_s` in ms, or the time when the user last opened the chat if that is later or it has no content."""
+        opened_ms = 0 if self.row is None or self.row.marks is None else self.row.marks.active_ms
+        return max(opened_ms, self.activity_s * 1000) if self.has_content else opened_ms
+
+
+def view_of(state: State, channel: ChannelId, uid: str, dialect: Dialect) -> ChatView:
+    """Read a user's view of a channel. Without a uid, as for operators, it has all stored messages.
+
+    It checks no permission: a stranger gets a view too."""
+    part = channel_part(channel)
+    return ChatView(state, channel, part, state.peek_head(part), uid, state.user(part, uid) if uid else None, dialect)

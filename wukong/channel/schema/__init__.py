@@ -1,0 +1,1 @@
+"""What is stored and what apply returns. The commands are in wukong/channel/commands.py."""

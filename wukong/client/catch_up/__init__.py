@@ -1,0 +1,1 @@
+"""How a client finds and fetches the messages and changes that it has missed. Internal."""

@@ -1,0 +1,130 @@
+"""Fetches missed messages, commands and changes with the user's own calls, and edits and recalls messages."""
+
+import uuid
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from wukong.client.admin_edits import CONFLICTS_LIMIT_COUNT
+from wukong.client.connection.calls import Caller
+from wukong.client.errors import ApiRefused, ApiUnavailable, SyncRefused
+from wukong.client.message import Message, Payload, payload_bytes
+from wukong.client.models import Changed, ChangedResponse, ChangeRowsPage, ChangesPage, MessageRow
+from wukong.client.requests import Json, channel_body
+from wukong.client.sync import PartOfPage, history_id
+
+_RECENT_COUNT: Final = 10
+"""An edit looks for its message among this many of the newest, before it searches the history."""
+
+
+class _History(msgspec.Struct, frozen=True):
+    messages: list[MessageRow]
+    more: bool
+    epoch: str
+
+
+def _chat_body(channel_id: str, channel_type: int, **more: object) -> Json:
+    return channel_body(history_id(channel_id, channel_type), channel_type, **more)
+
+
+@contextmanager
+def _final_refusals() -> Iterator[None]:
+    """Turn a refusal into SyncRefused, after which the client skips the missing messages."""
+    try:
+        yield
+    except ApiRefused as fault:
+        # A ban ends the session and may be lifted, so the positions must stay.
+        if fault.code == "banned":
+            raise
+        raise SyncRefused(str(fault)) from fault
+
+
+class CallProvider:
+    """A `CommandProvider` and `ChangeProvider` over the client's connection, and the history for `ChatList`."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+
+    async def _history(self, channel_id: str, channel_type: int, **fields: object) -> _History:
+        return await self._caller.call(_History, "history", _chat_body(channel_id, channel_type, counts=0, **fields))
+
+    async def pull(self, channel_id: str, channel_type: int, after_seq: int, limit: int) -> Sequence[Message]:
+        with _final_refusals():
+            page = await self._history(channel_id, channel_type, above=after_seq, limit=limit, as_member=True)
+        rows = [replace(row.to_message(), channel_id=channel_id, synced=True) for row in page.messages]
+        return PartOfPage(rows) if rows and page.more else rows
+
+    async def find_first(
+        self, channel_id: str, channel_type: int, seqs: range, is_late: Callable[[Message], bool]
+    ) -> Message | None:
+        """Bisect a part of the history for its first message that `is_late`, which must hold for all after it too."""
+        # Often all messages are late, so the first one is read first.
+        found, low, high, seq = None, seqs.start, seqs.stop, seqs.start
+        while low < high:
+            rows = (await self._history(channel_id, channel_type, above=seq - 1, limit=1)).messages
+            if not rows or rows[0].message_seq >= high:
+                high = seq
+            elif is_late(rows[0]):
+                found, high = rows[0], seq
+            else:
+                low = rows[0].message_seq + 1
+            seq = (low + high) // 2
+        return found
+
+    async def commands(self, limit: int) -> Sequence[Message]:
+        with _final_refusals():
+            rows = await self._caller.call(list[MessageRow], "commands", {})
+        # Only an empty page is known to be the last.
+        return PartOfPage(replace(row.to_message(), synced=True) for row in rows) if rows else []
+
+    async def commands_taken(self, last_seq: int) -> None:
+        # The call also reads the next page, which a repetition would acknowledge unseen. If it has failed, the same
+        # commands come again, and the client drops them.
+        with suppress(ApiUnavailable), _final_refusals():
+            await self._caller.call(msgspec.Raw, "commands", {"acknowledge": True})
+
+    async def changes(self, channel_id: str, channel_type: int, cursor: str) -> ChangesPage:
+        with _final_refusals():
+            rows = await self._caller.call(
+                ChangeRowsPage, "changes", _chat_body(channel_id, channel_type, cursor=cursor)
+            )
+        page = rows.to_page()
+        return replace(page, messages=[replace(row, channel_id=channel_id) for row in page.messages])
+
+    async def edit(
+        self, channel_id: str, channel_type: int, message_id: int, payload: Payload, expected_version: int | None
+    ) -> Changed:
+        edit = _chat_body(channel_id, channel_type, message_id=str(message_id), payload=payload_bytes(payload))
+        conflicts_left = CONFLICTS_LIMIT_COUNT if expected_version is None else 1
+        while True:
+            newest = await self._history(
+                channel_id, channel_type, limit=_RECENT_COUNT if expected_version is None else 1
+            )
+            version = expected_version
+            if version is None:
+                version = await self._find_version(channel_id, channel_type, message_id, newest.messages)
+            body = {**edit, "version": str(version), "epoch": newest.epoch, "request_id": uuid.uuid4().hex}
+            try:
+                return (await self._caller.call(ChangedResponse, "edit", body)).data
+            except ApiRefused as refusal:
+                conflicts_left -= 1
+                if not conflicts_left or refusal.code not in ("version_conflict", "content_epoch_conflict"):
+                    raise
+
+    async def _find_version(
+        self, channel_id: str, channel_type: int, message_id: int, newest: Sequence[Message]
+    ) -> int:
+        """Return a message's version. If the message is missing, the server refuses the edit with the reason."""
+        found = next((each for each in newest if each.message_id == message_id), None)
+        if newest and message_id < newest[0].message_id:
+            # No call reads a message by its id, but ids rise within a chat.
+            older = range(1, newest[0].message_seq)
+            found = await self.find_first(channel_id, channel_type, older, lambda each: each.message_id >= message_id)
+        return 0 if found is None else found.version
+
+    async def recall(self, channel_id: str, channel_type: int, message_id: int) -> Changed:
+        body = _chat_body(channel_id, channel_type, message_id=str(message_id))
+        return (await self._caller.call(ChangedResponse, "recall", body)).data

@@ -1,0 +1,1 @@
+"""One connection to the server: its transports, both protocols, and what waits for an answer. Internal."""

@@ -1,0 +1,134 @@
+"""The calls of a user over the client's connection (docs/calls.md): their turns, waits and repetitions."""
+
+import asyncio
+import itertools
+from collections.abc import Callable, Mapping
+from typing import Final, TypeVar
+
+import msgspec
+
+from wukong.client.connection.connection import Connection
+from wukong.client.connection.json_wire import JsonProtocol
+from wukong.client.connection.wire import CallAnswer
+from wukong.client.errors import INVALID_RESPONSE, ApiRefused, ApiUnavailable
+from wukong.client.models import decode_response
+from wukong.limits import CALL_RETRY_AFTER_MS, KIB, MAX_CALLS_PER_CONNECTION, MAX_FRAME_BODY_BYTES, SECOND_MS
+
+BODY_LIMIT_BYTES: Final = MAX_FRAME_BODY_BYTES - KIB
+"""The server closes the connection after a larger request."""
+REPEATS_LIMIT_COUNT: Final = 3
+"""Repetitions of a call whose outcome is unknown."""
+REPEATABLE_CALLS: Final = frozenset(
+    ("sync", "history", "messages", "changes", "pins", "members", "presence", "search", "edit", "recall")
+)
+"""Reads, and changes that the server applies only once. Repeating another call could undo a newer change."""
+_NO_CALLS: Final = "this server has no calls; upgrade it and its fronts to version 0.5 or newer"
+
+T = TypeVar("T")
+
+
+class Caller:
+    """Makes calls over the client's current connection, and waits for one if there is none.
+
+    on_write: called after each request, so that the client reads its answer even if the receive buffer is full.
+    """
+
+    def __init__(self, on_write: Callable[[], None]) -> None:
+        self._on_write = on_write
+        self._turns = asyncio.Semaphore(MAX_CALLS_PER_CONNECTION)
+        self._numbers = itertools.count(1)
+        self._answers: dict[int, asyncio.Future[CallAnswer]] = {}
+        self._connection: Connection | None = None
+        self._error: Exception | None = None
+        # Set while there is a connection, and after the client has ended.
+        self._can_continue = asyncio.Event()
+
+    @property
+    def awaits_answer(self) -> bool:
+        return bool(self._answers)
+
+    def attach(self, connection: Connection) -> None:
+        self._connection = connection
+        self._can_continue.set()
+
+    def detach(self) -> None:
+        """End the unanswered calls with 503 when the connection ends, because their outcome is unknown."""
+        self._connection = None
+        self._can_continue.clear()
+        for number in list(self._answers):
+            self.handle_answer(CallAnswer(number, 503, "unavailable", "the connection ended before the answer"))
+
+    def fail(self, error: Exception) -> None:
+        """Raise `error` in all waiting and later calls, when the client ends."""
+        self._error = error
+        self._can_continue.set()
+
+    def handle_answer(self, answer: CallAnswer) -> None:
+        future = self._answers.pop(answer.number, None)
+        if future is not None and not future.done():
+            future.set_result(answer)
+
+    async def call(self, kind: type[T], name: str, body: Mapping[str, object]) -> T:
+        """Make a call and decode its result. It has no time limit, because the heartbeat ends a dead connection.
+
+        Raises ApiRefused; ApiUnavailable if the outcome is unknown; ValueError for a body that cannot be sent.
+        """
+        try:
+            data = msgspec.json.encode(body)
+        except TypeError as fault:
+            raise ValueError(f"the body is not JSON: {fault}") from None
+        if len(data) + len(name) > BODY_LIMIT_BYTES:
+            raise ValueError(f"call of {len(data) + len(name)} bytes is over the limit of {BODY_LIMIT_BYTES}")
+        answer = await self._exchange(name, data)
+        for _ in range(REPEATS_LIMIT_COUNT if name in REPEATABLE_CALLS else 0):
+            if answer.status != 503:
+                break
+            await asyncio.sleep(answer.retry_after_ms / SECOND_MS)
+            answer = await self._exchange(name, data)
+        if answer.status != 200:
+            raise _error_of(name, answer)
+        try:
+            return decode_response(answer.result, kind)
+        except msgspec.MsgspecError as fault:
+            raise ApiUnavailable("", name, f"{INVALID_RESPONSE}: {fault}") from None
+
+    async def _exchange(self, name: str, body: bytes) -> CallAnswer:
+        """Send a call until the server runs it."""
+        # A refused call keeps its turn while it waits. Otherwise the next ones would be refused too, and the server
+        # would read the connection more slowly.
+        async with self._turns:
+            while True:
+                answer = await self._send(name, body)
+                # A daily limit may last for hours, so the application has to learn of it.
+                if answer.status != 429 or answer.code == "daily_limit":
+                    return answer
+                await asyncio.sleep(max(answer.retry_after_ms, CALL_RETRY_AFTER_MS) / SECOND_MS)
+
+    async def _send(self, name: str, body: bytes) -> CallAnswer:
+        while (connection := self._connection) is None:
+            if self._error is not None:
+                raise self._error
+            await self._can_continue.wait()
+        assert isinstance(connection.wire, JsonProtocol)
+        number = next(self._numbers)
+        answer: asyncio.Future[CallAnswer] = asyncio.get_running_loop().create_future()
+        self._answers[number] = answer
+        connection.write(connection.wire.call_frame(number, name, body))
+        self._on_write()
+        try:
+            return await answer
+        finally:
+            self._answers.pop(number, None)
+
+
+def _error_of(name: str, answer: CallAnswer) -> ApiRefused | ApiUnavailable:
+    error: ApiRefused | ApiUnavailable
+    if answer.status >= 500:
+        error = ApiUnavailable("", name, answer.text)
+    elif answer.status:
+        error = ApiRefused(name, answer.status, answer.status, answer.text)
+    else:
+        # Older versions answer "unknown method", without a status.
+        error = ApiRefused(name, 404, 404, _NO_CALLS)
+    error.code = answer.code if answer.status else "unknown_call"
+    return error

@@ -1,0 +1,99 @@
+"""A single connection to the server: login, receiving events, and a write queue.
+
+`write` only queues; one task writes, so that frames queued in one iteration of the event loop share a system call.
+"""
+
+import asyncio
+import contextlib
+from typing import Final
+
+from wukong.client.connection.json_wire import JsonProtocol
+from wukong.client.connection.transport import Transport
+from wukong.client.connection.wire import ClientProtocol, WireEvent
+from wukong.client.errors import ConnectionLost, Kicked, LoginRefused
+from wukong.errors import ProtocolError
+from wukong.protocol.packets import Connack, Disconnect
+from wukong.protocol.reasons import ReasonCode
+from wukong.protocol.wrong_port import DEFAULT_PORTS
+
+FLUSH_TIMEOUT_S: Final = 1.0
+
+
+class Connection:
+    """One logged-in connection over a transport.
+
+    The write queue is unbounded, but holds only SENDs in flight, calls and acknowledgements, which have limits.
+    """
+
+    def __init__(self, transport: Transport, wire: ClientProtocol | JsonProtocol, number: int) -> None:
+        self._transport = transport
+        self.wire = wire
+        # Identifies the connection within its client: messages are acknowledged on the connection that delivered them.
+        self.number = number
+        self._frames: list[bytes] = []
+        self._frames_queued = asyncio.Event()
+        # Events that arrived together with the CONNACK.
+        self._early_events: list[WireEvent] = []
+        self.last_received = asyncio.get_running_loop().time()
+
+    async def log_in(self, connect_frame: bytes) -> None:
+        """Send CONNECT and wait for CONNACK. Closes the transport on failure."""
+        try:
+            await self._transport.send([connect_frame])
+            await self._await_connack()
+        except BaseException:
+            await self._transport.close()
+            raise
+
+    async def _await_connack(self) -> None:
+        while not self.wire.logged_in:
+            data = await self._transport.receive()
+            if not data:
+                setting = "has disableJSONRPC, " if isinstance(self.wire, JsonProtocol) else ""
+                raise ConnectionLost(
+                    f"closed without an answer: it is stopping, {setting}needs wss://, or is another port; "
+                    f"{DEFAULT_PORTS}"
+                )
+            if data.startswith(b"HTTP/"):
+                raise ConnectionLost(f"an HTTP server answers there; {DEFAULT_PORTS}")
+            if events := self.wire.receive_data(data):
+                first, *self._early_events = events
+                if isinstance(first, Disconnect):
+                    raise Kicked(first.reason_code, first.reason)
+                if not isinstance(first, Connack):
+                    raise ProtocolError("the first packet is not CONNACK")
+                if first.reason_code != ReasonCode.SUCCESS:
+                    raise LoginRefused(first.reason_code)
+
+    async def next_events(self) -> list[WireEvent]:
+        """Read from the socket once and return the decoded packets. Raises ConnectionLost, ProtocolError, OSError."""
+        if self._early_events:
+            events, self._early_events = self._early_events, []
+            return events
+        data = await self._transport.receive()
+        self.last_received = asyncio.get_running_loop().time()
+        if not data:
+            raise ConnectionLost("the server closed the connection")
+        return self.wire.receive_data(data)
+
+    def write(self, frame: bytes) -> None:
+        self._frames.append(frame)
+        self._frames_queued.set()
+
+    async def write_frames(self) -> None:
+        """Write queued frames until the connection ends. Raises ConnectionLost, OSError."""
+        while True:
+            await self._frames_queued.wait()
+            self._frames_queued.clear()
+            frames, self._frames = self._frames, []
+            await self._transport.send(frames)
+
+    async def close(self) -> None:
+        """Flush the write queue for up to a second, then close. Call it after `write_frames` has ended."""
+        try:
+            if self._frames:
+                with contextlib.suppress(OSError, TimeoutError, ConnectionLost):
+                    async with asyncio.timeout(FLUSH_TIMEOUT_S):
+                        await self._transport.send(self._frames)
+        finally:
+            await self._transport.close()

@@ -1,0 +1,137 @@
+"""Server addresses, and byte streams to them over TCP or WebSocket."""
+
+import asyncio
+import ssl
+from collections.abc import Awaitable, Callable, Sequence
+from random import Random
+from typing import Final, Protocol
+
+from wukong.client.models import Route
+from wukong.tls import client_context
+
+READ_BYTES: Final = 65_536
+CLOSE_TIMEOUT_S: Final = 2.0
+
+
+class Transport(Protocol):
+    """A byte stream to the server, over TCP or WebSocket."""
+
+    async def receive(self) -> bytes:
+        """Wait for data and return it; b"" when the server has closed the connection.
+
+        Little is read ahead, so a caller that stops calling this slows down the server.
+        """
+        ...
+
+    async def send(self, frames: Sequence[bytes]) -> None:
+        """Write whole frames in order, and return when the socket's buffer has capacity again.
+
+        Raises OSError or ConnectionLost.
+        """
+        ...
+
+    async def close(self) -> None:
+        """Close the connection, taking at most two seconds. Does not raise if it is closed already."""
+        ...
+
+
+class TcpTransport:
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._reader = reader
+        self._writer = writer
+
+    async def receive(self) -> bytes:
+        return await self._reader.read(READ_BYTES)
+
+    async def send(self, frames: Sequence[bytes]) -> None:
+        self._writer.write(b"".join(frames))
+        await self._writer.drain()
+
+    async def close(self) -> None:
+        self._writer.close()
+        try:
+            async with asyncio.timeout(CLOSE_TIMEOUT_S):
+                await self._writer.wait_closed()
+        except (OSError, TimeoutError):
+            self._writer.transport.abort()
+
+
+async def open_transport(address: str, transport: str, *, tls: ssl.SSLContext | None = None) -> Transport:
+    """Open a TCP or WebSocket connection to host:port or a URL. `tls` applies to wss:// and tls://. Raises OSError."""
+    kind, target = split_address(address, transport)
+    if kind == "ws":
+        # Import late: aiohttp loads slower than everything else here.
+        from wukong.client.connection.websocket import open_websocket
+
+        return await open_websocket(target, tls, close_timeout_s=CLOSE_TIMEOUT_S)
+    host, port = host_and_port(target)
+    context = (tls or client_context()) if kind == "tls" else None
+    return TcpTransport(*await asyncio.open_connection(host, port, limit=READ_BYTES, ssl=context))
+
+
+def split_address(address: str, transport: str) -> tuple[str, str]:
+    """Return ("tcp", "host:port"), ("tls", "host:port") or ("ws", url) for an address.
+
+    A ws:// or wss:// URL stays as it is. "host:port" and "tcp://host:port" become a ws:// URL if `transport` is "ws".
+    Raises ValueError for anything else.
+    """
+    if address.startswith(("ws://", "wss://")):
+        return "ws", address
+    if address.startswith("tls://"):
+        host_and_port(target := address.removeprefix("tls://"))
+        return "tls", target
+    address = address.removeprefix("tcp://")
+    if "://" in address:
+        raise ValueError(f"{address!r} is neither host:port nor a ws:// or wss:// URL")
+    host_and_port(address)
+    if transport == "ws":
+        return "ws", f"ws://{address}"
+    if transport != "tcp":
+        raise ValueError(f"transport {transport!r} is neither tcp nor ws")
+    return "tcp", address
+
+
+def host_and_port(address: str) -> tuple[str, int]:
+    """Split "host:port" or "[ipv6]:port". Raises ValueError."""
+    host, separator, port = address.rpartition(":")
+    if not separator or not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65_536:
+        raise ValueError(f"{address!r} is not host:port")
+    return host.removeprefix("[").removesuffix("]"), int(port)
+
+
+Address = str | Sequence[str] | Callable[[], Awaitable[str | Route]]
+
+
+class Addresses:
+    """The server addresses of a client, tried in turn.
+
+    They are shuffled, so that clients with the same list spread over the nodes.
+    """
+
+    def __init__(self, given: Address, transport: str, random: Random) -> None:
+        self._transport: Final = transport
+        self._get_address = given if callable(given) else None
+        addresses = [] if callable(given) else given.split(",") if isinstance(given, str) else list(given or ())
+        if not all(isinstance(address, str) for address in addresses):
+            raise ValueError(f"the address is {given!r}; give host:port as one text")
+        self._addresses = [address.strip() for address in addresses if address.strip()]
+        if not self._addresses and self._get_address is None:
+            raise ValueError("no address is given")
+        for address in self._addresses:
+            split_address(address, transport)
+        # All addresses, for error messages.
+        self.text = ", ".join(self._addresses) or "the requested address"
+        random.shuffle(self._addresses)
+
+    def __len__(self) -> int:
+        return len(self._addresses)
+
+    async def next(self) -> str:
+        """Return the address for the next attempt. Raises what the application's address function raises."""
+        if self._get_address is None:
+            self._addresses.append(self._addresses.pop(0))
+            return self._addresses[-1]
+        result = await self._get_address()
+        if not isinstance(result, Route):
+            return result
+        return result.tcp_addr if self._transport == "tcp" else result.wss_addr or result.ws_addr

@@ -1,0 +1,66 @@
+"""WebSocket transport: each frame of the protocol is one binary message."""
+
+import asyncio
+import contextlib
+import ssl
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import aiohttp
+
+from wukong.client.connection.json_wire import FRAME_LIMIT_BYTES
+from wukong.client.errors import ConnectionLost, describe_error
+from wukong.protocol.wrong_port import DEFAULT_PORTS
+from wukong.tls import client_context
+
+
+@dataclass
+class WebSocketTransport:
+    """A `Transport` over a WebSocket."""
+
+    session: aiohttp.ClientSession
+    socket: aiohttp.ClientWebSocketResponse
+    close_timeout_s: float
+
+    async def receive(self) -> bytes:
+        while True:
+            message = await self.socket.receive()
+            if message.type is aiohttp.WSMsgType.BINARY:
+                data: bytes = message.data
+            elif message.type is aiohttp.WSMsgType.TEXT:
+                data = message.data.encode()
+            elif message.type is aiohttp.WSMsgType.ERROR:
+                raise ConnectionLost(f"WebSocket error: {message.data}")
+            else:
+                return b""
+            if data:
+                return data
+
+    async def send(self, frames: Sequence[bytes]) -> None:
+        for frame in frames:
+            await self.socket.send_bytes(frame)
+
+    async def close(self) -> None:
+        with contextlib.suppress(OSError, TimeoutError, aiohttp.ClientError):
+            async with asyncio.timeout(self.close_timeout_s):
+                await self.socket.close()
+        await self.session.close()
+
+
+async def open_websocket(url: str, tls: ssl.SSLContext | None, *, close_timeout_s: float) -> WebSocketTransport:
+    """Connect to a ws:// or wss:// URL. Raises OSError or ConnectionLost."""
+    session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=None))
+    try:
+        socket = await session.ws_connect(
+            url,
+            ssl=tls or client_context(),
+            max_msg_size=FRAME_LIMIT_BYTES,
+            timeout=aiohttp.ClientWSTimeout(ws_close=close_timeout_s),
+        )
+    except BaseException as fault:
+        await session.close()
+        if isinstance(fault, aiohttp.ClientError) and not isinstance(fault, OSError):
+            reason = describe_error(fault).removesuffix(f"; {DEFAULT_PORTS}")
+            raise ConnectionLost(f"no WebSocket at {url}: {reason}; {DEFAULT_PORTS}") from fault
+        raise
+    return WebSocketTransport(session, socket, close_timeout_s)

@@ -1,0 +1,169 @@
+"""Proposes the changes that requests ask for, so that a request that has failed cannot undo a later one.
+
+A caller who gives up may repeat the request on another node, and then change the same thing again. So a command carries
+an index that this node had applied while its caller was still waiting (callers.py), and apply hands it back if its
+subject has changed since (wukong.channel.guards). It is proposed again, with a newer index, only if the caller still
+waits. See docs/design/state.md, "Guards".
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import partial
+from typing import Final, TypeVar
+from zlib import crc32
+
+from wukong.channel.commands import Command, Guarded, encode_command
+from wukong.channel.guards.subjects import Keys, Subject, keys_of
+from wukong.channel.rule_table import subjects_of
+from wukong.channel.schema.formats import CHANGE_RECORDS_FORMAT, GUARDS_FORMAT
+from wukong.channel.schema.replies import DEFERRED, OVERTAKEN, Reply
+from wukong.channel.state import State
+from wukong.errors import Overtaken, Unavailable
+from wukong.node.proposals.callers import Applied, Caller, Callers, Presence, SocketState
+
+_DEFERRED_PAUSE_S: Final = 0.002
+_BEHIND_PAUSE_S: Final = 0.25
+_ATTEMPTS_LIMIT_COUNT: Final = 1_000
+
+Wrap = Callable[[Command], Command]
+"""Returns what is proposed for a command. It is called at the moment of the proposal, and may raise Unavailable."""
+Submit = Callable[[int, Command, Wrap | None], Awaitable[Reply | None]]
+T = TypeVar("T")
+
+
+@dataclass(slots=True, eq=False)
+class _Change:
+    """A command that may still be proposed again."""
+
+    command: Command
+    subjects: list[Subject]
+    is_over: asyncio.Event | None = None
+    """Created by the first change that waits for this one."""
+
+    def commutes_with(self, other: "_Change") -> bool:
+        """Whether the order of the two does not matter, as long as both callers wait."""
+        return self.command == other.command or 0 != self._operation_on_items() == other._operation_on_items()
+
+    def _operation_on_items(self) -> int:
+        """Not 0 if the command only does this operation to items of one list."""
+        changed = [subject for subject in self.subjects if subject.is_changed]
+        return changed[0].operation if len(changed) == 1 and changed[0].items is not None else 0
+
+
+_caller: Final[ContextVar[Caller | None]] = ContextVar("caller", default=None)
+
+
+class Guard:
+    """Proposes the changes of this node's callers as `Guarded` commands.
+
+    states, applied: the node's state of each slot, and the index and term that it has applied there."""
+
+    def __init__(self, states: list[State], applied: Applied) -> None:
+        self._states = states
+        self._applied = applied
+        self.callers = Callers(applied)
+        self._changes: defaultdict[int, list[_Change]] = defaultdict(list)  # changed key -> its changes, oldest first
+
+    def begin_request(
+        self, is_connected: Callable[[], bool], read_socket: Callable[[], SocketState | None], *, is_new: bool = True
+    ) -> Caller:
+        """Register the caller of the current task's changes. Call its `finish` when the request ends.
+
+        is_connected: whether the event loop takes both directions of the connection for open. read_socket: returns
+        None if the operating system cannot tell more. is_new: the request may have waited for its connection to be
+        accepted. Otherwise a node that keeps up with its sockets knows that it is young, and need not ask."""
+        caller = self.callers.add(is_connected, read_socket, is_new=is_new)
+        _caller.set(caller)
+        return caller
+
+    def _current_caller(self) -> Caller:
+        """The caller of the current request. Background work is its own caller, even if a request has started it."""
+        caller = _caller.get()
+        if caller is None or caller.is_connected is None:
+            return self.callers.add(lambda: True, lambda: SocketState(0.0, is_open=True))
+        return caller
+
+    def position(self, slot: int) -> int:
+        """The index of the last entry that this node has applied in a slot."""
+        return self._applied.get(slot, (0, 0))[0]
+
+    def has_caller_seen(self, slot: int, position: int) -> bool:
+        """Whether this node had reached a position before the current request's caller may have given up."""
+        caller = self._current_caller()
+        self.callers.observe(caller)
+        return caller.seen.index(slot) >= position
+
+    def wait_for_cluster(self, work: Awaitable[T]) -> Awaitable[T]:
+        """Wrap a wait of the current request for other nodes, during which its caller may leave unnoticed."""
+        caller = _caller.get()
+        return work if caller is None else self.callers.watch(caller, work)
+
+    async def execute(self, slot: int, command: Command, submit: Submit) -> Reply | None:
+        """Propose a command with `submit` until it is applied, and return its reply; None if its outcome is unknown.
+
+        Raises Unavailable if it must not be applied any more. The caller sets the time limit."""
+        subjects = subjects_of(self._states[slot], command)
+        if not subjects:
+            return await self.wait_for_cluster(submit(slot, command, None))
+        caller = self._current_caller()
+        if self._states[slot].settings.format < GUARDS_FORMAT:
+            return await submit(slot, command, partial(self._wrap, slot, caller, False))
+        change, keys = _Change(command, subjects), keys_of(subjects)
+        ends = self._ends_of_conflicts(change, keys)
+        for key in keys.changed:
+            self._changes[key].append(change)
+        try:
+            # If an earlier command were handed back while this one is in flight, the two would change places.
+            for end in ends:
+                await self.callers.watch(caller, end.wait())
+            return await self._attempt(slot, command, caller, submit)
+        finally:
+            if change.is_over is not None:
+                change.is_over.set()
+            for key in keys.changed:
+                if len(changes := self._changes[key]) == 1:
+                    del self._changes[key]
+                else:
+                    changes.remove(change)
+
+    def _ends_of_conflicts(self, change: _Change, keys: Keys) -> list[asyncio.Event]:
+        """The ends of this node's earlier changes that would overtake a new one, or be overtaken by it."""
+        ends = {}
+        for key in self._changes.keys() & (keys.checked + keys.checked_lists):
+            for other in self._changes[key]:
+                if not change.commutes_with(other):
+                    ends[other] = other.is_over = other.is_over or asyncio.Event()
+        return list(ends.values())
+
+    async def _attempt(self, slot: int, command: Command, caller: Caller, submit: Submit) -> Reply | None:
+        overtaken_count = 0
+        for _ in range(_ATTEMPTS_LIMIT_COUNT):
+            # Without a claim, a busy leader's own requests would always get ahead of another node's.
+            wrap = partial(self._wrap, slot, caller, overtaken_count > 0)
+            reply = await self.callers.watch(caller, submit(slot, command, wrap))
+            if reply is None or reply.reason not in (OVERTAKEN, DEFERRED):
+                return reply
+            if reply.reason == DEFERRED:
+                await asyncio.sleep(_DEFERRED_PAUSE_S)
+            elif (presence := self.callers.observe(caller)) is Presence.WAITING:
+                overtaken_count += 1
+            elif presence is Presence.PROBABLY_WAITING:
+                await asyncio.sleep(_BEHIND_PAUSE_S)
+            else:
+                break
+        raise Overtaken
+
+    def _wrap(self, slot: int, caller: Caller, claims: bool, command: Command) -> Command:
+        presence, log_format = self.callers.observe(caller), self._states[slot].settings.format
+        if log_format >= CHANGE_RECORDS_FORMAT:
+            return Guarded(command, caller.seen.index(slot), caller.seen.number, 0, claims)
+        # Earlier formats rely on the order in which this node has read its requests.
+        was_read_late = presence is Presence.MAYBE_GONE and not caller.seen.number
+        if was_read_late or (log_format < GUARDS_FORMAT and self.callers.was_frozen(caller)):
+            raise Unavailable("this node was paused while the request waited; repeat it if it still applies")
+        if log_format < GUARDS_FORMAT:
+            return command
+        return Guarded(command, caller.seen.index(slot), caller.number, crc32(encode_command(command)), claims)

@@ -1,0 +1,324 @@
+"""Leader's side of a snapshot transfer: a consistent view of a slot's rows, read in slices when followers pull.
+
+Followers pull each chunk and name the key after which it starts, so the leader keeps no position. One iteration of the
+event loop reads at most one slice.
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from wukong.errors import DataError
+from wukong.node.node import APPLIED_KEY, read_applied
+from wukong.node.snapshots.messages import Chunk, Done, Gone, Message, Offer, Pull, checksum, encode
+from wukong.node.snapshots.options import SnapshotOptions, TransferProgress
+from wukong.raft.log import Snapshot
+from wukong.store.interface import Store, StoreView
+from wukong.store.overlay import prefix_end
+from wukong.util.clock import Clock
+
+logger = logging.getLogger(__name__)
+
+_CHECK_INTERVAL_S = 0.25
+# An offer is repeated to a follower that has not pulled for this long.
+_OFFER_INTERVAL_S = 1.0
+# An older view is always closed, because it keeps files and log entries from being deleted.
+_MAX_VIEW_AGE_S = 3_600.0
+# After an installation the log from that index on is kept this long, so that the follower can catch up.
+_KEEP_LOG_S = 60.0
+
+Send = Callable[[int, int, dict[str, object]], bool]
+"""(node, slot, body) -> False if the message is lost: puts it on the link to a node."""
+
+
+@dataclass
+class _Follower:
+    """Progress of one follower to which a snapshot was offered."""
+
+    touched: float
+    """Time of its last pull or offer."""
+    last_pulled: bytes | None = None
+    """Key after which it pulled last. None before its first pull."""
+    rows: int = 0
+    bytes: int = 0
+
+
+@dataclass(eq=False)
+class _View:
+    """An open snapshot on the leader: a slot's rows frozen at one log index, and the followers that pull them."""
+
+    slot: int
+    id: int
+    term: int
+    snapshot: Snapshot
+    prefix: bytes
+    rows: StoreView
+    opened: float
+    touched: float
+    followers: dict[int, _Follower] = field(default_factory=dict)
+
+
+@dataclass(eq=False)
+class _PendingChunk:
+    """A chunk of snapshot rows that a follower has requested and that is still being read. bytes: size of its rows."""
+
+    view: _View
+    after: bytes
+    rows: list[tuple[bytes, bytes]] = field(default_factory=list)
+    bytes: int = 0
+
+
+class SnapshotSender:
+    """Offers snapshots of slots that this node leads, and answers the pulls of followers.
+
+    prefix_of: key prefix of a slot's current rows. snapshot_at: describes a slot's state at an applied index; raises
+    ValueError if the log was trimmed beyond it. term_of: current term of a slot. log_base: as in `Offer`.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        prefix_of: Callable[[int], bytes],
+        snapshot_at: Callable[[int, int], Snapshot],
+        term_of: Callable[[int], int],
+        send: Send,
+        clock: Clock,
+        options: SnapshotOptions,
+        log_base: Callable[[int], int],
+    ) -> None:
+        self._store = store
+        self._prefix_of = prefix_of
+        self._snapshot_at = snapshot_at
+        self._term_of = term_of
+        self._log_base = log_base
+        self._send = send
+        self._clock = clock
+        self._options = options
+        self._is_running = False
+        self._views: dict[int, _View] = {}
+        self._pins: dict[int, tuple[int, float]] = {}  # slot -> (index, time until which the log is kept)
+        # (slot, node) -> its pull, in the order of arrival
+        self._pending_chunks: dict[tuple[int, int], _PendingChunk] = {}
+        self._last_id = 0
+        self._next_chunk_at = 0.0  # when the rate limit allows the next chunk
+        self._serving_task: asyncio.Task[None] | None = None
+        self._watching_task: asyncio.Task[None] | None = None
+        self.sent_bytes = 0
+        self.sent_rows = 0
+
+    # -- life
+
+    def start(self) -> None:
+        self._is_running = True
+
+    def stop(self) -> None:
+        self._is_running = False
+        for task in (self._serving_task, self._watching_task):
+            if task is not None:
+                task.cancel()
+        for view in self._views.values():
+            view.rows.close()
+        self._views.clear()
+        self._pins.clear()
+        self._pending_chunks.clear()
+
+    # -- called by the log
+
+    def offer(self, slot: int, node: int) -> None:
+        """Open a snapshot if none is open, and offer it to a follower that needs deleted log entries.
+
+        Called with every heartbeat while that is so."""
+        if not self._is_running:
+            return
+        now = self._clock.monotonic()
+        view = self._current_view(slot, now) or self._open_view(slot, now)
+        if view is None:
+            return
+        follower = view.followers.get(node)
+        if follower is None:
+            follower = view.followers[node] = _Follower(now)
+        elif now - follower.touched < _OFFER_INTERVAL_S:
+            return
+        follower.touched = now
+        self._send_message(node, slot, Offer(view.id, view.term, *view.snapshot, self._log_base(slot)))
+
+    def pinned_index(self, slot: int) -> int | None:
+        """Highest index to which a slot's log may be trimmed while followers catch up from a snapshot, or None."""
+        view, pinned = self._views.get(slot), self._pins.get(slot)
+        indexes = []
+        if view is not None:
+            indexes.append(view.snapshot.index)
+        if pinned is not None and pinned[1] > self._clock.monotonic():
+            indexes.append(pinned[0])
+        return min(indexes, default=None)
+
+    def progress(self) -> list[TransferProgress]:
+        return [
+            TransferProgress(slot, node, True, view.snapshot.index, each.rows, each.bytes)
+            for slot, view in self._views.items()
+            for node, each in view.followers.items()
+            if each.last_pulled is not None
+        ]
+
+    # -- messages of followers
+
+    def handle_pull(self, node: int, slot: int, pull: Pull) -> None:
+        """Queue a follower's request for the next snapshot chunk, or answer `Gone` if the snapshot is closed."""
+        if not self._is_running:
+            return
+        now = self._clock.monotonic()
+        view = self._current_view(slot, now)
+        follower = view.followers.get(node) if view is not None else None
+        if view is None or follower is None or (view.id, view.term) != (pull.id, pull.term):
+            self._send_message(node, slot, Gone(pull.id, pull.term))
+            return
+        view.touched = follower.touched = now
+        chunk = self._pending_chunks.get((slot, node))
+        if chunk is not None and (chunk.view, chunk.after) == (view, pull.after):
+            return  # repeated while the first one is waiting
+        self._pending_chunks.pop((slot, node), None)
+        self._pending_chunks[slot, node] = _PendingChunk(view, pull.after)
+        if self._serving_task is None or self._serving_task.done():
+            self._serving_task = asyncio.get_running_loop().create_task(self._serve())
+
+    def handle_done(self, node: int, slot: int, done: Done) -> None:
+        """End a follower's snapshot transfer when it reports `Done`, and close the snapshot after the last follower."""
+        view = self._views.get(slot)
+        if view is None or (view.id, view.term) != (done.id, done.term) or view.followers.pop(node, None) is None:
+            return
+        self._pending_chunks.pop((slot, node), None)
+        # The follower still needs the entries after the snapshot.
+        self._pins[slot] = (view.snapshot.index, self._clock.monotonic() + _KEEP_LOG_S)
+        if not view.followers:
+            self._close(view)
+
+    # -- views
+
+    def _current_view(self, slot: int, now: float) -> _View | None:
+        """Return a slot's open snapshot, or None; closes it first if it is idle, too old or of an earlier term."""
+        view = self._views.get(slot)
+        if view is None:
+            return None
+        is_expired = now - view.touched >= self._options.idle_s or now - view.opened >= _MAX_VIEW_AGE_S
+        if is_expired or self._term_of(slot) != view.term:
+            self._close(view)
+            return None
+        if 0 < self._log_base(slot) <= view.snapshot.index:
+            return view  # the follower can continue from the archive
+        try:
+            self._snapshot_at(slot, view.snapshot.index)
+        except ValueError:
+            logger.warning(
+                "slot %d: the log was trimmed beyond the snapshot at %d during its transfer, which starts again",
+                slot,
+                view.snapshot.index,
+            )
+            self._close(view)
+            return None
+        return view
+
+    def _open_view(self, slot: int, now: float) -> _View | None:
+        """Open a snapshot of a slot's current rows for followers to pull; None if too many are open, or it fails."""
+        if len(self._views) >= self._options.view_limit:
+            return None
+        prefix = self._prefix_of(slot)
+        try:
+            rows = self._store.snapshot(prefix_end(prefix))
+            row = rows.get(prefix + APPLIED_KEY)
+        except (OSError, DataError) as error:
+            logger.error("slot %d: no snapshot can be taken: %s", slot, error)
+            return None
+        if row is None:
+            rows.close()
+            return None
+        index, term = read_applied(row)
+        try:
+            snapshot = self._snapshot_at(slot, index)
+        except ValueError as error:
+            logger.warning("slot %d: no snapshot at index %d: %s", slot, index, error)
+            rows.close()
+            return None
+        assert snapshot.term == term, f"slot {slot}: rows of term {term} at index {index}, the log says {snapshot.term}"
+        self._last_id += 1
+        view = _View(slot, self._last_id, self._term_of(slot), snapshot, prefix, rows, now, now)
+        self._views[slot] = view
+        if self._watching_task is None or self._watching_task.done():
+            self._watching_task = asyncio.get_running_loop().create_task(self._watch())
+        return view
+
+    def _close(self, view: _View) -> None:
+        view.rows.close()
+        del self._views[view.slot]
+        for key in [key for key, chunk in self._pending_chunks.items() if chunk.view is view]:
+            del self._pending_chunks[key]
+
+    async def _watch(self) -> None:
+        """Task that regularly closes idle or outdated snapshots, as long as any is open."""
+        while self._views:
+            await asyncio.sleep(_CHECK_INTERVAL_S)
+            now = self._clock.monotonic()
+            for slot in list(self._views):
+                self._current_view(slot, now)
+            self._pins = {slot: pinned for slot, pinned in self._pins.items() if pinned[1] > now}
+
+    # -- chunks
+
+    async def _serve(self) -> None:
+        """Task that reads and sends the snapshot chunks that followers have requested, oldest request first.
+
+        It reads one slice per iteration of the event loop. Ends when no pull is waiting, or by `stop`."""
+        while self._pending_chunks:
+            await asyncio.sleep(max(0.0, self._next_chunk_at - self._clock.monotonic()))
+            if not self._pending_chunks:
+                return
+            (slot, node), chunk = next(iter(self._pending_chunks.items()))
+            try:
+                is_last = self._extend(chunk)
+            except (OSError, DataError, RuntimeError) as error:
+                logger.error("slot %d: cannot read the rows of a snapshot: %s", slot, error)
+                self._close(chunk.view)
+                continue
+            if is_last is not None:
+                del self._pending_chunks[slot, node]
+                self._send_chunk(node, chunk, is_last)
+
+    def _extend(self, chunk: _PendingChunk) -> bool | None:
+        """Read more snapshot rows into a chunk. Returns None while it has space left, else whether it is the last."""
+        view, options = chunk.view, self._options
+        last_key = chunk.rows[-1][0] if chunk.rows else chunk.after
+        start = view.prefix + last_key + b"\0" if last_key else view.prefix
+        count = min(options.slice_rows, options.chunk_rows - len(chunk.rows))
+        found = view.rows.scan(
+            start, prefix_end(view.prefix), limit=count, limit_bytes=options.chunk_bytes - chunk.bytes
+        )
+        if not found:
+            return True
+        cut = len(view.prefix)
+        rows = [(key[cut:], value) for key, value in found]
+        size = chunk.bytes + sum([len(key) + len(value) for key, value in rows])
+        if chunk.rows and size > options.chunk_bytes:
+            return False  # a row that does not fit starts the next chunk
+        chunk.rows.extend(rows)
+        chunk.bytes = size
+        return False if size >= options.chunk_bytes or len(chunk.rows) >= options.chunk_rows else None
+
+    def _send_chunk(self, node: int, chunk: _PendingChunk, is_last: bool) -> None:
+        view, rows = chunk.view, chunk.rows
+        message = Chunk(view.id, view.term, chunk.after, rows, is_last, checksum(rows))
+        if not self._send_message(node, view.slot, message):
+            return  # the follower repeats its pull
+        size = chunk.bytes
+        self.sent_bytes += size
+        self.sent_rows += len(rows)
+        follower = view.followers[node]
+        if follower.last_pulled is None or chunk.after > follower.last_pulled:
+            follower.last_pulled = chunk.after
+            follower.rows += len(rows)
+            follower.bytes += size
+        if self._options.bytes_per_s:
+            now = self._clock.monotonic()
+            self._next_chunk_at = max(self._next_chunk_at, now) + size / self._options.bytes_per_s
+
+    def _send_message(self, node: int, slot: int, message: Message) -> bool:
+        return self._send(node, slot, encode(message))

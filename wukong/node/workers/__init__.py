@@ -1,0 +1,1 @@
+"""How the core passes its log on to workers, and takes their commands."""
