@@ -2,7 +2,7 @@ import pytest
 
 from tests.cli.conftest import RunWukong, json_output
 
-# tests/scenarios/test_console_webhooks.py tests refused, resent and discarded events.
+# tests/scenarios/console/test_console_webhooks.py tests refused, resent and discarded events.
 
 
 def test_no_refused_events(on_node: RunWukong) -> None:

@@ -1,4 +1,4 @@
-"""Single failures at critical moments on three real nodes. Scenarios S10, S11, S12, S17, S20, S26, S33 and S41."""
+"""Single failures at critical moments on three real nodes."""
 
 import asyncio
 import contextlib
@@ -85,7 +85,7 @@ async def again(cluster: ClusterProcesses, *nodes: NodeProcess) -> None:
 
 
 @pytest.mark.parametrize("killed", ["the node that answered", "the leader", "all nodes"])
-async def test_s26_a_member_added_right_before_a_kill_gets_the_next_message(
+async def test_a_member_added_right_before_a_kill_gets_the_next_message(
     cluster: ClusterProcesses, clients: Clients, killed: str
 ) -> None:
     answering, leading, other = cluster
@@ -113,7 +113,7 @@ async def test_s26_a_member_added_right_before_a_kill_gets_the_next_message(
                 assert set(await node_api.members(room.id)) == {"a", receiver.uid}
 
 
-async def test_s11_a_kill_right_after_the_sendack_loses_no_message(cluster: ClusterProcesses, clients: Clients) -> None:
+async def test_a_kill_right_after_the_sendack_loses_no_message(cluster: ClusterProcesses, clients: Clients) -> None:
     for turn in range(2):
         killed, *left = random.sample(list(cluster), 3)
         async with api_of(cluster, left[0]) as api:
@@ -138,7 +138,7 @@ async def test_s11_a_kill_right_after_the_sendack_loses_no_message(cluster: Clus
 
 
 @pytest.mark.parametrize("how", ["isolated", "paused"])
-async def test_s12_no_client_stays_connected_without_receiving(
+async def test_no_client_stays_connected_without_receiving(
     cluster: ClusterProcesses, clients: Clients, how: str
 ) -> None:
     away, *left = random.sample(list(cluster), 3)
@@ -197,7 +197,7 @@ async def test_s12_no_client_stays_connected_without_receiving(
                 await asyncio.sleep(0.1)
 
 
-async def test_s17_a_kill_during_a_reset_leaves_the_same_list_on_all_nodes(cluster: ClusterProcesses) -> None:
+async def test_a_kill_during_a_reset_leaves_the_same_list_on_all_nodes(cluster: ClusterProcesses) -> None:
     rng = random.Random(random.random())
     common = [unique("both") for _ in range(100)]
     lists = [[*common, *(unique(side) for _ in range(700))] for side in ("old", "new")]
@@ -233,7 +233,7 @@ async def test_s17_a_kill_during_a_reset_leaves_the_same_list_on_all_nodes(clust
     print(outcomes)
 
 
-async def test_s17_a_long_replacement_continues_after_a_kill_and_loses_no_message(
+async def test_a_long_replacement_continues_after_a_kill_and_loses_no_message(
     cluster: ClusterProcesses, clients: Clients
 ) -> None:
     api_node, leading, other = cluster
@@ -254,7 +254,7 @@ async def test_s17_a_long_replacement_continues_after_a_kill_and_loses_no_messag
         await room.check([sender, *watching], members=[sender.uid, *old[:700], *new])
 
 
-async def test_s20_a_follower_that_catches_up_in_one_batch_has_the_same_list(
+async def test_a_follower_that_catches_up_in_one_batch_has_the_same_list(
     cluster: ClusterProcesses, clients: Clients
 ) -> None:
     first, second, late = cluster
@@ -349,7 +349,7 @@ async def test_a_node_with_a_lost_disk_rejoins(cluster: ClusterProcesses, client
         assert [each.payload for each in receiver.received] == [b"before", b"meanwhile", b"after"]
 
 
-async def test_s33_both_sides_keep_the_conversation_of_a_first_message_before_all_are_killed(
+async def test_both_sides_keep_the_conversation_of_a_first_message_before_all_are_killed(
     cluster: ClusterProcesses, clients: Clients
 ) -> None:
     a, b = unique("a"), unique("b")
@@ -365,7 +365,7 @@ async def test_s33_both_sides_keep_the_conversation_of_a_first_message_before_al
             assert mine["last_msg_seq"] == theirs["last_msg_seq"] == ack.message_seq == 1
 
 
-async def test_s41_a_node_without_a_majority_acknowledges_nothing(cluster: ClusterProcesses, clients: Clients) -> None:
+async def test_a_node_without_a_majority_acknowledges_nothing(cluster: ClusterProcesses, clients: Clients) -> None:
     alone, *left = random.sample(list(cluster), 3)
     async with api_of(cluster, alone) as apart, api_of(cluster, *left) as api:
         room = room_in_slot(cluster, api, 2)

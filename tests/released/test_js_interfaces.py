@@ -13,7 +13,7 @@ from scripts.js_client import PACKAGE
 from tests.compat import js_client
 from tests.released.test_interfaces import breaking_changes
 from tests.scenarios.backups import started
-from tests.scenarios.test_js_package import SECRET, TOKEN, addresses
+from tests.scenarios.js_client.test_js_package import SECRET, TOKEN, addresses
 from tests.support.node import check_result
 from tests.support.pages import blocks_of
 from tests.support.ports import free_port

@@ -1,4 +1,4 @@
-"""Which nodes a logout waits for. tests/scenarios/test_lagging_processes.py has the waits of real processes."""
+"""Which nodes a logout waits for. tests/scenarios/delivery/test_lagging_processes.py has real processes."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Checks of `wukong doctor` on this machine. tests/scenarios/test_doctor.py tests them on servers with faults."""
+"""Checks of `wukong doctor` on this machine. tests/scenarios/operation/test_doctor.py has faulty servers."""
 
 import errno
 import json

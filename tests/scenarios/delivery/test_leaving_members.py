@@ -1,4 +1,4 @@
-"""Members that leave, come back, or are replaced. Scenarios S15 to S19."""
+"""Members that leave, come back, or are replaced."""
 
 import asyncio
 import contextlib
@@ -11,7 +11,7 @@ from tests.support.http import Api, open_api
 from tests.support.wire import SUCCESS, fence, unique
 
 
-async def test_s16_a_reset_while_messages_flow_never_empties_the_channel(
+async def test_a_reset_while_messages_flow_never_empties_the_channel(
     api: Api, clients: Clients, room: Room, deployment: Deployment
 ) -> None:
     sender = await clients.connect(unique("a"))
@@ -29,7 +29,7 @@ async def test_s16_a_reset_while_messages_flow_never_empties_the_channel(
     await room.check([sender, *both, *old, *new], members=lists[0])
 
 
-async def test_s18_a_member_who_is_removed_and_added_again_gets_later_messages(api: Api, clients: Clients) -> None:
+async def test_a_member_who_is_removed_and_added_again_gets_later_messages(api: Api, clients: Clients) -> None:
     sender, member = await clients.connect_all([unique("a"), unique("u")])
     offline = unique("offline")
 
@@ -53,7 +53,7 @@ async def test_s18_a_member_who_is_removed_and_added_again_gets_later_messages(a
     await rooms[-1].check([sender, member], members=[sender.uid, member.uid, offline])
 
 
-async def test_s19_a_removal_notice_arrives_although_the_removal_follows_through_another_node(
+async def test_a_removal_notice_arrives_although_the_removal_follows_through_another_node(
     deployment: Deployment, api: Api, clients: Clients
 ) -> None:
     """The back end sends both requests a millisecond apart, without waiting for a response.
@@ -80,7 +80,7 @@ async def test_s19_a_removal_notice_arrives_although_the_removal_follows_through
             assert await is_notified(*way) or await is_notified(*way) or await is_notified(*way)
 
 
-async def test_s18_after_rapid_and_parallel_adds_and_removes_the_last_confirmed_change_wins(
+async def test_after_rapid_and_parallel_adds_and_removes_the_last_confirmed_change_wins(
     api: Api, clients: Clients, room: Room
 ) -> None:
     rng = random.Random(random.random())
@@ -104,7 +104,7 @@ async def test_s18_after_rapid_and_parallel_adds_and_removes_the_last_confirmed_
     await room.check([sender, *watching], members=[sender.uid, *last_in])
 
 
-async def test_s18_all_members_are_removed_and_some_are_added_again(clients: Clients, room: Room) -> None:
+async def test_all_members_are_removed_and_some_are_added_again(clients: Clients, room: Room) -> None:
     sender, back, gone = await clients.connect_all([unique("a"), unique("back"), unique("gone")])
     await room.create([sender.uid, back.uid, gone.uid])
     await room.send(sender)
@@ -115,7 +115,7 @@ async def test_s18_all_members_are_removed_and_some_are_added_again(clients: Cli
     await room.check([sender, back, gone], members=[sender.uid, back.uid])
 
 
-async def test_s19_a_removed_member_gets_no_message_command_or_conversation(api: Api, clients: Clients) -> None:
+async def test_a_removed_member_gets_no_message_command_or_conversation(api: Api, clients: Clients) -> None:
     sender, removed = await clients.connect_all([unique("a"), unique("u")])
     offline = unique("offline")
 

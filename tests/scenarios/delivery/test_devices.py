@@ -1,7 +1,4 @@
-"""Users with several connections, slow readers, implicit members and named recipients.
-
-Scenarios S22, S29, S36 and S38.
-"""
+"""Users with several connections, slow readers, implicit members and named recipients."""
 
 import asyncio
 import base64
@@ -17,7 +14,7 @@ from tests.support.wire import SUCCESS, Client, Kind, LoginRefused, fence, uniqu
 from wukong.constants import AGENT, CUSTOMER_SERVICE, VISITORS
 
 
-async def test_s29_every_connection_of_a_user_gets_the_message_once(api: Api, clients: Clients, room: Room) -> None:
+async def test_every_connection_of_a_user_gets_the_message_once(api: Api, clients: Clients, room: Room) -> None:
     # Spread over nodes where there are several, and of all kinds; three device flags, and two devices of one flag.
     uid, sender_uid = unique("u"), unique("a")
     of_user = [
@@ -37,7 +34,7 @@ async def test_s29_every_connection_of_a_user_gets_the_message_once(api: Api, cl
 
 
 @pytest.mark.parametrize("deployment", [THREE], indirect=True)
-async def test_s36_a_member_who_does_not_read_delays_no_others_and_can_fetch_everything_later(
+async def test_a_member_who_does_not_read_delays_no_others_and_can_fetch_everything_later(
     api: Api, clients: Clients, room: Room
 ) -> None:
     sender, *others = await clients.connect_all([unique("a"), unique("u"), unique("u")])
@@ -64,7 +61,7 @@ async def test_s36_a_member_who_does_not_read_delays_no_others_and_can_fetch_eve
 
 
 @pytest.mark.parametrize("channel_type", [CUSTOMER_SERVICE, VISITORS, AGENT])
-async def test_s38_implicit_members_always_receive_and_explicit_ones_after_their_add(
+async def test_implicit_members_always_receive_and_explicit_ones_after_their_add(
     api: Api, clients: Clients, channel_type: int
 ) -> None:
     visitor, agent, back_end = await clients.connect_all([unique("v"), unique("agent"), unique("b")])
@@ -92,7 +89,7 @@ async def test_s38_implicit_members_always_receive_and_explicit_ones_after_their
     assert got(agent) == [b"second", b"second command"]
 
 
-async def test_s22_named_recipients_get_each_message_once_and_find_it_later(api: Api, clients: Clients) -> None:
+async def test_named_recipients_get_each_message_once_and_find_it_later(api: Api, clients: Clients) -> None:
     here, also_here = await clients.connect_all([unique("u"), unique("u")])
     offline = unique("offline")
     uids = [here.uid, also_here.uid, offline]

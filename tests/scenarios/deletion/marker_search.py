@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from tests.scenarios.markers import BOT, COMMON_WORD, Chat, Sent, Story, markers_in
+from tests.scenarios.deletion.markers import BOT, COMMON_WORD, Chat, Sent, Story, markers_in
 from tests.support.cluster import ClusterProcesses
 from tests.support.http import Api, open_api
 from tests.support.routes import DECLARED_OPERATIONS

@@ -1,7 +1,7 @@
 """The scenarios in which a member could miss a message, with the Python client that has only its user's token.
 
 They run again here, on a cluster with calls. Left out are those without a client, and those that need a raw connection:
-S32 expects that a login fetches no commands, and S36 stops reading its socket.
+one expects that a login fetches no commands, and one stops reading its socket.
 """
 
 import asyncio
@@ -13,18 +13,18 @@ from typing import Any
 
 import pytest
 
-from tests.scenarios import (
-    test_s01_adding,
-    test_s08_placement,
-    test_s13_commands,
-    test_s16_leaving,
-    test_s23_lists,
-    test_s27_large,
-    test_s29_devices,
-    test_s30_offline,
-    test_s39_names,
-)
 from tests.scenarios.conftest import THREE, Clients, Deployment
+from tests.scenarios.delivery import (
+    test_adding_members,
+    test_command_messages,
+    test_confusable_ids,
+    test_deny_and_allow_lists,
+    test_devices,
+    test_large_channels,
+    test_leaving_members,
+    test_node_placement,
+    test_offline_members,
+)
 from tests.scenarios.room import Room
 from tests.support import wire
 from tests.support.cluster import ClusterProcesses, running_cluster
@@ -37,14 +37,14 @@ from wukong.protocol.packets import Recv, Sendack
 
 SECRET = "a secret that signs the tokens of this test"
 SETTINGS = {"tokenAuthOn": True, "wukong": {"userCalls": ["read"], "tokenSecret": SECRET}}
-_LEFT_OUT = ("test_s26_", "test_s32_", "test_s36_")
+_LEFT_OUT = ("test_read_positions_and", "test_all_250_offline", "test_a_member_who_does_not_read")
 
 for _module in (
-    *(test_s01_adding, test_s08_placement, test_s13_commands, test_s16_leaving, test_s23_lists),
-    *(test_s27_large, test_s29_devices, test_s30_offline, test_s39_names),
+    *(test_adding_members, test_node_placement, test_command_messages, test_leaving_members, test_deny_and_allow_lists),
+    *(test_large_channels, test_devices, test_offline_members, test_confusable_ids),
 ):
     globals().update(
-        (name, test) for name, test in vars(_module).items() if name[:6] == "test_s" and not name.startswith(_LEFT_OUT)
+        (name, test) for name, test in vars(_module).items() if name[:5] == "test_" and not name.startswith(_LEFT_OUT)
     )
 
 

@@ -1,4 +1,4 @@
-"""Members added while a channel is in use. Scenarios S1 to S5, S7, S25 and S40.
+"""Members added while a channel is in use.
 
 The guarantee: if an add succeeds before a SEND, the new member gets the message. Other members are not affected.
 """
@@ -15,7 +15,7 @@ ROOMS = 200
 LANES = 10
 
 
-async def test_s1_a_member_added_just_before_the_message_gets_it(
+async def test_a_member_added_just_before_the_message_gets_it(
     api: Api, clients: Clients, deployment: Deployment
 ) -> None:
     count = deployment.scaled(ROOMS)
@@ -43,7 +43,7 @@ async def test_s1_a_member_added_just_before_the_message_gets_it(
         await room.audit([sender, added], members=[sender.uid, added.uid])
 
 
-async def test_s2_members_added_one_by_one_get_all_later_messages(
+async def test_members_added_one_by_one_get_all_later_messages(
     api: Api, clients: Clients, room: Room, deployment: Deployment
 ) -> None:
     uids = [unique("u") for _ in range(deployment.scaled(120))]
@@ -67,7 +67,7 @@ async def check_unread(api: Api, room: Room, uids: list[str]) -> None:
     assert not faults, f"{len(faults)} faults: {faults[:5]}"
 
 
-async def test_s3_s4_s7_parallel_adds_to_a_busy_channel_store_every_member_exactly_once(
+async def test_parallel_adds_to_a_busy_channel_store_every_member_exactly_once(
     api: Api, clients: Clients, deployment: Deployment
 ) -> None:
     rng = random.Random(random.random())
@@ -87,7 +87,7 @@ async def test_s3_s4_s7_parallel_adds_to_a_busy_channel_store_every_member_exact
         await check_unread(api, room, uids[1::2])
 
 
-async def test_s5_adding_all_members_again_does_not_affect_delivery(api: Api, clients: Clients, room: Room) -> None:
+async def test_adding_all_members_again_does_not_affect_delivery(api: Api, clients: Clients, room: Room) -> None:
     uids = [unique("u") for _ in range(1_000)]
     sender = await clients.connect(unique("a"))
     watching = await clients.connect_all(uids[:30])
@@ -105,7 +105,7 @@ async def test_s5_adding_all_members_again_does_not_affect_delivery(api: Api, cl
     await room.check([*watching, sender], members=[sender.uid, *uids])
 
 
-async def test_s40_creating_adding_and_the_first_message_at_once_make_one_channel(api: Api, clients: Clients) -> None:
+async def test_creating_adding_and_the_first_message_at_once_make_one_channel(api: Api, clients: Clients) -> None:
     sender, added = await clients.connect_all([unique("a"), unique("b")])
     rooms = [Room(api) for _ in range(40)]
 
@@ -125,7 +125,7 @@ async def test_s40_creating_adding_and_the_first_message_at_once_make_one_channe
         await room.audit([sender, added], members=[sender.uid, added.uid])
 
 
-async def test_s25_a_new_member_can_send_at_once(clients: Clients, api: Api) -> None:
+async def test_a_new_member_can_send_at_once(clients: Clients, api: Api) -> None:
     speaker, listener = await clients.connect_all([unique("u"), unique("a")])
 
     async def join(room: Room) -> None:

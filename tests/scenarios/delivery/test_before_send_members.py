@@ -7,14 +7,14 @@ from collections.abc import Iterator
 import pytest
 
 from tests.scenarios.conftest import Deployment, check_audit
-from tests.scenarios.test_s01_adding import (  # noqa: F401 -- these are the tests
-    test_s1_a_member_added_just_before_the_message_gets_it,
-    test_s2_members_added_one_by_one_get_all_later_messages,
-    test_s3_s4_s7_parallel_adds_to_a_busy_channel_store_every_member_exactly_once,
+from tests.scenarios.delivery.test_adding_members import (  # noqa: F401 -- these are the tests
+    test_a_member_added_just_before_the_message_gets_it,
+    test_members_added_one_by_one_get_all_later_messages,
+    test_parallel_adds_to_a_busy_channel_store_every_member_exactly_once,
 )
-from tests.scenarios.test_s16_leaving import (  # noqa: F401
-    test_s16_a_reset_while_messages_flow_never_empties_the_channel,
-    test_s18_a_member_who_is_removed_and_added_again_gets_later_messages,
+from tests.scenarios.delivery.test_leaving_members import (  # noqa: F401
+    test_a_member_who_is_removed_and_added_again_gets_later_messages,
+    test_a_reset_while_messages_flow_never_empties_the_channel,
 )
 from tests.support.server import ROOT, ServerProcess, free_ports
 

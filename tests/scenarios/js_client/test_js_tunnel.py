@@ -11,7 +11,7 @@ import pytest
 
 from scripts.js_client import PACKAGE
 from tests.scenarios.backups import started
-from tests.scenarios.test_js_package import SECRET, SETTINGS, addresses, project  # noqa: F401
+from tests.scenarios.js_client.test_js_package import SECRET, SETTINGS, addresses, project  # noqa: F401
 from tests.support.server import ServerProcess
 
 pytestmark = pytest.mark.timeout(300)

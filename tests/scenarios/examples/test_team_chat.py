@@ -18,7 +18,7 @@ from playwright.async_api import Browser, Locator, Page, Route, expect
 from yarl import URL
 
 from tests.scenarios.example_page import say
-from tests.scenarios.team_chat import (
+from tests.scenarios.examples.team_chat import (
     EXAMPLE,
     SECRET,
     TOKEN,

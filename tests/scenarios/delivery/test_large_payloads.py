@@ -1,4 +1,4 @@
-"""Forwarded chats: payloads of the maximum size on every path into and out of the server. Scenario S35."""
+"""Forwarded chats: payloads of the maximum size on every path into and out of the server."""
 
 import asyncio
 import json

@@ -37,7 +37,7 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     js_client.install()
     parent = tmp_path_factory.mktemp("js")
     (parent / "node_modules").symlink_to(js_client.HERE / "node_modules")
-    folder = Path(shutil.copytree(Path(__file__).parent / "js", parent / "project"))
+    folder = Path(shutil.copytree(Path(__file__).parents[1] / "js", parent / "project"))
     (folder / "package.json").write_text('{"type": "module"}')
     run(folder, "npm", "install", "--install-links", str(PACKAGE))
     pages = (PACKAGE / "README.md", DOCS / "javascript.md", DOCS / "connecting.md", DOCS / "elements.md")

@@ -1,4 +1,4 @@
-"""Deny and allow lists take effect by the time of the response. Scenarios S23 and S24."""
+"""Deny and allow lists take effect by the time of the response."""
 
 import asyncio
 from itertools import product
@@ -12,7 +12,7 @@ DENIED = 4
 NOT_ALLOWED = 13
 
 
-async def test_s23_a_denied_member_still_receives_but_cannot_send_until_allowed_again(
+async def test_a_denied_member_still_receives_but_cannot_send_until_allowed_again(
     api: Api, clients: Clients, room: Room
 ) -> None:
     sender, denied = await clients.connect_all([unique("a"), unique("u")])
@@ -30,7 +30,7 @@ async def test_s23_a_denied_member_still_receives_but_cannot_send_until_allowed_
     await room.check([sender, denied], members=[sender.uid, denied.uid])
 
 
-async def test_s24_filling_or_emptying_an_allowlist_takes_effect_with_the_response(
+async def test_filling_or_emptying_an_allowlist_takes_effect_with_the_response(
     api: Api, clients: Clients, room: Room
 ) -> None:
     allowed, outside, listener = await clients.connect_all([unique("in"), unique("out"), unique("u")])

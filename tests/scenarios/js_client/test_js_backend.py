@@ -21,7 +21,7 @@ TOKEN, SECRET = "a-back-end-s-token", "s" * 32
 def project(tmp_path: Path) -> Path:
     js_client.install()
     (tmp_path / "node_modules").symlink_to(js_client.HERE / "node_modules")
-    folder = Path(shutil.copytree(Path(__file__).parent / "js", tmp_path / "project"))
+    folder = Path(shutil.copytree(Path(__file__).parents[1] / "js", tmp_path / "project"))
     shutil.copytree(PACKAGE, folder / "node_modules/wukong-im-client", ignore=shutil.ignore_patterns("src"))
     return folder
 

@@ -1,4 +1,4 @@
-"""Placement of the add request, sender, receiver and channel leader on any node. Scenarios S8, S9 and S10."""
+"""Placement of the add request, sender, receiver and channel leader on any node."""
 
 import asyncio
 from itertools import product
@@ -16,7 +16,7 @@ LANES = 8
 
 
 @pytest.mark.parametrize("leader", [1, 2, 3])
-async def test_s8_the_receiver_gets_the_message_for_every_placement_of_adder_sender_and_receiver(
+async def test_the_receiver_gets_the_message_for_every_placement_of_adder_sender_and_receiver(
     cluster: ClusterProcesses, own_clients: Clients, leader: int
 ) -> None:
     slot = leader - 1
@@ -49,7 +49,7 @@ async def test_s8_the_receiver_gets_the_message_for_every_placement_of_adder_sen
         assert sum(len(receiver.received) for receiver in receivers.values()) == len(rooms)
 
 
-async def test_s9_s10_a_leader_transfer_during_sends_and_adds_loses_no_message(
+async def test_a_leader_transfer_during_sends_and_adds_loses_no_message(
     cluster: ClusterProcesses, own_clients: Clients
 ) -> None:
     uids = [unique("u") for _ in range(36)]

@@ -1,4 +1,4 @@
-"""Offline members, and members who connect during traffic, can fetch every message. Scenarios S30 and S31."""
+"""Offline members, and members who connect during traffic, can fetch every message."""
 
 import asyncio
 from collections.abc import Callable
@@ -13,7 +13,7 @@ from tests.support.server import ServerProcess
 from tests.support.wire import PERSON, fence, unique
 
 
-async def test_s30_a_member_added_while_offline_finds_the_message_once_after_connecting(
+async def test_a_member_added_while_offline_finds_the_message_once_after_connecting(
     api: Api, clients: Clients, deployment: Deployment
 ) -> None:
     sender, nodes = await clients.connect(unique("a")), cycle(deployment.nodes)
@@ -37,7 +37,7 @@ async def test_s30_a_member_added_while_offline_finds_the_message_once_after_con
         await asyncio.gather(*(play(Room(api)) for _ in range(10)))
 
 
-async def test_s30_a_member_who_connects_while_messages_flow_gets_all_by_push_or_pull(
+async def test_a_member_who_connects_while_messages_flow_gets_all_by_push_or_pull(
     api: Api, clients: Clients, room: Room
 ) -> None:
     sender = await clients.connect(unique("a"))
@@ -65,7 +65,7 @@ async def test_s30_a_member_who_connects_while_messages_flow_gets_all_by_push_or
         assert meanwhile.judge(uid, seqs & {each.seq for each in meanwhile.messages}) == []
 
 
-async def test_s31_the_join_point_is_the_last_message_before_the_add(api: Api, clients: Clients, room: Room) -> None:
+async def test_the_join_point_is_the_last_message_before_the_add(api: Api, clients: Clients, room: Room) -> None:
     sender = await clients.connect(unique("a"))
     uid = unique("u")
     await room.create([sender.uid])
@@ -80,9 +80,7 @@ async def test_s31_the_join_point_is_the_last_message_before_the_add(api: Api, c
     assert (conversation["unread"], conversation["readed_to_msg_seq"], conversation["last_msg_seq"]) == (3, 5, 8)
 
 
-async def test_s31_in_a_channel_without_messages_the_first_ones_are_unread(
-    api: Api, clients: Clients, room: Room
-) -> None:
+async def test_in_a_channel_without_messages_the_first_ones_are_unread(api: Api, clients: Clients, room: Room) -> None:
     sender = await clients.connect(unique("a"))
     uid = unique("u")
     await room.create([sender.uid])
@@ -93,7 +91,7 @@ async def test_s31_in_a_channel_without_messages_the_first_ones_are_unread(
     assert await unread_seqs(api, uid, room.id) == [1, 2, 3]
 
 
-async def test_s26_read_positions_and_confirmations_survive_a_kill(
+async def test_read_positions_and_confirmations_survive_a_kill(
     own_server: Callable[..., ServerProcess], own_clients: Clients
 ) -> None:
     server = own_server()

@@ -14,7 +14,7 @@ from playwright.async_api import Browser, expect
 
 from tests.cli.cluster.dev_process import free_base_port
 from tests.scenarios.demo_page import line, say, window
-from tests.scenarios.test_first_chat import PAGE, chat_in_two_browsers
+from tests.scenarios.examples.test_first_chat import PAGE, chat_in_two_browsers
 from tests.support.browser import visiting
 from tests.support.pages import ROOT, Block, blocks_of, ports_of, sandbox
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.scenarios.backups import started
-from tests.scenarios.test_js_package import SECRET, SETTINGS, TOKEN, addresses, project  # noqa: F401
+from tests.scenarios.js_client.test_js_package import SECRET, SETTINGS, TOKEN, addresses, project  # noqa: F401
 from tests.support.browser import CHROMIUM_OPTIONS, chromium_path
 from tests.support.forkserver import run_wukong
 from tests.support.ports import free_port

@@ -1,4 +1,4 @@
-"""Ids that are easily confused or have colliding hashes. Scenario S39."""
+"""Ids that are easily confused or have colliding hashes."""
 
 import pytest
 
@@ -29,7 +29,7 @@ PAIRS = [
 
 
 @pytest.mark.parametrize("pair", PAIRS, ids=lambda pair: ascii(pair[0])[1:25])
-async def test_s39_two_easily_confused_uids_are_two_members(
+async def test_two_easily_confused_uids_are_two_members(
     api: Api, clients: Clients, room: Room, pair: tuple[str, str]
 ) -> None:
     sender = await clients.connect(unique("a"))
@@ -57,7 +57,7 @@ async def test_s39_two_easily_confused_uids_are_two_members(
 
 
 @pytest.mark.parametrize("name", ["g____cmd-", "群组", "g" * 500, "g.with/slash|bar space", "0"], ids=ascii)
-async def test_s39_channels_with_easily_confused_ids_are_separate(api: Api, clients: Clients, name: str) -> None:
+async def test_channels_with_easily_confused_ids_are_separate(api: Api, clients: Clients, name: str) -> None:
     sender, member = await clients.connect_all([unique("a"), unique("u")])
     one = Room(api, name + unique(""))
     other = Room(api, one.id + "____cmd-too")

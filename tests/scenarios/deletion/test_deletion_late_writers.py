@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.scenarios.marker_search import search_markers
-from tests.scenarios.markers import BOT, LISTENERS, WRITERS, Chat, Story
+from tests.scenarios.deletion.marker_search import search_markers
+from tests.scenarios.deletion.markers import BOT, LISTENERS, WRITERS, Chat, Story
 from tests.support.http import Api
 from tests.support.wire import PERSON
 

@@ -1,4 +1,4 @@
-"""Commands reach the users who are members at the command's position. Scenarios S13, S14, S15 (commands) and S32."""
+"""Commands reach the users who are members at the command's position."""
 
 import asyncio
 
@@ -15,7 +15,7 @@ def payloads(client: Client, room: Room) -> list[bytes]:
     return [each.payload for each in client.of(room.id, commands=True)]
 
 
-async def test_s13_a_member_added_after_an_unstored_command_gets_the_next(api: Api, clients: Clients) -> None:
+async def test_a_member_added_after_an_unstored_command_gets_the_next(api: Api, clients: Clients) -> None:
     a, b, late = await clients.connect_all([unique("a"), unique("b"), unique("u")])
 
     async def play(room: Room) -> None:
@@ -34,7 +34,7 @@ async def test_s13_a_member_added_after_an_unstored_command_gets_the_next(api: A
     assert await api.commands(late.uid) == []
 
 
-async def test_s14_a_stored_command_reaches_the_users_who_were_members_when_it_was_sent(
+async def test_a_stored_command_reaches_the_users_who_were_members_when_it_was_sent(
     api: Api, clients: Clients, room: Room
 ) -> None:
     a, b, late = await clients.connect_all([unique("a"), unique("b"), unique("u")])
@@ -54,7 +54,7 @@ async def test_s14_a_stored_command_reaches_the_users_who_were_members_when_it_w
     await room.check([a, b, late], members=[a.uid, b.uid, late.uid, offline, offline_late])
 
 
-async def test_s14_members_added_while_commands_flow_get_all_later_ones(api: Api, clients: Clients, room: Room) -> None:
+async def test_members_added_while_commands_flow_get_all_later_ones(api: Api, clients: Clients, room: Room) -> None:
     uids = [unique("u") for _ in range(60)]
     first = await clients.connect(unique("a"))
     watching = await clients.connect_all(uids[::3])
@@ -77,7 +77,7 @@ async def test_s14_members_added_while_commands_flow_get_all_later_ones(api: Api
 
 
 @pytest.mark.parametrize("by", ["channel", "subscriber_add"])
-async def test_s15_after_a_reset_commands_and_messages_go_to_the_new_list_only(
+async def test_after_a_reset_commands_and_messages_go_to_the_new_list_only(
     api: Api, clients: Clients, room: Room, by: str
 ) -> None:
     stays, goes, comes = await clients.connect_all([unique("stays"), unique("goes"), unique("comes")])
@@ -100,7 +100,7 @@ async def test_s15_after_a_reset_commands_and_messages_go_to_the_new_list_only(
     assert await commands_of(api, offline_comes, room.id) == {2: b"after"}
 
 
-async def test_s32_all_250_offline_members_can_fetch_the_command_later(api: Api, clients: Clients, room: Room) -> None:
+async def test_all_250_offline_members_can_fetch_the_command_later(api: Api, clients: Clients, room: Room) -> None:
     sender = unique("a")
     uids = [unique("u") for _ in range(250)]
     await room.create([sender, *uids])

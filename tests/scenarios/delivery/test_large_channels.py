@@ -1,4 +1,4 @@
-"""Large channels: the same rules apply below and above every size threshold. Scenarios S27 and S28."""
+"""Large channels: the same rules apply below and above every size threshold."""
 
 import asyncio
 
@@ -16,7 +16,7 @@ CONNECTED = 20
 
 
 @pytest.mark.parametrize("size", [1_000, 10_000])
-async def test_s27_a_member_added_to_a_large_channel_and_all_others_get_the_next_message(
+async def test_a_member_added_to_a_large_channel_and_all_others_get_the_next_message(
     api: Api, clients: Clients, room: Room, deployment: Deployment, size: int
 ) -> None:
     size = deployment.scaled(size)
@@ -35,7 +35,7 @@ async def test_s27_a_member_added_to_a_large_channel_and_all_others_get_the_next
     await room.check([sender, added, *watching], members=[sender.uid, added.uid, *uids])
 
 
-async def test_s28_thousands_of_members_are_added_in_one_request_or_in_batches(
+async def test_thousands_of_members_are_added_in_one_request_or_in_batches(
     api: Api, clients: Clients, deployment: Deployment
 ) -> None:
     uids = [unique("u") for _ in range(deployment.scaled(10_000))]
@@ -64,7 +64,7 @@ async def test_s28_thousands_of_members_are_added_in_one_request_or_in_batches(
         await room.check([sender, *watching], members=[sender.uid, *stay])
 
 
-async def test_s28_one_of_several_concurrent_large_resets_wins_as_a_whole(api: Api, clients: Clients) -> None:
+async def test_one_of_several_concurrent_large_resets_wins_as_a_whole(api: Api, clients: Clients) -> None:
     sender = await clients.connect(unique("a"))
     room = Room(api)
     await room.create([sender.uid])
@@ -81,7 +81,7 @@ async def test_s28_one_of_several_concurrent_large_resets_wins_as_a_whole(api: A
     await room.audit([sender, *watching], members=lists[0])
 
 
-async def test_s28_five_hundred_members_are_no_threshold_and_large_is_only_a_flag(
+async def test_five_hundred_members_are_no_threshold_and_large_is_only_a_flag(
     api: Api, clients: Clients, room: Room
 ) -> None:
     uids = [unique("u") for _ in range(520)]
@@ -101,7 +101,7 @@ async def test_s28_five_hundred_members_are_no_threshold_and_large_is_only_a_fla
     await room.check([sender, *watching], members=[sender.uid, *uids[:480], uids[-1]])
 
 
-async def test_s28_a_member_who_stays_through_a_long_reset_misses_no_message(clients: Clients, room: Room) -> None:
+async def test_a_member_who_stays_through_a_long_reset_misses_no_message(clients: Clients, room: Room) -> None:
     old, new = [unique("old") for _ in range(1_500)], [unique("new") for _ in range(1_500)]
     stay = old[::2]
     sender = await clients.connect(unique("a"))
