@@ -99,6 +99,15 @@ class Branch:
             for slot in range(self.slot_count)
         ]
 
+    @cached_property
+    def complete(self) -> dict[str, Backup]:
+        """By id, oldest first, the backups that have all their files and those of their bases, judged by sizes."""
+        found: dict[str, Backup] = {}
+        for backup in self.backups:
+            if (not backup.manifest.base or backup.manifest.base in found) and backup.is_complete():
+                found[backup.manifest.id] = backup
+        return found
+
     @property
     def end(self) -> Positions:
         return [backup.manifest.slots[slot].position for slot, backup in enumerate(self.furthest)]

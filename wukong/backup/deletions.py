@@ -16,6 +16,7 @@ from wukong.backup.replay import SlotReplay
 from wukong.channel.commands import RestoreEvents
 from wukong.channel.messages.changes import last_change
 from wukong.channel.messages.deletion.retention import first_seq, may_have_trims_since, trims_of
+from wukong.channel.messages.gaps import read_gaps
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.queries import channel_heads
 from wukong.channel.schema import row_keys
@@ -55,6 +56,8 @@ class ChannelDeletions(msgspec.Struct, array_like=True):
     """Messages that were deleted before the oldest backup, possibly after the selected time."""
     verified_from: int = 0
     """Messages that were saved in a stretch with a lower number may have been changed in a later gap."""
+    earlier_holes: int = 0
+    """Like `earlier_count`, between stored messages. An incomplete restore leaves such holes."""
 
     @property
     def seqs(self) -> range:
@@ -115,7 +118,8 @@ class SlotDeletions:
             self._bridge_gap(replay.state)
         elif self._selection.since_ms < from_ms:
             for _, part, head in self._trimmed_channels(replay.state):
-                self._put_summary(part, ChannelDeletions(earlier_count=head.first_seq - 1))
+                holes = count_holes(replay.state, part)
+                self._put_summary(part, ChannelDeletions(earlier_count=head.first_seq - 1, earlier_holes=holes))
         self._stretch += 1
         self.state = replay.state
         # One pack can edit a message and then delete it, so only the deletion of the row is the right moment.
@@ -178,6 +182,17 @@ class SlotDeletions:
     def _put_summary(self, part: bytes, summary: ChannelDeletions) -> None:
         self._summaries.put(part, encode(summary))
         self._overlay.commit_if_large()
+
+
+def count_holes(state: State, part: bytes) -> int:
+    """Count the messages after a channel's oldest stored one that retention has deleted."""
+    head = state.peek_head(part)
+    first, last = first_seq(head), trims_of(state, part).highest_seq
+    # The seqs that an import has skipped never had a message.
+    skipped = sum(
+        len(range(max(before + 1, first), min(end, last) + 1)) for before, end in read_gaps(state, part, head)
+    )
+    return len(range(first, last + 1)) - skipped - sum(1 for _ in newest_messages(state, part, first, last))
 
 
 @contextmanager

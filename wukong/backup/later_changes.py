@@ -30,7 +30,7 @@ class Change(NamedTuple):
     channel: ChannelId | None = None
     """None: in all channels."""
     number: int = 0
-    """The seq of an erased message, or the device flag of a logout."""
+    """The seq of an erased message, or the device flag of a logout, which is -1 for all devices."""
 
 
 class Details(NamedTuple):
@@ -60,6 +60,8 @@ class LaterChanges:
         self._covered_ms = min(point.at_ms, point.branch.dates(point.backup).began_ms)
         self.changes: dict[Change, Details] = {}
         """Restrictions that were lifted again are left out."""
+        self.erased_channels: dict[str, set[ChannelId]] = {}
+        """By uid, where the erasures of a user have found messages."""
         self.uncovered: list[Period] = []
         """Oldest first. The last one has no end."""
         self._read_branch(point.branch, point.positions)
@@ -120,7 +122,10 @@ class LaterChanges:
             case commands.ForgetUser(uid):
                 self.changes[Change("forgotten", uid)] = Details(at_ms)
             case commands.QuitDevices(uid, device_flags):
-                self.changes |= {Change("logout", uid, number=flag): Details(at_ms) for flag in device_flags}
+                # The route takes one flag, or all of them.
+                self.changes[Change("logout", uid, number=device_flags[0] if len(device_flags) == 1 else -1)] = Details(
+                    at_ms
+                )
             case commands.RestrictUser(uid, kind, is_on, until_ms):
                 self._switch(Change("ban" if kind == commands.BAN_USER else "mute", uid), is_on, at_ms, until_ms)
             case commands.MuteInChannel(channel, uid, is_on, until_ms):
@@ -146,6 +151,8 @@ class LaterChanges:
             if digest in self._erasure_digests:
                 self._named_digests.add(digest)
                 self.changes[Change("erasure", uid, scope)] = Details(at_ms)
+                if command.seqs:
+                    self.erased_channels.setdefault(uid, set()).add(channel)
                 return
         for seq in () if command.is_cmd else command.seqs:
             self.changes[Change("erased_message", uid, channel, seq)] = Details(at_ms)

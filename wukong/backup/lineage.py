@@ -180,7 +180,7 @@ class Lineage:
             f"{len(branch.backups):,} backups from {first} to {last}" if branch.backups[1:] else f"1 backup of {last}"
         )
         full = next((each for _, each in reversed(branch.backups) if not each.base), None)
-        size = f", with {sum(part.pairs for part in full.slots):,} rows" if full else ""
+        size = f"; the last full one has {sum(part.pairs for part in full.slots):,} rows" if full else ""
         installation = branch.identity.installation or "unknown"
         return f"cluster {branch.cluster} of installation {installation}, {origin}: {backups}{size}"
 

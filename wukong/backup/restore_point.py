@@ -78,12 +78,17 @@ def choose_point(path: Path, time: ParsedTime | None = None) -> tuple[Lineage, R
 def _point_of(branch: Branch, backup: Backup, reason: str) -> RestorePoint:
     """Return the point that has all of a backup. Raises DataError if a file that it needs is missing."""
     check_format(backup)
-    sources = slot_sources(backup_chain(backup))
-    for path, part in (each for source in sources for each in (source.rows, *source.entries)):
-        if not path.exists():
-            raise DataError(f"{path} is missing. {DAMAGE_ADVICE}")
-        if (size := path.stat().st_size) != part.size_bytes:
-            raise DataError(f"{path}: byte {size}: the file should have {part.size_bytes} bytes. {DAMAGE_ADVICE}")
+    try:
+        sources = slot_sources(backup_chain(backup))
+        for path, part in (each for source in sources for each in (source.rows, *source.entries)):
+            if not path.exists():
+                raise DataError(f"{path} is missing. {DAMAGE_ADVICE}")
+            if (size := path.stat().st_size) != part.size_bytes:
+                raise DataError(f"{path}: byte {size}: the file should have {part.size_bytes} bytes. {DAMAGE_ADVICE}")
+    except DataError as error:
+        if branch.complete:
+            error.add_note(f"  The newest backup with all its files is {[*branch.complete.values()][-1].path}")
+        raise
     return RestorePoint(branch, backup, sources, backup.manifest.at_ms, reason)
 
 

@@ -35,7 +35,7 @@ _PLAIN, _ZLIB = 0, 1
 # time.
 _LEVEL: Final = 1
 
-DAMAGE_ADVICE: Final = "Use another backup (`wukong backup list` shows complete ones), or another copy of this one"
+DAMAGE_ADVICE: Final = "Put another copy of the file there, or name an earlier backup instead of the directory"
 
 
 class FileSummary(NamedTuple):

@@ -69,6 +69,16 @@ def test_verify_names_each_damaged_file(wukong: RunWukong, tmp_path: Path) -> No
     assert wukong("backup", "verify", tmp_path).exit_code == 0
 
 
+def test_after_a_missing_file_the_last_usable_backup_is_named(wukong: RunWukong, tmp_path: Path) -> None:
+    backup = make(tmp_path / "5", [("rows", 5, 1, [applied(5, 1)])])
+    for index in (6, 7, 8):
+        backup = make(tmp_path / str(index), [("entries", index, 1, [entry_pair(index, 1, b"\1")])], backup)
+    (tmp_path / "7" / "slot-000.log").unlink()
+    assert f"with all its files is {tmp_path / '6'}" in wukong("restore", tmp_path, "--dry-run").stderr
+    lines = wukong("backup", "list", tmp_path).stdout.splitlines()
+    assert ["cannot be restored" in line for line in lines[:4]] == [False, False, True, True]
+
+
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

@@ -78,7 +78,7 @@ def test_the_plan_names_what_the_operator_has_to_repeat(site: Site, tmp_path: Pa
     for uid in ("troll\x1b[2J", "pardoned"):
         site.post("/user/ban", uid=uid)
     site.post("/user/unban", uid="pardoned")
-    site.post("/user/device_quit", uid="eve", device_flag=1)
+    site.post("/user/device_quit", uid="eve", device_flag=-1)
     last = site.do("backup", site.backups)
 
     plan = site.do("restore", site.first["path"], "--dry-run")["plan"]
@@ -97,6 +97,7 @@ def test_the_plan_names_what_the_operator_has_to_repeat(site: Site, tmp_path: Pa
     command = "restore", site.first["path"], "--data-dir", tmp_path / "data"
     text = site.run(*command, "--dry-run")[1]
     assert "erased the messages of user bob in group lunch" in text and "1 further erasure" in text
+    assert "user ann in all channels: group lunch" in text and text.count("logged out") == 1
     assert "\x1b" not in text and not (tmp_path / "data").exists()
     assert site.run(*command)[1].startswith(text)
     assert site.do("restore", site.backups, "--dry-run")["plan"]["later_changes"] == []
@@ -122,6 +123,7 @@ def test_a_restored_cluster_asks_for_a_backup(site: Site) -> None:
     site.back_up()
     site.restore(site.backups)
     assert "backup" in site.problems()
+    assert "If it is only a rehearsal: wukong backup retire" in site.run("backup", site.backups)[1]
     assert site.back_up()["histories"] == 1
     assert "backup" not in site.problems()
 

@@ -118,6 +118,16 @@ def test_a_gap_loses_only_the_messages_that_were_sent_in_it(chat: Chat) -> None:
     assert [chat.undelete(), chat.undelete()] == [(3, {"in_gap": 1}), (0, {"in_gap": 1})]
 
 
+def test_messages_that_a_gap_has_lost_are_still_reported_when_the_older_backups_are_gone(chat: Chat) -> None:
+    chat.send(2)
+    chat.keep_one()
+    chat.back_up_after_gap()
+    assert chat.undelete() == (3, {"in_gap": 1})
+    chat.do("backup", chat.backups)
+    chat.do("backup", "prune", chat.backups, "--keep", 1)
+    assert chat.undelete() == (0, {"before_backups": 1})
+
+
 def test_messages_that_may_have_changed_in_a_gap_need_an_option(chat: Chat) -> None:
     chat.do("moderate", "delete", chat.name, 1)
     chat.keep_one()

@@ -75,7 +75,11 @@ class Site:
 
     def follow(self, section: str, blocks: slice = slice(None), **replacements: str) -> None:
         """Run the lines of a section's blocks."""
-        for line in "".join(each.text for each in blocks_of(SECTIONS[section])[blocks]).splitlines():
+        for line in (
+            "".join(each.text for each in blocks_of(SECTIONS[section])[blocks])
+            .replace(" && systemctl", "\nsystemctl")
+            .splitlines()
+        ):
             if line.startswith("systemctl stop") and line.endswith(" wukong"):
                 self.node.stop()
             elif line == "systemctl start wukong":

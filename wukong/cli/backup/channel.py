@@ -78,12 +78,12 @@ async def restore_channel(
     lines = [summarize(channel_name(kind, channel_id), restored, present, before.policy)]
     if from_backup:
         lines.append(
-            f"As of {format_time(backup.manifest.at_ms)}, without later edits or erasures: {from_backup:,} of them."
+            f"As of {format_time(backup.manifest.began_ms)}, without later edits or erasures: {from_backup:,} of them."
         )
     if unerased_uids:
         lines.append(
-            f"This has undone erasures of: {printable(', '.join(unerased_uids))}. Repeat those that were right. "
-            "Erased messages that were sent after this backup stay empty."
+            f"This or an earlier restore has undone erasures of: {printable(', '.join(unerased_uids))}. Repeat those "
+            "that were right. Erased messages that were sent after this backup stay empty."
         )
     elif run.empty:
         lines.append(

@@ -1,6 +1,5 @@
 """`wukong restore --data-dir`: creates the data directories of a new cluster from backups."""
 
-import shlex
 import sys
 from pathlib import Path
 from typing import Any
@@ -85,7 +84,8 @@ def _check_cluster_id(lineage: Lineage, cluster: int, point: RestorePoint) -> No
             branch.cluster != point.branch.cluster or branch.end != point.positions
         ):
             raise DataError(
-                f"the cluster of {branch.newest.path} already has the id {cluster:x}. Choose a new --cluster-id"
+                f"the cluster of {branch.newest.path} already has the id {cluster:x}. Choose a new --cluster-id. "
+                "To add a node to that cluster instead, start the node with an empty data directory"
             )
 
 
@@ -95,12 +95,7 @@ def _next_steps(point: RestorePoint, cluster: int, members: list[int], created: 
         f"The new cluster is {cluster:x}, of node{'s' * (len(members) > 1)} {', '.join(map(str, members))}.",
         f"Start with dataDir and cluster.nodeId as above and wukong.slotCount {len(point.sources)}"
         + (", and with all nodes in initNodes." if len(members) > 1 else "."),
-        "The original nodes must not serve these clients any more.",
-        "Erasures, recalls and bans after the restored entries are undone: repeat them. Then take a full backup.",
+        "If it replaces the old cluster, never start that again. Repeat the erasures, recalls and bans that the "
+        "restore has undone, and take a full backup.",
     ]
-    if point.positions != point.branch.end and not point.branch.is_retired:
-        newest = shlex.quote(str(point.branch.newest.path))
-        lines.append(
-            f"If this cluster replaces the old one, give that up after the backup: wukong backup retire {newest}"
-        )
     return "\n".join(lines)

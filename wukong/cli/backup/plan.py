@@ -17,6 +17,7 @@ from wukong.util.printable import printable
 
 # Of each kind, so that thousands of logouts hide no erasure.
 _LINES_LIMIT_COUNT: Final = 100
+_CHANNELS_LIMIT_COUNT: Final = 20
 _DESCRIPTIONS: Final[dict[Kind, str]] = {
     "erasure": "erased the messages of {who}{where}",
     "erased_message": "erased message {number}{where}, by {who}",
@@ -24,7 +25,7 @@ _DESCRIPTIONS: Final[dict[Kind, str]] = {
     "ban": "banned {who}",
     "mute": "muted {who}{where}",
     "send_ban": "set send_ban of {who}",
-    "logout": "logged out {who} on device_flag {number}",
+    "logout": "logged out {who}, with device_flag {number}",
 }
 
 
@@ -42,7 +43,10 @@ def make_plan(lineage: Lineage, point: RestorePoint) -> Result:
         "",
     ]
     if changes:
-        lines += ["The restore undoes these later changes. Repeat those that were right:", *_list_changes(changes)]
+        lines += [
+            "The restore undoes these later changes. Repeat those that were right:",
+            *_list_changes(changes, later),
+        ]
     else:
         lines.append("The saved logs show no later erasures, forgotten users, bans or logouts.")
     lines.append("The backups lack the changes of these periods. Look for such requests in your own records:")
@@ -56,14 +60,14 @@ def make_plan(lineage: Lineage, point: RestorePoint) -> Result:
         "parent_cluster": branch.cluster,
         "positions": point.positions,
         "newest_entry_ms": newest_ms,
-        "later_changes": [_to_json(change, details) for change, details in changes],
+        "later_changes": [_to_json(change, details, later) for change, details in changes],
         "uncovered": [period._asdict() for period in later.uncovered],
         "warnings": warnings,
     }
     return Result(value, "\n".join([*lines, *map(printable, warnings), ""]))
 
 
-def _list_changes(changes: list[tuple[Change, Details]]) -> list[str]:
+def _list_changes(changes: list[tuple[Change, Details]], later: LaterChanges) -> list[str]:
     lines, counts = [], Counter[Kind]()
     for (kind, uid, channel, number), (at_ms, until_ms) in changes:
         counts[kind] += 1
@@ -74,17 +78,24 @@ def _list_changes(changes: list[tuple[Change, Details]]) -> list[str]:
         text = _DESCRIPTIONS[kind].format(who=who, where=f" in {place}" if place else "", number=number)
         if kind == "ban" and channel and channel.type == PERSON:
             text += " with /channel/info"
+        if kind == "erasure" and not channel:
+            names = [channel_name(each.type, each.id) for each in sorted(later.erased_channels.get(uid, ()))]
+            text += f" in all channels: {', '.join(names[:_CHANNELS_LIMIT_COUNT]) or 'none had any'}"
+            text += ", and more that --json lists" if names[_CHANNELS_LIMIT_COUNT:] else ""
         lines.append(
             f"  {format_time(at_ms // 1000 * 1000)}  {text}" + (f" until {format_time(until_ms)}" if until_ms else "")
         )
-    if hidden := len(changes) - len(lines):
-        lines.append(f"  and {hidden:,} more, which --dry-run --json lists")
+    for kind, count in counts.items():
+        if count > _LINES_LIMIT_COUNT:
+            lines.append(
+                f'  and {count - _LINES_LIMIT_COUNT:,} more of the kind "{kind}", which --dry-run --json lists'
+            )
     return lines
 
 
 def _list_warnings(lineage: Lineage, point: RestorePoint, later: LaterChanges) -> list[str]:
     warnings = [f"Not considered: {problem}" for problem in lineage.unreadable().values()]
-    if point.positions != point.branch.end:
+    if point.positions != point.branch.end and not point.branch.is_retired:
         warnings.append(f"The cluster went on after this point. Its newest backup is {point.branch.newest.path}.")
     if later.unnamed_erasures:
         warnings.append(
@@ -101,10 +112,13 @@ def _list_warnings(lineage: Lineage, point: RestorePoint, later: LaterChanges) -
     return warnings
 
 
-def _to_json(change: Change, details: Details) -> dict[str, Any]:
+def _to_json(change: Change, details: Details, later: LaterChanges) -> dict[str, Any]:
     value: dict[str, Any] = {"kind": change.kind, "uid": change.uid, "at_ms": details.at_ms}
     if change.channel:
         value |= {"channel_id": change.channel.id, "channel_type": change.channel.type}
+    elif change.kind == "erasure":
+        channels = sorted(later.erased_channels.get(change.uid, ()))
+        value["channels"] = [{"channel_id": each.id, "channel_type": each.type} for each in channels]
     if details.until_ms:
         value["until_ms"] = details.until_ms
     if change.kind in ("erased_message", "logout"):

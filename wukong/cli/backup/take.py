@@ -1,5 +1,6 @@
 """`wukong backup DIR`: takes a backup of a running cluster or of stopped nodes, and reports it."""
 
+import shlex
 import time
 from pathlib import Path
 from typing import Any, Final
@@ -33,6 +34,11 @@ async def take_backup(admin: FailoverClient, directory: Path, *, is_incremental:
         )
     if download.full_reason:
         text += f"\nThis is a full backup, because {download.full_reason}."
+    if (fork := backup.manifest.parent) and download.is_first_of_branch:
+        text += (
+            f"\nThis cluster was restored from cluster {fork.cluster}, and its backups now continue those. If it is "
+            f"only a rehearsal: wukong backup retire {shlex.quote(str(backup.path))}"
+        )
     return backup, Result(value, text)
 
 

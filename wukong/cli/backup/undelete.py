@@ -25,7 +25,7 @@ from wukong.api.admin.restoring import (
 from wukong.api.admin.retention import PolicyShape
 from wukong.api.data.channel_names import parse_operator_channel
 from wukong.backup.channel_backup import MessageBatch, SavedMessage, message_batches, newest_messages
-from wukong.backup.deletions import Selection, SlotDeletions, open_deletions
+from wukong.backup.deletions import Selection, SlotDeletions, count_holes, open_deletions
 from wukong.backup.lineage import History, Lineage
 from wukong.backup.manifest import check_format
 from wukong.backup.times import ParsedTime
@@ -165,7 +165,10 @@ class Undeletion:
             else:
                 yield saved
         self.shortfalls.add(Reason.IN_GAP, channel, unseen)
-        self.shortfalls.add(Reason.BEFORE_BACKUPS, channel, min(summary.earlier_count, trimmed.first_seq - 1))
+        # A restore from other backups may have brought some of those back.
+        holes = count_holes(state, part) if summary.earlier_holes or summary.earlier_count else 0
+        earlier = min(summary.earlier_count + summary.earlier_holes, trimmed.first_seq - 1 + holes)
+        self.shortfalls.add(Reason.BEFORE_BACKUPS, channel, earlier)
 
     def _count_unhandled(self, lowest_seq: int, highest_seq: int) -> int:
         handled = range(max(lowest_seq, self._handled_seqs.start), min(highest_seq + 1, self._handled_seqs.stop))
