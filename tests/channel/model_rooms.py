@@ -80,7 +80,7 @@ class Rooms(Members, Users):
             channel.confirmed[uid] = len(channel.commands)
             if uid in channel.implicit() and (channel.chat or channel.commands):
                 channel.forgotten.add(uid)
-                channel.ever_forgotten.add(uid)
+                channel.ever_forgotten[uid] = len(channel.chat)
         for event in self.events:
             if event.message and event.message.recipients is None and uid not in self.channel(event.channel).implicit():
                 event.recipients -= {uid}

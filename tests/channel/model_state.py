@@ -157,7 +157,8 @@ class Channel:
     last_edits: dict[str, list[tuple[int, int]]] = field(default_factory=dict)
     # Implicit members who were forgotten since the last message.
     forgotten: set[str] = field(default_factory=set)
-    ever_forgotten: set[str] = field(default_factory=set)
+    # All of them, also without a mark -> the last seq at that time.
+    ever_forgotten: dict[str, int] = field(default_factory=dict)
     # Users who were forgotten under format 8 -> the last seq at that time.
     forgotten_after: dict[str, int] = field(default_factory=dict)
     # uid -> number of the slot's webhook events at each time that they muted or unmuted the chat.
