@@ -117,7 +117,7 @@ async def test_a_repeated_restore_names_an_erasure_without_a_record_until_the_me
     for count in (1, 0):
         assert await api.post("/restore/messages", restore) == {"restored": count, "unerased_uids": ["a"]}
     await api.post("/message/revoke", erased)
-    assert await api.post("/restore/messages", restore) == {"restored": 0}
+    assert await api.post("/restore/messages", restore) == {"restored": 0, "recalled_seqs": [1]}
 
 
 async def test_a_restore_leaves_no_gap_where_retention_has_deleted_recalled_messages(api: Api) -> None:
@@ -127,6 +127,7 @@ async def test_a_restore_leaves_no_gap_where_retention_has_deleted_recalled_mess
         await api.post("/message/revoke", message)
     await api.post("/retention/set", WHERE | {"count": 1})
     await api.post("/retention/run", WHERE)
-    assert [await api.post("/restore/messages", restore) for _ in range(2)] == [{"restored": 3}, {"restored": 0}]
+    answers = [await api.post("/restore/messages", restore) for _ in range(2)]
+    assert answers == [{"restored": count, "recalled_seqs": [2, 3]} for count in (3, 0)]
     history = [(each["message_seq"], each.get("revoke")) for each in await read_messages(api)]
     assert history == [(1, None), (2, 1), (3, 1), (4, None)]

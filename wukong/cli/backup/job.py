@@ -20,7 +20,6 @@ from wukong.cli.backup import restic
 from wukong.cli.backup.take import take_backup
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.output import (
-    EXIT_REFUSED,
     Result,
     explain_error,
     format_count,
@@ -50,6 +49,8 @@ class Job:
         self.lines: list[str] = []
         self.failed: list[str] = []
         """Names of the steps that have failed."""
+        self.exit_status = 0
+        """That of the first one."""
 
     async def run(self, keep: str, keep_snapshots: str) -> None:
         with self._step("the check of the settings"):
@@ -157,7 +158,9 @@ class Job:
                 yield
         except (WukongError, OSError, TimeoutError, ValueError) as error:
             self.failed.append(name)
-            warn_of_error(f"{name} has failed: {explain_error(error)[0]}", error)
+            text, status = explain_error(error)
+            self.exit_status = self.exit_status or status
+            warn_of_error(f"{name} has failed: {text}", error)
 
 
 def _check_line_ends(prefix: str, advice: str = "") -> None:
@@ -182,6 +185,4 @@ async def run_job(admin: FailoverClient, directory: Path, keep: str, keep_snapsh
         job = Job(admin, directory, lock.fileno())
         await job.run(keep, keep_snapshots)
     summary = [f"Failed: {', '.join(job.failed)}."] if job.failed else []
-    return Result(
-        {"done": job.lines, "failed": job.failed}, "\n".join(job.lines + summary), EXIT_REFUSED if job.failed else 0
-    )
+    return Result({"done": job.lines, "failed": job.failed}, "\n".join(job.lines + summary), job.exit_status)
