@@ -68,6 +68,7 @@ def test_every_documented_benchmark_is_run_here() -> None:
     assert named - {"README", "md"} <= SHORT_OPTIONS.keys()
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", SHORT_OPTIONS)
 def test_a_benchmark_runs_and_prints_numbers(name: str, tmp_path: Path) -> None:

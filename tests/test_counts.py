@@ -58,6 +58,7 @@ def test_a_changed_cost_fails_with_its_function_until_it_is_recorded(
     assert all("Pings are validated" in path.read_text() for path in tmp_path.glob("*.json"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [["--record", "REASON"], ["--record", ""], ["--check", "--only", "ping"]])
 def test_a_record_without_a_reason_and_a_partial_check_are_refused(options: list[str]) -> None:
     command = [sys.executable, "-m", "benchmarks.counts", *options]

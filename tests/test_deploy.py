@@ -174,7 +174,7 @@ def own_settings(https: int, tcp: int) -> dict[str, object]:
 
 
 @pytest.fixture
-def proxied(tmp_path: Path) -> Iterator[Proxied]:
+def proxied(starts_server: None, tmp_path: Path) -> Iterator[Proxied]:
     """A node behind nginx, with ports and files of this test."""
     nginx = program("nginx", "nginx")
     module = MODULE if MODULE.exists() else unpacked("**/ngx_stream_module.so", "libnginx-mod-stream")

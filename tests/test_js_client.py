@@ -12,6 +12,7 @@ from tests.support.node import check_result, run
 ROOT = Path(__file__).parents[1]
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_the_quick_tests_pass() -> None:
     check_result(subprocess.run([ROOT / "scripts/test-js"], capture_output=True, text=True, check=False))

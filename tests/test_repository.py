@@ -168,6 +168,7 @@ def test_on_a_python_that_is_too_old_the_command_names_a_fix() -> None:
     assert ended.stderr.startswith("wukong: needs Python 3.11 to 3.14") and "`scripts/serve`" in ended.stderr
 
 
+@pytest.mark.slow
 def test_on_a_python_that_is_too_new_the_server_names_the_supported_versions() -> None:
     code = """
 import sys
@@ -190,6 +191,7 @@ main()
     assert "`scripts/serve`" in ended.stderr
 
 
+@pytest.mark.slow
 def test_no_file_contains_a_machine_specific_path() -> None:
     # Concatenated, so that this file does not match. The exceptions are data directories of WuKongIM's containers.
     ours = ["w" + "ork", "r" + "oot(?!/wukongim\\b)", "ho" + "me/(?!op\\b|wukongimdata\\b)\\w+"]
@@ -262,6 +264,7 @@ def test_the_sdk_needs_nothing_that_windows_lacks() -> None:
     subprocess.run([sys.executable, "-c", code], check=True, timeout=60)
 
 
+@pytest.mark.slow
 def test_a_type_checker_finds_the_sdk_from_another_directory(tmp_path: Path) -> None:
     (tmp_path / "bot.py").write_text("from wukong.client import connect\n\nbot = connect('127.0.0.1:5100', 'bot')\n")
     # This checks only that mypy finds the SDK, not the SDK's types.

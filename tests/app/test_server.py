@@ -259,6 +259,7 @@ async def test_ports_on_all_addresses_accept_ipv4_and_ipv6(tmp_path: Path, host:
         await server.stop()
 
 
+@pytest.mark.slow
 async def test_a_proxy_in_the_environment_gets_one_line_without_its_password(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, unused_address: str
 ) -> None:

@@ -185,6 +185,7 @@ def equal_to_serial(log: list[Pack], random: Random, run: Run) -> None:
 pytestmark = pytest.mark.usefixtures("small_limits")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_any_cut_into_packs_entries_and_batches_equals_serial_apply(seed: int) -> None:
     random = Random(seed)
@@ -209,6 +210,7 @@ def test_one_batch_for_everything_equals_serial_apply() -> None:
     assert run.rows().keys() == reference.rows().keys()
 
 
+@pytest.mark.slow
 def test_the_logs_of_this_test_hold_what_matters() -> None:
     log = a_log(Random("0 0"), 1_500)
     kinds = [{type(command).__name__ for command in pack.commands} for pack in log]

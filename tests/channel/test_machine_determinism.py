@@ -7,6 +7,8 @@ import sys
 from pathlib import Path
 from random import Random
 
+import pytest
+
 from tests.channel.test_machine_batching import a_log, serial
 from wukong.channel.schema.rows import encode
 
@@ -24,6 +26,7 @@ def digest() -> str:
     return found.hexdigest()
 
 
+@pytest.mark.slow
 def test_two_processes_with_different_hash_seeds_agree_on_every_byte() -> None:
     command = [sys.executable, "-m", "tests.channel.test_machine_determinism"]
     found = set()

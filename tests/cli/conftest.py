@@ -20,7 +20,7 @@ COMMANDS = cache(get_command)
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     """Start a server. Files don't share one, because their order differs from run to run."""
     process = ServerProcess(tmp_path_factory.mktemp("server"))
     process.start()

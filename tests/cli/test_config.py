@@ -113,6 +113,7 @@ def test_misspelt_variable_is_shown_with_a_suggestion(wukong: RunWukong, monkeyp
     assert "did you mean WK_HTTPADDR?" in wukong("config", "check").stdout
 
 
+@pytest.mark.slow
 def test_server_logs_warnings_with_line_numbers(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path, {"nonsense": 1})
     server.start()

@@ -51,6 +51,7 @@ def test_tail_ends_when_its_pipe_is_closed(on_node: RunWukong, node: ServerProce
         assert errors.read() == ""
 
 
+@pytest.mark.slow
 def test_tail_continues_after_a_server_restart(
     wukong: RunWukong, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

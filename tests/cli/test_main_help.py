@@ -40,6 +40,7 @@ EXAMPLES_IN_ORDER = (
     "retention default set",
     "retention default clear",
     "backup take",
+    "backup job",
     "backup list",
     "backup verify",
     "channel remove",
@@ -139,7 +140,7 @@ def test_no_command_takes_another_servers_200_for_success(
             if verb.name != "doctor":
                 options = ["--api", server.url, *({"--yes"} & verb.options)]
                 options += ["--tcp", server.tcp] * ("--tcp" in verb.examples[0])
-                result = wukong(*split_arguments(verb.examples[0]), *options, text="a line\n")
+                result = wukong(*split_arguments(verb.examples[0].replace("/backups", ".")), *options, text="a line\n")
                 assert (result.exit_code, server.url in result.stderr) == (3, True), f"{verb.name}: {result.output}"
         result = wukong("import", "--from", server.url, "--to", server.url, "--users", "uids.txt")
         assert (result.exit_code, "check that --from leads" in result.stderr) == (3, True)
@@ -152,7 +153,7 @@ def test_unreachable_server_is_reported_with_address_and_advice(
     monkeypatch.chdir(tmp_path)
     arguments = {"--api": [unused_address], "--tcp": [unused_address], "--yes": []}
     options = [word for option in verb.options & arguments.keys() for word in (option, *arguments[option])]
-    result = wukong(*split_arguments(verb.examples[0]), *options, text="a line\n")
+    result = wukong(*split_arguments(verb.examples[0].replace("/backups", ".")), *options, text="a line\n")
     assert result.exit_code == (1 if verb.name == "doctor" else 3)
     message = result.stdout if verb.name == "doctor" else result.stderr
     assert unused_address in message
@@ -161,7 +162,7 @@ def test_unreachable_server_is_reported_with_address_and_advice(
 
 
 @pytest.fixture(scope="module")
-def new_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def new_server(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     process = ServerProcess(tmp_path_factory.mktemp("help"))
     process.start()
     yield process
@@ -186,7 +187,8 @@ def test_examples_work_with_a_server(
             line = re.sub(
                 r"http://node1:5001,http://node2:5001|http://(127\.0\.0\.1|node1):5001", new_server.http_url, example
             )
-            line = line.replace("--data /data", "--data stopped")
+            # That directory is of another installation.
+            line = line.replace("/backups --data /data", "of-stopped --data stopped")
             result = wukong(*split_arguments(line.replace("/backups", str(tmp_path / "backups"))), text="a line\n")
             if result.exit_code != 0:
                 failures[example] = result.output

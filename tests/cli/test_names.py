@@ -30,7 +30,7 @@ GROUPS = [f"club-{number}\x1b[2J\n{FORGED}" for number in range(20)]
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     """A server with data of version 0.3, which still accepted new ids with control characters."""
     directory = tmp_path_factory.mktemp("names")
     server = ServerProcess(directory / "server")

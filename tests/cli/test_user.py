@@ -31,6 +31,7 @@ def test_connections_and_conversations_of_a_user(on_node: RunWukong, node: Serve
     run(be_kicked())
 
 
+@pytest.mark.slow
 def test_new_token_replaces_the_previous_one(wukong: RunWukong, tmp_path: Path) -> None:
     server = ServerProcess(tmp_path, {"tokenAuthOn": True})
     server.start()

@@ -3,12 +3,15 @@
 import asyncio
 from pathlib import Path
 
+import pytest
+
 from tests.support.server import ServerProcess
 from wukong.client import AdminClient, ChannelType, HttpSyncProvider, connect
 
 GROUP = ChannelType.GROUP
 
 
+@pytest.mark.slow
 async def test_commands_are_delivered_once_and_delay_no_message(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path)
     await asyncio.to_thread(server.start)

@@ -38,7 +38,7 @@ SETTINGS: dict[str, Any] = {
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     process = ServerProcess(tmp_path_factory.mktemp("server"), SETTINGS)
     process.start()
     yield process
@@ -206,6 +206,7 @@ async def test_word_filter_checks_the_largest_edit() -> None:
         assert base64.b64decode((await response.json())["payload"]) == b'"****"'
 
 
+@pytest.mark.slow
 async def test_word_filter_changes_messages_before_they_are_stored(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     settings = {"wukong": {"beforeSend": [{"url": f"http://127.0.0.1:{port}/", "onFailure": "refuse"}]}}

@@ -15,6 +15,7 @@ MESSAGES_COUNT = 60
 WITHIN_S = 15.0
 
 
+@pytest.mark.cluster
 async def test_failover_to_another_node_misses_nothing(tmp_path: Path) -> None:
     with running_cluster(tmp_path, proxied=False) as cluster:
         async with AdminClient([node.http_url for node in cluster]) as admin:

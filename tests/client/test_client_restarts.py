@@ -17,7 +17,7 @@ TIMEOUT_S = 60
 
 
 @pytest.fixture
-def node(tmp_path: Path) -> Iterator[ServerProcess]:
+def node(starts_server: None, tmp_path: Path) -> Iterator[ServerProcess]:
     process = ServerProcess(tmp_path / "node")
     process.start()
     yield process

@@ -29,6 +29,7 @@ def chinese_texts() -> set[str]:
     return {text for text in texts if any("一" <= sign <= "鿿" for sign in text)} - LABELS
 
 
+@pytest.mark.slow
 def test_all_api_errors_have_an_english_text(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LC_ALL", "C.UTF-8")
     texts = chinese_texts()

@@ -43,7 +43,7 @@ LARGE_BYTES, LARGE_COUNT = 500_000, 12
 
 
 @pytest.fixture(scope="module")
-def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
+def running(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
     with running_cluster(tmp_path_factory.mktemp("cluster"), settings=SETTINGS, before=BEFORE) as cluster:
         yield cluster
         assert cluster.complaints() == []

@@ -4,11 +4,14 @@ import socket
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from tests.support.cluster import ClusterProcesses
 from tests.support.waiting import until
 from tests.support.wire import unique
 
 
+@pytest.mark.cluster
 async def test_a_front_is_healthy_only_when_its_client_ports_are_open(tmp_path: Path) -> None:
     with closing(ClusterProcesses(tmp_path, 1, {}, secret=unique("a-secret"), fronts=1, proxied=False)) as cluster:
         node, front = cluster.all

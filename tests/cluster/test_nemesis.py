@@ -11,6 +11,8 @@ import pytest
 
 from tests.cluster.nemesis import deck, line, run
 
+pytestmark = pytest.mark.cluster
+
 CYCLES = int(os.environ.get("WUKONG_NEMESIS_CYCLES", "4"))
 # Faults that every change has to pass. scripts/soak-cluster uses all.
 SHORT = {1: ["kill-all"], 3: ["kill-leader", "pause-leader", "silence-leader", "mute"]}

@@ -18,7 +18,7 @@ WITHIN_S = 60.0
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
+def cluster(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
     settings = {"tokenAuthOn": True}
     with running_cluster(tmp_path_factory.mktemp("phones"), settings=settings, proxied=False) as started:
         yield started

@@ -5,6 +5,8 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from tests.compat.js_client import HERE, install
 from tests.support.cluster import running_cluster
 from tests.support.http import open_api, payload_of
@@ -25,6 +27,7 @@ def run_sdk(node: ServerProcess, on_step: Callable[[str], None] = lambda line: N
     assert script.returncode == 0
 
 
+@pytest.mark.slow
 def test_the_sdk_edits_messages_on_one_node(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path)
     server.start()
@@ -35,6 +38,7 @@ def test_the_sdk_edits_messages_on_one_node(tmp_path: Path) -> None:
     assert server.complaints() == []
 
 
+@pytest.mark.cluster
 async def test_confirmed_edits_survive_the_death_of_the_chats_leader(tmp_path: Path) -> None:
     with running_cluster(tmp_path, settings={"wukong": {"slotCount": 3}}, proxied=False) as cluster:
         leader = cluster[cluster.wait_leaders(balanced=True)[cluster.slot(person_id("alice", "bob"))]]

@@ -32,7 +32,7 @@ def node() -> Iterator[Node]:
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def server(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     process = ServerProcess(tmp_path_factory.mktemp("js"), SETTINGS)
     process.start()
     yield process
@@ -292,7 +292,7 @@ def test_messages_in_flight_during_a_crash_are_stored_once(
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
+def cluster(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
     with running_cluster(tmp_path_factory.mktemp("js-cluster"), settings=SETTINGS, proxied=False) as nodes:
         yield nodes
         assert nodes.complaints() == []

@@ -147,7 +147,7 @@ KEYS = sorted(
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def server(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     """A process with the file above, as it is."""
     found = ServerProcess(tmp_path_factory.mktemp("every-key"))
     found.http_port, found.tcp_port, found.ws_port, manager, demo, cluster, unused = free_ports(7)

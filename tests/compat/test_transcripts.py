@@ -108,6 +108,7 @@ def needs_single_node(case: Case) -> bool:
     return '"/connz"' in json.dumps(case["steps"])
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(RUN_TIMEOUT_S)
 @pytest.mark.parametrize("case", CASES, ids=[case["name"] for case in CASES])
 def test_the_server_answers_as_recorded(case: Case, outcomes: Callable[[str], Outcomes]) -> None:
@@ -115,6 +116,7 @@ def test_the_server_answers_as_recorded(case: Case, outcomes: Callable[[str], Ou
     assert lines == [], "\n".join(lines)
 
 
+@pytest.mark.cluster
 @pytest.mark.timeout(RUN_TIMEOUT_S)
 @pytest.mark.parametrize("mode", CLUSTER_MODES)
 def test_three_nodes_answer_like_one(mode: str, tmp_path: Path) -> None:

@@ -81,6 +81,7 @@ def test_a_session_is_found_by_its_key() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("receivers", [1, 100])
 def test_over_the_limit_the_oldest_pushes_are_discarded_and_forgotten_ms_is_set(receivers: int) -> None:
     deliveries = DeliveryHistory(64 * KIB)

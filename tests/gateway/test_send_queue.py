@@ -213,6 +213,7 @@ async def test_a_reader_that_pauses_loses_nothing(make_env: MakeEnvironment) -> 
     assert (await env.session_info(1)).pending_bytes == 0
 
 
+@pytest.mark.slow
 async def test_pongs_for_a_client_that_does_not_read_are_limited_too(make_env: MakeEnvironment) -> None:
     env = await make_env(outbound_limit_bytes=200_000, protocol={"encryption": False})
     client = await env.logged_in("slow")

@@ -77,6 +77,7 @@ def test_a_slow_disk_collects_only_a_limited_number_of_reads() -> None:
     assert len(store.reads) == READS_LIMIT_COUNT + 1
 
 
+@pytest.mark.cluster
 @pytest.mark.timeout(120)
 async def test_the_leader_and_its_follower_prefetch_and_a_failed_read_changes_nothing(tmp_path: Path) -> None:
     cluster = ClusterProcesses(tmp_path, 2, settings={"wukong": {"slotCount": 1}})

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.channel.lists import indexed_members
+from tests.channel.stored_lists import indexed_members
 from tests.support.clock import FakeClock
 from tests.support.memory_store import MemoryStore
 from tests.support.stack import InProcessLog, Stack

@@ -19,6 +19,8 @@ from wukong.pre_send_hooks.messages import HookFailed
 from wukong.pre_send_hooks.pipeline import Decision, PreSendHooks
 from wukong.util.clock import SystemClock
 
+pytestmark = pytest.mark.slow
+
 
 class HookEnvironment(PluginEnvironment):
     def __init__(self, folder: Path) -> None:

@@ -31,6 +31,7 @@ async def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
     await env.stop()
 
 
+@pytest.mark.slow
 async def test_a_new_program_file_starts_and_answers_http_requests(env: PluginEnvironment) -> None:
     assert not env.folder.exists()
     install_fake_plugin(env.folder)
@@ -46,6 +47,7 @@ async def test_a_new_program_file_starts_and_answers_http_requests(env: PluginEn
         await env.plugins.route("probe", HttpRequest("GET", "/", {"X-Latin": "caf\udce9"}))
 
 
+@pytest.mark.slow
 async def test_a_plugin_stops_when_its_file_is_deleted_or_the_node_stops(env: PluginEnvironment) -> None:
     path = install_fake_plugin(env.folder)
     await until(lambda: env.plugins.running)
@@ -58,6 +60,7 @@ async def test_a_plugin_stops_when_its_file_is_deleted_or_the_node_stops(env: Pl
     assert recorded_lines(env.folder)[-1] == "stop"
 
 
+@pytest.mark.slow
 async def test_a_plugin_gets_a_new_configuration_at_once_and_at_its_start(env: PluginEnvironment) -> None:
     install_fake_plugin(env.folder, setup_s=0.2)
     await until(lambda: env.plugins.running)
@@ -72,6 +75,7 @@ async def test_a_plugin_gets_a_new_configuration_at_once_and_at_its_start(env: P
     await env.until_told(f'started {NODE_ID} True {{"name":"Bob"}}')
 
 
+@pytest.mark.slow
 async def test_a_slow_plugin_gets_its_configuration_once(
     env: PluginEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -92,6 +96,7 @@ async def test_a_slow_plugin_gets_its_configuration_once(
     assert len(env.plugins._tasks) == tasks
 
 
+@pytest.mark.slow
 async def test_a_refused_configuration_is_logged_once(
     env: PluginEnvironment, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -109,6 +114,7 @@ async def test_a_refused_configuration_is_logged_once(
     assert caplog.text.count("refuses its configuration") == 1
 
 
+@pytest.mark.slow
 async def test_the_removal_of_an_absent_plugin_is_proposed_once(
     env: PluginEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -125,6 +131,7 @@ async def test_the_removal_of_an_absent_plugin_is_proposed_once(
     assert told == [PutPlugin(NODE_ID, "probe")]
 
 
+@pytest.mark.slow
 async def test_messages_that_a_plugin_missed_are_delivered_later_in_order(env: PluginEnvironment) -> None:
     path = install_fake_plugin(env.folder)
     await env.until_followed()
@@ -140,6 +147,7 @@ async def test_messages_that_a_plugin_missed_are_delivered_later_in_order(env: P
     await until(lambda: all(state.followers.first > state.followers.last for state in env.stack.node.states))
 
 
+@pytest.mark.slow
 async def test_a_message_that_crashes_a_plugin_each_time_is_skipped(
     env: PluginEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -151,6 +159,7 @@ async def test_a_message_that_crashes_a_plugin_each_time_is_skipped(
     assert 2 <= sum(line.startswith("started") for line in lines) <= 6
 
 
+@pytest.mark.slow
 async def test_messages_wait_until_a_plugin_is_ready(env: PluginEnvironment) -> None:
     install_fake_plugin(env.folder, setup_s=0.5)
     await until(lambda: all(state.followers.positions for state in env.stack.node.states))
@@ -160,6 +169,7 @@ async def test_messages_wait_until_a_plugin_is_ready(env: PluginEnvironment) -> 
     assert env.plugins.running["probe"].is_ready.is_set()
 
 
+@pytest.mark.slow
 async def test_a_plugin_continues_after_a_lost_connection(env: PluginEnvironment) -> None:
     install_fake_plugin(env.folder)
     await env.until_followed()
@@ -170,6 +180,7 @@ async def test_a_plugin_continues_after_a_lost_connection(env: PluginEnvironment
     await env.until_told("stored lunch 1 one")
 
 
+@pytest.mark.slow
 async def test_a_plugin_receives_messages_for_a_user_it_answers_for(env: PluginEnvironment) -> None:
     install_fake_plugin(env.folder)
     await env.until_followed()
@@ -178,6 +189,7 @@ async def test_a_plugin_receives_messages_for_a_user_it_answers_for(env: PluginE
     assert not env.plugins.receive("other", RecvPacket())
 
 
+@pytest.mark.slow
 async def test_of_two_programs_of_one_plugin_the_newer_runs(env: PluginEnvironment) -> None:
     install_fake_plugin(env.folder, file="old")
     await until(lambda: env.plugins.running)
@@ -187,6 +199,7 @@ async def test_of_two_programs_of_one_plugin_the_newer_runs(env: PluginEnvironme
     assert list(env.plugins.problems) == ["old.wkp"]
 
 
+@pytest.mark.slow
 async def test_problems_of_programs_are_reported(env: PluginEnvironment, monkeypatch: pytest.MonkeyPatch) -> None:
     install_fake_plugin(env.folder).chmod(0o600)
     (env.folder / "data.wkp").write_bytes(b"\x00\x01")
@@ -200,6 +213,7 @@ async def test_problems_of_programs_are_reported(env: PluginEnvironment, monkeyp
     await until(lambda: not env.plugins.problems)
 
 
+@pytest.mark.slow
 async def test_only_the_data_of_a_removed_plugin_stays(env: PluginEnvironment) -> None:
     path = install_fake_plugin(env.folder)
     await env.until_followed()
@@ -211,6 +225,7 @@ async def test_only_the_data_of_a_removed_plugin_stays(env: PluginEnvironment) -
     await until(lambda: not any(state.followers.positions for state in env.stack.node.states))
 
 
+@pytest.mark.slow
 async def test_the_last_plugin_has_time_to_stop(env: PluginEnvironment) -> None:
     """Also longer than the host polls the directory."""
     install_fake_plugin(env.folder, stop_s=1.5)
@@ -219,6 +234,7 @@ async def test_the_last_plugin_has_time_to_stop(env: PluginEnvironment) -> None:
     assert recorded_lines(env.folder)[-1] == "stop"
 
 
+@pytest.mark.slow
 async def test_a_node_waits_for_a_plugin_that_was_already_stopping(env: PluginEnvironment) -> None:
     path = install_fake_plugin(env.folder, stop_s=0.5)
     await env.until_followed()
@@ -252,6 +268,7 @@ async def test_only_a_stale_socket_is_replaced(tmp_path: Path) -> None:
         await listen(tmp_path, str(tmp_path / "A.sock"), asyncio.Protocol)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 async def test_plugins_connect_if_the_directory_has_capital_letters(tmp_path: Path) -> None:
     env = PluginEnvironment(tmp_path / "Capital" / "plugins")
     await env.stack.start()

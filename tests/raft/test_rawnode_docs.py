@@ -21,6 +21,6 @@ def test_every_function_that_the_walk_names_exists() -> None:
     walk = page.partition("\n## An election and an append\n")[2].partition("\n## ")[0]
     named = set(re.findall(r"`([A-Z]\w+\.\w+)`", walk))
     assert "SyncObj._onTick" in named, "the walk was not found"
-    paths = [path for package in ("raft", "node", "cluster") for path in (ROOT / "wukong" / package).glob("*.py")]
+    paths = [path for package in ("raft", "node", "cluster") for path in (ROOT / "wukong" / package).rglob("*.py")]
     existing = {method for path in (Path(syncobj.__file__), *paths) for method in methods_in(path)}
     assert named - existing == set(), "update docs/design/raft.md"

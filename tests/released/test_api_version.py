@@ -16,9 +16,12 @@ from tests.support.http import ApiError, open_api
 from tests.support.server import ServerProcess
 from wukong.client import Client
 
+pytestmark = pytest.mark.slow
+
 VERSION_3 = {"wukong": {"apiVersion": 3}}
 
 
+@pytest.mark.cluster
 async def test_a_new_cluster_follows_v3_from_its_first_request_but_commands_do_not(tmp_path: Path) -> None:
     cluster = ClusterProcesses(tmp_path, 2, VERSION_3, proxied=False)
     try:

@@ -60,6 +60,7 @@ def rewrite_store(path: Path) -> None:
     assert any(zstandard.FRAME_HEADER in file.read_bytes() for file in path.glob("*.sst"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", FORMATS)
 async def test_a_downgrade_keeps_all_data_until_the_format_is_raised(tmp_path: Path, version: str) -> None:
     shutil.copytree(DATA[version], tmp_path / "data")
@@ -85,6 +86,7 @@ async def test_a_downgrade_keeps_all_data_until_the_format_is_raised(tmp_path: P
     assert f"has format {FORMAT}; this program knows format" in released.log_path.read_text().splitlines()[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", BACKUPS)
 def test_a_released_version_restores_backups_from_before_the_format_is_raised(tmp_path: Path, version: str) -> None:
     shutil.copytree(DATA[version], tmp_path / "data")
@@ -115,6 +117,7 @@ def test_a_released_version_restores_backups_from_before_the_format_is_raised(tm
     assert "made by a newer program" in restore(back_up("offline", "--data", today.data_dir))
 
 
+@pytest.mark.slow
 def test_the_downgrade_window_survives_restarts_and_expires(tmp_path: Path) -> None:
     shutil.copytree(DATA["0.2"], tmp_path / "data")
     server = ServerProcess(tmp_path, SETTINGS)
@@ -142,6 +145,7 @@ def test_the_downgrade_window_survives_restarts_and_expires(tmp_path: Path) -> N
     assert server.stop() == 0
 
 
+@pytest.mark.slow
 def test_a_released_version_refuses_newer_data(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path / "node")
     server.start()

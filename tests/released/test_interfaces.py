@@ -17,7 +17,7 @@ CORRECTED: dict[str, str] = {}
 
 
 @pytest.fixture(scope="module")
-def today(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+def today(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
     return of_package() | of_server(None, tmp_path_factory.mktemp("node"))
 
 

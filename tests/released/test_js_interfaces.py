@@ -64,6 +64,7 @@ def compile_types(project: Path, *arguments: str) -> None:
     run(project, "../node_modules/.bin/tsc", *options, *arguments)
 
 
+@pytest.mark.slow
 def test_every_released_export_and_method_is_still_there(project: Path) -> None:
     shutil.copy(Path(__file__).with_name("js_exports.mjs"), project)
     today = json.loads(run(project, "node", "js_exports.mjs"))
@@ -83,6 +84,7 @@ def exported_types(file: Path) -> list[str]:
     return names + re.findall(r"\w+", " ".join(lists))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", VERSIONS)
 def test_an_app_for_a_release_compiles_with_it_and_with_todays_package(project: Path, version: str) -> None:
     app = [shutil.copy(APPS / f"app-{version}.mts", project), "--types", "node", "--skipLibCheck"]
@@ -123,6 +125,7 @@ def type_checks(names: list[str]) -> list[str]:
     return lines
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "entry"),
     [(version, entry) for entry, first in ENTRIES.items() for version in VERSIONS[VERSIONS.index(first) :]],
@@ -153,6 +156,7 @@ def test_todays_types_can_replace_the_released_ones(project: Path, version: str,
     compile_types(project, "check.mts")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "released_part", "scripts"),
     [

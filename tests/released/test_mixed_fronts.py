@@ -14,6 +14,7 @@ WITHOUT_CALLS = "0.4"
 HINTS = {WITHOUT_CALLS: [], "0.5": ["chat_changed"], NEWEST: ["blocks_changed", "chat_changed"]}
 
 
+@pytest.mark.cluster
 @pytest.mark.parametrize("released", ["front", "node"])
 @pytest.mark.parametrize("version", HINTS)
 async def test_a_front_serves_clients_for_a_node_of_another_version(

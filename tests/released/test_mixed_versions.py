@@ -100,6 +100,7 @@ def test_the_released_golden_files_are_unchanged() -> None:
     assert [name for name in names if (ROOT / name).read_text() != text_of(COMMITS[NEWEST], name)] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("version", FORMATS)
 def test_both_versions_produce_the_same_rows_replies_and_pushes(version: str, seed: int) -> None:

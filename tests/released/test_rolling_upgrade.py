@@ -97,6 +97,7 @@ class Device:
         await client.close()
 
 
+@pytest.mark.cluster
 @pytest.mark.timeout(420)
 @pytest.mark.parametrize("version", [WITH_GATEWAY_WORKERS, NEWEST])
 async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_call(

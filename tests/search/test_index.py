@@ -21,6 +21,7 @@ def opened(tmp_path: Path, now: list[float]) -> Callable[[], Index]:
     return lambda: Index(tmp_path / "search", lambda: now[0])
 
 
+@pytest.mark.slow
 def test_random_searches_find_what_a_plain_scan_finds(opened: Callable[[], Index], now: list[float]) -> None:
     seed = random.randrange(1 << 32)
     print("seed", seed)

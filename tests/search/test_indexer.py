@@ -40,6 +40,7 @@ async def env(tmp_path: Path) -> AsyncIterator[SearchEnvironment]:
     await cancel_and_wait([env.life])
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_searches_find_what_a_plain_scan_finds_after_random_events(
     env: SearchEnvironment, monkeypatch: pytest.MonkeyPatch
@@ -95,6 +96,7 @@ async def test_searches_find_what_a_plain_scan_finds_after_random_events(
             stored[at : at + 1] = [(*stored[at][:3], text)] if text else []
 
 
+@pytest.mark.slow
 async def test_edits_of_old_messages_that_the_index_missed_are_found(
     env: SearchEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -118,6 +120,7 @@ async def test_edits_of_old_messages_that_the_index_missed_are_found(
         await env.until_found([("g0", seq) for seq in seqs], text)
 
 
+@pytest.mark.slow
 async def test_a_scan_that_starts_again_does_not_replay_edits_twice(
     env: SearchEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -141,6 +144,7 @@ async def test_a_scan_that_starts_again_does_not_replay_edits_twice(
     assert replayed == [1, 2, 3]
 
 
+@pytest.mark.slow
 async def test_a_message_is_found_within_a_second_of_its_answer(env: SearchEnvironment) -> None:
     await env.stack.execute("g0", PutChannel(GROUPS[0], None, ["alice"]))
     await env.until_complete()
@@ -154,6 +158,7 @@ async def test_a_message_is_found_within_a_second_of_its_answer(env: SearchEnvir
     assert min(took_s) < 1, "a busy machine may hold up one of them"
 
 
+@pytest.mark.slow
 async def test_messages_of_one_second_come_newest_first_too(env: SearchEnvironment) -> None:
     await env.stack.execute(GROUPS[0].id, PutChannel(GROUPS[0], None, ["u0"]))
     for _ in range(25):
@@ -162,6 +167,7 @@ async def test_messages_of_one_second_come_newest_first_too(env: SearchEnvironme
     await env.until_found([("g0", seq) for seq in range(25, 0, -1)], "noon")
 
 
+@pytest.mark.slow
 async def test_timestamps_far_ahead_do_not_break_the_index(env: SearchEnvironment) -> None:
     """From a clock that was wrong, or given in milliseconds by mistake."""
     await env.until_complete()
@@ -180,6 +186,7 @@ async def test_timestamps_far_ahead_do_not_break_the_index(env: SearchEnvironmen
     assert env.feed._process is process
 
 
+@pytest.mark.slow
 async def test_erased_messages_are_removed_from_the_index_without_a_scan(
     env: SearchEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -195,6 +202,7 @@ async def test_erased_messages_are_removed_from_the_index_without_a_scan(
     assert [hit.seq for hit in await env.feed.search(SearchQuery("noon"))] == [2]
 
 
+@pytest.mark.slow
 async def test_a_streamed_answer_is_found_by_its_text(env: SearchEnvironment) -> None:
     await env.until_complete()
     await env.stack.use_cases.bots.bind_to_url("helper", "http://10.0.0.5/answer", is_whole=False)
@@ -215,6 +223,7 @@ async def test_a_search_without_the_search_process_says_to_try_again(
         await env.find("noon")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timeout_s", [0, 60])
 async def test_searches_find_all_messages_while_the_index_is_replaced(env: SearchEnvironment, timeout_s: int) -> None:
     await env.stack.execute("g0", PutChannel(GROUPS[0], None, ["u0"]))

@@ -7,6 +7,7 @@ from tests.search.test_indexer import GROUPS, env  # noqa: F401 - a fixture
 from wukong.channel.commands import PutChannel, RestoreMessages, TrimMessages
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_missed", [False, True])
 async def test_a_message_that_is_restored_after_retention_is_found(
     env: SearchEnvironment,  # noqa: F811

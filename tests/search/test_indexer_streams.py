@@ -18,7 +18,7 @@ FOUND = [(CHAT.id, 1)]
 
 
 @pytest.fixture
-async def env(tmp_path: Path) -> AsyncIterator[SearchEnvironment]:
+async def env(starts_server: None, tmp_path: Path) -> AsyncIterator[SearchEnvironment]:
     env = SearchEnvironment(tmp_path / "search")
     await env.stack.start()
     await env.stack.execute(CHAT.id, SendMessage(CHAT, False, "ann", b"{}", "n", 0, SETTING_STREAM))

@@ -18,6 +18,8 @@ from wukong.search.messages import IndexedMessage, LastSeqsRequest
 from wukong.search.process_client import SearchProcess, keep_search_process
 from wukong.util.tasks import cancel_and_wait
 
+pytestmark = pytest.mark.slow
+
 
 @asynccontextmanager
 async def opened_process(directory: Path) -> AsyncIterator[SearchProcess]:

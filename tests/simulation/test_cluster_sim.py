@@ -16,10 +16,11 @@ import pytest
 from tests.simulation.bugs import BUGS
 from tests.simulation.cluster_sim import MAX_SEEDS, find_bug, run_seed
 from tests.simulation.faults import CATCH_UP_STEPS
+from tests.support.seeds import few_quick
 
 
 @pytest.mark.parametrize(
-    ("seed", "nodes"), [(1, 3), (2, 3), (3, 3), (9, 3), (10, 3), (6, 5), (1, 1), (2, 1), (3, 1), (7, 1)]
+    ("seed", "nodes"), few_quick(2, [(1, 3), (1, 1), (2, 3), (3, 3), (9, 3), (10, 3), (6, 5), (2, 1), (3, 1), (7, 1)])
 )
 def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
     result = run_seed(seed, nodes, episodes=3)
@@ -29,6 +30,7 @@ def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
     assert result.counts["commands"] > 400 and result.faults > 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "nodes"), [(4, 3), (1, 1)])
 def test_invariants_hold_with_workers(seed: int, nodes: int) -> None:
     result = run_seed(seed, nodes, episodes=1, workers=2)
@@ -38,6 +40,7 @@ def test_invariants_hold_with_workers(seed: int, nodes: int) -> None:
     assert result.counts["connection while workers serve"] > 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (4, 3), (5, 1)])
 def test_invariants_hold_with_a_pre_send_hook(seed: int, nodes: int) -> None:
     result = run_seed(seed, nodes, checked=True)
@@ -46,6 +49,7 @@ def test_invariants_hold_with_a_pre_send_hook(seed: int, nodes: int) -> None:
     assert result.counts["acknowledged"] > 100
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_invariants_hold_with_a_reboot_at_every_step_of_catching_up_from_damaged_archives() -> None:
     wanted = [f"rebooted with archived entries {step}" for step in CATCH_UP_STEPS] + ["fault: archive damaged"]
@@ -60,6 +64,7 @@ def test_invariants_hold_with_a_reboot_at_every_step_of_catching_up_from_damaged
     pytest.fail(f"never happened: {[each for each in wanted if not counts[each]]}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_found(bug: str) -> None:
     result = find_bug(bug)
@@ -70,6 +75,7 @@ def test_a_planted_bug_is_found(bug: str) -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_run_does_not_depend_on_the_hash_seed() -> None:
     script = "from tests.simulation.cluster_sim import run_seed as run; found = run(5, 3, episodes=1)"
     script += "; print(found.trace_hash, found.counts)"

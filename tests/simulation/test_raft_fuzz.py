@@ -12,6 +12,7 @@ import pytest
 
 from tests.raft.ablations import without
 from tests.simulation.raft_fuzz import run_schedule
+from tests.support.seeds import few_quick
 
 DETECTED = {
     "hold-answers": (False, 0),
@@ -28,7 +29,7 @@ DETECTED = {
 these quickly, the rarest in one of five. Scripted schedules cover the other safeguards."""
 
 
-@pytest.mark.parametrize(("nodes", "first", "count"), [(3, 0, 13), (3, 13, 13), (5, 0, 6), (5, 6, 6)])
+@pytest.mark.parametrize(("nodes", "first", "count"), few_quick(1, [(3, 0, 13), (3, 13, 13), (5, 0, 6), (5, 6, 6)]))
 def test_random_schedules_violate_nothing(nodes: int, first: int, count: int) -> None:
     made: Counter[str] = Counter()
     for seed in range(first, first + count):
@@ -47,6 +48,7 @@ def test_the_fuzzer_detects_a_missing_safeguard(safeguard: str) -> None:
         assert any(run_schedule(seed, 3, members=members or None).violation for seed in (first, *range(100)))
 
 
+@pytest.mark.slow
 def test_a_run_does_not_depend_on_the_hash_seed() -> None:
     script = "from tests.simulation.raft_fuzz import run_schedule as r; print(r(3, 3), r(3, 5))"
     outputs = {

@@ -56,7 +56,7 @@ class Seen(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def seen(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seen]:
+def seen(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Seen]:
     port, closed = free_ports(2)
     settings: dict[str, Any] = {
         "managerToken": MANAGER_TOKEN,

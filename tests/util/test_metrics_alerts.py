@@ -20,7 +20,7 @@ LONG = 20
 """Duration of a series in minutes, and so the latest time that is evaluated."""
 
 # promtool may have to be downloaded.
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 Series = dict[str, str]
 
 

@@ -42,6 +42,7 @@ class Slow:
     async def close(self) -> None: ...
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refused", [int(os.environ.get("REFUSED_CHATS", "1000"))])
 def test_very_many_refused_chats_do_not_delay_others(refused: int) -> None:
     scheduler, faults = Scheduler(), []

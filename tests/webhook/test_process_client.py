@@ -41,6 +41,7 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[subprocess.Popen[bytes] | N
     return processes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP])
 async def test_a_failed_process_is_replaced_and_its_requests_are_repeated_without_using_up_attempts(
     short_times: None,

@@ -240,6 +240,7 @@ async def test_after_an_outage_with_refusals_all_events_are_delivered_in_order(m
         assert main.seqs(channel.id) == main.seqs(channel.id, OFFLINE_EVENT) == list(range(1, 41))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
 async def test_events_of_many_refused_chats_become_dead_letters_without_delaying_others(make: Make, event: str) -> None:
     env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[event], format=2)
@@ -264,6 +265,7 @@ async def test_events_of_many_refused_chats_become_dead_letters_without_delaying
     await env.until_delivered()
 
 
+@pytest.mark.slow
 async def test_a_chat_with_a_long_queue_delays_no_other_of_its_slot(make: Make) -> None:
     env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[OFFLINE_EVENT])
     odd = next(c for n in range(100) if env.node.slot((c := ChannelId(2, f"odd{n}")).id) == env.node.slot("g"))

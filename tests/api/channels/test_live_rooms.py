@@ -28,6 +28,7 @@ async def members(api: Api) -> list[str]:
     return (await api.get("/channel/subscribers?channel_id=show&channel_type=9"))["subscribers"]
 
 
+@pytest.mark.slow
 async def test_a_temporary_member_leaves_one_timeout_after_being_added_going_offline_or_an_outage(api: Api) -> None:
     stack, uptime = api.stack, Uptime(api.stack.clock)
     expiry = MemberExpiry(stack.use_cases.slots, TIMEOUT_S * 1_000, uptime.duration_ms)

@@ -30,6 +30,7 @@ Document = dict[str, Any]
 ALL_OPERATIONS = all_operations()
 
 
+@pytest.mark.slow
 def test_the_document_of_every_route_is_valid_and_names_each_once(monkeypatch: pytest.MonkeyPatch) -> None:
     found = build_document(ALL_OPERATIONS)
     crawl, crawled = Registry.crawl, dict[int, tuple[Any, Any]]()
@@ -179,6 +180,7 @@ def operations_with_examples(spec: Document) -> Iterator[tuple[str, str, Documen
                 yield method, path, operation
 
 
+@pytest.mark.slow
 async def test_each_example_works_on_an_empty_server_and_gets_the_documented_response() -> None:
     wrong = []
     async with Api(cluster=FakeAdmin()) as api:
@@ -302,6 +304,7 @@ def calls() -> Iterator[tuple[str, str, Any]]:
 TESTED_ELSEWHERE = re.compile(r"/(cluster|tags?|manager|import)\b")
 
 
+@pytest.mark.slow
 async def test_responses_match_the_document(api: Api) -> None:
     await api.stack.connect("a", 1)
     spec = await api.get("/docs/openapi.json")

@@ -192,6 +192,7 @@ def test_a_long_body_with_too_many_fields_is_refused_before_parsing() -> None:
         asyncio.run(read_long_body(data, Outer))
 
 
+@pytest.mark.slow
 async def test_a_long_list_of_objects_does_not_block_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """Objects are decoded in pieces, one per turn of the event loop, and converted in another thread."""
     decode, convert = msgspec.json.decode, body._convert
@@ -249,6 +250,7 @@ JSON = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(JSON)
 def test_any_json_is_decoded_or_refused(value: object) -> None:
     text = json.dumps(value)
@@ -282,6 +284,7 @@ def test_long_and_short_bodies_are_decoded_alike(text: str) -> None:
         assert outcome_of_reading(text.encode(), in_pieces=True) == outcome_of_reading(text.encode(), in_pieces=False)
 
 
+@pytest.mark.slow
 @given(st.lists(st.none() | st.text('",\\ a\n[]é')), st.sampled_from([",", ", ", " ,\r\n\t"]), st.integers(0, 9))
 def test_a_long_list_of_strings_is_parsed_in_pieces(texts: list[str | None], comma: str, piece_bytes: int) -> None:
     data = f'{{"text": "x", "texts": [{comma.join(map(json.dumps, texts))}]}}'.encode()

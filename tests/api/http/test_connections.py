@@ -92,6 +92,7 @@ async def test_at_the_limit_the_longest_idle_connection_is_closed(connect: Conne
         assert await is_answered(each)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("idle_time")
 async def test_unread_responses_have_a_total_limit_and_do_not_block_others() -> None:
     callers, most = HttpConnections(unread_bytes=8 * MIB), 0

@@ -45,6 +45,7 @@ def nested_values(field: str, depth: int) -> list[str]:
 
 
 # The first depth passes the decoder of bodies, but not recursive Python code.
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", [700, 5_000])
 async def test_no_field_of_any_route_causes_an_internal_error(stack: Stack, depth: int) -> None:
     failed, fields = [], set()

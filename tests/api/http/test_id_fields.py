@@ -39,6 +39,7 @@ def variants(kind: msgspec.inspect.Type, example: Any, text: str, name: str = "u
                     yield field, {**(example or {}), each.name: value}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [LONGEST_STORED_ID_BYTES, LONGEST_STORED_ID_BYTES + 1])
 async def test_an_id_that_is_too_long_gets_400_at_every_route(stack: Stack, size: int) -> None:
     wrong, checked = [], 0

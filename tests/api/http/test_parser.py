@@ -263,6 +263,7 @@ ABANDONED = {
 }
 
 
+@pytest.mark.slow
 async def test_data_of_closed_connections_is_freed(port: int) -> None:
     for _ in range(30):
         await exchange(port, post("/message/send", {**SEND, "payload": "aGkh" * 200_000}))

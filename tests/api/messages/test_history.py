@@ -47,6 +47,7 @@ async def test_an_unknown_channel_has_an_empty_history(api: Api) -> None:
     assert [await history(api, limit=limit) for limit in (10, 0)] == [{**empty, "more": 0}, {**empty, "more": 1}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("newer", [0, 1])
 async def test_a_history_of_many_slices_is_whole_and_ascending(api: Api, newer: int) -> None:
     await asyncio.gather(*(api.stack.client_sends(ChannelId(6, "news"), "a", b"x" * 50) for _ in range(1_000)))

@@ -88,7 +88,7 @@ class Server(Api):
 
 
 @pytest.fixture(params=range(7, NEWEST_FORMAT + 1))
-async def server(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Server]:
+async def server(starts_server: None, request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Server]:
     search = SearchEnvironment(tmp_path)
     await search.stack.start(Settings(format=request.param))
     await search.until_complete()

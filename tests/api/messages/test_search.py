@@ -51,6 +51,7 @@ def matches(query: dict[str, Any], second: int, channel_id: str, seq: int, sende
     return is_visible and is_in_time and all(query.get(name, fact) == fact for name, fact in facts.items())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read_limit", [search.READ_LIMIT_COUNT, 7])
 async def test_every_match_is_found_once_newest_first_over_any_number_of_pages(
     api: Api, stack: Stack, read_limit: int, monkeypatch: pytest.MonkeyPatch

@@ -90,6 +90,7 @@ async def test_search_that_is_off_is_refused_for_good(api: Api) -> None:
     assert (await User(api).refusal("search", text="x"))[:2] == (403, "search_off")
 
 
+@pytest.mark.slow
 async def test_search_pages_past_hidden_messages_and_its_hits_can_be_opened(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -122,6 +123,7 @@ async def test_search_pages_past_hidden_messages_and_its_hits_can_be_opened(
         await asyncio.gather(environment.life, return_exceptions=True)
 
 
+@pytest.mark.slow
 async def test_a_search_reads_no_hidden_message_and_asks_the_index_a_few_times(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -15,6 +15,7 @@ from wukong.constants import ALL_GRANTS
 CHANNEL = ChannelId(2, "g")
 
 
+@pytest.mark.slow
 async def test_after_a_raid_members_report_and_moderators_mute_and_pin(api: Api, moderator: User) -> None:
     raiders = [f"raider{number}" for number in range(shared_limits.REPORTS_PER_SLOT // 2 + 10)]
     await api.post("/channel/subscriber_add", {**GROUP, "subscribers": raiders})

@@ -50,6 +50,7 @@ class LifeWithRestores(ChatLife):
         self.api.stack.clock.ms += 1_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("list_limit_count", [4, 1_000])
 async def test_old_and_new_devices_agree(list_limit_count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     for module, name in ((changes, "MESSAGES"), (changes, "REACTIONS")):

@@ -232,6 +232,7 @@ def propose_conversations(stack: Stack, count: int) -> None:
             stack.node.propose(stack.node.slot(channel.id), command, None)
 
 
+@pytest.mark.slow
 async def test_thousands_of_conversations_can_be_paged(api: Api) -> None:
     propose_conversations(api.stack, 2_500)
     await api.stack.client_sends(ChannelId(6, "news0"), "a")
@@ -249,6 +250,7 @@ class CountingStore(MemoryStore):
         return super().get(key)
 
 
+@pytest.mark.slow
 async def test_a_long_list_does_not_block_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     """Counts rows that are read between two turns of the event loop, with every possible pause taken."""
     store = CountingStore()

@@ -137,6 +137,7 @@ async def check_receipts(stack: Stack, model: Model, group: ChannelId) -> None:
             assert counts == [UIDS[0] in has_read, len(readers), len(waiting)], seq
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 async def test_lists_and_receipts_match_the_model(seed: int, monkeypatch: pytest.MonkeyPatch, steps: int = 480) -> None:
     if seed % 2:

@@ -49,7 +49,7 @@ class Served(PluginEnvironment):
 
 
 @pytest.fixture
-async def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Served]:
+async def env(starts_server: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Served]:
     """With a plugin that runs."""
     monkeypatch.setattr(service, "POLL_INTERVAL_S", 0.05)
     env = Served(tmp_path / "plugins")

@@ -18,7 +18,7 @@ GROUP = ChannelId(2, "lunch")
 
 
 @pytest.fixture
-async def api(tmp_path: Path) -> AsyncIterator[Api]:
+async def api(starts_server: None, tmp_path: Path) -> AsyncIterator[Api]:
     env = SearchEnvironment(tmp_path)
     await env.stack.start(Settings(format=3))
     env.stack.use_cases.text_search._indexer = env.feed

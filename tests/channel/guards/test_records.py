@@ -233,6 +233,7 @@ def test_the_largest_record_is_within_the_bound():
     assert RECORD_BOUND.size_bytes // 2 < size <= RECORD_BOUND.size_bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_expiry", [False, True])
 @pytest.mark.parametrize("seed", range(6))
 def test_random_commands_are_handed_back_as_by_a_model_that_keeps_every_change(seed, has_expiry, monkeypatch):

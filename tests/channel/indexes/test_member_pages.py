@@ -3,8 +3,8 @@
 from random import Random
 from typing import Any
 
-from tests.channel.lists import indexed_members, member_uids
 from tests.channel.slot import Slot
+from tests.channel.stored_lists import indexed_members, member_uids
 from wukong.channel.commands import PutChannel, RemoveMembers, SendMessage, SetChat
 from wukong.channel.indexes.member_pages import MemberPages
 from wukong.channel.schema.formats import USER_CALLS_FORMAT

@@ -122,6 +122,7 @@ def run_stretched(applied: list[tuple[Command, int]], log_format: int, seed: int
             slot.effects()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("log_format", "seed"), [(1, 0), (5, 1), (7, 2), (8, 3), (9, 4), (10, 5)])
 def test_random_commands_stay_within_their_bounds(
     applied: list[tuple[Command, int]], log_format: int, seed: int

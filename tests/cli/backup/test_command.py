@@ -24,6 +24,7 @@ def fill(node: ServerProcess, count: int) -> None:
     asyncio.run(sending())
 
 
+@pytest.mark.smoke
 def test_back_up_list_verify_and_restore(on_node: RunWukong, node: ServerProcess, tmp_path: Path) -> None:
     fill(node, 20)
     backups = tmp_path / "backups"

@@ -19,6 +19,7 @@ from wukong.backup import manifest
 METRIC = "wukong_last_backup_timestamp_seconds"
 
 
+@pytest.mark.cluster
 @pytest.mark.timeout(180)
 async def test_every_node_reports_an_overdue_backup_also_after_a_restart(tmp_path: Path) -> None:
     settings = {"wukong": {"slotCount": 2, "backupOverdueAfter": "1s"}}

@@ -55,7 +55,7 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
+def site(starts_server: None, tmp_path: Path) -> Iterator[Site]:
     site = Site(tmp_path)
     site.node.start()
     try:

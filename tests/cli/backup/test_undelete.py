@@ -17,7 +17,7 @@ from tests.support.wire import unique
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     """A server with few slots, whose backups are quick."""
     process = ServerProcess(tmp_path_factory.mktemp("server"), {"wukong": {"slotCount": 2}})
     process.start()

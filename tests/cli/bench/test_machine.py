@@ -20,6 +20,7 @@ def small_scale(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "_PORTS", [free_base_port(1)])
 
 
+@pytest.mark.slow
 def test_all_metrics_are_measured_and_the_data_is_deleted(wukong: RunWukong, tmp_path: Path) -> None:
     metrics = json_output(wukong("bench", "machine", "--dir", tmp_path, "--json"))
     assert metrics.keys() == machine.DESCRIPTIONS.keys()

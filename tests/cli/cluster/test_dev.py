@@ -92,6 +92,7 @@ def test_progress_groups_nodes_by_reason() -> None:
 # -- life --
 
 
+@pytest.mark.slow
 def test_one_node_runs_until_ctrl_c(tmp_path: Path) -> None:
     base_port = free_base_port(1)
     with closing(DevProcess(tmp_path, "--nodes", "1", "--base-port", str(base_port))) as process:
@@ -111,6 +112,7 @@ FIELDS_OF_0_1 = {
 }
 
 
+@pytest.mark.slow
 def test_crashed_node_is_restarted(tmp_path: Path, wukong: RunWukong) -> None:
     base_port = free_base_port(3)
     directory = tmp_path / "cluster"
@@ -132,6 +134,7 @@ def test_crashed_node_is_restarted(tmp_path: Path, wukong: RunWukong) -> None:
     assert (directory / "node-1003" / "server.log").read_text().count("ready: api") == 2
 
 
+@pytest.mark.slow
 def test_command_ends_with_the_last_node(tmp_path: Path) -> None:
     with closing(DevProcess(tmp_path, "--nodes", "1", "--base-port", str(free_base_port(1)))) as process:
         os.kill(process.ready()["nodes"][0]["pid"], signal.SIGKILL)
@@ -140,6 +143,7 @@ def test_command_ends_with_the_last_node(tmp_path: Path) -> None:
     assert "no node is left" in process.stderr_text
 
 
+@pytest.mark.slow
 def test_nodes_end_when_the_command_is_killed(tmp_path: Path) -> None:
     with closing(
         DevProcess(tmp_path, "--nodes", "1", "--base-port", str(free_base_port(1)), "--dir", str(tmp_path / "c"))
@@ -150,6 +154,7 @@ def test_nodes_end_when_the_command_is_killed(tmp_path: Path) -> None:
         wait_until(lambda: not is_alive(node["pid"]), "the node outlived its parent")
 
 
+@pytest.mark.slow
 def test_node_that_cannot_start_ends_the_command(tmp_path: Path) -> None:
     directory = tmp_path / "cluster"
     options = ("--nodes", "1", "--base-port", str(free_base_port(1)), "--dir", str(directory))
@@ -163,6 +168,7 @@ def test_node_that_cannot_start_ends_the_command(tmp_path: Path) -> None:
     assert "server.log" in process.stderr_text
 
 
+@pytest.mark.slow
 def test_timeout_without_a_majority(tmp_path: Path) -> None:
     options = ("--nodes", "1", "--first", "1002", "--base-port", str(free_base_port(2)), "--timeout", "1")
     with closing(DevProcess(tmp_path, *options)) as process:

@@ -189,6 +189,7 @@ def test_services_and_probes_use_listening_ports() -> None:
             assert all(ports[each["name"]] == each["port"] for each in spec["ports"])
 
 
+@pytest.mark.slow
 def test_pods_form_one_cluster_of_any_size(tmp_path: Path) -> None:
     nodes = {number: NodeProcess(tmp_path / str(number), number) for number in (1, 2, 3, 4)}
 

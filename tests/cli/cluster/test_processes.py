@@ -42,6 +42,7 @@ def a_node(tmp_path: Path, callbacks: Seen, *, restart: bool = False) -> NodePro
     return node
 
 
+@pytest.mark.slow
 async def test_output_of_a_failed_start_is_shown_and_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     # Environment variables of the shell must not reach the node.
     monkeypatch.setenv("WK_ADDR", "more nonsense")
@@ -56,6 +57,7 @@ async def test_output_of_a_failed_start_is_shown_and_logged(tmp_path: Path, monk
     assert not node.is_running
 
 
+@pytest.mark.slow
 async def test_repeated_crashes_are_restarted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(processes, "FIRST_RESTART_S", 0.01)
     monkeypatch.setattr(processes, "MAX_RESTART_S", 0.02)
@@ -69,6 +71,7 @@ async def test_repeated_crashes_are_restarted(tmp_path: Path, monkeypatch: pytes
     assert all("restarting it in" in text for text in callbacks.deaths[:3])
 
 
+@pytest.mark.slow
 async def test_stop_during_the_restart_delay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(processes, "FIRST_RESTART_S", 10 * WITHIN_S)
     callbacks = Seen()

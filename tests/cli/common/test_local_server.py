@@ -102,6 +102,7 @@ def test_same_port_at_another_address_gets_no_token(node: ServerProcess) -> None
         assert find_local_token(node.http_url).token != ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "found"),
     [

@@ -31,6 +31,7 @@ def test_daemon_option_is_refused_with_advice() -> None:
     assert "runs in the foreground. Remove the option, and let systemd or Docker run the server" in complaint
 
 
+@pytest.mark.slow
 def test_wukongims_command_line_starts_the_server(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path)
     server.command = ()

@@ -51,6 +51,7 @@ def test_demo_finds_no_errors_on_this_server(on_node: RunWukong) -> None:
     assert found["scene"]["789"] == ["hello 789", "hello all"]
 
 
+@pytest.mark.slow
 def test_demo_and_benchmarks_log_in_with_tokens(wukong: RunWukong, tmp_path: Path) -> None:
     node = ServerProcess(tmp_path, {"tokenAuthOn": True, "managerToken": "a-token"})
     node.start()

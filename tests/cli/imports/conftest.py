@@ -22,13 +22,13 @@ def serve(directory: Path) -> Iterator[ServerProcess]:
 
 
 @pytest.fixture(scope="module")
-def unused(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def unused(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     """A server for the runs that must write nothing."""
     yield from serve(tmp_path_factory.mktemp("unused"))
 
 
 @pytest.fixture
-def fresh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def fresh(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     yield from serve(tmp_path_factory.mktemp("fresh"))
 
 

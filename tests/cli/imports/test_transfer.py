@@ -148,6 +148,7 @@ async def test_import_makes_both_servers_equal(sides: Sides, data: OldData) -> N
     assert not [effect for effect in effects if isinstance(effect, FanOut)], "nobody is told"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 async def test_interrupted_import_is_resumed(sides: Sides, seed: int, data: OldData, old: OldServer) -> None:
     random = Random(seed)
@@ -163,6 +164,7 @@ async def test_interrupted_import_is_resumed(sides: Sides, seed: int, data: OldD
     await same_unread(sides, data)
 
 
+@pytest.mark.slow
 async def test_second_pass_copies_only_newer_messages(sides: Sides, data: OldData, old: OldServer) -> None:
     key = next(key for key in data.members if data.log.get(key) and data.members[key])
     leaving = next(uid for uid in data.talks if uid not in data.members[key])
@@ -181,6 +183,7 @@ async def test_second_pass_copies_only_newer_messages(sides: Sides, data: OldDat
     await same_unread(sides, data)
 
 
+@pytest.mark.slow
 async def test_state_of_another_new_server(sides: Sides, tmp_path: Path, old: OldServer) -> None:
     """Without its state an import compares the existing messages. A new server is filled from the start."""
     await sides.run(old)
@@ -212,6 +215,7 @@ async def test_later_changes_are_reported(sides: Sides, data: OldData, old: OldS
     assert any(each.channel == ChannelId(*first) for each in report.differences), "unread counts differ"
 
 
+@pytest.mark.slow
 async def test_conversation_started_on_the_new_server_is_reported(sides: Sides, old: OldServer) -> None:
     await sides.run(old)
     await send(sides.api, channel_id="u2", channel_type=PERSON, from_uid="u1")
@@ -256,6 +260,7 @@ async def test_lists_flags_and_system_accounts_are_copied(sides: Sides, data: Ol
     assert reply.reason == 25
 
 
+@pytest.mark.slow
 async def test_device_tokens_are_copied(sides: Sides, data: OldData, old: OldServer) -> None:
     data.devices = {("u1", 0): ("of the phone", 1), ("u1", 1): ("of the browser", 0), ("u2", 0): ("", 1)}
     stack = sides.api.stack
@@ -360,6 +365,7 @@ async def test_invalid_messages_are_replaced(sides: Sides) -> None:
     assert [payload_of(each) for each in page["messages"]] == [payloads.get(n, b"m%d" % n) for n in range(1, 12)]
 
 
+@pytest.mark.slow
 async def test_message_streams_are_copied(sides: Sides, data: OldData, old: OldServer) -> None:
     kind, group = key = next(key for key in data.members if data.members[key])
     main = {"event_key": "main", "status": "closed", "snapshot": {"kind": "text", "text": "It rains"}, "end_reason": 1}
@@ -394,6 +400,7 @@ async def test_unusual_uids_are_copied_but_stray_conversations_are_not(sides: Si
     ] == ["bob"]
 
 
+@pytest.mark.slow
 async def test_unknown_users_are_reported(sides: Sides, old: OldServer) -> None:
     report = await sides.run(old, users=["u1", "Alice A."])
     assert [(each.uid, each.what) for each in report.differences] == [
@@ -441,6 +448,7 @@ async def test_import_of_one_channel_changes_no_other(sides: Sides, data: OldDat
         assert (who["uid"] in page["subscribers"]) == (channel == one), channel
 
 
+@pytest.mark.slow
 async def test_second_pass_clears_what_the_old_server_has_cleared(sides: Sides, data: OldData, old: OldServer) -> None:
     group, user = next(key for key in data.members if key[0] == 2), (PERSON, "u1")
     data.banned, data.denied[user], data.allowed[user] = {group}, ["eve"], ["mallory"]

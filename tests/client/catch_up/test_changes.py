@@ -40,7 +40,7 @@ GROUP, PERSON = ChannelType.GROUP, ChannelType.PERSON
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     process = ServerProcess(tmp_path_factory.mktemp("node"))
     process.start()
     yield process
@@ -317,6 +317,7 @@ async def test_a_failing_provider_is_called_again(chat: Chat) -> None:
         assert await receive(ben) == [("one?", 1, True)]
 
 
+@pytest.mark.slow
 async def test_versions_are_used_again_after_a_restore(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     node = ServerProcess(tmp_path / "node")
 
@@ -355,6 +356,7 @@ def released() -> Path:
     return released_program("0.3")
 
 
+@pytest.mark.slow
 async def test_a_client_with_changes_works_with_a_server_without_editing(released: Path, tmp_path: Path) -> None:
     node = ServerProcess(tmp_path)
     node.program = released

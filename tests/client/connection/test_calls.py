@@ -39,6 +39,8 @@ from wukong.client import (
 from wukong.client.catch_up import chat_list
 from wukong.limits import MAX_BLOCKS_PER_DAY
 
+pytestmark = pytest.mark.slow
+
 GROUP, PERSON = ChannelType.GROUP, ChannelType.PERSON
 SECRET = "a secret that signs the tokens of this test"
 MANAGER_TOKEN = "a-back-end-s-token"
@@ -64,7 +66,7 @@ def running(directory: Path, settings: dict[str, Any], before: str = "", release
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     before = changed("wukong.dispatch.signed_tokens.CLOCK_SKEW_S", 0)
     with running(tmp_path_factory.mktemp("calls"), SETTINGS, before) as process:
         yield process

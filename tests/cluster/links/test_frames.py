@@ -45,6 +45,7 @@ def read_in_pieces(data: bytes, cuts: list[int], limit_bytes: int = 1 << 20) -> 
     return found
 
 
+@pytest.mark.slow
 @settings(max_examples=25)
 @given(st.lists(st.lists(messages, max_size=20), max_size=5), st.lists(st.integers(0, 1 << 16), max_size=30))
 def test_messages_survive_encryption_and_any_split_of_the_stream(

@@ -45,6 +45,7 @@ def test_entries_are_read_from_any_index_also_after_a_restart(files, tmp_path):
     assert [path.stat().st_mode & 0o777 for path in tmp_path.iterdir()] == [0o600] * 3
 
 
+@pytest.mark.slow
 def test_a_write_that_is_torn_at_any_byte_leaves_no_gap(files, tmp_path):
     *older, last = sorted(tmp_path.iterdir())
     data = last.read_bytes()

@@ -70,6 +70,7 @@ def copy_until_it_ends(batches: int) -> tuple[EndingStore, dict[bytes, bytes], b
     return store, copied[0], not store.ended
 
 
+@pytest.mark.slow
 def test_a_crash_at_any_write_leaves_the_slot_complete() -> None:
     batches, finished, seen = 0, False, set[str]()
     while not finished:

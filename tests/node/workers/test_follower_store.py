@@ -47,6 +47,7 @@ async def env(tmp_path: Path) -> AsyncIterator[Environment]:
             yield Environment(core, secondary)
 
 
+@pytest.mark.slow
 async def test_a_worker_outlasts_a_compaction_between_a_write_and_its_catch_up(env: Environment) -> None:
     await env.change("ann")
     env.core.store.compact(b"", b"\xff")

@@ -50,7 +50,7 @@ class Nodes:
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
+def nodes(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
     made = Nodes(tmp_path_factory.mktemp("console"))
     try:
         made.cluster.start()
@@ -60,7 +60,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
 
 
 @pytest.fixture(scope="module")
-def alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def alone(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     """A node without a manager's token."""
     settings = {"manager": {"on": True, "addr": f"127.0.0.1:{free_ports(1)[0]}"}}
     server = ServerProcess(tmp_path_factory.mktemp("alone"), settings)

@@ -41,7 +41,7 @@ async def test_a_moderator_deletes_a_reported_message_and_restricts_its_sender_u
             await page.keyboard.press("Enter")
             complaint = page.get_by_role("region", name="Reported messages").get_by_role("article")
             await expect(complaint).to_contain_text("rude <b>words</b>")
-            await expect(complaint).to_contain_text(re.compile(r"alice[\d:]+rude"))
+            await expect(complaint).to_contain_text(re.compile(r"alice[\d-]+ [\d:]+ UTC[-+\d:]*rude"))
             assert await visit.faults_of_accessibility() == []
             await complaint.get_by_role("button", name="Ban sender").click()
             await dialog.get_by_label("How long").select_option("1 day")

@@ -7,6 +7,8 @@ import pytest
 from tests.scenarios.deletion.marker_search import search_markers
 from tests.scenarios.deletion.markers import BOT, Story
 
+pytestmark = pytest.mark.cluster
+
 TEXTS = {"payload", "edit", "stream"}
 LIVE_MARKERS = {
     "/channel/messagesync": {*TEXTS, "reaction"},

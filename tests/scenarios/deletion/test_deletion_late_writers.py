@@ -61,6 +61,7 @@ class LateStory(Story):
         self._hidden["removed"] = {message.payload}
 
 
+@pytest.mark.cluster
 @pytest.mark.parametrize("seed", [4, 5])
 async def test_late_requests_bring_no_marker_back(tmp_path: Path, seed: int) -> None:
     sightings = await search_markers(tmp_path, LateStory, seed)

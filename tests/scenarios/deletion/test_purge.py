@@ -120,6 +120,7 @@ def settings(**limits: str) -> dict[str, Any]:
     return {"wukong": limits, "webhook": {"httpAddr": f"http://127.0.0.1:{free_port()}/hook"}}
 
 
+@pytest.mark.cluster
 async def test_erased_content_leaves_all_files_by_the_deadline_despite_restarts(tmp_path: Path) -> None:
     short = settings(logArchiveRetention="12s")
     with running_cluster(tmp_path, 3, short, own_settings=WITH_WORKER, proxied=False) as cluster:
@@ -136,6 +137,7 @@ async def test_erased_content_leaves_all_files_by_the_deadline_despite_restarts(
         assert cluster.complaints() == []
 
 
+@pytest.mark.cluster
 async def test_the_command_purges_at_once_and_names_a_node_that_is_away(tmp_path: Path) -> None:
     with running_cluster(tmp_path, 3, settings(), own_settings=WITH_WORKER, proxied=False) as cluster:
         async with open_api(cluster.http_url) as api:
@@ -162,6 +164,7 @@ async def test_the_command_purges_at_once_and_names_a_node_that_is_away(tmp_path
         assert cluster.complaints() == []
 
 
+@pytest.mark.slow
 async def test_a_restore_that_replays_an_erasure_is_purged_by_the_deadline(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path / "old")
     restored = ServerProcess(tmp_path / "new", {"wukong": {"logArchiveRetention": "1s"}})
@@ -177,6 +180,7 @@ async def test_a_restore_that_replays_an_erasure_is_purged_by_the_deadline(tmp_p
         await check_purged(restored, GRACE_S)
 
 
+@pytest.mark.cluster
 async def test_a_node_of_an_older_version_is_named_and_purged_after_its_upgrade(tmp_path: Path) -> None:
     cluster = ClusterProcesses(tmp_path, 2, proxied=False)
     cluster[2].program = released_program("0.6")

@@ -63,6 +63,7 @@ async def check_missing(answer: Awaitable[Any]) -> None:
         await answer
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(180)
 async def test_deleting_old_messages_frees_disk_space_and_leaves_other_state_correct(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path / "node")
@@ -116,6 +117,7 @@ async def check(api: Api, first: int, retired: dict[str, Any]) -> None:
     assert (chat["unread"], chat["last_msg_seq"], chat["readed_to_msg_seq"]) == (50, COUNT, COUNT - 50)
 
 
+@pytest.mark.cluster
 @pytest.mark.timeout(180)
 async def test_every_node_deletes_and_the_messages_of_a_user_are_unreadable_on_each(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", proxied=False) as cluster:

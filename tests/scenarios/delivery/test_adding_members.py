@@ -6,6 +6,8 @@ The guarantee: if an add succeeds before a SEND, the new member gets the message
 import asyncio
 import random
 
+import pytest
+
 from tests.scenarios.conftest import Clients, Deployment
 from tests.scenarios.room import Room, unread_seqs
 from tests.support.http import Api
@@ -15,6 +17,7 @@ ROOMS = 200
 LANES = 10
 
 
+@pytest.mark.smoke
 async def test_a_member_added_just_before_the_message_gets_it(
     api: Api, clients: Clients, deployment: Deployment
 ) -> None:

@@ -20,7 +20,7 @@ from tests.support.server import ROOT, ServerProcess, free_ports
 
 
 @pytest.fixture(scope="module")
-def checked_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def checked_server(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     (port,) = free_ports(1)
     entry = {"url": f"http://127.0.0.1:{port}/", "from": "all", "timeout": "10s", "onFailure": "refuse"}
     process = ServerProcess(tmp_path_factory.mktemp("checked"), {"wukong": {"beforeSend": [entry]}})

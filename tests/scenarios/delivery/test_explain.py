@@ -185,7 +185,7 @@ async def test_ended_sessions_are_reported_with_their_reasons(server: ServerProc
 
 
 @pytest.fixture
-def nodes(tmp_path: Path) -> Iterator[ClusterProcesses]:
+def nodes(starts_cluster: None, tmp_path: Path) -> Iterator[ClusterProcesses]:
     settings = {"wukong": {"slotCount": 4, "nodeGoneAfter": "2100ms"}}
     with running_cluster(tmp_path, settings=settings, proxied=False) as cluster:
         yield cluster

@@ -62,7 +62,7 @@ async def wait_until_avoided(node: ServerProcess) -> None:
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
+def nodes(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
     """Nodes 1 and 2 have a worker. No pause ends a process or its sessions."""
     own = {number: {"wukong": {"workers": 1}} for number in (1, 2)}
     options = {"own_settings": own, "proxied": False, "before": KEEP_PAUSED_WORKERS + SHORT_LIMITS}
@@ -99,6 +99,7 @@ async def test_a_logout_and_its_repetition_wait_for_the_process_with_the_session
         await device.until(lambda device=device: device.kicked is not None or not device.is_open)
 
 
+@pytest.mark.cluster
 async def test_a_node_that_has_expired_stores_nothing_of_a_device_that_was_logged_out(
     tmp_path: Path, own_clients: Clients
 ) -> None:

@@ -81,6 +81,7 @@ async def test_a_request_for_the_core_that_waited_in_a_frozen_worker_undoes_noth
         assert (await late).status == 503
 
 
+@pytest.mark.cluster
 @with_each_process_paused
 async def test_an_add_that_has_failed_does_not_undo_a_later_removal(tmp_path, workers, paused):
     own = {1: {"wukong": {"workers": workers}}}

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from itertools import cycle, product
 from typing import Any
 
+import pytest
+
 from tests.scenarios.conftest import Clients, Deployment
 from tests.scenarios.judge import History, now
 from tests.scenarios.room import Room, unread_seqs
@@ -13,6 +15,7 @@ from tests.support.server import ServerProcess
 from tests.support.wire import PERSON, fence, unique
 
 
+@pytest.mark.smoke
 async def test_a_member_added_while_offline_finds_the_message_once_after_connecting(
     api: Api, clients: Clients, deployment: Deployment
 ) -> None:
@@ -91,6 +94,7 @@ async def test_in_a_channel_without_messages_the_first_ones_are_unread(api: Api,
     assert await unread_seqs(api, uid, room.id) == [1, 2, 3]
 
 
+@pytest.mark.smoke
 async def test_read_positions_and_confirmations_survive_a_kill(
     own_server: Callable[..., ServerProcess], own_clients: Clients
 ) -> None:

@@ -46,6 +46,7 @@ async def run_with_kills(life: ChatLife, cluster: ClusterProcesses, rng: random.
         await life.compare_all()
 
 
+@pytest.mark.cluster
 async def test_old_and_new_devices_agree_after_failovers_and_a_restore(tmp_path: Path) -> None:
     rng, backups = random.Random(random.random()), tmp_path / "backups"
     with running_cluster(tmp_path / "old", proxied=False) as old:

@@ -38,6 +38,7 @@ from wukong.protocol.packets import Recv, Sendack
 SECRET = "a secret that signs the tokens of this test"
 SETTINGS = {"tokenAuthOn": True, "wukong": {"userCalls": ["read"], "tokenSecret": SECRET}}
 _LEFT_OUT = ("test_read_positions_and", "test_all_250_offline", "test_a_member_who_does_not_read")
+_LEFT_OUT += ("test_no_uid_can_log_in", "test_commands_fetched_from_one_node")
 
 for _module in (
     *(test_adding_members, test_node_placement, test_command_messages, test_leaving_members, test_deny_and_allow_lists),
@@ -103,7 +104,7 @@ class PythonClients(Clients):
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
+def cluster(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
     with running_cluster(tmp_path_factory.mktemp("calls"), 3, SETTINGS, proxied=False) as running:
         yield running
         assert running.complaints() == []

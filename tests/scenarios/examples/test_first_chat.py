@@ -76,6 +76,7 @@ async def test_the_same_page_logs_in_with_tokens_of_the_python_back_end(tmp_path
         await chat_in_two_browsers(browser, place.moved("http://127.0.0.1:5480/"))
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("javac"), reason="needs a JDK")
 async def test_a_token_of_the_java_class_logs_in_only_its_user(tmp_path: Path) -> None:
     uid = 'a "quoted\\ name'

@@ -30,7 +30,7 @@ SEND_AND_EDIT = """async (source) => {
 
 
 @pytest.fixture
-def url(tmp_path: Path) -> Iterator[str]:
+def url(starts_server: None, tmp_path: Path) -> Iterator[str]:
     """The address of the running back end."""
     with sandbox(tmp_path, free_base_port(1, ports_of(RECIPE))) as place:
         for block in blocks_of(RECIPE):

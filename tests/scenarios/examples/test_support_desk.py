@@ -59,7 +59,7 @@ class Desk:
 
 
 @pytest.fixture(scope="module")
-def running_desk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Desk]:
+def running_desk(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Desk]:
     desk = Desk(tmp_path_factory.mktemp("support"))
     with contextlib.ExitStack() as stack:
         stack.callback(desk.kill)

@@ -67,7 +67,7 @@ def storage_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def app(built: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
+def app(starts_server: None, built: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
     with running_app(built, tmp_path_factory.mktemp("app")) as running:
         yield running
 
@@ -641,7 +641,7 @@ async def test_the_page_opens_with_a_welcome_and_each_badge_can_be_cleared(
 
 
 @pytest.fixture(scope="module")
-def shared_app(built: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
+def shared_app(starts_server: None, built: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[App]:
     with running_app(built, tmp_path_factory.mktemp("shared")) as running:
         yield running
 

@@ -33,7 +33,7 @@ def signed_token(uid: str, valid_s: float = 3_600) -> str:
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
+def nodes(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
     """Node 1 is one process, node 2 has a worker, and there is a front."""
     workers = {1: {"wukong": {"workers": 0}}, 2: {"wukong": {"workers": 1}}}
     options = {"own_settings": workers, "secret": unique("a-secret"), "fronts": 1, "proxied": False}

@@ -113,6 +113,7 @@ def epoch_of(server: ServerProcess) -> int:
         return int(answer.headers["X-WK-Content-Epoch"])
 
 
+@pytest.mark.slow
 async def test_each_restore_keeps_the_changes_and_raises_the_content_epoch(tmp_path: Path) -> None:
     server, backups = ServerProcess(tmp_path / "first"), tmp_path / "backups"
     with started(server):

@@ -4,6 +4,8 @@ import asyncio
 import json
 from pathlib import Path
 
+import pytest
+
 from tests.scenarios.conftest import open_clients
 from tests.support.cluster import running_cluster
 from tests.support.files import read_files
@@ -15,6 +17,7 @@ LIVE = 9
 SETTINGS = {"wukong": {"slotCount": 3, "appCommands": True, "tempSubscriberTimeout": "4s", "nodeGoneAfter": "3s"}}
 
 
+@pytest.mark.cluster
 async def test_devices_share_reads_viewers_leave_by_themselves_and_a_dead_node_forgets_later(tmp_path: Path) -> None:
     with running_cluster(tmp_path, settings=SETTINGS, proxied=False) as cluster:
         first, second, dying = cluster

@@ -4,6 +4,8 @@ import asyncio
 from base64 import b64encode
 from pathlib import Path
 
+import pytest
+
 from tests.api.edit_calls import edit
 from tests.scenarios.conftest import open_clients
 from tests.scenarios.hints import data_of, switch_hints
@@ -16,6 +18,7 @@ MENTION = b'{"mention": {"all": 1}}'
 CHAT = {"channel_id": "g", "channel_type": GROUP, "login_uid": "bob", "uid": "bob"}
 
 
+@pytest.mark.cluster
 async def test_members_get_hints_on_any_node_and_confirmed_changes_outlive_the_leader(tmp_path: Path) -> None:
     with running_cluster(tmp_path, settings={"wukong": {"slotCount": 3}}, proxied=False) as cluster:
         leader = cluster[cluster.wait_leaders(balanced=True)[cluster.slot("g")]]

@@ -11,6 +11,8 @@ import pytest
 from tests.support.http import ApiError, open_api
 from tests.support.server import ServerProcess
 
+pytestmark = pytest.mark.slow
+
 
 async def send_text(api: Any, sender: str, group: str, text: str) -> None:
     payload = base64.b64encode(json.dumps({"type": 1, "content": text}).encode()).decode()

@@ -19,7 +19,7 @@ pytestmark = pytest.mark.parametrize("uid", UIDS, ids=range(len(UIDS)))
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     process = ServerProcess(tmp_path_factory.mktemp("uids"), {"managerToken": TOKEN})
     try:
         process.start()

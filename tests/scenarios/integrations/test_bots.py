@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
@@ -60,6 +61,7 @@ async def answers(admin: AdminClient, uid: str, bot: str) -> list[str]:
     return [message.text.strip() for message in page.messages if message.from_uid == bot]
 
 
+@pytest.mark.cluster
 async def test_every_question_is_answered_once_whichever_process_is_killed(tmp_path: Path) -> None:
     people = [(f"user{number}", ("helper", "parrot")[number % 2]) for number in range(CHATS)]
     (port,) = free_ports(1)

@@ -31,6 +31,7 @@ def channels_seen(cluster: ClusterProcesses, no: str, *nodes: int) -> set[str]:
     return {line.split()[1] for line in lines if line.startswith("stored")}
 
 
+@pytest.mark.cluster
 @pytest.mark.timeout(300)
 async def test_plugins_of_a_cluster_receive_every_message_although_a_node_is_killed(tmp_path: Path) -> None:
     for node in (1, 2, 3):

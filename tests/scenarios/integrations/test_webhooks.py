@@ -30,6 +30,8 @@ from tests.support.waiting import until
 from tests.support.webhooks import Request, WebhookReceiver, webhook_receiver
 from tests.support.wire import unique
 
+pytestmark = pytest.mark.slow
+
 SECRET = "a secret of the back end"
 NOTIFY, OFFLINE, ONLINE, CHANGE = "msg.notify", "msg.offline", "user.onlinestatus", "msg.change"
 SETTLE_S = 60.0
@@ -65,7 +67,7 @@ def own_server(own_server: Servers) -> Servers:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path, receiver: WebhookReceiver) -> Iterator[ClusterProcesses]:
+def cluster(starts_cluster: None, tmp_path: Path, receiver: WebhookReceiver) -> Iterator[ClusterProcesses]:
     with running_cluster(tmp_path, settings=settings(receiver), proxied=False, before=BEFORE) as running:
         yield running
         assert running.complaints() == []
@@ -291,6 +293,7 @@ async def test_a_cluster_delivers_every_event_while_its_leaders_are_killed(
     assert {item["source_id"] for item in receiver.items(OFFLINE)} <= {1, 2, 3}
 
 
+@pytest.mark.cluster
 @pytest.mark.parametrize("nodes", [1, 3])
 async def test_users_of_a_killed_node_are_reported_offline(
     tmp_path: Path, receiver: WebhookReceiver, own_clients: Clients, nodes: int

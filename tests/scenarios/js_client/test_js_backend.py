@@ -13,7 +13,7 @@ from tests.scenarios.backups import started
 from tests.support.node import run
 from tests.support.server import ServerProcess
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 TOKEN, SECRET = "a-back-end-s-token", "s" * 32
 
 

@@ -51,7 +51,7 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
+def nodes(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
     settings = {**SETTINGS, "wukong": {"slotCount": 3, "tokenSecret": SECRET, "userCalls": list(ALL_GRANTS)}}
     with running_cluster(tmp_path_factory.mktemp("cluster"), settings=settings, proxied=False) as cluster:
         yield cluster
@@ -87,6 +87,7 @@ def test_the_generated_routes_types_and_version_are_up_to_date() -> None:
     assert stale == [], "run scripts/generate-js-client"
 
 
+@pytest.mark.slow
 def test_a_packed_archive_has_all_that_programs_import_and_no_sources(tmp_path: Path) -> None:
     (tmp_path / "package.json").write_text('{"type": "module"}')
     run(tmp_path, "npm", "install", "--install-links", str(PACKAGE))
@@ -99,6 +100,7 @@ def test_a_packed_archive_has_all_that_programs_import_and_no_sources(tmp_path: 
     assert b"\nimport " not in (installed / "wukong-client.js").read_bytes()
 
 
+@pytest.mark.slow
 def test_the_examples_compile_with_the_settings_of_tsc_init_and_wrong_calls_do_not(project: Path) -> None:
     (project / "login.ts").write_text("""
         import type { IncomingMessage, RequestListener } from "node:http";
@@ -120,6 +122,7 @@ def test_the_examples_compile_with_the_settings_of_tsc_init_and_wrong_calls_do_n
     run(project, "../node_modules/.bin/tsc", "--noEmit", "--types", "node", "--skipLibCheck", "false")
 
 
+@pytest.mark.slow
 def test_the_example_for_react_builds_with_vite_and_renders_on_a_server(project: Path) -> None:
     """scripts/test-next builds it with Next.js, which is too large for every run."""
     (project / "index.html").write_text("""<div id="root"></div><script type="module" src="./main.jsx"></script>""")
@@ -177,6 +180,7 @@ def test_the_client_works_in_a_stand_in_for_wechat(project: Path, nodes: Cluster
     run(project, "node", "mini-program.test.mjs", **addresses(nodes), PAGE=page.text)
 
 
+@pytest.mark.slow
 async def test_the_messages_that_a_restore_has_lost_leave_the_storage(project: Path, tmp_path: Path) -> None:
     settings = {**SETTINGS, "wukong": {"slotCount": 2, "tokenSecret": SECRET, "userCalls": ["read"]}}
     old, new = (ServerProcess(tmp_path / name, settings) for name in ("old", "new"))
@@ -189,6 +193,7 @@ async def test_the_messages_that_a_restore_has_lost_leave_the_storage(project: P
         run(project, "node", "restore.mjs", **addresses([new]), STEP="after the restore")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_server_released", [False, True], ids=["today's server", "released server"])
 def test_the_client_works_with_the_released_back_end(project: Path, tmp_path: Path, is_server_released: bool) -> None:
     program = released_program("0.4")

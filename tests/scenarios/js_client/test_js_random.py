@@ -77,6 +77,7 @@ def describe_browser() -> str:
     return json.dumps({"playwright": str(package), "executablePath": chromium_path(), "args": CHROMIUM_OPTIONS})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", list_seeds())
 def test_screens_and_storages_equal_a_new_device(project: Path, tmp_path: Path, seed: int) -> None:  # noqa: F811
     hook_port = free_port()

@@ -58,6 +58,7 @@ def run_in_tunnel(folder: Path, directory: Path, **variables: str) -> tuple[int,
     return script.returncode, errors.read_text()
 
 
+@pytest.mark.slow
 def test_each_action_takes_effect_once_and_in_order_or_fails(project: Path, tmp_path: Path) -> None:  # noqa: F811
     code, errors = run_in_tunnel(project, tmp_path)
     assert code == 0, errors

@@ -127,7 +127,7 @@ def a_live_group(data: OldData) -> Key:
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[ClusterProcesses]:
+def cluster(starts_cluster: None, tmp_path: Path) -> Iterator[ClusterProcesses]:
     with running_cluster(tmp_path / "cluster", proxied=False) as running:
         yield running
 

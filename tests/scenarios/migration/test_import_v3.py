@@ -30,7 +30,7 @@ pytestmark = pytest.mark.timeout(1_800 if MESSAGES else 160)
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[ClusterProcesses]:
+def cluster(starts_cluster: None, tmp_path: Path) -> Iterator[ClusterProcesses]:
     with running_cluster(tmp_path / "cluster", settings={"wukong": {"apiVersion": 3}}, proxied=False) as running:
         running.wait_format()
         yield running

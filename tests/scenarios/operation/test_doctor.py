@@ -97,7 +97,7 @@ def test_the_api_status_top_and_doctor_report_a_dead_webhook_with_the_same_text(
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
+def nodes(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
     directory = tmp_path_factory.mktemp("doctor")
     with running_cluster(directory, settings={"wukong": {"slotCount": 4}}, secret=SECRET, proxied=False) as running:
         yield running

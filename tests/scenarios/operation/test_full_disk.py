@@ -25,7 +25,7 @@ WITHIN_S = 90.0
 
 
 @pytest.fixture(params=[1, 3])
-def nodes(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[list[NodeProcess]]:
+def nodes(starts_cluster: None, request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[list[NodeProcess]]:
     """Nodes that each have their data on a separate small disk."""
     cluster = ClusterProcesses(tmp_path, request.param, SETTINGS, proxied=False)
     mounted = []

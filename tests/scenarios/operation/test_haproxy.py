@@ -98,6 +98,7 @@ async def call_continuously(url: str, over: asyncio.Event, per_second: int = 50)
 
 
 # The program may have to be fetched.
+@pytest.mark.cluster
 @pytest.mark.timeout(400)
 async def test_no_request_fails_while_each_node_is_restarted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DEFAULT_WK_WUKONG_STOPDELAY", "1500ms")

@@ -29,7 +29,7 @@ RECONNECT_CODES = {1012, 1013}
 
 
 @pytest.fixture
-async def running(own_server: Servers) -> AsyncIterator[ServerProcess]:
+async def running(starts_server: None, own_server: Servers) -> AsyncIterator[ServerProcess]:
     server = own_server()
     await asyncio.to_thread(server.start)
     yield server
@@ -92,6 +92,7 @@ async def open_dead_websocket(server: ServerProcess) -> asyncio.StreamWriter:
     return writer
 
 
+@pytest.mark.cluster
 async def test_a_stop_transfers_leadership_first_and_waits_for_neither_slow_requests_nor_dead_clients(
     tmp_path: Path,
 ) -> None:

@@ -39,6 +39,7 @@ sys.addaudithook(hide_procfs)
 """
 
 
+@pytest.mark.slow
 async def test_a_command_finds_the_operator_token_and_forgets_a_user(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path)
     server.before = WITHOUT_LINUX

@@ -51,7 +51,9 @@ async def connect_with_retries(server: ServerProcess, uid: str) -> Client:
 
 
 @pytest.fixture(scope="module")
-def listening(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[ServerProcess, dict[str, int]]]:
+def listening(
+    starts_server: None, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[tuple[ServerProcess, dict[str, int]]]:
     """A server that may open few files, and the port of each listener."""
     directory = tmp_path_factory.mktemp("files")
     wss_port, cluster_port = free_ports(2)
@@ -94,6 +96,7 @@ async def test_connections_over_the_file_limit_are_refused_and_existing_ones_kee
         await each.close()
 
 
+@pytest.mark.slow
 async def test_a_server_that_cannot_open_a_log_file_exits_with_the_reason_and_loses_nothing(
     tmp_path: Path,
 ) -> None:

@@ -62,7 +62,7 @@ class Faulty(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def faulty(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Faulty]:
+def faulty(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Faulty]:
     directory = tmp_path_factory.mktemp("problems")
     cluster = ClusterProcesses(directory, settings={"wukong": {"slotCount": 4}}, secret="the-secret-of-this-test")
     cluster[3].before = FAULTS.format(directory=str(directory))

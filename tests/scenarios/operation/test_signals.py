@@ -37,7 +37,7 @@ def status(server: ServerProcess, path: str) -> tuple[int, str]:
 
 
 @pytest.fixture
-def faulty(tmp_path: Path) -> Iterator[ServerProcess]:
+def faulty(starts_server: None, tmp_path: Path) -> Iterator[ServerProcess]:
     """A server whose log may contain problems."""
     server = ServerProcess(tmp_path, {"managerToken": OLD})
     server.start()
@@ -101,6 +101,7 @@ def handles_sigterm(pid: int) -> bool:
     return bool(int(caught, 16) >> (signal.SIGTERM - 1) & 1)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(
     subprocess.run(["unshare", "--pid", "--fork", "true"], check=False, capture_output=True).returncode != 0,
     reason="no process may be the first of its own here",

@@ -51,6 +51,7 @@ def check_waiting(node: NodeProcess, manager: str, why: str) -> None:
         assert "node 1 does not serve yet" in out
 
 
+@pytest.mark.cluster
 def test_the_http_ports_are_open_from_the_start_and_stay_open(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     manager = f"http://127.0.0.1:{port}"

@@ -76,7 +76,9 @@ def receiver() -> Iterator[WebhookReceiver]:
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory, receiver: WebhookReceiver) -> Iterator[ServerProcess]:
+def node(
+    starts_server: None, tmp_path_factory: pytest.TempPathFactory, receiver: WebhookReceiver
+) -> Iterator[ServerProcess]:
     settings = {"wukong": {"workers": 2, "sendsPerSecond": RATE}, "webhook": {"httpAddr": receiver.address}}
     server = ServerProcess(tmp_path_factory.mktemp("workers"), settings | {"cluster": {"nodeId": 7}})
     server.start()
@@ -100,6 +102,7 @@ async def pair(node: ServerProcess, api: Api) -> AsyncIterator[list[Client]]:
         await client.close()
 
 
+@pytest.mark.cluster
 async def test_no_message_is_lost_and_no_recipient_is_missed_when_workers_die_under_load(tmp_path: Path) -> None:
     seed = random.randrange(1 << 32)
     nemesis = await run(tmp_path, ["kill-worker"], seed, nodes=1, workers=2, report=lambda row: print(line(row)))

@@ -44,6 +44,7 @@ async def test_the_released_client_still_works_with_the_demo(tmp_path: Path, bro
         assert await visit.page.evaluate(_USE_A_CHAT, {ACTION_HEADER: ACTION}) == ["one?", "👍"]
 
 
+@pytest.mark.slow
 async def test_a_search_finds_nothing_outside_the_demo(tmp_path: Path) -> None:
     async with (
         running(tmp_path) as (server, url),

@@ -136,7 +136,7 @@ async def test_the_console_marks_changed_messages_on_every_page_that_shows_them(
         await page.get_by_label("Operator's token").fill((server.data_dir / "operator.token").read_text())
         await page.keyboard.press("Enter")
         await expect(page.get_by_role("heading", level=1)).to_have_text("Overview")
-        time = r"[^:]*\d\d:\d\d:\d\d"
+        time = r"[\d-]+ \d\d:\d\d:\d\d UTC\S*?"
         edited, twice = f"rudeEdited: {time}", f"<b>nicer</b>Edited 2 times, last: {time}"
         recalled, erased = rf"\(recalled\)Recalled: {time}, by ____system", rf"\(erased\)Erased: {time}"
         newest_first = ["five", erased, recalled, twice, edited]

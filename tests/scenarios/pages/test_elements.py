@@ -18,7 +18,7 @@ PICTURE = ROOT / "docs/images/demo-light-1280.png"
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     with serving(tmp_path_factory.mktemp("elements")) as server:
         yield server
 

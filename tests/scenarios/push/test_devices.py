@@ -146,6 +146,7 @@ async def test_a_host_gets_requests_only_while_it_is_configured_and_never_by_a_r
         await push.stop()
 
 
+@pytest.mark.slow
 async def test_a_browsers_push_service_that_hangs_does_not_delay_another(push: PushEnvironment) -> None:
     async with AsyncExitStack() as stack:
         hanging = WebPushServer(push.webpush.keys)

@@ -69,6 +69,7 @@ async def running_wukong(directory: Path, webhook_url: str) -> AsyncIterator[Adm
         server.kill()
 
 
+@pytest.mark.slow
 async def test_messages_of_a_real_server_reach_all_vendors_even_if_the_service_is_killed(
     environment: PushEnvironment,
 ) -> None:
@@ -96,6 +97,7 @@ async def test_messages_of_a_real_server_reach_all_vendors_even_if_the_service_i
         assert sorted(shown) == [("noon?", "alice"), ("中午？🍜", "lunch")]
 
 
+@pytest.mark.slow
 async def test_a_system_message_of_a_real_server_rings_only_with_a_red_dot(environment: PushEnvironment) -> None:
     await environment.start()
     shown = environment.apns.shown[(await environment.register("apns"))["address"]]
@@ -106,6 +108,7 @@ async def test_a_system_message_of_a_real_server_rings_only_with_a_red_dot(envir
     assert {each.text: each.rings for each in shown} == {"loud": True, "silent": False}
 
 
+@pytest.mark.slow
 async def test_a_chat_that_is_muted_on_a_real_server_notifies_only_of_mentions(environment: PushEnvironment) -> None:
     await environment.start()
     devices = [await environment.register("apns", uid) for uid in ("bob", "carol")]
@@ -118,6 +121,7 @@ async def test_a_chat_that_is_muted_on_a_real_server_notifies_only_of_mentions(e
     assert environment.apns.texts(devices[0]) == ["@Bob"]
 
 
+@pytest.mark.slow
 async def test_the_blocks_of_a_real_server_are_followed_however_they_change(environment: PushEnvironment) -> None:
     await environment.start()
     bob, carol = [await environment.register("apns", uid) for uid in ("bob", "carol")]
@@ -142,6 +146,7 @@ async def test_the_blocks_of_a_real_server_are_followed_however_they_change(envi
     assert environment.apns.texts(bob) == ["2", "4", "6", "8"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("section", "key", "value", "advice"),
     [

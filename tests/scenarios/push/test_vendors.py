@@ -297,6 +297,7 @@ async def test_a_request_without_a_response_is_repeated_with_the_same_collapse_i
     assert {each.collapse_id for each in push.apns.shown[device["address"]]} == {event["message_idstr"]}
 
 
+@pytest.mark.slow
 async def test_a_vendor_that_hangs_delays_neither_wukong_nor_the_other_vendors(push: PushEnvironment) -> None:
     devices = {name: await push.register(name) for name in VENDORS}
     count = worker.PARALLEL_REQUESTS + 5

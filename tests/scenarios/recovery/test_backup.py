@@ -70,6 +70,7 @@ async def allowed(api: Api, uid: str) -> list[str]:
     return sorted(each["uid"] for each in rows)
 
 
+@pytest.mark.cluster
 async def test_a_backup_under_load_contains_all_writes_acknowledged_before_it(tmp_path: Path) -> None:
     rng = random.Random(random.random())
     backups = tmp_path / "backups"
@@ -101,6 +102,7 @@ async def test_a_backup_under_load_contains_all_writes_acknowledged_before_it(tm
             await check_use(api, alone, GROUPS[0])
 
 
+@pytest.mark.cluster
 async def test_three_nodes_are_restored_to_one_and_to_three_others(tmp_path: Path) -> None:
     rng = random.Random(random.random())
     backups = tmp_path / "backups"
@@ -177,6 +179,7 @@ async def interrupt_backup(backups: Path, server: ServerProcess, *, how: int) ->
     return await process.wait()
 
 
+@pytest.mark.slow
 async def test_an_interrupted_or_killed_backup_leaves_nothing_that_looks_like_a_complete_one(tmp_path: Path) -> None:
     server, backups = ServerProcess(tmp_path / "old", SLOWLY), tmp_path / "backups"
     with started(server):

@@ -75,7 +75,7 @@ class Machine:
 
 
 @pytest.fixture
-def machine(tmp_path: Path, own_server: Callable[..., ServerProcess]) -> Machine:
+def machine(starts_server: None, tmp_path: Path, own_server: Callable[..., ServerProcess]) -> Machine:
     node = own_server(managerToken=TOKEN, wukong={"slotCount": 2})
     node.start()
     return Machine(tmp_path, node)

@@ -91,7 +91,7 @@ class Site:
 
 
 @pytest.fixture
-def site(tmp_path: Path) -> Iterator[Site]:
+def site(starts_server: None, tmp_path: Path) -> Iterator[Site]:
     site = Site(tmp_path)
     try:
         site.fill()

@@ -355,6 +355,7 @@ STEP_KINDS = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(int(FIRST), int(LAST or FIRST) + 1))
 def test_a_restore_has_all_that_was_saved_and_the_job_deletes_only_what_is_replaced(tmp_path: Path, seed: int) -> None:
     world = World(tmp_path, seed)

@@ -29,6 +29,7 @@ async def start_and_read_id(node: NodeProcess) -> str:
     raise AssertionError(node.log_tail())
 
 
+@pytest.mark.cluster
 async def test_a_new_cluster_has_one_id_from_its_first_login_and_keeps_it_with_a_new_disk(tmp_path: Path) -> None:
     with contextlib.closing(ClusterProcesses(tmp_path, proxied=False)) as cluster:
         first, *others = await asyncio.gather(*map(start_and_read_id, cluster))
@@ -40,6 +41,7 @@ async def test_a_new_cluster_has_one_id_from_its_first_login_and_keeps_it_with_a
         assert await start_and_read_id(leader) == first
 
 
+@pytest.mark.slow
 async def test_restarts_and_restores_keep_the_id_and_a_new_server_has_another(tmp_path: Path) -> None:
     backups = tmp_path / "backups"
     server, restored, new = (ServerProcess(tmp_path / name, SAME_SLOTS) for name in ("old", "restored", "new"))
@@ -57,6 +59,7 @@ async def test_restarts_and_restores_keep_the_id_and_a_new_server_has_another(tm
         assert await read_installation_id(new.ws_port) not in ("", first)
 
 
+@pytest.mark.cluster
 async def test_an_upgraded_server_and_its_workers_get_an_id_with_the_new_format(tmp_path: Path) -> None:
     with contextlib.closing(ClusterProcesses(tmp_path, 1, proxied=False)) as cluster:
         node = cluster[1]

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.timeout(180)
 SOON = changed("wukong.cluster.peer_directory.DUPLICATE_ID_SILENCE_S", 2.0)
 
 
+@pytest.mark.cluster
 async def test_a_new_cluster_of_three_has_all_data_of_the_last_disk(tmp_path: Path) -> None:
     rng = random.Random(random.random())
     with running_cluster(tmp_path / "old", proxied=False, before=SOON) as old:

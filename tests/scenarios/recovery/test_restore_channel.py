@@ -33,6 +33,7 @@ def notified_since(back_end: WebhookReceiver, count: int) -> list[bytes]:
     return [payload_of(item) for request in later for item in request.items]
 
 
+@pytest.mark.cluster
 async def test_deleted_messages_are_restored_without_new_notifications(tmp_path: Path) -> None:
     back_end = WebhookReceiver()
     settings = {"webhook": {"httpAddr": back_end.address}}

@@ -96,6 +96,7 @@ class Site:
             assert found == [(each.payload, "" if each.payload == EMPTY else each.streamed) for each in messages]
 
 
+@pytest.mark.cluster
 @pytest.mark.parametrize("seed", [1])
 async def test_no_message_is_lost_and_no_removed_text_returns(tmp_path: Path, seed: int) -> None:
     with running_cluster(tmp_path / "cluster", proxied=False) as cluster:

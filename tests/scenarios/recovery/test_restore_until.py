@@ -168,6 +168,7 @@ async def change_and_back_up(cluster: ClusterProcesses, backups: Path) -> Change
     return changes
 
 
+@pytest.mark.cluster
 @pytest.mark.parametrize("skew_ms", [0, 300])
 async def test_a_restore_has_all_that_was_acknowledged_before_its_time_and_nothing_requested_after_it(
     tmp_path: Path, skew_ms: int
@@ -196,6 +197,7 @@ async def test_a_restore_has_all_that_was_acknowledged_before_its_time_and_nothi
     assert epochs == sorted(set(epochs))
 
 
+@pytest.mark.cluster
 async def test_a_node_that_was_restored_to_another_position_is_refused(tmp_path: Path) -> None:
     backups, old = tmp_path / "backups", ServerProcess(tmp_path / "old", SAME_SLOTS)
     with started(old):
@@ -222,6 +224,7 @@ async def test_a_node_that_was_restored_to_another_position_is_refused(tmp_path:
         assert report.count(cause) == 1
 
 
+@pytest.mark.slow
 async def test_backups_do_not_continue_those_of_an_earlier_restore_with_the_same_cluster_id(tmp_path: Path) -> None:
     with started(old := ServerProcess(tmp_path / "old", SAME_SLOTS)):
         await wukong("backup", tmp_path / "source", "--api", old.http_url)
@@ -241,4 +244,5 @@ async def test_backups_do_not_continue_those_of_an_earlier_restore_with_the_same
     with started(old):
         await wukong("backup", tmp_path / "backups", "--api", old.http_url)
     pruned = await wukong("backup", "prune", tmp_path / "backups", "--keep", 2, "--dry-run")
-    assert len(pruned["other_clusters"]["5eed"]) == 4
+    assert (len(pruned["kept"]), pruned["deleted"]) == (5, [])
+    assert "3 branches" in run_wukong("restore", tmp_path / "backups", "--dry-run")[2]

@@ -25,7 +25,7 @@ async def call(url: str, token: str, body: Any = None, **headers: str) -> tuple[
 
 
 @pytest.fixture
-def node(own_server: Callable[..., ServerProcess]) -> ServerProcess:
+def node(starts_server: None, own_server: Callable[..., ServerProcess]) -> ServerProcess:
     node = own_server(
         managerToken=MANAGER,
         backendToken=BACK_END,

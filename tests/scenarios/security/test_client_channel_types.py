@@ -18,7 +18,7 @@ KINDS = [*range(14), 255]
 
 
 @pytest.fixture(scope="module")
-def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
+def nodes(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
     """Node 1 is one process, node 2 has a worker, and there is a front."""
     types = [kind for kind in KINDS if kind and kind not in OPEN_CHANNEL_TYPES]
     settings = {"wukong": {"clientChannelTypes": types, "slotCount": 2}}

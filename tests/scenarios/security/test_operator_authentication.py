@@ -95,7 +95,7 @@ class Ports(NamedTuple):
 
 
 @pytest.fixture
-def ports(own_server: Callable[..., ServerProcess]) -> Ports:
+def ports(starts_server: None, own_server: Callable[..., ServerProcess]) -> Ports:
     (manager,) = free_ports(1)
     server = own_server(manager={"on": True, "addr": f"127.0.0.1:{manager}"}, mode="debug")
     server.start()

@@ -71,7 +71,7 @@ def expected(column: Column, standing: str, *, is_forwarded: bool) -> set[str]:
 
 
 @pytest.fixture(scope="module")
-def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     settings = {"tokenAuthOn": True, "wukong": {"userCalls": list(ALL_GRANTS), "slotCount": 4}}
     process = ServerProcess(tmp_path_factory.mktemp("permissions"), settings)
     try:

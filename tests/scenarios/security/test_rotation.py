@@ -88,6 +88,7 @@ async def move(node: NodeProcess) -> None:
     await asyncio.to_thread(node.start)
 
 
+@pytest.mark.cluster
 @pytest.mark.timeout(300)
 async def test_secrets_tokens_and_addresses_change_without_interrupting_traffic(tmp_path: Path) -> None:
     settings = {"managerToken": OLD, "wukong": {"slotCount": 4}}
