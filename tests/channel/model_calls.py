@@ -120,8 +120,7 @@ class Calls(ModelState):
         if self._is_stranger(command):
             return NOT_A_MEMBER
         is_of_former_holder = command.seq <= channel.forgotten_after.get(uid, 0)
-        is_before_forgetting = is_of_former_holder or command.seq <= channel.ever_forgotten.get(uid, 0)
-        if (uid in channel.implicit() and is_before_forgetting) or command.seq <= channel.hidden_upto(uid):
+        if command.seq <= max(channel.forgotten_upto(uid), channel.hidden_upto(uid)):
             return NOT_FOUND
         if getattr(command, "as_moderator", False) and self.settings.format >= 10:
             return self._moderator_reason(command, stored)

@@ -177,7 +177,7 @@ class Changes(Calls):
 
     def _unseen_upto(self, channel: Channel, command: commands.PinMessage) -> int:
         uid = command.uid
-        forgotten = channel.forgotten_after.get(uid, 0) if uid in channel.implicit() else 0
+        forgotten = channel.forgotten_upto(uid)
         deleted = channel.conversations[uid].deleted if command.check and uid in channel.conversations else 0
         return max(channel.hidden_upto(uid), forgotten, deleted)
 

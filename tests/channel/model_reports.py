@@ -16,7 +16,7 @@ def _find(channel: Channel, seq: int) -> Message | None:
 
 
 def _is_hidden(channel: Channel, seq: int, uid: str) -> bool:
-    is_former_holders = uid in channel.implicit() and seq <= channel.forgotten_after.get(uid, 0)
+    is_former_holders = seq <= channel.forgotten_upto(uid)
     return is_former_holders or seq <= channel.hidden_upto(uid)
 
 

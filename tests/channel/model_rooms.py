@@ -12,6 +12,7 @@ from tests.channel.model_state import (
 )
 from tests.channel.model_users import Users
 from wukong.channel import commands
+from wukong.channel.messages.messages import timestamp_of_id
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import LIST_BUSY, Reply
 from wukong.channel.schema.row_keys import channel_part
@@ -113,6 +114,10 @@ class Rooms(Members, Users):
             channel.conversations[uid] = ConversationState(last, last, exists=False)
             if self.settings.format >= 8:
                 channel.forgotten_after[uid] = last
+            else:
+                # Without a mark, only the messages from before the millisecond of the new row stay hidden.
+                earlier = (timestamp_of_id(each.message.message_id) < self.now_ms for each in channel.chat)
+                channel.ever_forgotten[uid] = sum(earlier)
 
     def _on_ForgetLogins(self, command: commands.ForgetLogins) -> Reply:
         self.forgotten_count += 1

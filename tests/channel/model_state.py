@@ -189,6 +189,10 @@ class Channel:
         self.data_version += data != self.data
         self.data = data
 
+    def forgotten_upto(self, uid: str) -> int:
+        """The last message that an implicit member does not see, because it belongs to a former holder of the uid."""
+        return self.forgotten_after.get(uid, self.ever_forgotten.get(uid, 0)) if uid in self.implicit() else 0
+
     def hidden_upto(self, uid: str, *, is_cmd: bool = False) -> int:
         """The last seq that the rule on history, or an import, hides from a user."""
         hidden = self.conversations[uid].hidden if uid in self.conversations and not is_cmd else 0
