@@ -256,12 +256,15 @@ async def test_the_position_holds_while_pages_pictures_and_messages_arrive(
         held: asyncio.Queue[Route] = asyncio.Queue()
         await ann.page.route("**/late.png", held.put)
         await go_offline(ann)
-        await log.evaluate("(log) => log.scrollTo(0, 0)")
+        # A failed login redraws the list, which may return to its end if the scroll event has not arrived yet.
+        while await log.evaluate("(log) => log.scrollTop"):
+            await log.evaluate("(log) => log.scrollTo(0, 0)")
+            await wait_for_frames(ann)
         top = await top_of(line(ann, "number 251."))
-        async with ann.page.expect_request("**/late.png"):
-            await go_online(ann)
+        await go_online(ann)
+        picture = await asyncio.wait_for(held.get(), 60)
         assert await top_of(line(ann, "number 251.")) == top
-        await (await held.get()).continue_()
+        await picture.continue_()
         await ann.page.unroute("**/late.png")
         await expect(ann.locator(".preview img")).to_have_js_property("naturalWidth", 1280)
         await site.post(site.ben, "news")
