@@ -1143,6 +1143,7 @@ var ENGLISH = {
   picture: "Picture",
   attachment: "Attachment",
   showAll: "Show all",
+  copyCode: "Copy code",
   edited: "edited",
   incomplete: "incomplete",
   uploading: "Uploading\u2026",
@@ -1154,6 +1155,10 @@ var ENGLISH = {
   notSentBecause: "Not sent: {reason}",
   oneTyping: "{names} is typing\u2026",
   manyTyping: "{names} are typing\u2026",
+  thinking: "{name} is thinking\u2026",
+  attemptFailed: "{name} has not been able to answer yet.",
+  stopAnswer: "Stop",
+  answerStopped: "stopped",
   // Actions on a message
   messageActions: "Message actions",
   reply: "Reply",
@@ -1276,6 +1281,7 @@ var CHINESE = {
   picture: "\u56FE\u7247",
   attachment: "\u9644\u4EF6",
   showAll: "\u5C55\u5F00\u5168\u6587",
+  copyCode: "\u590D\u5236\u4EE3\u7801",
   edited: "\u5DF2\u7F16\u8F91",
   incomplete: "\u4E0D\u5B8C\u6574",
   uploading: "\u4E0A\u4F20\u4E2D\u2026",
@@ -1287,6 +1293,10 @@ var CHINESE = {
   notSentBecause: "\u672A\u53D1\u9001\uFF1A{reason}",
   oneTyping: "{names} \u6B63\u5728\u8F93\u5165\u2026",
   manyTyping: "{names} \u6B63\u5728\u8F93\u5165\u2026",
+  thinking: "{name} \u6B63\u5728\u601D\u8003\u2026",
+  attemptFailed: "{name} \u6682\u65F6\u672A\u80FD\u56DE\u7B54\u3002",
+  stopAnswer: "\u505C\u6B62",
+  answerStopped: "\u5DF2\u505C\u6B62",
   // Actions on a message
   messageActions: "\u6D88\u606F\u64CD\u4F5C",
   reply: "\u56DE\u590D",
@@ -3024,11 +3034,13 @@ var MARGIN_PX = 8;
 var STEPS = { ...KEY_STEPS, ArrowLeft: -1, ArrowRight: 1 };
 var Menu = class {
   #context;
+  #notices;
   #open;
   #element;
   #isPlaced = false;
-  constructor(context) {
+  constructor(context, notices) {
     this.#context = context;
+    this.#notices = notices;
   }
   open(menu) {
     this.close();
@@ -3080,7 +3092,7 @@ var Menu = class {
   #drawItem = ({ label, icon = "next", isDangerous, isChecked, run }) => {
     const onclick = () => {
       this.#leave();
-      void this.#context.notices.attempt(() => run?.());
+      void this.#notices.attempt(() => run?.());
     };
     return isChecked === void 0 ? h(
       "button",
@@ -3243,7 +3255,7 @@ var View = class {
     this.choose = choose;
     this.words = new Words(client, findLanguage(host), void 0);
     this.notices = new Notices(this);
-    this.menu = new Menu(this);
+    this.menu = new Menu(this, this.notices);
     this.#root = host.shadowRoot;
     this.#list = choose && new ChatList(this);
     const clock = setInterval(this.#redrawInFrame, CLOCK_MS);
@@ -3329,11 +3341,11 @@ var View = class {
 };
 
 // src/elements/chat-element.ts
-var PROPERTIES = ["client", "channel", "channelType", "texts", "allowUrl", "renderMessage"];
+var PROPERTIES = ["client", "channel", "channelType", "texts", "allowUrl", "renderMessage", "markdown"];
 var Base = globalThis.HTMLElement ?? Object;
 var WukongChatElement = class extends Base {
   /** @internal */
-  static observedAttributes = ["channel", "channel-type", "lang"];
+  static observedAttributes = ["channel", "channel-type", "lang", "markdown"];
   #root = this.attachShadow({ mode: "open" });
   #client;
   #texts;
@@ -3410,6 +3422,14 @@ var WukongChatElement = class extends Base {
     this.#renderMessage = renderer;
     this.#updateSoon();
   }
+  /** Whose texts are Markdown: those of "bots", or "all". By default none. */
+  get markdown() {
+    const scope = this.getAttribute("markdown");
+    return scope === "bots" || scope === "all" ? scope : null;
+  }
+  set markdown(scope) {
+    this.setAttribute("markdown", scope ?? "");
+  }
   /** Opens the chat of a message, such as a search hit, and scrolls to it. The element shows a failure itself. */
   async showMessage(message) {
     this.#open(message.channelId, message.channelType);
@@ -3442,7 +3462,7 @@ var WukongChatElement = class extends Base {
   }
   /** @internal */
   attributeChangedCallback(name) {
-    if (name !== "lang") {
+    if (name.startsWith("channel")) {
       this.#choice = void 0;
     }
     this.#updateSoon();

@@ -30,6 +30,8 @@ export interface Message extends CheckedContent {
     readonly isSending: boolean;
     /** It shows the user's edit, recall, reaction or pin, which the server has not confirmed yet. */
     readonly isChanging?: boolean;
+    /** The server has written it for a bot. */
+    readonly isBot?: boolean;
     /** A bot is still writing it. */
     readonly isStreaming: boolean;
     /** Set if its stream has broken off, so that `text` is incomplete: the writer's error, or else "error" or "cancelled". */

@@ -8,6 +8,8 @@ export type Texts = {
     readonly [Name in TextName | `error.${string}`]?: string;
 };
 export type UrlFilter = (url: URL) => boolean;
+/** Whose texts are Markdown. */
+export type MarkdownScope = "bots" | "all";
 export type MessageRenderer = (message: Message) => Node | string | null | undefined;
 /** The element shows another chat, or none. */
 export type ChatChangeEvent = CustomEvent<{

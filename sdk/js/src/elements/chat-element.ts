@@ -1,11 +1,11 @@
 /** The element <wukong-chat>: its properties, and its life in a page. */
 import { PERSON, SYSTEM_UID } from "../client/channel.js";
 import type { Chat, Message, WukongClient } from "../wukong-client.js";
-import type { MessageRenderer, Texts, UrlFilter } from "./options.js";
+import type { MarkdownScope, MessageRenderer, Texts, UrlFilter } from "./options.js";
 import { getStyleSheet } from "./styles/sheet.js";
 import { View } from "./view.js";
 
-const PROPERTIES = ["client", "channel", "channelType", "texts", "allowUrl", "renderMessage"] as const;
+const PROPERTIES = ["client", "channel", "channelType", "texts", "allowUrl", "renderMessage", "markdown"] as const;
 
 /** A server that renders a page has no HTMLElement. */
 const Base: typeof HTMLElement = globalThis.HTMLElement ?? Object;
@@ -13,7 +13,7 @@ const Base: typeof HTMLElement = globalThis.HTMLElement ?? Object;
 /** Shows one chat of a client. */
 export class WukongChatElement extends Base {
   /** @internal */
-  static observedAttributes = ["channel", "channel-type", "lang"];
+  static observedAttributes = ["channel", "channel-type", "lang", "markdown"];
   #root = this.attachShadow({ mode: "open" });
   #client: WukongClient | null | undefined;
   #texts: Texts | null | undefined;
@@ -105,6 +105,16 @@ export class WukongChatElement extends Base {
     this.#updateSoon();
   }
 
+  /** Whose texts are Markdown: those of "bots", or "all". By default none. */
+  get markdown(): MarkdownScope | null {
+    const scope = this.getAttribute("markdown");
+    return scope === "bots" || scope === "all" ? scope : null;
+  }
+
+  set markdown(scope: MarkdownScope | null | undefined) {
+    this.setAttribute("markdown", scope ?? "");
+  }
+
   /** Opens the chat of a message, such as a search hit, and scrolls to it. The element shows a failure itself. */
   async showMessage(message: Pick<Message, "channelId" | "channelType" | "messageSeq">): Promise<void> {
     this.#open(message.channelId, message.channelType);
@@ -143,7 +153,7 @@ export class WukongChatElement extends Base {
 
   /** @internal */
   attributeChangedCallback(name: string): void {
-    if (name !== "lang") {
+    if (name.startsWith("channel")) {
       this.#choice = undefined;
     }
     this.#updateSoon();

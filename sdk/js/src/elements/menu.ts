@@ -1,8 +1,9 @@
 /** The pop-up menu of an element, which also asks for confirmations. */
-import type { Context } from "./context.js";
+import type { BaseContext } from "./base-context.js";
 import { KEY_STEPS } from "./controls.js";
 import { type Child, h, type VNode } from "./dom.js";
 import { drawIcon, type IconName } from "./icons.js";
+import type { Notices } from "./notices.js";
 
 const MARGIN_PX = 8;
 const STEPS: typeof KEY_STEPS = { ...KEY_STEPS, ArrowLeft: -1, ArrowRight: 1 };
@@ -27,13 +28,15 @@ interface OpenMenu {
 }
 
 export class Menu {
-  #context: Context;
+  #context: BaseContext;
+  #notices: Notices;
   #open: OpenMenu | undefined;
   #element: HTMLElement | undefined;
   #isPlaced = false;
 
-  constructor(context: Context) {
+  constructor(context: BaseContext, notices: Notices) {
     this.#context = context;
+    this.#notices = notices;
   }
 
   open(menu: OpenMenu): void {
@@ -93,7 +96,7 @@ export class Menu {
   #drawItem = ({ label, icon = "next", isDangerous, isChecked, run }: MenuItem): VNode => {
     const onclick = () => {
       this.#leave();
-      void this.#context.notices.attempt(() => run?.());
+      void this.#notices.attempt(() => run?.());
     };
     return isChecked === undefined
       ? h(

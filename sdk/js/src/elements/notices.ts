@@ -1,6 +1,6 @@
 /** The banners of an element: the state of the connection, and the outcome of the user's last action. */
 import type { Events } from "../wukong-client.js";
-import type { Context } from "./context.js";
+import type { BaseContext } from "./base-context.js";
 import { drawIconButton } from "./controls.js";
 import { type Child, h } from "./dom.js";
 import type { TextName } from "./options.js";
@@ -8,7 +8,7 @@ import type { TextName } from "./options.js";
 const CONFIRMATION_MS = 4_000;
 
 export class Notices {
-  #context: Context;
+  #context: BaseContext;
   #problem: unknown;
   #confirmation: TextName | undefined;
   #timer: ReturnType<typeof setTimeout> | undefined;
@@ -16,7 +16,7 @@ export class Notices {
   #connection: TextName | undefined;
   #cleanups: (() => void)[];
 
-  constructor(context: Context) {
+  constructor(context: BaseContext) {
     const { client } = context;
     this.#context = context;
     this.#cleanups = [

@@ -1,7 +1,8 @@
 /** An element's view of one client. It draws the parts, and keeps the focus. */
 import type { WukongClient } from "../wukong-client.js";
+import type { Host } from "./base-context.js";
 import { ChatList } from "./chat-list.js";
-import type { Context, Host } from "./context.js";
+import type { Context } from "./context.js";
 import { isTouchScreen } from "./controls.js";
 import { Conversation } from "./conversation.js";
 import { h, patch, toClasses, type VNode } from "./dom.js";
@@ -36,7 +37,7 @@ export class View implements Context {
     this.choose = choose;
     this.words = new Words(client, findLanguage(host), undefined);
     this.notices = new Notices(this);
-    this.menu = new Menu(this);
+    this.menu = new Menu(this, this.notices);
     this.#root = host.shadowRoot as ShadowRoot;
     this.#list = choose && new ChatList(this);
     const clock = setInterval(this.#redrawInFrame, CLOCK_MS);

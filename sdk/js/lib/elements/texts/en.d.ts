@@ -41,6 +41,7 @@ export declare const ENGLISH: {
     picture: string;
     attachment: string;
     showAll: string;
+    copyCode: string;
     edited: string;
     incomplete: string;
     uploading: string;
@@ -52,6 +53,10 @@ export declare const ENGLISH: {
     notSentBecause: string;
     oneTyping: string;
     manyTyping: string;
+    thinking: string;
+    attemptFailed: string;
+    stopAnswer: string;
+    answerStopped: string;
     messageActions: string;
     reply: string;
     copy: string;

@@ -1,6 +1,7 @@
 /** The contents that the app's `renderMessage` returns. They are children of the element, so the page's CSS applies. */
 import type { Message } from "../../wukong-client.js";
-import { callApp, type Host } from "../context.js";
+import type { Host } from "../base-context.js";
+import { callApp } from "../context.js";
 
 interface Content {
   message: Message;

@@ -45,6 +45,7 @@ export const ENGLISH = {
   picture: "Picture",
   attachment: "Attachment",
   showAll: "Show all",
+  copyCode: "Copy code",
   edited: "edited",
   incomplete: "incomplete",
   uploading: "Uploading…",
@@ -56,6 +57,10 @@ export const ENGLISH = {
   notSentBecause: "Not sent: {reason}",
   oneTyping: "{names} is typing…",
   manyTyping: "{names} are typing…",
+  thinking: "{name} is thinking…",
+  attemptFailed: "{name} has not been able to answer yet.",
+  stopAnswer: "Stop",
+  answerStopped: "stopped",
 
   // Actions on a message
   messageActions: "Message actions",

@@ -47,6 +47,7 @@ export const CHINESE: Record<TextName, string> = {
   picture: "图片",
   attachment: "附件",
   showAll: "展开全文",
+  copyCode: "复制代码",
   edited: "已编辑",
   incomplete: "不完整",
   uploading: "上传中…",
@@ -58,6 +59,10 @@ export const CHINESE: Record<TextName, string> = {
   notSentBecause: "未发送：{reason}",
   oneTyping: "{names} 正在输入…",
   manyTyping: "{names} 正在输入…",
+  thinking: "{name} 正在思考…",
+  attemptFailed: "{name} 暂时未能回答。",
+  stopAnswer: "停止",
+  answerStopped: "已停止",
 
   // Actions on a message
   messageActions: "消息操作",

@@ -1,0 +1,25 @@
+/** The part of the context that the menu and the banners need. They are parts of the whole one, in `context.ts`. */
+import type { Chat, WukongClient } from "../wukong-client.js";
+import type { MarkdownScope, MessageRenderer, UrlFilter } from "./options.js";
+import type { Words } from "./texts/words.js";
+
+/** The custom element, as its parts see it. */
+export interface Host extends HTMLElement {
+  readonly chat: Chat | null;
+  readonly allowUrl: UrlFilter | null | undefined;
+  readonly renderMessage: MessageRenderer | null | undefined;
+  readonly markdown: MarkdownScope | null;
+}
+
+export interface BaseContext {
+  readonly host: Host;
+  readonly client: WukongClient;
+  /** A new object whenever the language, the texts or the date change. */
+  readonly words: Words;
+  /** Opens a chat, or returns to the list. Only the inbox has it. */
+  readonly choose: ((chat: Chat | null) => void) | undefined;
+  /** Updates the page after the present task. */
+  redraw(): void;
+  /** Redraws, and then moves the focus to the element with this selector. */
+  focus(selector: string): void;
+}
