@@ -64,6 +64,8 @@ export interface Message extends CheckedContent {
   readonly isOfOtherTab?: boolean;
   /** @internal The `clientMsgNo` of the message that it quotes, while neither is stored. */
   readonly quotedNo?: string;
+  /** @internal Only while it is not stored: the chat's last message when the user wrote it, as far as that was known. */
+  readonly seen?: { readonly seq: number | undefined; readonly timestamp: number | undefined };
   /** @internal A command of a client, which has a seq in its chat but is not shown. */
   readonly isCommand?: boolean;
 }

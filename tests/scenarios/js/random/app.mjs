@@ -150,11 +150,12 @@ export class App {
   }
 
   discardFailed() {
+    // After a jump, no public field shows a failed message that later ones have overtaken.
+    for (const chat of this.#client.chats.filter(({ store }) => store.outgoing.some((each) => each.error))) {
+      chat.jumpToEnd();
+    }
     this.#observe();
     for (const chat of this.#client.chats) {
-      if (chat.lastMessage?.state === "failed") {
-        chat.jumpToEnd();
-      }
       for (const message of chat.messages.filter((each) => each.state === "failed")) {
         chat.discard(message);
       }

@@ -54,6 +54,7 @@ export declare class Chat {
     readonly type: number;
     /** Oldest first and without gaps, then those that are not stored yet. A new array after every change of the chat. */
     get messages(): readonly Message[];
+    /** The message that was written last. It may be an own one that waits or has failed. */
     get lastMessage(): Message | undefined;
     /** The pinned messages, oldest first. */
     get pins(): readonly Message[];

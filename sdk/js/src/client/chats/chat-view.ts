@@ -3,7 +3,7 @@
  * originals of their quotes, and without what blocked users have written.
  */
 
-import { findLast, lastOf } from "../arrays.js";
+import { findLast } from "../arrays.js";
 import type { Message } from "../message.js";
 import type { ChatEntry } from "./chat-entry.js";
 import type { MessageStore } from "./message-store.js";
@@ -16,6 +16,8 @@ import type { StreamTexts } from "./stream-texts.js";
  * the same last message, however much of the history each of them has.
  */
 const LOOK_BACK_COUNT = 500;
+/** The client estimates the time of a message that is not stored. */
+const CLOCK_ERROR_S = 1;
 
 /** What a view needs of its chat. */
 interface ViewedChat {
@@ -66,8 +68,8 @@ export class ChatView {
 
   get lastMessage(): Message | undefined {
     const oldestSeq = this.#lookBackSeq;
-    const last =
-      lastOf(this.#store.outgoing) ?? this.#findLast((each) => each.messageSeq >= oldestSeq && this.isShown(each));
+    const stored = this.#findLast((each) => each.messageSeq >= oldestSeq && this.isShown(each));
+    const last = findLast(this.#store.outgoing, (own) => !(stored && hasOvertaken(stored, own))) ?? stored;
     return last && this.show(last);
   }
 
@@ -146,4 +148,16 @@ export class ChatView {
     }
     return shown;
   }
+}
+
+/** Whether a stored message was written after an own one that waits or has failed. */
+function hasOvertaken(stored: Message, own: Message): boolean {
+  // The user's messages keep their order, so those that are stored while this one waits were written before it.
+  if (!own.seen || (own.isSending && stored.fromUid === own.fromUid)) {
+    return false;
+  }
+  const { seq = Infinity, timestamp = own.timestamp } = own.seen;
+  // After a restore, a new message may have a seq that the user has seen.
+  const isUnseen = stored.messageSeq > seq || stored.timestamp > timestamp;
+  return isUnseen && stored.timestamp >= own.timestamp - CLOCK_ERROR_S;
 }

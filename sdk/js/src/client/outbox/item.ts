@@ -263,6 +263,7 @@ export class Item {
       error,
       progress,
       localUrl,
+      seen: { seq: action.seenSeq, timestamp: action.seen?.timestamp },
     } as const;
     return createMessage({
       key: `own-${clientMsgNo}`,
