@@ -453,7 +453,7 @@ h2 {
 `;
 
 // src/elements/styles/menu.css
-var menu_default = '/* The pop-up menu, and the suggestions for a mention. */\n.backdrop {\n  position: absolute;\n  inset: 0;\n  z-index: 2;\n}\n.menu,\n.suggestions {\n  position: absolute;\n  z-index: 4;\n  width: max-content;\n  min-width: 208px;\n  max-width: min(300px, 100% - 16px);\n  padding: 6px;\n  border: 1px solid light-dark(var(--_line), color-mix(in srgb, var(--_muted) 40%, var(--_raised)));\n  border-radius: calc(var(--_radius) * 0.85);\n  background: var(--_raised);\n  box-shadow: var(--_shadow-raised);\n}\n.menu {\n  max-height: calc(100% - 16px);\n  overflow: hidden auto;\n}\n.menu p {\n  padding: 8px 10px;\n  font-weight: 600;\n  overflow-wrap: anywhere;\n}\n.menu button,\n.suggestions li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  width: 100%;\n  padding: 8px 10px;\n  border-radius: calc(var(--_radius) * 0.5);\n  line-height: 20px;\n  cursor: pointer;\n}\n.choices {\n  display: flex;\n  margin-bottom: 4px;\n  padding-bottom: 4px;\n  border-bottom: 1px solid var(--_line);\n}\n.choices button {\n  justify-content: center;\n  padding-inline: 8px;\n  font-size: 19px;\n}\n.suggestions {\n  --_avatar-size: 24px;\n  inset-inline-start: 14px;\n  bottom: calc(100% + 4px);\n}\n[aria-checked="true"],\n[aria-selected="true"] {\n  background: var(--_accent-bg);\n}\n\n@media (pointer: coarse) {\n  .backdrop {\n    background: rgb(0 0 0 / 25%);\n  }\n  .menu {\n    font-size: 15px;\n  }\n  .menu button {\n    padding-block: 12px;\n  }\n}\n';
+var menu_default = '/* The pop-up menu, and the suggestions for a mention. */\n.backdrop {\n  position: absolute;\n  inset: 0;\n  z-index: 2;\n}\n.menu,\n.suggestions {\n  position: absolute;\n  z-index: 4;\n  width: max-content;\n  min-width: 208px;\n  max-width: min(300px, 100% - 16px);\n  padding: 6px;\n  border: 1px solid light-dark(var(--_line), color-mix(in srgb, var(--_muted) 40%, var(--_raised)));\n  border-radius: calc(var(--_radius) * 0.85);\n  background: var(--_raised);\n  box-shadow: var(--_shadow-raised);\n}\n.menu {\n  max-height: calc(100% - 16px);\n  overflow: hidden auto;\n}\n.menu p {\n  padding: 8px 10px;\n  font-weight: 600;\n  overflow-wrap: anywhere;\n}\n.menu button,\n.suggestions li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  width: 100%;\n  padding: 8px 10px;\n  border-radius: calc(var(--_radius) * 0.5);\n  line-height: 20px;\n  cursor: pointer;\n}\n.choices {\n  display: flex;\n  flex-wrap: wrap;\n  margin-bottom: 4px;\n  padding-bottom: 4px;\n  border-bottom: 1px solid var(--_line);\n}\n.choices button {\n  flex: 1 0 auto;\n  width: auto;\n  max-width: 100%;\n  overflow-wrap: anywhere;\n  justify-content: center;\n  padding-inline: 8px;\n  font-size: 19px;\n}\n.suggestions {\n  --_avatar-size: 24px;\n  inset-inline-start: 14px;\n  bottom: calc(100% + 4px);\n}\n[aria-checked="true"],\n[aria-selected="true"] {\n  background: var(--_accent-bg);\n}\n\n@media (pointer: coarse) {\n  .backdrop {\n    background: rgb(0 0 0 / 25%);\n  }\n  .menu {\n    font-size: 15px;\n  }\n  .menu button {\n    padding-block: 12px;\n  }\n}\n';
 
 // src/elements/styles/messages.css
 var messages_default = `/* The list of messages, and what stands around each bubble. */
@@ -997,6 +997,79 @@ function callApp(call) {
     reportError(error);
     return void 0;
   }
+}
+
+// src/elements/action-rules.ts
+var DEFAULT_REACTIONS = ["\u{1F44D}", "\u2764\uFE0F", "\u{1F602}", "\u{1F62E}", "\u{1F622}", "\u{1F389}"];
+var REACTIONS_LIMIT_COUNT = 48;
+function isAllowed({ host: { allowAction } }, action) {
+  return !allowAction || Boolean(callApp(() => allowAction(action)));
+}
+function isAllowedOn(context, name, chat, message) {
+  return isAllowed(context, { name, chat, message, uid: message.fromUid });
+}
+function listReactions({ host }) {
+  const texts = (host.reactions ?? DEFAULT_REACTIONS).filter((each) => typeof each === "string" && each !== "");
+  return [...new Set(texts)].slice(0, REACTIONS_LIMIT_COUNT);
+}
+function mayReact(context, { mutedUntil, isDisbanded, error }) {
+  return mayChange(context, "react") && !mutedUntil && !isDisbanded && !error;
+}
+function mayJoinReaction(context, chat, message, emoji) {
+  const isOffered = context.host.reactions?.includes(emoji) ?? true;
+  return isOffered && mayReact(context, chat) && isAllowedOn(context, "react", chat, message);
+}
+function listMessageActions(context, chat, message, abilities) {
+  const { client } = context;
+  const { fromUid: uid, isPinned } = message;
+  const isStored = message.messageSeq > 0;
+  const mayPin = isStored && chat.mayPin;
+  const possible = {
+    react: isStored && mayReact(context, chat) && listReactions(context).length > 0,
+    reply: isStored && abilities.mayWrite,
+    copy: message.text !== "" && abilities.canCopy,
+    edit: abilities.mayEdit,
+    pin: mayPin && !isPinned && mayChange(context, "pin"),
+    unpin: mayPin && isPinned && mayChange(context, "unpin"),
+    discard: !isStored,
+    report: isStored && client.supports("report") && isOtherUser(context, uid),
+    recall: isStored && chat.mayRecall(message) && mayChange(context, "recall"),
+    ...findBlockActions(context, uid)
+  };
+  return select(context, possible, { chat, message, uid });
+}
+function listChatActions(context, chat) {
+  const { isMuted, isPinned, type } = chat;
+  const hasList = context.choose !== void 0;
+  const uid = type === PERSON ? chat.id : void 0;
+  const isListed = !LIVE_TYPES.includes(type) && (chat.memberCount > 0 || Boolean(chat.messages[0]?.messageSeq));
+  const maySwitch = isListed && mayChange(context, "set_chat");
+  const possible = {
+    markUnread: isListed && hasList && mayChange(context, "unread"),
+    mute: maySwitch && !isMuted,
+    unmute: maySwitch && isMuted,
+    pinChat: maySwitch && hasList && !isPinned,
+    unpinChat: maySwitch && hasList && isPinned,
+    ...findBlockActions(context, uid ?? ""),
+    // A group hides the messages of blocked users, and with them the menus that could unblock them.
+    blockedUsers: type !== PERSON && listUnblockable(context, chat).length > 0
+  };
+  return select(context, possible, { chat, uid });
+}
+function listUnblockable(context, chat) {
+  return context.client.blocked.filter((uid) => isAllowed(context, { name: "unblock", chat, uid }));
+}
+function isOtherUser({ client }, uid) {
+  return uid !== "" && uid !== client.uid;
+}
+function findBlockActions(context, uid) {
+  const { client } = context;
+  const isPossible = client.supports("block") && isOtherUser(context, uid);
+  const isBlocked = isPossible && client.blocked.includes(uid);
+  return { block: isPossible && !isBlocked, unblock: isBlocked };
+}
+function select(context, possible, subject) {
+  return Object.keys(possible).filter((name) => possible[name] && isAllowed(context, { name, ...subject }));
 }
 
 // src/elements/composer/draft.ts
@@ -1757,7 +1830,8 @@ var Composer = class {
   }
   mayEdit(message) {
     const isText = message.content.type === TEXT && message.text !== "" && !message.isStreaming;
-    return isText && this.mayWrite && mayChange(this.#context, "edit") && this.#chat.mayEdit(message);
+    const isPossible = isText && this.mayWrite && mayChange(this.#context, "edit") && this.#chat.mayEdit(message);
+    return isPossible && isAllowedOn(this.#context, "edit", this.#chat, message);
   }
   /** Sets what the field is for: a reply, an edit, or without either a new message. */
   begin({ replyTo, edited } = {}) {
@@ -1845,7 +1919,11 @@ var Composer = class {
     if (this.#hasBlocked) {
       const name = words.nameUser(id);
       const onclick = () => notices.attempt(() => client.unblock(id));
-      return [words.get("youBlocked", { name }), h("button.pill.clipped", { onclick }, words.get("unblock", { name }))];
+      const mayUnblock = isAllowed(this.#context, { name: "unblock", chat: this.#chat, uid: id });
+      return [
+        words.get("youBlocked", { name }),
+        mayUnblock && h("button.pill.clipped", { onclick }, words.get("unblock", { name }))
+      ];
     }
     if (isDisbanded || !mutedUntil) {
       return [words.get(isDisbanded ? "error.disbanded" : "readOnly")];
@@ -1905,27 +1983,17 @@ var Composer = class {
 };
 
 // src/elements/blocking.ts
-function offerBlock({ client, words, menu }, uid, anchor) {
-  if (!client.supports("block") || !uid || uid === client.uid) {
-    return [];
-  }
-  const name = words.nameUser(uid);
-  if (client.blocked.includes(uid)) {
-    return [{ label: words.get("unblock", { name }), icon: "block", run: () => client.unblock(uid) }];
-  }
-  const label = words.get("block", { name });
-  const block = { label, icon: "block", isDangerous: true, run: () => client.block(uid) };
-  return [{ ...block, run: () => menu.ask(anchor, words.get("confirmBlock", { name }), [block]) }];
-}
-function offerBlockedUsers(context, anchor) {
+function createBlockItems(context, uid, anchor) {
   const { client, words, menu } = context;
-  const label = words.get("blockedUsers");
-  const users = client.blocked.map((uid) => ({
-    label: words.get("unblock", { name: words.nameUser(uid) }),
-    icon: "block",
-    run: () => client.unblock(uid)
-  }));
-  return users.length > 0 ? [{ label, icon: "block", run: () => menu.ask(anchor, label, users) }] : [];
+  const name = words.nameUser(uid);
+  const label = words.get("block", { name });
+  const confirmed = { label, icon: "block", isDangerous: true, run: () => client.block(uid) };
+  const block = {
+    ...confirmed,
+    run: () => menu.ask(anchor, words.get("confirmBlock", { name }), [confirmed])
+  };
+  const unblock = { label: words.get("unblock", { name }), icon: "block", run: () => client.unblock(uid) };
+  return { block, unblock };
 }
 
 // src/elements/header.ts
@@ -1936,7 +2004,7 @@ function drawHeader(context, chat) {
   const status = chat.memberCount > 1 && words.get("memberCount", { count: chat.memberCount });
   const openMenu = (event) => {
     const anchor = event.currentTarget;
-    menu.open({ anchor, label, items: listActions(context, chat, anchor) });
+    menu.open({ anchor, label, items: listItems(context, chat, anchor) });
   };
   return h(
     "div.heading",
@@ -1945,38 +2013,32 @@ function drawHeader(context, chat) {
     drawChatAvatar(name, chat),
     h("div.title", {}, h("h2.clipped", {}, name), h("small.clipped", {}, h("slot", { name: "status" }, status))),
     h("slot", { name: "actions" }),
-    listActions(context, chat, host).length > 0 && drawIconButton("more", label, { "aria-haspopup": "menu", onclick: openMenu })
+    listItems(context, chat, host).length > 0 && drawIconButton("more", label, { "aria-haspopup": "menu", onclick: openMenu })
   );
 }
-function listActions(context, chat, anchor) {
-  const { words, choose } = context;
-  const { isMuted, isPinned } = chat;
-  const isListed = !LIVE_TYPES.includes(chat.type) && (chat.memberCount > 0 || Boolean(chat.messages[0]?.messageSeq));
-  const items = [];
-  if (isListed && choose && mayChange(context, "unread")) {
-    const run = () => {
-      choose(null);
-      return chat.markUnread();
-    };
-    items.push({ label: words.get("markUnread"), icon: "chat", run });
-  }
-  if (isListed && mayChange(context, "set_chat")) {
-    const icon = isMuted ? "bell" : "muted";
-    items.push({ label: words.get(isMuted ? "unmute" : "mute"), icon, run: () => chat.setMuted(!isMuted) });
-    if (choose) {
-      items.push({
-        label: words.get(isPinned ? "unpinChat" : "pinChat"),
-        icon: "pin",
-        run: () => chat.setPinned(!isPinned)
-      });
-    }
-  }
-  const blocks = chat.type === PERSON ? offerBlock(context, chat.id, anchor) : offerBlockedUsers(context, anchor);
-  return [...items, ...blocks];
+function listItems(context, chat, anchor) {
+  const { words, choose, menu } = context;
+  const markUnread = () => {
+    choose?.(null);
+    return chat.markUnread();
+  };
+  const blocked = chat.type === PERSON ? [] : listUnblockable(context, chat);
+  const unblockItems = blocked.map((uid) => createBlockItems(context, uid, anchor).unblock);
+  const listBlocked = () => menu.ask(anchor, words.get("blockedUsers"), unblockItems);
+  const items = {
+    markUnread: { label: words.get("markUnread"), icon: "chat", run: markUnread },
+    mute: { label: words.get("mute"), icon: "muted", run: () => chat.setMuted(true) },
+    unmute: { label: words.get("unmute"), icon: "bell", run: () => chat.setMuted(false) },
+    pinChat: { label: words.get("pinChat"), icon: "pin", run: () => chat.setPinned(true) },
+    unpinChat: { label: words.get("unpinChat"), icon: "pin", run: () => chat.setPinned(false) },
+    blockedUsers: { label: words.get("blockedUsers"), icon: "block", run: listBlocked },
+    ...createBlockItems(context, chat.type === PERSON ? chat.id : "", anchor)
+  };
+  return listChatActions(context, chat).map((name) => items[name]);
 }
 
 // src/elements/messages/actions.ts
-var EMOJIS = ["\u{1F44D}", "\u2764\uFE0F", "\u{1F602}", "\u{1F62E}", "\u{1F622}", "\u{1F389}"];
+var LAST_ACTIONS = ["discard", "report", "recall", "block", "unblock"];
 var REPORT_REASONS = { spam: "reportSpam", abuse: "reportAbuse", other: "reportOther" };
 var MessageActions = class {
   jumpTo;
@@ -1989,12 +2051,13 @@ var MessageActions = class {
     this.#chat = chat;
     this.#composer = composer;
   }
-  get mayReply() {
-    return this.#composer.mayWrite;
+  /** The values apart from the message on which a row's toolbar and reactions depend. */
+  get rowInputs() {
+    const { allowAction, reactions } = this.#context.host;
+    return [this.#composer.mayWrite, mayReact(this.#context, this.#chat), allowAction, reactions?.join("\n")];
   }
-  get mayReact() {
-    const { mutedUntil, isDisbanded, error } = this.#chat;
-    return mayChange(this.#context, "react") && !mutedUntil && !isDisbanded && !error;
+  mayJoinReaction(message, emoji) {
+    return mayJoinReaction(this.#context, this.#chat, message, emoji);
   }
   findOwnReaction({ reactions }) {
     return reactions.find((each) => each.uid === this.#context.client.uid)?.emoji;
@@ -2006,15 +2069,16 @@ var MessageActions = class {
   /** Draws the toolbar. Keyboards and screen readers skip its shortcuts, because the menu has them too. */
   drawToolbar(message, isTabStop) {
     const { words, notices } = this.#context;
-    const isStored = message.messageSeq > 0;
+    const names = this.#listActions(message);
+    const [emoji = ""] = listReactions(this.#context);
     const shortcut = { tabindex: -1, "aria-hidden": true, onmousedown: (event) => event.preventDefault() };
-    const like = () => notices.attempt(() => this.toggleReaction(message, EMOJIS[0]));
+    const like = () => notices.attempt(() => this.toggleReaction(message, emoji));
     const reply = () => this.#composer.begin({ replyTo: message });
     return h(
       "div.toolbar",
       {},
-      isStored && this.mayReact && h("button.round", { ...shortcut, onclick: like }, EMOJIS[0]),
-      isStored && this.mayReply && drawIconButton("reply", words.get("reply"), { ...shortcut, onclick: reply }),
+      names.includes("react") && h("button.round.clipped", { ...shortcut, onclick: like }, emoji),
+      names.includes("reply") && drawIconButton("reply", words.get("reply"), { ...shortcut, onclick: reply }),
       drawIconButton("more", words.get("messageActions"), {
         class: "more",
         tabindex: isTabStop ? 0 : -1,
@@ -2036,60 +2100,59 @@ var MessageActions = class {
       {},
       h("span", { role: "alert" }, words.get("notSentBecause", { reason: words.describeError(message.error) })),
       h("button.pill", { onclick: retry }, words.get("retry")),
-      h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard"))
+      isAllowedOn(this.#context, "discard", this.#chat, message) && h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard"))
     );
+  }
+  /** Only pages on https have a clipboard, and only that of the window with the focus takes a text. */
+  get #clipboard() {
+    return this.#context.host.ownerDocument.defaultView?.navigator.clipboard;
+  }
+  #listActions(message) {
+    return listMessageActions(this.#context, this.#chat, message, {
+      mayWrite: this.#composer.mayWrite,
+      mayEdit: this.#composer.mayEdit(message),
+      canCopy: this.#clipboard !== void 0
+    });
   }
   #openMenu(message, anchor) {
     const { host, words, menu } = this.#context;
-    const choices = (message.messageSeq > 0 && this.mayReact ? EMOJIS : []).map((emoji) => ({
+    const detail = { message, items: [] };
+    host.dispatchEvent(new CustomEvent("messagemenu", { bubbles: true, detail }));
+    const ofApp = detail.items.map(({ label, run }) => ({ label: `${label}`, run: () => run?.() }));
+    const actions = this.#listActions(message);
+    const choices = (actions.includes("react") ? listReactions(this.#context) : []).map((emoji) => ({
       label: emoji,
       isChecked: this.findOwnReaction(message) === emoji,
       run: () => this.toggleReaction(message, emoji)
     }));
-    const detail = { message, items: [] };
-    host.dispatchEvent(new CustomEvent("messagemenu", { bubbles: true, detail }));
-    const ofApp = detail.items.map(({ label, run }) => ({ label: `${label}`, run: () => run?.() }));
-    const items = [...this.#listCommon(message), ...ofApp, ...this.#listDangerous(message, anchor)];
+    const names = actions.filter((name) => name !== "react");
+    const byName = this.#createItems(message, anchor);
+    const items = [
+      ...names.filter((name) => !LAST_ACTIONS.includes(name)).map((name) => byName[name]),
+      ...ofApp,
+      ...names.filter((name) => LAST_ACTIONS.includes(name)).map((name) => byName[name])
+    ];
     if (items.length + choices.length > 0) {
       menu.open({ anchor, label: words.get("messageActions"), choices, items });
     }
   }
-  #listCommon(message) {
-    const { words, notices } = this.#context;
-    const isStored = message.messageSeq > 0;
-    const pin = message.isPinned ? "unpin" : "pin";
-    const items = [];
-    if (isStored && this.mayReply) {
-      items.push({ label: words.get("reply"), icon: "reply", run: () => this.#composer.begin({ replyTo: message }) });
-    }
-    if (message.text && navigator.clipboard) {
-      const run = () => navigator.clipboard.writeText(message.text).then(() => notices.confirm("copied"));
-      items.push({ label: words.get("copy"), icon: "copy", run });
-    }
-    if (this.#composer.mayEdit(message)) {
-      items.push({ label: words.get("edit"), icon: "edit", run: () => this.#composer.begin({ edited: message }) });
-    }
-    if (isStored && this.#chat.mayPin && mayChange(this.#context, pin)) {
-      items.push({ label: words.get(pin), icon: "pin", run: () => this.#chat[pin](message) });
-    }
-    return items;
-  }
-  #listDangerous(message, anchor) {
-    const { client, words, menu } = this.#context;
+  #createItems(message, anchor) {
+    const { words, menu, notices } = this.#context;
     const chat = this.#chat;
+    const copy = () => this.#clipboard?.writeText(message.text).then(() => notices.confirm("copied"));
     const removal = { icon: "recall", isDangerous: true };
-    if (message.messageSeq === 0) {
-      return [{ ...removal, label: words.get("discard"), run: () => chat.discard(message) }];
-    }
-    const items = [];
-    if (client.supports("report") && message.fromUid && message.fromUid !== client.uid) {
-      items.push({ label: words.get("report"), icon: "report", run: () => this.#askForReason(message, anchor) });
-    }
-    if (chat.mayRecall(message) && mayChange(this.#context, "recall")) {
-      const recall = { ...removal, label: words.get("recall"), run: () => chat.recall(message) };
-      items.push({ ...recall, run: () => menu.ask(anchor, words.get("confirmRecall"), [recall]) });
-    }
-    return [...items, ...offerBlock(this.#context, message.fromUid, anchor)];
+    const recall = { ...removal, label: words.get("recall"), run: () => chat.recall(message) };
+    return {
+      reply: { label: words.get("reply"), icon: "reply", run: () => this.#composer.begin({ replyTo: message }) },
+      copy: { label: words.get("copy"), icon: "copy", run: copy },
+      edit: { label: words.get("edit"), icon: "edit", run: () => this.#composer.begin({ edited: message }) },
+      pin: { label: words.get("pin"), icon: "pin", run: () => chat.pin(message) },
+      unpin: { label: words.get("unpin"), icon: "pin", run: () => chat.unpin(message) },
+      discard: { ...removal, label: words.get("discard"), run: () => chat.discard(message) },
+      report: { label: words.get("report"), icon: "report", run: () => this.#askForReason(message, anchor) },
+      recall: { ...recall, run: () => menu.ask(anchor, words.get("confirmRecall"), [recall]) },
+      ...createBlockItems(this.#context, message.fromUid, anchor)
+    };
   }
   #askForReason(message, anchor) {
     const { words, menu, notices } = this.#context;
@@ -2379,12 +2442,12 @@ function drawAttachment({ host, words }, { image, file }) {
   const name = toLine(attachment.name) || words.get(image ? "picture" : "attachment");
   const url = URL.canParse(attachment.url, host.baseURI) ? new URL(attachment.url, host.baseURI) : void 0;
   const href = url && /^https?:$/.test(url.protocol) && url.href;
-  const isAllowed = href ? callApp(() => host.allowUrl?.(new URL(href))) === true : url?.protocol === "blob:";
+  const isAllowed2 = href ? callApp(() => host.allowUrl?.(new URL(href))) === true : url?.protocol === "blob:";
   const link = href ? { href, ...EXTERNAL_LINK } : {};
-  if (image && url && isAllowed) {
+  if (image && url && isAllowed2) {
     return h("div.picture", {}, drawPreview(image, url.href, name), drawViewer(url.href, name, words.get("close")));
   }
-  const details = [formatSize(attachment.size), !isAllowed && url?.host].filter(Boolean).join(" \xB7 ");
+  const details = [formatSize(attachment.size), !isAllowed2 && url?.host].filter(Boolean).join(" \xB7 ");
   return h(
     "a.file",
     link,
@@ -2504,7 +2567,7 @@ function drawReactions({ words, notices }, message, actions) {
       key: emoji,
       title: named.map((each) => words.nameUser(each.uid)).join(", ") + (count > named.length ? "\u2026" : ""),
       "aria-pressed": emoji === own,
-      disabled: !actions.mayReact && emoji !== own,
+      disabled: emoji !== own && !actions.mayJoinReaction(message, emoji),
       onclick: () => notices.attempt(() => actions.toggleReaction(message, emoji))
     };
     return h("button.pill.clipped", props, h("bdi", {}, emoji), ` ${count}`);
@@ -2544,7 +2607,7 @@ var Rows = class {
     const lastOwn = hasEnd && messages.findLast((each) => each.fromUid === client.uid && each.state === "sent");
     const withMenu = messages.filter((each) => !each.isRemoved);
     const tabStop = withMenu.find((each) => each.key === this.#focusedKey) ?? withMenu.at(-1);
-    const shared = [words, host.allowUrl, client.uid, notices.isBanned, this.#actions.mayReact, this.#actions.mayReply];
+    const shared = [words, host.allowUrl, client.uid, notices.isBanned, ...this.#actions.rowInputs];
     this.#contents.update(messages);
     return messages.map((message, index) => {
       const { key, fromUid, timestamp, messageSeq } = message;
@@ -2975,7 +3038,7 @@ var PinBar = class {
         h("strong", {}, words.get(count > 1 ? "pinnedNumber" : "pinned", { number, count })),
         h("span.clipped.muted", {}, words.summarize(message))
       ),
-      chat.mayPin && mayChange(this.#context, "unpin") && drawIconButton("close", label, { "aria-haspopup": "menu", onclick: confirmUnpin })
+      chat.mayPin && mayChange(this.#context, "unpin") && isAllowedOn(this.#context, "unpin", chat, message) && drawIconButton("close", label, { "aria-haspopup": "menu", onclick: confirmUnpin })
     );
   }
 };
@@ -3128,7 +3191,8 @@ function placeMenu(menu, element) {
   const frame = menu.parentElement.getBoundingClientRect();
   const { top, left, right, bottom } = element.getBoundingClientRect();
   const height = menu.offsetHeight + MARGIN_PX;
-  const menuTop = bottom + height + MARGIN_PX < Math.min(frame.bottom, innerHeight) ? bottom + MARGIN_PX : top - height;
+  const screenBottom = menu.ownerDocument.defaultView?.innerHeight ?? Infinity;
+  const menuTop = bottom + height + MARGIN_PX < Math.min(frame.bottom, screenBottom) ? bottom + MARGIN_PX : top - height;
   const menuLeft = element.closest(".message:not(.own)") ? left : right - menu.offsetWidth;
   const fit = (wanted, room) => `${Math.max(MARGIN_PX, Math.min(wanted, room - MARGIN_PX))}px`;
   menu.style.left = fit(menuLeft - frame.left, frame.width - menu.offsetWidth);
@@ -3341,7 +3405,17 @@ var View = class {
 };
 
 // src/elements/chat-element.ts
-var PROPERTIES = ["client", "channel", "channelType", "texts", "allowUrl", "renderMessage", "markdown"];
+var PROPERTIES = [
+  "client",
+  "channel",
+  "channelType",
+  "texts",
+  "allowUrl",
+  "allowAction",
+  "reactions",
+  "renderMessage",
+  "markdown"
+];
 var Base = globalThis.HTMLElement ?? Object;
 var WukongChatElement = class extends Base {
   /** @internal */
@@ -3350,6 +3424,8 @@ var WukongChatElement = class extends Base {
   #client;
   #texts;
   #allowUrl;
+  #allowAction;
+  #reactions;
   #renderMessage;
   /** Exists while the element is in a page and has a client. */
   #view;
@@ -3412,6 +3488,25 @@ var WukongChatElement = class extends Base {
   }
   set allowUrl(filter) {
     this.#allowUrl = filter;
+    this.#updateSoon();
+  }
+  /** Returns false to remove an item from a menu, with its shortcuts. Assign a new function when its results change. */
+  get allowAction() {
+    return this.#allowAction;
+  }
+  set allowAction(filter) {
+    this.#allowAction = filter;
+    this.#updateSoon();
+  }
+  /** The reactions that users can choose, instead of the usual six. The first is also in a message's toolbar. */
+  get reactions() {
+    return this.#reactions;
+  }
+  set reactions(reactions) {
+    if (reactions != null && !Array.isArray(reactions)) {
+      throw new TypeError(`set the property reactions of <${this.localName}> to an array, such as ["\u{1F44D}", "\u{1F44E}"]`);
+    }
+    this.#reactions = reactions;
     this.#updateSoon();
   }
   /** Returns the content of a message's bubble, or nothing for the usual one. */

@@ -23,3 +23,16 @@ export type MessageMenuEvent = CustomEvent<{
         run: () => unknown;
     }[];
 }>;
+/** The names of the items in the menus of a message, a chat and a member. */
+export type ActionName = "react" | "reply" | "copy" | "edit" | "pin" | "unpin" | "discard" | "report" | "recall" | "markUnread" | "mute" | "unmute" | "pinChat" | "unpinChat" | "blockedUsers" | "openChat" | "block" | "unblock";
+/** An item that a menu is about to offer. Later versions may add names. */
+export interface Action {
+    readonly name: ActionName;
+    /** The open chat. */
+    readonly chat: Chat;
+    /** Only in the menu of a message. */
+    readonly message?: Message | undefined;
+    /** The user whom it concerns: the message's sender, the member, or the other user in a chat of two. */
+    readonly uid?: string | undefined;
+}
+export type ActionFilter = (action: Action) => boolean;

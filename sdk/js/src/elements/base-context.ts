@@ -1,12 +1,14 @@
 /** The part of the context that the menu and the banners need. They are parts of the whole one, in `context.ts`. */
 import type { Chat, WukongClient } from "../wukong-client.js";
-import type { MarkdownScope, MessageRenderer, UrlFilter } from "./options.js";
+import type { ActionFilter, MarkdownScope, MessageRenderer, UrlFilter } from "./options.js";
 import type { Words } from "./texts/words.js";
 
 /** The custom element, as its parts see it. */
 export interface Host extends HTMLElement {
   readonly chat: Chat | null;
   readonly allowUrl: UrlFilter | null | undefined;
+  readonly allowAction: ActionFilter | null | undefined;
+  readonly reactions: readonly string[] | null | undefined;
   readonly renderMessage: MessageRenderer | null | undefined;
   readonly markdown: MarkdownScope | null;
 }

@@ -1,11 +1,21 @@
 /** The element <wukong-chat>: its properties, and its life in a page. */
 import { PERSON, SYSTEM_UID } from "../client/channel.js";
 import type { Chat, Message, WukongClient } from "../wukong-client.js";
-import type { MarkdownScope, MessageRenderer, Texts, UrlFilter } from "./options.js";
+import type { ActionFilter, MarkdownScope, MessageRenderer, Texts, UrlFilter } from "./options.js";
 import { getStyleSheet } from "./styles/sheet.js";
 import { View } from "./view.js";
 
-const PROPERTIES = ["client", "channel", "channelType", "texts", "allowUrl", "renderMessage", "markdown"] as const;
+const PROPERTIES = [
+  "client",
+  "channel",
+  "channelType",
+  "texts",
+  "allowUrl",
+  "allowAction",
+  "reactions",
+  "renderMessage",
+  "markdown",
+] as const;
 
 /** A server that renders a page has no HTMLElement. */
 const Base: typeof HTMLElement = globalThis.HTMLElement ?? Object;
@@ -18,6 +28,8 @@ export class WukongChatElement extends Base {
   #client: WukongClient | null | undefined;
   #texts: Texts | null | undefined;
   #allowUrl: UrlFilter | null | undefined;
+  #allowAction: ActionFilter | null | undefined;
+  #reactions: readonly string[] | null | undefined;
   #renderMessage: MessageRenderer | null | undefined;
   /** Exists while the element is in a page and has a client. */
   #view: View | undefined;
@@ -92,6 +104,29 @@ export class WukongChatElement extends Base {
 
   set allowUrl(filter: UrlFilter | null | undefined) {
     this.#allowUrl = filter;
+    this.#updateSoon();
+  }
+
+  /** Returns false to remove an item from a menu, with its shortcuts. Assign a new function when its results change. */
+  get allowAction(): ActionFilter | null | undefined {
+    return this.#allowAction;
+  }
+
+  set allowAction(filter: ActionFilter | null | undefined) {
+    this.#allowAction = filter;
+    this.#updateSoon();
+  }
+
+  /** The reactions that users can choose, instead of the usual six. The first is also in a message's toolbar. */
+  get reactions(): readonly string[] | null | undefined {
+    return this.#reactions;
+  }
+
+  set reactions(reactions: readonly string[] | null | undefined) {
+    if (reactions != null && !Array.isArray(reactions)) {
+      throw new TypeError(`set the property reactions of <${this.localName}> to an array, such as ["👍", "👎"]`);
+    }
+    this.#reactions = reactions;
     this.#updateSoon();
   }
 

@@ -1,8 +1,9 @@
 /** The header of the open chat, with the chat's menu. */
-import { LIVE_TYPES, PERSON } from "../client/channel.js";
+import { PERSON } from "../client/channel.js";
 import type { Chat } from "../wukong-client.js";
-import { offerBlock, offerBlockedUsers } from "./blocking.js";
-import { type Context, mayChange } from "./context.js";
+import { listChatActions, listUnblockable } from "./action-rules.js";
+import { createBlockItems } from "./blocking.js";
+import type { Context } from "./context.js";
 import { drawChatAvatar, drawIconButton } from "./controls.js";
 import { h, type VNode } from "./dom.js";
 import type { MenuItem } from "./menu.js";
@@ -14,7 +15,7 @@ export function drawHeader(context: Context, chat: Chat): VNode {
   const status = chat.memberCount > 1 && words.get("memberCount", { count: chat.memberCount });
   const openMenu = (event: Event) => {
     const anchor = event.currentTarget as HTMLElement;
-    menu.open({ anchor, label, items: listActions(context, chat, anchor) });
+    menu.open({ anchor, label, items: listItems(context, chat, anchor) });
   };
   return h(
     "div.heading",
@@ -23,35 +24,29 @@ export function drawHeader(context: Context, chat: Chat): VNode {
     drawChatAvatar(name, chat),
     h("div.title", {}, h("h2.clipped", {}, name), h("small.clipped", {}, h("slot", { name: "status" }, status))),
     h("slot", { name: "actions" }),
-    listActions(context, chat, host).length > 0 &&
+    listItems(context, chat, host).length > 0 &&
       drawIconButton("more", label, { "aria-haspopup": "menu", onclick: openMenu }),
   );
 }
 
-function listActions(context: Context, chat: Chat, anchor: HTMLElement): MenuItem[] {
-  const { words, choose } = context;
-  const { isMuted, isPinned } = chat;
-  // The server keeps marks and switches only for the chats in the user's list.
-  const isListed = !LIVE_TYPES.includes(chat.type) && (chat.memberCount > 0 || Boolean(chat.messages[0]?.messageSeq));
-  const items: MenuItem[] = [];
-  if (isListed && choose && mayChange(context, "unread")) {
-    const run = () => {
-      choose(null);
-      return chat.markUnread();
-    };
-    items.push({ label: words.get("markUnread"), icon: "chat", run });
-  }
-  if (isListed && mayChange(context, "set_chat")) {
-    const icon = isMuted ? "bell" : "muted";
-    items.push({ label: words.get(isMuted ? "unmute" : "mute"), icon, run: () => chat.setMuted(!isMuted) });
-    if (choose) {
-      items.push({
-        label: words.get(isPinned ? "unpinChat" : "pinChat"),
-        icon: "pin",
-        run: () => chat.setPinned(!isPinned),
-      });
-    }
-  }
-  const blocks = chat.type === PERSON ? offerBlock(context, chat.id, anchor) : offerBlockedUsers(context, anchor);
-  return [...items, ...blocks];
+function listItems(context: Context, chat: Chat, anchor: HTMLElement): MenuItem[] {
+  const { words, choose, menu } = context;
+  const markUnread = () => {
+    choose?.(null);
+    return chat.markUnread();
+  };
+  const blocked = chat.type === PERSON ? [] : listUnblockable(context, chat);
+  // Creating these items before the click lets the names load.
+  const unblockItems = blocked.map((uid) => createBlockItems(context, uid, anchor).unblock);
+  const listBlocked = () => menu.ask(anchor, words.get("blockedUsers"), unblockItems);
+  const items = {
+    markUnread: { label: words.get("markUnread"), icon: "chat", run: markUnread },
+    mute: { label: words.get("mute"), icon: "muted", run: () => chat.setMuted(true) },
+    unmute: { label: words.get("unmute"), icon: "bell", run: () => chat.setMuted(false) },
+    pinChat: { label: words.get("pinChat"), icon: "pin", run: () => chat.setPinned(true) },
+    unpinChat: { label: words.get("unpinChat"), icon: "pin", run: () => chat.setPinned(false) },
+    blockedUsers: { label: words.get("blockedUsers"), icon: "block", run: listBlocked },
+    ...createBlockItems(context, chat.type === PERSON ? chat.id : "", anchor),
+  } as const;
+  return listChatActions(context, chat).map((name) => items[name]);
 }

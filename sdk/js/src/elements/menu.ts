@@ -139,7 +139,9 @@ function placeMenu(menu: HTMLElement, element: Element): void {
   const frame = (menu.parentElement as Element).getBoundingClientRect();
   const { top, left, right, bottom } = element.getBoundingClientRect();
   const height = menu.offsetHeight + MARGIN_PX;
-  const menuTop = bottom + height + MARGIN_PX < Math.min(frame.bottom, innerHeight) ? bottom + MARGIN_PX : top - height;
+  const screenBottom = menu.ownerDocument.defaultView?.innerHeight ?? Infinity;
+  const menuTop =
+    bottom + height + MARGIN_PX < Math.min(frame.bottom, screenBottom) ? bottom + MARGIN_PX : top - height;
   const menuLeft = element.closest(".message:not(.own)") ? left : right - menu.offsetWidth;
   const fit = (wanted: number, room: number) => `${Math.max(MARGIN_PX, Math.min(wanted, room - MARGIN_PX))}px`;
   menu.style.left = fit(menuLeft - frame.left, frame.width - menu.offsetWidth);

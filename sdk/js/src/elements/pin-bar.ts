@@ -1,5 +1,6 @@
 /** The bar with a chat's newest pin. A click jumps to the message, and shows the pin before it. */
 import type { Chat } from "../wukong-client.js";
+import { isAllowedOn } from "./action-rules.js";
 import { type Context, mayChange } from "./context.js";
 import { drawIconButton } from "./controls.js";
 import { type Child, h } from "./dom.js";
@@ -48,6 +49,7 @@ export class PinBar {
       ),
       chat.mayPin &&
         mayChange(this.#context, "unpin") &&
+        isAllowedOn(this.#context, "unpin", chat, message) &&
         drawIconButton("close", label, { "aria-haspopup": "menu", onclick: confirmUnpin }),
     );
   }

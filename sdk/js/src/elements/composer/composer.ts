@@ -2,6 +2,7 @@
 import { LIVE_TYPES, PERSON } from "../../client/channel.js";
 import { TEXT } from "../../client/content.js";
 import type { Chat, Message } from "../../wukong-client.js";
+import { isAllowed, isAllowedOn } from "../action-rules.js";
 import { type Context, mayChange } from "../context.js";
 import { drawIconButton, isForInputMethod } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
@@ -43,7 +44,8 @@ export class Composer {
 
   mayEdit(message: Message): boolean {
     const isText = message.content.type === TEXT && message.text !== "" && !message.isStreaming;
-    return isText && this.mayWrite && mayChange(this.#context, "edit") && this.#chat.mayEdit(message);
+    const isPossible = isText && this.mayWrite && mayChange(this.#context, "edit") && this.#chat.mayEdit(message);
+    return isPossible && isAllowedOn(this.#context, "edit", this.#chat, message);
   }
 
   /** Sets what the field is for: a reply, an edit, or without either a new message. */
@@ -139,7 +141,11 @@ export class Composer {
     if (this.#hasBlocked) {
       const name = words.nameUser(id);
       const onclick = () => notices.attempt(() => client.unblock(id));
-      return [words.get("youBlocked", { name }), h("button.pill.clipped", { onclick }, words.get("unblock", { name }))];
+      const mayUnblock = isAllowed(this.#context, { name: "unblock", chat: this.#chat, uid: id });
+      return [
+        words.get("youBlocked", { name }),
+        mayUnblock && h("button.pill.clipped", { onclick }, words.get("unblock", { name })),
+      ];
     }
     if (isDisbanded || !mutedUntil) {
       return [words.get(isDisbanded ? "error.disbanded" : "readOnly")];

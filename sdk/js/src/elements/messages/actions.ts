@@ -1,13 +1,15 @@
 /** The actions on a message: the toolbar that appears on hover, and the menu with all of them. */
 import type { Chat, Message } from "../../wukong-client.js";
-import { offerBlock } from "../blocking.js";
+import { isAllowedOn, listMessageActions, listReactions, mayJoinReaction, mayReact } from "../action-rules.js";
+import { createBlockItems } from "../blocking.js";
 import type { Composer } from "../composer/composer.js";
-import { type Context, mayChange } from "../context.js";
+import type { Context } from "../context.js";
 import { drawIconButton } from "../controls.js";
 import { h, type VNode } from "../dom.js";
 import type { MenuItem } from "../menu.js";
 
-const EMOJIS = ["👍", "❤️", "😂", "😮", "😢", "🎉"] as const;
+/** The app's own items come before these. */
+const LAST_ACTIONS = ["discard", "report", "recall", "block", "unblock"];
 /** The reason that operators see, and the text for the user. */
 const REPORT_REASONS = { spam: "reportSpam", abuse: "reportAbuse", other: "reportOther" } as const;
 
@@ -24,13 +26,14 @@ export class MessageActions {
     this.#composer = composer;
   }
 
-  get mayReply(): boolean {
-    return this.#composer.mayWrite;
+  /** The values apart from the message on which a row's toolbar and reactions depend. */
+  get rowInputs(): unknown[] {
+    const { allowAction, reactions } = this.#context.host;
+    return [this.#composer.mayWrite, mayReact(this.#context, this.#chat), allowAction, reactions?.join("\n")];
   }
 
-  get mayReact(): boolean {
-    const { mutedUntil, isDisbanded, error } = this.#chat;
-    return mayChange(this.#context, "react") && !mutedUntil && !isDisbanded && !error;
+  mayJoinReaction(message: Message, emoji: string): boolean {
+    return mayJoinReaction(this.#context, this.#chat, message, emoji);
   }
 
   findOwnReaction({ reactions }: Message): string | undefined {
@@ -45,15 +48,16 @@ export class MessageActions {
   /** Draws the toolbar. Keyboards and screen readers skip its shortcuts, because the menu has them too. */
   drawToolbar(message: Message, isTabStop: boolean): VNode {
     const { words, notices } = this.#context;
-    const isStored = message.messageSeq > 0;
+    const names = this.#listActions(message);
+    const [emoji = ""] = listReactions(this.#context);
     const shortcut = { tabindex: -1, "aria-hidden": true, onmousedown: (event: Event) => event.preventDefault() };
-    const like = () => notices.attempt(() => this.toggleReaction(message, EMOJIS[0]));
+    const like = () => notices.attempt(() => this.toggleReaction(message, emoji));
     const reply = () => this.#composer.begin({ replyTo: message });
     return h(
       "div.toolbar",
       {},
-      isStored && this.mayReact && h("button.round", { ...shortcut, onclick: like }, EMOJIS[0]),
-      isStored && this.mayReply && drawIconButton("reply", words.get("reply"), { ...shortcut, onclick: reply }),
+      names.includes("react") && h("button.round.clipped", { ...shortcut, onclick: like }, emoji),
+      names.includes("reply") && drawIconButton("reply", words.get("reply"), { ...shortcut, onclick: reply }),
       drawIconButton("more", words.get("messageActions"), {
         class: "more",
         tabindex: isTabStop ? 0 : -1,
@@ -76,64 +80,64 @@ export class MessageActions {
       {},
       h("span", { role: "alert" }, words.get("notSentBecause", { reason: words.describeError(message.error) })),
       h("button.pill", { onclick: retry }, words.get("retry")),
-      h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard")),
+      isAllowedOn(this.#context, "discard", this.#chat, message) &&
+        h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard")),
     );
+  }
+
+  /** Only pages on https have a clipboard, and only that of the window with the focus takes a text. */
+  get #clipboard(): Clipboard | undefined {
+    return this.#context.host.ownerDocument.defaultView?.navigator.clipboard;
+  }
+
+  #listActions(message: Message) {
+    return listMessageActions(this.#context, this.#chat, message, {
+      mayWrite: this.#composer.mayWrite,
+      mayEdit: this.#composer.mayEdit(message),
+      canCopy: this.#clipboard !== undefined,
+    });
   }
 
   #openMenu(message: Message, anchor: HTMLElement): void {
     const { host, words, menu } = this.#context;
-    const choices = (message.messageSeq > 0 && this.mayReact ? EMOJIS : []).map((emoji) => ({
+    const detail = { message, items: [] as MenuItem[] };
+    host.dispatchEvent(new CustomEvent("messagemenu", { bubbles: true, detail }));
+    const ofApp = detail.items.map(({ label, run }) => ({ label: `${label}`, run: () => run?.() }));
+    const actions = this.#listActions(message);
+    const choices = (actions.includes("react") ? listReactions(this.#context) : []).map((emoji) => ({
       label: emoji,
       isChecked: this.findOwnReaction(message) === emoji,
       run: () => this.toggleReaction(message, emoji),
     }));
-    const detail = { message, items: [] as MenuItem[] };
-    host.dispatchEvent(new CustomEvent("messagemenu", { bubbles: true, detail }));
-    const ofApp = detail.items.map(({ label, run }) => ({ label: `${label}`, run: () => run?.() }));
-    const items = [...this.#listCommon(message), ...ofApp, ...this.#listDangerous(message, anchor)];
+    const names = actions.filter((name) => name !== "react");
+    const byName = this.#createItems(message, anchor);
+    const items = [
+      ...names.filter((name) => !LAST_ACTIONS.includes(name)).map((name) => byName[name]),
+      ...ofApp,
+      ...names.filter((name) => LAST_ACTIONS.includes(name)).map((name) => byName[name]),
+    ];
     if (items.length + choices.length > 0) {
       menu.open({ anchor, label: words.get("messageActions"), choices, items });
     }
   }
 
-  #listCommon(message: Message): MenuItem[] {
-    const { words, notices } = this.#context;
-    const isStored = message.messageSeq > 0;
-    const pin = message.isPinned ? "unpin" : "pin";
-    const items: MenuItem[] = [];
-    if (isStored && this.mayReply) {
-      items.push({ label: words.get("reply"), icon: "reply", run: () => this.#composer.begin({ replyTo: message }) });
-    }
-    // Only pages on https have a clipboard.
-    if (message.text && navigator.clipboard) {
-      const run = () => navigator.clipboard.writeText(message.text).then(() => notices.confirm("copied"));
-      items.push({ label: words.get("copy"), icon: "copy", run });
-    }
-    if (this.#composer.mayEdit(message)) {
-      items.push({ label: words.get("edit"), icon: "edit", run: () => this.#composer.begin({ edited: message }) });
-    }
-    if (isStored && this.#chat.mayPin && mayChange(this.#context, pin)) {
-      items.push({ label: words.get(pin), icon: "pin", run: () => this.#chat[pin](message) });
-    }
-    return items;
-  }
-
-  #listDangerous(message: Message, anchor: HTMLElement): MenuItem[] {
-    const { client, words, menu } = this.#context;
+  #createItems(message: Message, anchor: HTMLElement) {
+    const { words, menu, notices } = this.#context;
     const chat = this.#chat;
+    const copy = () => this.#clipboard?.writeText(message.text).then(() => notices.confirm("copied"));
     const removal = { icon: "recall", isDangerous: true } as const;
-    if (message.messageSeq === 0) {
-      return [{ ...removal, label: words.get("discard"), run: () => chat.discard(message) }];
-    }
-    const items: MenuItem[] = [];
-    if (client.supports("report") && message.fromUid && message.fromUid !== client.uid) {
-      items.push({ label: words.get("report"), icon: "report", run: () => this.#askForReason(message, anchor) });
-    }
-    if (chat.mayRecall(message) && mayChange(this.#context, "recall")) {
-      const recall = { ...removal, label: words.get("recall"), run: () => chat.recall(message) };
-      items.push({ ...recall, run: () => menu.ask(anchor, words.get("confirmRecall"), [recall]) });
-    }
-    return [...items, ...offerBlock(this.#context, message.fromUid, anchor)];
+    const recall = { ...removal, label: words.get("recall"), run: () => chat.recall(message) };
+    return {
+      reply: { label: words.get("reply"), icon: "reply", run: () => this.#composer.begin({ replyTo: message }) },
+      copy: { label: words.get("copy"), icon: "copy", run: copy },
+      edit: { label: words.get("edit"), icon: "edit", run: () => this.#composer.begin({ edited: message }) },
+      pin: { label: words.get("pin"), icon: "pin", run: () => chat.pin(message) },
+      unpin: { label: words.get("unpin"), icon: "pin", run: () => chat.unpin(message) },
+      discard: { ...removal, label: words.get("discard"), run: () => chat.discard(message) },
+      report: { label: words.get("report"), icon: "report", run: () => this.#askForReason(message, anchor) },
+      recall: { ...recall, run: () => menu.ask(anchor, words.get("confirmRecall"), [recall]) },
+      ...createBlockItems(this.#context, message.fromUid, anchor),
+    } as const;
   }
 
   #askForReason(message: Message, anchor: HTMLElement): void {

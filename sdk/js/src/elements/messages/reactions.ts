@@ -20,7 +20,7 @@ export function drawReactions({ words, notices }: Context, message: Message, act
       key: emoji,
       title: named.map((each) => words.nameUser(each.uid)).join(", ") + (count > named.length ? "…" : ""),
       "aria-pressed": emoji === own,
-      disabled: !actions.mayReact && emoji !== own,
+      disabled: emoji !== own && !actions.mayJoinReaction(message, emoji),
       onclick: () => notices.attempt(() => actions.toggleReaction(message, emoji)),
     };
     return h("button.pill.clipped", props, h("bdi", {}, emoji), ` ${count}`);

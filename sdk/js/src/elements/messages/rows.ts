@@ -60,7 +60,7 @@ export class Rows {
     // The Tab key stops at one message's menu, and the arrow keys reach the others.
     const withMenu = messages.filter((each) => !each.isRemoved);
     const tabStop = withMenu.find((each) => each.key === this.#focusedKey) ?? withMenu.at(-1);
-    const shared = [words, host.allowUrl, client.uid, notices.isBanned, this.#actions.mayReact, this.#actions.mayReply];
+    const shared = [words, host.allowUrl, client.uid, notices.isBanned, ...this.#actions.rowInputs];
     this.#contents.update(messages);
     return messages.map((message, index) => {
       const { key, fromUid, timestamp, messageSeq } = message;
