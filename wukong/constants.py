@@ -13,6 +13,8 @@ SYNC_ONCE: Final = 0x04
 DUP: Final = 0x08
 LOCKED: Final = 0x20
 """Only in the log, and only set by back ends: the sender cannot edit or recall the message with their calls."""
+FROM_BOT: Final = 0x40
+"""Only in stored messages, and only set by apply: a bot's program, plugin or back end has written the message."""
 
 # The setting byte of SEND, RECV and SUB.
 SETTING_RECEIPT: Final = 0x80

@@ -125,10 +125,11 @@ class Model(Rooms, Blocks, Changes, Roles, Reports):
         stored = not command.flags & NO_PERSIST
         log = channel.log(command.is_cmd)
         seq = len(log) + 1 if stored else 0
+        is_from_bot = self.settings.format >= 12 and self.is_bot(command.from_uid) and command.session == 0
         message = Message(
             message_id,
             seq,
-            command.flags,
+            command.flags | (0x40 if is_from_bot else 0),
             command.setting,
             command.from_uid,
             command.client_msg_no,

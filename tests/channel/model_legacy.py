@@ -4,7 +4,7 @@ from tests.channel.model_state import CLEAR_UNREAD, DELETE_CHAT, PERSON, Channel
 from wukong.channel import commands
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
-from wukong.constants import LOCKED
+from wukong.constants import FROM_BOT, LOCKED
 
 # Written down a second time, so that the model notices a change of a command's `since_format`.
 _ADDED_COMMANDS = {
@@ -21,6 +21,9 @@ _FIRST_FORMATS = {name: log_format for log_format, names in _ADDED_COMMANDS.item
 
 
 def is_too_new(model: ModelState, command: commands.Command) -> bool:
+    restored = command.messages if isinstance(command, commands.RestoreMessages | commands.UndeleteMessages) else []
+    if any(each.flags & FROM_BOT for each in restored):
+        return model.settings.format < 12
     messages = command.messages if isinstance(command, commands.RestoreMessages) else [command]
     if any(isinstance(each, commands.SendMessage | Message) and each.flags & LOCKED for each in messages):
         return model.settings.format < 10

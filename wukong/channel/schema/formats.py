@@ -196,3 +196,5 @@ UNDONE_ERASURES_FORMAT = 12
 """A restore that gives an erased message its content back notes that, also if the erasure has no record."""
 BACKUP_COPY_FORMAT = 12
 """Slot 0 has the time of the last backup that was copied to another machine. Command 88."""
+BOT_FLAG_FORMAT = 12
+"""A bot's messages get the flag FROM_BOT. Restores with it are invalid in older formats."""

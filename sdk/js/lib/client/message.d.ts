@@ -30,7 +30,7 @@ export interface Message extends CheckedContent {
     readonly isSending: boolean;
     /** It shows the user's edit, recall, reaction or pin, which the server has not confirmed yet. */
     readonly isChanging?: boolean;
-    /** The server has written it for a bot. */
+    /** A bot's program has written it. Only the server sets this, from log format 12 on. */
     readonly isBot?: boolean;
     /** A bot is still writing it. */
     readonly isStreaming: boolean;

@@ -32,7 +32,7 @@ export interface Message extends CheckedContent {
   readonly isSending: boolean;
   /** It shows the user's edit, recall, reaction or pin, which the server has not confirmed yet. */
   readonly isChanging?: boolean;
-  /** The server has written it for a bot. */
+  /** A bot's program has written it. Only the server sets this, from log format 12 on. */
   readonly isBot?: boolean;
   /** A bot is still writing it. */
   readonly isStreaming: boolean;
@@ -138,6 +138,7 @@ export function parseRow(row: MessageShape, channelId: string, channelType: numb
     streamed: row.stream_data && !isRemoved ? decodeText(row.stream_data) : undefined,
     streamError: isRemoved ? undefined : findStreamError(row),
     ...(row.updated_at_ms && { updatedAtMs: row.updated_at_ms }),
+    ...(row.bot && { isBot: true }),
     ...(row.locked && { isLocked: true }),
     ...(row.header.sync_once && { isCommand: true }),
   };

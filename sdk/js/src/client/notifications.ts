@@ -25,6 +25,7 @@ export interface RecvParams {
   payload?: string;
   header?: { syncOnce?: boolean };
   setting?: { stream?: boolean };
+  isBot?: boolean;
 }
 
 export interface EventParams {
@@ -62,6 +63,7 @@ export function onRecv({ connection, list, commands, emit }: Recipients, params:
     timestamp,
     content: decode(params.payload ?? ""),
     isStreaming: Boolean(params.setting?.stream),
+    ...(params.isBot && { isBot: true }),
   });
   // An agent gets the messages of all its chats under its own uid, so their seqs collide.
   if (!list.isEnabled || (channelType === AGENT && channelId === connection.uid)) {

@@ -36,12 +36,12 @@ from wukong.channel.schema.replies import DONE, Reply
 from wukong.channel.schema.row_keys import channel_part, seq_part
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
-from wukong.constants import LOCKED
+from wukong.constants import FROM_BOT, LOCKED
 from wukong.limits import MAX_EVENT_LANE_BYTES, MAX_EVENT_LANES
 
 REACTION_ROWS_PER_COMMAND = 500
 """Rows of reactions after which a command restores no further message."""
-_OWN_FLAGS = ERASED | LOCKED
+_OWN_FLAGS = ERASED | LOCKED | FROM_BOT
 """The flags that a backup can have, but no other server."""
 
 
@@ -120,6 +120,8 @@ def undelete_messages(state: State, command: UndeleteMessages) -> Reply:
     """Put messages that retention has deleted back at their old seqs; those of erased users return as erased.
 
     The reply's count: messages restored."""
+    if state.settings.format < command.needed_format():
+        return Reply(SYSTEM_ERROR)
     part = channel_part(command.channel)
     if trims_of(state, part).count != command.trim_count:
         # Since the backup, the messages may have been restored, edited and deleted again.
