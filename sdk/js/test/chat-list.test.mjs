@@ -324,7 +324,7 @@ chatTest("profiles are requested in batches, and again after a failure", async (
   await world.pass();
   assert.deepEqual(client.profile("u0").name, "Una");
   await world.pass();
-  assert.deepEqual([batches, world.errors.splice(0)], [[100, 1, 100], ["down"]]);
+  assert.deepEqual([batches, world.errors.splice(0)], [[100, 1, 50, 50], ["down"]]);
 });
 
 chatTest("a sync by id names at most 200 chats, and fewer if their ids are long", async (world) => {
