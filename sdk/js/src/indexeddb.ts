@@ -2,6 +2,8 @@
 import type { ClientStorage } from "./client/storage/storage.js";
 
 const STORE = "values";
+/** Unlike a Blob, an ArrayBuffer has the whole file in memory. */
+const BUFFER_LIMIT_BYTES = 64 * 1024 * 1024;
 
 /** Returns a value for the option `storage`. It opens the database `name` on first use, so servers can import it. */
 export function createIndexedDbStorage(name = "wukong"): Required<ClientStorage> {
@@ -30,21 +32,32 @@ export function createIndexedDbStorage(name = "wukong"): Required<ClientStorage>
     // Otherwise the browser commits only after the page has handled the result, and aborts if the page leaves first.
     transaction.commit?.();
     return new Promise((resolve, reject) => {
+      // WebKit completes a committed transaction although its request has failed.
+      transaction.oncomplete = () => (pending.error ? reject(pending.error) : resolve(pending.result));
       // A full disk shows only when the transaction ends.
-      transaction.oncomplete = () => resolve(pending.result);
       transaction.onabort = () => reject(transaction.error ?? new Error("IndexedDB has aborted a transaction"));
     });
   }
 
   const get = <Result>(key: string) => run<Result | undefined>("readonly", (store) => store.get(key));
-  const set = (key: string, value: string | Blob) => run("readwrite", (store) => store.put(value, key));
+  const set = (key: string, value: string | Blob | ArrayBuffer) => run("readwrite", (store) => store.put(value, key));
   return {
     getAllKeys: () => run("readonly", (store) => store.getAllKeys()),
     getItem: get,
     setItem: set,
     removeItem: (key) => run("readwrite", (store) => store.delete(key)),
-    getBlob: get,
-    setBlob: set,
+    getBlob: async (key) => {
+      const value = await get<Blob | ArrayBuffer>(key);
+      return value instanceof ArrayBuffer ? new Blob([value]) : value;
+    },
+    // A private window of WebKit stores no Blob, but its bytes.
+    setBlob: (key, blob) =>
+      set(key, blob).catch(async (error) => {
+        if (blob.size > BUFFER_LIMIT_BYTES) {
+          throw error;
+        }
+        return set(key, await blob.arrayBuffer());
+      }),
   };
 }
 
