@@ -9,6 +9,26 @@ export function createRandomBytes(count: number): Uint8Array | undefined {
   return tryOptional(() => crypto.getRandomValues(new Uint8Array(count)));
 }
 
+/** Returns a map that forgets the values which nothing else refers to. */
+export function createWeakValueMap<Value extends object>(): ValueMap<Value> | undefined {
+  return tryOptional(() => {
+    const references = new Map<string, WeakRef<Value>>();
+    const get = (key: string) => references.get(key)?.deref();
+    const registry = new FinalizationRegistry<string>((key) => get(key) ?? references.delete(key));
+    const set = (key: string, value: Value) => {
+      references.set(key, new WeakRef(value));
+      registry.register(value, key);
+    };
+    return { get, set, delete: (key) => references.delete(key) };
+  });
+}
+
+export interface ValueMap<Value> {
+  get(key: string): Value | undefined;
+  set(key: string, value: Value): unknown;
+  delete(key: string): unknown;
+}
+
 export interface TabChannel {
   onmessage: ((event: { data: string }) => void) | null;
   postMessage(text: string): void;
