@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { resolveObjectURL } from "node:buffer";
 import { test } from "node:test";
 import { FILE, IMAGE } from "../src/client/content.js";
+import { errorCode } from "../src/client/error-code.js";
 import { describeFile } from "../src/client/outbox/upload.js";
 import { isNetworkError } from "../src/client/platform/failures.js";
 import { never, OPTIONS, outboxTest, setGlobal, statesOf, storedIn, waitingKeys } from "./outbox-world.mjs";
@@ -49,6 +50,41 @@ test("only pictures that cannot contain scripts are sent as pictures", () => {
     ["image/png", "image/svg+xml", "x-image/png", ""].map((type) => describeFile({ type }).type),
     [IMAGE, FILE, FILE, FILE],
   );
+});
+
+test("a picture that some browsers cannot draw is sent as a file", () => {
+  for (const format of ["jpeg", "JPG", "gif", "webp", "avif", "bmp", "png; x=1", "*"]) {
+    assert.equal(describeFile({ type: `image/${format}` }).type, IMAGE, format);
+  }
+  for (const format of ["heic", "heif", "tiff", "jxl", "jpeg2000", "vnd.adobe.photoshop"]) {
+    assert.equal(describeFile({ type: `image/${format}` }).type, FILE, format);
+  }
+});
+
+/** Makes reading the file fail from now on. */
+function breakFile(file, error = new DOMException("it is gone", "NotFoundError")) {
+  return Object.assign(file, { slice: () => file, arrayBuffer: () => Promise.reject(error) });
+}
+
+sendTest("a file that cannot be read fails at once, and the next message goes out", async (tools) => {
+  const { world, team, chat, puts, send } = tools;
+  await send(breakFile(textFile("")));
+  chat.send("text");
+  await world.pass(100);
+  assert.deepEqual([puts, storedIn(team).at(-1).content], [[], "text"]);
+  assert.equal(errorCode(chat.messages.at(-1).error), "file_lost");
+});
+
+sendTest("a file that is deleted during its upload is not tried again", async ({ chat, puts, send }) => {
+  const file = textFile();
+  const request = await send(file);
+  breakFile(file);
+  await request.answer(0);
+  assert.deepEqual([puts.length, errorCode(chat.lastMessage.error)], [1, "file_lost"]);
+});
+
+sendTest("a file is uploaded where the platform cannot read it for the client", async ({ send }) => {
+  assert.ok(await send(breakFile(textFile(), new TypeError("not a function"))));
 });
 
 test("a network error is recognised by its name or its text", () => {

@@ -6,6 +6,7 @@ import { giveUp, Refused, toError } from "../errors.js";
 import { FAILING_LIMIT_MS } from "../offline-filter.js";
 import { decode, encode } from "../payload.js";
 import { isNetworkError } from "../platform/failures.js";
+import { isUnreadable } from "../platform/web-extras.js";
 import { Cancellation, Limiter } from "../util.js";
 import type { ActionRegistry, OutboxContext } from "./action-registry.js";
 import type { Attempt, ChangeItem, Item, MessageItem } from "./item.js";
@@ -139,6 +140,10 @@ export class Sender {
       const { file } = item;
       if (!file) {
         throw giveUp("file_lost", "the file was not kept");
+      }
+      // An upload reports such a file like a lost connection, so it would be repeated and hold up the chat.
+      if (!("uri" in file) && (await isUnreadable(file))) {
+        throw giveUp("file_lost", "the file cannot be read");
       }
       const size = await measureImage(file);
       if (item.attempt !== attempt) {

@@ -8,6 +8,8 @@ import { readImageSize } from "../platform/web-extras.js";
 import { APP_TIMEOUT_MS, type Cancellation, withTimeLimit } from "../util.js";
 
 const BUFFER_BYTES = 256 * 1024;
+/** The formats that all browsers draw, unlike HEIC and TIFF. An SVG file can contain scripts. Some pickers name none. */
+const PICTURE_TYPE = /^image\/(p?jpe?g|a?png|gif|webp|avif|(x-ms-)?bmp|x-icon|vnd\.microsoft\.icon|\*)\s*(;|$)/i;
 
 type OnProgress = (progress: number) => void;
 
@@ -20,8 +22,7 @@ interface Upload {
 
 /** Returns the content of a message with this file, without its address. */
 export function describeFile({ name, size, type }: File | PickedFile): object {
-  // An SVG file can contain scripts.
-  return { type: /^image\/(?!svg)/.test(type) ? IMAGE : FILE, name, size };
+  return { type: PICTURE_TYPE.test(type) ? IMAGE : FILE, name, size };
 }
 
 /** Returns the width and height of a picture, with which recipients reserve its space. */
@@ -29,7 +30,7 @@ export async function measureImage(file: File | PickedFile): Promise<object | un
   if ("uri" in file) {
     return { width: file.width, height: file.height };
   }
-  return file.type.startsWith("image/") ? readImageSize(file) : undefined;
+  return PICTURE_TYPE.test(file.type) ? readImageSize(file) : undefined;
 }
 
 /** Resolves to the address for the recipients. askApp: calls the option `upload`. */

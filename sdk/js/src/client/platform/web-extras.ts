@@ -52,6 +52,18 @@ export function revokeLocalUrl(url: string): void {
   tryOptional(() => URL.revokeObjectURL(url));
 }
 
+/** Whether the file is a folder, or was deleted or changed since the user picked it. */
+export async function isUnreadable(file: File): Promise<boolean> {
+  try {
+    // A folder may have the size 0, and an empty slice reads nothing.
+    await (file.size > 0 ? file.slice(0, 1) : file).arrayBuffer();
+    return false;
+  } catch (error) {
+    // React Native lacks the method.
+    return typeof DOMException !== "undefined" && error instanceof DOMException;
+  }
+}
+
 export async function readImageSize(file: File): Promise<{ width: number; height: number } | undefined> {
   try {
     const bitmap = await createImageBitmap(file);
