@@ -62,7 +62,7 @@ async def test_two_users_chat_a_third_is_added_and_no_message_is_lost_when_the_s
         await button(ann, "Members").click()
         await ann.get_by_label("Add a member").fill("cora")
         await ann.get_by_role("button", name="Add", exact=True).click()
-        await expect(ann.locator(".members li")).to_have_text(["AnnOnline", "BenOnline", "CoraOnline"])
+        await expect(ann.locator(".member")).to_have_text(["AnnYouOnline", "BenOnline", "CoraOnline"])
         await say(ann, "welcome cora")
         await expect(chat(cora, "lunch").locator(".badge")).to_contain_text("1")
         await expect(chat(ben, "lunch").locator(".badge")).to_contain_text("2")
@@ -99,7 +99,7 @@ async def test_the_sample_opens_and_one_click_adds_a_member_who_gets_the_next_me
         await visit.page.goto(url)
         alice, dave = window(visit, "alice"), window(visit, "dave")
         await expect(line(window(visit, "bob"), "We only need Dave").locator(".quote")).to_contain_text("Thursday")
-        await expect(alice.locator("[slot=status]")).to_contain_text("3 members, 2 online")
+        await expect(alice.locator(".heading")).to_contain_text("3 members, 2 online")
         await expect(alice.locator(".day")).to_have_count(1)
         await expect(alice.locator(".sender")).to_have_text(["Bob", "Carol", "Bob"])
         assert await visit.faults_of_accessibility() == []
@@ -280,6 +280,6 @@ async def test_a_reply_drops_recalled_words_and_an_unsent_message_does_not_stop_
 async def test_without_an_index_the_page_says_how_to_turn_search_on(tmp_path: Path, browser: Browser) -> None:
     async with running(tmp_path, searchOn=False) as (_, url), visiting(browser) as visit:
         await visit.page.goto(f"{url}?users=ann")
-        await visit.page.get_by_label("Search messages").fill("noon")
         await expect(visit.page.get_by_text("Search is off")).to_contain_text("wukong.searchOn: true")
+        await expect(visit.page.get_by_role("searchbox")).to_have_count(0)
         assert visit.complaints == []

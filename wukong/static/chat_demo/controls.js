@@ -13,7 +13,6 @@ const ICONS = {
   close: "M5 5l10 10M15 5L5 15",
   members: `${circle(7.5, 6.5, 3)}M2.5 16.5a5 4.5 0 0 1 10 0M13 3.75a3 3 0 0 1 0 5.5M15 12.5a4.5 4.5 0 0 1 2.5 4`,
   moon: "M16.5 11.5a6.75 6.75 0 1 1-8-8 5.75 5.75 0 0 0 8 8z",
-  search: `${circle(9, 9, 5.5)}M13 13l4 4`,
   sent: "M4 10.5l4 4L16 6",
   sun: `${circle(10, 10, 3.25)}M10 2v1.5M10 16.5V18M2 10h1.5M16.5 10H18M4.5 4.5l1 1M14.5 14.5l1 1M4.5 15.5l1-1M14.5 5.5l1-1`,
 };
@@ -29,11 +28,10 @@ export function IconButton({ icon, label, kind = "quiet", children, ...attribute
 }
 
 /** The first letter of a user, in a colour that follows from that letter. */
-export function Avatar({ id, isOnline }) {
+export function Avatar({ id }) {
   const [letter = "#"] = withoutPrefix(id);
   const colour = letter.codePointAt(0) % AVATAR_COLOURS_COUNT;
-  const classes = `avatar colour-${colour} ${isOnline ? "online" : ""}`;
-  return html`<span class=${classes} aria-hidden="true" data-letter=${letter.toUpperCase()}></span>`;
+  return html`<span class="avatar colour-${colour}" aria-hidden="true" data-letter=${letter.toUpperCase()}></span>`;
 }
 
 export function NameField({ label, value, isGroup }) {

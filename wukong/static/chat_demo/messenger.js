@@ -1,12 +1,11 @@
-// A user's chats in <wukong-inbox>. The demo fills its slots with search, members and links to the console.
+// A user's chats in <wukong-inbox>. The demo fills its slots with what needs a back end, and with links to the console.
 import "./elements.js";
-import { IconButton } from "./controls.js";
+import { Form, NameField } from "./controls.js";
 import { t } from "./i18n.js";
-import { describeMembers, MemberPanel, useMembers } from "./members.js";
+import { toUid } from "./names.js";
 import { redraw } from "./redraw.js";
 import { Sidebar } from "./sidebar.js";
-import { html, useEffect, useState } from "./view.js";
-import { GROUP } from "./wukong-client.js";
+import { html, useEffect } from "./view.js";
 
 function connectInbox(user) {
   const inbox = user.inbox.current;
@@ -27,30 +26,22 @@ function ExplainLink({ user, chat }) {
   return url ? html`<p slot="footer" class="why"><a href=${url} target="_blank">${text}</a></p>` : null;
 }
 
+function AddMember({ user, chat }) {
+  return html`<div slot="members">
+    <${Form} kind="add" user=${user} onSubmit=${({ name }) => user.addMember(chat, toUid(name))}>
+      <${NameField} label=${t("Add a member")} />
+      <button class="primary">${t("Add")}</button>
+      <small>${t("They receive the very next message.")}</small>
+    <//>
+  </div>`;
+}
+
 export function Messenger({ user }) {
   const { chat } = user;
-  const [panelChat, setPanelChat] = useState(null);
-  const [members, reloadMembers] = useMembers(user, chat);
   useEffect(() => connectInbox(user), []);
-  const hasPanel = chat !== null && chat === panelChat;
-  const togglePanel = () => {
-    setPanelChat(hasPanel ? null : chat);
-    user.focusSelector = hasPanel ? ".show-members" : ".members button";
-  };
-  return html`<div class="messenger ${chat ? "has-chat" : ""} ${hasPanel ? "has-panel" : ""}">
-    <wukong-inbox ref=${user.inbox}>
-      <${Sidebar} user=${user} />
-      ${members.length > 0 && html`<span slot="status">${describeMembers(chat, members)}</span>`}
-      ${
-        chat?.type === GROUP &&
-        html`<${IconButton} slot="actions" kind="quiet show-members" icon="members" label=${t("Members")}
-          aria-expanded=${hasPanel} onClick=${togglePanel} />`
-      }
-      ${chat && html`<${ExplainLink} user=${user} chat=${chat} />`}
-    </wukong-inbox>
-    ${
-      hasPanel &&
-      html`<${MemberPanel} user=${user} chat=${chat} members=${members} onAdded=${reloadMembers} onClose=${togglePanel} />`
-    }
-  </div>`;
+  return html`<wukong-inbox ref=${user.inbox} class=${chat ? "has-chat" : ""} features="search members online" markdown="bots">
+    <${Sidebar} user=${user} />
+    ${chat && html`<${ExplainLink} user=${user} chat=${chat} />`}
+    ${chat && html`<${AddMember} key=${chat.id} user=${user} chat=${chat} />`}
+  </wukong-inbox>`;
 }

@@ -1,8 +1,7 @@
-// The search field above the list of chats, and what replaces the list: search results, or the forms for new chats.
-import { Form, Icon, IconButton, NameField, onEscape } from "./controls.js";
+// The button above the list of chats, and the forms for new chats that it shows instead of the list.
+import { Form, IconButton, NameField, onEscape } from "./controls.js";
 import { t } from "./i18n.js";
 import { toGroupId, toUid } from "./names.js";
-import { SearchResults } from "./search.js";
 import { html, useState } from "./view.js";
 
 function NewChat({ user, onDone }) {
@@ -27,37 +26,29 @@ function NewChat({ user, onDone }) {
   </div>`;
 }
 
+function SearchOff() {
+  return html`<small class="search-off">
+    ${t("Search is off on this server. To turn it on, set this key and restart:")} <code>wukong.searchOn: true</code>
+  </small>`;
+}
+
 export function Sidebar({ user }) {
-  const [query, setQuery] = useState("");
   const [isCreating, setCreating] = useState(false);
-  const showList = () => {
-    setQuery("");
-    setCreating(false);
+  const { client } = user;
+  const toggle = () => {
+    setCreating(!isCreating);
+    user.focusSelector = isCreating ? ".list-actions button" : ".new-chat input";
   };
-  const cancel = () => {
-    showList();
-    user.focusSelector = ".search input";
-  };
-  const search = (event) => {
-    setQuery(event.target.value);
-    setCreating(false);
-  };
-  const create = () => {
-    setCreating(true);
-    user.focusSelector = ".new-chat input";
-  };
-  const content = isCreating
-    ? html`<${NewChat} user=${user} onDone=${showList} />`
-    : query.trim() !== "" && html`<${SearchResults} user=${user} query=${query.trim()} />`;
   return html`
-    <div slot="list-header" class="bar" onKeyDown=${onEscape(cancel)}>
-      <label class="search">
-        <${Icon} name="search" />
-        <input type="search" maxlength="100" autocomplete="off" aria-label=${t("Search messages")}
-          placeholder=${t("Search")} value=${query} onInput=${search} />
-      </label>
+    <div slot="list-actions" class="list-actions">
+      ${client.supports("history") && !client.supports("search") && html`<${SearchOff} />`}
       <${IconButton} icon=${isCreating ? "close" : "add"} label=${t("New chat or group")} aria-expanded=${isCreating}
-        onClick=${isCreating ? showList : create} />
+        onClick=${toggle} />
     </div>
-    ${content && html`<div slot="list" class="list" onKeyDown=${onEscape(cancel)}>${content}</div>`}`;
+    ${
+      isCreating &&
+      html`<div slot="list" class="list" onKeyDown=${onEscape(toggle)}>
+        <${NewChat} user=${user} onDone=${() => setCreating(false)} />
+      </div>`
+    }`;
 }

@@ -145,5 +145,6 @@ export class User {
 
   async addMember(chat, uid) {
     await this.session.call("add_members", { channel_id: chat.id, members: [uid] });
+    this.inbox.current?.refreshMembers();
   }
 }

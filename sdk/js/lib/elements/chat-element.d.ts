@@ -34,6 +34,11 @@ export declare class WukongChatElement extends Base {
     /** Whose texts are Markdown: those of "bots", or "all". By default none. */
     get markdown(): MarkdownScope | null;
     set markdown(scope: MarkdownScope | null | undefined);
+    /** What to show in addition, as far as the user's grants allow: any of "search members online". By default nothing. */
+    get features(): string;
+    set features(features: string | null | undefined);
+    /** Reads the open chat's members at once, as after your back end has changed them. */
+    refreshMembers(): void;
     /** Opens the chat of a message, such as a search hit, and scrolls to it. The element shows a failure itself. */
     showMessage(message: Pick<Message, "channelId" | "channelType" | "messageSeq">): Promise<void>;
     /** Moves the focus to the message field, or on a touch screen to the messages. */

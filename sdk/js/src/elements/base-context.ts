@@ -1,5 +1,5 @@
 /** The part of the context that the menu and the banners need. They are parts of the whole one, in `context.ts`. */
-import type { Chat, WukongClient } from "../wukong-client.js";
+import type { Chat, Message, WukongClient } from "../wukong-client.js";
 import type { ActionFilter, MarkdownScope, MessageRenderer, UrlFilter } from "./options.js";
 import type { Words } from "./texts/words.js";
 
@@ -11,6 +11,8 @@ export interface Host extends HTMLElement {
   readonly reactions: readonly string[] | null | undefined;
   readonly renderMessage: MessageRenderer | null | undefined;
   readonly markdown: MarkdownScope | null;
+  readonly features: string;
+  showMessage(message: Message): Promise<void>;
 }
 
 export interface BaseContext {

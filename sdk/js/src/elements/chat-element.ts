@@ -15,6 +15,7 @@ const PROPERTIES = [
   "reactions",
   "renderMessage",
   "markdown",
+  "features",
 ] as const;
 
 /** A server that renders a page has no HTMLElement. */
@@ -23,7 +24,7 @@ const Base: typeof HTMLElement = globalThis.HTMLElement ?? Object;
 /** Shows one chat of a client. */
 export class WukongChatElement extends Base {
   /** @internal */
-  static observedAttributes = ["channel", "channel-type", "lang", "markdown"];
+  static observedAttributes = ["channel", "channel-type", "lang", "markdown", "features"];
   #root = this.attachShadow({ mode: "open" });
   #client: WukongClient | null | undefined;
   #texts: Texts | null | undefined;
@@ -148,6 +149,20 @@ export class WukongChatElement extends Base {
 
   set markdown(scope: MarkdownScope | null | undefined) {
     this.setAttribute("markdown", scope ?? "");
+  }
+
+  /** What to show in addition, as far as the user's grants allow: any of "search members online". By default nothing. */
+  get features(): string {
+    return this.getAttribute("features") ?? "";
+  }
+
+  set features(features: string | null | undefined) {
+    this.setAttribute("features", features ?? "");
+  }
+
+  /** Reads the open chat's members at once, as after your back end has changed them. */
+  refreshMembers(): void {
+    this.#view?.refreshMembers();
   }
 
   /** Opens the chat of a message, such as a search hit, and scrolls to it. The element shows a failure itself. */

@@ -4,22 +4,31 @@ import type { Context } from "./context.js";
 import { drawBadge, drawChatAvatar, drawSpinner, moveFocus } from "./controls.js";
 import { type Child, h, RowCache, type VNode } from "./dom.js";
 import { drawIcon } from "./icons.js";
+import { SearchBox } from "./panels/search-box.js";
 
 const PAGE_COUNT = 50;
 const NEAR_END_PX = 400;
 
 export class ChatList {
+  readonly search: SearchBox;
   #context: Context;
   #rows = new RowCache();
   #shownCount = PAGE_COUNT;
   #lastOpened: Chat | undefined;
 
   constructor(context: Context) {
+    this.search = new SearchBox(context);
     this.#context = context;
   }
 
   draw(): VNode {
-    return h("div.sidebar", {}, h("slot", { name: "list-header" }), h("slot", { name: "list" }, this.#drawChats()));
+    return h(
+      "div.sidebar",
+      {},
+      h("slot", { name: "list-header" }),
+      this.search.draw(h("slot", { name: "list-actions" })),
+      h("slot", { name: "list" }, this.#drawChats()),
+    );
   }
 
   #drawChats(): Child {

@@ -7,12 +7,16 @@ import type { Context } from "./context.js";
 import { drawChatAvatar, drawIconButton } from "./controls.js";
 import { h, type VNode } from "./dom.js";
 import type { MenuItem } from "./menu.js";
+import { drawWithPresence } from "./panels/member-list.js";
+import type { SidePanel } from "./panels/side-panel.js";
+import { describeChat } from "./panels/status.js";
 
-export function drawHeader(context: Context, chat: Chat): VNode {
+export function drawHeader(context: Context, chat: Chat, panel: SidePanel): VNode {
   const { words, choose, menu, host } = context;
   const name = words.nameChat(chat);
   const label = words.get("chatActions");
-  const status = chat.memberCount > 1 && words.get("memberCount", { count: chat.memberCount });
+  const status = describeChat(words, chat, panel.roster);
+  const isOnline = chat.type === PERSON && panel.roster.findPresence(chat.id)?.isOnline;
   const openMenu = (event: Event) => {
     const anchor = event.currentTarget as HTMLElement;
     menu.open({ anchor, label, items: listItems(context, chat, anchor) });
@@ -21,9 +25,10 @@ export function drawHeader(context: Context, chat: Chat): VNode {
     "div.heading",
     {},
     choose && drawIconButton("back", words.get("back"), { class: "back", onclick: () => choose(null) }),
-    drawChatAvatar(name, chat),
+    drawWithPresence(drawChatAvatar(name, chat), isOnline),
     h("div.title", {}, h("h2.clipped", {}, name), h("small.clipped", {}, h("slot", { name: "status" }, status))),
     h("slot", { name: "actions" }),
+    ...panel.drawButtons(),
     listItems(context, chat, host).length > 0 &&
       drawIconButton("more", label, { "aria-haspopup": "menu", onclick: openMenu }),
   );

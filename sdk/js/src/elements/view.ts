@@ -58,6 +58,7 @@ export class View implements Context {
     }
     cancelAnimationFrame(this.#frame);
     this.notices.close();
+    this.#list?.search.close();
     this.#conversation?.close();
     patch(this.#root, []);
   }
@@ -73,7 +74,11 @@ export class View implements Context {
   }
 
   async showMessage(seq: number): Promise<void> {
-    await this.#conversation?.messages.jumpTo(seq);
+    await this.#conversation?.showMessage(seq);
+  }
+
+  refreshMembers(): void {
+    this.#conversation?.panel.roster.refresh();
   }
 
   onMoved(): void {

@@ -5,13 +5,14 @@ import composer from "./composer.css";
 import frame from "./frame.css";
 import menu from "./menu.css";
 import messages from "./messages.css";
+import panels from "./panels.css";
 
 let sheet: CSSStyleSheet | undefined;
 
 export function getStyleSheet(): CSSStyleSheet {
   if (!sheet) {
     sheet = new CSSStyleSheet();
-    sheet.replaceSync([base, frame, messages, bubble, composer, menu].join(""));
+    sheet.replaceSync([base, frame, messages, bubble, composer, menu, panels].join(""));
   }
   return sheet;
 }

@@ -101,6 +101,31 @@ export const ENGLISH = {
   readOnly: "You cannot write in this chat.",
   mutedUntil: "You are muted until {time}.",
 
+  // Search
+  search: "Search",
+  searchMessages: "Search messages",
+  searchChat: "Search this chat",
+  clearSearch: "Clear the search",
+  searching: "Searching…",
+  hits: "Search results",
+  hitCount: "Messages found: {count}",
+  noHits: "No message has all these words.",
+  moreHits: "More results",
+  newerHits: "Newer results",
+
+  // Members and presence
+  members: "Members",
+  moreMembers: "More members",
+  previousMembers: "Previous members",
+  you: "You",
+  moderator: "Moderator",
+  openChat: "Send a message",
+  onlineCount: "{count} members, {online} online",
+  onlyYou: "Only you",
+  userOnline: "Online",
+  userOffline: "Offline",
+  lastSeen: "Last seen: {time}",
+
   // All parts
   cancel: "Cancel",
   close: "Close",
@@ -130,6 +155,7 @@ export const ENGLISH = {
   "error.offline": "There is no connection. Try again later.",
   "error.rate_limited": "That was too fast. Wait a moment, and try again.",
   "error.refused": "The server does not allow this text.",
+  "error.search_off": "Search is not available.",
   "error.slow_mode": "Slow mode is on. Wait before you send again.",
   "error.stopped": "Not connected.",
   "error.target_is_moderator": "You cannot do this to a moderator.",

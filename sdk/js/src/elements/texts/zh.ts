@@ -103,6 +103,31 @@ export const CHINESE: Record<TextName, string> = {
   readOnly: "你不能在这个会话中发言。",
   mutedUntil: "你已被禁言，{time} 解除。",
 
+  // Search
+  search: "搜索",
+  searchMessages: "搜索消息",
+  searchChat: "搜索聊天记录",
+  clearSearch: "清除搜索",
+  searching: "正在搜索…",
+  hits: "搜索结果",
+  hitCount: "找到 {count} 条消息",
+  noHits: "没有同时包含这些词的消息。",
+  moreHits: "更多结果",
+  newerHits: "较新的结果",
+
+  // Members and presence
+  members: "成员",
+  moreMembers: "更多成员",
+  previousMembers: "前面的成员",
+  you: "我",
+  moderator: "管理员",
+  openChat: "发消息",
+  onlineCount: "{count} 位成员，{online} 人在线",
+  onlyYou: "只有你",
+  userOnline: "在线",
+  userOffline: "离线",
+  lastSeen: "最后在线：{time}",
+
   // All parts
   cancel: "取消",
   close: "关闭",
@@ -132,6 +157,7 @@ export const CHINESE: Record<TextName, string> = {
   "error.offline": "网络未连接，请稍后重试。",
   "error.rate_limited": "操作太频繁，请稍后重试。",
   "error.refused": "服务器不允许这段内容。",
+  "error.search_off": "搜索功能未开启。",
   "error.slow_mode": "慢速模式已开启，请稍后再发。",
   "error.stopped": "未连接。",
   "error.target_is_moderator": "不能对管理员这样做。",
