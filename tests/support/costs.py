@@ -12,7 +12,7 @@ from collections.abc import Set
 MARKERS_OF_FIXTURES = {"browser": "slow", "starts_server": "slow", "starts_cluster": "cluster"}
 
 present_markers: Set[str] | None = None
-"""Those of the running test. None outside pytest, as in a benchmark."""
+"""The markers of the running test. None outside pytest, as in a benchmark."""
 
 
 def require_marker(name: str) -> None:

@@ -1,4 +1,4 @@
-"""What the rows of a backup say about its cluster: the installation id, the parent and the content epoch.
+"""The identity of the cluster in the rows of a backup: the installation id, the parent and the content epoch.
 
 New manifests repeat these facts. Those of earlier versions lack them, so they are read from the rows of slot 0.
 """

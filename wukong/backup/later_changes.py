@@ -1,4 +1,4 @@
-"""What a restore undoes: the erasures, forgotten users, bans and logouts in the saved logs after its point.
+"""The changes that a restore undoes: erasures, forgotten users, bans and logouts in the saved logs after its point.
 
 The logs are only read, not applied. So the list can have a change that the cluster had refused or had made before.
 """

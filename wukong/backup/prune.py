@@ -32,7 +32,7 @@ class PrunePlan(NamedTuple):
     unused_logs: list[Path]
     """Entries in kept full backups that continue an obsolete one. They are useless, and may have erased text."""
     histories: list[History]
-    """Those whose sets were counted separately."""
+    """The histories whose sets were counted separately."""
 
     def execute(self) -> None:
         """Delete the files. Raises OSError."""

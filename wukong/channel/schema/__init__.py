@@ -1,1 +1,1 @@
-"""What is stored and what apply returns. The commands are in wukong/channel/commands.py."""
+"""The schema of stored rows and of the results of apply. The commands are in wukong/channel/commands.py."""

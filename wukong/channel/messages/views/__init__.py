@@ -1,1 +1,1 @@
-"""What a user sees of a chat, and what they may do in it."""
+"""A user's view of a chat: their visible messages and their permissions."""
