@@ -27,6 +27,7 @@ jobs:
       - uses: actions/setup-python@v7
         with:
           python-version: ${{ matrix.python }}
+      - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends webkit2gtk-driver xvfb xauth
       - run: .ci/run
         env:
           PYTHON: python${{ matrix.python }} # otherwise the script prefers the distribution's

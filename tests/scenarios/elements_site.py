@@ -55,6 +55,7 @@ class Site:
         self.admin = admin
         self.url = ""
         self.files: dict[str, bytes] = {}
+        self.offline_uids: set[str] = set()
         self.visits: list[Visit] = []
         self._server = server
         self._browser = browser
@@ -73,6 +74,11 @@ class Site:
                 return web.Response(text=PAGE, content_type="text/html", headers={"Content-Security-Policy": POLICY})
             case ["page.css"]:
                 return web.Response(text=STYLE, content_type="text/css")
+            case ["token", uid] if uid in self.offline_uids:
+                # The page takes any answer for a token, so the connection has to break.
+                assert request.transport
+                request.transport.abort()
+                return web.Response()
             case ["token", uid]:
                 return web.Response(text=sign_token(SECRET, uid))
             case ["files", name]:
@@ -82,12 +88,15 @@ class Site:
         # The browser complains of this, so a test notices each address that should not have loaded.
         raise web.HTTPNotFound
 
+    def page_url(self, uid: str, *, opens_team: bool = True) -> str:
+        query = {"url": self._server.ws_url, "uid": uid, "group": self.team if opens_team else ""}
+        return f"{self.url}?{urlencode(query)}"
+
     async def visit(self, uid: str, *, opens_team: bool = True, **options: Any) -> Locator:
         """Return the user's inbox in a new browser context, once it is connected. options: those of `visiting`."""
         visit = await self._stack.enter_async_context(visiting(self._browser, **options))
         self.visits.append(visit)
-        query = {"url": self._server.ws_url, "uid": uid, "group": self.team if opens_team else ""}
-        await visit.page.goto(f"{self.url}?{urlencode(query)}")
+        await visit.page.goto(self.page_url(uid, opens_team=opens_team))
         inbox = visit.page.locator("wukong-inbox")
         await expect(inbox.locator(".chats")).to_be_attached()
         await expect(inbox.locator(".spinner")).to_have_count(0)

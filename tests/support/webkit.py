@@ -1,0 +1,131 @@
+"""A page in WebKitGTK, which has Safari's engine, driven through WebDriver.
+
+Playwright drives only its own build of WebKit, which no package registry has. This needs Debian's packages
+`webkit2gtk-driver`, `xvfb` and `xauth`. Without them the tests are skipped, unless WUKONG_WEBKIT_TESTS=required.
+The window is private, like each one under automation.
+"""
+
+import asyncio
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+
+from tests.support.browser import TIMEOUT_S
+from tests.support.costs import require_marker
+from tests.support.ports import free_ports
+
+ENTER = "\ue007"
+_ELEMENT_KEY = "element-6066-11e4-a52e-4f735466cecf"
+_POLL_S = 0.1
+# The browser starts first and the driver attaches to it, because the driver cannot give it a display.
+_START = '"$1" --automation --geometry=1280x900 & WebKitWebDriver --port="$2" --target="$WEBKIT_INSPECTOR_SERVER"'
+_HELPERS = """const all = (selector) => [...(window.inbox?.shadowRoot?.querySelectorAll(selector) ?? [])];
+const texts = (selector) => all(selector).map((each) => each.textContent);"""
+
+
+class WebDriverError(Exception):
+    pass
+
+
+class WebKitPage:
+    """Expressions can use `all(selector)` and `texts(selector)`, which look into the element `window.inbox`."""
+
+    def __init__(self, http: aiohttp.ClientSession, url: str) -> None:
+        self._http = http
+        self._url = url
+
+    async def command(self, path: str, **body: object) -> Any:
+        async with self._http.post(self._url + path, json=body) as response:
+            value = (await response.json(content_type=None))["value"]
+        if not response.ok:
+            raise WebDriverError(path, value)
+        return value
+
+    async def evaluate(self, expression: str) -> Any:
+        return await self.command("/execute/sync", script=f"{_HELPERS} return {expression}", args=[])
+
+    async def expect(self, expression: str, expected: object = True) -> None:
+        """Wait until an expression has this value."""
+        deadline = asyncio.get_running_loop().time() + TIMEOUT_S
+        while (value := await self.evaluate(expression)) != expected:
+            assert asyncio.get_running_loop().time() < deadline, f"{expression} is {value!r}, not {expected!r}"
+            await asyncio.sleep(_POLL_S)
+
+    async def click(self, selector: str, text: str = "") -> None:
+        """Click the last element that has this text, with the mouse, which also reveals the buttons of a message."""
+        move = {"type": "pointerMove", "origin": await self._find(selector, text), "x": 0, "y": 0}
+        steps = [move, {"type": "pointerDown", "button": 0}, {"type": "pointerUp", "button": 0}]
+        await self.command("/actions", actions=[{"type": "pointer", "id": "mouse", "actions": steps}])
+
+    async def type(self, keys: str) -> None:
+        """Press keys in the element that has the focus."""
+        steps = [{"type": event, "value": key} for key in keys for event in ("keyDown", "keyUp")]
+        await self.command("/actions", actions=[{"type": "key", "id": "keyboard", "actions": steps}])
+
+    async def choose_file(self, path: Path) -> None:
+        field = await self._find("input[type=file]", "")
+        await self.command(f"/element/{field[_ELEMENT_KEY]}/value", text=str(path))
+
+    async def _find(self, selector: str, text: str) -> dict[str, str]:
+        expression = f"all({selector!r}).findLast((each) => each.textContent.includes({text!r}))"
+        await self.expect(f"Boolean({expression})")
+        element: dict[str, str] = await self.evaluate(expression)
+        return element
+
+
+def _find_browser() -> Path:
+    found = sorted(Path("/usr/lib").glob("*/webkit2gtk-4.*/MiniBrowser"))
+    if found and shutil.which("WebKitWebDriver") and shutil.which("xvfb-run"):
+        return found[-1]
+    text = "no WebKit: apt install webkit2gtk-driver xvfb xauth"
+    if os.environ.get("WUKONG_WEBKIT_TESTS") == "required":
+        pytest.fail(text)
+    pytest.skip(text)
+
+
+async def _start_session(http: aiohttp.ClientSession, url: str) -> WebKitPage:
+    """Wait until both the driver and the browser listen."""
+    deadline = asyncio.get_running_loop().time() + TIMEOUT_S
+    while True:
+        try:
+            session = await WebKitPage(http, url).command("/session", capabilities={})
+            return WebKitPage(http, f"{url}/session/{session['sessionId']}")
+        except (aiohttp.ClientConnectionError, WebDriverError):
+            if asyncio.get_running_loop().time() > deadline:
+                raise
+            await asyncio.sleep(_POLL_S)
+
+
+@contextlib.asynccontextmanager
+async def opening_webkit(url: str, home: Path) -> AsyncIterator[WebKitPage]:
+    """Start a browser with this page. home: a directory for its files."""
+    require_marker("slow")
+    inspector_port, driver_port = free_ports(2)
+    environment = {
+        **os.environ,
+        "HOME": str(home),
+        "TMPDIR": str(home),
+        "WEBKIT_DISABLE_COMPOSITING_MODE": "1",
+        "WEBKIT_INSPECTOR_SERVER": f"127.0.0.1:{inspector_port}",
+    }
+    display = ["xvfb-run", "--auto-servernum", "--server-args=-screen 0 1400x1000x24"]
+    command = [*display, "sh", "-c", _START, "sh", str(_find_browser()), str(driver_port)]
+    process = await asyncio.create_subprocess_exec(
+        *command, env=environment, stdin=subprocess.DEVNULL, start_new_session=True
+    )
+    try:
+        async with aiohttp.ClientSession() as http:
+            page = await _start_session(http, f"http://127.0.0.1:{driver_port}")
+            await page.command("/url", url=url)
+            yield page
+    finally:
+        os.killpg(process.pid, signal.SIGTERM)
+        await process.wait()
