@@ -278,7 +278,7 @@ img {
 `;
 
 // src/elements/styles/bubble.css
-var bubble_default = '/* The bubble of a message and its contents. */\n.bubble {\n  display: flow-root;\n  padding: 7px 12px;\n  /* Stacked accents would otherwise cover other messages. */\n  overflow: clip;\n  border-radius: var(--_radius);\n  background: var(--_paper);\n  color: var(--_ink);\n  line-height: 21px;\n  overflow-wrap: anywhere;\n}\n.first.own .bubble {\n  border-start-end-radius: calc(var(--_radius) * 0.3);\n}\n.first:not(.own) .bubble {\n  border-start-start-radius: calc(var(--_radius) * 0.3);\n}\n.bubble :focus-visible {\n  outline-color: var(--_link);\n  outline-offset: 1px;\n}\n.words {\n  white-space: pre-wrap;\n}\n.words a {\n  color: var(--_link);\n  text-underline-offset: 2px;\n}\n.absent {\n  color: var(--_soft-ink);\n}\n.absent:not(:lang(zh)) {\n  font-style: italic;\n}\n.mention {\n  color: var(--_link);\n  font-weight: 600;\n}\n.streaming::after {\n  content: "";\n  display: inline-block;\n  width: 7px;\n  height: 14px;\n  margin-inline-start: 3px;\n  border-radius: 2px;\n  background: var(--_link);\n  vertical-align: -2px;\n}\n.meta {\n  --_icon-size: 14px;\n  display: flex;\n  float: inline-end;\n  align-items: center;\n  gap: 3px;\n  margin-block: 6px -3px;\n  margin-inline: 10px -2px;\n  color: var(--_soft-ink);\n  font-size: 11px;\n  line-height: 16px;\n  user-select: none;\n}\n.note .meta {\n  display: inline-flex;\n  float: none;\n  margin-block: 0;\n}\n.quote,\n.file {\n  margin: 3px 0 5px;\n  border-radius: calc(var(--_radius) * 0.4);\n  background: var(--_inset);\n  font-size: 13px;\n}\n.quote {\n  display: grid;\n  width: 100%;\n  padding: 4px 10px;\n  border-inline-start: 3px solid var(--_link);\n  line-height: 18px;\n}\n.quote strong {\n  color: var(--_link);\n  font-size: 12px;\n}\n.file {\n  --_icon-size: 24px;\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  min-width: 160px;\n  padding: 8px 12px 8px 10px;\n  color: inherit;\n  text-decoration: none;\n}\n.file .icon {\n  color: var(--_link);\n}\n.file small {\n  color: var(--_soft-ink);\n}\n.file + .meta {\n  margin-top: 0;\n}\n.picture {\n  margin: 0 -9px 5px;\n}\n.picture:first-child {\n  margin-top: -4px;\n}\n.picture:has(+ .meta) {\n  margin-bottom: -4px;\n}\n.preview {\n  position: relative;\n  display: block;\n  max-width: 100%;\n  overflow: clip;\n  border-radius: calc(var(--_radius) - 3px);\n  background: var(--_inset);\n}\n.picture + .meta {\n  position: absolute;\n  inset-inline-end: 9px;\n  bottom: 9px;\n  margin: 0;\n  padding: 1px 7px;\n  border-radius: 9px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\nprogress {\n  display: block;\n  width: 100%;\n  height: 4px;\n  margin-top: 8px;\n  overflow: clip;\n  border: 0;\n  border-radius: 2px;\n  background: var(--_inset);\n  appearance: none;\n}\n::-webkit-progress-bar {\n  background: none;\n}\n::-webkit-progress-value {\n  background: var(--_link);\n}\n::-moz-progress-bar {\n  background: var(--_link);\n}\ndialog {\n  --_link: #fff;\n  width: 100%;\n  max-width: none;\n  height: 100%;\n  max-height: none;\n  border: 0;\n  background: rgb(0 0 0 / 88%);\n  cursor: zoom-out;\n  -webkit-touch-callout: default;\n}\ndialog img {\n  object-fit: scale-down;\n}\ndialog .round {\n  position: absolute;\n  inset-inline-end: 12px;\n  top: 12px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\n';
+var bubble_default = '/* The bubble of a message and its contents. */\n.bubble {\n  display: flow-root;\n  padding: 7px 12px;\n  /* Stacked accents would otherwise cover other messages. */\n  overflow: clip;\n  border-radius: var(--_radius);\n  background: var(--_paper);\n  color: var(--_ink);\n  line-height: 21px;\n  overflow-wrap: anywhere;\n}\n/* Very wide letters or narrow columns make even a folded text too high to scroll past. */\n.bubble.long {\n  max-height: 7000px;\n  overflow: hidden auto;\n}\n.first.own .bubble {\n  border-start-end-radius: calc(var(--_radius) * 0.3);\n}\n.first:not(.own) .bubble {\n  border-start-start-radius: calc(var(--_radius) * 0.3);\n}\n.bubble :focus-visible {\n  outline-color: var(--_link);\n  outline-offset: 1px;\n}\n.words {\n  white-space: pre-wrap;\n}\n.words a[href] {\n  color: var(--_link);\n  text-underline-offset: 2px;\n}\n/* As a box of its own, it has no underline and stays apart from the text that the sender has chosen. */\n.host {\n  display: inline-block;\n  color: var(--_soft-ink);\n  font-size: 12px;\n}\n.absent {\n  color: var(--_soft-ink);\n}\n.absent:not(:lang(zh)) {\n  font-style: italic;\n}\n.mention {\n  color: var(--_link);\n  font-weight: 600;\n}\n.streaming:not(.markdown:has(*))::after,\n.streaming > :is(p, .heading):last-child::after,\n.streaming > blockquote:last-child > p:last-child::after,\n.streaming > :is(ul, ol):last-child > :last-child > p:last-child::after {\n  content: "";\n  display: inline-block;\n  width: 7px;\n  height: 14px;\n  margin-inline-start: 3px;\n  border-radius: 2px;\n  background: var(--_link);\n  vertical-align: -2px;\n}\n.meta {\n  --_icon-size: 14px;\n  display: flex;\n  float: inline-end;\n  align-items: center;\n  gap: 3px;\n  margin-block: 6px -3px;\n  margin-inline: 10px -2px;\n  color: var(--_soft-ink);\n  font-size: 11px;\n  line-height: 16px;\n  user-select: none;\n}\n.note .meta {\n  display: inline-flex;\n  float: none;\n  margin-block: 0;\n}\n.quote,\n.file {\n  margin: 3px 0 5px;\n  border-radius: calc(var(--_radius) * 0.4);\n  background: var(--_inset);\n  font-size: 13px;\n}\n.quote {\n  display: grid;\n  width: 100%;\n  padding: 4px 10px;\n  border-inline-start: 3px solid var(--_link);\n  line-height: 18px;\n}\n.quote strong {\n  color: var(--_link);\n  font-size: 12px;\n}\n.file {\n  --_icon-size: 24px;\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  min-width: 160px;\n  padding: 8px 12px 8px 10px;\n  color: inherit;\n  text-decoration: none;\n}\n.file .icon {\n  color: var(--_link);\n}\n.file small {\n  color: var(--_soft-ink);\n}\n.file + .meta {\n  margin-top: 0;\n}\n.picture {\n  margin: 0 -9px 5px;\n}\n.picture:first-child {\n  margin-top: -4px;\n}\n.picture:has(+ .meta) {\n  margin-bottom: -4px;\n}\n.preview {\n  position: relative;\n  display: block;\n  max-width: 100%;\n  overflow: clip;\n  border-radius: calc(var(--_radius) - 3px);\n  background: var(--_inset);\n}\n.picture + .meta {\n  position: absolute;\n  inset-inline-end: 9px;\n  bottom: 9px;\n  margin: 0;\n  padding: 1px 7px;\n  border-radius: 9px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\nprogress {\n  display: block;\n  width: 100%;\n  height: 4px;\n  margin-top: 8px;\n  overflow: clip;\n  border: 0;\n  border-radius: 2px;\n  background: var(--_inset);\n  appearance: none;\n}\n::-webkit-progress-bar {\n  background: none;\n}\n::-webkit-progress-value {\n  background: var(--_link);\n}\n::-moz-progress-bar {\n  background: var(--_link);\n}\ndialog {\n  --_link: #fff;\n  width: 100%;\n  max-width: none;\n  height: 100%;\n  max-height: none;\n  border: 0;\n  background: rgb(0 0 0 / 88%);\n  cursor: zoom-out;\n  -webkit-touch-callout: default;\n}\ndialog img {\n  object-fit: scale-down;\n}\ndialog .round {\n  position: absolute;\n  inset-inline-end: 12px;\n  top: 12px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\n';
 
 // src/elements/styles/composer.css
 var composer_default = '/* The message field, and what stands above it. */\n.composer {\n  position: relative;\n  display: grid;\n  grid-template-columns: minmax(0, 1fr);\n  gap: 8px;\n  padding: 2px 14px 14px;\n}\n.closed:not(:empty) {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: center;\n  padding: 16px;\n  border-top: 1px solid var(--_line);\n  color: var(--_muted);\n  overflow-wrap: anywhere;\n}\n.entry {\n  display: flex;\n  align-items: end;\n  gap: 8px;\n}\n.entry .round {\n  --_icon-size: 20px;\n  width: 40px;\n  height: 40px;\n}\n.attach {\n  margin-inline: -6px -4px;\n}\n.primary {\n  background: var(--_accent);\n  color: var(--_accent-text);\n  outline-offset: 2px;\n}\n.primary[aria-disabled="true"] {\n  background: var(--_bubble);\n  color: var(--_muted);\n}\n.field {\n  display: grid;\n  flex: 1;\n  grid-template-columns: minmax(0, 1fr);\n}\ntextarea,\n.field::after {\n  grid-area: 1 / 1;\n  box-sizing: border-box;\n  max-height: 150px;\n  padding: 8px 16px;\n  border: 1px solid var(--_line);\n  font: inherit;\n  line-height: 22px;\n  white-space: pre-wrap;\n  overflow-wrap: anywhere;\n}\n.field::after {\n  content: attr(data-text) " ";\n  overflow: hidden;\n  visibility: hidden;\n}\ntextarea {\n  border-radius: calc(var(--_radius) * 1.25);\n  background: var(--_raised);\n  color: inherit;\n  resize: none;\n}\ntextarea:focus-visible {\n  outline-width: 1.5px;\n  outline-offset: -1px;\n}\n::placeholder {\n  color: var(--_muted);\n}\n.subject,\n.files li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.subject {\n  padding-block: 6px;\n  background: var(--_accent-bg);\n  color: var(--_accent);\n}\n.files {\n  display: flex;\n  gap: 6px;\n  overflow-x: auto;\n}\n.files li {\n  flex: none;\n  gap: 6px;\n  max-width: 220px;\n  background: var(--_bubble);\n}\n\n/* Safari zooms in on fields with smaller letters. */\n@media (pointer: coarse) {\n  .field {\n    font-size: 16px;\n  }\n}\n';
@@ -454,6 +454,9 @@ h2 {
 }
 `;
 
+// src/elements/styles/markdown.css
+var markdown_default = '/* The blocks of a text in Markdown. */\n.markdown {\n  --_rule: color-mix(in srgb, var(--_ink) 22%, transparent);\n  display: block;\n}\n:is(.markdown, .markdown blockquote) > * + * {\n  margin-top: 8px;\n}\n.markdown li {\n  list-style: inherit;\n}\n.markdown li + li,\n.markdown li > * + * {\n  margin-top: 3px;\n}\n.markdown + .meta {\n  margin-top: 2px;\n}\n.heading {\n  font-size: 1em;\n  font-weight: 650;\n}\n.markdown > * + .heading {\n  margin-top: 12px;\n}\n.level-1 {\n  font-size: 1.25em;\n  line-height: 1.35;\n}\n.level-2 {\n  font-size: 1.12em;\n}\n.markdown :is(ul, ol) {\n  padding-inline-start: 1.7em;\n}\n.markdown ol:has(> :nth-child(100)) {\n  padding-inline-start: 2.5em;\n}\n.markdown blockquote {\n  padding-inline-start: 10px;\n  border-inline-start: 3px solid var(--_rule);\n  color: var(--_soft-ink);\n}\n.markdown hr {\n  border: 0;\n  border-top: 1px solid var(--_rule);\n}\n.markdown code {\n  font-family: ui-monospace, SFMono-Regular, Menlo, Consolas, "Liberation Mono", monospace;\n  font-size: 0.9em;\n}\n.markdown :not(pre) > code {\n  padding: 1px 4px;\n  border-radius: 4px;\n  background: var(--_inset);\n}\n.code {\n  border-radius: calc(var(--_radius) * 0.5);\n  background: var(--_inset);\n}\n.code-bar {\n  --_icon-size: 16px;\n  display: flex;\n  align-items: center;\n  justify-content: space-between;\n  min-height: 8px;\n  padding-inline: 10px 2px;\n  color: var(--_soft-ink);\n  font-size: 12px;\n  user-select: none;\n}\n.code-bar .round {\n  width: 28px;\n  height: 28px;\n  color: inherit;\n}\n.code pre {\n  padding: 0 10px 8px;\n  overflow: auto hidden;\n  font: inherit;\n  line-height: 19px;\n  tab-size: 4;\n}\n.table {\n  overflow: auto hidden;\n}\n.table table {\n  border-collapse: collapse;\n  font-size: 13px;\n  /* A wide table scrolls, and keeps its words whole. */\n  overflow-wrap: normal;\n  word-break: keep-all;\n}\n.table :is(th, td) {\n  padding: 3px 9px;\n  border: 1px solid var(--_rule);\n  text-align: start;\n  vertical-align: top;\n}\n.table thead {\n  background: var(--_inset);\n}\n.table th {\n  font-weight: 600;\n}\n.table .align-left {\n  text-align: left;\n}\n.table .align-center {\n  text-align: center;\n}\n.table .align-right {\n  text-align: right;\n}\n';
+
 // src/elements/styles/menu.css
 var menu_default = '/* The pop-up menu, and the suggestions for a mention. */\n.backdrop {\n  position: absolute;\n  inset: 0;\n  z-index: 2;\n}\n.menu,\n.suggestions {\n  position: absolute;\n  z-index: 4;\n  width: max-content;\n  min-width: 208px;\n  max-width: min(300px, 100% - 16px);\n  padding: 6px;\n  border: 1px solid light-dark(var(--_line), color-mix(in srgb, var(--_muted) 40%, var(--_raised)));\n  border-radius: calc(var(--_radius) * 0.85);\n  background: var(--_raised);\n  box-shadow: var(--_shadow-raised);\n}\n.menu {\n  max-height: calc(100% - 16px);\n  overflow: hidden auto;\n}\n.menu p {\n  padding: 8px 10px;\n  font-weight: 600;\n  overflow-wrap: anywhere;\n}\n.menu button,\n.suggestions li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  width: 100%;\n  padding: 8px 10px;\n  border-radius: calc(var(--_radius) * 0.5);\n  line-height: 20px;\n  cursor: pointer;\n}\n.choices {\n  display: flex;\n  flex-wrap: wrap;\n  margin-bottom: 4px;\n  padding-bottom: 4px;\n  border-bottom: 1px solid var(--_line);\n}\n.choices button {\n  flex: 1 0 auto;\n  width: auto;\n  max-width: 100%;\n  overflow-wrap: anywhere;\n  justify-content: center;\n  padding-inline: 8px;\n  font-size: 19px;\n}\n.suggestions {\n  --_avatar-size: 24px;\n  inset-inline-start: 14px;\n  bottom: calc(100% + 4px);\n}\n[aria-checked="true"],\n[aria-selected="true"] {\n  background: var(--_accent-bg);\n}\n\n@media (pointer: coarse) {\n  .backdrop {\n    background: rgb(0 0 0 / 25%);\n  }\n  .menu {\n    font-size: 15px;\n  }\n  .menu button {\n    padding-block: 12px;\n  }\n}\n';
 
@@ -480,7 +483,7 @@ var messages_default = `/* The list of messages, and what stands around each bub
 .at-end {
   overflow-anchor: none;
 }
-.log ol:not(:empty) {
+.log > ol:not(:empty) {
   margin-top: auto;
 }
 .to-end {
@@ -889,9 +892,48 @@ var sheet;
 function getStyleSheet() {
   if (!sheet) {
     sheet = new CSSStyleSheet();
-    sheet.replaceSync([base_default, frame_default, messages_default, bubble_default, composer_default, menu_default, panels_default].join(""));
+    sheet.replaceSync([base_default, frame_default, messages_default, bubble_default, markdown_default, composer_default, menu_default, panels_default].join(""));
   }
   return sheet;
+}
+
+// src/elements/text-model/characters.ts
+var LINE_LIMIT_CHARS = 200;
+var LETTER_LIMIT_CHARS = 32;
+var DIRECTION_CONTROLS = /[\u202a-\u202e\u2066-\u2069]/g;
+var RIGHT_TO_LEFT = /[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc]/;
+var UNSPACED_LETTER = /[\p{sc=Han}\p{sc=Hiragana}\p{sc=Katakana}\p{sc=Hangul}\p{sc=Thai}ー]/u;
+var WIDE_PUNCTUATION = /[\u3001-\u303f\uff01-\uff0f\uff1a-\uff20\uff3b-\uff40\uff5b-\uff65]/;
+var segmenter;
+function findCharacter(text, index) {
+  segmenter ??= new Intl.Segmenter();
+  return segmenter.segment(text).containing(index);
+}
+function cutText(text, limitChars) {
+  if (text.length <= limitChars) {
+    return text;
+  }
+  const end = findCharacter(text.slice(0, limitChars + 2), limitChars)?.index;
+  return end ? text.slice(0, end) : text.slice(0, limitChars).replace(/[\ud800-\udbff]$/, "");
+}
+function takeFirstCharacter(text) {
+  return findCharacter(cutText(text, LETTER_LIMIT_CHARS), 0)?.segment ?? "";
+}
+function toLine(text) {
+  return cutText(text, LINE_LIMIT_CHARS).replace(DIRECTION_CONTROLS, "");
+}
+function isolate(text) {
+  return RIGHT_TO_LEFT.test(text) ? `\u2068${text}\u2069` : text;
+}
+function countCommonStart(one, other) {
+  if (other.startsWith(one)) {
+    return one.length;
+  }
+  let count = 0;
+  while (one[count] === other[count]) {
+    count++;
+  }
+  return count;
 }
 
 // src/elements/dom.ts
@@ -949,7 +991,9 @@ function update(mounted, child) {
   }
   mounted.drawn = child;
   if (typeof child === "string") {
-    node.nodeValue = child;
+    const { data } = node;
+    const keptCount = countCommonStart(data, child);
+    node.replaceData(keptCount, data.length, child.slice(keptCount));
     return;
   }
   const old = drawn?.props ?? {};
@@ -1033,12 +1077,14 @@ var PERSONAL_TYPES = [1, 10];
 var AVATAR_COLOURS_COUNT = 6;
 var BADGE_LIMIT_COUNT = 99;
 var INPUT_METHOD_KEY_CODE = 229;
+var EDITING_KEYS = /^(Arrow\w+|Home|End|Page\w+|Backspace|Delete|Enter|Dead)$/;
+var EDITING_SHORTCUTS = /^[acvxyz]$/i;
 var KEY_STEPS = { ArrowUp: -1, ArrowDown: 1 };
 function drawIconButton(icon, label, props) {
   return h("button.round", { title: label, "aria-label": label, ...props }, drawIcon(icon));
 }
 function drawAvatar(name, url, isGroup = false) {
-  const [letter = "#"] = name;
+  const letter = takeFirstCharacter(name) || "#";
   const colour = (letter.toLowerCase().codePointAt(0) ?? 0) % AVATAR_COLOURS_COUNT;
   const onerror = (event) => event.target.setAttribute("hidden", "");
   return h(
@@ -1066,9 +1112,23 @@ function drawSpinner(label) {
 function isTouchScreen() {
   return matchMedia("(pointer: coarse)").matches;
 }
-function isForInputMethod(event) {
-  return event.isComposing || event.keyCode === INPUT_METHOD_KEY_CODE;
+function isForInputMethod(press) {
+  return press.isComposing || press.keyCode === INPUT_METHOD_KEY_CODE;
 }
+function isForField(press) {
+  const { key, ctrlKey, metaKey, altKey } = press;
+  if (isForInputMethod(press) || EDITING_KEYS.test(key)) {
+    return true;
+  }
+  const isShortcut = metaKey || ctrlKey && !altKey;
+  return isShortcut ? EDITING_SHORTCUTS.test(key) : /^.$/u.test(key);
+}
+function keepKey(event) {
+  if (isForField(event)) {
+    event.stopPropagation();
+  }
+}
+var KEEPS_KEYS = { onkeydown: keepKey, onkeypress: keepKey, onkeyup: keepKey };
 function moveFocus(event, selector) {
   const step = KEY_STEPS[event.key];
   const elements = [...event.currentTarget.querySelectorAll(selector)];
@@ -1820,6 +1880,9 @@ var ChatList = class {
 var TEXT = 1;
 var IMAGE = 2;
 var FILE = 8;
+function isOfBot(message) {
+  return message.isBot ?? (message.isStreaming || message.streamed !== void 0);
+}
 
 // src/elements/context.ts
 function mayChange({ client, notices }, call) {
@@ -1912,7 +1975,1048 @@ function select(context, possible, subject) {
   return Object.keys(possible).filter((name) => possible[name] && isAllowed(context, { name, ...subject }));
 }
 
+// src/elements/text-model/links.ts
+var ADDRESS_LIMIT_CHARS = 4096;
+var LINKS_LIMIT_COUNT = 100;
+var INNER_ADDRESSES_LIMIT_COUNT = 3;
+var HOST_LIMIT_CHARS = 260;
+var SAFE_PROTOCOLS = ["http:", "https:", "mailto:"];
+var CANDIDATE = new RegExp(
+  `https?://[!#-;=?-[\\]-_a-~\\p{L}\\p{N}\\p{M}\xB7\u30FB\u2013\\u200c]{0,${ADDRESS_LIMIT_CHARS}}`,
+  "iuy"
+);
+var LAST_CHARACTER = /[\p{L}\p{N}\p{M}\udc00-\udfff_/#=&%+~)\]-]/u;
+var NEXT_ADDRESS = /(?<=[^!-~]|[,;|])https?:\/\//i;
+var CHANGE_OF_SCRIPT = new RegExp(`(?<=[a-z\\d])${UNSPACED_LETTER.source}`, "iu");
+var SIGN_OF_ADDRESS = /[/=&#_%]|[.?]\w/g;
+var ENDS_WITH_HOST_OR_EXTENSION = /^https?:\/\/[^/?#]*$|\.[a-z]{2,5}$/i;
+function readAddress(text, offset) {
+  CANDIDATE.lastIndex = offset;
+  const candidate = CANDIDATE.exec(text)?.[0] ?? "";
+  const isInSentence = UNSPACED_LETTER.test(text[offset - 1] ?? "") || WIDE_PUNCTUATION.test(text[offset + candidate.length] ?? "");
+  const [single = ""] = candidate.split(NEXT_ADDRESS, 1);
+  if (single.split("://", INNER_ADDRESSES_LIMIT_COUNT + 3).length > INNER_ADDRESSES_LIMIT_COUNT + 2) {
+    return "";
+  }
+  const address = trimPunctuation(cutUnspacedWords(cutAtUnpairedBracket(single), isInSentence));
+  return address.length <= ADDRESS_LIMIT_CHARS && URL.canParse(address) ? address : "";
+}
+function cutAtUnpairedBracket(address) {
+  const opened = [];
+  for (const { 0: bracket, index } of address.matchAll(/[()[\]]/g)) {
+    if ("([".includes(bracket)) {
+      opened.push(index);
+    } else if (opened.pop() === void 0) {
+      return address.slice(0, index);
+    }
+  }
+  return address.slice(0, opened[0]);
+}
+function cutUnspacedWords(address, isInSentence) {
+  const start = [...address.matchAll(SIGN_OF_ADDRESS)].at(-1)?.index ?? 0;
+  const change = address.slice(start).search(CHANGE_OF_SCRIPT);
+  const head = address.slice(0, start + change);
+  return change >= 0 && (isInSentence || ENDS_WITH_HOST_OR_EXTENSION.test(head)) ? head : address;
+}
+function trimPunctuation(address) {
+  let end = address.length;
+  while (end > 0 && !LAST_CHARACTER.test(address.charAt(end - 1))) {
+    end--;
+  }
+  return address.slice(0, end);
+}
+function findAddresses(text) {
+  const spans = [];
+  const scheme = /https?:\/\//gi;
+  for (let count = 0; count < LINKS_LIMIT_COUNT; count++) {
+    const offset = scheme.exec(text)?.index;
+    if (offset === void 0) {
+      break;
+    }
+    const { length } = readAddress(text, offset);
+    if (length > 0) {
+      spans.push({ offset, length });
+      scheme.lastIndex = offset + length;
+    }
+  }
+  return spans;
+}
+function checkLink(address, text) {
+  const url = URL.canParse(address) ? new URL(address) : void 0;
+  const host = url?.protocol === "mailto:" ? url.pathname : url?.host;
+  if (!url || !SAFE_PROTOCOLS.includes(url.protocol) || !host || host.length > HOST_LIMIT_CHARS) {
+    return void 0;
+  }
+  const isEvident = [text, `mailto:${text}`].includes(address) && !url.username && !url.password;
+  return { href: url.href, host: isEvident ? void 0 : host };
+}
+
+// src/elements/text-model/line.ts
+var TAB_COLUMNS = 4;
+var Line = class {
+  /** What has not been taken yet. */
+  rest;
+  /** The rest after its indentation. */
+  content = "";
+  indentColumns = 0;
+  #column = 0;
+  constructor(text) {
+    this.rest = text;
+    this.#measure();
+  }
+  /** Takes the indentation and a marker of this length, and returns their width in columns. */
+  takeMarker(length) {
+    const widthColumns = this.indentColumns + length;
+    this.#column += widthColumns;
+    this.rest = this.content.slice(length);
+    this.#measure();
+    return widthColumns;
+  }
+  /** Takes at most this much of the indentation. What remains of a tab becomes spaces. */
+  takeIndent(columns) {
+    const takenColumns = Math.min(columns, this.indentColumns);
+    const goal = this.#column + takenColumns;
+    let [column, index] = [this.#column, 0];
+    while (column < goal) {
+      column = advance(column, this.rest[index++]);
+    }
+    this.rest = " ".repeat(column - goal) + this.rest.slice(index);
+    this.#column = goal;
+    this.indentColumns -= takenColumns;
+  }
+  #measure() {
+    let [column, index] = [this.#column, 0];
+    while (this.rest[index] === " " || this.rest[index] === "	") {
+      column = advance(column, this.rest[index++]);
+    }
+    this.content = this.rest.slice(index);
+    this.indentColumns = column - this.#column;
+  }
+};
+function advance(column, character) {
+  return column + (character === "	" ? TAB_COLUMNS - column % TAB_COLUMNS : 1);
+}
+
+// src/elements/text-model/link-syntax.ts
+var LABEL_LIMIT_CHARS = 999;
+var ENTITIES = new Map(
+  Object.entries({
+    amp: "&",
+    lt: "<",
+    gt: ">",
+    quot: '"',
+    apos: "'",
+    nbsp: "\xA0",
+    copy: "\xA9",
+    mdash: "\u2014",
+    ndash: "\u2013"
+  })
+);
+var ESCAPE = /\\[!-/:-@[-`{-~]|&(?:#\d{1,7}|#[xX][\da-fA-F]{1,6}|[a-z]{2,5});/;
+var ESCAPES = new RegExp(ESCAPE, "g");
+var MANY = `{0,${ADDRESS_LIMIT_CHARS}}`;
+var GAP = String.raw`[ \t\n]{0,100}`;
+var PLAIN = String.raw`\\[!-~]|\\(?![!-~])|[^\\() \t\n]`;
+var nest = (inner) => String.raw`(?:${PLAIN}|\(${inner}${MANY}\))`;
+var enclose = (open, close) => String.raw`${open}(?:\\[^]|[^\\${open}${close}])${MANY}${close}`;
+var ADDRESS = String.raw`<((?:\\.|[^\\<>\n])${MANY})>|(?!<)(${nest(nest(nest(`(?:${PLAIN})`)))}{1,${ADDRESS_LIMIT_CHARS}})`;
+var TITLE = String.raw`(?=[ \t\n])${GAP}(?:${enclose('"', '"')}|${enclose("'", "'")}|${enclose("\\(", "\\)")})`;
+var LABEL = String.raw`\[((?:\\[^]|[^\\[\]]){0,${LABEL_LIMIT_CHARS}})\]`;
+var INLINE_TARGET = new RegExp(String.raw`\(${GAP}(?:(?:${ADDRESS})(?:${TITLE})?${GAP})?\)`, "y");
+var REFERENCE = new RegExp(LABEL, "y");
+var DEFINITION = new RegExp(String.raw`${LABEL}:${GAP}(?:${ADDRESS})(?:${TITLE})?[ \t]*(?:\n|$)`, "y");
+function matchAt(pattern, text, position) {
+  pattern.lastIndex = position;
+  return pattern.exec(text);
+}
+function decodeEscapes(text) {
+  return text.replace(ESCAPES, (written) => {
+    if (written.startsWith("\\")) {
+      return written.slice(1);
+    }
+    if (!written.startsWith("&#")) {
+      return ENTITIES.get(written.slice(1, -1)) ?? written;
+    }
+    const code = Number(`0${written.slice(2, -1)}`);
+    const character = code > 0 && code <= 1114111 ? String.fromCodePoint(code) : "\uFFFD";
+    return character.replace(/[\n\r\u2028\u2029]/, " ").toWellFormed();
+  });
+}
+function normalizeLabel(label) {
+  return label.trim().replace(/\s+/g, " ").toLowerCase().toUpperCase();
+}
+function readTarget(text, [open, close], definitions) {
+  const inline = matchAt(INLINE_TARGET, text, close + 1);
+  if (inline) {
+    return { address: decodeEscapes(inline[1] ?? inline[2] ?? ""), end: close + 1 + inline[0].length };
+  }
+  const [written = "", reference] = matchAt(REFERENCE, text, close + 1) ?? [];
+  const label = reference || text.slice(open + 1, close);
+  const address = label.length <= LABEL_LIMIT_CHARS ? definitions.get(normalizeLabel(label)) : void 0;
+  return address === void 0 ? void 0 : { address, end: close + 1 + written.length };
+}
+function isPendingTarget(rest) {
+  const completes = (ending) => matchAt(INLINE_TARGET, rest + ending, 0) !== null;
+  return rest.startsWith("(") && rest.length <= ADDRESS_LIMIT_CHARS && [")", "))", '")', "')", ">)"].some(completes);
+}
+function takeDefinitions(paragraph, definitions) {
+  let position = 0;
+  for (; ; ) {
+    const [written = "", label = "", enclosed, plain] = matchAt(DEFINITION, paragraph, position) ?? [];
+    const key = normalizeLabel(label);
+    if (!key) {
+      return paragraph.slice(position);
+    }
+    definitions.set(key, definitions.get(key) ?? decodeEscapes(enclosed ?? plain ?? ""));
+    position += written.length;
+  }
+}
+
+// src/elements/text-model/tables.ts
+var COLUMNS_LIMIT_COUNT = 50;
+function splitRow(row) {
+  const inner = row.trim().replace(/^\||(?<!\\)\|$/g, "");
+  const cells = inner.split(/(?<!\\)\|/, COLUMNS_LIMIT_COUNT + 1);
+  const breakLines = (cell) => cell.replace(/(`[^`]*`)|<br ?\/?>/gi, (_, code) => code ?? "\n");
+  return cells.map((cell) => breakLines(cell.trim().replaceAll("\\|", "|")));
+}
+function readAlignments(header, line) {
+  const cells = /^[-:| \t]+$/.test(line) && line.includes("|") ? splitRow(line) : [];
+  const isValid = cells.length > 0 && cells.length <= COLUMNS_LIMIT_COUNT && cells.every((each) => /^:?-+:?$/.test(each));
+  return isValid && cells.length === splitRow(header).length ? cells.map(toAlignment) : void 0;
+}
+function toAlignment(cell) {
+  if (cell.endsWith(":")) {
+    return cell.startsWith(":") ? "center" : "right";
+  }
+  return cell.startsWith(":") ? "left" : void 0;
+}
+
+// src/elements/text-model/blocks.ts
+var DEPTH_LIMIT_COUNT = 8;
+var CODE_INDENT_COLUMNS = 4;
+var HEADING = /^#{1,6}(?=[ \t]|$)/;
+var UNDERLINE = /^(?:=+|-+)[ \t]*$/;
+var FENCE = /^(?:`{3,}(?=[^`]*$)|~{3,})/;
+var ITEM = /^(?:[-+*]|(\d{1,9})[.)])(?=[ \t]|$)/;
+var BlockParser = class {
+  definitions = /* @__PURE__ */ new Map();
+  /** Of all blocks and cells so far. */
+  blocksCount = 0;
+  /** The paragraph, heading or cell that more text would continue. */
+  openBlock;
+  #root = [];
+  #containers = [];
+  #leaf;
+  /** The last character of each list's markers. Another one begins a new list. */
+  #listSigns = /* @__PURE__ */ new Map();
+  addLine(text) {
+    const line = new Line(text);
+    const unmatched = this.#containers.findIndex((each) => !this.#takePrefix(each, line));
+    let depth = unmatched < 0 ? this.#containers.length : unmatched;
+    this.openBlock = void 0;
+    if (unmatched < 0 && this.#continueCode(line)) {
+      return;
+    }
+    while (line.indentColumns < CODE_INDENT_COLUMNS) {
+      if (this.#convertParagraph(line, depth) || this.#startLeaf(line, depth)) {
+        return;
+      }
+      if (depth >= DEPTH_LIMIT_COUNT || !this.#startContainer(line, depth)) {
+        break;
+      }
+      depth++;
+    }
+    this.#addText(line, depth);
+  }
+  /** Returns the blocks. isUnfinished: more text may follow, so a last line that begins with "|" is a table already. */
+  finish(isUnfinished) {
+    const header = this.#findParagraph(this.#containers.length)?.at(-1);
+    if (isUnfinished && header?.startsWith("|")) {
+      const cells = splitRow(header).slice(0, COLUMNS_LIMIT_COUNT);
+      this.#startTable(cells.map(() => void 0));
+    }
+    const isInParagraph = this.#leaf?.kind === "paragraph";
+    const siblings = this.#siblings;
+    const count = siblings.length;
+    this.#close(0);
+    if (isInParagraph) {
+      this.openBlock = siblings[count];
+    }
+    return this.#root;
+  }
+  /** Takes the marker or the indentation with which a line stays in a container, and returns whether it has that. */
+  #takePrefix(container, line) {
+    const { indentColumns, parts } = container;
+    if (indentColumns === void 0) {
+      return takeQuoteMarker(line);
+    }
+    const isEmpty = parts.length === 0 && !this.#leaf && container === this.#containers.at(-1);
+    const isInside = line.content ? line.indentColumns >= indentColumns : !isEmpty;
+    if (isInside) {
+      line.takeIndent(indentColumns);
+    }
+    return isInside;
+  }
+  #continueCode(line) {
+    const leaf = this.#leaf;
+    const isIndented = line.indentColumns >= CODE_INDENT_COLUMNS;
+    if (leaf?.kind === "fenced" && !isIndented && closesFence(line.content, leaf.fence)) {
+      this.#close(this.#containers.length);
+    } else if (leaf?.kind === "fenced" || leaf?.kind === "indented" && (isIndented || !line.content)) {
+      line.takeIndent(leaf.kind === "fenced" ? leaf.indentColumns : CODE_INDENT_COLUMNS);
+      leaf.lines.push(line.rest);
+    } else {
+      return false;
+    }
+    return true;
+  }
+  /** Returns the lines of the open paragraph, if a line at this depth is in the same container. */
+  #findParagraph(depth) {
+    return this.#leaf?.kind === "paragraph" && depth === this.#containers.length ? this.#leaf.lines : void 0;
+  }
+  /** Handles a line that makes a heading or a table of the lines above it. */
+  #convertParagraph({ content }, depth) {
+    const lines = this.#findParagraph(depth);
+    if (!lines) {
+      return false;
+    }
+    if (UNDERLINE.test(content)) {
+      const text = takeDefinitions(lines.splice(0).join("\n"), this.definitions).trimEnd();
+      this.#close(depth);
+      if (text) {
+        this.#add({ kind: "heading", level: content.startsWith("=") ? 1 : 2, parts: [text] });
+      }
+      return text !== "";
+    }
+    const alignments = readAlignments(lines.at(-1) ?? "", content);
+    if (alignments) {
+      this.#startTable(alignments);
+    }
+    return alignments !== void 0;
+  }
+  /** Begins a table whose header is the last line of the open paragraph. */
+  #startTable(alignments) {
+    const depth = this.#containers.length;
+    const header = this.#findParagraph(depth)?.pop() ?? "";
+    const rows = [];
+    this.#close(depth);
+    this.#add({ kind: "table", parts: rows });
+    this.#leaf = { kind: "table", rows, alignments };
+    rows.push(this.#createRow(header, alignments));
+  }
+  #createRow(text, alignments) {
+    const texts = splitRow(text);
+    const parts = alignments.map(
+      (alignment, index) => ({ kind: "cell", alignment, parts: [texts[index] ?? ""] })
+    );
+    this.blocksCount += parts.length + 1;
+    this.openBlock = parts[texts.length - 1];
+    return { kind: "row", parts };
+  }
+  #startLeaf({ content, indentColumns }, depth) {
+    const [hashes] = HEADING.exec(content) ?? [];
+    const [fence] = FENCE.exec(content) ?? [];
+    if (!hashes && !fence && !isRule(content)) {
+      return false;
+    }
+    this.#close(depth);
+    if (hashes) {
+      const text = content.slice(hashes.length).trimEnd().replace(/[ \t]#+$/, "").trim();
+      this.openBlock = this.#add({ kind: "heading", level: hashes.length, parts: [text] });
+    } else if (fence) {
+      const [language = ""] = content.slice(fence.length).trim().split(/\s/, 1);
+      this.#leaf = { kind: "fenced", lines: [], fence, indentColumns, language: decodeEscapes(language) };
+    } else {
+      this.#add({ kind: "rule", parts: [] });
+    }
+    return true;
+  }
+  #startContainer(line, depth) {
+    if (takeQuoteMarker(line)) {
+      this.#close(depth);
+      this.#containers.push({ parts: this.#add({ kind: "quote", parts: [] }).parts });
+      return true;
+    }
+    const [marker, digits] = ITEM.exec(line.content) ?? [];
+    const start = digits === void 0 ? void 0 : Number(digits);
+    if (!marker || this.#findParagraph(depth) && ((start ?? 1) !== 1 || line.content.trimEnd() === marker)) {
+      return false;
+    }
+    const markerColumns = line.takeMarker(marker.length);
+    const gapColumns = line.content && line.indentColumns <= CODE_INDENT_COLUMNS ? line.indentColumns : 1;
+    const parts = [];
+    line.takeIndent(gapColumns);
+    this.#close(depth);
+    this.#findOrAddList(marker.slice(-1), start).parts.push({ kind: "item", parts });
+    this.#containers.push({ parts, indentColumns: markerColumns + gapColumns });
+    this.blocksCount++;
+    return true;
+  }
+  #findOrAddList(sign, start) {
+    const last = this.#siblings.at(-1);
+    const list = this.#listSigns.get(last) === sign ? last : this.#add({ kind: "list", start, parts: [] });
+    this.#listSigns.set(list, sign);
+    return list;
+  }
+  #addText(line, depth) {
+    const leaf = this.#leaf;
+    if (!line.content) {
+      this.#close(depth);
+    } else if (leaf?.kind === "paragraph") {
+      leaf.lines.push(line.content);
+    } else if (line.indentColumns >= CODE_INDENT_COLUMNS) {
+      this.#close(depth);
+      line.takeIndent(CODE_INDENT_COLUMNS);
+      this.#leaf = { kind: "indented", lines: [line.rest] };
+    } else if (leaf?.kind === "table" && depth === this.#containers.length) {
+      leaf.rows.push(this.#createRow(line.content, leaf.alignments));
+    } else {
+      this.#close(depth);
+      this.#leaf = { kind: "paragraph", lines: [line.content] };
+    }
+  }
+  /** Ends the open leaf, and all containers below this depth. */
+  #close(depth) {
+    const leaf = this.#leaf;
+    if (leaf?.kind === "paragraph") {
+      const text = takeDefinitions(leaf.lines.join("\n"), this.definitions).trimEnd();
+      if (text) {
+        this.#add({ kind: "paragraph", parts: [text] });
+      }
+    } else if (leaf?.kind === "fenced") {
+      this.#add({ kind: "codeBlock", language: leaf.language, parts: [leaf.lines.join("\n")] });
+    } else if (leaf?.kind === "indented") {
+      const lines = leaf.lines.slice(0, leaf.lines.findLastIndex((each) => each.trim()) + 1);
+      this.#add({ kind: "codeBlock", language: "", parts: [lines.join("\n")] });
+    }
+    this.#leaf = void 0;
+    this.#containers.length = depth;
+  }
+  get #siblings() {
+    return this.#containers.at(-1)?.parts ?? this.#root;
+  }
+  #add(block) {
+    this.#siblings.push(block);
+    this.blocksCount++;
+    return block;
+  }
+};
+function takeQuoteMarker(line) {
+  const hasMarker = line.indentColumns < CODE_INDENT_COLUMNS && line.content.startsWith(">");
+  if (hasMarker) {
+    line.takeMarker(1);
+    line.takeIndent(1);
+  }
+  return hasMarker;
+}
+function closesFence(content, fence) {
+  return content.startsWith(fence) && /^(?:`+|~+)[ \t]*$/.test(content);
+}
+function isRule(content) {
+  return /^[-*_][-*_ \t]*$/.test(content) && /^(?:-{3,}|\*{3,}|_{3,})$/.test(content.replace(/[ \t]/g, ""));
+}
+
+// src/elements/text-model/emphasis.ts
+var DEPTH_LIMIT_COUNT2 = 8;
+var SPACE = /^[\p{Zs}\t\n\f\r]?$/u;
+var PUNCTUATION = /[\p{P}\p{S}]/u;
+function createRun(text, start, end) {
+  const sign = text.charAt(start);
+  const before = [...text.slice(Math.max(0, start - 2), start)].at(-1) ?? "";
+  const [after = ""] = text.slice(end, end + 2);
+  const isUnspaced = sign !== "_" && (UNSPACED_LETTER.test(before + after) || WIDE_PUNCTUATION.test(before + after));
+  const touches = (inner, outer) => !SPACE.test(inner) && (isUnspaced || !PUNCTUATION.test(inner) || SPACE.test(outer) || PUNCTUATION.test(outer));
+  const [isLeft, isRight] = [touches(after, before), touches(before, after)];
+  return {
+    kind: "run",
+    sign,
+    length: end - start,
+    canOpen: isLeft && (sign !== "_" || !isRight || PUNCTUATION.test(before)),
+    canClose: isRight && (sign !== "_" || !isLeft || PUNCTUATION.test(after)),
+    isInWord: /^\w\w$/.test(before + after)
+  };
+}
+function pairRuns(tokens, isUnfinished) {
+  const pairing = new Pairing();
+  for (const token of tokens) {
+    pairing.add(token);
+  }
+  if (isUnfinished) {
+    pairing.closeAll();
+  }
+  return joinWords(pairing.parts);
+}
+var Pairing = class {
+  parts = [];
+  #openers = [];
+  /** For each kind of closer, the number of openers that are known not to fit. This keeps the search linear. */
+  #skippedCounts = /* @__PURE__ */ new Map();
+  add(token) {
+    if (typeof token === "string" || token.kind !== "run") {
+      this.parts.push(token);
+      return;
+    }
+    let unusedCount = token.length;
+    while (token.canClose && unusedCount > 0 && this.#dropUntilPartner(token)) {
+      unusedCount -= this.#closeLast(unusedCount);
+    }
+    if (token.canOpen && unusedCount > 0) {
+      this.#openers.push({ run: token, index: this.parts.length, unusedCount });
+    }
+    this.parts.push(token.sign.repeat(unusedCount));
+  }
+  closeAll() {
+    this.#openers = this.#openers.filter(({ run }) => !run.isInWord);
+    while (this.#openers.length > 0) {
+      this.#closeLast(Infinity);
+    }
+  }
+  /** Makes the closer's partner the last opener, and returns whether it has one. */
+  #dropUntilPartner(closer) {
+    const kind = `${closer.sign} ${closer.canOpen} ${closer.length % 3}`;
+    for (let index = this.#openers.length - 1; index >= (this.#skippedCounts.get(kind) ?? 0); index--) {
+      if (arePartners(this.#openers[index].run, closer)) {
+        this.#keepOpeners(index + 1);
+        return true;
+      }
+    }
+    this.#skippedCounts.set(kind, this.#openers.length);
+    return false;
+  }
+  /** Wraps all that follows the last opener, and returns how many of the closer's signs that has used. */
+  #closeLast(offeredCount) {
+    const opener = this.#openers.at(-1);
+    const { run, index } = opener;
+    if (measureDepth(this.parts.slice(index)) >= DEPTH_LIMIT_COUNT2) {
+      this.#keepOpeners(0);
+      return 0;
+    }
+    const usedCount = Math.min(2, opener.unusedCount, offeredCount);
+    const kind = run.sign === "~" ? "struck" : usedCount === 2 ? "strong" : "emphasis";
+    const parts = joinWords(this.parts.splice(index + 1));
+    opener.unusedCount -= usedCount;
+    this.parts.splice(index, 1, run.sign.repeat(opener.unusedCount), { kind, parts });
+    if (opener.unusedCount === 0) {
+      this.#keepOpeners(this.#openers.length - 1);
+    }
+    return usedCount;
+  }
+  #keepOpeners(count) {
+    this.#openers.length = count;
+    for (const [kind, skippedCount] of this.#skippedCounts) {
+      this.#skippedCounts.set(kind, Math.min(skippedCount, count));
+    }
+  }
+};
+function arePartners(opener, closer) {
+  const isAmbiguous = opener.canClose || closer.canOpen;
+  const isExcluded = isAmbiguous && (opener.length + closer.length) % 3 === 0 && closer.length % 3 !== 0;
+  return opener.sign === closer.sign && !isExcluded;
+}
+function measureDepth(parts) {
+  return parts.reduce(
+    (depth, part) => typeof part === "string" ? depth : Math.max(depth, 1 + measureDepth(part.parts)),
+    0
+  );
+}
+function joinWords(parts) {
+  const joined = [];
+  for (const part of parts) {
+    if (typeof part === "string" && typeof joined.at(-1) === "string") {
+      joined.push(joined.pop() + part);
+    } else if (part !== "") {
+      joined.push(part);
+    }
+  }
+  return joined;
+}
+
+// src/elements/text-model/inlines.ts
+var ADDRESS_COST_COUNT = 5;
+var OPEN_BRACKETS_LIMIT_COUNT = 8;
+var PENDING_LABEL_LIMIT_CHARS = 200;
+var SIGN = new RegExp(String.raw`${ESCAPE.source}|\\\n|\`+|\*+|_+|~+|!?\[|[\]<\0]|[hH][tT][tT][pP][sS]?://`, "g");
+var AUTOLINK = /<(?:([a-z][a-z\d+.-]{1,31}:[^\s<>]*)|([\w.!#$%&'*+/=?^`{|}~-]+@[a-z\d][a-z\d.-]*))>/iy;
+function parseInlines(text, shared, isUnfinished) {
+  return new InlineParser(text, shared, isUnfinished).parse();
+}
+var InlineParser = class {
+  #text;
+  #shared;
+  #isUnfinished;
+  #position = 0;
+  #tokens = [];
+  #brackets = [];
+  #hasOpenedUnderscore = false;
+  /** The offsets of the runs of backticks by their length, the last first. A search from each would be quadratic. */
+  #backticks;
+  constructor(text, shared, isUnfinished) {
+    this.#text = text;
+    this.#shared = shared;
+    this.#isUnfinished = isUnfinished;
+  }
+  parse() {
+    const text = this.#text;
+    while (this.#shared.signsLeftCount > 0) {
+      const found = matchAt(SIGN, text, this.#position);
+      if (!found) {
+        break;
+      }
+      this.#shared.signsLeftCount--;
+      this.#tokens.push(text.slice(this.#position, found.index));
+      this.#position = found.index + found[0].length;
+      const token = this.#readToken(found[0], found.index);
+      this.#tokens.push(token ?? found[0]);
+    }
+    this.#tokens.push(this.#shared.placeholders.restore(text.slice(this.#position)));
+    const pending = this.#brackets.find(
+      ({ offset, isSpent }) => !isSpent && text.length - offset <= PENDING_LABEL_LIMIT_CHARS
+    );
+    return pairRuns(this.#tokens.slice(0, this.#isUnfinished ? pending?.tokenIndex : void 0), this.#isUnfinished);
+  }
+  /** Returns the token that begins with a sign, or nothing if the sign is only text. */
+  #readToken(sign, offset) {
+    switch (sign[0]) {
+      case "\\":
+      case "&":
+        return sign === "\\\n" ? "\n" : decodeEscapes(sign);
+      case "`":
+        return this.#readCode(sign.length);
+      case "*":
+      case "_":
+      case "~":
+        return this.#readRun(sign, offset);
+      case "!":
+      case "[":
+        this.#brackets = this.#brackets.slice(1 - OPEN_BRACKETS_LIMIT_COUNT);
+        this.#brackets.push({ tokenIndex: this.#tokens.length, offset: this.#position - 1, isImage: sign === "![" });
+        return void 0;
+      case "]":
+        return this.#closeBracket(offset);
+      case "<":
+        return this.#readAutolink(offset);
+      case "\0":
+        this.#position = this.#text.indexOf("\0", offset + 1) + 1 || this.#text.length;
+        return this.#shared.placeholders.findMention(this.#text.slice(offset, this.#position));
+      default:
+        return this.#readBareAddress(offset);
+    }
+  }
+  #readRun(sign, offset) {
+    const run = createRun(this.#text, offset, this.#position);
+    this.#hasOpenedUnderscore ||= run.sign === "_" && run.canOpen;
+    return run.sign === "~" && sign !== "~~" ? void 0 : run;
+  }
+  #readCode(length) {
+    this.#backticks ??= indexBackticks(this.#text);
+    const offsets = this.#backticks.get(length) ?? [];
+    while ((offsets.at(-1) ?? Infinity) < this.#position) {
+      offsets.pop();
+    }
+    if (offsets.length === 0 && !this.#isUnfinished) {
+      return void 0;
+    }
+    const end = offsets.at(-1) ?? this.#text.length;
+    const code = this.#shared.placeholders.restore(this.#text.slice(this.#position, end)).replaceAll("\n", " ");
+    const isPadded = code.startsWith(" ") && code.endsWith(" ") && /[^ ]/.test(code);
+    this.#position = end + length;
+    return { kind: "code", parts: [isPadded ? code.slice(1, -1) : code] };
+  }
+  /** Returns the link that ends here. A picture is a link too, because loading it would tell its host of the reader. */
+  #closeBracket(offset) {
+    const bracket = this.#brackets.pop();
+    if (!bracket || bracket.isSpent) {
+      return void 0;
+    }
+    const { definitions, placeholders } = this.#shared;
+    const target = readTarget(this.#text, [bracket.offset, offset], definitions) ?? this.#readPendingTarget();
+    if (!target) {
+      if (this.#position === this.#text.length) {
+        this.#brackets.push(bracket);
+      }
+      return void 0;
+    }
+    const parts = removeLinks(pairRuns(this.#tokens.splice(bracket.tokenIndex).slice(1), false));
+    this.#position = target.end;
+    for (const outer of this.#brackets) {
+      outer.isSpent ||= !bracket.isImage && !outer.isImage;
+    }
+    return { kind: "link", address: placeholders.restore(target.address), parts };
+  }
+  /** Half of an address would lead elsewhere, so the link has none yet. */
+  #readPendingTarget() {
+    const isPending = this.#isUnfinished && isPendingTarget(this.#text.slice(this.#position));
+    return isPending ? { address: "", end: this.#text.length } : void 0;
+  }
+  #readAutolink(offset) {
+    const [written, address, email] = matchAt(AUTOLINK, this.#text, offset) ?? [];
+    if (!written) {
+      return void 0;
+    }
+    this.#position = offset + written.length;
+    const shown = this.#shared.placeholders.restore(address ?? email ?? "");
+    return { kind: "link", address: email ? `mailto:${shown}` : shown, parts: [shown] };
+  }
+  #readBareAddress(offset) {
+    this.#shared.signsLeftCount -= ADDRESS_COST_COUNT;
+    const closer = this.#hasOpenedUnderscore ? /\*\*|~~|\*(?![\w./])|__?$/ : /\*\*|~~|\*(?![\w./])/;
+    const [address] = readAddress(this.#text, offset).split(closer, 1);
+    if (!address) {
+      return void 0;
+    }
+    this.#position = offset + address.length;
+    return { kind: "link", address, parts: [address] };
+  }
+};
+function indexBackticks(text) {
+  const offsets = /* @__PURE__ */ new Map();
+  for (const { 0: run, index } of text.matchAll(/`+/g)) {
+    const others = offsets.get(run.length) ?? [];
+    others.push(index);
+    offsets.set(run.length, others);
+  }
+  for (const each of offsets.values()) {
+    each.reverse();
+  }
+  return offsets;
+}
+function removeLinks(parts) {
+  return parts.flatMap((part) => {
+    if (typeof part === "string") {
+      return [part];
+    }
+    return part.kind === "link" ? part.parts : [{ ...part, parts: removeLinks(part.parts) }];
+  });
+}
+
+// src/elements/text-model/parts.ts
+var INLINE_KINDS = ["emphasis", "strong", "struck", "code", "mention", "link"];
+var FOREIGN_KINDS = ["mention", "link", "code", "codeBlock"];
+var LEADING_NAMES = /^\s*(?:@\S+\s+){1,100}/;
+function findEnd({ offset, length }) {
+  return offset + length;
+}
+function overlaps(one, other) {
+  return one.offset < findEnd(other) && other.offset < findEnd(one);
+}
+function replaceSpans(text, spans, replace) {
+  let position = 0;
+  const pieces = spans.toSorted((a, b) => a.offset - b.offset).flatMap((span) => {
+    const before = text.slice(position, span.offset);
+    position = findEnd(span);
+    return [before, replace(text.slice(span.offset, position), span)];
+  });
+  return [...pieces, text.slice(position)].filter((each) => each !== "");
+}
+function toPlainText(parts) {
+  const toText = (part) => toPlainText(part.parts) + (INLINE_KINDS.includes(part.kind) ? "" : " ");
+  return parts.map((part) => typeof part === "string" ? part : toText(part)).join("");
+}
+function findDirection(parts) {
+  for (const part of parts) {
+    const direction = typeof part === "string" ? findOwnDirection(part.replace(LEADING_NAMES, "")) : !FOREIGN_KINDS.includes(part.kind) && findDirection(part.parts);
+    if (direction) {
+      return direction;
+    }
+  }
+  return void 0;
+}
+function findOwnDirection(text) {
+  const letter = /\p{L}/u.exec(text)?.[0];
+  return letter === void 0 ? void 0 : RIGHT_TO_LEFT.test(letter) ? "rtl" : "ltr";
+}
+function toSummary(parts) {
+  const line = toLine(toPlainText(parts).trim().replace(/\s+/g, " "));
+  if (!RIGHT_TO_LEFT.test(line)) {
+    return line;
+  }
+  const direction = findDirection(parts);
+  if (direction === findOwnDirection(line) || !direction) {
+    return isolate(line);
+  }
+  return isolate((direction === "rtl" ? "\u200F" : "\u200E") + line);
+}
+
+// src/elements/text-model/placeholders.ts
+var Placeholders = class {
+  /** The text with a placeholder for each mention. */
+  text;
+  #mentions = /* @__PURE__ */ new Map();
+  constructor(text, mentions) {
+    const pieces = replaceSpans(text.replaceAll("\0", "\uFFFD"), mentions, (written, { uid }) => {
+      const placeholder = `\0${this.#mentions.size}\0`;
+      this.#mentions.set(placeholder, { uid, written });
+      return placeholder;
+    });
+    this.text = pieces.join("");
+  }
+  findMention(placeholder) {
+    const mention = this.#mentions.get(placeholder);
+    return mention ? { kind: "mention", uid: mention.uid, parts: [mention.written] } : "";
+  }
+  /** Returns a piece of the text as it was written, for code and addresses. */
+  restore(piece) {
+    return piece.replace(/\0\d+\0/g, (placeholder) => this.#mentions.get(placeholder)?.written ?? "");
+  }
+};
+
+// src/elements/text-model/markdown.ts
+var LINES_PER_BLOCK_COUNT = 5;
+var INLINE_HOLDERS = ["paragraph", "heading", "cell"];
+var UNDECIDED_LIMIT_CHARS = 1e3;
+var UNDECIDED_LINE = /^(?:[\s#>*+=_`~|:-]|\d{1,3}[.)]\s)*(?:\d{1,3}[.)]?)?$/;
+var UNDECIDED_END = /(?:[*_~`\\]{1,8}|(?<!\S)!|&#?\w{0,7}|<(?:[a-z]{0,6}|(?:https?|mailto):[^\s<>]*))$/;
+function parseMarkdown(text, { mentions, isUnfinished, limitCount }) {
+  const placeholders = new Placeholders(text, mentions);
+  const lines = placeholders.text.split(/\r\n?|\n/);
+  const lastLine = isUnfinished ? removeUndecided(lines.pop() ?? "") : lines.pop();
+  if (lastLine) {
+    lines.push(lastLine);
+  }
+  const parser = new BlockParser();
+  let readCount = 0;
+  while (readCount < Math.min(lines.length, limitCount * LINES_PER_BLOCK_COUNT) && parser.blocksCount < limitCount) {
+    parser.addLine(lines[readCount++]);
+  }
+  const blocks = parser.finish(isUnfinished);
+  const shared = { definitions: parser.definitions, placeholders, signsLeftCount: limitCount };
+  fillBlocks(blocks, shared, isUnfinished ? parser.openBlock : void 0);
+  const rest = placeholders.restore(lines.slice(readCount).join("\n"));
+  return rest ? [...blocks, { kind: "paragraph", parts: [rest] }] : blocks;
+}
+function removeUndecided(line) {
+  const head = line.slice(0, -UNDECIDED_LIMIT_CHARS);
+  const tail = line.slice(head.length);
+  return !head && UNDECIDED_LINE.test(tail) ? "" : head + tail.replace(UNDECIDED_END, "");
+}
+function fillBlocks(blocks, shared, openBlock) {
+  for (const block of blocks) {
+    if (INLINE_HOLDERS.includes(block.kind)) {
+      block.parts = parseInlines(toPlainText(block.parts), shared, block === openBlock);
+    } else if (block.kind === "codeBlock") {
+      block.language = shared.placeholders.restore(block.language);
+      block.parts = [shared.placeholders.restore(toPlainText(block.parts))];
+    } else {
+      fillBlocks(block.parts, shared, openBlock);
+    }
+  }
+}
+
+// src/elements/text-model/mentions.ts
+var MENTIONS_LIMIT_COUNT = 100;
+var SIGNS_LIMIT_COUNT = 1e3;
+var NAME_LIMIT_CHARS = 256;
+var WORD_START = /^[-.]?[\p{L}\p{N}\p{M}_]/u;
+var EVERYBODY = "@";
+function listMentioned({ mention }) {
+  const uids = Array.isArray(mention?.uids) ? mention.uids.slice(0, MENTIONS_LIMIT_COUNT) : [];
+  const isUid = (uid) => typeof uid === "string" && uid.length <= NAME_LIMIT_CHARS && uid !== "" && uid !== EVERYBODY;
+  return [...uids.filter(isUid), ...mention?.all ? [EVERYBODY] : []];
+}
+function readRanges(text, content) {
+  const ranges = content.mention?.ranges;
+  if (!Array.isArray(ranges)) {
+    return [];
+  }
+  const uids = listMentioned(content);
+  const mentions = [];
+  for (const range of ranges.slice(0, MENTIONS_LIMIT_COUNT)) {
+    const { uid = EVERYBODY, offset, length } = range ?? {};
+    const mention = { uid, offset, length };
+    if (uids.includes(uid) && coversName(text, mention) && !mentions.some((each) => overlaps(each, mention))) {
+      mentions.push(mention);
+    }
+  }
+  return mentions;
+}
+function coversName(text, span) {
+  const { offset, length } = span;
+  if (!Number.isInteger(offset) || !Number.isInteger(length) || length < 2 || length > NAME_LIMIT_CHARS + 1) {
+    return false;
+  }
+  const end = findEnd(span);
+  const isInside = text[offset] === "@" && end <= text.length;
+  return isInside && !/[\n\r]|[\ud800-\udbff]$/.test(text.slice(offset, end)) && !continuesWord(text, end);
+}
+function continuesWord(text, position) {
+  const next = WORD_START.exec(text.slice(position, position + 3))?.[0];
+  return next !== void 0 && !UNSPACED_LETTER.test(text[position - 1] + next);
+}
+function indexNames(uids, nameOf) {
+  const names = /* @__PURE__ */ new Map();
+  for (const uid of new Set(uids)) {
+    const own = [nameOf(uid), ...uid === EVERYBODY ? ["all", "\u6240\u6709\u4EBA"] : [uid]];
+    for (const name of new Set(own.map((each) => each.toLowerCase()))) {
+      names.set(name, [...names.get(name) ?? [], uid]);
+    }
+  }
+  return names;
+}
+function findNames(text, names) {
+  const lengths = [...new Set([...names.keys()].map((name) => name.length + 1))].sort((a, b) => b - a);
+  const addresses = findAddresses(text);
+  const sign = /(?<!\w)@/g;
+  const found = [];
+  for (let count = 0; count < SIGNS_LIMIT_COUNT && found.length < MENTIONS_LIMIT_COUNT; count++) {
+    const offset = sign.exec(text)?.index;
+    if (offset === void 0) {
+      break;
+    }
+    const findUids = (length2) => names.get(text.slice(offset + 1, offset + length2).toLowerCase());
+    const length = lengths.find((each) => findUids(each) && coversName(text, { offset, length: each }));
+    if (length && !addresses.some((each) => overlaps(each, { offset, length }))) {
+      found.push({ offset, length, uids: findUids(length) ?? [] });
+      sign.lastIndex = offset + length;
+    }
+  }
+  return found;
+}
+function matchNames(text, names) {
+  const usesCounts = /* @__PURE__ */ new Map();
+  return findNames(text, names).map(({ offset, length, uids }) => {
+    const usesCount = usesCounts.get(uids) ?? 0;
+    usesCounts.set(uids, usesCount + 1);
+    return { offset, length, uid: uids[usesCount % uids.length] };
+  });
+}
+function matchTypedNames(text, names) {
+  return findNames(text, names).flatMap(({ offset, length, uids: [uid, namesake] }) => {
+    const mayGoOn = [-1, 0].every((step) => UNSPACED_LETTER.test(text[offset + length + step] ?? ""));
+    return uid && !namesake && (!mayGoOn || uid === EVERYBODY) ? [{ offset, length, uid }] : [];
+  });
+}
+function toMentionField(mentions) {
+  const sorted = mentions.toSorted((a, b) => a.offset - b.offset).slice(0, MENTIONS_LIMIT_COUNT);
+  const uids = new Set(sorted.map((each) => each.uid));
+  const hasAll = uids.delete(EVERYBODY);
+  const ranges = sorted.map(({ uid, offset, length }) => ({ ...uid !== EVERYBODY && { uid }, offset, length }));
+  return ranges.length > 0 ? { ...hasAll && { all: 1 }, ...uids.size > 0 && { uids: [...uids] }, ranges } : void 0;
+}
+
+// src/elements/text-model/message-text.ts
+var FOLDED_LIMIT_CHARS = 1e4;
+var FOLDED_LINES_LIMIT_COUNT = 200;
+var FOLDED_SYNTAX_LIMIT_COUNT = 1e3;
+var EXPANDED_SYNTAX_LIMIT_COUNT = 1e4;
+function isMarkdown(source, scope) {
+  return scope === "all" || scope === "bots" && isOfBot(source);
+}
+function listUidsToMatch({ text, content = {} }) {
+  const uids = listMentioned(content);
+  return uids.length > 0 && text.includes("@") && readRanges(text, content).length === 0 ? uids : [];
+}
+function findMentions(source, nameOf) {
+  const uids = listUidsToMatch(source);
+  const content = source.content ?? {};
+  return uids.length > 0 ? matchNames(source.text, indexNames(uids, nameOf)) : readRanges(source.text, content);
+}
+function foldText(text) {
+  const head = cutText(text, FOLDED_LIMIT_CHARS);
+  const lineBreak = [...head.matchAll(/\r\n?|[\n\u2028\u2029]/g)][FOLDED_LINES_LIMIT_COUNT - 1];
+  if (lineBreak || head === text) {
+    return head.slice(0, lineBreak?.index);
+  }
+  const start = head.length - ADDRESS_LIMIT_CHARS;
+  const cut = findAddresses(text.slice(start, head.length + ADDRESS_LIMIT_CHARS)).find(
+    (each) => start + each.offset < head.length && start + findEnd(each) > head.length
+  );
+  return cut ? head.slice(0, start + cut.offset) : head;
+}
+function parsePlain(text, mentions) {
+  const addresses = findAddresses(text);
+  const outside = mentions.filter((mention) => !addresses.some((each) => overlaps(each, mention)));
+  return replaceSpans(text, [...addresses, ...outside], (written, span) => {
+    const parts = [written];
+    return "uid" in span ? { kind: "mention", uid: `${span.uid}`, parts } : { kind: "link", address: written, parts };
+  });
+}
+function parseText(source, isMarkdown2, isExpanded, all) {
+  const text = isExpanded ? source.text : foldText(source.text);
+  const isFolded = text.length < source.text.length;
+  const mentions = all.filter((each) => findEnd(each) <= text.length);
+  const isUnfinished = Boolean(isFolded || source.isStreaming || source.isCut);
+  const limitCount = isExpanded ? EXPANDED_SYNTAX_LIMIT_COUNT : FOLDED_SYNTAX_LIMIT_COUNT;
+  const parts = isMarkdown2 ? parseMarkdown(text, { mentions, isUnfinished, limitCount }) : parsePlain(text, mentions);
+  return { parts, isMarkdown: isMarkdown2, isFolded };
+}
+var MessageTexts = class {
+  #scope;
+  #nameOf;
+  #entries = /* @__PURE__ */ new WeakMap();
+  constructor(scope, nameOf) {
+    this.#scope = scope;
+    this.#nameOf = nameOf;
+  }
+  parse(source, isExpanded) {
+    return this.#findEntry(source, isExpanded, findMentions(source, this.#nameOf)).parsed;
+  }
+  /** Returns one line without markup. It requests no profile: a mention by a name that is unknown is only words. */
+  summarize(source) {
+    const entry = this.#entries.get(source) ?? this.#findEntry(
+      source,
+      false,
+      findMentions(source, (uid) => uid)
+    );
+    entry.summary ??= toSummary(entry.parsed.parts);
+    return entry.summary;
+  }
+  #findEntry(source, isExpanded, mentions) {
+    const inputs = JSON.stringify([isExpanded, mentions]);
+    let entry = this.#entries.get(source);
+    if (entry?.inputs !== inputs) {
+      entry = { inputs, parsed: parseText(source, isMarkdown(source, this.#scope), isExpanded, mentions) };
+      this.#entries.set(source, entry);
+    }
+    return entry;
+  }
+};
+
+// src/elements/composer/writing.ts
+var BLANK = { text: "", picks: [] };
+function movePicks(picks, distance) {
+  return picks.map((pick) => ({ ...pick, offset: pick.offset + distance }));
+}
+function replaceSpan({ text, picks }, span, inserted) {
+  const before = picks.filter((pick) => findEnd(pick) <= span.offset);
+  const after = picks.filter((pick) => pick.offset >= findEnd(span));
+  return {
+    text: text.slice(0, span.offset) + inserted.text + text.slice(findEnd(span)),
+    picks: [
+      ...before,
+      ...movePicks(inserted.picks, span.offset),
+      ...movePicks(after, inserted.text.length - span.length)
+    ]
+  };
+}
+function followInput(writing, text, caret) {
+  const old = writing.text;
+  let keptCount = 0;
+  while (keptCount < Math.min(old.length, text.length - caret) && old.at(-1 - keptCount) === text.at(-1 - keptCount)) {
+    keptCount++;
+  }
+  const [oldEnd, end] = [old.length - keptCount, text.length - keptCount];
+  const offset = countCommonStart(old.slice(0, oldEnd), text.slice(0, end));
+  return replaceSpan(writing, { offset, length: oldEnd - offset }, { text: text.slice(offset, end), picks: [] });
+}
+function writeMention(uid, name) {
+  const written = `@${name.trim().replace(/\s+/g, " ")}`;
+  return { text: `${written} `, picks: [{ uid, offset: 0, length: written.length }] };
+}
+function joinWritings(first, second) {
+  const text = first.text && second.text ? `${first.text}
+` : first.text;
+  return replaceSpan({ ...first, text }, { offset: text.length, length: 0 }, second);
+}
+function toContent({ text, picks }, names) {
+  const content = text.trim();
+  const picked = movePicks(picks, text.trimStart().length - text.length).filter((pick) => coversName(content, pick));
+  const typed = matchTypedNames(content, names).filter((each) => !picked.some((pick) => overlaps(pick, each)));
+  return { type: TEXT, content, mention: toMentionField([...picked, ...typed]) };
+}
+
 // src/elements/composer/draft.ts
+var EDITS_LIMIT_COUNT = 10;
 var draftsByClient = /* @__PURE__ */ new WeakMap();
 function createDrafts(client) {
   const drafts = /* @__PURE__ */ new Map();
@@ -1932,41 +3036,111 @@ function getDraft(client, chat) {
   drafts.set(chat, draft);
   return draft;
 }
+function isChanged({ original, writing }) {
+  const describe = ({ text, picks }) => JSON.stringify([text.trim(), picks.map((pick) => pick.uid).sort()]);
+  return describe(writing) !== describe(original);
+}
 var Draft = class {
-  /** The text of the new message. It waits during an edit. */
-  newText = "";
   files = [];
   replyTo;
-  /** The message as the user saw it, and its new text. */
-  editing;
-  /** The users whom the writer has chosen from the suggestions. */
-  mentioned = /* @__PURE__ */ new Set();
-  /** The text in the field. */
-  get text() {
-    return this.editing?.text ?? this.newText;
+  #newWriting = BLANK;
+  #editing;
+  /** Corrections that a reply or another edit has interrupted, the latest last. */
+  #waitingEdits = [];
+  get editing() {
+    return this.#editing;
   }
-  set text(text) {
-    if (this.editing) {
-      this.editing.text = text;
+  /** What is in the field. */
+  get writing() {
+    return this.#editing?.writing ?? this.#newWriting;
+  }
+  set writing(writing) {
+    if (this.#editing) {
+      this.#editing.writing = writing;
     } else {
-      this.newText = text;
+      this.#newWriting = writing;
     }
   }
   get isEmpty() {
-    return !this.text.trim() && (Boolean(this.editing) || this.files.length === 0);
+    return !this.writing.text.trim() && (Boolean(this.#editing) || this.files.length === 0);
   }
-  clear() {
-    this.newText = "";
+  beginReply(message) {
+    this.#interruptEdit();
+    this.replyTo = message;
+  }
+  /** Begins an edit, or continues the message's unfinished one. original: its text with its mentions. */
+  beginEdit(message, original) {
+    this.#interruptEdit();
+    const waiting = this.#waitingEdits.find((each) => each.message.messageId === message.messageId);
+    this.#waitingEdits = this.#waitingEdits.filter((each) => each !== waiting);
+    this.#editing = waiting ?? { message, original, writing: original };
+  }
+  /** Drops the edit in the field, or else the quote of the new message. */
+  cancel() {
+    if (!this.takeEdit()) {
+      this.replyTo = void 0;
+      this.#resumeEdit();
+    }
+  }
+  /** Ends the edit in the field, and returns it. */
+  takeEdit() {
+    const edit = this.#editing;
+    if (edit) {
+      this.#editing = void 0;
+      this.#resumeEdit();
+    }
+    return edit;
+  }
+  /** Removes the new message, and returns it. */
+  takeMessage() {
+    const taken = { writing: this.#newWriting, files: this.files, replyTo: this.replyTo };
+    this.#newWriting = BLANK;
     this.files = [];
     this.replyTo = void 0;
-    this.editing = void 0;
-    this.mentioned.clear();
+    this.#resumeEdit();
+    return taken;
   }
-  /** Follows the quoted and the edited message, so that no recalled or erased words are shown or sent again. */
+  /** Takes back a message that has failed. Its quote returns unless the user has begun another message. */
+  restoreMessage(writing, replyTo) {
+    if (!this.#newWriting.text) {
+      this.replyTo ??= replyTo;
+    }
+    this.#newWriting = joinWritings(this.#newWriting, writing);
+  }
+  /** Takes back an edit that has failed. */
+  restoreEdit(edit) {
+    if (this.#editing) {
+      this.#keepEdit(edit);
+    } else {
+      this.#editing = edit;
+    }
+  }
+  clear() {
+    this.#editing = void 0;
+    this.#waitingEdits = [];
+    this.takeMessage();
+  }
+  /** Follows the quoted and the edited messages, so that no recalled or erased words are shown or sent again. */
   follow(chat) {
     this.replyTo &&= findCurrent(chat, { ...this.replyTo, text: "", image: void 0, file: void 0 });
-    if (this.editing && !findCurrent(chat, this.editing.message)) {
-      this.editing = void 0;
+    this.#waitingEdits = this.#waitingEdits.filter((each) => findCurrent(chat, each.message));
+    if (this.#editing && !findCurrent(chat, this.#editing.message)) {
+      this.takeEdit();
+    }
+  }
+  #interruptEdit() {
+    if (this.#editing && isChanged(this.#editing)) {
+      this.#keepEdit(this.#editing);
+    }
+    this.#editing = void 0;
+  }
+  #keepEdit(edit) {
+    this.#waitingEdits = [...this.#waitingEdits, edit].slice(-EDITS_LIMIT_COUNT);
+  }
+  /** Returns to the latest waiting edit, unless the user has begun a new message. */
+  #resumeEdit() {
+    if (!this.replyTo && !this.#newWriting.text && this.files.length === 0) {
+      this.#editing ??= this.#waitingEdits.pop();
     }
   }
 };
@@ -1980,419 +3154,6 @@ function findCurrent(chat, message) {
   const isNewer = chat.hasNewer && message.messageSeq > (messages.at(-1)?.messageSeq ?? 0);
   return isOlder || isNewer || !chat.isLoaded ? message : void 0;
 }
-
-// src/elements/texts/en.ts
-var ENGLISH = {
-  // The list of chats
-  chats: "Chats",
-  noChats: "No chats yet",
-  noChat: "Choose a chat.",
-  moreChats: "More chats",
-  typing: "Typing\u2026",
-  ownPreview: "You: {text}",
-  preview: "{name}: {text}",
-  muted: "Muted",
-  mentionsYou: "Mentions you",
-  unreadCount: "{count} unread",
-  markedUnread: "Marked as unread",
-  // The header of a chat
-  back: "Back to chats",
-  memberCount: "{count} members",
-  chatActions: "Chat actions",
-  markUnread: "Mark as unread",
-  mute: "Mute",
-  unmute: "Unmute",
-  pinChat: "Pin chat",
-  unpinChat: "Unpin chat",
-  pinned: "Pinned",
-  pinnedNumber: "Pinned, {number} of {count}",
-  confirmUnpin: "Unpin this message for everybody?",
-  // Messages
-  messages: "Messages",
-  noMessages: "No messages yet",
-  newMessages: "New messages",
-  olderMessages: "Older messages",
-  newerMessages: "Newer messages",
-  toEnd: "Go to the newest message",
-  today: "Today",
-  yesterday: "Yesterday",
-  system: "System",
-  recalled: "Message recalled",
-  recalledBy: "Recalled by {name}",
-  deleted: "Message deleted",
-  removed: "Recalled or deleted",
-  missing: "Message not available",
-  unknownType: "This message cannot be shown here.",
-  picture: "Picture",
-  attachment: "Attachment",
-  showAll: "Show all",
-  copyCode: "Copy code",
-  edited: "edited",
-  incomplete: "incomplete",
-  uploading: "Uploading\u2026",
-  sending: "Sending\u2026",
-  sent: "Sent",
-  read: "Read",
-  readCount: "Read by {read} of {all}",
-  notSent: "Not sent",
-  notSentBecause: "Not sent: {reason}",
-  oneTyping: "{names} is typing\u2026",
-  manyTyping: "{names} are typing\u2026",
-  thinking: "{name} is thinking\u2026",
-  attemptFailed: "{name} has not been able to answer yet.",
-  stopAnswer: "Stop",
-  answerStopped: "stopped",
-  // Actions on a message
-  messageActions: "Message actions",
-  reply: "Reply",
-  copy: "Copy text",
-  copied: "Copied",
-  edit: "Edit",
-  pin: "Pin",
-  unpin: "Unpin",
-  recall: "Recall",
-  confirmRecall: "Recall this message for everybody?",
-  retry: "Retry",
-  discard: "Discard",
-  report: "Report",
-  confirmReport: "Why do you report this message?",
-  reportSpam: "Spam",
-  reportAbuse: "Abuse or harassment",
-  reportOther: "Something else",
-  reported: "Thank you. The message was reported.",
-  block: "Block {name}",
-  confirmBlock: "Block {name}? You will not get their messages.",
-  unblock: "Unblock {name}",
-  blockedUsers: "Blocked users",
-  youBlocked: "You have blocked {name}.",
-  // The message field
-  message: "Message",
-  placeholder: "Write a message",
-  replyTo: "Reply to {name}",
-  editing: "Edit your message",
-  send: "Send",
-  save: "Save",
-  attach: "Attach files",
-  removeFile: "Remove {name}",
-  tooManyFiles: "Send up to 10 files at once.",
-  mention: "Mention",
-  everybody: "all",
-  readOnly: "You cannot write in this chat.",
-  mutedUntil: "You are muted until {time}.",
-  // Search
-  search: "Search",
-  searchMessages: "Search messages",
-  searchChat: "Search this chat",
-  clearSearch: "Clear the search",
-  searching: "Searching\u2026",
-  hits: "Search results",
-  hitCount: "Messages found: {count}",
-  noHits: "No message has all these words.",
-  moreHits: "More results",
-  newerHits: "Newer results",
-  // Members and presence
-  members: "Members",
-  moreMembers: "More members",
-  previousMembers: "Previous members",
-  you: "You",
-  moderator: "Moderator",
-  openChat: "Send a message",
-  onlineCount: "{count} members, {online} online",
-  onlyYou: "Only you",
-  userOnline: "Online",
-  userOffline: "Offline",
-  lastSeen: "Last seen: {time}",
-  // All parts
-  cancel: "Cancel",
-  close: "Close",
-  loading: "Loading\u2026",
-  offline: "Offline, reconnecting\u2026",
-  // Errors, by their code
-  "error.banned": "A ban is in force.",
-  "error.blocked": "You are blocked in this chat.",
-  "error.channel_banned": "A ban is in force.",
-  "error.channel_not_accessible": "You are not a member of this group.",
-  "error.content_epoch_conflict": "A backup was restored in the meantime. Check the message, and try again.",
-  "error.daily_limit": "You have reached today's limit. Try again tomorrow.",
-  "error.disbanded": "This group was disbanded.",
-  "error.file_lost": "The file is no longer here. Attach it again.",
-  "error.limit_reached": "The limit is reached. Remove an earlier one first.",
-  "error.message_locked": "This message cannot be changed.",
-  "error.message_not_found": "This message no longer exists.",
-  "error.message_not_updatable": "This message was recalled or cannot be edited.",
-  "error.message_refused": "The server does not allow this text.",
-  "error.muted": "You are muted.",
-  "error.not_allowed": "This is not allowed here.",
-  "error.not_granted": "This is not allowed here.",
-  "error.not_logged_in": "Your login has ended. Log in again.",
-  "error.not_moderator": "Only moderators can do this.",
-  "error.not_on_allowlist": "You are not on this chat's allowlist.",
-  "error.offline": "There is no connection. Try again later.",
-  "error.rate_limited": "That was too fast. Wait a moment, and try again.",
-  "error.refused": "The server does not allow this text.",
-  "error.search_off": "Search is not available.",
-  "error.slow_mode": "Slow mode is on. Wait before you send again.",
-  "error.stopped": "Not connected.",
-  "error.target_is_moderator": "You cannot do this to a moderator.",
-  "error.too_large": "This message is too large.",
-  "error.too_late": "It is too late to change this message.",
-  "error.too_many_mentions": "This message mentions too many users.",
-  "error.unavailable": "The server has not confirmed this. Try again.",
-  "error.unknown": "That has not worked. Try again.",
-  "error.upload_failed": "The upload has failed.",
-  "error.version_conflict": "This message was edited elsewhere in the meantime. Save again to replace that text."
-};
-
-// src/elements/texts/zh.ts
-var CHINESE = {
-  // The list of chats
-  chats: "\u4F1A\u8BDD",
-  noChats: "\u8FD8\u6CA1\u6709\u4F1A\u8BDD",
-  noChat: "\u8BF7\u9009\u62E9\u4E00\u4E2A\u4F1A\u8BDD\u3002",
-  moreChats: "\u66F4\u591A\u4F1A\u8BDD",
-  typing: "\u6B63\u5728\u8F93\u5165\u2026",
-  ownPreview: "\u6211\uFF1A{text}",
-  preview: "{name}\uFF1A{text}",
-  muted: "\u5DF2\u514D\u6253\u6270",
-  mentionsYou: "\u6709\u4EBA\u63D0\u5230\u4F60",
-  unreadCount: "{count} \u6761\u672A\u8BFB",
-  markedUnread: "\u5DF2\u6807\u4E3A\u672A\u8BFB",
-  // The header of a chat
-  back: "\u8FD4\u56DE\u4F1A\u8BDD\u5217\u8868",
-  memberCount: "{count} \u4F4D\u6210\u5458",
-  chatActions: "\u4F1A\u8BDD\u64CD\u4F5C",
-  markUnread: "\u6807\u4E3A\u672A\u8BFB",
-  mute: "\u6D88\u606F\u514D\u6253\u6270",
-  unmute: "\u53D6\u6D88\u514D\u6253\u6270",
-  pinChat: "\u7F6E\u9876\u4F1A\u8BDD",
-  unpinChat: "\u53D6\u6D88\u7F6E\u9876\u4F1A\u8BDD",
-  pinned: "\u5DF2\u7F6E\u9876",
-  pinnedNumber: "\u7F6E\u9876 {number}/{count}",
-  confirmUnpin: "\u8981\u5BF9\u6240\u6709\u4EBA\u53D6\u6D88\u7F6E\u9876\u8FD9\u6761\u6D88\u606F\u5417\uFF1F",
-  // Messages
-  messages: "\u6D88\u606F\u5217\u8868",
-  noMessages: "\u8FD8\u6CA1\u6709\u6D88\u606F",
-  newMessages: "\u4EE5\u4E0B\u662F\u65B0\u6D88\u606F",
-  olderMessages: "\u66F4\u65E9\u7684\u6D88\u606F",
-  newerMessages: "\u66F4\u65B0\u7684\u6D88\u606F",
-  toEnd: "\u56DE\u5230\u6700\u65B0\u6D88\u606F",
-  today: "\u4ECA\u5929",
-  yesterday: "\u6628\u5929",
-  system: "\u7CFB\u7EDF",
-  recalled: "\u6D88\u606F\u5DF2\u64A4\u56DE",
-  recalledBy: "\u5DF2\u88AB {name} \u64A4\u56DE",
-  deleted: "\u6D88\u606F\u5DF2\u5220\u9664",
-  removed: "\u5DF2\u64A4\u56DE\u6216\u5220\u9664",
-  missing: "\u65E0\u6CD5\u67E5\u770B\u8FD9\u6761\u6D88\u606F",
-  unknownType: "\u6682\u4E0D\u652F\u6301\u663E\u793A\u8FD9\u6761\u6D88\u606F\u3002",
-  picture: "\u56FE\u7247",
-  attachment: "\u9644\u4EF6",
-  showAll: "\u5C55\u5F00\u5168\u6587",
-  copyCode: "\u590D\u5236\u4EE3\u7801",
-  edited: "\u5DF2\u7F16\u8F91",
-  incomplete: "\u4E0D\u5B8C\u6574",
-  uploading: "\u4E0A\u4F20\u4E2D\u2026",
-  sending: "\u53D1\u9001\u4E2D\u2026",
-  sent: "\u5DF2\u53D1\u9001",
-  read: "\u5DF2\u8BFB",
-  readCount: "{read}/{all} \u4EBA\u5DF2\u8BFB",
-  notSent: "\u672A\u53D1\u9001",
-  notSentBecause: "\u672A\u53D1\u9001\uFF1A{reason}",
-  oneTyping: "{names} \u6B63\u5728\u8F93\u5165\u2026",
-  manyTyping: "{names} \u6B63\u5728\u8F93\u5165\u2026",
-  thinking: "{name} \u6B63\u5728\u601D\u8003\u2026",
-  attemptFailed: "{name} \u6682\u65F6\u672A\u80FD\u56DE\u7B54\u3002",
-  stopAnswer: "\u505C\u6B62",
-  answerStopped: "\u5DF2\u505C\u6B62",
-  // Actions on a message
-  messageActions: "\u6D88\u606F\u64CD\u4F5C",
-  reply: "\u56DE\u590D",
-  copy: "\u590D\u5236",
-  copied: "\u5DF2\u590D\u5236",
-  edit: "\u7F16\u8F91",
-  pin: "\u7F6E\u9876",
-  unpin: "\u53D6\u6D88\u7F6E\u9876",
-  recall: "\u64A4\u56DE",
-  confirmRecall: "\u8981\u5BF9\u6240\u6709\u4EBA\u64A4\u56DE\u8FD9\u6761\u6D88\u606F\u5417\uFF1F",
-  retry: "\u91CD\u8BD5",
-  discard: "\u5220\u9664",
-  report: "\u4E3E\u62A5",
-  confirmReport: "\u8BF7\u9009\u62E9\u4E3E\u62A5\u539F\u56E0",
-  reportSpam: "\u5783\u573E\u4FE1\u606F",
-  reportAbuse: "\u8FB1\u9A82\u6216\u9A9A\u6270",
-  reportOther: "\u5176\u4ED6\u539F\u56E0",
-  reported: "\u5DF2\u4E3E\u62A5\uFF0C\u611F\u8C22\u4F60\u7684\u53CD\u9988\u3002",
-  block: "\u62C9\u9ED1 {name}",
-  confirmBlock: "\u8981\u62C9\u9ED1 {name} \u5417\uFF1F\u4F60\u5C06\u4E0D\u518D\u6536\u5230\u5BF9\u65B9\u7684\u6D88\u606F\u3002",
-  unblock: "\u53D6\u6D88\u62C9\u9ED1 {name}",
-  blockedUsers: "\u9ED1\u540D\u5355",
-  youBlocked: "\u4F60\u5DF2\u62C9\u9ED1 {name}\u3002",
-  // The message field
-  message: "\u6D88\u606F",
-  placeholder: "\u8F93\u5165\u6D88\u606F",
-  replyTo: "\u56DE\u590D {name}",
-  editing: "\u7F16\u8F91\u4F60\u7684\u6D88\u606F",
-  send: "\u53D1\u9001",
-  save: "\u4FDD\u5B58",
-  attach: "\u6DFB\u52A0\u56FE\u7247\u6216\u6587\u4EF6",
-  removeFile: "\u79FB\u9664 {name}",
-  tooManyFiles: "\u4E00\u6B21\u6700\u591A\u53D1\u9001 10 \u4E2A\u6587\u4EF6\u3002",
-  mention: "\u9009\u62E9\u8981\u63D0\u9192\u7684\u4EBA",
-  everybody: "\u6240\u6709\u4EBA",
-  readOnly: "\u4F60\u4E0D\u80FD\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u4E2D\u53D1\u8A00\u3002",
-  mutedUntil: "\u4F60\u5DF2\u88AB\u7981\u8A00\uFF0C{time} \u89E3\u9664\u3002",
-  // Search
-  search: "\u641C\u7D22",
-  searchMessages: "\u641C\u7D22\u6D88\u606F",
-  searchChat: "\u641C\u7D22\u804A\u5929\u8BB0\u5F55",
-  clearSearch: "\u6E05\u9664\u641C\u7D22",
-  searching: "\u6B63\u5728\u641C\u7D22\u2026",
-  hits: "\u641C\u7D22\u7ED3\u679C",
-  hitCount: "\u627E\u5230 {count} \u6761\u6D88\u606F",
-  noHits: "\u6CA1\u6709\u540C\u65F6\u5305\u542B\u8FD9\u4E9B\u8BCD\u7684\u6D88\u606F\u3002",
-  moreHits: "\u66F4\u591A\u7ED3\u679C",
-  newerHits: "\u8F83\u65B0\u7684\u7ED3\u679C",
-  // Members and presence
-  members: "\u6210\u5458",
-  moreMembers: "\u66F4\u591A\u6210\u5458",
-  previousMembers: "\u524D\u9762\u7684\u6210\u5458",
-  you: "\u6211",
-  moderator: "\u7BA1\u7406\u5458",
-  openChat: "\u53D1\u6D88\u606F",
-  onlineCount: "{count} \u4F4D\u6210\u5458\uFF0C{online} \u4EBA\u5728\u7EBF",
-  onlyYou: "\u53EA\u6709\u4F60",
-  userOnline: "\u5728\u7EBF",
-  userOffline: "\u79BB\u7EBF",
-  lastSeen: "\u6700\u540E\u5728\u7EBF\uFF1A{time}",
-  // All parts
-  cancel: "\u53D6\u6D88",
-  close: "\u5173\u95ED",
-  loading: "\u52A0\u8F7D\u4E2D\u2026",
-  offline: "\u8FDE\u63A5\u65AD\u5F00\uFF0C\u6B63\u5728\u91CD\u8FDE\u2026",
-  // Errors, by their code
-  "error.banned": "\u5DF2\u88AB\u5C01\u7981\u3002",
-  "error.blocked": "\u4F60\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u7684\u9ED1\u540D\u5355\u4E2D\u3002",
-  "error.channel_banned": "\u5DF2\u88AB\u5C01\u7981\u3002",
-  "error.channel_not_accessible": "\u4F60\u4E0D\u662F\u8BE5\u7FA4\u6210\u5458\u3002",
-  "error.content_epoch_conflict": "\u670D\u52A1\u5668\u521A\u4ECE\u5907\u4EFD\u6062\u590D\uFF0C\u8BF7\u6838\u5BF9\u6D88\u606F\u540E\u91CD\u8BD5\u3002",
-  "error.daily_limit": "\u5DF2\u8FBE\u5230\u4ECA\u5929\u7684\u4E0A\u9650\uFF0C\u8BF7\u660E\u5929\u518D\u8BD5\u3002",
-  "error.disbanded": "\u7FA4\u5DF2\u89E3\u6563\u3002",
-  "error.file_lost": "\u6587\u4EF6\u5DF2\u5931\u6548\uFF0C\u8BF7\u91CD\u65B0\u6DFB\u52A0\u3002",
-  "error.limit_reached": "\u6570\u91CF\u5DF2\u8FBE\u4E0A\u9650\uFF0C\u8BF7\u5148\u79FB\u9664\u4E00\u9879\u3002",
-  "error.message_locked": "\u8FD9\u6761\u6D88\u606F\u4E0D\u80FD\u4FEE\u6539\u3002",
-  "error.message_not_found": "\u8FD9\u6761\u6D88\u606F\u5DF2\u4E0D\u5B58\u5728\u3002",
-  "error.message_not_updatable": "\u8FD9\u6761\u6D88\u606F\u5DF2\u64A4\u56DE\u6216\u4E0D\u80FD\u7F16\u8F91\u3002",
-  "error.message_refused": "\u670D\u52A1\u5668\u4E0D\u5141\u8BB8\u8FD9\u6BB5\u5185\u5BB9\u3002",
-  "error.muted": "\u4F60\u5DF2\u88AB\u7981\u8A00\u3002",
-  "error.not_allowed": "\u8FD9\u91CC\u4E0D\u5141\u8BB8\u8FD9\u6837\u505A\u3002",
-  "error.not_granted": "\u8FD9\u91CC\u4E0D\u5141\u8BB8\u8FD9\u6837\u505A\u3002",
-  "error.not_logged_in": "\u767B\u5F55\u5DF2\u5931\u6548\uFF0C\u8BF7\u91CD\u65B0\u767B\u5F55\u3002",
-  "error.not_moderator": "\u53EA\u6709\u7BA1\u7406\u5458\u53EF\u4EE5\u8FD9\u6837\u505A\u3002",
-  "error.not_on_allowlist": "\u4F60\u4E0D\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u7684\u767D\u540D\u5355\u4E2D\u3002",
-  "error.offline": "\u7F51\u7EDC\u672A\u8FDE\u63A5\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
-  "error.rate_limited": "\u64CD\u4F5C\u592A\u9891\u7E41\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
-  "error.refused": "\u670D\u52A1\u5668\u4E0D\u5141\u8BB8\u8FD9\u6BB5\u5185\u5BB9\u3002",
-  "error.search_off": "\u641C\u7D22\u529F\u80FD\u672A\u5F00\u542F\u3002",
-  "error.slow_mode": "\u6162\u901F\u6A21\u5F0F\u5DF2\u5F00\u542F\uFF0C\u8BF7\u7A0D\u540E\u518D\u53D1\u3002",
-  "error.stopped": "\u672A\u8FDE\u63A5\u3002",
-  "error.target_is_moderator": "\u4E0D\u80FD\u5BF9\u7BA1\u7406\u5458\u8FD9\u6837\u505A\u3002",
-  "error.too_large": "\u8FD9\u6761\u6D88\u606F\u592A\u5927\u3002",
-  "error.too_late": "\u5DF2\u8D85\u8FC7\u53EF\u4EE5\u4FEE\u6539\u8FD9\u6761\u6D88\u606F\u7684\u65F6\u95F4\u3002",
-  "error.too_many_mentions": "\u8FD9\u6761\u6D88\u606F\u63D0\u5230\u7684\u4EBA\u592A\u591A\u3002",
-  "error.unavailable": "\u670D\u52A1\u5668\u6CA1\u6709\u786E\u8BA4\u8FD9\u6B21\u64CD\u4F5C\uFF0C\u8BF7\u91CD\u8BD5\u3002",
-  "error.unknown": "\u64CD\u4F5C\u5931\u8D25\uFF0C\u8BF7\u91CD\u8BD5\u3002",
-  "error.upload_failed": "\u4E0A\u4F20\u5931\u8D25\u3002",
-  "error.version_conflict": "\u8FD9\u6761\u6D88\u606F\u521A\u521A\u5728\u522B\u5904\u88AB\u7F16\u8F91\u8FC7\u3002\u518D\u6B21\u4FDD\u5B58\uFF0C\u5C31\u4F1A\u7528\u4F60\u7684\u5185\u5BB9\u66FF\u6362\u5B83\u3002"
-};
-
-// src/elements/texts/words.ts
-var DAY_MS = 864e5;
-var LINE_LIMIT_CHARS = 200;
-var DIRECTION_CONTROLS = /[\u202a-\u202e\u2066-\u2069]/g;
-var RIGHT_TO_LEFT = /[\u0590-\u08ff\ufb1d-\ufefc]/;
-function findLanguage(element) {
-  const { host } = element.getRootNode();
-  return element.closest("[lang]")?.getAttribute("lang") || (host ? findLanguage(host) : navigator.language);
-}
-function toLine(text) {
-  return text.slice(0, LINE_LIMIT_CHARS).replace(DIRECTION_CONTROLS, "");
-}
-function toMidnightMs(timestamp) {
-  return new Date(timestamp * 1e3).setHours(0, 0, 0, 0);
-}
-function createFormat(language, options) {
-  try {
-    return new Intl.DateTimeFormat(navigator.language.startsWith(language) ? navigator.language : language, options);
-  } catch {
-    return new Intl.DateTimeFormat(void 0, options);
-  }
-}
-var Words = class _Words {
-  language;
-  #client;
-  #replacements;
-  #texts;
-  #todayMs = toMidnightMs(Date.now() / 1e3);
-  #timeFormat;
-  #dayFormat;
-  constructor(client, language, texts) {
-    this.language = language;
-    this.#client = client;
-    this.#replacements = JSON.stringify(texts ?? {});
-    this.#texts = { .../^zh/i.test(language) ? CHINESE : ENGLISH, ...JSON.parse(this.#replacements) };
-    this.#timeFormat = createFormat(language, { timeStyle: "short" });
-    this.#dayFormat = createFormat(language, { dateStyle: "medium" });
-  }
-  /** Returns this object if its results are still right, and otherwise a new one. */
-  update(language, texts) {
-    const isSame = language === this.language && JSON.stringify(texts ?? {}) === this.#replacements;
-    return isSame && this.#countDaysSince(Date.now() / 1e3) === 0 ? this : new _Words(this.#client, language, texts);
-  }
-  /** Returns a text, with a value in the place of each {name}. */
-  get(name, values = {}) {
-    return (this.#texts[name] ?? "").replace(/\{(\w+)\}/g, (placeholder, key) => {
-      const value = `${values[key] ?? placeholder}`;
-      return RIGHT_TO_LEFT.test(value) ? `\u2068${value}\u2069` : value;
-    });
-  }
-  nameUser(uid) {
-    return toLine(`${this.#client.profile(uid).name || uid}`) || this.get("system");
-  }
-  nameChat(chat) {
-    return toLine(`${chat.profile.name || chat.id}`) || this.get("system");
-  }
-  /** Returns one line for a message or a quote. */
-  summarize(message) {
-    const { text, image, file, fromUid } = message;
-    if ("isRemoved" in message && message.isRemoved) {
-      const { revoker } = message;
-      const recalled = revoker === fromUid ? "recalled" : "recalledBy";
-      return revoker ? this.get(recalled, { name: this.nameUser(revoker) }) : this.get("deleted");
-    }
-    if (image || file) {
-      return toLine(text || file?.name || this.get(image ? "picture" : "attachment"));
-    }
-    return toLine(text) || ("isStreaming" in message && message.isStreaming ? "\u2026" : this.get("message"));
-  }
-  describeError(error) {
-    const exactCode = error?.code;
-    return this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
-  }
-  formatTime(timestamp) {
-    return this.#timeFormat.format(timestamp * 1e3);
-  }
-  formatDay(timestamp) {
-    const recent = ["today", "yesterday"][this.#countDaysSince(timestamp)];
-    return recent ? this.get(recent) : this.#dayFormat.format(timestamp * 1e3);
-  }
-  /** Returns the time for today, and the day for others. */
-  formatMoment(timestamp) {
-    return this.#countDaysSince(timestamp) === 0 ? this.formatTime(timestamp) : this.formatDay(timestamp);
-  }
-  #countDaysSince(timestamp) {
-    return Math.round((this.#todayMs - toMidnightMs(timestamp)) / DAY_MS);
-  }
-};
 
 // src/elements/composer/file-picker.ts
 var FILES_LIMIT_COUNT = 10;
@@ -2461,80 +3222,71 @@ var FilePicker = class {
   };
 };
 
-// src/elements/mentions.ts
-var LINK = /https?:\/\/[!#-;=?-~]{0,2000}[\w/#=&%+~-](?:(?<=\(\w+)\))?/;
-var MARKS_LIMIT_COUNT = 100;
-var UID_LIMIT_CHARS = 256;
-var EVERYBODY = "@";
-function listMentioned({ content: { mention } }) {
-  const uids = Array.isArray(mention?.uids) ? mention.uids.slice(0, MARKS_LIMIT_COUNT) : [];
-  const isUid = (uid) => typeof uid === "string" && uid.length <= UID_LIMIT_CHARS && uid !== "" && uid !== EVERYBODY;
-  return [...uids.filter(isUid), ...mention?.all ? [EVERYBODY] : []];
-}
-function nameMentioned(words, uid) {
-  return uid === EVERYBODY ? words.get("everybody") : words.nameUser(uid);
-}
-function indexNames(words, uids) {
-  const names = /* @__PURE__ */ new Map();
-  for (const uid of uids) {
-    for (const name of [nameMentioned(words, uid), ...uid === EVERYBODY ? ["all", "\u6240\u6709\u4EBA"] : [uid]]) {
-      names.set(`@${name.toLowerCase()}`, uid);
-    }
+// src/elements/composer/keys.ts
+var SUGGESTION_ACTIONS = /* @__PURE__ */ new Map([
+  ["ArrowDown", "nextSuggestion"],
+  ["ArrowUp", "previousSuggestion"],
+  ["Enter", "pick"],
+  ["Tab", "pick"],
+  ["Escape", "closeSuggestions"]
+]);
+function decideKey(press, field) {
+  const { key, shiftKey, ctrlKey, metaKey } = press;
+  if (isForInputMethod(press) || shiftKey) {
+    return void 0;
   }
-  return names;
-}
-function splitText(text, names) {
-  const mentions = [...names.keys()].sort((a, b) => b.length - a.length).map((name) => `(?<!\\w)${name.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")}(?!\\w)`);
-  const parts = text.split(new RegExp(`(${[LINK.source, ...mentions].join("|")})`, "i"), 2 * MARKS_LIMIT_COUNT);
-  const rest = text.slice(parts.join("").length);
-  return rest ? [...parts, rest] : parts;
-}
-function findMention(text, names) {
-  const uids = new Set(splitText(text, names).flatMap((part) => names.get(part.toLowerCase()) ?? []));
-  const hasAll = uids.delete(EVERYBODY);
-  return hasAll || uids.size > 0 ? { ...hasAll && { all: 1 }, ...uids.size > 0 && { uids: [...uids] } } : void 0;
+  const sends = key === "Enter" && (!field.isTouchScreen || ctrlKey || metaKey);
+  if (field.suggestion) {
+    return sends && field.suggestion === "complete" ? "pickAndSend" : SUGGESTION_ACTIONS.get(key);
+  }
+  if (sends) {
+    return "send";
+  }
+  if (field.hasSubject) {
+    return key === "Escape" ? "cancel" : void 0;
+  }
+  return key === "ArrowUp" && !field.hasText ? "editLast" : void 0;
 }
 
 // src/elements/composer/submit.ts
-function toContent({ words }, draft, candidates) {
-  const content = draft.text.trim();
-  const uids = content.includes("@") ? [...candidates, ...draft.mentioned] : [];
-  return { type: TEXT, content, mention: findMention(content, indexNames(words, uids)) };
+function findNames2({ words }, { text }, uids) {
+  return indexNames(text.includes("@") ? uids : [], (uid) => words.nameMentioned(uid));
 }
 function sendDraft(context, chat, candidates) {
   const draft = getDraft(context.client, chat);
   draft.follow(chat);
-  const content = toContent(context, draft, candidates);
-  const { files, replyTo } = draft;
-  const onFailure = (error, text) => {
+  const { writing, files, replyTo } = draft.takeMessage();
+  const content = toContent(writing, findNames2(context, writing, candidates));
+  const onFailure = (error, lost) => {
     const isWanted = !["discarded", "stopped"].includes(errorCode(error));
     if (isWanted && !chat.messages.some((each) => each.error === error)) {
-      draft.newText = [draft.newText, text].filter(Boolean).join("\n");
+      draft.restoreMessage(lost, replyTo);
       context.notices.showError(error);
     }
   };
-  draft.clear();
   context.notices.clear();
   for (const file of files) {
-    chat.sendFile(file, content.content ? {} : { replyTo }).catch((error) => onFailure(error, ""));
+    chat.sendFile(file, content.content ? {} : { replyTo }).catch((error) => onFailure(error, BLANK));
   }
   if (content.content) {
-    chat.send(content, { replyTo }).catch((error) => onFailure(error, content.content));
+    chat.send(content, { replyTo }).catch((error) => onFailure(error, writing));
   }
 }
 async function saveEdit(context, chat, candidates) {
   const draft = getDraft(context.client, chat);
-  if (!draft.editing) {
+  const edit = draft.takeEdit();
+  if (!edit || !isChanged(edit)) {
     return;
   }
-  const { message, text } = draft.editing;
-  const content = { ...message.content, ...toContent(context, draft, [...candidates, ...listMentioned(message)]) };
-  draft.editing = void 0;
-  if (content.content === message.text || await context.notices.attempt(() => chat.edit(message, content))) {
+  const { message, writing } = edit;
+  const names = findNames2(context, writing, [...candidates, ...listMentioned(message.content)]);
+  if (await context.notices.attempt(() => chat.edit(message, { ...message.content, ...toContent(writing, names) }))) {
     return;
   }
   const current = context.client.state === "stopped" ? void 0 : findCurrent(chat, message);
-  draft.editing ??= current && { message: current, text };
+  if (current) {
+    draft.restoreEdit({ message: current, original: { text: current.text, picks: [] }, writing });
+  }
   context.redraw();
 }
 
@@ -2589,31 +3341,35 @@ var Suggestions = class {
     this.#query = void 0;
     this.#context.redraw();
   };
-  /** Returns whether the key was for the list. */
-  handleKey({ key, shiftKey }) {
+  get state() {
     const uid = this.#shown[this.#index];
-    const step = KEY_STEPS[key];
-    if (!uid || shiftKey) {
-      return false;
+    if (!uid || !this.#query) {
+      return void 0;
     }
-    if (step) {
-      this.#index = (this.#index + step + this.#shown.length) % this.#shown.length;
-      this.#context.redraw();
-    } else if (key === "Enter" || key === "Tab") {
-      const isComplete = this.#query?.text.toLowerCase() === nameMentioned(this.#context.words, uid).toLowerCase();
-      this.#insert(uid);
-      return key === "Tab" || !isComplete;
-    } else if (key === "Escape") {
+    const name = this.#context.words.nameMentioned(uid);
+    return this.#query.text.toLowerCase() === name.toLowerCase() && !this.#hasNamesake(uid) ? "complete" : "partial";
+  }
+  /** Highlights the next or the previous user. */
+  move(step) {
+    this.#index = (this.#index + step + this.#shown.length) % this.#shown.length;
+    this.#context.redraw();
+  }
+  /** Puts a user's name in the place of the typed letters. By default it is the highlighted user. */
+  pick(uid = this.#shown[this.#index]) {
+    if (uid && this.#query) {
+      const { text, field } = this.#query;
+      const draft = getDraft(this.#context.client, this.#chat);
+      const mention = writeMention(uid, this.#context.words.nameMentioned(uid));
+      const typed = { offset: field.selectionStart - text.length - 1, length: text.length + 1 };
+      field.setRangeText(mention.text, typed.offset, field.selectionStart, "end");
+      draft.writing = replaceSpan(draft.writing, typed, mention);
       this.close();
-    } else {
-      return false;
     }
-    return true;
   }
   draw() {
     const { words } = this.#context;
     const query = this.#query?.text.toLowerCase() ?? "";
-    const matches = (uid) => nameMentioned(words, uid).toLowerCase().includes(query) || uid.startsWith(query);
+    const matches = (uid) => words.nameMentioned(uid).toLowerCase().includes(query) || uid.startsWith(query);
     this.#shown = this.#query ? this.candidates.filter(matches).slice(0, SHOWN_LIMIT_COUNT) : [];
     this.#index = this.#index < this.#shown.length ? this.#index : 0;
     const onmousedown = (event) => event.preventDefault();
@@ -2622,29 +3378,23 @@ var Suggestions = class {
   }
   #drawOption = (uid, index) => {
     const { client, words } = this.#context;
-    const name = nameMentioned(words, uid);
+    const name = words.nameMentioned(uid);
     return h(
       "li",
       {
         id: `suggestion-${index}`,
         role: "option",
         "aria-selected": index === this.#index,
-        onclick: () => this.#insert(uid)
+        onclick: () => this.pick(uid)
       },
       uid === EVERYBODY ? drawAvatar("@", void 0) : drawAvatar(name, client.profile(uid).avatar),
-      h("span.clipped", {}, name)
+      h("span.clipped", {}, name),
+      this.#hasNamesake(uid) && h("small.clipped", {}, uid)
     );
   };
-  #insert(uid) {
-    if (this.#query) {
-      const { text, field } = this.#query;
-      const draft = getDraft(this.#context.client, this.#chat);
-      const end = field.selectionStart;
-      field.setRangeText(`${nameMentioned(this.#context.words, uid)} `, end - text.length, end, "end");
-      draft.text = field.value;
-      draft.mentioned.add(uid);
-      this.close();
-    }
+  #hasNamesake(uid) {
+    const { words } = this.#context;
+    return this.#shown.some((other) => other !== uid && words.nameMentioned(other) === words.nameMentioned(uid));
   }
   async #loadMembers() {
     const { client, redraw } = this.#context;
@@ -2691,10 +3441,15 @@ var Composer = class {
     const isPossible = isText && this.mayWrite && mayChange(this.#context, "edit") && this.#chat.mayEdit(message);
     return isPossible && isAllowedOn(this.#context, "edit", this.#chat, message);
   }
-  /** Sets what the field is for: a reply, an edit, or without either a new message. */
-  begin({ replyTo, edited } = {}) {
-    this.#draft.replyTo = replyTo;
-    this.#draft.editing = edited && { message: edited, text: edited.text };
+  /** Makes the field that of a reply or an edit. What the user has begun before waits. */
+  begin(subject) {
+    if ("replyTo" in subject) {
+      this.#draft.beginReply(subject.replyTo);
+    } else {
+      const { edited } = subject;
+      const picks = findMentions(edited, (uid) => this.#context.words.nameMentioned(uid));
+      this.#draft.beginEdit(edited, { text: edited.text, picks });
+    }
     this.#context.focus("textarea");
   }
   draw() {
@@ -2716,14 +3471,16 @@ var Composer = class {
       this.#suggestions.draw(),
       this.#drawSubject(),
       this.files.drawFiles(),
-      h("div.entry", {}, this.files.drawButton(), h("div.field", {}, this.#drawField()), send)
+      h("div.entry", {}, this.files.drawButton(), h("div.field", KEEPS_KEYS, this.#drawField()), send)
     );
   }
   onDrawn() {
-    const { text } = this.#draft;
+    const { text, picks } = this.#draft.writing;
     if (this.#field && this.#field.value !== text) {
       this.#field.value = text;
     }
+    const direction = text.startsWith("@") && findDirection(parsePlain(text, picks));
+    this.#field?.setAttribute("dir", direction || "auto");
     this.#field?.parentElement?.setAttribute("data-text", text);
   }
   #drawField() {
@@ -2734,8 +3491,7 @@ var Composer = class {
         this.#field = field;
       },
       rows: 1,
-      dir: "auto",
-      enterkeyhint: "send",
+      enterkeyhint: isTouchScreen() ? "enter" : "send",
       placeholder: words.get("placeholder"),
       "aria-label": words.get(this.#draft.editing ? "editing" : "message"),
       ...this.#suggestions.fieldProps,
@@ -2761,7 +3517,7 @@ var Composer = class {
       {},
       drawIcon(editing ? "edit" : "reply"),
       h("p.title", {}, h("strong.clipped", {}, title), h("span.clipped.muted", {}, words.summarize(message))),
-      drawIconButton("close", words.get("cancel"), { onclick: () => this.begin() })
+      drawIconButton("close", words.get("cancel"), { onclick: () => this.#cancel() })
     );
   }
   /** Says why the user cannot write. */
@@ -2793,11 +3549,11 @@ var Composer = class {
     const field = event.target;
     const draft = this.#draft;
     const wasEmpty = draft.isEmpty;
-    draft.text = field.value;
+    draft.writing = followInput(draft.writing, field.value, field.selectionEnd);
     this.onDrawn();
     this.#suggestions.update(field);
     const isSmall = this.#chat.memberCount <= TYPING_MEMBERS_LIMIT_COUNT && !LIVE_TYPES.includes(this.#chat.type);
-    if (draft.text && !draft.editing && isSmall) {
+    if (field.value && !draft.editing && isSmall) {
       this.#chat.sendTyping();
     }
     if (draft.isEmpty !== wasEmpty) {
@@ -2805,26 +3561,40 @@ var Composer = class {
     }
   };
   #onKeyDown = (event) => {
-    if (!isForInputMethod(event) && (this.#suggestions.handleKey(event) || this.#handleKey(event))) {
+    const { writing, editing, replyTo } = this.#draft;
+    const action = decideKey(event, {
+      suggestion: this.#suggestions.state,
+      hasSubject: Boolean(editing ?? replyTo),
+      hasText: writing.text !== "",
+      isTouchScreen: isTouchScreen()
+    });
+    if (action) {
       event.preventDefault();
       event.stopPropagation();
+      this.#keyActions[action]();
     }
   };
-  /** Returns whether the key has caused an action. */
-  #handleKey({ key, shiftKey }) {
-    const { text, editing, replyTo } = this.#draft;
-    const hasSubject = Boolean(editing ?? replyTo);
-    const edited = key === "ArrowUp" && !text && !hasSubject && this.#chat.messages.findLast((each) => this.mayEdit(each));
-    if (key === "Enter" && !shiftKey) {
+  #keyActions = {
+    send: () => this.#submit(),
+    cancel: () => this.#cancel(),
+    editLast: () => {
+      const edited = this.#chat.messages.findLast((each) => this.mayEdit(each));
+      if (edited) {
+        this.begin({ edited });
+      }
+    },
+    pick: () => this.#suggestions.pick(),
+    pickAndSend: () => {
+      this.#suggestions.pick();
       this.#submit();
-    } else if (key === "Escape" && hasSubject) {
-      this.begin();
-    } else if (edited) {
-      this.begin({ edited });
-    } else {
-      return false;
-    }
-    return true;
+    },
+    nextSuggestion: () => this.#suggestions.move(1),
+    previousSuggestion: () => this.#suggestions.move(-1),
+    closeSuggestions: () => this.#suggestions.close()
+  };
+  #cancel() {
+    this.#draft.cancel();
+    this.#context.focus("textarea");
   }
   #submit() {
     if (this.#draft.isEmpty) {
@@ -3306,6 +4076,477 @@ var ReadMarker = class {
   }
 };
 
+// src/elements/texts/en.ts
+var ENGLISH = {
+  // The list of chats
+  chats: "Chats",
+  noChats: "No chats yet",
+  noChat: "Choose a chat.",
+  moreChats: "More chats",
+  typing: "Typing\u2026",
+  ownPreview: "You: {text}",
+  preview: "{name}: {text}",
+  muted: "Muted",
+  mentionsYou: "Mentions you",
+  unreadCount: "{count} unread",
+  markedUnread: "Marked as unread",
+  // The header of a chat
+  back: "Back to chats",
+  memberCount: "{count} members",
+  chatActions: "Chat actions",
+  markUnread: "Mark as unread",
+  mute: "Mute",
+  unmute: "Unmute",
+  pinChat: "Pin chat",
+  unpinChat: "Unpin chat",
+  pinned: "Pinned",
+  pinnedNumber: "Pinned, {number} of {count}",
+  confirmUnpin: "Unpin this message for everybody?",
+  // Messages
+  messages: "Messages",
+  noMessages: "No messages yet",
+  newMessages: "New messages",
+  olderMessages: "Older messages",
+  newerMessages: "Newer messages",
+  toEnd: "Go to the newest message",
+  today: "Today",
+  yesterday: "Yesterday",
+  system: "System",
+  recalled: "Message recalled",
+  recalledBy: "Recalled by {name}",
+  deleted: "Message deleted",
+  removed: "Recalled or deleted",
+  missing: "Message not available",
+  unknownType: "This message cannot be shown here.",
+  picture: "Picture",
+  attachment: "Attachment",
+  showAll: "Show all",
+  copyCode: "Copy code",
+  edited: "edited",
+  incomplete: "incomplete",
+  uploading: "Uploading\u2026",
+  sending: "Sending\u2026",
+  sent: "Sent",
+  read: "Read",
+  readCount: "Read by {read} of {all}",
+  notSent: "Not sent",
+  notSentBecause: "Not sent: {reason}",
+  oneTyping: "{names} is typing\u2026",
+  manyTyping: "{names} are typing\u2026",
+  thinking: "{name} is thinking\u2026",
+  attemptFailed: "{name} has not been able to answer yet.",
+  stopAnswer: "Stop",
+  answerStopped: "stopped",
+  // Actions on a message
+  messageActions: "Message actions",
+  reply: "Reply",
+  copy: "Copy text",
+  copied: "Copied",
+  edit: "Edit",
+  pin: "Pin",
+  unpin: "Unpin",
+  recall: "Recall",
+  confirmRecall: "Recall this message for everybody?",
+  retry: "Retry",
+  discard: "Discard",
+  report: "Report",
+  confirmReport: "Why do you report this message?",
+  reportSpam: "Spam",
+  reportAbuse: "Abuse or harassment",
+  reportOther: "Something else",
+  reported: "Thank you. The message was reported.",
+  block: "Block {name}",
+  confirmBlock: "Block {name}? You will not get their messages.",
+  unblock: "Unblock {name}",
+  blockedUsers: "Blocked users",
+  youBlocked: "You have blocked {name}.",
+  // The message field
+  message: "Message",
+  placeholder: "Write a message",
+  replyTo: "Reply to {name}",
+  editing: "Edit your message",
+  send: "Send",
+  save: "Save",
+  attach: "Attach files",
+  removeFile: "Remove {name}",
+  tooManyFiles: "Send up to 10 files at once.",
+  mention: "Mention",
+  everybody: "all",
+  readOnly: "You cannot write in this chat.",
+  mutedUntil: "You are muted until {time}.",
+  // Search
+  search: "Search",
+  searchMessages: "Search messages",
+  searchChat: "Search this chat",
+  clearSearch: "Clear the search",
+  searching: "Searching\u2026",
+  hits: "Search results",
+  hitCount: "Messages found: {count}",
+  noHits: "No message has all these words.",
+  moreHits: "More results",
+  newerHits: "Newer results",
+  // Members and presence
+  members: "Members",
+  moreMembers: "More members",
+  previousMembers: "Previous members",
+  you: "You",
+  moderator: "Moderator",
+  openChat: "Send a message",
+  onlineCount: "{count} members, {online} online",
+  onlyYou: "Only you",
+  userOnline: "Online",
+  userOffline: "Offline",
+  lastSeen: "Last seen: {time}",
+  // All parts
+  cancel: "Cancel",
+  close: "Close",
+  loading: "Loading\u2026",
+  offline: "Offline, reconnecting\u2026",
+  // Errors, by their code
+  "error.banned": "A ban is in force.",
+  "error.blocked": "You are blocked in this chat.",
+  "error.channel_banned": "A ban is in force.",
+  "error.channel_not_accessible": "You are not a member of this group.",
+  "error.content_epoch_conflict": "A backup was restored in the meantime. Check the message, and try again.",
+  "error.daily_limit": "You have reached today's limit. Try again tomorrow.",
+  "error.disbanded": "This group was disbanded.",
+  "error.file_lost": "The file is no longer here. Attach it again.",
+  "error.limit_reached": "The limit is reached. Remove an earlier one first.",
+  "error.message_locked": "This message cannot be changed.",
+  "error.message_not_found": "This message no longer exists.",
+  "error.message_not_updatable": "This message was recalled or cannot be edited.",
+  "error.message_refused": "The server does not allow this text.",
+  "error.muted": "You are muted.",
+  "error.not_allowed": "This is not allowed here.",
+  "error.not_granted": "This is not allowed here.",
+  "error.not_logged_in": "Your login has ended. Log in again.",
+  "error.not_moderator": "Only moderators can do this.",
+  "error.not_on_allowlist": "You are not on this chat's allowlist.",
+  "error.offline": "There is no connection. Try again later.",
+  "error.rate_limited": "That was too fast. Wait a moment, and try again.",
+  "error.refused": "The server does not allow this text.",
+  "error.search_off": "Search is not available.",
+  "error.slow_mode": "Slow mode is on. Wait before you send again.",
+  "error.stopped": "Not connected.",
+  "error.target_is_moderator": "You cannot do this to a moderator.",
+  "error.too_large": "This message is too large.",
+  "error.too_late": "It is too late to change this message.",
+  "error.too_many_mentions": "This message mentions too many users.",
+  "error.unavailable": "The server has not confirmed this. Try again.",
+  "error.unknown": "That has not worked. Try again.",
+  "error.upload_failed": "The upload has failed.",
+  "error.version_conflict": "This message was edited elsewhere in the meantime. Save again to replace that text."
+};
+
+// src/elements/texts/zh.ts
+var CHINESE = {
+  // The list of chats
+  chats: "\u4F1A\u8BDD",
+  noChats: "\u8FD8\u6CA1\u6709\u4F1A\u8BDD",
+  noChat: "\u8BF7\u9009\u62E9\u4E00\u4E2A\u4F1A\u8BDD\u3002",
+  moreChats: "\u66F4\u591A\u4F1A\u8BDD",
+  typing: "\u6B63\u5728\u8F93\u5165\u2026",
+  ownPreview: "\u6211\uFF1A{text}",
+  preview: "{name}\uFF1A{text}",
+  muted: "\u5DF2\u514D\u6253\u6270",
+  mentionsYou: "\u6709\u4EBA\u63D0\u5230\u4F60",
+  unreadCount: "{count} \u6761\u672A\u8BFB",
+  markedUnread: "\u5DF2\u6807\u4E3A\u672A\u8BFB",
+  // The header of a chat
+  back: "\u8FD4\u56DE\u4F1A\u8BDD\u5217\u8868",
+  memberCount: "{count} \u4F4D\u6210\u5458",
+  chatActions: "\u4F1A\u8BDD\u64CD\u4F5C",
+  markUnread: "\u6807\u4E3A\u672A\u8BFB",
+  mute: "\u6D88\u606F\u514D\u6253\u6270",
+  unmute: "\u53D6\u6D88\u514D\u6253\u6270",
+  pinChat: "\u7F6E\u9876\u4F1A\u8BDD",
+  unpinChat: "\u53D6\u6D88\u7F6E\u9876\u4F1A\u8BDD",
+  pinned: "\u5DF2\u7F6E\u9876",
+  pinnedNumber: "\u7F6E\u9876 {number}/{count}",
+  confirmUnpin: "\u8981\u5BF9\u6240\u6709\u4EBA\u53D6\u6D88\u7F6E\u9876\u8FD9\u6761\u6D88\u606F\u5417\uFF1F",
+  // Messages
+  messages: "\u6D88\u606F\u5217\u8868",
+  noMessages: "\u8FD8\u6CA1\u6709\u6D88\u606F",
+  newMessages: "\u4EE5\u4E0B\u662F\u65B0\u6D88\u606F",
+  olderMessages: "\u66F4\u65E9\u7684\u6D88\u606F",
+  newerMessages: "\u66F4\u65B0\u7684\u6D88\u606F",
+  toEnd: "\u56DE\u5230\u6700\u65B0\u6D88\u606F",
+  today: "\u4ECA\u5929",
+  yesterday: "\u6628\u5929",
+  system: "\u7CFB\u7EDF",
+  recalled: "\u6D88\u606F\u5DF2\u64A4\u56DE",
+  recalledBy: "\u5DF2\u88AB {name} \u64A4\u56DE",
+  deleted: "\u6D88\u606F\u5DF2\u5220\u9664",
+  removed: "\u5DF2\u64A4\u56DE\u6216\u5220\u9664",
+  missing: "\u65E0\u6CD5\u67E5\u770B\u8FD9\u6761\u6D88\u606F",
+  unknownType: "\u6682\u4E0D\u652F\u6301\u663E\u793A\u8FD9\u6761\u6D88\u606F\u3002",
+  picture: "\u56FE\u7247",
+  attachment: "\u9644\u4EF6",
+  showAll: "\u5C55\u5F00\u5168\u6587",
+  copyCode: "\u590D\u5236\u4EE3\u7801",
+  edited: "\u5DF2\u7F16\u8F91",
+  incomplete: "\u4E0D\u5B8C\u6574",
+  uploading: "\u4E0A\u4F20\u4E2D\u2026",
+  sending: "\u53D1\u9001\u4E2D\u2026",
+  sent: "\u5DF2\u53D1\u9001",
+  read: "\u5DF2\u8BFB",
+  readCount: "{read}/{all} \u4EBA\u5DF2\u8BFB",
+  notSent: "\u672A\u53D1\u9001",
+  notSentBecause: "\u672A\u53D1\u9001\uFF1A{reason}",
+  oneTyping: "{names} \u6B63\u5728\u8F93\u5165\u2026",
+  manyTyping: "{names} \u6B63\u5728\u8F93\u5165\u2026",
+  thinking: "{name} \u6B63\u5728\u601D\u8003\u2026",
+  attemptFailed: "{name} \u6682\u65F6\u672A\u80FD\u56DE\u7B54\u3002",
+  stopAnswer: "\u505C\u6B62",
+  answerStopped: "\u5DF2\u505C\u6B62",
+  // Actions on a message
+  messageActions: "\u6D88\u606F\u64CD\u4F5C",
+  reply: "\u56DE\u590D",
+  copy: "\u590D\u5236",
+  copied: "\u5DF2\u590D\u5236",
+  edit: "\u7F16\u8F91",
+  pin: "\u7F6E\u9876",
+  unpin: "\u53D6\u6D88\u7F6E\u9876",
+  recall: "\u64A4\u56DE",
+  confirmRecall: "\u8981\u5BF9\u6240\u6709\u4EBA\u64A4\u56DE\u8FD9\u6761\u6D88\u606F\u5417\uFF1F",
+  retry: "\u91CD\u8BD5",
+  discard: "\u5220\u9664",
+  report: "\u4E3E\u62A5",
+  confirmReport: "\u8BF7\u9009\u62E9\u4E3E\u62A5\u539F\u56E0",
+  reportSpam: "\u5783\u573E\u4FE1\u606F",
+  reportAbuse: "\u8FB1\u9A82\u6216\u9A9A\u6270",
+  reportOther: "\u5176\u4ED6\u539F\u56E0",
+  reported: "\u5DF2\u4E3E\u62A5\uFF0C\u611F\u8C22\u4F60\u7684\u53CD\u9988\u3002",
+  block: "\u62C9\u9ED1 {name}",
+  confirmBlock: "\u8981\u62C9\u9ED1 {name} \u5417\uFF1F\u4F60\u5C06\u4E0D\u518D\u6536\u5230\u5BF9\u65B9\u7684\u6D88\u606F\u3002",
+  unblock: "\u53D6\u6D88\u62C9\u9ED1 {name}",
+  blockedUsers: "\u9ED1\u540D\u5355",
+  youBlocked: "\u4F60\u5DF2\u62C9\u9ED1 {name}\u3002",
+  // The message field
+  message: "\u6D88\u606F",
+  placeholder: "\u8F93\u5165\u6D88\u606F",
+  replyTo: "\u56DE\u590D {name}",
+  editing: "\u7F16\u8F91\u4F60\u7684\u6D88\u606F",
+  send: "\u53D1\u9001",
+  save: "\u4FDD\u5B58",
+  attach: "\u6DFB\u52A0\u56FE\u7247\u6216\u6587\u4EF6",
+  removeFile: "\u79FB\u9664 {name}",
+  tooManyFiles: "\u4E00\u6B21\u6700\u591A\u53D1\u9001 10 \u4E2A\u6587\u4EF6\u3002",
+  mention: "\u9009\u62E9\u8981\u63D0\u9192\u7684\u4EBA",
+  everybody: "\u6240\u6709\u4EBA",
+  readOnly: "\u4F60\u4E0D\u80FD\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u4E2D\u53D1\u8A00\u3002",
+  mutedUntil: "\u4F60\u5DF2\u88AB\u7981\u8A00\uFF0C{time} \u89E3\u9664\u3002",
+  // Search
+  search: "\u641C\u7D22",
+  searchMessages: "\u641C\u7D22\u6D88\u606F",
+  searchChat: "\u641C\u7D22\u804A\u5929\u8BB0\u5F55",
+  clearSearch: "\u6E05\u9664\u641C\u7D22",
+  searching: "\u6B63\u5728\u641C\u7D22\u2026",
+  hits: "\u641C\u7D22\u7ED3\u679C",
+  hitCount: "\u627E\u5230 {count} \u6761\u6D88\u606F",
+  noHits: "\u6CA1\u6709\u540C\u65F6\u5305\u542B\u8FD9\u4E9B\u8BCD\u7684\u6D88\u606F\u3002",
+  moreHits: "\u66F4\u591A\u7ED3\u679C",
+  newerHits: "\u8F83\u65B0\u7684\u7ED3\u679C",
+  // Members and presence
+  members: "\u6210\u5458",
+  moreMembers: "\u66F4\u591A\u6210\u5458",
+  previousMembers: "\u524D\u9762\u7684\u6210\u5458",
+  you: "\u6211",
+  moderator: "\u7BA1\u7406\u5458",
+  openChat: "\u53D1\u6D88\u606F",
+  onlineCount: "{count} \u4F4D\u6210\u5458\uFF0C{online} \u4EBA\u5728\u7EBF",
+  onlyYou: "\u53EA\u6709\u4F60",
+  userOnline: "\u5728\u7EBF",
+  userOffline: "\u79BB\u7EBF",
+  lastSeen: "\u6700\u540E\u5728\u7EBF\uFF1A{time}",
+  // All parts
+  cancel: "\u53D6\u6D88",
+  close: "\u5173\u95ED",
+  loading: "\u52A0\u8F7D\u4E2D\u2026",
+  offline: "\u8FDE\u63A5\u65AD\u5F00\uFF0C\u6B63\u5728\u91CD\u8FDE\u2026",
+  // Errors, by their code
+  "error.banned": "\u5DF2\u88AB\u5C01\u7981\u3002",
+  "error.blocked": "\u4F60\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u7684\u9ED1\u540D\u5355\u4E2D\u3002",
+  "error.channel_banned": "\u5DF2\u88AB\u5C01\u7981\u3002",
+  "error.channel_not_accessible": "\u4F60\u4E0D\u662F\u8BE5\u7FA4\u6210\u5458\u3002",
+  "error.content_epoch_conflict": "\u670D\u52A1\u5668\u521A\u4ECE\u5907\u4EFD\u6062\u590D\uFF0C\u8BF7\u6838\u5BF9\u6D88\u606F\u540E\u91CD\u8BD5\u3002",
+  "error.daily_limit": "\u5DF2\u8FBE\u5230\u4ECA\u5929\u7684\u4E0A\u9650\uFF0C\u8BF7\u660E\u5929\u518D\u8BD5\u3002",
+  "error.disbanded": "\u7FA4\u5DF2\u89E3\u6563\u3002",
+  "error.file_lost": "\u6587\u4EF6\u5DF2\u5931\u6548\uFF0C\u8BF7\u91CD\u65B0\u6DFB\u52A0\u3002",
+  "error.limit_reached": "\u6570\u91CF\u5DF2\u8FBE\u4E0A\u9650\uFF0C\u8BF7\u5148\u79FB\u9664\u4E00\u9879\u3002",
+  "error.message_locked": "\u8FD9\u6761\u6D88\u606F\u4E0D\u80FD\u4FEE\u6539\u3002",
+  "error.message_not_found": "\u8FD9\u6761\u6D88\u606F\u5DF2\u4E0D\u5B58\u5728\u3002",
+  "error.message_not_updatable": "\u8FD9\u6761\u6D88\u606F\u5DF2\u64A4\u56DE\u6216\u4E0D\u80FD\u7F16\u8F91\u3002",
+  "error.message_refused": "\u670D\u52A1\u5668\u4E0D\u5141\u8BB8\u8FD9\u6BB5\u5185\u5BB9\u3002",
+  "error.muted": "\u4F60\u5DF2\u88AB\u7981\u8A00\u3002",
+  "error.not_allowed": "\u8FD9\u91CC\u4E0D\u5141\u8BB8\u8FD9\u6837\u505A\u3002",
+  "error.not_granted": "\u8FD9\u91CC\u4E0D\u5141\u8BB8\u8FD9\u6837\u505A\u3002",
+  "error.not_logged_in": "\u767B\u5F55\u5DF2\u5931\u6548\uFF0C\u8BF7\u91CD\u65B0\u767B\u5F55\u3002",
+  "error.not_moderator": "\u53EA\u6709\u7BA1\u7406\u5458\u53EF\u4EE5\u8FD9\u6837\u505A\u3002",
+  "error.not_on_allowlist": "\u4F60\u4E0D\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u7684\u767D\u540D\u5355\u4E2D\u3002",
+  "error.offline": "\u7F51\u7EDC\u672A\u8FDE\u63A5\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
+  "error.rate_limited": "\u64CD\u4F5C\u592A\u9891\u7E41\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
+  "error.refused": "\u670D\u52A1\u5668\u4E0D\u5141\u8BB8\u8FD9\u6BB5\u5185\u5BB9\u3002",
+  "error.search_off": "\u641C\u7D22\u529F\u80FD\u672A\u5F00\u542F\u3002",
+  "error.slow_mode": "\u6162\u901F\u6A21\u5F0F\u5DF2\u5F00\u542F\uFF0C\u8BF7\u7A0D\u540E\u518D\u53D1\u3002",
+  "error.stopped": "\u672A\u8FDE\u63A5\u3002",
+  "error.target_is_moderator": "\u4E0D\u80FD\u5BF9\u7BA1\u7406\u5458\u8FD9\u6837\u505A\u3002",
+  "error.too_large": "\u8FD9\u6761\u6D88\u606F\u592A\u5927\u3002",
+  "error.too_late": "\u5DF2\u8D85\u8FC7\u53EF\u4EE5\u4FEE\u6539\u8FD9\u6761\u6D88\u606F\u7684\u65F6\u95F4\u3002",
+  "error.too_many_mentions": "\u8FD9\u6761\u6D88\u606F\u63D0\u5230\u7684\u4EBA\u592A\u591A\u3002",
+  "error.unavailable": "\u670D\u52A1\u5668\u6CA1\u6709\u786E\u8BA4\u8FD9\u6B21\u64CD\u4F5C\uFF0C\u8BF7\u91CD\u8BD5\u3002",
+  "error.unknown": "\u64CD\u4F5C\u5931\u8D25\uFF0C\u8BF7\u91CD\u8BD5\u3002",
+  "error.upload_failed": "\u4E0A\u4F20\u5931\u8D25\u3002",
+  "error.version_conflict": "\u8FD9\u6761\u6D88\u606F\u521A\u521A\u5728\u522B\u5904\u88AB\u7F16\u8F91\u8FC7\u3002\u518D\u6B21\u4FDD\u5B58\uFF0C\u5C31\u4F1A\u7528\u4F60\u7684\u5185\u5BB9\u66FF\u6362\u5B83\u3002"
+};
+
+// src/elements/texts/words.ts
+var DAY_MS = 864e5;
+var HALF_YEAR_MS = 182 * DAY_MS;
+function findLanguage(element) {
+  const { host } = element.getRootNode();
+  return element.closest("[lang]")?.getAttribute("lang") || (host ? findLanguage(host) : navigator.language);
+}
+function toMidnightMs(timestamp) {
+  return new Date(timestamp * 1e3).setHours(0, 0, 0, 0);
+}
+function describeClock() {
+  const now = /* @__PURE__ */ new Date();
+  return `${now.toDateString()} ${now.getTimezoneOffset()} ${new Date(+now - HALF_YEAR_MS).getTimezoneOffset()}`;
+}
+function createFormat(language, options) {
+  try {
+    return new Intl.DateTimeFormat(navigator.language.startsWith(language) ? navigator.language : language, options);
+  } catch {
+    return new Intl.DateTimeFormat(void 0, options);
+  }
+}
+var Words = class _Words {
+  language;
+  #client;
+  #replacements;
+  #texts;
+  #markdown;
+  #messageTexts;
+  #clock = describeClock();
+  #todayMs = toMidnightMs(Date.now() / 1e3);
+  #timeFormat;
+  #dayFormat;
+  constructor(client, language, texts, markdown) {
+    this.language = language;
+    this.#client = client;
+    this.#replacements = JSON.stringify(texts ?? {});
+    this.#texts = { .../^zh/i.test(language) ? CHINESE : ENGLISH, ...JSON.parse(this.#replacements) };
+    this.#markdown = markdown;
+    this.#messageTexts = new MessageTexts(markdown, (uid) => this.nameMentioned(uid));
+    this.#timeFormat = createFormat(language, { timeStyle: "short" });
+    this.#dayFormat = createFormat(language, { dateStyle: "medium" });
+  }
+  /** Returns this object if its results are still right, and otherwise a new one. */
+  update(language, texts, markdown) {
+    const hasSameTexts = language === this.language && JSON.stringify(texts ?? {}) === this.#replacements;
+    const isSame = hasSameTexts && markdown === this.#markdown && describeClock() === this.#clock;
+    return isSame ? this : new _Words(this.#client, language, texts, markdown);
+  }
+  /** Returns a text, with a value in the place of each {name}. */
+  get(name, values = {}) {
+    return (this.#texts[name] ?? "").replace(
+      /\{(\w+)\}/g,
+      (placeholder, key) => isolate(`${values[key] ?? placeholder}`)
+    );
+  }
+  nameUser(uid) {
+    return toLine(`${this.#client.profile(uid).name || uid}`) || this.get("system");
+  }
+  nameMentioned(uid) {
+    return uid === EVERYBODY ? this.get("everybody") : this.nameUser(uid);
+  }
+  nameChat(chat) {
+    return toLine(`${chat.profile.name || chat.id}`) || this.get("system");
+  }
+  /** Returns the parts of a message's text. */
+  parse(message, isExpanded) {
+    return this.#messageTexts.parse(message, isExpanded);
+  }
+  /** Returns one line without markup for a message or a quote. */
+  summarize(message) {
+    const { image, file, fromUid } = message;
+    if ("isRemoved" in message && message.isRemoved) {
+      const { revoker } = message;
+      const recalled = revoker === fromUid ? "recalled" : "recalledBy";
+      return revoker ? this.get(recalled, { name: this.nameUser(revoker) }) : this.get("deleted");
+    }
+    const line = this.#messageTexts.summarize(message);
+    if (image || file) {
+      return line || toLine(file?.name || this.get(image ? "picture" : "attachment"));
+    }
+    return line || ("isStreaming" in message && message.isStreaming ? "\u2026" : this.get("message"));
+  }
+  describeError(error) {
+    const exactCode = error?.code;
+    return this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
+  }
+  formatTime(timestamp) {
+    return this.#timeFormat.format(timestamp * 1e3);
+  }
+  formatDay(timestamp) {
+    const recent = ["today", "yesterday"][this.#countDaysSince(timestamp)];
+    return recent ? this.get(recent) : this.#dayFormat.format(timestamp * 1e3);
+  }
+  /** Returns the time for today, and the day for others. */
+  formatMoment(timestamp) {
+    return this.#countDaysSince(timestamp) === 0 ? this.formatTime(timestamp) : this.formatDay(timestamp);
+  }
+  #countDaysSince(timestamp) {
+    return Math.round((this.#todayMs - toMidnightMs(timestamp)) / DAY_MS);
+  }
+};
+
+// src/elements/messages/selection.ts
+function saveSelection(container) {
+  const root = container.getRootNode();
+  const selection = root.getSelection?.() ?? container.ownerDocument.getSelection();
+  if (!selection?.anchorNode || !selection.focusNode) {
+    return () => {
+    };
+  }
+  const points = [
+    [selection.anchorNode, selection.anchorOffset],
+    [selection.focusNode, selection.focusOffset]
+  ];
+  const positions = points.map((point) => findPosition(container, point));
+  return () => {
+    if (positions.some((each) => each !== void 0)) {
+      const [anchor, focus] = points.map((point, index) => {
+        const position = positions[index];
+        return position === void 0 ? point : findPoint(container, position);
+      });
+      selection.setBaseAndExtent(...anchor, ...focus);
+    }
+  };
+}
+function findPosition(container, [node, offset]) {
+  if (!container.contains(node)) {
+    return void 0;
+  }
+  const range = container.ownerDocument.createRange();
+  range.setStart(container, 0);
+  range.setEnd(node, offset);
+  return range.toString().length;
+}
+function findPoint(container, position) {
+  const walker = container.ownerDocument.createTreeWalker(container, NodeFilter.SHOW_TEXT);
+  let leftCount = position;
+  while (walker.nextNode()) {
+    const { length } = walker.currentNode;
+    if (leftCount <= length) {
+      return [walker.currentNode, leftCount];
+    }
+    leftCount -= length;
+  }
+  return [container, container.childNodes.length];
+}
+
 // src/elements/messages/app-contents.ts
 function hasSameContent(one, other) {
   const fields = ["text", "state", "isStreaming", "isRemoved"];
@@ -3330,24 +4571,31 @@ var AppContents = class {
     for (const message of renderer ? messages : []) {
       const old = before.get(message.key);
       const isKept = old && old.renderer === renderer && hasSameContent(old.message, message);
-      if (isKept) {
+      const wrapper = isKept ? old.wrapper : this.#render(message, old?.wrapper);
+      if (wrapper) {
         before.delete(message.key);
       }
-      this.#contents.set(message.key, { message, renderer, wrapper: isKept ? old.wrapper : this.#render(message) });
+      this.#contents.set(message.key, { message, renderer, wrapper });
     }
     for (const { wrapper } of before.values()) {
       wrapper?.remove();
     }
   }
-  #render(message) {
+  /** Puts the app's content into the message's wrapper, or into a new one. The user's selection in it stays. */
+  #render(message, old) {
+    const restoreSelection = old && saveSelection(old);
     const content = !message.isRemoved && callApp(() => this.#host.renderMessage?.(message));
     if (!content) {
       return void 0;
     }
-    const wrapper = document.createElement("div");
+    const wrapper = old ?? this.#host.appendChild(document.createElement("div"));
     wrapper.slot = `message-${message.key}`;
-    callApp(() => wrapper.append(content));
-    this.#host.append(wrapper);
+    callApp(() => {
+      if (content !== wrapper.firstChild) {
+        wrapper.replaceChildren(content);
+      }
+      restoreSelection?.();
+    });
     return wrapper;
   }
 };
@@ -3400,19 +4648,111 @@ function formatSize(bytes) {
   return bytes > 0 ? `${Number((bytes / 1e3 ** power).toFixed(1))} ${SIZE_UNITS[power]}` : "";
 }
 
+// src/elements/messages/text.ts
+var INLINE_TAGS = { emphasis: "em", strong: "strong", struck: "s" };
+var BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };
+var FIRST_HEADING_LEVEL = 3;
+var LAST_HEADING_LEVEL = 6;
+function drawParts(context, parts) {
+  return new TextDrawing(context).drawAll(parts);
+}
+var TextDrawing = class {
+  #context;
+  /** The written levels of the headings above the present place. The drawn levels skip none, for screen readers. */
+  #outline = [];
+  constructor(context) {
+    this.#context = context;
+  }
+  drawAll(parts) {
+    return parts.map((part) => typeof part === "string" ? part : this.#draw(part));
+  }
+  #draw(part) {
+    const { parts } = part;
+    switch (part.kind) {
+      case "emphasis":
+      case "strong":
+      case "struck":
+        return h(INLINE_TAGS[part.kind], {}, ...this.drawAll(parts));
+      case "mention":
+        return h("b.mention", { dir: "auto" }, toPlainText(parts));
+      case "code":
+        return h("code", { dir: "auto" }, toPlainText(parts));
+      case "link":
+        return this.#drawLink(part.address, parts);
+      case "paragraph":
+      case "quote":
+        return h(BLOCK_TAGS[part.kind], { dir: findDirection(parts) }, ...this.drawAll(parts));
+      case "heading":
+        return this.#drawHeading(part.level, parts);
+      case "list": {
+        const props = { start: part.start, dir: findDirection(parts) };
+        return h(part.start === void 0 ? "ul" : "ol", props, ...this.drawAll(parts));
+      }
+      case "item":
+        return h("li", {}, ...this.drawAll(parts));
+      case "codeBlock":
+        return this.#drawCode(part.language, toPlainText(parts));
+      case "table":
+        return this.#drawTable(parts);
+      default:
+        return h("hr");
+    }
+  }
+  #drawLink(address, parts) {
+    const text = toPlainText(parts);
+    const label = text.trim() ? this.drawAll(parts) : [toLine(address)];
+    const link = checkLink(address, text.trim() ? text : address);
+    return h(
+      "a",
+      link ? { href: link.href, ...EXTERNAL_LINK } : {},
+      h("bdi", {}, ...label),
+      link?.host && h("bdi.host", { dir: "ltr" }, ` (${link.host})`)
+    );
+  }
+  #drawHeading(level, parts) {
+    this.#outline = [...this.#outline.filter((each) => each < level), level];
+    const drawnLevel = Math.min(FIRST_HEADING_LEVEL + this.#outline.length - 1, LAST_HEADING_LEVEL);
+    const tag = parts.length > 0 ? `h${drawnLevel}` : "p";
+    return h(`${tag}.heading.level-${level}`, { dir: findDirection(parts) }, ...this.drawAll(parts));
+  }
+  #drawCode(language, code) {
+    const { words, notices } = this.#context;
+    const copy = () => navigator.clipboard.writeText(code).then(() => notices.confirm("copied"));
+    const button = navigator.clipboard && drawIconButton("copy", words.get("copyCode"), { onclick: () => notices.attempt(copy) });
+    return h(
+      "div.code",
+      { dir: "ltr" },
+      h("div.code-bar", {}, h("span.clipped", {}, toLine(language)), button),
+      h("pre", { tabindex: 0 }, h("code", {}, code))
+    );
+  }
+  #drawTable(rows) {
+    const [header, ...body] = rows.map((row, index) => {
+      const cells = row.parts;
+      const drawn = cells.map(({ alignment, parts }) => {
+        const tag = index === 0 && parts.length > 0 ? "th" : "td";
+        return h(tag, { class: alignment && `align-${alignment}` }, ...this.drawAll(parts));
+      });
+      return h("tr", {}, ...drawn);
+    });
+    const table = h("table", {}, h("thead", {}, header), h("tbody", {}, ...body));
+    return h("div.table", { tabindex: 0, dir: findDirection(rows) }, table);
+  }
+};
+
 // src/elements/messages/bubble.ts
-var TEXT_LIMIT_CHARS = 1e4;
+var LONG_TEXT_CHARS = 300;
 function drawBubble(context, message, options) {
   const { words } = context;
   const { reply, isRemoved, progress } = message;
   const { slot } = options;
   return h(
     "div.bubble",
-    {},
+    { class: !slot && message.text.length > LONG_TEXT_CHARS && "long" },
     !isRemoved && reply && drawQuote(words, reply, options.jumpTo),
     !isRemoved && !slot && drawAttachment(context, message),
     message.isSending && progress !== void 0 && h("progress", { value: progress, "aria-label": words.get("uploading") }),
-    slot ? h("slot", { name: slot }) : drawText(words, message, options),
+    slot ? h("slot", { name: slot }) : drawText(context, message, options),
     drawMeta(context, message)
   );
 }
@@ -3439,10 +4779,11 @@ function drawQuote(words, reply, jumpTo) {
     "button.quote",
     { disabled: state !== "found" || messageSeq === 0, onclick: () => jumpTo(messageSeq) },
     fromUid && h("strong.clipped", {}, words.nameUser(fromUid)),
-    h("span.clipped", {}, state === "found" ? words.summarize(reply) : absence)
+    h("span.clipped", { dir: "auto" }, state === "found" ? words.summarize(reply) : absence)
   );
 }
-function drawText(words, message, { isExpanded, expand }) {
+function drawText(context, message, { isExpanded, expand }) {
+  const { words } = context;
   const { text, content, isStreaming } = message;
   if (message.isRemoved) {
     return h("span.words.absent", {}, words.summarize(message));
@@ -3451,15 +4792,13 @@ function drawText(words, message, { isExpanded, expand }) {
     const name = [FILE, IMAGE].includes(content.type) && typeof content.name === "string" && toLine(content.name);
     return !message.image && !message.file && h("span.words.absent", {}, name || words.get("unknownType"));
   }
-  const shown = isExpanded ? text : text.slice(0, TEXT_LIMIT_CHARS);
-  const parts = splitText(shown, indexNames(words, listMentioned(message))).map((part, index) => {
-    if (index % 2 === 0) {
-      return part;
-    }
-    return part.startsWith("@") ? h("b.mention", {}, part) : h("a", { href: part, dir: "ltr", ...EXTERNAL_LINK }, part);
-  });
-  const more = shown.length < text.length && h("button.pager", { onclick: expand }, words.get("showAll"));
-  return h("span.words", { class: isStreaming && "streaming", dir: "auto" }, ...parts, more);
+  const { parts, isMarkdown: isMarkdown2, isFolded } = words.parse(message, isExpanded);
+  return h(
+    isMarkdown2 ? "div.words.markdown" : "span.words",
+    { class: isStreaming && "streaming", dir: findDirection(parts) ?? "auto" },
+    ...drawParts(context, parts),
+    isFolded && h("button.pager", { key: "more", onclick: expand }, words.get("showAll"))
+  );
 }
 function drawMeta(context, message) {
   const { client, words } = context;
@@ -3563,8 +4902,8 @@ var Rows = class {
     const { client, words } = this.#context;
     const { fromUid, revoker, reply, reactions } = message;
     const reactors = reactions.slice(0, NAMED_REACTIONS_COUNT).map((each) => each.uid);
-    const uids = [fromUid, revoker, reply?.fromUid, ...reactors, ...listMentioned(message)];
-    return [client.profile(fromUid).avatar, ...uids.map((uid) => uid && nameMentioned(words, uid))];
+    const uids = [fromUid, revoker, reply?.fromUid, ...reactors, ...listUidsToMatch(message)];
+    return [client.profile(fromUid).avatar, ...uids.map((uid) => uid && words.nameMentioned(uid))];
   }
   #drawRow(message, place) {
     const { words } = this.#context;
@@ -4423,7 +5762,7 @@ var View = class {
     this.client = client;
     this.redraw = redraw;
     this.choose = choose;
-    this.words = new Words(client, findLanguage(host), void 0);
+    this.words = new Words(client, findLanguage(host), void 0, host.markdown);
     this.notices = new Notices(this);
     this.menu = new Menu(this, this.notices);
     this.#root = host.shadowRoot;
@@ -4467,7 +5806,7 @@ var View = class {
   }
   draw(texts) {
     const focused = this.#root.activeElement;
-    this.words = this.words.update(findLanguage(this.host), texts);
+    this.words = this.words.update(findLanguage(this.host), texts, this.host.markdown);
     this.#followChat();
     patch(this.#root, [this.#drawFrame()]);
     this.#conversation?.onDrawn();

@@ -79,6 +79,11 @@ test("a mention is of everybody, or has the user in a list", () => {
   );
 });
 
+test("new words keep whom a text mentions, but not the ranges in the old words", () => {
+  const old = { type: 1, content: "@Bob", mention: { uids: ["bob"], ranges: [{ uid: "bob", offset: 0, length: 4 }] } };
+  assert.deepEqual(toEditedContent(old, "@Eve @Bob").mention, { uids: ["bob"] });
+});
+
 test("new words keep the rest of a text or a file, and replace any other content", () => {
   for (const old of [
     { type: 1, mention: {} },

@@ -46,6 +46,8 @@ export interface Reply extends CheckedContent {
    * Absent if the reply names no seq. "copy": the sender's unchecked words, which only a client without chats has.
    */
   readonly state?: "loading" | "found" | "removed" | "missing" | "copy";
+  /** @internal The original counts as a bot's. */
+  readonly isBot?: boolean;
 }
 
 export function toText(value: unknown): string {
@@ -103,6 +105,11 @@ export function checkCopy(content: RawContent): Reply | undefined {
   );
 }
 
+/** @internal A server of 0.7 does not mark its bots' messages, so without the mark a stream stands for a bot. */
+export function isOfBot(message: { isBot?: boolean; isStreaming?: boolean; streamed?: string | undefined }): boolean {
+  return message.isBot ?? (message.isStreaming || message.streamed !== undefined);
+}
+
 /** Whether a content may mention the user. Only the server decides whether it does. */
 export function mayMention({ mention }: RawContent, uid: string): boolean {
   return Boolean(mention?.all) || (Array.isArray(mention?.uids) && mention.uids.includes(uid));
@@ -115,7 +122,12 @@ export function toContent(content: Content): object {
 /** Returns the new content of an edited message. New words keep all else: a picture, the mentions, the reply. */
 export function toEditedContent(old: RawContent | undefined, content: Content): object {
   const takesWords = old?.type === TEXT || typeof old?.content === "string" || typeof old?.url === "string";
-  return typeof content === "string" && takesWords ? { ...old, content } : toContent(content);
+  if (typeof content !== "string" || !takesWords) {
+    return toContent(content);
+  }
+  // The ranges of the mentions are places in the old words.
+  const { ranges, ...mention } = old?.mention ?? {};
+  return { ...old, content, ...(ranges && { mention }) };
 }
 
 /** Returns the field `reply` of a content that answers the message. senderName: without it, there is no copy. */

@@ -3,6 +3,7 @@
  *
  * The elements use no library, because they ship as one file without imports or third-party code.
  */
+import { countCommonStart } from "./text-model/characters.js";
 
 /** Attributes, and `key` for lists, `ref` to get the element, `style` as an object, and listeners such as `onclick`. */
 export type Props = Readonly<Record<string, unknown>>;
@@ -88,7 +89,10 @@ function update(mounted: Mounted, child: VNode | string): void {
   }
   mounted.drawn = child;
   if (typeof child === "string") {
-    node.nodeValue = child;
+    // A selection survives only in the characters that are not replaced.
+    const { data } = node as Text;
+    const keptCount = countCommonStart(data, child);
+    (node as Text).replaceData(keptCount, data.length, child.slice(keptCount));
     return;
   }
   const old = (drawn as VNode | undefined)?.props ?? {};

@@ -35,7 +35,7 @@ export class View implements Context {
     this.client = client;
     this.redraw = redraw;
     this.choose = choose;
-    this.words = new Words(client, findLanguage(host), undefined);
+    this.words = new Words(client, findLanguage(host), undefined, host.markdown);
     this.notices = new Notices(this);
     this.menu = new Menu(this, this.notices);
     this.#root = host.shadowRoot as ShadowRoot;
@@ -87,7 +87,7 @@ export class View implements Context {
 
   draw(texts: Texts | null | undefined): void {
     const focused = this.#root.activeElement as HTMLElement | null;
-    this.words = this.words.update(findLanguage(this.host), texts);
+    this.words = this.words.update(findLanguage(this.host), texts, this.host.markdown);
     this.#followChat();
     patch(this.#root, [this.#drawFrame()]);
     this.#conversation?.onDrawn();

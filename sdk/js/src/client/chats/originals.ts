@@ -4,7 +4,7 @@
  * The sender of a reply can write any copy into it, and a copy outlives edits and erasures. So a quote shows only the
  * original. Originals outside the chat's messages are kept here, and the chat's changes reach them too.
  */
-import type { Reply } from "../content.js";
+import { isOfBot, type Reply } from "../content.js";
 import type { Message } from "../message.js";
 
 /** null: the user cannot see such a message. undefined: it has not been read. */
@@ -27,7 +27,7 @@ export function withOriginal(message: Message, original: Original): Message {
   }
   const { messageId, messageSeq, fromUid, text, image, file, isRemoved } = original;
   const quote: Reply = { messageId, messageSeq, fromUid, text, image, file, state: isRemoved ? "removed" : "found" };
-  return { ...message, reply: quote };
+  return { ...message, reply: isOfBot(original) ? { ...quote, isBot: true } : quote };
 }
 
 export class Originals {

@@ -4,13 +4,17 @@ import { TEXT } from "../../client/content.js";
 import type { Chat, Message } from "../../wukong-client.js";
 import { isAllowed, isAllowedOn } from "../action-rules.js";
 import { type Context, mayChange } from "../context.js";
-import { drawIconButton, isForInputMethod } from "../controls.js";
+import { drawIconButton, isTouchScreen, KEEPS_KEYS } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
+import { findMentions, parsePlain } from "../text-model/message-text.js";
+import { findDirection } from "../text-model/parts.js";
 import { type Draft, getDraft } from "./draft.js";
 import { FilePicker } from "./file-picker.js";
+import { decideKey, type KeyAction } from "./keys.js";
 import { saveEdit, sendDraft } from "./submit.js";
 import { Suggestions } from "./suggestions.js";
+import { followInput } from "./writing.js";
 
 /** Each sign of typing reaches all members, so larger groups and live rooms have none. */
 const TYPING_MEMBERS_LIMIT_COUNT = 100;
@@ -48,10 +52,15 @@ export class Composer {
     return isPossible && isAllowedOn(this.#context, "edit", this.#chat, message);
   }
 
-  /** Sets what the field is for: a reply, an edit, or without either a new message. */
-  begin({ replyTo, edited }: { replyTo?: Message; edited?: Message } = {}): void {
-    this.#draft.replyTo = replyTo;
-    this.#draft.editing = edited && { message: edited, text: edited.text };
+  /** Makes the field that of a reply or an edit. What the user has begun before waits. */
+  begin(subject: { replyTo: Message } | { edited: Message }): void {
+    if ("replyTo" in subject) {
+      this.#draft.beginReply(subject.replyTo);
+    } else {
+      const { edited } = subject;
+      const picks = findMentions(edited, (uid) => this.#context.words.nameMentioned(uid));
+      this.#draft.beginEdit(edited, { text: edited.text, picks });
+    }
     this.#context.focus("textarea");
   }
 
@@ -74,16 +83,19 @@ export class Composer {
       this.#suggestions.draw(),
       this.#drawSubject(),
       this.files.drawFiles(),
-      h("div.entry", {}, this.files.drawButton(), h("div.field", {}, this.#drawField()), send),
+      h("div.entry", {}, this.files.drawButton(), h("div.field", KEEPS_KEYS, this.#drawField()), send),
     );
   }
 
   onDrawn(): void {
-    const { text } = this.#draft;
+    const { text, picks } = this.#draft.writing;
     // Assigning even the same text would disturb an input method.
     if (this.#field && this.#field.value !== text) {
       this.#field.value = text;
     }
+    // The browser would take the direction from a leading name.
+    const direction = text.startsWith("@") && findDirection(parsePlain(text, picks));
+    this.#field?.setAttribute("dir", direction || "auto");
     // An invisible copy of the text gives the field its height, because not all browsers have `field-sizing`.
     this.#field?.parentElement?.setAttribute("data-text", text);
   }
@@ -96,8 +108,7 @@ export class Composer {
         this.#field = field;
       },
       rows: 1,
-      dir: "auto",
-      enterkeyhint: "send",
+      enterkeyhint: isTouchScreen() ? "enter" : "send",
       placeholder: words.get("placeholder"),
       "aria-label": words.get(this.#draft.editing ? "editing" : "message"),
       ...this.#suggestions.fieldProps,
@@ -124,7 +135,7 @@ export class Composer {
       {},
       drawIcon(editing ? "edit" : "reply"),
       h("p.title", {}, h("strong.clipped", {}, title), h("span.clipped.muted", {}, words.summarize(message))),
-      drawIconButton("close", words.get("cancel"), { onclick: () => this.begin() }),
+      drawIconButton("close", words.get("cancel"), { onclick: () => this.#cancel() }),
     );
   }
 
@@ -158,11 +169,11 @@ export class Composer {
     const field = event.target as HTMLTextAreaElement;
     const draft = this.#draft;
     const wasEmpty = draft.isEmpty;
-    draft.text = field.value;
+    draft.writing = followInput(draft.writing, field.value, field.selectionEnd);
     this.onDrawn();
     this.#suggestions.update(field);
     const isSmall = this.#chat.memberCount <= TYPING_MEMBERS_LIMIT_COUNT && !LIVE_TYPES.includes(this.#chat.type);
-    if (draft.text && !draft.editing && isSmall) {
+    if (field.value && !draft.editing && isSmall) {
       this.#chat.sendTyping();
     }
     if (draft.isEmpty !== wasEmpty) {
@@ -171,28 +182,42 @@ export class Composer {
   };
 
   #onKeyDown = (event: KeyboardEvent): void => {
-    if (!isForInputMethod(event) && (this.#suggestions.handleKey(event) || this.#handleKey(event))) {
+    const { writing, editing, replyTo } = this.#draft;
+    const action = decideKey(event, {
+      suggestion: this.#suggestions.state,
+      hasSubject: Boolean(editing ?? replyTo),
+      hasText: writing.text !== "",
+      isTouchScreen: isTouchScreen(),
+    });
+    if (action) {
       event.preventDefault();
       event.stopPropagation();
+      this.#keyActions[action]();
     }
   };
 
-  /** Returns whether the key has caused an action. */
-  #handleKey({ key, shiftKey }: KeyboardEvent): boolean {
-    const { text, editing, replyTo } = this.#draft;
-    const hasSubject = Boolean(editing ?? replyTo);
-    const edited =
-      key === "ArrowUp" && !text && !hasSubject && this.#chat.messages.findLast((each) => this.mayEdit(each));
-    if (key === "Enter" && !shiftKey) {
+  #keyActions: Record<KeyAction, () => void> = {
+    send: () => this.#submit(),
+    cancel: () => this.#cancel(),
+    editLast: () => {
+      const edited = this.#chat.messages.findLast((each) => this.mayEdit(each));
+      if (edited) {
+        this.begin({ edited });
+      }
+    },
+    pick: () => this.#suggestions.pick(),
+    pickAndSend: () => {
+      this.#suggestions.pick();
       this.#submit();
-    } else if (key === "Escape" && hasSubject) {
-      this.begin();
-    } else if (edited) {
-      this.begin({ edited });
-    } else {
-      return false;
-    }
-    return true;
+    },
+    nextSuggestion: () => this.#suggestions.move(1),
+    previousSuggestion: () => this.#suggestions.move(-1),
+    closeSuggestions: () => this.#suggestions.close(),
+  };
+
+  #cancel(): void {
+    this.#draft.cancel();
+    this.#context.focus("textarea");
   }
 
   #submit(): void {

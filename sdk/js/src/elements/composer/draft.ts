@@ -1,5 +1,9 @@
 /** The draft: a chat's unsent text and files. It outlives the element, and ends when the client stops. */
 import type { Chat, Message, WukongClient } from "../../wukong-client.js";
+import { BLANK, joinWritings, type Writing } from "./writing.js";
+
+/** Of one chat's unfinished edits. The oldest is dropped. */
+const EDITS_LIMIT_COUNT = 10;
 
 const draftsByClient = new WeakMap<WukongClient, Map<Chat, Draft>>();
 
@@ -24,47 +28,137 @@ export function getDraft(client: WukongClient, chat: Chat): Draft {
   return draft;
 }
 
+export interface Edit {
+  /** The message as the user saw it. */
+  readonly message: Message;
+  readonly original: Writing;
+  writing: Writing;
+}
+
+export function isChanged({ original, writing }: Edit): boolean {
+  const describe = ({ text, picks }: Writing) => JSON.stringify([text.trim(), picks.map((pick) => pick.uid).sort()]);
+  return describe(writing) !== describe(original);
+}
+
+/** The field shows the new message or one edit. The others wait, and return when that one ends. */
 export class Draft {
-  /** The text of the new message. It waits during an edit. */
-  newText = "";
   files: File[] = [];
   replyTo: Message | undefined;
-  /** The message as the user saw it, and its new text. */
-  editing: { message: Message; text: string } | undefined;
-  /** The users whom the writer has chosen from the suggestions. */
-  mentioned = new Set<string>();
+  #newWriting = BLANK;
+  #editing: Edit | undefined;
+  /** Corrections that a reply or another edit has interrupted, the latest last. */
+  #waitingEdits: Edit[] = [];
 
-  /** The text in the field. */
-  get text(): string {
-    return this.editing?.text ?? this.newText;
+  get editing(): Edit | undefined {
+    return this.#editing;
   }
 
-  set text(text: string) {
-    if (this.editing) {
-      this.editing.text = text;
+  /** What is in the field. */
+  get writing(): Writing {
+    return this.#editing?.writing ?? this.#newWriting;
+  }
+
+  set writing(writing: Writing) {
+    if (this.#editing) {
+      this.#editing.writing = writing;
     } else {
-      this.newText = text;
+      this.#newWriting = writing;
     }
   }
 
   get isEmpty(): boolean {
-    return !this.text.trim() && (Boolean(this.editing) || this.files.length === 0);
+    return !this.writing.text.trim() && (Boolean(this.#editing) || this.files.length === 0);
+  }
+
+  beginReply(message: Message): void {
+    this.#interruptEdit();
+    this.replyTo = message;
+  }
+
+  /** Begins an edit, or continues the message's unfinished one. original: its text with its mentions. */
+  beginEdit(message: Message, original: Writing): void {
+    this.#interruptEdit();
+    const waiting = this.#waitingEdits.find((each) => each.message.messageId === message.messageId);
+    this.#waitingEdits = this.#waitingEdits.filter((each) => each !== waiting);
+    this.#editing = waiting ?? { message, original, writing: original };
+  }
+
+  /** Drops the edit in the field, or else the quote of the new message. */
+  cancel(): void {
+    if (!this.takeEdit()) {
+      this.replyTo = undefined;
+      this.#resumeEdit();
+    }
+  }
+
+  /** Ends the edit in the field, and returns it. */
+  takeEdit(): Edit | undefined {
+    const edit = this.#editing;
+    if (edit) {
+      this.#editing = undefined;
+      this.#resumeEdit();
+    }
+    return edit;
+  }
+
+  /** Removes the new message, and returns it. */
+  takeMessage(): { writing: Writing; files: File[]; replyTo: Message | undefined } {
+    const taken = { writing: this.#newWriting, files: this.files, replyTo: this.replyTo };
+    this.#newWriting = BLANK;
+    this.files = [];
+    this.replyTo = undefined;
+    this.#resumeEdit();
+    return taken;
+  }
+
+  /** Takes back a message that has failed. Its quote returns unless the user has begun another message. */
+  restoreMessage(writing: Writing, replyTo: Message | undefined): void {
+    if (!this.#newWriting.text) {
+      this.replyTo ??= replyTo;
+    }
+    this.#newWriting = joinWritings(this.#newWriting, writing);
+  }
+
+  /** Takes back an edit that has failed. */
+  restoreEdit(edit: Edit): void {
+    if (this.#editing) {
+      this.#keepEdit(edit);
+    } else {
+      this.#editing = edit;
+    }
   }
 
   clear(): void {
-    this.newText = "";
-    this.files = [];
-    this.replyTo = undefined;
-    this.editing = undefined;
-    this.mentioned.clear();
+    this.#editing = undefined;
+    this.#waitingEdits = [];
+    this.takeMessage();
   }
 
-  /** Follows the quoted and the edited message, so that no recalled or erased words are shown or sent again. */
+  /** Follows the quoted and the edited messages, so that no recalled or erased words are shown or sent again. */
   follow(chat: Chat): void {
     // No event tells of an erasure outside the loaded messages, so there the quote keeps only its reference.
     this.replyTo &&= findCurrent(chat, { ...this.replyTo, text: "", image: undefined, file: undefined });
-    if (this.editing && !findCurrent(chat, this.editing.message)) {
-      this.editing = undefined;
+    this.#waitingEdits = this.#waitingEdits.filter((each) => findCurrent(chat, each.message));
+    if (this.#editing && !findCurrent(chat, this.#editing.message)) {
+      this.takeEdit();
+    }
+  }
+
+  #interruptEdit(): void {
+    if (this.#editing && isChanged(this.#editing)) {
+      this.#keepEdit(this.#editing);
+    }
+    this.#editing = undefined;
+  }
+
+  #keepEdit(edit: Edit): void {
+    this.#waitingEdits = [...this.#waitingEdits, edit].slice(-EDITS_LIMIT_COUNT);
+  }
+
+  /** Returns to the latest waiting edit, unless the user has begun a new message. */
+  #resumeEdit(): void {
+    if (!this.replyTo && !this.#newWriting.text && this.files.length === 0) {
+      this.#editing ??= this.#waitingEdits.pop();
     }
   }
 }

@@ -4,7 +4,7 @@ import type { Context } from "../context.js";
 import { drawIconButton } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
-import { toLine } from "../texts/words.js";
+import { toLine } from "../text-model/characters.js";
 import { type Draft, getDraft } from "./draft.js";
 
 /** The text `tooManyFiles` names this number. */

@@ -1,55 +1,54 @@
 /** Turns a draft into messages or an edit. The field is free at once, and gets its text back after a failure. */
-import { TEXT } from "../../client/content.js";
 import { errorCode } from "../../client/error-code.js";
-import type { Chat, RawContent } from "../../wukong-client.js";
+import type { Chat } from "../../wukong-client.js";
 import type { Context } from "../context.js";
-import { findMention, indexNames, listMentioned } from "../mentions.js";
-import { type Draft, findCurrent, getDraft } from "./draft.js";
+import { indexNames, listMentioned, type Names } from "../text-model/mentions.js";
+import { findCurrent, getDraft, isChanged } from "./draft.js";
+import { BLANK, toContent, type Writing } from "./writing.js";
 
-function toContent({ words }: Context, draft: Draft, candidates: string[]): RawContent {
-  const content = draft.text.trim();
-  const uids = content.includes("@") ? [...candidates, ...draft.mentioned] : [];
-  return { type: TEXT, content, mention: findMention(content, indexNames(words, uids)) };
+function findNames({ words }: Context, { text }: Writing, uids: string[]): Names {
+  return indexNames(text.includes("@") ? uids : [], (uid) => words.nameMentioned(uid));
 }
 
 /** Sends the files and the text of a chat's draft. candidates: the uids that the text can mention. */
 export function sendDraft(context: Context, chat: Chat, candidates: string[]): void {
   const draft = getDraft(context.client, chat);
   draft.follow(chat);
-  const content = toContent(context, draft, candidates);
-  const { files, replyTo } = draft;
-  const onFailure = (error: unknown, text: string) => {
+  const { writing, files, replyTo } = draft.takeMessage();
+  const content = toContent(writing, findNames(context, writing, candidates));
+  const onFailure = (error: unknown, lost: Writing) => {
     const isWanted = !["discarded", "stopped"].includes(errorCode(error));
     // With the option `keepFailed`, the message itself shows its error.
     if (isWanted && !chat.messages.some((each) => each.error === error)) {
-      draft.newText = [draft.newText, text].filter(Boolean).join("\n");
+      draft.restoreMessage(lost, replyTo);
       context.notices.showError(error);
     }
   };
-  draft.clear();
   context.notices.clear();
   for (const file of files) {
-    chat.sendFile(file, content.content ? {} : { replyTo }).catch((error) => onFailure(error, ""));
+    chat.sendFile(file, content.content ? {} : { replyTo }).catch((error) => onFailure(error, BLANK));
   }
   if (content.content) {
-    chat.send(content, { replyTo }).catch((error) => onFailure(error, content.content));
+    chat.send(content, { replyTo }).catch((error) => onFailure(error, writing));
   }
 }
 
 /** Saves the edit in a chat's draft. */
 export async function saveEdit(context: Context, chat: Chat, candidates: string[]): Promise<void> {
   const draft = getDraft(context.client, chat);
-  if (!draft.editing) {
+  const edit = draft.takeEdit();
+  if (!edit || !isChanged(edit)) {
     return;
   }
-  const { message, text } = draft.editing;
-  const content = { ...message.content, ...toContent(context, draft, [...candidates, ...listMentioned(message)]) };
-  draft.editing = undefined;
-  if (content.content === message.text || (await context.notices.attempt(() => chat.edit(message, content)))) {
+  const { message, writing } = edit;
+  const names = findNames(context, writing, [...candidates, ...listMentioned(message.content)]);
+  if (await context.notices.attempt(() => chat.edit(message, { ...message.content, ...toContent(writing, names) }))) {
     return;
   }
   // After a conflict the user sees the other text, so saving again is a new decision.
   const current = context.client.state === "stopped" ? undefined : findCurrent(chat, message);
-  draft.editing ??= current && { message: current, text };
+  if (current) {
+    draft.restoreEdit({ message: current, original: { text: current.text, picks: [] }, writing });
+  }
   context.redraw();
 }

@@ -2,10 +2,12 @@
 import { PERSON } from "../../client/channel.js";
 import type { Chat } from "../../wukong-client.js";
 import type { Context } from "../context.js";
-import { drawAvatar, KEY_STEPS } from "../controls.js";
+import { drawAvatar } from "../controls.js";
 import { type Child, h, type Props, type VNode } from "../dom.js";
-import { EVERYBODY, nameMentioned } from "../mentions.js";
+import { EVERYBODY } from "../text-model/mentions.js";
 import { getDraft } from "./draft.js";
+import type { FieldState } from "./keys.js";
+import { replaceSpan, writeMention } from "./writing.js";
 
 const SHOWN_LIMIT_COUNT = 5;
 /** In a large group, the senders of this many messages complete the first page of the members. */
@@ -65,33 +67,39 @@ export class Suggestions {
     this.#context.redraw();
   };
 
-  /** Returns whether the key was for the list. */
-  handleKey({ key, shiftKey }: KeyboardEvent): boolean {
+  get state(): FieldState["suggestion"] {
     const uid = this.#shown[this.#index];
-    const step = KEY_STEPS[key];
-    if (!uid || shiftKey) {
-      return false;
+    if (!uid || !this.#query) {
+      return undefined;
     }
-    if (step) {
-      this.#index = (this.#index + step + this.#shown.length) % this.#shown.length;
-      this.#context.redraw();
-    } else if (key === "Enter" || key === "Tab") {
-      const isComplete = this.#query?.text.toLowerCase() === nameMentioned(this.#context.words, uid).toLowerCase();
-      this.#insert(uid);
-      // After a whole name, Enter also sends.
-      return key === "Tab" || !isComplete;
-    } else if (key === "Escape") {
+    const name = this.#context.words.nameMentioned(uid);
+    // Of two users with one name, the writer must see which one Enter has picked.
+    return this.#query.text.toLowerCase() === name.toLowerCase() && !this.#hasNamesake(uid) ? "complete" : "partial";
+  }
+
+  /** Highlights the next or the previous user. */
+  move(step: number): void {
+    this.#index = (this.#index + step + this.#shown.length) % this.#shown.length;
+    this.#context.redraw();
+  }
+
+  /** Puts a user's name in the place of the typed letters. By default it is the highlighted user. */
+  pick(uid = this.#shown[this.#index]): void {
+    if (uid && this.#query) {
+      const { text, field } = this.#query;
+      const draft = getDraft(this.#context.client, this.#chat);
+      const mention = writeMention(uid, this.#context.words.nameMentioned(uid));
+      const typed = { offset: field.selectionStart - text.length - 1, length: text.length + 1 };
+      field.setRangeText(mention.text, typed.offset, field.selectionStart, "end");
+      draft.writing = replaceSpan(draft.writing, typed, mention);
       this.close();
-    } else {
-      return false;
     }
-    return true;
   }
 
   draw(): Child {
     const { words } = this.#context;
     const query = this.#query?.text.toLowerCase() ?? "";
-    const matches = (uid: string) => nameMentioned(words, uid).toLowerCase().includes(query) || uid.startsWith(query);
+    const matches = (uid: string) => words.nameMentioned(uid).toLowerCase().includes(query) || uid.startsWith(query);
     this.#shown = this.#query ? this.candidates.filter(matches).slice(0, SHOWN_LIMIT_COUNT) : [];
     this.#index = this.#index < this.#shown.length ? this.#index : 0;
     // The field keeps the focus during a click.
@@ -102,30 +110,24 @@ export class Suggestions {
 
   #drawOption = (uid: string, index: number): VNode => {
     const { client, words } = this.#context;
-    const name = nameMentioned(words, uid);
+    const name = words.nameMentioned(uid);
     return h(
       "li",
       {
         id: `suggestion-${index}`,
         role: "option",
         "aria-selected": index === this.#index,
-        onclick: () => this.#insert(uid),
+        onclick: () => this.pick(uid),
       },
       uid === EVERYBODY ? drawAvatar("@", undefined) : drawAvatar(name, client.profile(uid).avatar),
       h("span.clipped", {}, name),
+      this.#hasNamesake(uid) && h("small.clipped", {}, uid),
     );
   };
 
-  #insert(uid: string): void {
-    if (this.#query) {
-      const { text, field } = this.#query;
-      const draft = getDraft(this.#context.client, this.#chat);
-      const end = field.selectionStart;
-      field.setRangeText(`${nameMentioned(this.#context.words, uid)} `, end - text.length, end, "end");
-      draft.text = field.value;
-      draft.mentioned.add(uid);
-      this.close();
-    }
+  #hasNamesake(uid: string): boolean {
+    const { words } = this.#context;
+    return this.#shown.some((other) => other !== uid && words.nameMentioned(other) === words.nameMentioned(uid));
   }
 
   async #loadMembers(): Promise<void> {

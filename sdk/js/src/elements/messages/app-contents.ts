@@ -2,6 +2,7 @@
 import type { Message } from "../../wukong-client.js";
 import type { Host } from "../base-context.js";
 import { callApp } from "../context.js";
+import { saveSelection } from "./selection.js";
 
 interface Content {
   message: Message;
@@ -38,26 +39,34 @@ export class AppContents {
     for (const message of renderer ? messages : []) {
       const old = before.get(message.key);
       const isKept = old && old.renderer === renderer && hasSameContent(old.message, message);
-      if (isKept) {
+      const wrapper = isKept ? old.wrapper : this.#render(message, old?.wrapper);
+      if (wrapper) {
         before.delete(message.key);
       }
-      this.#contents.set(message.key, { message, renderer, wrapper: isKept ? old.wrapper : this.#render(message) });
+      this.#contents.set(message.key, { message, renderer, wrapper });
     }
     for (const { wrapper } of before.values()) {
       wrapper?.remove();
     }
   }
 
-  #render(message: Message): HTMLElement | undefined {
+  /** Puts the app's content into the message's wrapper, or into a new one. The user's selection in it stays. */
+  #render(message: Message, old: HTMLElement | undefined): HTMLElement | undefined {
+    // The app may move the selected nodes into its new content.
+    const restoreSelection = old && saveSelection(old);
     const content = !message.isRemoved && callApp(() => this.#host.renderMessage?.(message));
     if (!content) {
       return undefined;
     }
-    const wrapper = document.createElement("div");
+    const wrapper = old ?? this.#host.appendChild(document.createElement("div"));
     wrapper.slot = `message-${message.key}`;
-    // The app may have returned a field of the sender's JSON that cannot become a string.
-    callApp(() => wrapper.append(content));
-    this.#host.append(wrapper);
+    // The app may have returned a field of the sender's JSON that cannot become a string, or its node of last time.
+    callApp(() => {
+      if (content !== wrapper.firstChild) {
+        wrapper.replaceChildren(content);
+      }
+      restoreSelection?.();
+    });
     return wrapper;
   }
 }

@@ -5,12 +5,14 @@ import type { Message, Reply } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { drawIcon, type IconName } from "../icons.js";
-import { indexNames, listMentioned, splitText } from "../mentions.js";
-import { toLine, type Words } from "../texts/words.js";
-import { drawAttachment, EXTERNAL_LINK } from "./attachment.js";
+import { toLine } from "../text-model/characters.js";
+import { findDirection } from "../text-model/parts.js";
+import type { Words } from "../texts/words.js";
+import { drawAttachment } from "./attachment.js";
+import { drawParts } from "./text.js";
 
-/** The rest of a longer text waits for a click, because the layout of a few huge messages would block the page. */
-const TEXT_LIMIT_CHARS = 10_000;
+/** A shorter text cannot reach the limit of a bubble's height, so its bubble needs no scrolling. */
+const LONG_TEXT_CHARS = 300;
 
 interface BubbleOptions {
   /** The name of the slot with the app's content. */
@@ -26,13 +28,13 @@ export function drawBubble(context: Context, message: Message, options: BubbleOp
   const { slot } = options;
   return h(
     "div.bubble",
-    {},
+    { class: !slot && message.text.length > LONG_TEXT_CHARS && "long" },
     !isRemoved && reply && drawQuote(words, reply, options.jumpTo),
     !isRemoved && !slot && drawAttachment(context, message),
     message.isSending &&
       progress !== undefined &&
       h("progress", { value: progress, "aria-label": words.get("uploading") }),
-    slot ? h("slot", { name: slot }) : drawText(words, message, options),
+    slot ? h("slot", { name: slot }) : drawText(context, message, options),
     drawMeta(context, message),
   );
 }
@@ -62,12 +64,12 @@ function drawQuote(words: Words, reply: Reply, jumpTo: (seq: number) => void): V
     "button.quote",
     { disabled: state !== "found" || messageSeq === 0, onclick: () => jumpTo(messageSeq) },
     fromUid && h("strong.clipped", {}, words.nameUser(fromUid)),
-    h("span.clipped", {}, state === "found" ? words.summarize(reply) : absence),
+    h("span.clipped", { dir: "auto" }, state === "found" ? words.summarize(reply) : absence),
   );
 }
 
-/** Draws the words of a message. Other users write them, so they only ever become text and web links. */
-function drawText(words: Words, message: Message, { isExpanded, expand }: BubbleOptions): Child {
+function drawText(context: Context, message: Message, { isExpanded, expand }: BubbleOptions): Child {
+  const { words } = context;
   const { text, content, isStreaming } = message;
   if (message.isRemoved) {
     return h("span.words.absent", {}, words.summarize(message));
@@ -77,15 +79,13 @@ function drawText(words: Words, message: Message, { isExpanded, expand }: Bubble
     const name = [FILE, IMAGE].includes(content.type) && typeof content.name === "string" && toLine(content.name);
     return !message.image && !message.file && h("span.words.absent", {}, name || words.get("unknownType"));
   }
-  const shown = isExpanded ? text : text.slice(0, TEXT_LIMIT_CHARS);
-  const parts = splitText(shown, indexNames(words, listMentioned(message))).map((part, index) => {
-    if (index % 2 === 0) {
-      return part;
-    }
-    return part.startsWith("@") ? h("b.mention", {}, part) : h("a", { href: part, dir: "ltr", ...EXTERNAL_LINK }, part);
-  });
-  const more = shown.length < text.length && h("button.pager", { onclick: expand }, words.get("showAll"));
-  return h("span.words", { class: isStreaming && "streaming", dir: "auto" }, ...parts, more);
+  const { parts, isMarkdown, isFolded } = words.parse(message, isExpanded);
+  return h(
+    isMarkdown ? "div.words.markdown" : "span.words",
+    { class: isStreaming && "streaming", dir: findDirection(parts) ?? "auto" },
+    ...drawParts(context, parts),
+    isFolded && h("button.pager", { key: "more", onclick: expand }, words.get("showAll")),
+  );
 }
 
 function drawMeta(context: Context, message: Message): VNode {

@@ -4,7 +4,7 @@ import type { Chat, Message } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { drawAvatar } from "../controls.js";
 import { h, RowCache, toClasses, type VNode } from "../dom.js";
-import { listMentioned, nameMentioned } from "../mentions.js";
+import { listUidsToMatch } from "../text-model/message-text.js";
 import { toMidnightMs } from "../texts/words.js";
 import type { MessageActions } from "./actions.js";
 import { AppContents } from "./app-contents.js";
@@ -96,8 +96,8 @@ export class Rows {
     const { client, words } = this.#context;
     const { fromUid, revoker, reply, reactions } = message;
     const reactors = reactions.slice(0, NAMED_REACTIONS_COUNT).map((each) => each.uid);
-    const uids = [fromUid, revoker, reply?.fromUid, ...reactors, ...listMentioned(message)];
-    return [client.profile(fromUid).avatar, ...uids.map((uid) => uid && nameMentioned(words, uid))];
+    const uids = [fromUid, revoker, reply?.fromUid, ...reactors, ...listUidsToMatch(message)];
+    return [client.profile(fromUid).avatar, ...uids.map((uid) => uid && words.nameMentioned(uid))];
   }
 
   #drawRow(message: Message, place: Place): VNode {

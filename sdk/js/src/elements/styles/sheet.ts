@@ -3,6 +3,7 @@ import base from "./base.css";
 import bubble from "./bubble.css";
 import composer from "./composer.css";
 import frame from "./frame.css";
+import markdown from "./markdown.css";
 import menu from "./menu.css";
 import messages from "./messages.css";
 import panels from "./panels.css";
@@ -12,7 +13,7 @@ let sheet: CSSStyleSheet | undefined;
 export function getStyleSheet(): CSSStyleSheet {
   if (!sheet) {
     sheet = new CSSStyleSheet();
-    sheet.replaceSync([base, frame, messages, bubble, composer, menu, panels].join(""));
+    sheet.replaceSync([base, frame, messages, bubble, markdown, composer, menu, panels].join(""));
   }
   return sheet;
 }

@@ -2,14 +2,17 @@
 
 import { errorCode } from "../../client/error-code.js";
 import type { Chat, Message, Reply, WukongClient } from "../../wukong-client.js";
-import type { TextName, Texts } from "../options.js";
+import type { MarkdownScope, TextName, Texts } from "../options.js";
+import { isolate, toLine } from "../text-model/characters.js";
+import { EVERYBODY } from "../text-model/mentions.js";
+import { MessageTexts, type ParsedText } from "../text-model/message-text.js";
 import { ENGLISH } from "./en.js";
 import { CHINESE } from "./zh.js";
 
 const DAY_MS = 86_400_000;
-const LINE_LIMIT_CHARS = 200;
-const DIRECTION_CONTROLS = /[\u202a-\u202e\u2066-\u2069]/g;
-const RIGHT_TO_LEFT = /[\u0590-\u08ff\ufb1d-\ufefc]/;
+const HALF_YEAR_MS = 182 * DAY_MS;
+
+export { toLine };
 
 /** Returns the language of the nearest element that has one, or else the browser's. */
 export function findLanguage(element: Element): string {
@@ -17,14 +20,15 @@ export function findLanguage(element: Element): string {
   return element.closest("[lang]")?.getAttribute("lang") || (host ? findLanguage(host) : navigator.language);
 }
 
-/** Shortens a user's text for one line, without the characters that could show "gpj.exe" as "exe.jpg". */
-export function toLine(text: string): string {
-  return text.slice(0, LINE_LIMIT_CHARS).replace(DIRECTION_CONTROLS, "");
-}
-
 /** Returns the beginning of the local day. timestamp: unix seconds. */
 export function toMidnightMs(timestamp: number): number {
   return new Date(timestamp * 1000).setHours(0, 0, 0, 0);
+}
+
+/** Returns a text that changes with the date and the time zone. Two zones may differ only in summer or in winter. */
+function describeClock(): string {
+  const now = new Date();
+  return `${now.toDateString()} ${now.getTimezoneOffset()} ${new Date(+now - HALF_YEAR_MS).getTimezoneOffset()}`;
 }
 
 function createFormat(language: string, options: Intl.DateTimeFormatOptions): Intl.DateTimeFormat {
@@ -42,54 +46,68 @@ export class Words {
   #client: WukongClient;
   #replacements: string;
   #texts: Readonly<Record<string, string | undefined>>;
+  #markdown: MarkdownScope | null;
+  #messageTexts: MessageTexts;
+  #clock = describeClock();
   #todayMs = toMidnightMs(Date.now() / 1000);
   #timeFormat: Intl.DateTimeFormat;
   #dayFormat: Intl.DateTimeFormat;
 
-  constructor(client: WukongClient, language: string, texts: Texts | null | undefined) {
+  constructor(client: WukongClient, language: string, texts: Texts | null | undefined, markdown: MarkdownScope | null) {
     this.language = language;
     this.#client = client;
     this.#replacements = JSON.stringify(texts ?? {});
     this.#texts = { ...(/^zh/i.test(language) ? CHINESE : ENGLISH), ...JSON.parse(this.#replacements) };
+    this.#markdown = markdown;
+    this.#messageTexts = new MessageTexts(markdown, (uid) => this.nameMentioned(uid));
     this.#timeFormat = createFormat(language, { timeStyle: "short" });
     this.#dayFormat = createFormat(language, { dateStyle: "medium" });
   }
 
   /** Returns this object if its results are still right, and otherwise a new one. */
-  update(language: string, texts: Texts | null | undefined): Words {
-    const isSame = language === this.language && JSON.stringify(texts ?? {}) === this.#replacements;
-    return isSame && this.#countDaysSince(Date.now() / 1000) === 0 ? this : new Words(this.#client, language, texts);
+  update(language: string, texts: Texts | null | undefined, markdown: MarkdownScope | null): Words {
+    const hasSameTexts = language === this.language && JSON.stringify(texts ?? {}) === this.#replacements;
+    const isSame = hasSameTexts && markdown === this.#markdown && describeClock() === this.#clock;
+    return isSame ? this : new Words(this.#client, language, texts, markdown);
   }
 
   /** Returns a text, with a value in the place of each {name}. */
   get(name: TextName, values: Record<string, string | number> = {}): string {
-    return (this.#texts[name] ?? "").replace(/\{(\w+)\}/g, (placeholder, key) => {
-      const value = `${values[key] ?? placeholder}`;
-      // Right-to-left text would otherwise reorder the words around it.
-      return RIGHT_TO_LEFT.test(value) ? `\u2068${value}\u2069` : value;
-    });
+    return (this.#texts[name] ?? "").replace(/\{(\w+)\}/g, (placeholder, key) =>
+      isolate(`${values[key] ?? placeholder}`),
+    );
   }
 
   nameUser(uid: string): string {
     return toLine(`${this.#client.profile(uid).name || uid}`) || this.get("system");
   }
 
+  nameMentioned(uid: string): string {
+    return uid === EVERYBODY ? this.get("everybody") : this.nameUser(uid);
+  }
+
   nameChat(chat: Chat): string {
     return toLine(`${chat.profile.name || chat.id}`) || this.get("system");
   }
 
-  /** Returns one line for a message or a quote. */
+  /** Returns the parts of a message's text. */
+  parse(message: Message, isExpanded: boolean): ParsedText {
+    return this.#messageTexts.parse(message, isExpanded);
+  }
+
+  /** Returns one line without markup for a message or a quote. */
   summarize(message: Message | Reply): string {
-    const { text, image, file, fromUid } = message;
+    const { image, file, fromUid } = message;
     if ("isRemoved" in message && message.isRemoved) {
       const { revoker } = message;
       const recalled = revoker === fromUid ? "recalled" : "recalledBy";
       return revoker ? this.get(recalled, { name: this.nameUser(revoker) }) : this.get("deleted");
     }
+    const line = this.#messageTexts.summarize(message);
     if (image || file) {
-      return toLine(text || file?.name || this.get(image ? "picture" : "attachment"));
+      return line || toLine(file?.name || this.get(image ? "picture" : "attachment"));
     }
-    return toLine(text) || ("isStreaming" in message && message.isStreaming ? "…" : this.get("message"));
+    return line || ("isStreaming" in message && message.isStreaming ? "…" : this.get("message"));
   }
 
   describeError(error: unknown): string {

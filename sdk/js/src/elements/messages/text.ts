@@ -1,0 +1,112 @@
+/** The DOM for the parts of a text. Other users write them, so they only ever become text and links with safe schemes. */
+import type { Context } from "../context.js";
+import { drawIconButton } from "../controls.js";
+import { type Child, h, type VNode } from "../dom.js";
+import { toLine } from "../text-model/characters.js";
+import { checkLink } from "../text-model/links.js";
+import { findDirection, type Group, type Part, toPlainText } from "../text-model/parts.js";
+import { EXTERNAL_LINK } from "./attachment.js";
+
+const INLINE_TAGS = { emphasis: "em", strong: "strong", struck: "s" };
+const BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };
+/** The chat's name is a heading of level 2. */
+const FIRST_HEADING_LEVEL = 3;
+const LAST_HEADING_LEVEL = 6;
+
+export function drawParts(context: Context, parts: readonly Part[]): Child[] {
+  return new TextDrawing(context).drawAll(parts);
+}
+
+class TextDrawing {
+  #context: Context;
+  /** The written levels of the headings above the present place. The drawn levels skip none, for screen readers. */
+  #outline: number[] = [];
+
+  constructor(context: Context) {
+    this.#context = context;
+  }
+
+  drawAll(parts: readonly Part[]): Child[] {
+    return parts.map((part) => (typeof part === "string" ? part : this.#draw(part)));
+  }
+
+  #draw(part: Group): VNode {
+    const { parts } = part;
+    switch (part.kind) {
+      case "emphasis":
+      case "strong":
+      case "struck":
+        return h(INLINE_TAGS[part.kind], {}, ...this.drawAll(parts));
+      case "mention":
+        return h("b.mention", { dir: "auto" }, toPlainText(parts));
+      case "code":
+        return h("code", { dir: "auto" }, toPlainText(parts));
+      case "link":
+        return this.#drawLink(part.address, parts);
+      case "paragraph":
+      case "quote":
+        return h(BLOCK_TAGS[part.kind], { dir: findDirection(parts) }, ...this.drawAll(parts));
+      case "heading":
+        return this.#drawHeading(part.level, parts);
+      case "list": {
+        const props = { start: part.start, dir: findDirection(parts) };
+        return h(part.start === undefined ? "ul" : "ol", props, ...this.drawAll(parts));
+      }
+      case "item":
+        return h("li", {}, ...this.drawAll(parts));
+      case "codeBlock":
+        return this.#drawCode(part.language, toPlainText(parts));
+      case "table":
+        return this.#drawTable(parts as Group[]);
+      default:
+        return h("hr");
+    }
+  }
+
+  #drawLink(address: string, parts: readonly Part[]): VNode {
+    const text = toPlainText(parts);
+    const label = text.trim() ? this.drawAll(parts) : [toLine(address)];
+    const link = checkLink(address, text.trim() ? text : address);
+    // A link that is still being written has the same element, so that a selection in it stays.
+    return h(
+      "a",
+      link ? { href: link.href, ...EXTERNAL_LINK } : {},
+      h("bdi", {}, ...label),
+      link?.host && h("bdi.host", { dir: "ltr" }, ` (${link.host})`),
+    );
+  }
+
+  #drawHeading(level: number, parts: readonly Part[]): VNode {
+    this.#outline = [...this.#outline.filter((each) => each < level), level];
+    const drawnLevel = Math.min(FIRST_HEADING_LEVEL + this.#outline.length - 1, LAST_HEADING_LEVEL);
+    const tag = parts.length > 0 ? `h${drawnLevel}` : "p";
+    return h(`${tag}.heading.level-${level}`, { dir: findDirection(parts) }, ...this.drawAll(parts));
+  }
+
+  #drawCode(language: string, code: string): VNode {
+    const { words, notices } = this.#context;
+    const copy = () => navigator.clipboard.writeText(code).then(() => notices.confirm("copied"));
+    // Only pages on https have a clipboard.
+    const button =
+      navigator.clipboard && drawIconButton("copy", words.get("copyCode"), { onclick: () => notices.attempt(copy) });
+    return h(
+      "div.code",
+      { dir: "ltr" },
+      h("div.code-bar", {}, h("span.clipped", {}, toLine(language)), button),
+      h("pre", { tabindex: 0 }, h("code", {}, code)),
+    );
+  }
+
+  #drawTable(rows: readonly Group[]): VNode {
+    const [header, ...body] = rows.map((row, index) => {
+      const cells = row.parts as (Group & { kind: "cell" })[];
+      const drawn = cells.map(({ alignment, parts }) => {
+        const tag = index === 0 && parts.length > 0 ? "th" : "td";
+        return h(tag, { class: alignment && `align-${alignment}` }, ...this.drawAll(parts));
+      });
+      return h("tr", {}, ...drawn);
+    });
+    const table = h("table", {}, h("thead", {}, header), h("tbody", {}, ...body));
+    return h("div.table", { tabindex: 0, dir: findDirection(rows) }, table);
+  }
+}
