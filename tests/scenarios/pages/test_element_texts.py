@@ -81,20 +81,28 @@ async def test_a_selection_stays_while_an_answer_grows(node: ServerProcess, brow
     async with open_site(node, browser) as site:
         ann = await site.visit(site.ann)
         await ann.page.evaluate("inbox.markdown = 'bots'")
-        async with site.admin.stream(site.team, 2, from_uid=site.ben) as stream:
+        stream = {"from_uid": site.ben, "client_msg_no": "answer"}
+        await site.call("/message/send", **stream, is_stream=1, payload="eyJ0eXBlIjoxfQ==")
 
-            async def check(place: Locator, piece: str, shown: str) -> None:
-                await place.evaluate(SELECT, "ABC123")
-                await stream.write(piece)
-                await expect(place).to_have_text(shown)
-                assert await ann.page.evaluate("getSelection().toString()") == "ABC123"
+        async def write(piece: str) -> None:
+            delta = {"kind": "text", "delta": piece}
+            await site.call(
+                "/message/event", **stream, event_id=str(len(piece)), event_type="stream.delta", payload=delta
+            )
 
-            await stream.write("Use **ABC123")
-            await expect(ann.locator(".words strong")).to_have_text("ABC123")
-            await check(ann.locator(".words"), " now** or\n- lat", "Use ABC123 now orlat")
-            await ann.page.evaluate(RENDER)
-            await check(ann.locator("output"), "er", "Use **ABC123 now** or - later")
-            await ann.page.evaluate("inbox.renderMessage = null")
+        async def check(place: Locator, piece: str, shown: str) -> None:
+            await place.evaluate(SELECT, "ABC123")
+            await write(piece)
+            await expect(place).to_have_text(shown)
+            assert await ann.page.evaluate("getSelection().toString()") == "ABC123"
+
+        await write("Use **ABC123")
+        await expect(ann.locator(".words strong")).to_have_text("ABC123")
+        await check(ann.locator(".words"), " now** or\n- lat", "Use ABC123 now orlat")
+        await ann.page.evaluate(RENDER)
+        await check(ann.locator("output"), "er", "Use **ABC123 now** or - later")
+
+        await site.call("/message/event", **stream, event_id="end", event_type="stream.finish", payload={})
         await ann.page.reload()
         await ann.evaluate("(inbox) => inbox.setAttribute('markdown', 'bots')")
         await expect(ann.locator(".words:not(.streaming) li")).to_have_text("later")
