@@ -483,6 +483,10 @@ var messages_default = `/* The list of messages, and what stands around each bub
 .at-end {
   overflow-anchor: none;
 }
+/* The room of rows that are not in the page must not hold the position. */
+.gap {
+  overflow-anchor: none;
+}
 .log > ol:not(:empty) {
   margin-top: auto;
 }
@@ -888,13 +892,42 @@ mark {
 `;
 
 // src/elements/styles/sheet.ts
-var sheet;
-function getStyleSheet() {
-  if (!sheet) {
-    sheet = new CSSStyleSheet();
+var sheets = /* @__PURE__ */ new WeakMap();
+function getStyleSheets(owner) {
+  let sheet = sheets.get(owner);
+  if (!sheet && owner.defaultView) {
+    sheet = new owner.defaultView.CSSStyleSheet();
     sheet.replaceSync([base_default, frame_default, messages_default, bubble_default, markdown_default, composer_default, menu_default, panels_default].join(""));
+    sheets.set(owner, sheet);
   }
-  return sheet;
+  return sheet ? [sheet] : [];
+}
+
+// src/elements/chat-rows.ts
+var STEP_COUNT = 25;
+function selectRows(viewport, chatsCount) {
+  const topIndex = Math.min(viewport.topIndex, Math.max(chatsCount - viewport.count, 0));
+  const stepIndex = topIndex - topIndex % STEP_COUNT;
+  return [Math.max(stepIndex - STEP_COUNT, 0), Math.min(stepIndex + viewport.count + 2 * STEP_COUNT, chatsCount)];
+}
+function describeLastMessage({ client, words, notices }, chat) {
+  const { lastMessage: message, id, typing, isLoaded, isOpen, error } = chat;
+  if (typing.length > 0) {
+    return words.get("typing");
+  }
+  if (!message) {
+    const isKnown = !error && (isOpen ? isLoaded : client.isLoaded);
+    return isKnown ? words.get("noMessages") : "";
+  }
+  const text = words.summarize(message);
+  if (message.state === "failed" || message.isSending && notices.isBanned) {
+    return words.get("preview", { name: words.get("notSent"), text });
+  }
+  if (message.fromUid === client.uid) {
+    return words.get("ownPreview", { text });
+  }
+  const hasName = message.fromUid && message.fromUid !== id;
+  return hasName ? words.get("preview", { name: words.nameUser(message.fromUid), text }) : text;
 }
 
 // src/elements/text-model/characters.ts
@@ -1129,13 +1162,22 @@ function keepKey(event) {
   }
 }
 var KEEPS_KEYS = { onkeydown: keepKey, onkeypress: keepKey, onkeyup: keepKey };
-function moveFocus(event, selector) {
-  const step = KEY_STEPS[event.key];
-  const elements = [...event.currentTarget.querySelectorAll(selector)];
-  const index = elements.indexOf(event.target);
-  if (step && index >= 0) {
+
+// src/elements/list-keys.ts
+function findNextItem(key, index, count) {
+  const step = KEY_STEPS[key];
+  return step && index >= 0 ? Math.min(Math.max(index + step, 0), count - 1) : void 0;
+}
+function handleListKey(event, selector, goToEnd) {
+  const list = event.currentTarget;
+  const items = [...list.querySelectorAll(selector)];
+  const next = findNextItem(event.key, items.indexOf(event.target), items.length);
+  if (next !== void 0) {
     event.preventDefault();
-    elements[index + step]?.focus();
+    items[next]?.focus();
+  } else if (event.key === "End" && goToEnd && list.contains(event.target)) {
+    event.preventDefault();
+    goToEnd();
   }
 }
 
@@ -1262,7 +1304,7 @@ var ListView = class {
       const props = { "aria-disabled": list.isMoving, onclick: () => this.#move(list, name) };
       return h("li", { key: name }, h("button.pager", props, words.get(labels[name])));
     };
-    const onkeydown = (event) => moveFocus(event, ".row");
+    const onkeydown = (event) => handleListKey(event, ".row");
     const children = [list.hasEarlier && drawPager("earlier"), ...rows, list.hasMore && drawPager("more")];
     return children.some(Boolean) && h("ul.results", { "aria-label": words.get(labels.list), onkeydown }, ...children);
   }
@@ -1780,6 +1822,12 @@ var ChatList = class {
   #rows = new RowCache();
   #shownCount = PAGE_COUNT;
   #lastOpened;
+  #list;
+  #viewport = { topIndex: 0, count: 0 };
+  /** All rows are equally high. */
+  #rowPx = 0;
+  /** The position for which other rows are about to be drawn. */
+  #scrollTop;
   constructor(context) {
     this.search = new SearchBox(context);
     this.#context = context;
@@ -1793,9 +1841,38 @@ var ChatList = class {
       h("slot", { name: "list" }, this.#drawChats())
     );
   }
+  onDrawn() {
+    if (this.#list && this.#scrollTop !== void 0 && this.#list.scrollTop !== this.#scrollTop) {
+      this.#list.scrollTop = this.#scrollTop;
+    }
+    this.#scrollTop = void 0;
+    this.#measure();
+  }
+  /** Follows the part of the list that is on the screen. A hidden list keeps its rows. */
+  #measure() {
+    const row = this.#list?.querySelector(".row")?.parentElement;
+    if (!this.#list || !row?.offsetHeight) {
+      return;
+    }
+    const { scrollTop, clientHeight } = this.#list;
+    const before = this.#selectRows().join();
+    this.#rowPx = row.offsetHeight;
+    this.#viewport = { topIndex: Math.floor(scrollTop / this.#rowPx), count: Math.ceil(clientHeight / this.#rowPx) };
+    if (this.#selectRows().join() !== before) {
+      this.#scrollTop = scrollTop;
+      this.#context.redraw();
+    }
+  }
+  get #count() {
+    return Math.min(this.#shownCount, this.#context.client.chats.length);
+  }
+  #selectRows() {
+    return selectRows(this.#viewport, this.#count);
+  }
   #drawChats() {
     const { client, host, words, notices } = this.#context;
-    const chats = client.chats.slice(0, this.#shownCount);
+    const [start, end] = this.#selectRows();
+    const chats = client.chats.slice(start, end);
     if (chats.length === 0) {
       if (notices.isBanned) {
         return void 0;
@@ -1805,22 +1882,28 @@ var ChatList = class {
     }
     const open = host.chat;
     this.#lastOpened = open ?? this.#lastOpened;
-    const tabStop = chats.find((each) => each === this.#lastOpened) ?? chats[0];
-    const hasMore = client.chats.length > chats.length || client.hasMoreChats;
-    const onkeydown = (event) => moveFocus(event, ".row");
+    const tabStop = chats.find((each) => each === this.#lastOpened) ?? (start > 0 ? client.chats[this.#viewport.topIndex] : void 0) ?? chats[0];
+    const hasMore = client.chats.length > this.#count || client.hasMoreChats;
+    const onkeydown = (event) => handleListKey(event, ".row");
     return h(
       "ul.chats",
-      { "aria-label": words.get("chats"), onscroll: this.#onScroll, onkeydown },
+      { ref: this.#setList, "aria-label": words.get("chats"), onscroll: this.#onScroll, onkeydown },
+      this.#drawGap(start, "above"),
       ...chats.map((chat) => this.#drawRow(chat, chat === open, chat === tabStop)),
+      this.#drawGap(this.#count - end, "below"),
       hasMore && h("li", { key: "more" }, h("button.pager", { onclick: this.#showMore }, words.get("moreChats")))
     );
+  }
+  /** Keeps the room of rows that are not in the page. */
+  #drawGap(rowsCount, key) {
+    return rowsCount > 0 && h("li.gap", { key, "aria-hidden": true, style: { height: `${rowsCount * this.#rowPx}px` } });
   }
   #drawRow(chat, isOpen, isTabStop) {
     const { words, choose } = this.#context;
     const { unread, isMuted, isPinned, isMentioned, isMarkedUnread, timestamp } = chat;
     const { avatar } = chat.profile;
     const name = words.nameChat(chat);
-    const preview = this.#describeLastMessage(chat);
+    const preview = describeLastMessage(this.#context, chat);
     const flags = [isOpen, isTabStop, isMuted, isPinned, isMentioned, isMarkedUnread];
     return this.#rows.get(chat, [words, name, avatar, preview, timestamp, unread, ...flags], () => {
       const title = h(
@@ -1844,27 +1927,12 @@ var ChatList = class {
       return h("li", { key: `${chat.type}:${chat.id}` }, row);
     });
   }
-  #describeLastMessage({ lastMessage: message, id, typing, isLoaded, isOpen, error }) {
-    const { client, words, notices } = this.#context;
-    if (typing.length > 0) {
-      return words.get("typing");
-    }
-    if (!message) {
-      const isKnown = !error && (isOpen ? isLoaded : client.isLoaded);
-      return isKnown ? words.get("noMessages") : "";
-    }
-    const text = words.summarize(message);
-    if (message.state === "failed" || message.isSending && notices.isBanned) {
-      return words.get("preview", { name: words.get("notSent"), text });
-    }
-    if (message.fromUid === client.uid) {
-      return words.get("ownPreview", { text });
-    }
-    const hasName = message.fromUid && message.fromUid !== id;
-    return hasName ? words.get("preview", { name: words.nameUser(message.fromUid), text }) : text;
-  }
+  #setList = (list) => {
+    this.#list = list;
+  };
   #onScroll = (event) => {
     const { scrollHeight, scrollTop, clientHeight } = event.target;
+    this.#measure();
     if (scrollHeight - scrollTop - clientHeight < NEAR_END_PX && this.#shownCount <= this.#context.client.chats.length) {
       this.#showMore();
     }
@@ -3730,6 +3798,11 @@ function listItems(context, chat, anchor) {
   return listChatActions(context, chat).map((name) => items[name]);
 }
 
+// src/elements/windows.ts
+function findWindow(element) {
+  return element.ownerDocument.defaultView ?? window;
+}
+
 // src/elements/messages/actions.ts
 var LAST_ACTIONS = ["discard", "report", "recall", "block", "unblock"];
 var REPORT_REASONS = { spam: "reportSpam", abuse: "reportAbuse", other: "reportOther" };
@@ -3888,6 +3961,162 @@ var Announcer = class {
   }
 };
 
+// src/elements/messages/attachment-model.ts
+var PICTURE_MIN_PX = 96;
+var PICTURE_MAX_PX = 280;
+var SIZE_UNITS = ["B", "kB", "MB", "GB"];
+function describeAttachment({ host, words }, { image, file }, isBroken) {
+  const attachment = image ?? file;
+  if (!attachment) {
+    return void 0;
+  }
+  const name = toLine(attachment.name) || words.get(image ? "picture" : "attachment");
+  const url = URL.canParse(attachment.url, host.baseURI) ? new URL(attachment.url, host.baseURI) : void 0;
+  const href = url && /^https?:$/.test(url.protocol) ? url.href : void 0;
+  const isAllowed2 = href ? callApp(() => host.allowUrl?.(new URL(href))) === true : url?.protocol === "blob:";
+  if (image && url && isAllowed2 && !isBroken) {
+    return { kind: "picture", name, src: url.href, ...fitPicture(image) };
+  }
+  const details = [formatSize(attachment.size), !isAllowed2 && url?.host].filter(Boolean).join(" \xB7 ");
+  return { kind: "download", name, href, details };
+}
+function fitPicture({ width, height }) {
+  const [wide, high] = width && height ? [width, height] : [PICTURE_MAX_PX, PICTURE_MAX_PX * 0.75];
+  const scale = Math.min(1, PICTURE_MAX_PX / Math.max(wide, high));
+  const fit = (side) => Math.max(PICTURE_MIN_PX, Math.round(side * scale));
+  return { widthPx: fit(wide), heightPx: fit(high) };
+}
+function formatSize(bytes) {
+  const power = Math.min(Math.floor(Math.log10(bytes) / 3), SIZE_UNITS.length - 1);
+  return bytes > 0 ? `${Number((bytes / 1e3 ** power).toFixed(1))} ${SIZE_UNITS[power]}` : "";
+}
+
+// src/elements/messages/positions.ts
+function findIndexFrom(messages, seq) {
+  let [low, high] = [0, messages.length];
+  while (low < high) {
+    const middle = low + high >> 1;
+    if ((messages[middle]?.messageSeq || Infinity) < seq) {
+      low = middle + 1;
+    } else {
+      high = middle;
+    }
+  }
+  return low;
+}
+function locate(messages, { key, messageSeq }) {
+  const index = findIndexFrom(messages, messageSeq || Infinity);
+  if (messages[index]?.key === key) {
+    return index;
+  }
+  const ownIndex = messages.findLastIndex((each) => each.key === key);
+  return ownIndex >= 0 ? ownIndex : Math.min(messageSeq ? index : Infinity, messages.length - 1);
+}
+function findCurrent2(messages, message) {
+  const found = messages[locate(messages, message)];
+  return found?.key === message.key ? found : void 0;
+}
+function findLastStored(messages) {
+  return messages.findLast((each) => each.messageSeq > 0);
+}
+
+// src/elements/messages/attachment.ts
+var EXTERNAL_LINK = { target: "_blank", rel: "noopener noreferrer" };
+var Attachments = class {
+  #context;
+  #chat;
+  /** The payloads whose pictures the browser has failed to draw. An edit brings a new payload, and a reaction none. */
+  #broken = /* @__PURE__ */ new WeakSet();
+  #wasConnected = true;
+  #viewed;
+  #dialog;
+  /** The user has chosen a picture since the last drawing. */
+  #isOpening = false;
+  constructor(context, chat) {
+    this.#context = context;
+    this.#chat = chat;
+  }
+  /** Whether the viewer covers the messages. */
+  get isViewing() {
+    return this.#viewed !== void 0;
+  }
+  isBroken({ content }) {
+    return this.#broken.has(content);
+  }
+  /** Tries the broken pictures again after a reconnect, because the browser doesn't say why one has failed. */
+  followConnection() {
+    const isConnected = this.#context.client.state === "connected";
+    if (isConnected && !this.#wasConnected) {
+      this.#broken = /* @__PURE__ */ new WeakSet();
+    }
+    this.#wasConnected = isConnected;
+  }
+  /** Draws the attachment in its bubble. */
+  draw(message) {
+    const shown = this.#describe(message);
+    return shown?.kind === "picture" ? this.#drawPreview(message, shown) : shown && drawDownload(message, shown);
+  }
+  /** Draws the viewer while its message has the picture. It is no part of the row, which new messages displace. */
+  drawViewer() {
+    const message = this.#viewed && findCurrent2(this.#chat.messages, this.#viewed);
+    const shown = message && this.#describe(message);
+    if (shown?.kind !== "picture") {
+      this.#viewed = void 0;
+      return void 0;
+    }
+    this.#viewed = message;
+    return h(
+      "dialog",
+      {
+        ref: this.#setDialog,
+        "aria-label": shown.name,
+        onclick: () => this.#dialog?.close(),
+        onclose: this.closeViewer
+      },
+      h("img", { alt: shown.name, src: shown.src }),
+      drawIconButton("close", this.#context.words.get("close"), {})
+    );
+  }
+  onDrawn() {
+    if (this.#isOpening && this.#dialog?.isConnected) {
+      this.#dialog.showModal();
+    }
+    this.#isOpening = false;
+  }
+  closeViewer = () => {
+    this.#viewed = void 0;
+    this.#context.redraw();
+  };
+  #setDialog = (dialog) => {
+    this.#dialog = dialog;
+  };
+  #describe(message) {
+    return describeAttachment(this.#context, message, this.isBroken(message));
+  }
+  #drawPreview(message, { name, src, widthPx, heightPx }) {
+    const style = { width: `${widthPx}px`, aspectRatio: `${widthPx} / ${heightPx}` };
+    const onclick = () => {
+      this.#viewed = message;
+      this.#isOpening = true;
+      this.#context.redraw();
+    };
+    const onerror = () => {
+      this.#broken.add(message.content);
+      this.#context.redraw();
+    };
+    const picture = h("img", { alt: name, loading: "lazy", src, onerror });
+    return h("div.picture", {}, h("button.preview", { style, "aria-haspopup": "dialog", onclick }, picture));
+  }
+};
+function drawDownload({ image }, { name, href, details }) {
+  return h(
+    "a.file",
+    href ? { href, ...EXTERNAL_LINK } : {},
+    drawIcon(image ? "picture" : "file"),
+    h("span.title", {}, h("strong.clipped", {}, name), h("small", {}, details))
+  );
+}
+
 // src/elements/messages/long-press.ts
 var LONG_PRESS_MS = 450;
 function createLongPress() {
@@ -3901,7 +4130,7 @@ function createLongPress() {
   };
   return {
     onpointerdown: (event) => {
-      const body = event.composedPath().find((each) => each.matches?.(".message > .body, dialog"));
+      const body = event.composedPath().find((each) => each.matches?.(".message > .body"));
       cancel();
       isLong = false;
       button = event.pointerType === "mouse" ? void 0 : body?.querySelector(".more");
@@ -3956,55 +4185,74 @@ var Pager = class {
   }
 };
 
+// src/elements/messages/attention.ts
+var PRESENCE_MS = 3e3;
+function isLooking({ isHidden, hasFocus: hasFocus2, isTouchScreen: isTouchScreen2, idleMs }) {
+  return !isHidden && (hasFocus2 || isTouchScreen2 || idleMs < PRESENCE_MS);
+}
+function hasFocus(page) {
+  const frame = page.defaultView?.frameElement;
+  return page.hasFocus() || (frame ? hasFocus(frame.ownerDocument) : false);
+}
+var Attention = class {
+  #host;
+  #pointedAtMs = -Infinity;
+  #listeners = new AbortController();
+  /** onChange: the user may have returned. No event says so if the focus goes to the page around a frame. */
+  constructor(host, onChange) {
+    this.#host = host;
+    const options = { signal: this.#listeners.signal, passive: true };
+    const onPointer = () => {
+      this.#pointedAtMs = performance.now();
+    };
+    const onBlur = () => {
+      this.#pointedAtMs = -Infinity;
+    };
+    host.addEventListener("pointermove", onPointer, options);
+    host.addEventListener("wheel", onPointer, options);
+    host.ownerDocument.addEventListener("visibilitychange", onChange, options);
+    findWindow(host).addEventListener("focus", onChange, options);
+    findWindow(host).addEventListener("blur", onBlur, options);
+  }
+  get isLooking() {
+    const page = this.#host.ownerDocument;
+    const idleMs = performance.now() - this.#pointedAtMs;
+    return isLooking({ isHidden: page.hidden, hasFocus: hasFocus(page), isTouchScreen: isTouchScreen(), idleMs });
+  }
+  close() {
+    this.#listeners.abort();
+  }
+};
+
 // src/elements/messages/read-marker.ts
 var RECHECK_MS2 = 500;
-function findLastStored(chat) {
-  return chat.messages.findLast((each) => each.messageSeq > 0);
-}
 var ReadMarker = class {
-  /** While the list is on its way to another position, the visible messages don't count. */
-  isPaused = false;
   #context;
   #chat;
+  #progress;
+  #attention;
+  #observer;
   /** By the element at the end of its bubble, each drawn message. */
   #watched = /* @__PURE__ */ new Map();
   #visible = /* @__PURE__ */ new Set();
-  #observer = new IntersectionObserver((entries) => this.#onIntersections(entries));
   /** At the last drawing, the history and the read position were known, so the list has chosen its position. */
   #isLoaded = false;
-  /** The user has seen or skipped the messages up to this seq. */
-  #passedSeq = 0;
-  /** Describes the last mark, so that one that fails is repeated only after a change. */
-  #lastMark = "";
   #timer;
-  constructor(context, chat) {
+  constructor(context, chat, progress) {
     this.#context = context;
     this.#chat = chat;
-    document.addEventListener("visibilitychange", context.redraw);
+    this.#progress = progress;
+    this.#attention = new Attention(context.host, context.redraw);
+    this.#observer = new (findWindow(context.host)).IntersectionObserver(this.#onIntersections);
   }
   close() {
-    this.isPaused = true;
-    this.forgetVisible();
+    this.pause();
+    this.#attention.close();
+  }
+  /** Forgets what is on the screen until the next `watch`, because the observer reports a jump only after the next frame. */
+  pause() {
     clearTimeout(this.#timer);
-    document.removeEventListener("visibilitychange", this.#context.redraw);
-  }
-  /** The seq of the first unread message that the user has not passed; 0 if there is none. */
-  get unseenSeq() {
-    const { unread, firstUnreadSeq, skipped } = this.#chat;
-    if (skipped && this.#passedSeq < skipped.lastSeq) {
-      return Math.max(this.#passedSeq + 1, skipped.firstSeq);
-    }
-    return unread > 0 ? Math.max(this.#passedSeq + 1, this.#newestSeq - unread + 1, firstUnreadSeq) : 0;
-  }
-  get #newestSeq() {
-    return this.#chat.lastMessage?.messageSeq || (findLastStored(this.#chat)?.messageSeq ?? 0);
-  }
-  /** Notes that the user has gone to the end of the chat. */
-  passAll() {
-    this.#passedSeq = this.#newestSeq;
-  }
-  /** Forgets what is on the screen, because the observer reports a jump only after the next frame. */
-  forgetVisible() {
+    this.#isLoaded = false;
     this.#observer.takeRecords();
     this.#observer.disconnect();
     this.#watched.clear();
@@ -4024,10 +4272,9 @@ var ReadMarker = class {
       this.#visible.delete(element);
     }
     this.#isLoaded = this.#chat.isLoaded && !this.#chat.hasGap && this.#context.client.isLoaded;
-    this.#passedSeq = Math.min(this.#passedSeq, this.#newestSeq);
     this.#check();
   }
-  #onIntersections(entries) {
+  #onIntersections = (entries) => {
     for (const { target, isIntersecting } of entries) {
       if (isIntersecting && this.#watched.has(target)) {
         this.#visible.add(target);
@@ -4036,35 +4283,88 @@ var ReadMarker = class {
       }
     }
     this.#check();
-  }
+  };
   #check = () => {
-    const { host } = this.#context;
     clearTimeout(this.#timer);
-    if (this.isPaused || document.hidden || !this.#isLoaded) {
+    if (!this.#isLoaded) {
       return;
     }
-    const [element, message] = [...this.#watched].findLast(([end, each]) => this.#visible.has(end) && each.messageSeq > 0) ?? [];
-    if (!message && this.#chat.messages.length > 0) {
-      return;
-    }
-    if ((element ?? host).checkVisibility({ opacityProperty: true, visibilityProperty: true })) {
-      this.#mark(message);
-    } else {
+    const [element = this.#context.host, message] = [...this.#watched].findLast(([end, each]) => this.#visible.has(end) && each.messageSeq > 0) ?? [];
+    if (this.#attention.isLooking && element.checkVisibility({ opacityProperty: true, visibilityProperty: true })) {
+      this.#progress.onSeen(message);
+    } else if (this.#chat.unread > 0 || this.#chat.isMarkedUnread) {
       this.#timer = setTimeout(this.#check, RECHECK_MS2);
     }
   };
-  /** message: undefined in an empty chat, whose badge may count the messages of blocked users. */
-  #mark(message) {
-    const { state } = this.#context.client;
+};
+
+// src/elements/messages/read-progress.ts
+var ReadProgress = class {
+  #client;
+  #chat;
+  /** The user has seen or skipped the messages up to this seq. */
+  #passedSeq = 0;
+  /** Describes the last mark, so that one that fails is repeated only after a change. */
+  #lastMark = "";
+  constructor(client, chat) {
+    this.#client = client;
+    this.#chat = chat;
+  }
+  /** The unread messages that the user has not passed begin at this seq; 0 if there are none, and in a live room. */
+  get unseenSeq() {
+    const { unread, readSeq, skipped, isLoaded, type } = this.#chat;
+    if (!isLoaded || LIVE_TYPES.includes(type)) {
+      return 0;
+    }
+    if (skipped && this.#passedSeq < skipped.lastSeq) {
+      return Math.max(this.#passedSeq + 1, skipped.firstSeq);
+    }
+    return unread > 0 ? Math.max(this.#passedSeq, readSeq) + 1 : 0;
+  }
+  /** The first of those messages that is loaded. The list must not scroll past it by itself. */
+  get firstUnseen() {
+    return this.#findNews(this.unseenSeq);
+  }
+  /** Whether the unseen messages begin before the loaded ones. */
+  get lacksUnseen() {
+    return this.#isBeforeLoaded(this.unseenSeq);
+  }
+  /** The seq of the message below the line "New messages"; 0 if there is none. */
+  get lineSeq() {
+    const { skipped, firstUnreadSeq } = this.#chat;
+    const findSeq = (seq) => this.#isBeforeLoaded(seq) ? 0 : this.#findNews(seq)?.messageSeq ?? 0;
+    const skippedSeq = findSeq(skipped?.firstSeq ?? 0);
+    return skippedSeq > 0 && skippedSeq <= (skipped?.lastSeq ?? 0) ? skippedSeq : findSeq(firstUnreadSeq);
+  }
+  /** Notes that the user has gone past the messages up to this seq. */
+  pass(seq) {
+    this.#passedSeq = Math.max(this.#passedSeq, seq);
+  }
+  /** Notes that the user has gone to the end of the chat. */
+  passAll() {
+    this.pass(this.#newestSeq);
+  }
+  /** Forgets the seqs that no longer exist, as after the restore of a backup. */
+  forgetLost() {
+    this.#passedSeq = Math.min(this.#passedSeq, this.#newestSeq);
+  }
+  /**
+   * Marks the chat as read up to the last message that the user sees.
+   *
+   * message: undefined if they see none. An empty chat is marked too, because its badge may count hidden messages.
+   */
+  onSeen(message) {
+    const { state } = this.#client;
     const chat = this.#chat;
-    const seq = message?.messageSeq ?? 0;
-    const isLast = !chat.hasNewer && message?.key === findLastStored(chat)?.key;
-    const isUnread = isLast ? chat.unread > 0 || chat.isMarkedUnread : seq > this.#newestSeq - chat.unread;
-    const mark = [message?.key, state === "connected", isLast && [chat.unread, chat.isMarkedUnread]].join();
-    if (message && !chat.messages.findLast((each) => each.key === message.key)) {
+    const isCurrent = message ? findCurrent2(chat.messages, message) : chat.messages.length === 0;
+    if (!isCurrent || this.lacksUnseen) {
       return;
     }
-    this.#passedSeq = Math.max(this.#passedSeq, seq);
+    const seq = message?.messageSeq ?? 0;
+    const isLast = !chat.hasNewer && message?.key === findLastStored(chat.messages)?.key;
+    const isUnread = isLast ? chat.unread > 0 || chat.isMarkedUnread : chat.unread > 0 && seq > chat.readSeq;
+    const mark = [message?.key, state === "connected", isLast && [chat.unread, chat.isMarkedUnread]].join();
+    this.pass(seq);
     if (isUnread && mark !== this.#lastMark && state !== "stopped") {
       this.#lastMark = mark;
       const onMarked = () => {
@@ -4074,7 +4374,314 @@ var ReadMarker = class {
       });
     }
   }
+  get #newestSeq() {
+    const { lastMessage, messages } = this.#chat;
+    return Math.max(lastMessage?.messageSeq ?? 0, findLastStored(messages)?.messageSeq ?? 0);
+  }
+  #isBeforeLoaded(seq) {
+    const { messages, hasOlder } = this.#chat;
+    return seq > 0 && hasOlder && seq < (messages[0]?.messageSeq ?? 0);
+  }
+  /** Returns the first message from this seq on that another user has sent, and that still has its content. */
+  #findNews(seq) {
+    const { messages } = this.#chat;
+    for (let index = seq > 0 ? findIndexFrom(messages, seq) : Infinity; index < messages.length; index++) {
+      const message = messages[index];
+      if (message.fromUid !== this.#client.uid && !message.isRemoved) {
+        return message;
+      }
+    }
+    return void 0;
+  }
 };
+
+// src/elements/messages/selection.ts
+function saveSelection(container) {
+  const root = container.getRootNode();
+  const selection = root.getSelection?.() ?? container.ownerDocument.getSelection();
+  if (!selection?.anchorNode || !selection.focusNode) {
+    return () => {
+    };
+  }
+  const points = [
+    [selection.anchorNode, selection.anchorOffset],
+    [selection.focusNode, selection.focusOffset]
+  ];
+  const positions = points.map((point) => findPosition(container, point));
+  return () => {
+    if (positions.some((each) => each !== void 0)) {
+      const [anchor, focus] = points.map((point, index) => {
+        const position = positions[index];
+        return position === void 0 ? point : findPoint(container, position);
+      });
+      selection.setBaseAndExtent(...anchor, ...focus);
+    }
+  };
+}
+function findPosition(container, [node, offset]) {
+  if (!container.contains(node)) {
+    return void 0;
+  }
+  const range = container.ownerDocument.createRange();
+  range.setStart(container, 0);
+  range.setEnd(node, offset);
+  return range.toString().length;
+}
+function findPoint(container, position) {
+  const walker = container.ownerDocument.createTreeWalker(container, NodeFilter.SHOW_TEXT);
+  let leftCount = position;
+  while (walker.nextNode()) {
+    const { length } = walker.currentNode;
+    if (leftCount <= length) {
+      return [walker.currentNode, leftCount];
+    }
+    leftCount -= length;
+  }
+  return [container, container.childNodes.length];
+}
+
+// src/elements/messages/app-contents.ts
+function hasSameContent(one, other) {
+  const fields = ["text", "state", "isStreaming", "isRemoved"];
+  const isSameJson = one.content === other.content || JSON.stringify(one.content) === JSON.stringify(other.content);
+  return isSameJson && fields.every((name) => one[name] === other[name]);
+}
+var AppContents = class {
+  #host;
+  #contents = /* @__PURE__ */ new Map();
+  constructor(host) {
+    this.#host = host;
+  }
+  /** Returns the name of the slot for a message's content, if the app has drawn one. */
+  findSlot({ key }) {
+    return this.#contents.get(key)?.wrapper?.slot;
+  }
+  /** Has the app draw the new and changed ones of these messages, and removes all other contents. */
+  update(messages) {
+    const renderer = this.#host.renderMessage;
+    const before = this.#contents;
+    this.#contents = /* @__PURE__ */ new Map();
+    for (const message of renderer ? messages : []) {
+      const old = before.get(message.key);
+      const isKept = old && old.renderer === renderer && hasSameContent(old.message, message);
+      const wrapper = isKept ? old.wrapper : this.#render(message, old?.wrapper);
+      if (wrapper) {
+        before.delete(message.key);
+      }
+      this.#contents.set(message.key, { message, renderer, wrapper });
+    }
+    for (const { wrapper } of before.values()) {
+      wrapper?.remove();
+    }
+  }
+  /** Puts the app's content into the message's wrapper, or into a new one. The user's selection in it stays. */
+  #render(message, old) {
+    const restoreSelection = old && saveSelection(old);
+    const content = !message.isRemoved && callApp(() => this.#host.renderMessage?.(message));
+    if (!content) {
+      return void 0;
+    }
+    const wrapper = old ?? this.#host.appendChild(document.createElement("div"));
+    wrapper.slot = `message-${message.key}`;
+    callApp(() => {
+      if (content !== wrapper.firstChild) {
+        wrapper.replaceChildren(content);
+      }
+      restoreSelection?.();
+    });
+    return wrapper;
+  }
+};
+
+// src/elements/messages/text.ts
+var INLINE_TAGS = { emphasis: "em", strong: "strong", struck: "s" };
+var BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };
+var FIRST_HEADING_LEVEL = 3;
+var LAST_HEADING_LEVEL = 6;
+function drawParts(context, parts) {
+  return new TextDrawing(context).drawAll(parts);
+}
+var TextDrawing = class {
+  #context;
+  /** The written levels of the headings above the present place. The drawn levels skip none, for screen readers. */
+  #outline = [];
+  constructor(context) {
+    this.#context = context;
+  }
+  drawAll(parts) {
+    return parts.map((part) => typeof part === "string" ? part : this.#draw(part));
+  }
+  #draw(part) {
+    const { parts } = part;
+    switch (part.kind) {
+      case "emphasis":
+      case "strong":
+      case "struck":
+        return h(INLINE_TAGS[part.kind], {}, ...this.drawAll(parts));
+      case "mention":
+        return h("b.mention", { dir: "auto" }, toPlainText(parts));
+      case "code":
+        return h("code", { dir: "auto" }, toPlainText(parts));
+      case "link":
+        return this.#drawLink(part.address, parts);
+      case "paragraph":
+      case "quote":
+        return h(BLOCK_TAGS[part.kind], { dir: findDirection(parts) }, ...this.drawAll(parts));
+      case "heading":
+        return this.#drawHeading(part.level, parts);
+      case "list": {
+        const props = { start: part.start, dir: findDirection(parts) };
+        return h(part.start === void 0 ? "ul" : "ol", props, ...this.drawAll(parts));
+      }
+      case "item":
+        return h("li", {}, ...this.drawAll(parts));
+      case "codeBlock":
+        return this.#drawCode(part.language, toPlainText(parts));
+      case "table":
+        return this.#drawTable(parts);
+      default:
+        return h("hr");
+    }
+  }
+  #drawLink(address, parts) {
+    const text = toPlainText(parts);
+    const label = text.trim() ? this.drawAll(parts) : [toLine(address)];
+    const link = checkLink(address, text.trim() ? text : address);
+    return h(
+      "a",
+      link ? { href: link.href, ...EXTERNAL_LINK } : {},
+      h("bdi", {}, ...label),
+      link?.host && h("bdi.host", { dir: "ltr" }, ` (${link.host})`)
+    );
+  }
+  #drawHeading(level, parts) {
+    this.#outline = [...this.#outline.filter((each) => each < level), level];
+    const drawnLevel = Math.min(FIRST_HEADING_LEVEL + this.#outline.length - 1, LAST_HEADING_LEVEL);
+    const tag = parts.length > 0 ? `h${drawnLevel}` : "p";
+    return h(`${tag}.heading.level-${level}`, { dir: findDirection(parts) }, ...this.drawAll(parts));
+  }
+  #drawCode(language, code) {
+    const { words, notices } = this.#context;
+    const copy = () => navigator.clipboard.writeText(code).then(() => notices.confirm("copied"));
+    const button = navigator.clipboard && drawIconButton("copy", words.get("copyCode"), { onclick: () => notices.attempt(copy) });
+    return h(
+      "div.code",
+      { dir: "ltr" },
+      h("div.code-bar", {}, h("span.clipped", {}, toLine(language)), button),
+      h("pre", { tabindex: 0 }, h("code", {}, code))
+    );
+  }
+  #drawTable(rows) {
+    const [header, ...body] = rows.map((row, index) => {
+      const cells = row.parts;
+      const drawn = cells.map(({ alignment, parts }) => {
+        const tag = index === 0 && parts.length > 0 ? "th" : "td";
+        return h(tag, { class: alignment && `align-${alignment}` }, ...this.drawAll(parts));
+      });
+      return h("tr", {}, ...drawn);
+    });
+    const table = h("table", {}, h("thead", {}, header), h("tbody", {}, ...body));
+    return h("div.table", { tabindex: 0, dir: findDirection(rows) }, table);
+  }
+};
+
+// src/elements/messages/bubble.ts
+var LONG_TEXT_CHARS = 300;
+function drawBubble(context, message, options) {
+  const { words } = context;
+  const { reply, isRemoved, progress } = message;
+  const { slot } = options;
+  return h(
+    "div.bubble",
+    { class: !slot && message.text.length > LONG_TEXT_CHARS && "long" },
+    !isRemoved && reply && drawQuote(words, reply, options.jumpTo),
+    !isRemoved && !slot && options.attachment,
+    message.isSending && progress !== void 0 && h("progress", { value: progress, "aria-label": words.get("uploading") }),
+    slot ? h("slot", { name: slot }) : drawText(context, message, options),
+    drawMeta(context, message)
+  );
+}
+function describeProgress({ words, notices }, message) {
+  const { state, readCount: read, unreadCount = 0, channelType, isChanging } = message;
+  if (state === "failed") {
+    return { icon: "failed", label: words.get("notSent") };
+  }
+  if (state === "sending" || isChanging) {
+    return { icon: "sending", label: words.get(notices.isBanned ? "notSent" : "sending") };
+  }
+  if (read === 0) {
+    return { icon: "sent", label: words.get("sent") };
+  }
+  return {
+    icon: "read",
+    label: words.get(channelType === PERSON ? "read" : "readCount", { read, all: read + unreadCount })
+  };
+}
+function drawQuote(words, reply, jumpTo) {
+  const { state, fromUid, messageSeq } = reply;
+  const absence = state === "loading" ? "\u2026" : words.get(state === "removed" ? "removed" : "missing");
+  return h(
+    "button.quote",
+    { disabled: state !== "found" || messageSeq === 0, onclick: () => jumpTo(messageSeq) },
+    fromUid && h("strong.clipped", {}, words.nameUser(fromUid)),
+    h("span.clipped", { dir: "auto" }, state === "found" ? words.summarize(reply) : absence)
+  );
+}
+function drawText(context, message, { isExpanded, expand }) {
+  const { words } = context;
+  const { text, content, isStreaming } = message;
+  if (message.isRemoved) {
+    return h("span.words.absent", {}, words.summarize(message));
+  }
+  if (!text && !isStreaming && content.type !== TEXT) {
+    const name = [FILE, IMAGE].includes(content.type) && typeof content.name === "string" && toLine(content.name);
+    return !message.image && !message.file && h("span.words.absent", {}, name || words.get("unknownType"));
+  }
+  const { parts, isMarkdown: isMarkdown2, isFolded } = words.parse(message, isExpanded);
+  return h(
+    isMarkdown2 ? "div.words.markdown" : "span.words",
+    { class: isStreaming && "streaming", dir: findDirection(parts) ?? "auto" },
+    ...drawParts(context, parts),
+    isFolded && h("button.pager", { key: "more", onclick: expand }, words.get("showAll"))
+  );
+}
+function drawMeta(context, message) {
+  const { client, words } = context;
+  const { isRemoved } = message;
+  const progress = message.fromUid === client.uid && !isRemoved && describeProgress(context, message);
+  return h(
+    "small.meta",
+    {},
+    message.isPinned && drawIcon("pin", words.get("pinned")),
+    message.version > 0 && !isRemoved && h("span", {}, words.get("edited")),
+    message.streamError && h("span", {}, words.get("incomplete")),
+    h("span", {}, words.formatTime(message.timestamp)),
+    progress && drawIcon(progress.icon, progress.label)
+  );
+}
+
+// src/elements/messages/reactions.ts
+var NAMED_REACTIONS_COUNT = 20;
+var KINDS_LIMIT_COUNT = 20;
+function drawReactions({ words, notices }, message, actions) {
+  const { reactions } = message;
+  const own = actions.findOwnReaction(message);
+  const emojis = [...new Set(reactions.map((each) => each.emoji))];
+  const drawReaction = (emoji) => {
+    const count = reactions.filter((each) => each.emoji === emoji).length;
+    const named = reactions.slice(0, NAMED_REACTIONS_COUNT).filter((each) => each.emoji === emoji);
+    const props = {
+      key: emoji,
+      title: named.map((each) => words.nameUser(each.uid)).join(", ") + (count > named.length ? "\u2026" : ""),
+      "aria-pressed": emoji === own,
+      disabled: emoji !== own && !actions.mayJoinReaction(message, emoji),
+      onclick: () => notices.attempt(() => actions.toggleReaction(message, emoji))
+    };
+    return h("button.pill.clipped", props, h("bdi", {}, emoji), ` ${count}`);
+  };
+  const shown = emojis.filter((emoji, index) => index < KINDS_LIMIT_COUNT || emoji === own);
+  return shown.length > 0 && h("div.reactions", {}, ...shown.map(drawReaction));
+}
 
 // src/elements/texts/en.ts
 var ENGLISH = {
@@ -4502,400 +5109,77 @@ var Words = class _Words {
   }
 };
 
-// src/elements/messages/selection.ts
-function saveSelection(container) {
-  const root = container.getRootNode();
-  const selection = root.getSelection?.() ?? container.ownerDocument.getSelection();
-  if (!selection?.anchorNode || !selection.focusNode) {
-    return () => {
+// src/elements/messages/row-layout.ts
+var GROUPING_S = 300;
+function layOutRows(messages, around) {
+  const { uid, channelType, before, hasEnd, lineSeq, focusedKey } = around;
+  const lastOwn = hasEnd && messages.findLast((each) => each.fromUid === uid && each.state === "sent");
+  const withMenu = messages.filter((each) => !each.isRemoved);
+  const tabStop = withMenu.find((each) => each.key === focusedKey) ?? withMenu.at(-1);
+  return messages.map((message, index) => {
+    const { fromUid, timestamp, messageSeq } = message;
+    const previous = messages[index - 1] ?? before;
+    const startsDay = !previous || toMidnightMs(previous.timestamp) !== toMidnightMs(timestamp);
+    const startsUnread = Boolean(previous) && messageSeq > 0 && messageSeq === lineSeq;
+    const isFirst = startsDay || startsUnread || previous.fromUid !== fromUid || timestamp - previous.timestamp > GROUPING_S;
+    const isOwn = fromUid === uid;
+    const hasAvatar = isFirst && !isOwn && fromUid !== "";
+    return {
+      startsDay,
+      startsUnread,
+      isFirst,
+      isOwn,
+      hasAvatar,
+      showsName: hasAvatar && channelType !== PERSON,
+      showsOutcome: message === lastOwn && !message.isRemoved,
+      isTabStop: message === tabStop
     };
-  }
-  const points = [
-    [selection.anchorNode, selection.anchorOffset],
-    [selection.focusNode, selection.focusOffset]
-  ];
-  const positions = points.map((point) => findPosition(container, point));
-  return () => {
-    if (positions.some((each) => each !== void 0)) {
-      const [anchor, focus] = points.map((point, index) => {
-        const position = positions[index];
-        return position === void 0 ? point : findPoint(container, position);
-      });
-      selection.setBaseAndExtent(...anchor, ...focus);
-    }
-  };
-}
-function findPosition(container, [node, offset]) {
-  if (!container.contains(node)) {
-    return void 0;
-  }
-  const range = container.ownerDocument.createRange();
-  range.setStart(container, 0);
-  range.setEnd(node, offset);
-  return range.toString().length;
-}
-function findPoint(container, position) {
-  const walker = container.ownerDocument.createTreeWalker(container, NodeFilter.SHOW_TEXT);
-  let leftCount = position;
-  while (walker.nextNode()) {
-    const { length } = walker.currentNode;
-    if (leftCount <= length) {
-      return [walker.currentNode, leftCount];
-    }
-    leftCount -= length;
-  }
-  return [container, container.childNodes.length];
-}
-
-// src/elements/messages/app-contents.ts
-function hasSameContent(one, other) {
-  const fields = ["text", "state", "isStreaming", "isRemoved"];
-  const isSameJson = one.content === other.content || JSON.stringify(one.content) === JSON.stringify(other.content);
-  return isSameJson && fields.every((name) => one[name] === other[name]);
-}
-var AppContents = class {
-  #host;
-  #contents = /* @__PURE__ */ new Map();
-  constructor(host) {
-    this.#host = host;
-  }
-  /** Returns the name of the slot for a message's content, if the app has drawn one. */
-  findSlot({ key }) {
-    return this.#contents.get(key)?.wrapper?.slot;
-  }
-  /** Has the app draw the new and changed ones of these messages, and removes all other contents. */
-  update(messages) {
-    const renderer = this.#host.renderMessage;
-    const before = this.#contents;
-    this.#contents = /* @__PURE__ */ new Map();
-    for (const message of renderer ? messages : []) {
-      const old = before.get(message.key);
-      const isKept = old && old.renderer === renderer && hasSameContent(old.message, message);
-      const wrapper = isKept ? old.wrapper : this.#render(message, old?.wrapper);
-      if (wrapper) {
-        before.delete(message.key);
-      }
-      this.#contents.set(message.key, { message, renderer, wrapper });
-    }
-    for (const { wrapper } of before.values()) {
-      wrapper?.remove();
-    }
-  }
-  /** Puts the app's content into the message's wrapper, or into a new one. The user's selection in it stays. */
-  #render(message, old) {
-    const restoreSelection = old && saveSelection(old);
-    const content = !message.isRemoved && callApp(() => this.#host.renderMessage?.(message));
-    if (!content) {
-      return void 0;
-    }
-    const wrapper = old ?? this.#host.appendChild(document.createElement("div"));
-    wrapper.slot = `message-${message.key}`;
-    callApp(() => {
-      if (content !== wrapper.firstChild) {
-        wrapper.replaceChildren(content);
-      }
-      restoreSelection?.();
-    });
-    return wrapper;
-  }
-};
-
-// src/elements/messages/attachment.ts
-var PICTURE_MIN_PX = 96;
-var PICTURE_MAX_PX = 280;
-var SIZE_UNITS = ["B", "kB", "MB", "GB"];
-var EXTERNAL_LINK = { target: "_blank", rel: "noopener noreferrer" };
-function drawAttachment({ host, words }, { image, file }) {
-  const attachment = image ?? file;
-  if (!attachment) {
-    return void 0;
-  }
-  const name = toLine(attachment.name) || words.get(image ? "picture" : "attachment");
-  const url = URL.canParse(attachment.url, host.baseURI) ? new URL(attachment.url, host.baseURI) : void 0;
-  const href = url && /^https?:$/.test(url.protocol) && url.href;
-  const isAllowed2 = href ? callApp(() => host.allowUrl?.(new URL(href))) === true : url?.protocol === "blob:";
-  const link = href ? { href, ...EXTERNAL_LINK } : {};
-  if (image && url && isAllowed2) {
-    return h("div.picture", {}, drawPreview(image, url.href, name), drawViewer(url.href, name, words.get("close")));
-  }
-  const details = [formatSize(attachment.size), !isAllowed2 && url?.host].filter(Boolean).join(" \xB7 ");
-  return h(
-    "a.file",
-    link,
-    drawIcon(image ? "picture" : "file"),
-    h("span.title", {}, h("strong.clipped", {}, name), h("small", {}, details))
-  );
-}
-function drawPreview(image, src, alt) {
-  const sides = image.width && image.height ? [image.width, image.height] : [PICTURE_MAX_PX, PICTURE_MAX_PX * 0.75];
-  const scale = Math.min(1, PICTURE_MAX_PX / Math.max(...sides));
-  const [width, height] = sides.map((side) => Math.max(PICTURE_MIN_PX, Math.round(side * scale)));
-  const style = { width: `${width}px`, aspectRatio: `${width} / ${height}` };
-  const onclick = (event) => event.currentTarget.nextElementSibling.showModal();
-  return h("button.preview", { style, "aria-haspopup": "dialog", onclick }, h("img", { alt, loading: "lazy", src }));
-}
-function drawViewer(src, alt, closeLabel) {
-  const onclick = (event) => event.currentTarget.close();
-  return h(
-    "dialog",
-    { "aria-label": alt, onclick },
-    h("img", { alt, loading: "lazy", src }),
-    drawIconButton("close", closeLabel, {})
-  );
-}
-function formatSize(bytes) {
-  const power = Math.min(Math.floor(Math.log10(bytes) / 3), SIZE_UNITS.length - 1);
-  return bytes > 0 ? `${Number((bytes / 1e3 ** power).toFixed(1))} ${SIZE_UNITS[power]}` : "";
-}
-
-// src/elements/messages/text.ts
-var INLINE_TAGS = { emphasis: "em", strong: "strong", struck: "s" };
-var BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };
-var FIRST_HEADING_LEVEL = 3;
-var LAST_HEADING_LEVEL = 6;
-function drawParts(context, parts) {
-  return new TextDrawing(context).drawAll(parts);
-}
-var TextDrawing = class {
-  #context;
-  /** The written levels of the headings above the present place. The drawn levels skip none, for screen readers. */
-  #outline = [];
-  constructor(context) {
-    this.#context = context;
-  }
-  drawAll(parts) {
-    return parts.map((part) => typeof part === "string" ? part : this.#draw(part));
-  }
-  #draw(part) {
-    const { parts } = part;
-    switch (part.kind) {
-      case "emphasis":
-      case "strong":
-      case "struck":
-        return h(INLINE_TAGS[part.kind], {}, ...this.drawAll(parts));
-      case "mention":
-        return h("b.mention", { dir: "auto" }, toPlainText(parts));
-      case "code":
-        return h("code", { dir: "auto" }, toPlainText(parts));
-      case "link":
-        return this.#drawLink(part.address, parts);
-      case "paragraph":
-      case "quote":
-        return h(BLOCK_TAGS[part.kind], { dir: findDirection(parts) }, ...this.drawAll(parts));
-      case "heading":
-        return this.#drawHeading(part.level, parts);
-      case "list": {
-        const props = { start: part.start, dir: findDirection(parts) };
-        return h(part.start === void 0 ? "ul" : "ol", props, ...this.drawAll(parts));
-      }
-      case "item":
-        return h("li", {}, ...this.drawAll(parts));
-      case "codeBlock":
-        return this.#drawCode(part.language, toPlainText(parts));
-      case "table":
-        return this.#drawTable(parts);
-      default:
-        return h("hr");
-    }
-  }
-  #drawLink(address, parts) {
-    const text = toPlainText(parts);
-    const label = text.trim() ? this.drawAll(parts) : [toLine(address)];
-    const link = checkLink(address, text.trim() ? text : address);
-    return h(
-      "a",
-      link ? { href: link.href, ...EXTERNAL_LINK } : {},
-      h("bdi", {}, ...label),
-      link?.host && h("bdi.host", { dir: "ltr" }, ` (${link.host})`)
-    );
-  }
-  #drawHeading(level, parts) {
-    this.#outline = [...this.#outline.filter((each) => each < level), level];
-    const drawnLevel = Math.min(FIRST_HEADING_LEVEL + this.#outline.length - 1, LAST_HEADING_LEVEL);
-    const tag = parts.length > 0 ? `h${drawnLevel}` : "p";
-    return h(`${tag}.heading.level-${level}`, { dir: findDirection(parts) }, ...this.drawAll(parts));
-  }
-  #drawCode(language, code) {
-    const { words, notices } = this.#context;
-    const copy = () => navigator.clipboard.writeText(code).then(() => notices.confirm("copied"));
-    const button = navigator.clipboard && drawIconButton("copy", words.get("copyCode"), { onclick: () => notices.attempt(copy) });
-    return h(
-      "div.code",
-      { dir: "ltr" },
-      h("div.code-bar", {}, h("span.clipped", {}, toLine(language)), button),
-      h("pre", { tabindex: 0 }, h("code", {}, code))
-    );
-  }
-  #drawTable(rows) {
-    const [header, ...body] = rows.map((row, index) => {
-      const cells = row.parts;
-      const drawn = cells.map(({ alignment, parts }) => {
-        const tag = index === 0 && parts.length > 0 ? "th" : "td";
-        return h(tag, { class: alignment && `align-${alignment}` }, ...this.drawAll(parts));
-      });
-      return h("tr", {}, ...drawn);
-    });
-    const table = h("table", {}, h("thead", {}, header), h("tbody", {}, ...body));
-    return h("div.table", { tabindex: 0, dir: findDirection(rows) }, table);
-  }
-};
-
-// src/elements/messages/bubble.ts
-var LONG_TEXT_CHARS = 300;
-function drawBubble(context, message, options) {
-  const { words } = context;
-  const { reply, isRemoved, progress } = message;
-  const { slot } = options;
-  return h(
-    "div.bubble",
-    { class: !slot && message.text.length > LONG_TEXT_CHARS && "long" },
-    !isRemoved && reply && drawQuote(words, reply, options.jumpTo),
-    !isRemoved && !slot && drawAttachment(context, message),
-    message.isSending && progress !== void 0 && h("progress", { value: progress, "aria-label": words.get("uploading") }),
-    slot ? h("slot", { name: slot }) : drawText(context, message, options),
-    drawMeta(context, message)
-  );
-}
-function describeProgress({ words, notices }, message) {
-  const { state, readCount: read, unreadCount = 0, channelType, isChanging } = message;
-  if (state === "failed") {
-    return { icon: "failed", label: words.get("notSent") };
-  }
-  if (state === "sending" || isChanging) {
-    return { icon: "sending", label: words.get(notices.isBanned ? "notSent" : "sending") };
-  }
-  if (read === 0) {
-    return { icon: "sent", label: words.get("sent") };
-  }
-  return {
-    icon: "read",
-    label: words.get(channelType === PERSON ? "read" : "readCount", { read, all: read + unreadCount })
-  };
-}
-function drawQuote(words, reply, jumpTo) {
-  const { state, fromUid, messageSeq } = reply;
-  const absence = state === "loading" ? "\u2026" : words.get(state === "removed" ? "removed" : "missing");
-  return h(
-    "button.quote",
-    { disabled: state !== "found" || messageSeq === 0, onclick: () => jumpTo(messageSeq) },
-    fromUid && h("strong.clipped", {}, words.nameUser(fromUid)),
-    h("span.clipped", { dir: "auto" }, state === "found" ? words.summarize(reply) : absence)
-  );
-}
-function drawText(context, message, { isExpanded, expand }) {
-  const { words } = context;
-  const { text, content, isStreaming } = message;
-  if (message.isRemoved) {
-    return h("span.words.absent", {}, words.summarize(message));
-  }
-  if (!text && !isStreaming && content.type !== TEXT) {
-    const name = [FILE, IMAGE].includes(content.type) && typeof content.name === "string" && toLine(content.name);
-    return !message.image && !message.file && h("span.words.absent", {}, name || words.get("unknownType"));
-  }
-  const { parts, isMarkdown: isMarkdown2, isFolded } = words.parse(message, isExpanded);
-  return h(
-    isMarkdown2 ? "div.words.markdown" : "span.words",
-    { class: isStreaming && "streaming", dir: findDirection(parts) ?? "auto" },
-    ...drawParts(context, parts),
-    isFolded && h("button.pager", { key: "more", onclick: expand }, words.get("showAll"))
-  );
-}
-function drawMeta(context, message) {
-  const { client, words } = context;
-  const { isRemoved } = message;
-  const progress = message.fromUid === client.uid && !isRemoved && describeProgress(context, message);
-  return h(
-    "small.meta",
-    {},
-    message.isPinned && drawIcon("pin", words.get("pinned")),
-    message.version > 0 && !isRemoved && h("span", {}, words.get("edited")),
-    message.streamError && h("span", {}, words.get("incomplete")),
-    h("span", {}, words.formatTime(message.timestamp)),
-    progress && drawIcon(progress.icon, progress.label)
-  );
-}
-
-// src/elements/messages/reactions.ts
-var NAMED_REACTIONS_COUNT = 20;
-var KINDS_LIMIT_COUNT = 20;
-function drawReactions({ words, notices }, message, actions) {
-  const { reactions } = message;
-  const own = actions.findOwnReaction(message);
-  const emojis = [...new Set(reactions.map((each) => each.emoji))];
-  const drawReaction = (emoji) => {
-    const count = reactions.filter((each) => each.emoji === emoji).length;
-    const named = reactions.slice(0, NAMED_REACTIONS_COUNT).filter((each) => each.emoji === emoji);
-    const props = {
-      key: emoji,
-      title: named.map((each) => words.nameUser(each.uid)).join(", ") + (count > named.length ? "\u2026" : ""),
-      "aria-pressed": emoji === own,
-      disabled: emoji !== own && !actions.mayJoinReaction(message, emoji),
-      onclick: () => notices.attempt(() => actions.toggleReaction(message, emoji))
-    };
-    return h("button.pill.clipped", props, h("bdi", {}, emoji), ` ${count}`);
-  };
-  const shown = emojis.filter((emoji, index) => index < KINDS_LIMIT_COUNT || emoji === own);
-  return shown.length > 0 && h("div.reactions", {}, ...shown.map(drawReaction));
+  });
 }
 
 // src/elements/messages/rows.ts
-var GROUPING_S = 300;
 var Rows = class {
   /** The message to which the user has jumped. */
   targetSeq;
   #context;
   #chat;
   #actions;
+  #attachments;
   #contents;
   #cache = new RowCache();
   /** The long message that shows all of its text. */
   #expandedKey = "";
   #focusedKey = "";
-  constructor(context, chat, actions) {
+  constructor(context, chat, actions, attachments) {
     this.#context = context;
     this.#chat = chat;
     this.#actions = actions;
+    this.#attachments = attachments;
     this.#contents = new AppContents(context.host);
   }
   close() {
     this.#contents.update([]);
   }
-  /** Draws one row for each message. before: the message above the first. */
-  draw(messages, before) {
+  /** Draws one row for each message. before: the message above the first. lineSeq: see `ReadProgress`. */
+  draw(messages, before, lineSeq) {
     const { client, host, words, notices } = this.#context;
-    const { hasNewer, messages: all } = this.#chat;
-    const firstUnreadSeq = this.#findUnreadSeq();
+    const { hasNewer, messages: all, type: channelType } = this.#chat;
     const hasEnd = !hasNewer && messages.at(-1) === all.at(-1);
-    const lastOwn = hasEnd && messages.findLast((each) => each.fromUid === client.uid && each.state === "sent");
-    const withMenu = messages.filter((each) => !each.isRemoved);
-    const tabStop = withMenu.find((each) => each.key === this.#focusedKey) ?? withMenu.at(-1);
+    const around = { uid: client.uid, channelType, before, hasEnd, lineSeq, focusedKey: this.#focusedKey };
     const shared = [words, host.allowUrl, client.uid, notices.isBanned, ...this.#actions.rowInputs];
     this.#contents.update(messages);
-    return messages.map((message, index) => {
-      const { key, fromUid, timestamp, messageSeq } = message;
-      const previous = messages[index - 1] ?? before;
-      const startsDay = !previous || toMidnightMs(previous.timestamp) !== toMidnightMs(timestamp);
-      const startsUnread = Boolean(previous) && messageSeq > 0 && messageSeq === firstUnreadSeq;
+    return layOutRows(messages, around).map((layout, index) => {
+      const message = messages[index];
       const place = {
-        startsDay,
-        startsUnread,
-        isFirst: startsDay || startsUnread || previous.fromUid !== fromUid || timestamp - previous.timestamp > GROUPING_S,
-        isLastOwn: message === lastOwn,
-        isTarget: messageSeq === this.targetSeq,
-        isTabStop: message === tabStop,
-        isExpanded: key === this.#expandedKey,
+        ...layout,
+        isTarget: message.messageSeq === this.targetSeq,
+        hasBrokenPicture: this.#attachments.isBroken(message),
+        isExpanded: message.key === this.#expandedKey,
         slot: this.#contents.findSlot(message)
       };
       const inputs = [...shared, ...Object.values(place), ...this.#listProfiles(message)];
       return this.#cache.get(message, inputs, () => this.#drawRow(message, place));
     });
-  }
-  /** Returns the seq below the line "New messages". */
-  #findUnreadSeq() {
-    const { skipped, messages, firstUnreadSeq } = this.#chat;
-    const { uid } = this.#context.client;
-    const first = skipped && messages.find((each) => each.messageSeq >= skipped.firstSeq && each.fromUid !== uid);
-    return first && first.messageSeq <= skipped.lastSeq ? first.messageSeq : firstUnreadSeq;
   }
   /** Returns the names and the avatar in a row, which may load after its message. */
   #listProfiles(message) {
@@ -4920,9 +5204,8 @@ var Rows = class {
     const { client, words } = context;
     const { key, fromUid, state, isRemoved } = message;
     const actions = this.#actions;
-    const isOwn = fromUid === client.uid;
+    const { isOwn, hasAvatar } = place;
     const name = words.nameUser(fromUid);
-    const hasAvatar = place.isFirst && !isOwn && fromUid !== "";
     const flags = { own: isOwn, note: !fromUid, first: place.isFirst, removed: isRemoved, target: place.isTarget };
     const onfocusin = ({ target }) => {
       if (target.matches(".message, .more")) {
@@ -4934,16 +5217,17 @@ var Rows = class {
       this.#expandedKey = key;
       context.redraw();
     };
-    const bubble = drawBubble(context, message, { ...place, expand, jumpTo: actions.jumpTo });
+    const attachment = this.#attachments.draw(message);
+    const bubble = drawBubble(context, message, { ...place, attachment, expand, jumpTo: actions.jumpTo });
     return h(
       `div.message.${state}`,
       { class: toClasses(flags), tabindex: -1, onfocusin },
       hasAvatar && drawAvatar(name, client.profile(fromUid).avatar),
-      h(hasAvatar && this.#chat.type !== PERSON ? "strong.sender.clipped" : "strong.hidden", {}, name),
+      h(place.showsName ? "strong.sender.clipped" : "strong.hidden", {}, name),
       h("div.body", {}, bubble, !isRemoved && actions.drawToolbar(message, place.isTabStop)),
       drawReactions(context, message, actions),
       message.error && actions.drawFailure(message),
-      place.isLastOwn && !isRemoved && h("p.outcome", { "aria-hidden": true }, describeProgress(context, message).label)
+      place.showsOutcome && h("p.outcome", { "aria-hidden": true }, describeProgress(context, message).label)
     );
   }
 };
@@ -4953,13 +5237,6 @@ var MIN_ROW_PX = 28;
 var MARGIN_COUNT = 80;
 var END_MARGIN_COUNT = 30;
 var TOLERANCE_PX = 2;
-function locate(messages, { key, messageSeq }) {
-  const index = messages.findLastIndex((each) => each.key === key || (each.messageSeq || Infinity) < messageSeq);
-  if (messages[index]?.key === key) {
-    return index;
-  }
-  return Math.min(messageSeq ? index + 1 : Infinity, messages.length - 1);
-}
 var Scroller = class {
   /** The messages that are in the DOM, one for each child of the list. */
   drawn = [];
@@ -4973,14 +5250,13 @@ var Scroller = class {
   #hasEnd = true;
   /** Any other value means that the user has scrolled. Undefined after the browser has reset the position. */
   #scrollTop;
+  #host;
+  #onResize;
   #sizes;
-  constructor(onResize) {
-    this.#sizes = new ResizeObserver((entries) => {
-      this.restore();
-      if (entries.some(({ target }) => target === this.#log)) {
-        requestAnimationFrame(onResize);
-      }
-    });
+  constructor(host, onResize) {
+    this.#host = host;
+    this.#onResize = onResize;
+    this.#sizes = this.#createObserver();
   }
   /** Whether the list follows new messages. */
   get isAtEnd() {
@@ -5014,8 +5290,15 @@ var Scroller = class {
   close() {
     this.#sizes.disconnect();
   }
+  /** The browser has reset the position, and the element may be in another window. */
   onMoved() {
     this.#scrollTop = void 0;
+    this.#sizes.disconnect();
+    this.#sizes = this.#createObserver();
+    if (this.#log && this.#list) {
+      this.#sizes.observe(this.#log);
+      this.#sizes.observe(this.#list);
+    }
   }
   /** Makes the next drawing show this message, or without one the end. */
   moveTo(message, offsetPx = 0) {
@@ -5032,7 +5315,7 @@ var Scroller = class {
   }
   /** Chooses `drawn`, and returns the index of its first message. */
   select(messages, hasNewer) {
-    const screenCount = Math.ceil((this.heightPx || innerHeight) / MIN_ROW_PX);
+    const screenCount = Math.ceil((this.heightPx || findWindow(this.#host).innerHeight) / MIN_ROW_PX);
     const lastTop = Math.max(messages.length - screenCount, 0);
     const top = this.#anchor ? Math.min(locate(messages, this.#anchor.message), lastTop) : lastTop;
     let centre = this.#anchor && this.#centre ? locate(messages, this.#centre) : top;
@@ -5061,6 +5344,15 @@ var Scroller = class {
     }
     this.#takePosition();
   }
+  #createObserver() {
+    const ownWindow = findWindow(this.#host);
+    return new ownWindow.ResizeObserver((entries) => {
+      this.restore();
+      if (entries.some(({ target }) => target === this.#log)) {
+        ownWindow.requestAnimationFrame(this.#onResize);
+      }
+    });
+  }
   #takePosition() {
     this.#scrollTop = this.abovePx;
     this.#anchor = void 0;
@@ -5082,11 +5374,14 @@ var Scroller = class {
 // src/elements/messages/message-list.ts
 var UNREAD_OFFSET_PX = 100;
 var NEAR_EDGE_PX = 400;
+var RECALLED_PAGES_LIMIT_COUNT = 10;
 var MessageList = class {
   #context;
   #chat;
   #scroller;
+  #progress;
   #marker;
+  #attachments;
   #rows;
   #older;
   #newer;
@@ -5094,15 +5389,19 @@ var MessageList = class {
   #longPress = createLongPress();
   /** Counts the jumps, of which only the last may scroll. */
   #jumpsCount = 0;
-  /** The unread message for which the history was last read. */
-  #soughtSeq = 0;
+  /** While the list is on its way to another position, the visible messages don't count. */
+  #isJumping = false;
+  /** Describes the last search for unread messages, so that one that fails is repeated only after a change. */
+  #lastSearch = "";
   #isDrawnAtEnd = true;
   constructor(context, chat, composer) {
     this.#context = context;
     this.#chat = chat;
-    this.#scroller = new Scroller(context.redraw);
-    this.#marker = new ReadMarker(context, chat);
-    this.#rows = new Rows(context, chat, new MessageActions(context, chat, composer, this.jumpTo));
+    this.#scroller = new Scroller(context.host, context.redraw);
+    this.#progress = new ReadProgress(context.client, chat);
+    this.#marker = new ReadMarker(context, chat, this.#progress);
+    this.#attachments = new Attachments(context, chat);
+    this.#rows = new Rows(context, chat, new MessageActions(context, chat, composer, this.jumpTo), this.#attachments);
     this.#older = new Pager(context, "olderMessages", () => chat.loadOlder());
     this.#newer = new Pager(context, "newerMessages", () => chat.loadNewer());
     this.#announcer = new Announcer(context, chat);
@@ -5115,12 +5414,16 @@ var MessageList = class {
   }
   onMoved() {
     this.#scroller.onMoved();
+    this.#marker.close();
+    this.#marker = new ReadMarker(this.#context, this.#chat, this.#progress);
+    this.#attachments.closeViewer();
   }
   /** Scrolls to a message, and highlights it. */
   jumpTo = async (seq) => {
     const { notices } = this.#context;
     await notices.attempt(async () => {
-      if (!await this.#seek(seq, this.#scroller.heightPx / 3)) {
+      const findTarget = async () => this.#chat.messages.find((each) => each.messageSeq >= seq);
+      if (!await this.#seek(seq, this.#scroller.heightPx / 3, findTarget)) {
         return;
       }
       if (this.#chat.messages.some((each) => each.messageSeq === seq)) {
@@ -5134,8 +5437,8 @@ var MessageList = class {
   goToEnd() {
     this.#jumpsCount++;
     this.#chat.jumpToEnd();
-    this.#marker.isPaused = false;
-    this.#marker.passAll();
+    this.#isJumping = false;
+    this.#progress.passAll();
     this.#rows.targetSeq = void 0;
     this.#scroller.moveTo();
     this.#context.redraw();
@@ -5144,9 +5447,11 @@ var MessageList = class {
     const { words, redraw, notices } = this.#context;
     const { messages, hasOlder, hasNewer, isLoaded } = this.#chat;
     const scroller = this.#scroller;
+    this.#progress.forgetLost();
     if (scroller.measure() && scroller.isAtEnd) {
-      this.#marker.passAll();
+      this.#progress.pass(findLastStored(scroller.drawn)?.messageSeq ?? 0);
     }
+    this.#attachments.followConnection();
     this.#isDrawnAtEnd = scroller.isAtEnd;
     this.#stopAtUnseen();
     const start = scroller.select(messages, hasNewer);
@@ -5161,73 +5466,96 @@ var MessageList = class {
         "aria-label": words.get("messages"),
         "aria-busy": !isLoaded && messages.length === 0 && !notices.isBanned,
         onscroll: () => scroller.hasScrolled && redraw(),
-        onkeydown: this.#onKeyDown,
+        onkeydown: (event) => handleListKey(event, ".more", () => this.goToEnd()),
         ...this.#longPress
       },
       hasOlder && start === 0 && this.#older.draw(),
       this.#drawHint(),
-      h("ol", { ref: scroller.setList }, ...this.#rows.draw(scroller.drawn, messages[start - 1])),
+      h(
+        "ol",
+        { ref: scroller.setList },
+        ...this.#rows.draw(scroller.drawn, messages[start - 1], this.#progress.lineSeq)
+      ),
       hasNewer && this.#newer.draw()
     );
-    return h("div.history", {}, log, !this.#isDrawnAtEnd && this.#drawEndButton(), this.#announcer.draw());
+    return h(
+      "div.history",
+      {},
+      log,
+      !this.#isDrawnAtEnd && this.#drawEndButton(),
+      this.#announcer.draw(),
+      this.#attachments.drawViewer()
+    );
   }
   onDrawn() {
     const { messages, hasOlder, hasNewer } = this.#chat;
     const scroller = this.#scroller;
     scroller.restore();
+    this.#attachments.onDrawn();
     if (scroller.isAtEnd !== this.#isDrawnAtEnd) {
-      this.#marker.forgetVisible();
-      requestAnimationFrame(this.#context.redraw);
+      this.#marker.pause();
+      findWindow(this.#context.host).requestAnimationFrame(this.#context.redraw);
     }
-    this.#marker.watch(scroller.rows, scroller.drawn);
+    if (this.#isJumping || this.#attachments.isViewing) {
+      this.#marker.pause();
+    } else {
+      this.#marker.watch(scroller.rows, scroller.drawn);
+    }
     const [first, last] = [scroller.drawn[0], scroller.drawn.at(-1)];
-    const mayLoad = scroller.heightPx > 0 && !this.#marker.isPaused;
+    const mayLoad = scroller.heightPx > 0 && !this.#isJumping;
     this.#older.update(first, mayLoad && hasOlder && first === messages[0] && scroller.abovePx < NEAR_EDGE_PX);
     this.#newer.update(last, mayLoad && hasNewer && last === messages.at(-1) && scroller.belowPx < NEAR_EDGE_PX);
   }
   /**
    * Keeps the first unseen message on the screen, because a mark at the end would cover it. If all later ones fit below
-   * it, the list is still at its end. A live room always follows its newest message.
+   * it, the list is still at its end.
    */
   #stopAtUnseen() {
-    const { messages, hasOlder, isLoaded, type } = this.#chat;
-    const seq = this.#marker.unseenSeq;
-    if (!seq || !isLoaded || !this.#scroller.isAtEnd || this.#marker.isPaused || LIVE_TYPES.includes(type)) {
+    if (this.#isJumping) {
       return;
     }
-    const index = messages.findLastIndex((each) => each.messageSeq > 0 && each.messageSeq < seq) + 1;
-    const unseen = messages[index];
-    if (!unseen?.messageSeq) {
-      return;
+    const { unseenSeq, firstUnseen, lacksUnseen } = this.#progress;
+    if (firstUnseen && this.#scroller.isAtEnd) {
+      this.#scroller.moveTo(firstUnseen, UNREAD_OFFSET_PX);
     }
-    this.#scroller.moveTo(unseen, UNREAD_OFFSET_PX);
-    if (index === 0 && hasOlder && unseen.messageSeq > seq && seq !== this.#soughtSeq) {
-      this.#soughtSeq = seq;
-      this.#seek(seq, UNREAD_OFFSET_PX).catch(() => {
+    const search = lacksUnseen && !this.#chat.hasNewer ? `${unseenSeq} ${this.#context.client.state === "connected"}` : "";
+    if (search && search !== this.#lastSearch) {
+      this.#seek(unseenSeq, UNREAD_OFFSET_PX, this.#loadFirstUnseen).catch(() => {
       });
     }
+    this.#lastSearch = search;
   }
-  /** Loads the messages around a seq, and scrolls there. Resolves to false if the user has gone elsewhere meanwhile. */
-  async #seek(seq, offsetPx) {
+  #loadFirstUnseen = async () => {
+    const chat = this.#chat;
+    for (let count = 0; count < RECALLED_PAGES_LIMIT_COUNT && chat.hasNewer && !this.#progress.firstUnseen; count++) {
+      await chat.loadNewer();
+    }
+    return this.#progress.firstUnseen ?? findLastStored(chat.messages);
+  };
+  /**
+   * Loads the messages around a seq, and scrolls to the target among them. Resolves to false if the user has gone
+   * elsewhere meanwhile.
+   */
+  async #seek(seq, offsetPx, findTarget) {
     const chat = this.#chat;
     const number = ++this.#jumpsCount;
-    const isAtHand = !this.#marker.isPaused && chat.isLoaded && chat.messages.some((each) => each.messageSeq === seq);
-    this.#marker.isPaused = true;
+    const isAtHand = !this.#isJumping && chat.isLoaded && chat.messages.some((each) => each.messageSeq === seq);
+    let target;
+    this.#isJumping = true;
+    this.#marker.pause();
     try {
       if (!isAtHand) {
         await chat.jumpTo({ messageSeq: seq });
       }
+      target = number === this.#jumpsCount ? await findTarget() : void 0;
     } finally {
-      this.#marker.isPaused &&= number !== this.#jumpsCount;
+      this.#isJumping &&= number !== this.#jumpsCount;
       this.#context.redraw();
     }
     if (number === this.#jumpsCount) {
-      this.#marker.forgetVisible();
-      this.#scroller.moveTo(
-        chat.messages.find((each) => each.messageSeq >= seq),
-        offsetPx
-      );
-    } else if (!this.#marker.isPaused && this.#scroller.isAtEnd) {
+      this.#progress.pass((target?.messageSeq ?? seq) - 1);
+      this.#scroller.moveTo(target, offsetPx);
+    } else if (!this.#isJumping && this.#scroller.isAtEnd) {
       chat.jumpToEnd();
     }
     return number === this.#jumpsCount;
@@ -5253,13 +5581,6 @@ var MessageList = class {
       drawIconButton("down", words.get("toEnd"), { onclick: () => this.goToEnd() })
     );
   }
-  #onKeyDown = (event) => {
-    if (event.key === "End" && event.currentTarget.contains(event.target)) {
-      event.preventDefault();
-      this.goToEnd();
-    }
-    moveFocus(event, ".more");
-  };
 };
 
 // src/elements/panels/roster.ts
@@ -5755,7 +6076,9 @@ var View = class {
   #list;
   #conversation;
   #focusSelector = "";
-  #frame = 0;
+  /** Set while a drawing waits for the next frame. */
+  #cancelFrame;
+  #languages;
   #cleanups;
   constructor(host, client, redraw, choose) {
     this.host = host;
@@ -5768,21 +6091,21 @@ var View = class {
     this.#root = host.shadowRoot;
     this.#list = choose && new ChatList(this);
     const clock = setInterval(this.#redrawInFrame, CLOCK_MS);
-    const languages = new MutationObserver(redraw);
-    languages.observe(document, { subtree: true, attributeFilter: ["lang"] });
+    this.#languages = new MutationObserver(redraw);
+    this.#followDocument();
     this.#cleanups = [
       client.subscribe(this.#redrawInFrame),
       // The user's grants come with this event.
       client.on("hints", this.#redrawInFrame),
       () => clearInterval(clock),
-      () => languages.disconnect()
+      () => this.#languages.disconnect()
     ];
   }
   close() {
     for (const cleanUp of this.#cleanups) {
       cleanUp();
     }
-    cancelAnimationFrame(this.#frame);
+    this.#cancelFrame?.();
     this.notices.close();
     this.#list?.search.close();
     this.#conversation?.close();
@@ -5801,7 +6124,11 @@ var View = class {
   refreshMembers() {
     this.#conversation?.panel.roster.refresh();
   }
+  /** The element may now be in another window, and the former one may never have another frame. */
   onMoved() {
+    this.#cancelFrame?.();
+    this.#cancelFrame = void 0;
+    this.#followDocument();
     this.#conversation?.messages.onMoved();
   }
   draw(texts) {
@@ -5810,16 +6137,25 @@ var View = class {
     this.#followChat();
     patch(this.#root, [this.#drawFrame()]);
     this.#conversation?.onDrawn();
+    this.#list?.onDrawn();
     this.menu.onDrawn();
     this.#placeFocus(focused);
   }
   /** A burst of messages causes one drawing, and a hidden page none. */
   #redrawInFrame = () => {
-    this.#frame ||= requestAnimationFrame(() => {
-      this.#frame = 0;
-      this.redraw();
-    });
+    if (!this.#cancelFrame) {
+      const ownWindow = findWindow(this.host);
+      const frame = ownWindow.requestAnimationFrame(() => {
+        this.#cancelFrame = void 0;
+        this.redraw();
+      });
+      this.#cancelFrame = () => ownWindow.cancelAnimationFrame(frame);
+    }
   };
+  #followDocument() {
+    this.#languages.disconnect();
+    this.#languages.observe(this.host.ownerDocument, { subtree: true, attributeFilter: ["lang"] });
+  }
   #followChat() {
     const { chat } = this.host;
     if (chat !== (this.#conversation?.chat ?? null)) {
@@ -5847,7 +6183,9 @@ var View = class {
     this.#focusSelector = "";
     if (selector || previous && !this.#root.activeElement) {
       const wanted = selector ? find(selector) : previous;
-      const target = wanted?.isConnected ? wanted : find(".log") ?? find('.row[tabindex="0"]');
+      const [log, row] = [find(".log"), find('.row[tabindex="0"]')];
+      const substitute = wanted?.matches(".row") ? row ?? log : log ?? row;
+      const target = wanted?.isConnected ? wanted : substitute;
       target?.focus({ preventScroll: true });
     }
   }
@@ -6008,7 +6346,7 @@ var WukongChatElement = class extends Base {
       Reflect.deleteProperty(this, name);
       Reflect.set(this, name, value);
     }
-    this.#root.adoptedStyleSheets = [getStyleSheet()];
+    this.#root.adoptedStyleSheets = getStyleSheets(this.ownerDocument);
     this.#view?.onMoved();
     this.#updateSoon();
   }

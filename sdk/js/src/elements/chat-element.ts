@@ -2,7 +2,7 @@
 import { PERSON, SYSTEM_UID } from "../client/channel.js";
 import type { Chat, Message, WukongClient } from "../wukong-client.js";
 import type { ActionFilter, MarkdownScope, MessageRenderer, Texts, UrlFilter } from "./options.js";
-import { getStyleSheet } from "./styles/sheet.js";
+import { getStyleSheets } from "./styles/sheet.js";
 import { View } from "./view.js";
 
 const PROPERTIES = [
@@ -191,7 +191,7 @@ export class WukongChatElement extends Base {
       Reflect.deleteProperty(this, name);
       Reflect.set(this, name, value);
     }
-    this.#root.adoptedStyleSheets = [getStyleSheet()];
+    this.#root.adoptedStyleSheets = getStyleSheets(this.ownerDocument);
     this.#view?.onMoved();
     this.#updateSoon();
   }

@@ -88,14 +88,3 @@ function keepKey(event: KeyboardEvent): void {
  * the custom element as the target, and would take the user's letters.
  */
 export const KEEPS_KEYS: Props = { onkeydown: keepKey, onkeypress: keepKey, onkeyup: keepKey };
-
-/** Lets the arrow keys move the focus between the elements with this selector. */
-export function moveFocus(event: KeyboardEvent, selector: string): void {
-  const step = KEY_STEPS[event.key];
-  const elements = [...(event.currentTarget as Element).querySelectorAll<HTMLElement>(selector)];
-  const index = elements.indexOf(event.target as HTMLElement);
-  if (step && index >= 0) {
-    event.preventDefault();
-    elements[index + step]?.focus();
-  }
-}

@@ -11,6 +11,7 @@ import { Menu } from "./menu.js";
 import { Notices } from "./notices.js";
 import type { Texts } from "./options.js";
 import { findLanguage, Words } from "./texts/words.js";
+import { findWindow } from "./windows.js";
 
 /** "Today" becomes "Yesterday" without an event. */
 const CLOCK_MS = 60_000;
@@ -27,7 +28,9 @@ export class View implements Context {
   #list: ChatList | undefined;
   #conversation: Conversation | undefined;
   #focusSelector = "";
-  #frame = 0;
+  /** Set while a drawing waits for the next frame. */
+  #cancelFrame: (() => void) | undefined;
+  #languages: MutationObserver;
   #cleanups: (() => void)[];
 
   constructor(host: Host, client: WukongClient, redraw: () => void, choose: Context["choose"]) {
@@ -41,14 +44,14 @@ export class View implements Context {
     this.#root = host.shadowRoot as ShadowRoot;
     this.#list = choose && new ChatList(this);
     const clock = setInterval(this.#redrawInFrame, CLOCK_MS);
-    const languages = new MutationObserver(redraw);
-    languages.observe(document, { subtree: true, attributeFilter: ["lang"] });
+    this.#languages = new MutationObserver(redraw);
+    this.#followDocument();
     this.#cleanups = [
       client.subscribe(this.#redrawInFrame),
       // The user's grants come with this event.
       client.on("hints", this.#redrawInFrame),
       () => clearInterval(clock),
-      () => languages.disconnect(),
+      () => this.#languages.disconnect(),
     ];
   }
 
@@ -56,7 +59,7 @@ export class View implements Context {
     for (const cleanUp of this.#cleanups) {
       cleanUp();
     }
-    cancelAnimationFrame(this.#frame);
+    this.#cancelFrame?.();
     this.notices.close();
     this.#list?.search.close();
     this.#conversation?.close();
@@ -81,7 +84,11 @@ export class View implements Context {
     this.#conversation?.panel.roster.refresh();
   }
 
+  /** The element may now be in another window, and the former one may never have another frame. */
   onMoved(): void {
+    this.#cancelFrame?.();
+    this.#cancelFrame = undefined;
+    this.#followDocument();
     this.#conversation?.messages.onMoved();
   }
 
@@ -91,17 +98,27 @@ export class View implements Context {
     this.#followChat();
     patch(this.#root, [this.#drawFrame()]);
     this.#conversation?.onDrawn();
+    this.#list?.onDrawn();
     this.menu.onDrawn();
     this.#placeFocus(focused);
   }
 
   /** A burst of messages causes one drawing, and a hidden page none. */
   #redrawInFrame = (): void => {
-    this.#frame ||= requestAnimationFrame(() => {
-      this.#frame = 0;
-      this.redraw();
-    });
+    if (!this.#cancelFrame) {
+      const ownWindow = findWindow(this.host);
+      const frame = ownWindow.requestAnimationFrame(() => {
+        this.#cancelFrame = undefined;
+        this.redraw();
+      });
+      this.#cancelFrame = () => ownWindow.cancelAnimationFrame(frame);
+    }
   };
+
+  #followDocument(): void {
+    this.#languages.disconnect();
+    this.#languages.observe(this.host.ownerDocument, { subtree: true, attributeFilter: ["lang"] });
+  }
 
   #followChat(): void {
     const { chat } = this.host;
@@ -132,7 +149,9 @@ export class View implements Context {
     this.#focusSelector = "";
     if (selector || (previous && !this.#root.activeElement)) {
       const wanted = selector ? find(selector) : previous;
-      const target = wanted?.isConnected ? wanted : (find(".log") ?? find('.row[tabindex="0"]'));
+      const [log, row] = [find(".log"), find('.row[tabindex="0"]')];
+      const substitute = wanted?.matches(".row") ? (row ?? log) : (log ?? row);
+      const target = wanted?.isConnected ? wanted : substitute;
       target?.focus({ preventScroll: true });
     }
   }

@@ -1,64 +1,118 @@
-/** The picture or file of a message. A picture loads only if the app allows its address; otherwise it is a link. */
-import type { ImageContent, Message } from "../../wukong-client.js";
-import { type Context, callApp } from "../context.js";
+/** The pictures and files of a chat's messages, and the viewer that shows a whole picture. */
+import type { Chat, Message } from "../../wukong-client.js";
+import type { Context } from "../context.js";
 import { drawIconButton } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
-import { toLine } from "../texts/words.js";
-
-const PICTURE_MIN_PX = 96;
-const PICTURE_MAX_PX = 280;
-const SIZE_UNITS = ["B", "kB", "MB", "GB"];
+import { type Download, describeAttachment, type Picture } from "./attachment-model.js";
+import { findCurrent } from "./positions.js";
 
 export const EXTERNAL_LINK = { target: "_blank", rel: "noopener noreferrer" };
 
-export function drawAttachment({ host, words }: Context, { image, file }: Message): Child {
-  const attachment = image ?? file;
-  if (!attachment) {
-    return undefined;
+export class Attachments {
+  #context: Context;
+  #chat: Chat;
+  /** The payloads whose pictures the browser has failed to draw. An edit brings a new payload, and a reaction none. */
+  #broken = new WeakSet<object>();
+  #wasConnected = true;
+  #viewed: Message | undefined;
+  #dialog: HTMLDialogElement | undefined;
+  /** The user has chosen a picture since the last drawing. */
+  #isOpening = false;
+
+  constructor(context: Context, chat: Chat) {
+    this.#context = context;
+    this.#chat = chat;
   }
-  const name = toLine(attachment.name) || words.get(image ? "picture" : "attachment");
-  const url = URL.canParse(attachment.url, host.baseURI) ? new URL(attachment.url, host.baseURI) : undefined;
-  const href = url && /^https?:$/.test(url.protocol) && url.href;
-  // The client gives a local address only to the user's own upload. An async filter's promise must not count as "yes".
-  const isAllowed = href ? callApp(() => host.allowUrl?.(new URL(href))) === true : url?.protocol === "blob:";
-  const link = href ? { href, ...EXTERNAL_LINK } : {};
-  if (image && url && isAllowed) {
-    return h("div.picture", {}, drawPreview(image, url.href, name), drawViewer(url.href, name, words.get("close")));
+
+  /** Whether the viewer covers the messages. */
+  get isViewing(): boolean {
+    return this.#viewed !== undefined;
   }
-  // The sender chooses the name, so the user must see where another site's link leads.
-  const details = [formatSize(attachment.size), !isAllowed && url?.host].filter(Boolean).join(" · ");
+
+  isBroken({ content }: Message): boolean {
+    return this.#broken.has(content);
+  }
+
+  /** Tries the broken pictures again after a reconnect, because the browser doesn't say why one has failed. */
+  followConnection(): void {
+    const isConnected = this.#context.client.state === "connected";
+    if (isConnected && !this.#wasConnected) {
+      this.#broken = new WeakSet();
+    }
+    this.#wasConnected = isConnected;
+  }
+
+  /** Draws the attachment in its bubble. */
+  draw(message: Message): Child {
+    const shown = this.#describe(message);
+    return shown?.kind === "picture" ? this.#drawPreview(message, shown) : shown && drawDownload(message, shown);
+  }
+
+  /** Draws the viewer while its message has the picture. It is no part of the row, which new messages displace. */
+  drawViewer(): Child {
+    const message = this.#viewed && findCurrent(this.#chat.messages, this.#viewed);
+    const shown = message && this.#describe(message);
+    if (shown?.kind !== "picture") {
+      this.#viewed = undefined;
+      return undefined;
+    }
+    this.#viewed = message;
+    return h(
+      "dialog",
+      {
+        ref: this.#setDialog,
+        "aria-label": shown.name,
+        onclick: () => this.#dialog?.close(),
+        onclose: this.closeViewer,
+      },
+      h("img", { alt: shown.name, src: shown.src }),
+      drawIconButton("close", this.#context.words.get("close"), {}),
+    );
+  }
+
+  onDrawn(): void {
+    // Only a dialog that is in the page can open.
+    if (this.#isOpening && this.#dialog?.isConnected) {
+      this.#dialog.showModal();
+    }
+    this.#isOpening = false;
+  }
+
+  readonly closeViewer = (): void => {
+    this.#viewed = undefined;
+    this.#context.redraw();
+  };
+
+  #setDialog = (dialog: HTMLDialogElement): void => {
+    this.#dialog = dialog;
+  };
+
+  #describe(message: Message): Picture | Download | undefined {
+    return describeAttachment(this.#context, message, this.isBroken(message));
+  }
+
+  #drawPreview(message: Message, { name, src, widthPx, heightPx }: Picture): VNode {
+    const style = { width: `${widthPx}px`, aspectRatio: `${widthPx} / ${heightPx}` };
+    const onclick = () => {
+      this.#viewed = message;
+      this.#isOpening = true;
+      this.#context.redraw();
+    };
+    const onerror = () => {
+      this.#broken.add(message.content);
+      this.#context.redraw();
+    };
+    const picture = h("img", { alt: name, loading: "lazy", src, onerror });
+    return h("div.picture", {}, h("button.preview", { style, "aria-haspopup": "dialog", onclick }, picture));
+  }
+}
+
+function drawDownload({ image }: Message, { name, href, details }: Download): VNode {
   return h(
     "a.file",
-    link,
+    href ? { href, ...EXTERNAL_LINK } : {},
     drawIcon(image ? "picture" : "file"),
     h("span.title", {}, h("strong.clipped", {}, name), h("small", {}, details)),
   );
-}
-
-/** Draws the picture in its bubble. It has its final size before it loads, whatever size its sender has claimed. */
-function drawPreview(image: ImageContent, src: string, alt: string): VNode {
-  const sides = image.width && image.height ? [image.width, image.height] : [PICTURE_MAX_PX, PICTURE_MAX_PX * 0.75];
-  const scale = Math.min(1, PICTURE_MAX_PX / Math.max(...sides));
-  const [width, height] = sides.map((side) => Math.max(PICTURE_MIN_PX, Math.round(side * scale)));
-  const style = { width: `${width}px`, aspectRatio: `${width} / ${height}` };
-  const onclick = (event: Event) =>
-    ((event.currentTarget as Element).nextElementSibling as HTMLDialogElement).showModal();
-  return h("button.preview", { style, "aria-haspopup": "dialog", onclick }, h("img", { alt, loading: "lazy", src }));
-}
-
-/** Draws the dialog with the whole picture. It is part of the bubble, so it goes when the message is recalled. */
-function drawViewer(src: string, alt: string, closeLabel: string): VNode {
-  const onclick = (event: Event) => (event.currentTarget as HTMLDialogElement).close();
-  return h(
-    "dialog",
-    { "aria-label": alt, onclick },
-    h("img", { alt, loading: "lazy", src }),
-    drawIconButton("close", closeLabel, {}),
-  );
-}
-
-function formatSize(bytes: number): string {
-  const power = Math.min(Math.floor(Math.log10(bytes) / 3), SIZE_UNITS.length - 1);
-  return bytes > 0 ? `${Number((bytes / 1000 ** power).toFixed(1))} ${SIZE_UNITS[power]}` : "";
 }

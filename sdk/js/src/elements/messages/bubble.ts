@@ -8,7 +8,6 @@ import { drawIcon, type IconName } from "../icons.js";
 import { toLine } from "../text-model/characters.js";
 import { findDirection } from "../text-model/parts.js";
 import type { Words } from "../texts/words.js";
-import { drawAttachment } from "./attachment.js";
 import { drawParts } from "./text.js";
 
 /** A shorter text cannot reach the limit of a bubble's height, so its bubble needs no scrolling. */
@@ -17,6 +16,7 @@ const LONG_TEXT_CHARS = 300;
 interface BubbleOptions {
   /** The name of the slot with the app's content. */
   slot: string | undefined;
+  attachment: Child;
   isExpanded: boolean;
   expand: () => void;
   jumpTo: (seq: number) => void;
@@ -30,7 +30,7 @@ export function drawBubble(context: Context, message: Message, options: BubbleOp
     "div.bubble",
     { class: !slot && message.text.length > LONG_TEXT_CHARS && "long" },
     !isRemoved && reply && drawQuote(words, reply, options.jumpTo),
-    !isRemoved && !slot && drawAttachment(context, message),
+    !isRemoved && !slot && options.attachment,
     message.isSending &&
       progress !== undefined &&
       h("progress", { value: progress, "aria-label": words.get("uploading") }),

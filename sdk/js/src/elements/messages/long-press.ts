@@ -15,8 +15,8 @@ export function createLongPress(): Props {
   };
   return {
     onpointerdown: (event: PointerEvent) => {
-      // The path also leads through the slot of an app's content. An open picture keeps the browser's menu, which saves it.
-      const body = (event.composedPath() as Element[]).find((each) => each.matches?.(".message > .body, dialog"));
+      // The path also leads through the slot of an app's content.
+      const body = (event.composedPath() as Element[]).find((each) => each.matches?.(".message > .body"));
       cancel();
       isLong = false;
       button = event.pointerType === "mouse" ? undefined : body?.querySelector<HTMLElement>(".more");

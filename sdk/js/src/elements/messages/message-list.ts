@@ -1,28 +1,36 @@
 /** The scrolling list of a chat's messages. It decides where to scroll, and when to load more. */
-import { LIVE_TYPES } from "../../client/channel.js";
-import type { Chat } from "../../wukong-client.js";
+import type { Chat, Message } from "../../wukong-client.js";
 import type { Composer } from "../composer/composer.js";
 import type { Context } from "../context.js";
-import { drawBadge, drawIconButton, drawSpinner, moveFocus } from "../controls.js";
+import { drawBadge, drawIconButton, drawSpinner } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
+import { handleListKey } from "../list-keys.js";
+import { findWindow } from "../windows.js";
 import { MessageActions } from "./actions.js";
 import { Announcer } from "./announcer.js";
+import { Attachments } from "./attachment.js";
 import { createLongPress } from "./long-press.js";
 import { Pager } from "./pager.js";
+import { findLastStored } from "./positions.js";
 import { ReadMarker } from "./read-marker.js";
+import { ReadProgress } from "./read-progress.js";
 import { Rows } from "./rows.js";
 import { Scroller } from "./scroller.js";
 
 /** Room above the first unread bubble for the lines of the day and of new messages, and the sender's name. */
 const UNREAD_OFFSET_PX = 100;
 const NEAR_EDGE_PX = 400;
+/** The search for the first unread message reads past this many pages of recalled ones. */
+const RECALLED_PAGES_LIMIT_COUNT = 10;
 
 export class MessageList {
   #context: Context;
   #chat: Chat;
   #scroller: Scroller;
+  #progress: ReadProgress;
   #marker: ReadMarker;
+  #attachments: Attachments;
   #rows: Rows;
   #older: Pager;
   #newer: Pager;
@@ -30,16 +38,20 @@ export class MessageList {
   #longPress = createLongPress();
   /** Counts the jumps, of which only the last may scroll. */
   #jumpsCount = 0;
-  /** The unread message for which the history was last read. */
-  #soughtSeq = 0;
+  /** While the list is on its way to another position, the visible messages don't count. */
+  #isJumping = false;
+  /** Describes the last search for unread messages, so that one that fails is repeated only after a change. */
+  #lastSearch = "";
   #isDrawnAtEnd = true;
 
   constructor(context: Context, chat: Chat, composer: Composer) {
     this.#context = context;
     this.#chat = chat;
-    this.#scroller = new Scroller(context.redraw);
-    this.#marker = new ReadMarker(context, chat);
-    this.#rows = new Rows(context, chat, new MessageActions(context, chat, composer, this.jumpTo));
+    this.#scroller = new Scroller(context.host, context.redraw);
+    this.#progress = new ReadProgress(context.client, chat);
+    this.#marker = new ReadMarker(context, chat, this.#progress);
+    this.#attachments = new Attachments(context, chat);
+    this.#rows = new Rows(context, chat, new MessageActions(context, chat, composer, this.jumpTo), this.#attachments);
     this.#older = new Pager(context, "olderMessages", () => chat.loadOlder());
     this.#newer = new Pager(context, "newerMessages", () => chat.loadNewer());
     this.#announcer = new Announcer(context, chat);
@@ -54,13 +66,18 @@ export class MessageList {
 
   onMoved(): void {
     this.#scroller.onMoved();
+    this.#marker.close();
+    this.#marker = new ReadMarker(this.#context, this.#chat, this.#progress);
+    // A dialog that has moved is no longer modal.
+    this.#attachments.closeViewer();
   }
 
   /** Scrolls to a message, and highlights it. */
   readonly jumpTo = async (seq: number): Promise<void> => {
     const { notices } = this.#context;
     await notices.attempt(async () => {
-      if (!(await this.#seek(seq, this.#scroller.heightPx / 3))) {
+      const findTarget = async () => this.#chat.messages.find((each) => each.messageSeq >= seq);
+      if (!(await this.#seek(seq, this.#scroller.heightPx / 3, findTarget))) {
         return;
       }
       if (this.#chat.messages.some((each) => each.messageSeq === seq)) {
@@ -75,8 +92,8 @@ export class MessageList {
   goToEnd(): void {
     this.#jumpsCount++;
     this.#chat.jumpToEnd();
-    this.#marker.isPaused = false;
-    this.#marker.passAll();
+    this.#isJumping = false;
+    this.#progress.passAll();
     this.#rows.targetSeq = undefined;
     this.#scroller.moveTo();
     this.#context.redraw();
@@ -86,9 +103,12 @@ export class MessageList {
     const { words, redraw, notices } = this.#context;
     const { messages, hasOlder, hasNewer, isLoaded } = this.#chat;
     const scroller = this.#scroller;
+    this.#progress.forgetLost();
     if (scroller.measure() && scroller.isAtEnd) {
-      this.#marker.passAll();
+      // The user has not scrolled past the messages that have come since the last drawing.
+      this.#progress.pass(findLastStored(scroller.drawn)?.messageSeq ?? 0);
     }
+    this.#attachments.followConnection();
     this.#isDrawnAtEnd = scroller.isAtEnd;
     this.#stopAtUnseen();
     const start = scroller.select(messages, hasNewer);
@@ -103,77 +123,102 @@ export class MessageList {
         "aria-label": words.get("messages"),
         "aria-busy": !isLoaded && messages.length === 0 && !notices.isBanned,
         onscroll: () => scroller.hasScrolled && redraw(),
-        onkeydown: this.#onKeyDown,
+        onkeydown: (event: KeyboardEvent) => handleListKey(event, ".more", () => this.goToEnd()),
         ...this.#longPress,
       },
       hasOlder && start === 0 && this.#older.draw(),
       this.#drawHint(),
-      h("ol", { ref: scroller.setList }, ...this.#rows.draw(scroller.drawn, messages[start - 1])),
+      h(
+        "ol",
+        { ref: scroller.setList },
+        ...this.#rows.draw(scroller.drawn, messages[start - 1], this.#progress.lineSeq),
+      ),
       hasNewer && this.#newer.draw(),
     );
-    return h("div.history", {}, log, !this.#isDrawnAtEnd && this.#drawEndButton(), this.#announcer.draw());
+    return h(
+      "div.history",
+      {},
+      log,
+      !this.#isDrawnAtEnd && this.#drawEndButton(),
+      this.#announcer.draw(),
+      this.#attachments.drawViewer(),
+    );
   }
 
   onDrawn(): void {
     const { messages, hasOlder, hasNewer } = this.#chat;
     const scroller = this.#scroller;
     scroller.restore();
+    this.#attachments.onDrawn();
     if (scroller.isAtEnd !== this.#isDrawnAtEnd) {
-      this.#marker.forgetVisible();
-      requestAnimationFrame(this.#context.redraw);
+      this.#marker.pause();
+      findWindow(this.#context.host).requestAnimationFrame(this.#context.redraw);
     }
-    this.#marker.watch(scroller.rows, scroller.drawn);
+    if (this.#isJumping || this.#attachments.isViewing) {
+      this.#marker.pause();
+    } else {
+      this.#marker.watch(scroller.rows, scroller.drawn);
+    }
     const [first, last] = [scroller.drawn[0], scroller.drawn.at(-1)];
-    const mayLoad = scroller.heightPx > 0 && !this.#marker.isPaused;
+    const mayLoad = scroller.heightPx > 0 && !this.#isJumping;
     this.#older.update(first, mayLoad && hasOlder && first === messages[0] && scroller.abovePx < NEAR_EDGE_PX);
     this.#newer.update(last, mayLoad && hasNewer && last === messages.at(-1) && scroller.belowPx < NEAR_EDGE_PX);
   }
 
   /**
    * Keeps the first unseen message on the screen, because a mark at the end would cover it. If all later ones fit below
-   * it, the list is still at its end. A live room always follows its newest message.
+   * it, the list is still at its end.
    */
   #stopAtUnseen(): void {
-    const { messages, hasOlder, isLoaded, type } = this.#chat;
-    const seq = this.#marker.unseenSeq;
-    if (!seq || !isLoaded || !this.#scroller.isAtEnd || this.#marker.isPaused || LIVE_TYPES.includes(type)) {
+    if (this.#isJumping) {
       return;
     }
-    const index = messages.findLastIndex((each) => each.messageSeq > 0 && each.messageSeq < seq) + 1;
-    const unseen = messages[index];
-    if (!unseen?.messageSeq) {
-      return;
+    const { unseenSeq, firstUnseen, lacksUnseen } = this.#progress;
+    if (firstUnseen && this.#scroller.isAtEnd) {
+      this.#scroller.moveTo(firstUnseen, UNREAD_OFFSET_PX);
     }
-    this.#scroller.moveTo(unseen, UNREAD_OFFSET_PX);
-    if (index === 0 && hasOlder && unseen.messageSeq > seq && seq !== this.#soughtSeq) {
-      this.#soughtSeq = seq;
+    const search =
+      lacksUnseen && !this.#chat.hasNewer ? `${unseenSeq} ${this.#context.client.state === "connected"}` : "";
+    if (search && search !== this.#lastSearch) {
       // After a failure, the list stays at the oldest message that it has.
-      this.#seek(seq, UNREAD_OFFSET_PX).catch(() => {});
+      this.#seek(unseenSeq, UNREAD_OFFSET_PX, this.#loadFirstUnseen).catch(() => {});
     }
+    this.#lastSearch = search;
   }
 
-  /** Loads the messages around a seq, and scrolls there. Resolves to false if the user has gone elsewhere meanwhile. */
-  async #seek(seq: number, offsetPx: number): Promise<boolean> {
+  #loadFirstUnseen = async (): Promise<Message | undefined> => {
+    const chat = this.#chat;
+    for (let count = 0; count < RECALLED_PAGES_LIMIT_COUNT && chat.hasNewer && !this.#progress.firstUnseen; count++) {
+      await chat.loadNewer();
+    }
+    return this.#progress.firstUnseen ?? findLastStored(chat.messages);
+  };
+
+  /**
+   * Loads the messages around a seq, and scrolls to the target among them. Resolves to false if the user has gone
+   * elsewhere meanwhile.
+   */
+  async #seek(seq: number, offsetPx: number, findTarget: () => Promise<Message | undefined>): Promise<boolean> {
     const chat = this.#chat;
     const number = ++this.#jumpsCount;
     // A jump that is under way will replace the messages.
-    const isAtHand = !this.#marker.isPaused && chat.isLoaded && chat.messages.some((each) => each.messageSeq === seq);
-    this.#marker.isPaused = true;
+    const isAtHand = !this.#isJumping && chat.isLoaded && chat.messages.some((each) => each.messageSeq === seq);
+    let target: Message | undefined;
+    this.#isJumping = true;
+    this.#marker.pause();
     try {
       if (!isAtHand) {
         await chat.jumpTo({ messageSeq: seq });
       }
+      target = number === this.#jumpsCount ? await findTarget() : undefined;
     } finally {
-      this.#marker.isPaused &&= number !== this.#jumpsCount;
+      this.#isJumping &&= number !== this.#jumpsCount;
       this.#context.redraw();
     }
     if (number === this.#jumpsCount) {
-      this.#marker.forgetVisible();
-      this.#scroller.moveTo(
-        chat.messages.find((each) => each.messageSeq >= seq),
-        offsetPx,
-      );
-    } else if (!this.#marker.isPaused && this.#scroller.isAtEnd) {
+      this.#progress.pass((target?.messageSeq ?? seq) - 1);
+      this.#scroller.moveTo(target, offsetPx);
+    } else if (!this.#isJumping && this.#scroller.isAtEnd) {
       chat.jumpToEnd();
     }
     return number === this.#jumpsCount;
@@ -201,13 +246,4 @@ export class MessageList {
       drawIconButton("down", words.get("toEnd"), { onclick: () => this.goToEnd() }),
     );
   }
-
-  #onKeyDown = (event: KeyboardEvent): void => {
-    // The browser would only scroll to the last row that is drawn.
-    if (event.key === "End" && (event.currentTarget as Element).contains(event.target as Node)) {
-      event.preventDefault();
-      this.goToEnd();
-    }
-    moveFocus(event, ".more");
-  };
 }

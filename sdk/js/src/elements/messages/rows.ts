@@ -1,28 +1,20 @@
-/** The rows of a list of messages: days, groups by sender, and what stands around each bubble. */
-import { PERSON } from "../../client/channel.js";
+/** The rows of a list of messages, with what stands around each bubble. */
 import type { Chat, Message } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { drawAvatar } from "../controls.js";
 import { h, RowCache, toClasses, type VNode } from "../dom.js";
 import { listUidsToMatch } from "../text-model/message-text.js";
-import { toMidnightMs } from "../texts/words.js";
 import type { MessageActions } from "./actions.js";
 import { AppContents } from "./app-contents.js";
+import type { Attachments } from "./attachment.js";
 import { describeProgress, drawBubble } from "./bubble.js";
 import { drawReactions, NAMED_REACTIONS_COUNT } from "./reactions.js";
+import { layOutRows, type RowLayout } from "./row-layout.js";
 
-/** Messages of a sender with a shorter pause between them share one name and avatar. */
-const GROUPING_S = 300;
-
-/** The details that a row shows apart from its message. */
-interface Place {
-  startsDay: boolean;
-  startsUnread: boolean;
-  /** It begins a group of its sender's messages. */
-  isFirst: boolean;
-  isLastOwn: boolean;
+/** All that a row shows apart from its message and the profiles. */
+interface Place extends RowLayout {
   isTarget: boolean;
-  isTabStop: boolean;
+  hasBrokenPicture: boolean;
   isExpanded: boolean;
   slot: string | undefined;
 }
@@ -33,16 +25,18 @@ export class Rows {
   #context: Context;
   #chat: Chat;
   #actions: MessageActions;
+  #attachments: Attachments;
   #contents: AppContents;
   #cache = new RowCache();
   /** The long message that shows all of its text. */
   #expandedKey = "";
   #focusedKey = "";
 
-  constructor(context: Context, chat: Chat, actions: MessageActions) {
+  constructor(context: Context, chat: Chat, actions: MessageActions, attachments: Attachments) {
     this.#context = context;
     this.#chat = chat;
     this.#actions = actions;
+    this.#attachments = attachments;
     this.#contents = new AppContents(context.host);
   }
 
@@ -50,45 +44,26 @@ export class Rows {
     this.#contents.update([]);
   }
 
-  /** Draws one row for each message. before: the message above the first. */
-  draw(messages: readonly Message[], before: Message | undefined): VNode[] {
+  /** Draws one row for each message. before: the message above the first. lineSeq: see `ReadProgress`. */
+  draw(messages: readonly Message[], before: Message | undefined, lineSeq: number): VNode[] {
     const { client, host, words, notices } = this.#context;
-    const { hasNewer, messages: all } = this.#chat;
-    const firstUnreadSeq = this.#findUnreadSeq();
+    const { hasNewer, messages: all, type: channelType } = this.#chat;
     const hasEnd = !hasNewer && messages.at(-1) === all.at(-1);
-    const lastOwn = hasEnd && messages.findLast((each) => each.fromUid === client.uid && each.state === "sent");
-    // The Tab key stops at one message's menu, and the arrow keys reach the others.
-    const withMenu = messages.filter((each) => !each.isRemoved);
-    const tabStop = withMenu.find((each) => each.key === this.#focusedKey) ?? withMenu.at(-1);
+    const around = { uid: client.uid, channelType, before, hasEnd, lineSeq, focusedKey: this.#focusedKey };
     const shared = [words, host.allowUrl, client.uid, notices.isBanned, ...this.#actions.rowInputs];
     this.#contents.update(messages);
-    return messages.map((message, index) => {
-      const { key, fromUid, timestamp, messageSeq } = message;
-      const previous = messages[index - 1] ?? before;
-      const startsDay = !previous || toMidnightMs(previous.timestamp) !== toMidnightMs(timestamp);
-      const startsUnread = Boolean(previous) && messageSeq > 0 && messageSeq === firstUnreadSeq;
+    return layOutRows(messages, around).map((layout, index) => {
+      const message = messages[index] as Message;
       const place: Place = {
-        startsDay,
-        startsUnread,
-        isFirst:
-          startsDay || startsUnread || previous.fromUid !== fromUid || timestamp - previous.timestamp > GROUPING_S,
-        isLastOwn: message === lastOwn,
-        isTarget: messageSeq === this.targetSeq,
-        isTabStop: message === tabStop,
-        isExpanded: key === this.#expandedKey,
+        ...layout,
+        isTarget: message.messageSeq === this.targetSeq,
+        hasBrokenPicture: this.#attachments.isBroken(message),
+        isExpanded: message.key === this.#expandedKey,
         slot: this.#contents.findSlot(message),
       };
       const inputs = [...shared, ...Object.values(place), ...this.#listProfiles(message)];
       return this.#cache.get(message, inputs, () => this.#drawRow(message, place));
     });
-  }
-
-  /** Returns the seq below the line "New messages". */
-  #findUnreadSeq(): number {
-    const { skipped, messages, firstUnreadSeq } = this.#chat;
-    const { uid } = this.#context.client;
-    const first = skipped && messages.find((each) => each.messageSeq >= skipped.firstSeq && each.fromUid !== uid);
-    return first && first.messageSeq <= skipped.lastSeq ? first.messageSeq : firstUnreadSeq;
   }
 
   /** Returns the names and the avatar in a row, which may load after its message. */
@@ -116,9 +91,8 @@ export class Rows {
     const { client, words } = context;
     const { key, fromUid, state, isRemoved } = message;
     const actions = this.#actions;
-    const isOwn = fromUid === client.uid;
+    const { isOwn, hasAvatar } = place;
     const name = words.nameUser(fromUid);
-    const hasAvatar = place.isFirst && !isOwn && fromUid !== "";
     const flags = { own: isOwn, note: !fromUid, first: place.isFirst, removed: isRemoved, target: place.isTarget };
     const onfocusin = ({ target }: Event) => {
       // A stop that followed links and quotes would move behind the focus, and the Tab key would pass all menus.
@@ -131,18 +105,17 @@ export class Rows {
       this.#expandedKey = key;
       context.redraw();
     };
-    const bubble = drawBubble(context, message, { ...place, expand, jumpTo: actions.jumpTo });
+    const attachment = this.#attachments.draw(message);
+    const bubble = drawBubble(context, message, { ...place, attachment, expand, jumpTo: actions.jumpTo });
     return h(
       `div.message.${state}`,
       { class: toClasses(flags), tabindex: -1, onfocusin },
       hasAvatar && drawAvatar(name, client.profile(fromUid).avatar),
-      h(hasAvatar && this.#chat.type !== PERSON ? "strong.sender.clipped" : "strong.hidden", {}, name),
+      h(place.showsName ? "strong.sender.clipped" : "strong.hidden", {}, name),
       h("div.body", {}, bubble, !isRemoved && actions.drawToolbar(message, place.isTabStop)),
       drawReactions(context, message, actions),
       message.error && actions.drawFailure(message),
-      place.isLastOwn &&
-        !isRemoved &&
-        h("p.outcome", { "aria-hidden": true }, describeProgress(context, message).label),
+      place.showsOutcome && h("p.outcome", { "aria-hidden": true }, describeProgress(context, message).label),
     );
   }
 }

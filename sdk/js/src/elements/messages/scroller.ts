@@ -5,6 +5,8 @@
  * of a size restores it. Only the messages around it are drawn, so a long history costs no more than a short one.
  */
 import type { Message } from "../../wukong-client.js";
+import { findWindow } from "../windows.js";
+import { locate } from "./positions.js";
 
 const MIN_ROW_PX = 28;
 /** Rows beyond the screen on each side. They are replaced when the user has scrolled through half of them. */
@@ -12,15 +14,6 @@ const MARGIN_COUNT = 80;
 const END_MARGIN_COUNT = 30;
 /** Zoomed pages have fractional positions. */
 const TOLERANCE_PX = 2;
-
-/** Returns the index of the message, or if it is gone, that of the next one. */
-function locate(messages: readonly Message[], { key, messageSeq }: Message): number {
-  const index = messages.findLastIndex((each) => each.key === key || (each.messageSeq || Infinity) < messageSeq);
-  if (messages[index]?.key === key) {
-    return index;
-  }
-  return Math.min(messageSeq ? index + 1 : Infinity, messages.length - 1);
-}
 
 export class Scroller {
   /** The messages that are in the DOM, one for each child of the list. */
@@ -35,16 +28,14 @@ export class Scroller {
   #hasEnd = true;
   /** Any other value means that the user has scrolled. Undefined after the browser has reset the position. */
   #scrollTop: number | undefined;
+  #host: Element;
+  #onResize: () => void;
   #sizes: ResizeObserver;
 
-  constructor(onResize: () => void) {
-    this.#sizes = new ResizeObserver((entries) => {
-      this.restore();
-      if (entries.some(({ target }) => target === this.#log)) {
-        // Drawing at once would change sizes within their observer.
-        requestAnimationFrame(onResize);
-      }
-    });
+  constructor(host: Element, onResize: () => void) {
+    this.#host = host;
+    this.#onResize = onResize;
+    this.#sizes = this.#createObserver();
   }
 
   /** Whether the list follows new messages. */
@@ -88,8 +79,15 @@ export class Scroller {
     this.#sizes.disconnect();
   }
 
+  /** The browser has reset the position, and the element may be in another window. */
   onMoved(): void {
     this.#scrollTop = undefined;
+    this.#sizes.disconnect();
+    this.#sizes = this.#createObserver();
+    if (this.#log && this.#list) {
+      this.#sizes.observe(this.#log);
+      this.#sizes.observe(this.#list);
+    }
   }
 
   /** Makes the next drawing show this message, or without one the end. */
@@ -109,7 +107,7 @@ export class Scroller {
 
   /** Chooses `drawn`, and returns the index of its first message. */
   select(messages: readonly Message[], hasNewer: boolean): number {
-    const screenCount = Math.ceil((this.heightPx || innerHeight) / MIN_ROW_PX);
+    const screenCount = Math.ceil((this.heightPx || findWindow(this.#host).innerHeight) / MIN_ROW_PX);
     const lastTop = Math.max(messages.length - screenCount, 0);
     const top = this.#anchor ? Math.min(locate(messages, this.#anchor.message), lastTop) : lastTop;
     let centre = this.#anchor && this.#centre ? locate(messages, this.#centre) : top;
@@ -139,6 +137,17 @@ export class Scroller {
       log.scrollTop += distancePx;
     }
     this.#takePosition();
+  }
+
+  #createObserver(): ResizeObserver {
+    const ownWindow = findWindow(this.#host);
+    return new ownWindow.ResizeObserver((entries) => {
+      this.restore();
+      if (entries.some(({ target }) => target === this.#log)) {
+        // Drawing at once would change sizes within their observer.
+        ownWindow.requestAnimationFrame(this.#onResize);
+      }
+    });
   }
 
   #takePosition(): void {

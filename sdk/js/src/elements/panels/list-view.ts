@@ -1,7 +1,7 @@
 /** The rows of a paged list with the buttons that move its pages. It keeps the keyboard's focus among them. */
 import type { Context } from "../context.js";
-import { moveFocus } from "../controls.js";
 import { type Child, h, type Props, type VNode } from "../dom.js";
+import { handleListKey } from "../list-keys.js";
 import type { TextName } from "../options.js";
 import type { PagedList } from "./paged-list.js";
 
@@ -55,7 +55,7 @@ export class ListView<Item> {
       const props = { "aria-disabled": list.isMoving, onclick: () => this.#move(list, name) };
       return h("li", { key: name }, h("button.pager", props, words.get(labels[name])));
     };
-    const onkeydown = (event: KeyboardEvent) => moveFocus(event, ".row");
+    const onkeydown = (event: KeyboardEvent) => handleListKey(event, ".row");
     const children = [list.hasEarlier && drawPager("earlier"), ...rows, list.hasMore && drawPager("more")];
     return children.some(Boolean) && h("ul.results", { "aria-label": words.get(labels.list), onkeydown }, ...children);
   }

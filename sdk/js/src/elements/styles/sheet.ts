@@ -1,4 +1,4 @@
-/** The style sheet that all elements share. Unlike a <style>, a constructed sheet passes a strict security policy. */
+/** The style sheet that all elements of a document share. Unlike a <style>, a constructed one passes a strict security policy. */
 import base from "./base.css";
 import bubble from "./bubble.css";
 import composer from "./composer.css";
@@ -8,12 +8,15 @@ import menu from "./menu.css";
 import messages from "./messages.css";
 import panels from "./panels.css";
 
-let sheet: CSSStyleSheet | undefined;
+const sheets = new WeakMap<Document, CSSStyleSheet>();
 
-export function getStyleSheet(): CSSStyleSheet {
-  if (!sheet) {
-    sheet = new CSSStyleSheet();
+/** A document accepts only sheets that its own window has constructed. One without a window shows nothing. */
+export function getStyleSheets(owner: Document): CSSStyleSheet[] {
+  let sheet = sheets.get(owner);
+  if (!sheet && owner.defaultView) {
+    sheet = new owner.defaultView.CSSStyleSheet();
     sheet.replaceSync([base, frame, messages, bubble, markdown, composer, menu, panels].join(""));
+    sheets.set(owner, sheet);
   }
-  return sheet;
+  return sheet ? [sheet] : [];
 }
