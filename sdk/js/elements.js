@@ -1181,866 +1181,98 @@ function handleListKey(event, selector, goToEnd) {
   }
 }
 
-// src/elements/panels/excerpt.ts
-var SEARCHED_LIMIT_CHARS = 32768;
-var STEP_CHARS = 60;
-var LEAD_LIMIT_COUNT = 20;
-var UNSPACED = "[\\p{sc=Han}\\p{sc=Hiragana}\\p{sc=Katakana}\\p{sc=Hangul}\\p{sc=Thai}\u30FC]";
-var SPACED = `(?:(?!${UNSPACED})[\\p{L}\\p{N}])`;
-var QUERY_WORD = new RegExp(`(${UNSPACED}+)|${SPACED}+`, "gu");
-function fold(text) {
-  return text.normalize("NFKD").replace(/\p{M}/gu, "").normalize().toLowerCase();
+// src/elements/text-model/parts.ts
+var INLINE_KINDS = ["emphasis", "strong", "struck", "code", "mention", "link"];
+var FOREIGN_KINDS = ["mention", "link", "code", "codeBlock"];
+var LEADING_NAMES = /^\s*(?:@\S+\s+){1,100}/;
+function findEnd({ offset, length }) {
+  return offset + length;
 }
-function toPattern(query) {
-  const words = [...fold(query).matchAll(QUERY_WORD)].sort((a, b) => b[0].length - a[0].length);
-  const sources = words.map(([word, unspaced]) => unspaced ?? `(?<!${SPACED})${word}(?!${SPACED})`);
-  return new RegExp(sources.join("|") || "(?!)", "gu");
+function overlaps(one, other) {
+  return one.offset < findEnd(other) && other.offset < findEnd(one);
 }
-function splitCharacters(text) {
-  return Array.from(new Intl.Segmenter().segment(text), (each) => each.segment);
+function replaceSpans(text, spans, replace) {
+  let position = 0;
+  const pieces = spans.toSorted((a, b) => a.offset - b.offset).flatMap((span) => {
+    const before = text.slice(position, span.offset);
+    position = findEnd(span);
+    return [before, replace(text.slice(span.offset, position), span)];
+  });
+  return [...pieces, text.slice(position)].filter((each) => each !== "");
 }
-function splitMatches(line, pattern) {
-  const characters = splitCharacters(line);
-  const folded = characters.map(fold);
-  const origins = folded.flatMap((each, index) => Array(each.length).fill(index));
-  const parts = [];
-  let end = 0;
-  for (const { index, 0: word } of folded.join("").matchAll(pattern)) {
-    const start = Math.max(origins[index] ?? 0, end);
-    parts.push(characters.slice(end, start).join(""));
-    end = (origins[index + word.length - 1] ?? 0) + 1;
-    parts.push(characters.slice(start, end).join(""));
-  }
-  return [...parts, characters.slice(end).join("")];
+function toPlainText(parts) {
+  const toText = (part) => toPlainText(part.parts) + (INLINE_KINDS.includes(part.kind) ? "" : " ");
+  return parts.map((part) => typeof part === "string" ? part : toText(part)).join("");
 }
-function findStart(text, pattern) {
-  const searched = text.slice(0, SEARCHED_LIMIT_CHARS);
-  const foldedIndex = fold(searched).search(pattern);
-  let [start, foldedLength] = [0, 0];
-  while (start < searched.length) {
-    foldedLength += fold(searched.slice(start, start + STEP_CHARS)).length;
-    if (foldedLength > foldedIndex) {
-      break;
+function findDirection(parts) {
+  for (const part of parts) {
+    const direction = typeof part === "string" ? findOwnDirection(part.replace(LEADING_NAMES, "")) : !FOREIGN_KINDS.includes(part.kind) && findDirection(part.parts);
+    if (direction) {
+      return direction;
     }
-    start += STEP_CHARS;
   }
-  return Math.max(start - STEP_CHARS, 0);
+  return void 0;
 }
-function findExcerpt(words, message, query) {
-  const pattern = toPattern(query);
-  let parts = splitMatches(words.summarize(message), pattern);
-  const start = parts.length > 1 ? 0 : findStart(message.text, pattern);
-  if (start > 0) {
-    const rest = { ...message, text: message.text.slice(start, start + 10 * STEP_CHARS), content: {} };
-    parts = splitMatches(words.summarize(rest), pattern);
+function findOwnDirection(text) {
+  const letter = /\p{L}/u.exec(text)?.[0];
+  return letter === void 0 ? void 0 : RIGHT_TO_LEFT.test(letter) ? "rtl" : "ltr";
+}
+function toSummary(parts) {
+  const line = toLine(toPlainText(parts).trim().replace(/\s+/g, " "));
+  if (!RIGHT_TO_LEFT.test(line)) {
+    return line;
   }
-  const lead = splitCharacters(parts[0] ?? "");
-  if (parts.length > 1 && (start > 0 || lead.length > LEAD_LIMIT_COUNT)) {
-    const kept = lead.slice(-LEAD_LIMIT_COUNT).join("");
-    parts[0] = `\u2026${kept.replace(/^\S*\s+(?=\S)/, "")}`;
+  const direction = findDirection(parts);
+  if (direction === findOwnDirection(line) || !direction) {
+    return isolate(line);
   }
-  return parts;
+  return isolate((direction === "rtl" ? "\u200F" : "\u200E") + line);
 }
 
-// src/elements/panels/features.ts
-function hasFeature({ host }, name) {
-  return host.features.split(/[\s,]+/).includes(name);
-}
-function mayCall({ client, notices }, call, chat) {
-  return client.supports(call) && client.state !== "stopped" && !notices.isBanned && !chat?.error;
-}
-function offersSearch(context, chat) {
-  return hasFeature(context, "search") && mayCall(context, "search", chat);
-}
-function mayListMembers(context, chat) {
-  const hasList = chat.type === GROUP || chat.memberCount > 0 && ![PERSON, AGENT, ...LIVE_TYPES].includes(chat.type);
-  return hasList && mayCall(context, "members", chat);
-}
-function offersMembers(context, chat) {
-  return hasFeature(context, "members") && mayListMembers(context, chat);
-}
-function offersPresence(context, chat) {
-  if (!hasFeature(context, "online") || !mayCall(context, "presence", chat)) {
-    return false;
-  }
-  return chat.type === PERSON ? chat.hasOlder || hasPeerWritten(chat) : mayListMembers(context, chat);
-}
-function hasPeerWritten({ type, id, messages }) {
-  return type === PERSON && id !== "" && messages.some((each) => each.fromUid === id);
-}
-
-// src/elements/panels/list-view.ts
-function isVisible(element) {
-  return Boolean(element && !element.ownerDocument.hidden && element.checkVisibility());
-}
-var ListView = class {
-  #context;
-  #options;
-  /** The Tab key stops at this row, and the arrow keys reach the others. */
-  #focusedKey;
-  constructor(context, options) {
-    this.#context = context;
-    this.#options = options;
-  }
-  /** items: those of the list that are shown. */
-  draw(list, items) {
-    const { words, host, redraw } = this.#context;
-    const { area, substitute, labels, toKey: toKey2, drawRow } = this.#options;
-    const keys = items.map(toKey2);
-    const tabStop = keys.find((key) => key === this.#focusedKey) ?? keys[0];
-    if (tabStop !== this.#focusedKey && host.shadowRoot?.activeElement?.matches(`${area} .results .row`)) {
-      this.#focusedKey = tabStop;
-      this.#context.focus(`${area} ${tabStop === void 0 ? substitute : '.results [tabindex="0"]'}`);
-    }
-    const rows = items.map((item) => {
-      const key = toKey2(item);
-      const onfocus = () => {
-        this.#focusedKey = key;
-        redraw();
-      };
-      return drawRow(item, { tabindex: key === tabStop ? 0 : -1, onfocus });
-    });
-    const drawPager = (name) => {
-      const props = { "aria-disabled": list.isMoving, onclick: () => this.#move(list, name) };
-      return h("li", { key: name }, h("button.pager", props, words.get(labels[name])));
-    };
-    const onkeydown = (event) => handleListKey(event, ".row");
-    const children = [list.hasEarlier && drawPager("earlier"), ...rows, list.hasMore && drawPager("more")];
-    return children.some(Boolean) && h("ul.results", { "aria-label": words.get(labels.list), onkeydown }, ...children);
-  }
-  /** Loads a page, and continues at its first row. */
-  async #move(list, direction) {
-    const { host, redraw } = this.#context;
-    const { area, toKey: toKey2, onMoved } = this.#options;
-    const before = new Set(list.items.map(toKey2));
-    const root = host.shadowRoot;
-    const focused = root.activeElement;
-    if (!await (direction === "more" ? list.loadMore() : list.loadEarlier())) {
-      return;
-    }
-    onMoved?.();
-    if (root.activeElement === focused || !focused?.isConnected) {
-      const keys = list.items.map(toKey2);
-      this.#focusedKey = keys.find((key) => !before.has(key)) ?? keys.at(-1);
-      redraw();
-      queueMicrotask(() => root.querySelector(`${area} .results [tabindex="0"]`)?.focus());
-    }
-  }
-};
-
-// src/client/platform/failures.ts
-var NETWORK_ERROR_NAMES = ["TimeoutError", "AbortError", "NetworkError", "FetchError"];
-var NETWORK_ERROR_TEXT = /fetch failed|failed to fetch|^load failed|network ?(error|request|connection)|timed out/i;
-var MINI_PROGRAM_ERROR_TEXT = /\b(request|uploadFile):fail(?!.*(domain list|invalid url))/;
-function isUnanswered({ name, message }) {
-  return NETWORK_ERROR_NAMES.includes(name) || NETWORK_ERROR_TEXT.test(message) || MINI_PROGRAM_ERROR_TEXT.test(message);
-}
-
-// src/client/error-code.ts
-var CODES_BY_STATUS = {
-  400: "invalid_request",
-  401: "not_logged_in",
-  403: "not_allowed",
-  413: "too_large",
-  429: "rate_limited"
-};
-function errorCode(error) {
-  const { wukongCode, code, status } = Object(error);
-  if (wukongCode) {
-    return wukongCode;
-  }
-  if (typeof code === "string" && /^[a-z]/.test(code)) {
-    return code;
-  }
-  if (status) {
-    return CODES_BY_STATUS[status] ?? "unavailable";
-  }
-  return isUnanswered(Object(error)) ? "offline" : "unknown";
-}
-
-// src/client/errors.ts
-function hasStatus(error, ...statuses) {
-  return statuses.includes(error?.status ?? 0);
-}
-function isRefusal(error) {
-  return hasStatus(error, 400, 403);
-}
-
-// src/elements/panels/paged-list.ts
-var PagedList = class {
-  items = [];
-  /** Why the last read has failed. */
-  error;
-  /** A page that the user has asked for is on its way. */
-  isMoving = false;
-  #options;
-  #pages = [];
-  /** The cursors of the dropped pages, and last that of the first page in the list. */
-  #cursors = [""];
-  /** Reads run one after the other, so a slow answer never replaces a newer one. */
-  #turn = Promise.resolve();
-  #isClosed = false;
-  constructor(options) {
-    this.#options = options;
-  }
-  get isLoaded() {
-    return this.#pages.length > 0;
-  }
-  get hasEarlier() {
-    return this.#cursors.length > 1;
-  }
-  get hasMore() {
-    return Boolean(this.#pages.at(-1)?.next);
-  }
-  /** Ends the reads that wait. */
-  close() {
-    this.#isClosed = true;
-  }
-  /** Reads the pages again, or the first one. Resolves to whether that has succeeded, as the next two methods do. */
-  reload() {
-    return this.#run(async () => {
-      const pages = [];
-      let cursor = this.#cursors.at(-1) ?? "";
-      do {
-        const page = await this.#options.readPage(cursor);
-        pages.push(page);
-        cursor = page.next;
-      } while (cursor && pages.length < this.#pages.length && !this.#isClosed);
-      this.#pages = pages;
-    });
-  }
-  loadMore() {
-    return this.#move(async () => {
-      const cursor = this.#pages.at(-1)?.next;
-      if (cursor) {
-        this.#pages.push(await this.#options.readPage(cursor));
-      }
-      if (this.#pages.length > this.#options.pagesLimitCount) {
-        this.#cursors.push(this.#pages.shift()?.next ?? "");
-      }
-    });
-  }
-  /** Replaces the pages by the one before them. */
-  loadEarlier() {
-    return this.#move(async () => {
-      if (this.hasEarlier) {
-        this.#pages = [await this.#options.readPage(this.#cursors.at(-2) ?? "")];
-        this.#cursors.pop();
-      }
-    });
-  }
-  async #move(step) {
-    if (this.isMoving) {
-      return false;
-    }
-    this.isMoving = true;
-    this.#options.onChange();
-    return this.#run(
-      () => step().finally(() => {
-        this.isMoving = false;
-      })
-    );
-  }
-  #run(step) {
-    const result = this.#turn.then(() => !this.#isClosed && this.#attempt(step));
-    this.#turn = result;
-    return result;
-  }
-  async #attempt(step) {
-    const { toKey: toKey2, onChange } = this.#options;
-    try {
-      await step();
-      this.error = void 0;
-    } catch (error) {
-      this.error = error;
-      if (isRefusal(error)) {
-        this.#pages = [];
-        this.#cursors = [""];
-      }
-    }
-    const items = this.#pages.flatMap((page) => page.items);
-    this.items = [...new Map(items.map((item) => [toKey2(item), item])).values()];
-    onChange();
-    return this.error === void 0;
-  }
-};
-
-// src/elements/panels/poller.ts
-var GAP_MS = 1e3;
-var RECHECK_MS = 500;
-var Poller = class {
-  #options;
-  #pauseMs = 0;
-  #startedAtMs = -Infinity;
-  #isReading = false;
-  #isRequested = false;
-  #isClosed = false;
-  #timer;
-  constructor(options) {
-    this.#options = options;
-  }
-  /** Requests a read. One that is under way may lack the change, so another follows it. */
-  refresh(delayMs = 0) {
-    this.#isRequested = true;
-    if (!this.#isReading) {
-      this.#schedule(Math.max(delayMs, GAP_MS - Math.abs(Date.now() - this.#startedAtMs)));
-    }
-  }
-  close() {
-    this.#isClosed = true;
-    clearTimeout(this.#timer);
-  }
-  #schedule(delayMs) {
-    clearTimeout(this.#timer);
-    this.#timer = this.#isClosed ? void 0 : setTimeout(this.#poll, delayMs);
-  }
-  #poll = async () => {
-    const { read, canRead, pauseMs, limitMs } = this.#options;
-    if (!canRead()) {
-      this.#schedule(RECHECK_MS);
-      return;
-    }
-    this.#pauseMs = this.#isRequested ? pauseMs : Math.min(2 * this.#pauseMs, limitMs);
-    this.#startedAtMs = Date.now();
-    this.#isRequested = false;
-    this.#isReading = true;
-    await read();
-    this.#isReading = false;
-    if (this.#isRequested) {
-      this.refresh();
-    } else {
-      this.#schedule(this.#pauseMs);
-    }
-  };
-};
-
-// src/elements/panels/search.ts
-var TYPING_PAUSE_MS = 300;
-var PAGES_LIMIT_COUNT = 5;
-var POLL = { pauseMs: 5e3, limitMs: 3e4 };
-var HINT_GRACE_MS = 2e3;
-var READS_LIMIT_COUNT = 3;
-var readsCounts = /* @__PURE__ */ new WeakMap();
-function toHitKey({ channelType, channelId, messageSeq }) {
-  return `${channelType} ${messageSeq} ${channelId}`;
-}
-function findLoaded({ messages }, { messageSeq, messageId }) {
-  let [low, high] = [0, messages.length];
-  while (low < high) {
-    const middle = Math.floor((low + high) / 2);
-    [low, high] = (messages[middle]?.messageSeq || Infinity) < messageSeq ? [middle + 1, high] : [low, middle];
-  }
-  return messages[low]?.messageId === messageId ? messages[low] : void 0;
-}
-var Search = class {
-  query;
-  list;
-  #context;
-  #poller;
-  #hints = [];
-  #readsCount = 0;
-  #cleanups;
-  /** chat: the one to search, instead of all. */
-  constructor(context, query, chat, isVisible2) {
-    const { client } = context;
-    this.query = query;
-    this.#context = context;
-    this.list = new PagedList({
-      readPage: (cursor) => this.#readPage(chat, cursor),
-      toKey: toHitKey,
-      pagesLimitCount: PAGES_LIMIT_COUNT,
-      onChange: () => this.#onAnswer()
-    });
-    const canRead = () => client.state === "connected" && !isRefusal(this.list.error) && (readsCounts.get(client) ?? 0) < READS_LIMIT_COUNT && isVisible2();
-    this.#poller = new Poller({ ...POLL, read: () => this.#reload(), canRead });
-    this.#poller.refresh(TYPING_PAUSE_MS);
-    this.#cleanups = [client.on("change", this.#onChange), client.on("hints", () => this.refresh())];
-  }
-  /** The hits that may be shown, newest first. */
-  get hits() {
-    const { client } = this.#context;
-    const blocked = new Set(client.blocked);
-    const doubted = new Set(this.#hints.filter((hint) => hint.isOverdue).map((hint) => hint.chat));
-    return this.list.items.flatMap((found) => {
-      const chat = this.#findChat(found);
-      const loaded = findLoaded(chat, found);
-      const hit = loaded && (loaded.isChanging || loaded.version > found.version) ? loaded : found;
-      return hit.isRemoved || blocked.has(hit.fromUid) || doubted.has(chat) || chat.error ? [] : hit;
-    });
-  }
-  /** Searches again without waiting for a pause in the typing, also after a refusal. */
-  refresh() {
-    this.list.error = void 0;
-    this.#poller.refresh();
-  }
-  close() {
-    for (const cleanUp of this.#cleanups) {
-      cleanUp();
-    }
-    this.#poller.close();
-    this.list.close();
-    this.#keepHints(() => false);
-  }
-  #findChat({ channelId, channelType }) {
-    return this.#context.client.chat(channelId, channelType);
-  }
-  #hasHitsIn(chat) {
-    return this.list.items.some((each) => this.#findChat(each) === chat);
-  }
-  async #readPage(chat, cursor) {
-    const { client } = this.#context;
-    const count = (step) => {
-      this.#readsCount += step;
-      readsCounts.set(client, (readsCounts.get(client) ?? 0) + step);
-    };
-    count(1);
-    try {
-      const { messages, next } = await client.search(this.query, { chat, cursor, skipsOriginals: true });
-      return { items: messages, next };
-    } finally {
-      count(-1);
-    }
-  }
-  async #reload() {
-    for (const hint of this.#hints) {
-      hint.isNew = false;
-    }
-    this.#keepHints((hint) => hint === this.#hints.find((each) => each.chat === hint.chat));
-    if (await this.list.reload()) {
-      this.#keepHints((hint) => hint.isNew);
-      this.#context.redraw();
-    }
-  }
-  /** One hint can stand for several changes, so it concerns all hits of its chat, and those that are on their way. */
-  #onChange = (event) => {
-    const chat = event.type === "message_updated" && this.#findChat(event);
-    if (!chat || this.#hints.some((hint) => hint.chat === chat && hint.isNew)) {
-      return;
-    }
-    if (this.#readsCount > 0 || this.#hasHitsIn(chat)) {
-      const onOverdue = () => {
-        hint.isOverdue = true;
-        this.#context.redraw();
-      };
-      const hint = { chat, isNew: true, isOverdue: false, timer: setTimeout(onOverdue, HINT_GRACE_MS) };
-      this.#hints.push(hint);
-      this.#followHints();
-    }
-  };
-  #onAnswer() {
-    this.#followHints();
-    this.#context.redraw();
-  }
-  #followHints() {
-    if (this.#readsCount === 0) {
-      this.#keepHints((hint) => this.#hasHitsIn(hint.chat));
-      if (this.#hints.some((hint) => hint.isNew)) {
-        this.#poller.refresh();
-      }
-    }
-  }
-  #keepHints(isKept) {
-    for (const hint of this.#hints.filter((each) => !isKept(each))) {
-      clearTimeout(hint.timer);
-    }
-    this.#hints = this.#hints.filter(isKept);
-  }
-};
-
-// src/elements/panels/status.ts
-function describePresence(words, presence) {
-  if (!presence || presence.isOnline) {
-    return presence ? words.get("userOnline") : "";
-  }
-  const { lastSeen } = presence;
-  return lastSeen ? words.get("lastSeen", { time: words.formatMoment(lastSeen) }) : words.get("userOffline");
-}
-function describeChat(words, chat, roster) {
-  if (chat.type === PERSON) {
-    return describePresence(words, roster.findPresence(chat.id));
-  }
-  const { count, onlineCount: online } = roster;
-  if (online === void 0) {
-    return count > 1 ? words.get("memberCount", { count }) : "";
-  }
-  return count > 1 ? words.get("onlineCount", { count, online }) : words.get("onlyYou");
-}
-function describeLoading({ client, words }, list, waiting) {
-  if (client.state !== "connected" && !list.isLoaded) {
-    return words.get("error.offline");
-  }
-  if (list.error !== void 0) {
-    return Object(list.error).status === 503 && !list.isLoaded ? waiting : words.describeError(list.error);
-  }
-  return list.isLoaded ? "" : waiting;
-}
-function describeHits(context, list, count) {
-  const { words } = context;
-  const isPart = list.hasMore || list.hasEarlier;
-  const found = count > 0 || isPart ? words.get("hitCount", { count: isPart ? `${count}+` : count }) : "";
-  return describeLoading(context, list, words.get("searching")) || found || words.get("noHits");
-}
-
-// src/elements/panels/search-box.ts
-var QUERY_LIMIT_CHARS = 256;
-var stopPropagation = (event) => event.stopPropagation();
-var SearchBox = class {
-  #context;
-  #chat;
-  #area;
-  #text = "";
-  #search;
-  #field;
-  #view;
-  #rows = new RowCache();
-  /** chat: the one to search, instead of all. */
-  constructor(context, chat) {
-    this.#context = context;
-    this.#chat = chat;
-    this.#area = chat ? ".panel" : ".sidebar";
-    this.#view = new ListView(context, {
-      area: this.#area,
-      substitute: ".search input",
-      labels: { list: "hits", earlier: "newerHits", more: "moreHits" },
-      toKey: toHitKey,
-      drawRow: (hit, props) => this.#drawHit(hit, props)
-    });
-  }
-  close() {
-    this.#search?.close();
-    this.#search = void 0;
-  }
-  /** beside: what stands beside the field. */
-  draw(beside) {
-    const isOffered = offersSearch(this.#context, this.#chat);
-    if (!isOffered) {
-      this.#text = "";
-      this.close();
-    }
-    const search = this.#search;
-    const hits = search?.hits ?? [];
-    return h(
-      "div.finder",
-      { class: search && "found", onkeydown: this.#onKeyDown },
-      h("div.bar", {}, isOffered && this.#drawField(), beside),
-      isOffered && h("p.summary", { "aria-live": "polite" }, search && describeHits(this.#context, search.list, hits.length)),
-      search && this.#view.draw(search.list, hits)
-    );
-  }
-  #drawField() {
-    const { words } = this.#context;
-    const field = h("input", {
-      ref: this.#setField,
-      type: "search",
-      dir: "auto",
-      maxlength: QUERY_LIMIT_CHARS,
-      autocomplete: "off",
-      enterkeyhint: "search",
-      placeholder: words.get(this.#chat ? "searchChat" : "search"),
-      "aria-label": words.get(this.#chat ? "searchChat" : "searchMessages"),
-      oninput: this.#onInput,
-      oncompositionend: this.#onInput,
-      // The page's shortcuts see only the element as the target, and would take the letters for their own.
-      onkeypress: stopPropagation,
-      onkeyup: stopPropagation
-    });
-    const clear = this.#text !== "" && drawIconButton("close", words.get("clearSearch"), { onclick: this.#clear });
-    return h("div.search", {}, drawIcon("search"), field, clear);
-  }
-  #drawHit(hit, props) {
-    const { client, host, words } = this.#context;
-    const query = this.#search?.query ?? "";
-    const chat = client.chat(hit.channelId, hit.channelType);
-    const name = words.nameUser(hit.fromUid);
-    const { avatar } = client.profile(hit.fromUid);
-    const chatName = !this.#chat && chat.id !== hit.fromUid && words.nameChat(chat);
-    return this.#rows.get(hit, [words, host.markdown, query, name, avatar, chatName, props.tabindex], () => {
-      const parts = findExcerpt(words, hit, query).map((part, index) => index % 2 ? h("mark", {}, part) : part);
-      const names = [h("strong", {}, h("bdi", {}, name)), chatName && " \xB7 ", chatName && h("bdi", {}, chatName)];
-      const row = h(
-        "button.row",
-        { ...props, onclick: () => host.showMessage(hit) },
-        drawAvatar(name, avatar),
-        h("span.line", {}, h("span.clipped", {}, ...names), h("small", {}, words.formatMoment(hit.timestamp))),
-        h("span.excerpt", { dir: "auto" }, ...parts)
-      );
-      return h("li", { key: toHitKey(hit) }, row);
-    });
-  }
-  #setField = (field) => {
-    this.#field = field;
-    field.value = this.#text;
-  };
-  #setText(text) {
-    const query = text.trim();
-    this.#text = text;
-    if (query !== (this.#search?.query ?? "")) {
-      this.close();
-      this.#search = query ? new Search(this.#context, query, this.#chat, () => isVisible(this.#field)) : void 0;
-    }
-    this.#context.redraw();
-  }
-  #onInput = (event) => {
-    const { value } = event.target;
-    if (!event.isComposing) {
-      this.#setText(value);
-    }
-  };
-  #clear = () => {
-    if (this.#field) {
-      this.#field.value = "";
-    }
-    this.#setText("");
-    this.#context.focus(`${this.#area} .search input`);
-  };
-  #onKeyDown = (event) => {
-    const { key } = event;
-    const isInField = event.target === this.#field;
-    if (isForInputMethod(event)) {
-      event.stopPropagation();
-    } else if (key === "Escape" && this.#text !== "") {
-      event.stopPropagation();
-      this.#clear();
-    } else if (isInField && key !== "Escape" && key !== "Tab" && !event.ctrlKey && !event.metaKey) {
-      event.stopPropagation();
-      if (key === "Enter") {
-        this.#search?.refresh();
-      } else if (key === "ArrowDown") {
-        event.preventDefault();
-        event.currentTarget.querySelector(".results .row")?.focus();
-      }
-    }
-  };
-};
-
-// src/elements/chat-list.ts
-var PAGE_COUNT = 50;
-var NEAR_END_PX = 400;
-var ChatList = class {
-  search;
-  #context;
-  #rows = new RowCache();
-  #shownCount = PAGE_COUNT;
-  #lastOpened;
-  #list;
-  #viewport = { topIndex: 0, count: 0 };
-  /** All rows are equally high. */
-  #rowPx = 0;
-  /** The position for which other rows are about to be drawn. */
-  #scrollTop;
-  constructor(context) {
-    this.search = new SearchBox(context);
-    this.#context = context;
-  }
-  draw() {
-    return h(
-      "div.sidebar",
-      {},
-      h("slot", { name: "list-header" }),
-      this.search.draw(h("slot", { name: "list-actions" })),
-      h("slot", { name: "list" }, this.#drawChats())
-    );
-  }
-  onDrawn() {
-    if (this.#list && this.#scrollTop !== void 0 && this.#list.scrollTop !== this.#scrollTop) {
-      this.#list.scrollTop = this.#scrollTop;
-    }
-    this.#scrollTop = void 0;
+// src/elements/text-model/line.ts
+var TAB_COLUMNS = 4;
+var Line = class {
+  /** What has not been taken yet. */
+  rest;
+  /** The rest after its indentation. */
+  content = "";
+  indentColumns = 0;
+  #column = 0;
+  constructor(text) {
+    this.rest = text;
     this.#measure();
   }
-  /** Follows the part of the list that is on the screen. A hidden list keeps its rows. */
+  /** Takes the indentation and a marker of this length, and returns their width in columns. */
+  takeMarker(length) {
+    const widthColumns = this.indentColumns + length;
+    this.#column += widthColumns;
+    this.rest = this.content.slice(length);
+    this.#measure();
+    return widthColumns;
+  }
+  /** Takes at most this much of the indentation. What remains of a tab becomes spaces. */
+  takeIndent(columns) {
+    const takenColumns = Math.min(columns, this.indentColumns);
+    const goal = this.#column + takenColumns;
+    let [column, index] = [this.#column, 0];
+    while (column < goal) {
+      column = advance(column, this.rest[index++]);
+    }
+    this.rest = " ".repeat(column - goal) + this.rest.slice(index);
+    this.#column = goal;
+    this.indentColumns -= takenColumns;
+  }
   #measure() {
-    const row = this.#list?.querySelector(".row")?.parentElement;
-    if (!this.#list || !row?.offsetHeight) {
-      return;
+    let [column, index] = [this.#column, 0];
+    while (this.rest[index] === " " || this.rest[index] === "	") {
+      column = advance(column, this.rest[index++]);
     }
-    const { scrollTop, clientHeight } = this.#list;
-    const before = this.#selectRows().join();
-    this.#rowPx = row.offsetHeight;
-    this.#viewport = { topIndex: Math.floor(scrollTop / this.#rowPx), count: Math.ceil(clientHeight / this.#rowPx) };
-    if (this.#selectRows().join() !== before) {
-      this.#scrollTop = scrollTop;
-      this.#context.redraw();
-    }
+    this.content = this.rest.slice(index);
+    this.indentColumns = column - this.#column;
   }
-  get #count() {
-    return Math.min(this.#shownCount, this.#context.client.chats.length);
-  }
-  #selectRows() {
-    return selectRows(this.#viewport, this.#count);
-  }
-  #drawChats() {
-    const { client, host, words, notices } = this.#context;
-    const [start, end] = this.#selectRows();
-    const chats = client.chats.slice(start, end);
-    if (chats.length === 0) {
-      if (notices.isBanned) {
-        return void 0;
-      }
-      const isLoading = !client.isLoaded && client.state !== "stopped";
-      return isLoading ? drawSpinner(words.get("loading")) : h("p.hint", {}, words.get("noChats"));
-    }
-    const open = host.chat;
-    this.#lastOpened = open ?? this.#lastOpened;
-    const tabStop = chats.find((each) => each === this.#lastOpened) ?? (start > 0 ? client.chats[this.#viewport.topIndex] : void 0) ?? chats[0];
-    const hasMore = client.chats.length > this.#count || client.hasMoreChats;
-    const onkeydown = (event) => handleListKey(event, ".row");
-    return h(
-      "ul.chats",
-      { ref: this.#setList, "aria-label": words.get("chats"), onscroll: this.#onScroll, onkeydown },
-      this.#drawGap(start, "above"),
-      ...chats.map((chat) => this.#drawRow(chat, chat === open, chat === tabStop)),
-      this.#drawGap(this.#count - end, "below"),
-      hasMore && h("li", { key: "more" }, h("button.pager", { onclick: this.#showMore }, words.get("moreChats")))
-    );
-  }
-  /** Keeps the room of rows that are not in the page. */
-  #drawGap(rowsCount, key) {
-    return rowsCount > 0 && h("li.gap", { key, "aria-hidden": true, style: { height: `${rowsCount * this.#rowPx}px` } });
-  }
-  #drawRow(chat, isOpen, isTabStop) {
-    const { words, choose } = this.#context;
-    const { unread, isMuted, isPinned, isMentioned, isMarkedUnread, timestamp } = chat;
-    const { avatar } = chat.profile;
-    const name = words.nameChat(chat);
-    const preview = describeLastMessage(this.#context, chat);
-    const flags = [isOpen, isTabStop, isMuted, isPinned, isMentioned, isMarkedUnread];
-    return this.#rows.get(chat, [words, name, avatar, preview, timestamp, unread, ...flags], () => {
-      const title = h(
-        "span.line",
-        {},
-        h("strong.clipped", {}, name),
-        isMuted && drawIcon("muted", words.get("muted")),
-        isPinned && drawIcon("pin", words.get("pinned")),
-        timestamp > 0 && h("small", {}, words.formatMoment(timestamp))
-      );
-      const details = h(
-        "span.line",
-        {},
-        h("span.clipped.muted", {}, preview),
-        isMentioned && drawBadge("@", words.get("mentionsYou")),
-        unread > 0 && drawBadge(unread, words.get("unreadCount", { count: unread }), isMuted),
-        unread === 0 && isMarkedUnread && drawBadge("", words.get("markedUnread"))
-      );
-      const props = { "aria-current": isOpen, tabindex: isTabStop ? 0 : -1, onclick: () => choose?.(chat) };
-      const row = h("button.row", props, drawChatAvatar(name, chat), title, details);
-      return h("li", { key: `${chat.type}:${chat.id}` }, row);
-    });
-  }
-  #setList = (list) => {
-    this.#list = list;
-  };
-  #onScroll = (event) => {
-    const { scrollHeight, scrollTop, clientHeight } = event.target;
-    this.#measure();
-    if (scrollHeight - scrollTop - clientHeight < NEAR_END_PX && this.#shownCount <= this.#context.client.chats.length) {
-      this.#showMore();
-    }
-  };
-  #showMore = () => {
-    const { client, notices } = this.#context;
-    this.#shownCount += PAGE_COUNT;
-    void notices.attempt(() => this.#shownCount > client.chats.length && client.hasMoreChats && client.loadMoreChats());
-  };
 };
-
-// src/client/content.ts
-var TEXT = 1;
-var IMAGE = 2;
-var FILE = 8;
-function isOfBot(message) {
-  return message.isBot ?? (message.isStreaming || message.streamed !== void 0);
-}
-
-// src/elements/context.ts
-function mayChange({ client, notices }, call) {
-  const isUnknown = client.state !== "connected" && !client.supports("history");
-  return !notices.isBanned && (client.supports(call) || isUnknown);
-}
-function callApp(call) {
-  try {
-    return call();
-  } catch (error) {
-    reportError(error);
-    return void 0;
-  }
-}
-
-// src/elements/action-rules.ts
-var DEFAULT_REACTIONS = ["\u{1F44D}", "\u2764\uFE0F", "\u{1F602}", "\u{1F62E}", "\u{1F622}", "\u{1F389}"];
-var REACTIONS_LIMIT_COUNT = 48;
-function isAllowed({ host: { allowAction } }, action) {
-  return !allowAction || Boolean(callApp(() => allowAction(action)));
-}
-function isAllowedOn(context, name, chat, message) {
-  return isAllowed(context, { name, chat, message, uid: message.fromUid });
-}
-function listReactions({ host }) {
-  const texts = (host.reactions ?? DEFAULT_REACTIONS).filter((each) => typeof each === "string" && each !== "");
-  return [...new Set(texts)].slice(0, REACTIONS_LIMIT_COUNT);
-}
-function mayReact(context, { mutedUntil, isDisbanded, error }) {
-  return mayChange(context, "react") && !mutedUntil && !isDisbanded && !error;
-}
-function mayJoinReaction(context, chat, message, emoji) {
-  const isOffered = context.host.reactions?.includes(emoji) ?? true;
-  return isOffered && mayReact(context, chat) && isAllowedOn(context, "react", chat, message);
-}
-function listMessageActions(context, chat, message, abilities) {
-  const { client } = context;
-  const { fromUid: uid, isPinned } = message;
-  const isStored = message.messageSeq > 0;
-  const mayPin = isStored && chat.mayPin;
-  const possible = {
-    react: isStored && mayReact(context, chat) && listReactions(context).length > 0,
-    reply: isStored && abilities.mayWrite,
-    copy: message.text !== "" && abilities.canCopy,
-    edit: abilities.mayEdit,
-    pin: mayPin && !isPinned && mayChange(context, "pin"),
-    unpin: mayPin && isPinned && mayChange(context, "unpin"),
-    discard: !isStored,
-    report: isStored && client.supports("report") && isOtherUser(context, uid),
-    recall: isStored && chat.mayRecall(message) && mayChange(context, "recall"),
-    ...findBlockActions(context, uid)
-  };
-  return select(context, possible, { chat, message, uid });
-}
-function listChatActions(context, chat) {
-  const { isMuted, isPinned, type } = chat;
-  const hasList = context.choose !== void 0;
-  const uid = type === PERSON ? chat.id : void 0;
-  const isListed = !LIVE_TYPES.includes(type) && (chat.memberCount > 0 || Boolean(chat.messages[0]?.messageSeq));
-  const maySwitch = isListed && mayChange(context, "set_chat");
-  const possible = {
-    markUnread: isListed && hasList && mayChange(context, "unread"),
-    mute: maySwitch && !isMuted,
-    unmute: maySwitch && isMuted,
-    pinChat: maySwitch && hasList && !isPinned,
-    unpinChat: maySwitch && hasList && isPinned,
-    ...findBlockActions(context, uid ?? ""),
-    // A group hides the messages of blocked users, and with them the menus that could unblock them.
-    blockedUsers: type !== PERSON && listUnblockable(context, chat).length > 0
-  };
-  return select(context, possible, { chat, uid });
-}
-function listMemberActions(context, chat, uid) {
-  const openChat = context.choose !== void 0 && isOtherUser(context, uid);
-  return select(context, { openChat, ...findBlockActions(context, uid) }, { chat, uid });
-}
-function listUnblockable(context, chat) {
-  return context.client.blocked.filter((uid) => isAllowed(context, { name: "unblock", chat, uid }));
-}
-function isOtherUser({ client }, uid) {
-  return uid !== "" && uid !== client.uid;
-}
-function findBlockActions(context, uid) {
-  const { client } = context;
-  const isPossible = client.supports("block") && isOtherUser(context, uid);
-  const isBlocked = isPossible && client.blocked.includes(uid);
-  return { block: isPossible && !isBlocked, unblock: isBlocked };
-}
-function select(context, possible, subject) {
-  return Object.keys(possible).filter((name) => possible[name] && isAllowed(context, { name, ...subject }));
+function advance(column, character) {
+  return column + (character === "	" ? TAB_COLUMNS - column % TAB_COLUMNS : 1);
 }
 
 // src/elements/text-model/links.ts
@@ -2117,52 +1349,6 @@ function checkLink(address, text) {
   }
   const isEvident = [text, `mailto:${text}`].includes(address) && !url.username && !url.password;
   return { href: url.href, host: isEvident ? void 0 : host };
-}
-
-// src/elements/text-model/line.ts
-var TAB_COLUMNS = 4;
-var Line = class {
-  /** What has not been taken yet. */
-  rest;
-  /** The rest after its indentation. */
-  content = "";
-  indentColumns = 0;
-  #column = 0;
-  constructor(text) {
-    this.rest = text;
-    this.#measure();
-  }
-  /** Takes the indentation and a marker of this length, and returns their width in columns. */
-  takeMarker(length) {
-    const widthColumns = this.indentColumns + length;
-    this.#column += widthColumns;
-    this.rest = this.content.slice(length);
-    this.#measure();
-    return widthColumns;
-  }
-  /** Takes at most this much of the indentation. What remains of a tab becomes spaces. */
-  takeIndent(columns) {
-    const takenColumns = Math.min(columns, this.indentColumns);
-    const goal = this.#column + takenColumns;
-    let [column, index] = [this.#column, 0];
-    while (column < goal) {
-      column = advance(column, this.rest[index++]);
-    }
-    this.rest = " ".repeat(column - goal) + this.rest.slice(index);
-    this.#column = goal;
-    this.indentColumns -= takenColumns;
-  }
-  #measure() {
-    let [column, index] = [this.#column, 0];
-    while (this.rest[index] === " " || this.rest[index] === "	") {
-      column = advance(column, this.rest[index++]);
-    }
-    this.content = this.rest.slice(index);
-    this.indentColumns = column - this.#column;
-  }
-};
-function advance(column, character) {
-  return column + (character === "	" ? TAB_COLUMNS - column % TAB_COLUMNS : 1);
 }
 
 // src/elements/text-model/link-syntax.ts
@@ -2758,54 +1944,6 @@ function removeLinks(parts) {
   });
 }
 
-// src/elements/text-model/parts.ts
-var INLINE_KINDS = ["emphasis", "strong", "struck", "code", "mention", "link"];
-var FOREIGN_KINDS = ["mention", "link", "code", "codeBlock"];
-var LEADING_NAMES = /^\s*(?:@\S+\s+){1,100}/;
-function findEnd({ offset, length }) {
-  return offset + length;
-}
-function overlaps(one, other) {
-  return one.offset < findEnd(other) && other.offset < findEnd(one);
-}
-function replaceSpans(text, spans, replace) {
-  let position = 0;
-  const pieces = spans.toSorted((a, b) => a.offset - b.offset).flatMap((span) => {
-    const before = text.slice(position, span.offset);
-    position = findEnd(span);
-    return [before, replace(text.slice(span.offset, position), span)];
-  });
-  return [...pieces, text.slice(position)].filter((each) => each !== "");
-}
-function toPlainText(parts) {
-  const toText = (part) => toPlainText(part.parts) + (INLINE_KINDS.includes(part.kind) ? "" : " ");
-  return parts.map((part) => typeof part === "string" ? part : toText(part)).join("");
-}
-function findDirection(parts) {
-  for (const part of parts) {
-    const direction = typeof part === "string" ? findOwnDirection(part.replace(LEADING_NAMES, "")) : !FOREIGN_KINDS.includes(part.kind) && findDirection(part.parts);
-    if (direction) {
-      return direction;
-    }
-  }
-  return void 0;
-}
-function findOwnDirection(text) {
-  const letter = /\p{L}/u.exec(text)?.[0];
-  return letter === void 0 ? void 0 : RIGHT_TO_LEFT.test(letter) ? "rtl" : "ltr";
-}
-function toSummary(parts) {
-  const line = toLine(toPlainText(parts).trim().replace(/\s+/g, " "));
-  if (!RIGHT_TO_LEFT.test(line)) {
-    return line;
-  }
-  const direction = findDirection(parts);
-  if (direction === findOwnDirection(line) || !direction) {
-    return isolate(line);
-  }
-  return isolate((direction === "rtl" ? "\u200F" : "\u200E") + line);
-}
-
 // src/elements/text-model/placeholders.ts
 var Placeholders = class {
   /** The text with a placeholder for each mention. */
@@ -2869,6 +2007,14 @@ function fillBlocks(blocks, shared, openBlock) {
       fillBlocks(block.parts, shared, openBlock);
     }
   }
+}
+
+// src/client/content.ts
+var TEXT = 1;
+var IMAGE = 2;
+var FILE = 8;
+function isOfBot(message) {
+  return message.isBot ?? (message.isStreaming || message.streamed !== void 0);
 }
 
 // src/elements/text-model/mentions.ts
@@ -3039,6 +2185,861 @@ var MessageTexts = class {
     return entry;
   }
 };
+
+// src/elements/panels/excerpt.ts
+var SEARCHED_LIMIT_CHARS = 32768;
+var SYNTAX_LIMIT_COUNT = 2e3;
+var STEP_CHARS = 60;
+var LEAD_LIMIT_COUNT = 20;
+var UNSPACED = UNSPACED_LETTER.source;
+var SPACED = `(?:(?!${UNSPACED})[\\p{L}\\p{N}])`;
+var QUERY_WORD = new RegExp(`(${UNSPACED}+)|${SPACED}+`, "gu");
+function fold(text) {
+  return text.normalize("NFKD").replace(/\p{M}/gu, "").normalize().toLowerCase();
+}
+function toPattern(query) {
+  const words = [...fold(query).matchAll(QUERY_WORD)].sort((a, b) => b[0].length - a[0].length);
+  const sources = words.map(([word, unspaced]) => unspaced ?? `(?<!${SPACED})${word}(?!${SPACED})`);
+  return new RegExp(sources.join("|") || "(?!)", "gu");
+}
+function splitCharacters(text) {
+  return Array.from(new Intl.Segmenter().segment(text), (each) => each.segment);
+}
+function splitMatches(line, pattern) {
+  const characters = splitCharacters(line);
+  const folded = characters.map(fold);
+  const origins = folded.flatMap((each, index) => Array(each.length).fill(index));
+  const parts = [];
+  let end = 0;
+  for (const { index, 0: word } of folded.join("").matchAll(pattern)) {
+    const start = Math.max(origins[index] ?? 0, end);
+    parts.push(characters.slice(end, start).join(""));
+    end = (origins[index + word.length - 1] ?? 0) + 1;
+    parts.push(characters.slice(start, end).join(""));
+  }
+  return [...parts, characters.slice(end).join("")];
+}
+function findStart(text, pattern) {
+  const foldedIndex = fold(text).search(pattern);
+  let [start, foldedLength] = [0, 0];
+  while (start < text.length) {
+    foldedLength += fold(text.slice(start, start + STEP_CHARS)).length;
+    if (foldedLength > foldedIndex) {
+      break;
+    }
+    start += STEP_CHARS;
+  }
+  return Math.max(start - STEP_CHARS, 0);
+}
+function toSearchedText({ host }, message) {
+  const text = message.text.slice(0, SEARCHED_LIMIT_CHARS);
+  const options = { mentions: [], isUnfinished: false, limitCount: SYNTAX_LIMIT_COUNT };
+  return (isMarkdown(message, host.markdown) ? toPlainText(parseMarkdown(text, options)) : text).replace(/\s+/g, " ");
+}
+function findExcerpt(context, message, query) {
+  const pattern = toPattern(query);
+  let parts = splitMatches(toLine(context.words.summarize(message)), pattern);
+  const text = parts.length > 1 ? "" : toSearchedText(context, message);
+  const start = findStart(text, pattern);
+  if (start > 0) {
+    parts = splitMatches(toLine(text.slice(start).trim()), pattern);
+  }
+  const lead = splitCharacters(parts[0] ?? "");
+  if (parts.length > 1 && (start > 0 || lead.length > LEAD_LIMIT_COUNT)) {
+    const kept = lead.slice(-LEAD_LIMIT_COUNT).join("");
+    parts[0] = `\u2026${kept.replace(/^\S*\s+(?=\S)/, "")}`;
+  }
+  return parts;
+}
+
+// src/elements/panels/features.ts
+function hasFeature({ host }, name) {
+  return host.features.split(/[\s,]+/).includes(name);
+}
+function mayCall({ client, notices }, call, chat) {
+  return client.supports(call) && client.state !== "stopped" && !notices.isBanned && !chat?.error;
+}
+function offersSearch(context, chat) {
+  return hasFeature(context, "search") && mayCall(context, "search", chat);
+}
+function mayListMembers(context, chat) {
+  const hasList = chat.type === GROUP || chat.memberCount > 0 && ![PERSON, AGENT, ...LIVE_TYPES].includes(chat.type);
+  return hasList && mayCall(context, "members", chat);
+}
+function offersMembers(context, chat) {
+  return hasFeature(context, "members") && mayListMembers(context, chat);
+}
+function offersPresence(context, chat) {
+  if (!hasFeature(context, "online") || !mayCall(context, "presence", chat)) {
+    return false;
+  }
+  return chat.type === PERSON ? chat.hasOlder || hasPeerWritten(chat) : mayListMembers(context, chat);
+}
+function hasPeerWritten({ type, id, messages }) {
+  return type === PERSON && id !== "" && messages.some((each) => each.fromUid === id);
+}
+
+// src/elements/panels/list-view.ts
+function isVisible(element) {
+  return Boolean(element && !element.ownerDocument.hidden && element.checkVisibility());
+}
+var ListView = class {
+  #context;
+  #options;
+  /** The Tab key stops at this row, and the arrow keys reach the others. */
+  #focusedKey;
+  constructor(context, options) {
+    this.#context = context;
+    this.#options = options;
+  }
+  /** items: those of the list that are shown. */
+  draw(list, items) {
+    const { words, host, redraw } = this.#context;
+    const { area, substitute, labels, toKey: toKey2, drawRow } = this.#options;
+    const keys = items.map(toKey2);
+    const tabStop = keys.find((key) => key === this.#focusedKey) ?? keys[0];
+    if (tabStop !== this.#focusedKey && host.shadowRoot?.activeElement?.matches(`${area} .results .row`)) {
+      this.#focusedKey = tabStop;
+      this.#context.focus(`${area} ${tabStop === void 0 ? substitute : '.results [tabindex="0"]'}`);
+    }
+    const rows = items.map((item) => {
+      const key = toKey2(item);
+      const onfocus = () => {
+        this.#focusedKey = key;
+        redraw();
+      };
+      return drawRow(item, { tabindex: key === tabStop ? 0 : -1, onfocus });
+    });
+    const drawPager = (name) => {
+      const props = { "aria-disabled": list.isMoving, onclick: () => this.#move(list, name) };
+      return h("li", { key: name }, h("button.pager", props, words.get(labels[name])));
+    };
+    const onkeydown = (event) => handleListKey(event, ".row");
+    const children = [list.hasEarlier && drawPager("earlier"), ...rows, list.hasMore && drawPager("more")];
+    return children.some(Boolean) && h("ul.results", { "aria-label": words.get(labels.list), onkeydown }, ...children);
+  }
+  /** Loads a page, and continues at its first row. */
+  async #move(list, direction) {
+    const { host, redraw } = this.#context;
+    const { area, toKey: toKey2, onMoved } = this.#options;
+    const before = new Set(list.items.map(toKey2));
+    const root = host.shadowRoot;
+    const focused = root.activeElement;
+    if (!await (direction === "more" ? list.loadMore() : list.loadEarlier())) {
+      return;
+    }
+    onMoved?.();
+    if (root.activeElement === focused || !focused?.isConnected) {
+      const keys = list.items.map(toKey2);
+      this.#focusedKey = keys.find((key) => !before.has(key)) ?? keys.at(-1);
+      redraw();
+      queueMicrotask(() => root.querySelector(`${area} .results [tabindex="0"]`)?.focus());
+    }
+  }
+};
+
+// src/client/platform/failures.ts
+var NETWORK_ERROR_NAMES = ["TimeoutError", "AbortError", "NetworkError", "FetchError"];
+var NETWORK_ERROR_TEXT = /fetch failed|failed to fetch|^load failed|network ?(error|request|connection)|timed out/i;
+var MINI_PROGRAM_ERROR_TEXT = /\b(request|uploadFile):fail(?!.*(domain list|invalid url))/;
+function isUnanswered({ name, message }) {
+  return NETWORK_ERROR_NAMES.includes(name) || NETWORK_ERROR_TEXT.test(message) || MINI_PROGRAM_ERROR_TEXT.test(message);
+}
+
+// src/client/error-code.ts
+var CODES_BY_STATUS = {
+  400: "invalid_request",
+  401: "not_logged_in",
+  403: "not_allowed",
+  413: "too_large",
+  429: "rate_limited"
+};
+function errorCode(error) {
+  const { wukongCode, code, status } = Object(error);
+  if (wukongCode) {
+    return wukongCode;
+  }
+  if (typeof code === "string" && /^[a-z]/.test(code)) {
+    return code;
+  }
+  if (status) {
+    return CODES_BY_STATUS[status] ?? "unavailable";
+  }
+  return isUnanswered(Object(error)) ? "offline" : "unknown";
+}
+
+// src/client/errors.ts
+function hasStatus(error, ...statuses) {
+  return statuses.includes(error?.status ?? 0);
+}
+function isRefusal(error) {
+  return hasStatus(error, 400, 403);
+}
+
+// src/elements/panels/paged-list.ts
+var PagedList = class {
+  items = [];
+  /** Why the last read has failed. */
+  error;
+  /** A page that the user has asked for is on its way. */
+  isMoving = false;
+  #options;
+  #pages = [];
+  /** The cursors of the dropped pages, and last that of the first page in the list. */
+  #cursors = [""];
+  /** Reads run one after the other, so a slow answer never replaces a newer one. */
+  #turn = Promise.resolve();
+  #isClosed = false;
+  constructor(options) {
+    this.#options = options;
+  }
+  get isLoaded() {
+    return this.#pages.length > 0;
+  }
+  get hasEarlier() {
+    return this.#cursors.length > 1;
+  }
+  get hasMore() {
+    return Boolean(this.#pages.at(-1)?.next);
+  }
+  /** Ends the reads that wait. */
+  close() {
+    this.#isClosed = true;
+  }
+  /** Reads the pages again, or the first one. Resolves to whether that has succeeded, as the next two methods do. */
+  reload() {
+    return this.#run(async () => {
+      const pages = [];
+      let cursor = this.#cursors.at(-1) ?? "";
+      do {
+        const page = await this.#options.readPage(cursor);
+        pages.push(page);
+        cursor = page.next;
+      } while (cursor && pages.length < this.#pages.length && !this.#isClosed);
+      this.#pages = pages;
+    });
+  }
+  loadMore() {
+    return this.#move(async () => {
+      const cursor = this.#pages.at(-1)?.next;
+      if (cursor) {
+        this.#pages.push(await this.#options.readPage(cursor));
+      }
+      if (this.#pages.length > this.#options.pagesLimitCount) {
+        this.#cursors.push(this.#pages.shift()?.next ?? "");
+      }
+    });
+  }
+  /** Replaces the pages by the one before them. */
+  loadEarlier() {
+    return this.#move(async () => {
+      if (this.hasEarlier) {
+        this.#pages = [await this.#options.readPage(this.#cursors.at(-2) ?? "")];
+        this.#cursors.pop();
+      }
+    });
+  }
+  async #move(step) {
+    if (this.isMoving) {
+      return false;
+    }
+    this.isMoving = true;
+    this.#options.onChange();
+    return this.#run(
+      () => step().finally(() => {
+        this.isMoving = false;
+      })
+    );
+  }
+  #run(step) {
+    const result = this.#turn.then(() => !this.#isClosed && this.#attempt(step));
+    this.#turn = result;
+    return result;
+  }
+  async #attempt(step) {
+    const { toKey: toKey2, onChange } = this.#options;
+    try {
+      await step();
+      this.error = void 0;
+    } catch (error) {
+      this.error = error;
+      if (isRefusal(error)) {
+        this.#pages = [];
+        this.#cursors = [""];
+      }
+    }
+    const items = this.#pages.flatMap((page) => page.items);
+    this.items = [...new Map(items.map((item) => [toKey2(item), item])).values()];
+    onChange();
+    return this.error === void 0;
+  }
+};
+
+// src/elements/panels/poller.ts
+var GAP_MS = 1e3;
+var RECHECK_MS = 500;
+var Poller = class {
+  #options;
+  #pauseMs = 0;
+  #startedAtMs = -Infinity;
+  #isReading = false;
+  #isRequested = false;
+  #isClosed = false;
+  #timer;
+  constructor(options) {
+    this.#options = options;
+  }
+  /** Requests a read. One that is under way may lack the change, so another follows it. */
+  refresh(delayMs = 0) {
+    this.#isRequested = true;
+    if (!this.#isReading) {
+      this.#schedule(Math.max(delayMs, GAP_MS - Math.abs(Date.now() - this.#startedAtMs)));
+    }
+  }
+  close() {
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+  }
+  #schedule(delayMs) {
+    clearTimeout(this.#timer);
+    this.#timer = this.#isClosed ? void 0 : setTimeout(this.#poll, delayMs);
+  }
+  #poll = async () => {
+    const { read, canRead, pauseMs, limitMs } = this.#options;
+    if (!canRead()) {
+      this.#schedule(RECHECK_MS);
+      return;
+    }
+    this.#pauseMs = this.#isRequested ? pauseMs : Math.min(2 * this.#pauseMs, limitMs);
+    this.#startedAtMs = Date.now();
+    this.#isRequested = false;
+    this.#isReading = true;
+    await read();
+    this.#isReading = false;
+    if (this.#isRequested) {
+      this.refresh();
+    } else {
+      this.#schedule(this.#pauseMs);
+    }
+  };
+};
+
+// src/elements/panels/search.ts
+var TYPING_PAUSE_MS = 300;
+var PAGES_LIMIT_COUNT = 5;
+var POLL = { pauseMs: 5e3, limitMs: 3e4 };
+var HINT_GRACE_MS = 2e3;
+var READS_LIMIT_COUNT = 3;
+var readsCounts = /* @__PURE__ */ new WeakMap();
+function toHitKey({ channelType, channelId, messageSeq }) {
+  return `${channelType} ${messageSeq} ${channelId}`;
+}
+function findLoaded({ messages }, { messageSeq, messageId }) {
+  let [low, high] = [0, messages.length];
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2);
+    [low, high] = (messages[middle]?.messageSeq || Infinity) < messageSeq ? [middle + 1, high] : [low, middle];
+  }
+  return messages[low]?.messageId === messageId ? messages[low] : void 0;
+}
+var Search = class {
+  query;
+  list;
+  #context;
+  #poller;
+  #hints = [];
+  #readsCount = 0;
+  #cleanups;
+  /** chat: the one to search, instead of all. */
+  constructor(context, query, chat, isVisible2) {
+    const { client } = context;
+    this.query = query;
+    this.#context = context;
+    this.list = new PagedList({
+      readPage: (cursor) => this.#readPage(chat, cursor),
+      toKey: toHitKey,
+      pagesLimitCount: PAGES_LIMIT_COUNT,
+      onChange: () => this.#onAnswer()
+    });
+    const canRead = () => client.state === "connected" && !isRefusal(this.list.error) && (readsCounts.get(client) ?? 0) < READS_LIMIT_COUNT && isVisible2();
+    this.#poller = new Poller({ ...POLL, read: () => this.#reload(), canRead });
+    this.#poller.refresh(TYPING_PAUSE_MS);
+    this.#cleanups = [client.on("change", this.#onChange), client.on("hints", () => this.refresh())];
+  }
+  /** The hits that may be shown, newest first. */
+  get hits() {
+    const { client } = this.#context;
+    const blocked = new Set(client.blocked);
+    const doubted = new Set(this.#hints.filter((hint) => hint.isOverdue).map((hint) => hint.chat));
+    return this.list.items.flatMap((found) => {
+      const chat = this.#findChat(found);
+      const loaded = findLoaded(chat, found);
+      const hit = loaded && (loaded.isChanging || loaded.version > found.version) ? loaded : found;
+      return hit.isRemoved || blocked.has(hit.fromUid) || doubted.has(chat) || chat.error ? [] : hit;
+    });
+  }
+  /** Searches again without waiting for a pause in the typing, also after a refusal. */
+  refresh() {
+    this.list.error = void 0;
+    this.#poller.refresh();
+  }
+  close() {
+    for (const cleanUp of this.#cleanups) {
+      cleanUp();
+    }
+    this.#poller.close();
+    this.list.close();
+    this.#keepHints(() => false);
+  }
+  #findChat({ channelId, channelType }) {
+    return this.#context.client.chat(channelId, channelType);
+  }
+  #hasHitsIn(chat) {
+    return this.list.items.some((each) => this.#findChat(each) === chat);
+  }
+  async #readPage(chat, cursor) {
+    const { client } = this.#context;
+    const count = (step) => {
+      this.#readsCount += step;
+      readsCounts.set(client, (readsCounts.get(client) ?? 0) + step);
+    };
+    count(1);
+    try {
+      const { messages, next } = await client.search(this.query, { chat, cursor, skipsOriginals: true });
+      return { items: messages, next };
+    } finally {
+      count(-1);
+    }
+  }
+  async #reload() {
+    for (const hint of this.#hints) {
+      hint.isNew = false;
+    }
+    this.#keepHints((hint) => hint === this.#hints.find((each) => each.chat === hint.chat));
+    if (await this.list.reload()) {
+      this.#keepHints((hint) => hint.isNew);
+      this.#context.redraw();
+    }
+  }
+  /** One hint can stand for several changes, so it concerns all hits of its chat, and those that are on their way. */
+  #onChange = (event) => {
+    const chat = event.type === "message_updated" && this.#findChat(event);
+    if (!chat || this.#hints.some((hint) => hint.chat === chat && hint.isNew)) {
+      return;
+    }
+    if (this.#readsCount > 0 || this.#hasHitsIn(chat)) {
+      const onOverdue = () => {
+        hint.isOverdue = true;
+        this.#context.redraw();
+      };
+      const hint = { chat, isNew: true, isOverdue: false, timer: setTimeout(onOverdue, HINT_GRACE_MS) };
+      this.#hints.push(hint);
+      this.#followHints();
+    }
+  };
+  #onAnswer() {
+    this.#followHints();
+    this.#context.redraw();
+  }
+  #followHints() {
+    if (this.#readsCount === 0) {
+      this.#keepHints((hint) => this.#hasHitsIn(hint.chat));
+      if (this.#hints.some((hint) => hint.isNew)) {
+        this.#poller.refresh();
+      }
+    }
+  }
+  #keepHints(isKept) {
+    for (const hint of this.#hints.filter((each) => !isKept(each))) {
+      clearTimeout(hint.timer);
+    }
+    this.#hints = this.#hints.filter(isKept);
+  }
+};
+
+// src/elements/panels/status.ts
+function describePresence(words, presence) {
+  if (!presence || presence.isOnline) {
+    return presence ? words.get("userOnline") : "";
+  }
+  const { lastSeen } = presence;
+  return lastSeen ? words.get("lastSeen", { time: words.formatMoment(lastSeen) }) : words.get("userOffline");
+}
+function describeChat(words, chat, roster) {
+  if (chat.type === PERSON) {
+    return describePresence(words, roster.findPresence(chat.id));
+  }
+  const { count, onlineCount: online } = roster;
+  if (online === void 0) {
+    return count > 1 ? words.get("memberCount", { count }) : "";
+  }
+  return count > 1 ? words.get("onlineCount", { count, online }) : words.get("onlyYou");
+}
+function describeLoading({ client, words }, list, waiting) {
+  if (client.state !== "connected" && !list.isLoaded) {
+    return words.get("error.offline");
+  }
+  if (list.error !== void 0) {
+    return Object(list.error).status === 503 && !list.isLoaded ? waiting : words.describeError(list.error);
+  }
+  return list.isLoaded ? "" : waiting;
+}
+function describeHits(context, list, count) {
+  const { words } = context;
+  const isPart = list.hasMore || list.hasEarlier;
+  const found = count > 0 || isPart ? words.get("hitCount", { count: isPart ? `${count}+` : count }) : "";
+  return describeLoading(context, list, words.get("searching")) || found || words.get("noHits");
+}
+
+// src/elements/panels/search-box.ts
+var QUERY_LIMIT_CHARS = 256;
+var SearchBox = class {
+  #context;
+  #chat;
+  #area;
+  #text = "";
+  #search;
+  #field;
+  #view;
+  #rows = new RowCache();
+  /** chat: the one to search, instead of all. */
+  constructor(context, chat) {
+    this.#context = context;
+    this.#chat = chat;
+    this.#area = chat ? ".panel" : ".sidebar";
+    this.#view = new ListView(context, {
+      area: this.#area,
+      substitute: ".search input",
+      labels: { list: "hits", earlier: "newerHits", more: "moreHits" },
+      toKey: toHitKey,
+      drawRow: (hit, props) => this.#drawHit(hit, props)
+    });
+  }
+  close() {
+    this.#search?.close();
+    this.#search = void 0;
+  }
+  /** beside: what stands beside the field. */
+  draw(beside) {
+    const isOffered = offersSearch(this.#context, this.#chat);
+    if (!isOffered) {
+      this.#text = "";
+      this.close();
+    }
+    const search = this.#search;
+    const hits = search?.hits ?? [];
+    return h(
+      "div.finder",
+      { class: search && "found", onkeydown: this.#onEscape },
+      h("div.bar", {}, isOffered && this.#drawField(), beside),
+      isOffered && h("p.summary", { "aria-live": "polite" }, search && describeHits(this.#context, search.list, hits.length)),
+      search && this.#view.draw(search.list, hits)
+    );
+  }
+  #drawField() {
+    const { words } = this.#context;
+    const field = h("input", {
+      ref: this.#setField,
+      type: "search",
+      dir: "auto",
+      maxlength: QUERY_LIMIT_CHARS,
+      autocomplete: "off",
+      enterkeyhint: "search",
+      placeholder: words.get(this.#chat ? "searchChat" : "search"),
+      "aria-label": words.get(this.#chat ? "searchChat" : "searchMessages"),
+      oninput: this.#onInput,
+      oncompositionend: this.#onInput,
+      onkeydown: this.#onFieldKey
+    });
+    const clear = this.#text !== "" && drawIconButton("close", words.get("clearSearch"), { onclick: this.#clear });
+    return h("div.search", KEEPS_KEYS, drawIcon("search"), field, clear);
+  }
+  #drawHit(hit, props) {
+    const { client, host, words } = this.#context;
+    const query = this.#search?.query ?? "";
+    const chat = client.chat(hit.channelId, hit.channelType);
+    const name = words.nameUser(hit.fromUid);
+    const { avatar } = client.profile(hit.fromUid);
+    const chatName = !this.#chat && chat.id !== hit.fromUid && words.nameChat(chat);
+    return this.#rows.get(hit, [words, query, name, avatar, chatName, props.tabindex], () => {
+      const parts = findExcerpt(this.#context, hit, query).map(
+        (part, index) => index % 2 ? h("mark", {}, part) : part
+      );
+      const names = [h("strong", {}, h("bdi", {}, name)), chatName && " \xB7 ", chatName && h("bdi", {}, chatName)];
+      const row = h(
+        "button.row",
+        { ...props, onclick: () => host.showMessage(hit) },
+        drawAvatar(name, avatar),
+        h("span.line", {}, h("span.clipped", {}, ...names), h("small", {}, words.formatMoment(hit.timestamp))),
+        h("span.excerpt", { dir: findDirection([hit.text]) ?? "auto" }, ...parts)
+      );
+      return h("li", { key: toHitKey(hit) }, row);
+    });
+  }
+  #setField = (field) => {
+    this.#field = field;
+    field.value = this.#text;
+  };
+  #setText(text) {
+    const query = text.trim();
+    this.#text = text;
+    if (query !== (this.#search?.query ?? "")) {
+      this.close();
+      this.#search = query ? new Search(this.#context, query, this.#chat, () => isVisible(this.#field)) : void 0;
+    }
+    this.#context.redraw();
+  }
+  #onInput = (event) => {
+    const { value } = event.target;
+    if (!event.isComposing) {
+      this.#setText(value);
+    }
+  };
+  #clear = () => {
+    if (this.#field) {
+      this.#field.value = "";
+    }
+    this.#setText("");
+    this.#context.focus(`${this.#area} .search input`);
+  };
+  #onEscape = (event) => {
+    if (event.key === "Escape" && this.#text !== "" && !isForInputMethod(event)) {
+      event.stopPropagation();
+      this.#clear();
+    }
+  };
+  #onFieldKey = (event) => {
+    const key = !isForInputMethod(event) && event.key;
+    if (key === "Enter") {
+      this.#search?.refresh();
+    } else if (key === "ArrowDown") {
+      event.preventDefault();
+      this.#field?.closest(".finder")?.querySelector(".results .row")?.focus();
+    }
+  };
+};
+
+// src/elements/chat-list.ts
+var PAGE_COUNT = 50;
+var NEAR_END_PX = 400;
+var ChatList = class {
+  search;
+  #context;
+  #rows = new RowCache();
+  #shownCount = PAGE_COUNT;
+  #lastOpened;
+  #list;
+  #viewport = { topIndex: 0, count: 0 };
+  /** All rows are equally high. */
+  #rowPx = 0;
+  /** The position for which other rows are about to be drawn. */
+  #scrollTop;
+  constructor(context) {
+    this.search = new SearchBox(context);
+    this.#context = context;
+  }
+  draw() {
+    return h(
+      "div.sidebar",
+      {},
+      h("slot", { name: "list-header" }),
+      this.search.draw(h("slot", { name: "list-actions" })),
+      h("slot", { name: "list" }, this.#drawChats())
+    );
+  }
+  onDrawn() {
+    if (this.#list && this.#scrollTop !== void 0 && this.#list.scrollTop !== this.#scrollTop) {
+      this.#list.scrollTop = this.#scrollTop;
+    }
+    this.#scrollTop = void 0;
+    this.#measure();
+  }
+  /** Follows the part of the list that is on the screen. A hidden list keeps its rows. */
+  #measure() {
+    const row = this.#list?.querySelector(".row")?.parentElement;
+    if (!this.#list || !row?.offsetHeight) {
+      return;
+    }
+    const { scrollTop, clientHeight } = this.#list;
+    const before = this.#selectRows().join();
+    this.#rowPx = row.offsetHeight;
+    this.#viewport = { topIndex: Math.floor(scrollTop / this.#rowPx), count: Math.ceil(clientHeight / this.#rowPx) };
+    if (this.#selectRows().join() !== before) {
+      this.#scrollTop = scrollTop;
+      this.#context.redraw();
+    }
+  }
+  get #count() {
+    return Math.min(this.#shownCount, this.#context.client.chats.length);
+  }
+  #selectRows() {
+    return selectRows(this.#viewport, this.#count);
+  }
+  #drawChats() {
+    const { client, host, words, notices } = this.#context;
+    const [start, end] = this.#selectRows();
+    const chats = client.chats.slice(start, end);
+    if (chats.length === 0) {
+      if (notices.isBanned) {
+        return void 0;
+      }
+      const isLoading = !client.isLoaded && client.state !== "stopped";
+      return isLoading ? drawSpinner(words.get("loading")) : h("p.hint", {}, words.get("noChats"));
+    }
+    const open = host.chat;
+    this.#lastOpened = open ?? this.#lastOpened;
+    const tabStop = chats.find((each) => each === this.#lastOpened) ?? (start > 0 ? client.chats[this.#viewport.topIndex] : void 0) ?? chats[0];
+    const hasMore = client.chats.length > this.#count || client.hasMoreChats;
+    const onkeydown = (event) => handleListKey(event, ".row");
+    return h(
+      "ul.chats",
+      { ref: this.#setList, "aria-label": words.get("chats"), onscroll: this.#onScroll, onkeydown },
+      this.#drawGap(start, "above"),
+      ...chats.map((chat) => this.#drawRow(chat, chat === open, chat === tabStop)),
+      this.#drawGap(this.#count - end, "below"),
+      hasMore && h("li", { key: "more" }, h("button.pager", { onclick: this.#showMore }, words.get("moreChats")))
+    );
+  }
+  /** Keeps the room of rows that are not in the page. */
+  #drawGap(rowsCount, key) {
+    return rowsCount > 0 && h("li.gap", { key, "aria-hidden": true, style: { height: `${rowsCount * this.#rowPx}px` } });
+  }
+  #drawRow(chat, isOpen, isTabStop) {
+    const { words, choose } = this.#context;
+    const { unread, isMuted, isPinned, isMentioned, isMarkedUnread, timestamp } = chat;
+    const { avatar } = chat.profile;
+    const name = words.nameChat(chat);
+    const preview = describeLastMessage(this.#context, chat);
+    const flags = [isOpen, isTabStop, isMuted, isPinned, isMentioned, isMarkedUnread];
+    return this.#rows.get(chat, [words, name, avatar, preview, timestamp, unread, ...flags], () => {
+      const title = h(
+        "span.line",
+        {},
+        h("strong.clipped", {}, name),
+        isMuted && drawIcon("muted", words.get("muted")),
+        isPinned && drawIcon("pin", words.get("pinned")),
+        timestamp > 0 && h("small", {}, words.formatMoment(timestamp))
+      );
+      const details = h(
+        "span.line",
+        {},
+        h("span.clipped.muted", {}, preview),
+        isMentioned && drawBadge("@", words.get("mentionsYou")),
+        unread > 0 && drawBadge(unread, words.get("unreadCount", { count: unread }), isMuted),
+        unread === 0 && isMarkedUnread && drawBadge("", words.get("markedUnread"))
+      );
+      const props = { "aria-current": isOpen, tabindex: isTabStop ? 0 : -1, onclick: () => choose?.(chat) };
+      const row = h("button.row", props, drawChatAvatar(name, chat), title, details);
+      return h("li", { key: `${chat.type}:${chat.id}` }, row);
+    });
+  }
+  #setList = (list) => {
+    this.#list = list;
+  };
+  #onScroll = (event) => {
+    const { scrollHeight, scrollTop, clientHeight } = event.target;
+    this.#measure();
+    if (scrollHeight - scrollTop - clientHeight < NEAR_END_PX && this.#shownCount <= this.#context.client.chats.length) {
+      this.#showMore();
+    }
+  };
+  #showMore = () => {
+    const { client, notices } = this.#context;
+    this.#shownCount += PAGE_COUNT;
+    void notices.attempt(() => this.#shownCount > client.chats.length && client.hasMoreChats && client.loadMoreChats());
+  };
+};
+
+// src/elements/context.ts
+function mayChange({ client, notices }, call) {
+  const isUnknown = client.state !== "connected" && !client.supports("history");
+  return !notices.isBanned && (client.supports(call) || isUnknown);
+}
+function callApp(call) {
+  try {
+    return call();
+  } catch (error) {
+    reportError(error);
+    return void 0;
+  }
+}
+
+// src/elements/action-rules.ts
+var DEFAULT_REACTIONS = ["\u{1F44D}", "\u2764\uFE0F", "\u{1F602}", "\u{1F62E}", "\u{1F622}", "\u{1F389}"];
+var REACTIONS_LIMIT_COUNT = 48;
+function isAllowed({ host: { allowAction } }, action) {
+  return !allowAction || Boolean(callApp(() => allowAction(action)));
+}
+function isAllowedOn(context, name, chat, message) {
+  return isAllowed(context, { name, chat, message, uid: message.fromUid });
+}
+function listReactions({ host }) {
+  const texts = (host.reactions ?? DEFAULT_REACTIONS).filter((each) => typeof each === "string" && each !== "");
+  return [...new Set(texts)].slice(0, REACTIONS_LIMIT_COUNT);
+}
+function mayReact(context, { mutedUntil, isDisbanded, error }) {
+  return mayChange(context, "react") && !mutedUntil && !isDisbanded && !error;
+}
+function mayJoinReaction(context, chat, message, emoji) {
+  const isOffered = context.host.reactions?.includes(emoji) ?? true;
+  return isOffered && mayReact(context, chat) && isAllowedOn(context, "react", chat, message);
+}
+function listMessageActions(context, chat, message, abilities) {
+  const { client } = context;
+  const { fromUid: uid, isPinned } = message;
+  const isStored = message.messageSeq > 0;
+  const mayPin = isStored && chat.mayPin;
+  const possible = {
+    react: isStored && mayReact(context, chat) && listReactions(context).length > 0,
+    reply: isStored && abilities.mayWrite,
+    copy: message.text !== "" && abilities.canCopy,
+    edit: abilities.mayEdit,
+    pin: mayPin && !isPinned && mayChange(context, "pin"),
+    unpin: mayPin && isPinned && mayChange(context, "unpin"),
+    discard: !isStored,
+    report: isStored && client.supports("report") && isOtherUser(context, uid),
+    recall: isStored && chat.mayRecall(message) && mayChange(context, "recall"),
+    ...findBlockActions(context, uid)
+  };
+  return select(context, possible, { chat, message, uid });
+}
+function listChatActions(context, chat) {
+  const { isMuted, isPinned, type } = chat;
+  const hasList = context.choose !== void 0;
+  const uid = type === PERSON ? chat.id : void 0;
+  const isListed = !LIVE_TYPES.includes(type) && (chat.memberCount > 0 || Boolean(chat.messages[0]?.messageSeq));
+  const maySwitch = isListed && mayChange(context, "set_chat");
+  const possible = {
+    markUnread: isListed && hasList && mayChange(context, "unread"),
+    mute: maySwitch && !isMuted,
+    unmute: maySwitch && isMuted,
+    pinChat: maySwitch && hasList && !isPinned,
+    unpinChat: maySwitch && hasList && isPinned,
+    ...findBlockActions(context, uid ?? ""),
+    // A group hides the messages of blocked users, and with them the menus that could unblock them.
+    blockedUsers: type !== PERSON && listUnblockable(context, chat).length > 0
+  };
+  return select(context, possible, { chat, uid });
+}
+function listMemberActions(context, chat, uid) {
+  const openChat = context.choose !== void 0 && isOtherUser(context, uid);
+  return select(context, { openChat, ...findBlockActions(context, uid) }, { chat, uid });
+}
+function listUnblockable(context, chat) {
+  return context.client.blocked.filter((uid) => isAllowed(context, { name: "unblock", chat, uid }));
+}
+function isOtherUser({ client }, uid) {
+  return uid !== "" && uid !== client.uid;
+}
+function findBlockActions(context, uid) {
+  const { client } = context;
+  const isPossible = client.supports("block") && isOtherUser(context, uid);
+  const isBlocked = isPossible && client.blocked.includes(uid);
+  return { block: isPossible && !isBlocked, unblock: isBlocked };
+}
+function select(context, possible, subject) {
+  return Object.keys(possible).filter((name) => possible[name] && isAllowed(context, { name, ...subject }));
+}
 
 // src/elements/composer/writing.ts
 var BLANK = { text: "", picks: [] };
@@ -3871,7 +3872,7 @@ var MessageActions = class {
   }
   /** Only pages on https have a clipboard, and only that of the window with the focus takes a text. */
   get #clipboard() {
-    return this.#context.host.ownerDocument.defaultView?.navigator.clipboard;
+    return findWindow(this.#context.host).navigator.clipboard;
   }
   #listActions(message) {
     return listMessageActions(this.#context, this.#chat, message, {
@@ -5957,7 +5958,7 @@ function placeMenu(menu, element) {
   const frame = menu.parentElement.getBoundingClientRect();
   const { top, left, right, bottom } = element.getBoundingClientRect();
   const height = menu.offsetHeight + MARGIN_PX;
-  const screenBottom = menu.ownerDocument.defaultView?.innerHeight ?? Infinity;
+  const screenBottom = findWindow(menu).innerHeight;
   const menuTop = bottom + height + MARGIN_PX < Math.min(frame.bottom, screenBottom) ? bottom + MARGIN_PX : top - height;
   const menuLeft = element.closest(".message:not(.own)") ? left : right - menu.offsetWidth;
   const fit = (wanted, room) => `${Math.max(MARGIN_PX, Math.min(wanted, room - MARGIN_PX))}px`;

@@ -230,8 +230,11 @@ chatTest("on a slow network, abandoned queries neither pile up nor replace the l
 });
 
 test("a hit's line marks what the server has matched, and begins shortly before it", (t) => {
-  const words = createWords({}, t);
-  const show = (text, query) => findExcerpt(words, { text, content: {}, fromUid: "bob" }, query).join("|");
+  const context = { words: createWords({}, t, "bots"), host: { markdown: "bots" } };
+  const show = (text, query, isBot) => findExcerpt(context, { text, isBot, fromUid: "bob" }, query).join("|");
+  const answer = `# Plan\n\n**${"word ".repeat(100)}at *noon* today**`;
+  assert.equal(show(answer, "noon", true), "…word word word at |noon| today");
+  assert.equal(show(answer, "noon", false), "…word word word at *|noon|* today**");
   assert.equal(show("Café, cafeteria, CAFE", "cafe"), "|Café|, cafeteria, |CAFE|");
   assert.equal(show("cafe\u0301 a.b (x)", "Café (x .*"), "|cafe\u0301| a.b (|x|)");
   assert.equal(show("明天中午见noon", "中午 noon"), "明天|中午|见|noon|");

@@ -4,9 +4,9 @@ import { setGlobal } from "./exact-clock.mjs";
 
 export const PANEL_CALLS = ["search", "members", "presence"];
 
-export function createWords(client, testContext) {
+export function createWords(client, testContext, markdown = null) {
   setGlobal(testContext, "navigator", { language: "en" });
-  return new Words(client, "en", undefined);
+  return new Words(client, "en", undefined, markdown);
 }
 
 /** Returns a page as the server does. The cursor is an index. */

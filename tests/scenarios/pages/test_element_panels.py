@@ -52,7 +52,9 @@ async def test_a_keyboard_searches_all_chats_and_the_hits_follow_recalls_and_blo
         await expect(hits.nth(20)).to_be_focused()
         await expect(hits.nth(20)).to_contain_text("noon مقهى cafe")
         await site.check_accessibility()
-        await keyboard.press("ArrowDown")
+        await field.press("ArrowDown")
+        await expect(hits.first).to_be_focused()
+        await hits.nth(20).press("ArrowDown")
         await keyboard.press("Enter")
         await expect(line(ann, "中午")).to_be_focused()
 

@@ -4,6 +4,7 @@ import { KEY_STEPS } from "./controls.js";
 import { type Child, h, type VNode } from "./dom.js";
 import { drawIcon, type IconName } from "./icons.js";
 import type { Notices } from "./notices.js";
+import { findWindow } from "./windows.js";
 
 const MARGIN_PX = 8;
 const STEPS: typeof KEY_STEPS = { ...KEY_STEPS, ArrowLeft: -1, ArrowRight: 1 };
@@ -139,7 +140,7 @@ function placeMenu(menu: HTMLElement, element: Element): void {
   const frame = (menu.parentElement as Element).getBoundingClientRect();
   const { top, left, right, bottom } = element.getBoundingClientRect();
   const height = menu.offsetHeight + MARGIN_PX;
-  const screenBottom = menu.ownerDocument.defaultView?.innerHeight ?? Infinity;
+  const screenBottom = findWindow(menu).innerHeight;
   const menuTop =
     bottom + height + MARGIN_PX < Math.min(frame.bottom, screenBottom) ? bottom + MARGIN_PX : top - height;
   const menuLeft = element.closest(".message:not(.own)") ? left : right - menu.offsetWidth;

@@ -7,6 +7,7 @@ import type { Context } from "../context.js";
 import { drawIconButton } from "../controls.js";
 import { h, type VNode } from "../dom.js";
 import type { MenuItem } from "../menu.js";
+import { findWindow } from "../windows.js";
 
 /** The app's own items come before these. */
 const LAST_ACTIONS = ["discard", "report", "recall", "block", "unblock"];
@@ -87,7 +88,7 @@ export class MessageActions {
 
   /** Only pages on https have a clipboard, and only that of the window with the focus takes a text. */
   get #clipboard(): Clipboard | undefined {
-    return this.#context.host.ownerDocument.defaultView?.navigator.clipboard;
+    return findWindow(this.#context.host).navigator.clipboard;
   }
 
   #listActions(message: Message) {

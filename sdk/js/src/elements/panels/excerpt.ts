@@ -1,13 +1,18 @@
 /** The line that shows a hit: the part of its text around the first word of the query, with those words marked. */
 import type { Message } from "../../wukong-client.js";
-import type { Words } from "../texts/words.js";
+import type { Context } from "../context.js";
+import { toLine, UNSPACED_LETTER } from "../text-model/characters.js";
+import { parseMarkdown } from "../text-model/markdown.js";
+import { isMarkdown } from "../text-model/message-text.js";
+import { toPlainText } from "../text-model/parts.js";
 
 /** The server's index ends here. */
 const SEARCHED_LIMIT_CHARS = 32_768;
+const SYNTAX_LIMIT_COUNT = 2_000;
 const STEP_CHARS = 60;
 const LEAD_LIMIT_COUNT = 20;
 /** In these scripts any part of a text matches, and in the others only whole words. */
-const UNSPACED = "[\\p{sc=Han}\\p{sc=Hiragana}\\p{sc=Katakana}\\p{sc=Hangul}\\p{sc=Thai}ー]";
+const UNSPACED = UNSPACED_LETTER.source;
 const SPACED = `(?:(?!${UNSPACED})[\\p{L}\\p{N}])`;
 const QUERY_WORD = new RegExp(`(${UNSPACED}+)|${SPACED}+`, "gu");
 
@@ -46,12 +51,11 @@ function splitMatches(line: string, pattern: RegExp): string[] {
 
 /** Returns a position shortly before the first match; 0 if there is none. */
 function findStart(text: string, pattern: RegExp): number {
-  const searched = text.slice(0, SEARCHED_LIMIT_CHARS);
-  const foldedIndex = fold(searched).search(pattern);
+  const foldedIndex = fold(text).search(pattern);
   let [start, foldedLength] = [0, 0];
   // Folding changes lengths, so the position in the text is found in steps.
-  while (start < searched.length) {
-    foldedLength += fold(searched.slice(start, start + STEP_CHARS)).length;
+  while (start < text.length) {
+    foldedLength += fold(text.slice(start, start + STEP_CHARS)).length;
     if (foldedLength > foldedIndex) {
       break;
     }
@@ -60,15 +64,21 @@ function findStart(text: string, pattern: RegExp): number {
   return Math.max(start - STEP_CHARS, 0);
 }
 
+/** Returns all that the server has searched, without markup. */
+function toSearchedText({ host }: Context, message: Message): string {
+  const text = message.text.slice(0, SEARCHED_LIMIT_CHARS);
+  const options = { mentions: [], isUnfinished: false, limitCount: SYNTAX_LIMIT_COUNT };
+  return (isMarkdown(message, host.markdown) ? toPlainText(parseMarkdown(text, options)) : text).replace(/\s+/g, " ");
+}
+
 /** Returns the parts of a hit's line. Those at the odd positions are words of the query. */
-export function findExcerpt(words: Words, message: Message, query: string): string[] {
+export function findExcerpt(context: Context, message: Message, query: string): string[] {
   const pattern = toPattern(query);
-  let parts = splitMatches(words.summarize(message), pattern);
-  const start = parts.length > 1 ? 0 : findStart(message.text, pattern);
+  let parts = splitMatches(toLine(context.words.summarize(message)), pattern);
+  const text = parts.length > 1 ? "" : toSearchedText(context, message);
+  const start = findStart(text, pattern);
   if (start > 0) {
-    // The positions of mentions in the content don't fit a part of the text.
-    const rest = { ...message, text: message.text.slice(start, start + 10 * STEP_CHARS), content: {} };
-    parts = splitMatches(words.summarize(rest), pattern);
+    parts = splitMatches(toLine(text.slice(start).trim()), pattern);
   }
   const lead = splitCharacters(parts[0] ?? "");
   if (parts.length > 1 && (start > 0 || lead.length > LEAD_LIMIT_COUNT)) {

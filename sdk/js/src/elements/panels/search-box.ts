@@ -1,9 +1,10 @@
 /** The search field with its hits: in the inbox for all chats, and beside the open chat for that one. */
 import type { Chat, Message } from "../../wukong-client.js";
 import type { Context } from "../context.js";
-import { drawAvatar, drawIconButton, isForInputMethod } from "../controls.js";
+import { drawAvatar, drawIconButton, isForInputMethod, KEEPS_KEYS } from "../controls.js";
 import { type Child, h, type Props, RowCache, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
+import { findDirection } from "../text-model/parts.js";
 import { findExcerpt } from "./excerpt.js";
 import { offersSearch } from "./features.js";
 import { isVisible, ListView } from "./list-view.js";
@@ -12,8 +13,6 @@ import { describeHits } from "./status.js";
 
 /** The server refuses longer queries. */
 const QUERY_LIMIT_CHARS = 256;
-
-const stopPropagation = (event: Event) => event.stopPropagation();
 
 export class SearchBox {
   #context: Context;
@@ -55,7 +54,7 @@ export class SearchBox {
     const hits = search?.hits ?? [];
     return h(
       "div.finder",
-      { class: search && "found", onkeydown: this.#onKeyDown },
+      { class: search && "found", onkeydown: this.#onEscape },
       h("div.bar", {}, isOffered && this.#drawField(), beside),
       isOffered &&
         h("p.summary", { "aria-live": "polite" }, search && describeHits(this.#context, search.list, hits.length)),
@@ -76,12 +75,10 @@ export class SearchBox {
       "aria-label": words.get(this.#chat ? "searchChat" : "searchMessages"),
       oninput: this.#onInput,
       oncompositionend: this.#onInput,
-      // The page's shortcuts see only the element as the target, and would take the letters for their own.
-      onkeypress: stopPropagation,
-      onkeyup: stopPropagation,
+      onkeydown: this.#onFieldKey,
     });
     const clear = this.#text !== "" && drawIconButton("close", words.get("clearSearch"), { onclick: this.#clear });
-    return h("div.search", {}, drawIcon("search"), field, clear);
+    return h("div.search", KEEPS_KEYS, drawIcon("search"), field, clear);
   }
 
   #drawHit(hit: Message, props: Props): VNode {
@@ -91,15 +88,17 @@ export class SearchBox {
     const name = words.nameUser(hit.fromUid);
     const { avatar } = client.profile(hit.fromUid);
     const chatName = !this.#chat && chat.id !== hit.fromUid && words.nameChat(chat);
-    return this.#rows.get(hit, [words, host.markdown, query, name, avatar, chatName, props.tabindex], () => {
-      const parts = findExcerpt(words, hit, query).map((part, index) => (index % 2 ? h("mark", {}, part) : part));
+    return this.#rows.get(hit, [words, query, name, avatar, chatName, props.tabindex], () => {
+      const parts = findExcerpt(this.#context, hit, query).map((part, index) =>
+        index % 2 ? h("mark", {}, part) : part,
+      );
       const names = [h("strong", {}, h("bdi", {}, name)), chatName && " · ", chatName && h("bdi", {}, chatName)];
       const row = h(
         "button.row",
         { ...props, onclick: () => host.showMessage(hit) },
         drawAvatar(name, avatar),
         h("span.line", {}, h("span.clipped", {}, ...names), h("small", {}, words.formatMoment(hit.timestamp))),
-        h("span.excerpt", { dir: "auto" }, ...parts),
+        h("span.excerpt", { dir: findDirection([hit.text]) ?? "auto" }, ...parts),
       );
       return h("li", { key: toHitKey(hit) }, row);
     });
@@ -136,22 +135,20 @@ export class SearchBox {
     this.#context.focus(`${this.#area} .search input`);
   };
 
-  #onKeyDown = (event: KeyboardEvent): void => {
-    const { key } = event;
-    const isInField = event.target === this.#field;
-    if (isForInputMethod(event)) {
-      event.stopPropagation();
-    } else if (key === "Escape" && this.#text !== "") {
+  #onEscape = (event: KeyboardEvent): void => {
+    if (event.key === "Escape" && this.#text !== "" && !isForInputMethod(event)) {
       event.stopPropagation();
       this.#clear();
-    } else if (isInField && key !== "Escape" && key !== "Tab" && !event.ctrlKey && !event.metaKey) {
-      event.stopPropagation();
-      if (key === "Enter") {
-        this.#search?.refresh();
-      } else if (key === "ArrowDown") {
-        event.preventDefault();
-        (event.currentTarget as Element).querySelector<HTMLElement>(".results .row")?.focus();
-      }
+    }
+  };
+
+  #onFieldKey = (event: KeyboardEvent): void => {
+    const key = !isForInputMethod(event) && event.key;
+    if (key === "Enter") {
+      this.#search?.refresh();
+    } else if (key === "ArrowDown") {
+      event.preventDefault();
+      this.#field?.closest(".finder")?.querySelector<HTMLElement>(".results .row")?.focus();
     }
   };
 }
