@@ -278,7 +278,7 @@ img {
 `;
 
 // src/elements/styles/bubble.css
-var bubble_default = '/* The bubble of a message and its contents. */\n.bubble {\n  display: flow-root;\n  padding: 7px 12px;\n  /* Stacked accents would otherwise cover other messages. */\n  overflow: clip;\n  border-radius: var(--_radius);\n  background: var(--_paper);\n  color: var(--_ink);\n  line-height: 21px;\n  overflow-wrap: anywhere;\n}\n/* Very wide letters or narrow columns make even a folded text too high to scroll past. */\n.bubble.long {\n  max-height: 7000px;\n  overflow: hidden auto;\n}\n.first.own .bubble {\n  border-start-end-radius: calc(var(--_radius) * 0.3);\n}\n.first:not(.own) .bubble {\n  border-start-start-radius: calc(var(--_radius) * 0.3);\n}\n.bubble :focus-visible {\n  outline-color: var(--_link);\n  outline-offset: 1px;\n}\n.words {\n  white-space: pre-wrap;\n}\n.words a[href] {\n  color: var(--_link);\n  text-underline-offset: 2px;\n}\n/* As a box of its own, it has no underline and stays apart from the text that the sender has chosen. */\n.host {\n  display: inline-block;\n  color: var(--_soft-ink);\n  font-size: 12px;\n}\n.absent {\n  color: var(--_soft-ink);\n}\n.absent:not(:lang(zh)) {\n  font-style: italic;\n}\n.mention {\n  color: var(--_link);\n  font-weight: 600;\n}\n.streaming:not(.markdown:has(*))::after,\n.streaming > :is(p, .heading):last-child::after,\n.streaming > blockquote:last-child > p:last-child::after,\n.streaming > :is(ul, ol):last-child > :last-child > p:last-child::after {\n  content: "";\n  display: inline-block;\n  width: 7px;\n  height: 14px;\n  margin-inline-start: 3px;\n  border-radius: 2px;\n  background: var(--_link);\n  vertical-align: -2px;\n}\n.meta {\n  --_icon-size: 14px;\n  display: flex;\n  float: inline-end;\n  align-items: center;\n  gap: 3px;\n  margin-block: 6px -3px;\n  margin-inline: 10px -2px;\n  color: var(--_soft-ink);\n  font-size: 11px;\n  line-height: 16px;\n  user-select: none;\n}\n.note .meta {\n  display: inline-flex;\n  float: none;\n  margin-block: 0;\n}\n.quote,\n.file {\n  margin: 3px 0 5px;\n  border-radius: calc(var(--_radius) * 0.4);\n  background: var(--_inset);\n  font-size: 13px;\n}\n.quote {\n  display: grid;\n  width: 100%;\n  padding: 4px 10px;\n  border-inline-start: 3px solid var(--_link);\n  line-height: 18px;\n}\n.quote strong {\n  color: var(--_link);\n  font-size: 12px;\n}\n.file {\n  --_icon-size: 24px;\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  min-width: 160px;\n  padding: 8px 12px 8px 10px;\n  color: inherit;\n  text-decoration: none;\n}\n.file .icon {\n  color: var(--_link);\n}\n.file small {\n  color: var(--_soft-ink);\n}\n.file + .meta {\n  margin-top: 0;\n}\n.picture {\n  margin: 0 -9px 5px;\n}\n.picture:first-child {\n  margin-top: -4px;\n}\n.picture:has(+ .meta) {\n  margin-bottom: -4px;\n}\n.preview {\n  position: relative;\n  display: block;\n  max-width: 100%;\n  overflow: clip;\n  border-radius: calc(var(--_radius) - 3px);\n  background: var(--_inset);\n}\n.picture + .meta {\n  position: absolute;\n  inset-inline-end: 9px;\n  bottom: 9px;\n  margin: 0;\n  padding: 1px 7px;\n  border-radius: 9px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\nprogress {\n  display: block;\n  width: 100%;\n  height: 4px;\n  margin-top: 8px;\n  overflow: clip;\n  border: 0;\n  border-radius: 2px;\n  background: var(--_inset);\n  appearance: none;\n}\n::-webkit-progress-bar {\n  background: none;\n}\n::-webkit-progress-value {\n  background: var(--_link);\n}\n::-moz-progress-bar {\n  background: var(--_link);\n}\ndialog {\n  --_link: #fff;\n  width: 100%;\n  max-width: none;\n  height: 100%;\n  max-height: none;\n  border: 0;\n  background: rgb(0 0 0 / 88%);\n  cursor: zoom-out;\n  -webkit-touch-callout: default;\n}\ndialog img {\n  object-fit: scale-down;\n}\ndialog .round {\n  position: absolute;\n  inset-inline-end: 12px;\n  top: 12px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\n';
+var bubble_default = '/* The bubble of a message and its contents. */\n.bubble {\n  display: flow-root;\n  padding: 7px 12px;\n  /* Stacked accents would otherwise cover other messages. */\n  overflow: clip;\n  border-radius: var(--_radius);\n  background: var(--_paper);\n  color: var(--_ink);\n  line-height: 21px;\n  overflow-wrap: anywhere;\n}\n/* Very wide letters or narrow columns make even a folded text too high to scroll past. */\n.bubble.long {\n  max-height: 7000px;\n  overflow: hidden auto;\n}\n.first.own .bubble {\n  border-start-end-radius: calc(var(--_radius) * 0.3);\n}\n.first:not(.own) .bubble {\n  border-start-start-radius: calc(var(--_radius) * 0.3);\n}\n.bubble :focus-visible {\n  outline-color: var(--_link);\n  outline-offset: 1px;\n}\n.words {\n  white-space: pre-wrap;\n}\n.words a[href] {\n  color: var(--_link);\n  text-underline-offset: 2px;\n}\n/* As a box of its own, it has no underline and stays apart from the text that the sender has chosen. */\n.host {\n  display: inline-block;\n  color: var(--_soft-ink);\n  font-size: 12px;\n}\n.absent {\n  color: var(--_soft-ink);\n}\n.absent:not(:lang(zh)) {\n  font-style: italic;\n}\n.mention {\n  color: var(--_link);\n  font-weight: 600;\n}\n.streaming:not(.markdown:has(*))::after,\n.streaming > :is(p, .headline):last-child::after,\n.streaming > blockquote:last-child > p:last-child::after,\n.streaming > :is(ul, ol):last-child > :last-child > p:last-child::after {\n  content: "";\n  display: inline-block;\n  width: 7px;\n  height: 14px;\n  margin-inline-start: 3px;\n  border-radius: 2px;\n  background: var(--_link);\n  vertical-align: -2px;\n}\n.meta {\n  --_icon-size: 14px;\n  display: flex;\n  float: inline-end;\n  align-items: center;\n  gap: 3px;\n  margin-block: 6px -3px;\n  margin-inline: 10px -2px;\n  color: var(--_soft-ink);\n  font-size: 11px;\n  line-height: 16px;\n  user-select: none;\n}\n.note .meta {\n  display: inline-flex;\n  float: none;\n  margin-block: 0;\n}\n.quote,\n.file {\n  margin: 3px 0 5px;\n  border-radius: calc(var(--_radius) * 0.4);\n  background: var(--_inset);\n  font-size: 13px;\n}\n.quote {\n  display: grid;\n  width: 100%;\n  padding: 4px 10px;\n  border-inline-start: 3px solid var(--_link);\n  line-height: 18px;\n}\n.quote strong {\n  color: var(--_link);\n  font-size: 12px;\n}\n.file {\n  --_icon-size: 24px;\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  min-width: 160px;\n  padding: 8px 12px 8px 10px;\n  color: inherit;\n  text-decoration: none;\n}\n.file .icon {\n  color: var(--_link);\n}\n.file small {\n  color: var(--_soft-ink);\n}\n.file + .meta {\n  margin-top: 0;\n}\n.picture {\n  margin: 0 -9px 5px;\n}\n.picture:first-child {\n  margin-top: -4px;\n}\n.picture:has(+ .meta) {\n  margin-bottom: -4px;\n}\n.preview {\n  position: relative;\n  display: block;\n  max-width: 100%;\n  overflow: clip;\n  border-radius: calc(var(--_radius) - 3px);\n  background: var(--_inset);\n}\n.picture + .meta {\n  position: absolute;\n  inset-inline-end: 9px;\n  bottom: 9px;\n  margin: 0;\n  padding: 1px 7px;\n  border-radius: 9px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\nprogress {\n  display: block;\n  width: 100%;\n  height: 4px;\n  margin-top: 8px;\n  overflow: clip;\n  border: 0;\n  border-radius: 2px;\n  background: var(--_inset);\n  appearance: none;\n}\n::-webkit-progress-bar {\n  background: none;\n}\n::-webkit-progress-value {\n  background: var(--_link);\n}\n::-moz-progress-bar {\n  background: var(--_link);\n}\ndialog {\n  --_link: #fff;\n  width: 100%;\n  max-width: none;\n  height: 100%;\n  max-height: none;\n  border: 0;\n  background: rgb(0 0 0 / 88%);\n  cursor: zoom-out;\n  -webkit-touch-callout: default;\n}\ndialog img {\n  object-fit: scale-down;\n}\ndialog .round {\n  position: absolute;\n  inset-inline-end: 12px;\n  top: 12px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\n';
 
 // src/elements/styles/composer.css
 var composer_default = '/* The message field, and what stands above it. */\n.composer {\n  position: relative;\n  display: grid;\n  grid-template-columns: minmax(0, 1fr);\n  gap: 8px;\n  padding: 2px 14px 14px;\n}\n.closed:not(:empty) {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: center;\n  padding: 16px;\n  border-top: 1px solid var(--_line);\n  color: var(--_muted);\n  overflow-wrap: anywhere;\n}\n.entry {\n  display: flex;\n  align-items: end;\n  gap: 8px;\n}\n.entry .round {\n  --_icon-size: 20px;\n  width: 40px;\n  height: 40px;\n}\n.attach {\n  margin-inline: -6px -4px;\n}\n.primary {\n  background: var(--_accent);\n  color: var(--_accent-text);\n  outline-offset: 2px;\n}\n.primary[aria-disabled="true"] {\n  background: var(--_bubble);\n  color: var(--_muted);\n}\n.field {\n  display: grid;\n  flex: 1;\n  grid-template-columns: minmax(0, 1fr);\n}\ntextarea,\n.field::after {\n  grid-area: 1 / 1;\n  box-sizing: border-box;\n  max-height: 150px;\n  padding: 8px 16px;\n  border: 1px solid var(--_line);\n  font: inherit;\n  line-height: 22px;\n  white-space: pre-wrap;\n  overflow-wrap: anywhere;\n}\n.field::after {\n  content: attr(data-text) " ";\n  overflow: hidden;\n  visibility: hidden;\n}\ntextarea {\n  border-radius: calc(var(--_radius) * 1.25);\n  background: var(--_raised);\n  color: inherit;\n  resize: none;\n}\ntextarea:focus-visible {\n  outline-width: 1.5px;\n  outline-offset: -1px;\n}\n::placeholder {\n  color: var(--_muted);\n}\n.subject,\n.files li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.subject {\n  padding-block: 6px;\n  background: var(--_accent-bg);\n  color: var(--_accent);\n}\n.files {\n  display: flex;\n  gap: 6px;\n  overflow-x: auto;\n}\n.files li {\n  flex: none;\n  gap: 6px;\n  max-width: 220px;\n  background: var(--_bubble);\n}\n\n/* Safari zooms in on fields with smaller letters. */\n@media (pointer: coarse) {\n  .field {\n    font-size: 16px;\n  }\n}\n';
@@ -455,7 +455,7 @@ h2 {
 `;
 
 // src/elements/styles/markdown.css
-var markdown_default = '/* The blocks of a text in Markdown. */\n.markdown {\n  --_rule: color-mix(in srgb, var(--_ink) 22%, transparent);\n  display: block;\n}\n:is(.markdown, .markdown blockquote) > * + * {\n  margin-top: 8px;\n}\n.markdown li {\n  list-style: inherit;\n}\n.markdown li + li,\n.markdown li > * + * {\n  margin-top: 3px;\n}\n/* The time stands beside a short text, as it does without Markdown. */\n.markdown:has(> p:only-child),\n.markdown > p:only-child {\n  display: inline;\n}\n.heading {\n  font-size: 1em;\n  font-weight: 650;\n}\n.markdown > * + .heading {\n  margin-top: 12px;\n}\n.level-1 {\n  font-size: 1.25em;\n  line-height: 1.35;\n}\n.level-2 {\n  font-size: 1.12em;\n}\n.markdown :is(ul, ol) {\n  padding-inline-start: 1.7em;\n}\n.markdown ol:has(> :nth-child(100)) {\n  padding-inline-start: 2.5em;\n}\n.markdown blockquote {\n  padding-inline-start: 10px;\n  border-inline-start: 3px solid var(--_rule);\n  color: var(--_soft-ink);\n}\n.markdown hr {\n  border: 0;\n  border-top: 1px solid var(--_rule);\n}\n.markdown code {\n  font-family: ui-monospace, SFMono-Regular, Menlo, Consolas, "Liberation Mono", monospace;\n  font-size: 0.9em;\n}\n.markdown :not(pre) > code {\n  padding: 1px 4px;\n  border-radius: 4px;\n  background: var(--_inset);\n}\n.code {\n  border-radius: calc(var(--_radius) * 0.5);\n  background: var(--_inset);\n}\n.code-bar {\n  --_icon-size: 16px;\n  display: flex;\n  align-items: center;\n  justify-content: space-between;\n  min-height: 8px;\n  padding-inline: 10px 2px;\n  color: var(--_soft-ink);\n  font-size: 12px;\n  user-select: none;\n}\n.code-bar .round {\n  width: 28px;\n  height: 28px;\n  color: inherit;\n}\n.code pre {\n  padding: 0 10px 8px;\n  overflow: auto hidden;\n  font: inherit;\n  line-height: 19px;\n  tab-size: 4;\n}\n.table {\n  overflow: auto hidden;\n}\n.table table {\n  border-collapse: collapse;\n  font-size: 13px;\n  /* A wide table scrolls, and keeps its words whole. */\n  overflow-wrap: normal;\n}\n.table :is(th, td) {\n  min-width: 4.5em;\n  padding: 3px 9px;\n  border: 1px solid var(--_rule);\n  text-align: start;\n  vertical-align: top;\n}\n.table thead {\n  background: var(--_inset);\n}\n.table th {\n  font-weight: 600;\n}\n.table .align-left {\n  text-align: left;\n}\n.table .align-center {\n  text-align: center;\n}\n.table .align-right {\n  text-align: right;\n}\n';
+var markdown_default = '/* The blocks of a text in Markdown. */\n.markdown {\n  --_rule: color-mix(in srgb, var(--_ink) 22%, transparent);\n  display: block;\n}\n:is(.markdown, .markdown blockquote) > * + * {\n  margin-top: 8px;\n}\n.markdown li {\n  list-style: inherit;\n}\n.markdown li + li,\n.markdown li > * + * {\n  margin-top: 3px;\n}\n/* The time stands beside a short text, as it does without Markdown. */\n.markdown:has(> p:only-child),\n.markdown > p:only-child {\n  display: inline;\n}\n.headline {\n  font-size: 1em;\n  font-weight: 650;\n}\n.markdown > * + .headline {\n  margin-top: 12px;\n}\n.level-1 {\n  font-size: 1.25em;\n  line-height: 1.35;\n}\n.level-2 {\n  font-size: 1.12em;\n}\n.markdown ul {\n  list-style: disc;\n}\n.markdown :is(ul, ol) {\n  padding-inline-start: 1.7em;\n}\n.markdown ol:has(> :nth-child(100)) {\n  padding-inline-start: 2.5em;\n}\n.markdown blockquote {\n  padding-inline-start: 10px;\n  border-inline-start: 3px solid var(--_rule);\n  color: var(--_soft-ink);\n}\n.markdown hr {\n  border: 0;\n  border-top: 1px solid var(--_rule);\n}\n.markdown code {\n  font-family: ui-monospace, SFMono-Regular, Menlo, Consolas, "Liberation Mono", monospace;\n  font-size: 0.9em;\n}\n.markdown :not(pre) > code {\n  padding: 1px 4px;\n  border-radius: 4px;\n  background: var(--_inset);\n}\n.code {\n  border-radius: calc(var(--_radius) * 0.5);\n  background: var(--_inset);\n}\n.code-bar {\n  --_icon-size: 16px;\n  display: flex;\n  align-items: center;\n  justify-content: space-between;\n  min-height: 8px;\n  padding-inline: 10px 2px;\n  color: var(--_soft-ink);\n  font-size: 12px;\n  user-select: none;\n}\n.code-bar .round {\n  width: 28px;\n  height: 28px;\n  color: inherit;\n}\n.code pre {\n  padding: 0 10px 8px;\n  overflow: auto hidden;\n  font: inherit;\n  line-height: 19px;\n  tab-size: 4;\n}\n.table {\n  overflow: auto hidden;\n}\n.table table {\n  border-collapse: collapse;\n  font-size: 13px;\n  /* A wide table scrolls, and keeps its words whole. */\n  overflow-wrap: normal;\n}\n.table :is(th, td) {\n  min-width: 4.5em;\n  padding: 3px 9px;\n  border: 1px solid var(--_rule);\n  text-align: start;\n  vertical-align: top;\n}\n.table thead {\n  background: var(--_inset);\n}\n.table th {\n  font-weight: 600;\n}\n.table .align-left {\n  text-align: left;\n}\n.table .align-center {\n  text-align: center;\n}\n.table .align-right {\n  text-align: right;\n}\n';
 
 // src/elements/styles/menu.css
 var menu_default = '/* The pop-up menu, and the suggestions for a mention. */\n.backdrop {\n  position: absolute;\n  inset: 0;\n  z-index: 2;\n}\n.menu,\n.suggestions {\n  position: absolute;\n  z-index: 4;\n  width: max-content;\n  min-width: 208px;\n  max-width: min(300px, 100% - 16px);\n  padding: 6px;\n  border: 1px solid light-dark(var(--_line), color-mix(in srgb, var(--_muted) 40%, var(--_raised)));\n  border-radius: calc(var(--_radius) * 0.85);\n  background: var(--_raised);\n  box-shadow: var(--_shadow-raised);\n}\n.menu {\n  max-height: calc(100% - 16px);\n  overflow: hidden auto;\n}\n.menu p {\n  padding: 8px 10px;\n  font-weight: 600;\n  overflow-wrap: anywhere;\n}\n.menu button,\n.suggestions li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  width: 100%;\n  padding: 8px 10px;\n  border-radius: calc(var(--_radius) * 0.5);\n  line-height: 20px;\n  cursor: pointer;\n}\n.choices {\n  display: flex;\n  flex-wrap: wrap;\n  margin-bottom: 4px;\n  padding-bottom: 4px;\n  border-bottom: 1px solid var(--_line);\n}\n.choices button {\n  flex: 1 0 auto;\n  width: auto;\n  max-width: 100%;\n  overflow-wrap: anywhere;\n  justify-content: center;\n  padding-inline: 8px;\n  font-size: 19px;\n}\n.suggestions {\n  --_avatar-size: 24px;\n  inset-inline-start: 14px;\n  bottom: calc(100% + 4px);\n}\n[aria-checked="true"],\n[aria-selected="true"] {\n  background: var(--_accent-bg);\n}\n\n@media (pointer: coarse) {\n  .backdrop {\n    background: rgb(0 0 0 / 25%);\n  }\n  .menu {\n    font-size: 15px;\n  }\n  .menu button {\n    padding-block: 12px;\n  }\n}\n';
@@ -1989,7 +1989,10 @@ function parseMarkdown(text, { mentions, isUnfinished, limitCount }) {
   const shared = { definitions: parser.definitions, placeholders, signsLeftCount: limitCount };
   fillBlocks(blocks, shared, isUnfinished ? parser.openBlock : void 0);
   const rest = placeholders.restore(lines.slice(readCount).join("\n"));
-  return rest ? [...blocks, { kind: "paragraph", parts: [rest] }] : blocks;
+  return {
+    parts: rest ? [...blocks, { kind: "paragraph", parts: [rest] }] : blocks,
+    isLimited: rest !== "" || shared.signsLeftCount <= 0
+  };
 }
 function removeUndecided(line) {
   const head = line.slice(0, -UNDECIDED_LIMIT_CHARS);
@@ -2149,10 +2152,15 @@ function parseText(source, isMarkdown2, isExpanded, all) {
   const text = isExpanded ? source.text : foldText(source.text);
   const isFolded = text.length < source.text.length;
   const mentions = all.filter((each) => findEnd(each) <= text.length);
-  const isUnfinished = Boolean(isFolded || source.isStreaming || source.isCut);
+  if (!isMarkdown2) {
+    return { parts: parsePlain(text, mentions), isMarkdown: isMarkdown2, isFolded };
+  }
+  const isUnfinished = Boolean(
+    isFolded || source.isCut || source.isStreaming || source.streamError || source.isStopped
+  );
   const limitCount = isExpanded ? EXPANDED_SYNTAX_LIMIT_COUNT : FOLDED_SYNTAX_LIMIT_COUNT;
-  const parts = isMarkdown2 ? parseMarkdown(text, { mentions, isUnfinished, limitCount }) : parsePlain(text, mentions);
-  return { parts, isMarkdown: isMarkdown2, isFolded };
+  const { parts, isLimited } = parseMarkdown(text, { mentions, isUnfinished, limitCount });
+  return { parts, isMarkdown: isMarkdown2, isFolded: isFolded || isLimited && !isExpanded };
 }
 var MessageTexts = class {
   #scope;
@@ -2234,7 +2242,10 @@ function findStart(text, pattern) {
 function toSearchedText({ host }, message) {
   const text = message.text.slice(0, SEARCHED_LIMIT_CHARS);
   const options = { mentions: [], isUnfinished: false, limitCount: SYNTAX_LIMIT_COUNT };
-  return (isMarkdown(message, host.markdown) ? toPlainText(parseMarkdown(text, options)) : text).replace(/\s+/g, " ");
+  return (isMarkdown(message, host.markdown) ? toPlainText(parseMarkdown(text, options).parts) : text).replace(
+    /\s+/g,
+    " "
+  );
 }
 function findExcerpt(context, message, query) {
   const pattern = toPattern(query);
@@ -3585,7 +3596,12 @@ var Composer = class {
       "div.subject",
       {},
       drawIcon(editing ? "edit" : "reply"),
-      h("p.title", {}, h("strong.clipped", {}, title), h("span.clipped.muted", {}, words.summarize(message))),
+      h(
+        "p.title",
+        {},
+        h("strong.clipped", {}, title),
+        h("span.clipped.muted", { dir: "auto" }, words.summarize(message))
+      ),
       drawIconButton("close", words.get("cancel"), { onclick: () => this.#cancel() })
     );
   }
@@ -4410,7 +4426,7 @@ function saveSelection(container) {
   ];
   const positions = points.map((point) => findPosition(container, point));
   return () => {
-    if (positions.some((each) => each !== void 0)) {
+    if (positions[0] !== positions[1]) {
       const [anchor, focus] = points.map((point, index) => {
         const position = positions[index];
         return position === void 0 ? point : findPoint(container, position);
@@ -4482,11 +4498,12 @@ var AppContents = class {
     if (!content) {
       return void 0;
     }
-    const wrapper = old ?? this.#host.appendChild(document.createElement("div"));
+    const wrapper = old?.parentNode === this.#host ? old : this.#host.appendChild(document.createElement("div"));
     wrapper.slot = `message-${message.key}`;
     callApp(() => {
       if (content !== wrapper.firstChild) {
-        wrapper.replaceChildren(content);
+        wrapper.replaceChildren();
+        wrapper.append(content);
       }
       restoreSelection?.();
     });
@@ -4559,7 +4576,7 @@ var TextDrawing = class {
     this.#outline = [...this.#outline.filter((each) => each < level), level];
     const drawnLevel = Math.min(FIRST_HEADING_LEVEL + this.#outline.length - 1, LAST_HEADING_LEVEL);
     const tag = parts.length > 0 ? `h${drawnLevel}` : "p";
-    return h(`${tag}.heading.level-${level}`, { dir: findDirection(parts) }, ...this.drawAll(parts));
+    return h(`${tag}.headline.level-${level}`, { dir: findDirection(parts) }, ...this.drawAll(parts));
   }
   #drawCode(language, code) {
     const { words, notices } = this.#context;
@@ -4594,7 +4611,7 @@ function drawBubble(context, message, options) {
   const { slot } = options;
   return h(
     "div.bubble",
-    { class: !slot && message.text.length > LONG_TEXT_CHARS && "long" },
+    { class: !slot && message.text.length > LONG_TEXT_CHARS && "long", tabindex: options.isExpanded && 0 },
     !isRemoved && reply && drawQuote(words, reply, options.jumpTo),
     !isRemoved && !slot && options.attachment,
     message.isSending && progress !== void 0 && h("progress", { value: progress, "aria-label": words.get("uploading") }),
@@ -5791,7 +5808,7 @@ var PinBar = class {
         { onclick: jump },
         drawIcon("pin"),
         h("strong", {}, words.get(count > 1 ? "pinnedNumber" : "pinned", { number, count })),
-        h("span.clipped.muted", {}, words.summarize(message))
+        h("span.clipped.muted", { dir: "auto" }, words.summarize(message))
       ),
       chat.mayPin && mayChange(this.#context, "unpin") && isAllowedOn(this.#context, "unpin", chat, message) && drawIconButton("close", label, { "aria-haspopup": "menu", onclick: confirmUnpin })
     );

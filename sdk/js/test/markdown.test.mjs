@@ -131,6 +131,22 @@ test("the text beyond the limit of syntax stays as it is written", () => {
   );
 });
 
+test("random syntax neither throws nor leaves a placeholder or a link in a link", (context) => {
+  let seed = Number(process.env.SEED ?? 1 + (Date.now() % 1e9));
+  context.diagnostic(`SEED=${seed}`);
+  const pieces = [..."*_`[]()<>!\\|#-:& \t\n\n\0a中", "~~", "```", "1. ", "@x", "](b)", "]: ", "|-|", "http://a.b"];
+  const draw = () => {
+    seed = (seed * 48_271) % 2_147_483_647;
+    return pieces[seed % pieces.length];
+  };
+  for (let round = 0; round < 3000; round++) {
+    const text = Array.from({ length: 30 }, draw).join("");
+    const mentions = [...text.matchAll(/@x/g)].map(({ index }) => ({ uid: "x", offset: index, length: 2 }));
+    const html = toHtml(parse(text, { mentions, isUnfinished: round % 2 === 0, limitCount: round % 3 ? 100 : 5 }));
+    assert.ok(!html.includes("\0") && !/<a [^>]*>(?:(?!<\/a>).)*<a /s.test(html), JSON.stringify(text));
+  }
+});
+
 const SIZE_CHARS = 600_000;
 const fill = (piece, share = 1) => piece.repeat(Math.floor((SIZE_CHARS * share) / piece.length));
 const COSTLY_TEXTS = {

@@ -45,5 +45,5 @@ export function toHtml(parts) {
 }
 
 export function parse(text, options) {
-  return parseMarkdown(text, { mentions: [], isUnfinished: false, limitCount: 10_000, ...options });
+  return parseMarkdown(text, { mentions: [], isUnfinished: false, limitCount: 10_000, ...options }).parts;
 }

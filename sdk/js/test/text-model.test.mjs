@@ -172,6 +172,15 @@ test("a text is folded by its characters and by its lines, and never inside an a
   assert.equal(toHtml(expanded.parts), `<p><strong>${words} <b uid="ann">@Ann</b> b</strong></p>`);
 });
 
+test("Markdown with too much syntax is folded, and formatted once it is expanded", () => {
+  for (const text of ["*a* ".repeat(600), `${"|a".repeat(10)}\n${"|-".repeat(10)}\n${"|b\n".repeat(100)}`]) {
+    const [folded, expanded] = [false, true].map((each) => createTexts("all").parse(toMessage(text), each));
+    assert.deepEqual([folded.isFolded, expanded.isFolded], [true, false]);
+    assert.match(toPlainText(folded.parts), /[*|]/);
+    assert.doesNotMatch(toPlainText(expanded.parts), /[*|]/);
+  }
+});
+
 test("Markdown is for all texts or for those of bots, and without the server's mark a stream is a bot's", () => {
   const sources = [{}, { isBot: true }, { isStreaming: true }, { streamed: "a" }, { isBot: false, streamed: "a" }];
   const list = (scope) => sources.map((source) => Number(isMarkdown(source, scope))).join("");
@@ -183,7 +192,10 @@ test("previews and quotes have no markup, also of an unfinished or shortened tex
   const text = "# Plan\n- **one** [two](https://a.example)\n\n| a | b |\n|-|-|\n```js\nc\n```\n*d";
   const answer = { text, isBot: true, isStreaming: true };
   assert.equal(words.summarize(answer), "Plan one two a b c d");
-  assert.equal(words.summarize({ text: "**a", isBot: true, isCut: true }), "a");
+  for (const ending of [{ isCut: true }, { streamError: "error" }, { isStopped: true }]) {
+    assert.equal(words.summarize({ text: "**a", isBot: true, ...ending }), "a");
+  }
+  assert.equal(words.summarize({ text: "**a", isBot: true }), "**a");
   assert.equal(words.summarize({ text: "**", isStreaming: true }), "…");
   assert.equal(words.summarize({ text: "**a**" }), "**a**");
   assert.equal(words.summarize({ text: "", file: { name: "\u202ea.exe" } }), "a.exe");

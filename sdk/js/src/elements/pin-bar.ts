@@ -45,7 +45,7 @@ export class PinBar {
         { onclick: jump },
         drawIcon("pin"),
         h("strong", {}, words.get(count > 1 ? "pinnedNumber" : "pinned", { number, count })),
-        h("span.clipped.muted", {}, words.summarize(message)),
+        h("span.clipped.muted", { dir: "auto" }, words.summarize(message)),
       ),
       chat.mayPin &&
         mayChange(this.#context, "unpin") &&

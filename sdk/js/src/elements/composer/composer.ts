@@ -134,7 +134,12 @@ export class Composer {
       "div.subject",
       {},
       drawIcon(editing ? "edit" : "reply"),
-      h("p.title", {}, h("strong.clipped", {}, title), h("span.clipped.muted", {}, words.summarize(message))),
+      h(
+        "p.title",
+        {},
+        h("strong.clipped", {}, title),
+        h("span.clipped.muted", { dir: "auto" }, words.summarize(message)),
+      ),
       drawIconButton("close", words.get("cancel"), { onclick: () => this.#cancel() }),
     );
   }

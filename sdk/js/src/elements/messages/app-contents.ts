@@ -58,12 +58,13 @@ export class AppContents {
     if (!content) {
       return undefined;
     }
-    const wrapper = old ?? this.#host.appendChild(document.createElement("div"));
+    const wrapper = old?.parentNode === this.#host ? old : this.#host.appendChild(document.createElement("div"));
     wrapper.slot = `message-${message.key}`;
     // The app may have returned a field of the sender's JSON that cannot become a string, or its node of last time.
     callApp(() => {
       if (content !== wrapper.firstChild) {
-        wrapper.replaceChildren(content);
+        wrapper.replaceChildren();
+        wrapper.append(content);
       }
       restoreSelection?.();
     });

@@ -28,7 +28,7 @@ export function drawBubble(context: Context, message: Message, options: BubbleOp
   const { slot } = options;
   return h(
     "div.bubble",
-    { class: !slot && message.text.length > LONG_TEXT_CHARS && "long" },
+    { class: !slot && message.text.length > LONG_TEXT_CHARS && "long", tabindex: options.isExpanded && 0 },
     !isRemoved && reply && drawQuote(words, reply, options.jumpTo),
     !isRemoved && !slot && options.attachment,
     message.isSending &&

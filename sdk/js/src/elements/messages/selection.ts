@@ -17,7 +17,8 @@ export function saveSelection(container: HTMLElement): () => void {
   ];
   const positions = points.map((point) => findPosition(container, point));
   return () => {
-    if (positions.some((each) => each !== undefined)) {
+    // Otherwise nothing is selected, or both ends are outside.
+    if (positions[0] !== positions[1]) {
       const [anchor, focus] = points.map((point, index) => {
         const position = positions[index];
         return position === undefined ? point : findPoint(container, position);

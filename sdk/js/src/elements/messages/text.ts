@@ -80,7 +80,7 @@ class TextDrawing {
     this.#outline = [...this.#outline.filter((each) => each < level), level];
     const drawnLevel = Math.min(FIRST_HEADING_LEVEL + this.#outline.length - 1, LAST_HEADING_LEVEL);
     const tag = parts.length > 0 ? `h${drawnLevel}` : "p";
-    return h(`${tag}.heading.level-${level}`, { dir: findDirection(parts) }, ...this.drawAll(parts));
+    return h(`${tag}.headline.level-${level}`, { dir: findDirection(parts) }, ...this.drawAll(parts));
   }
 
   #drawCode(language: string, code: string): VNode {

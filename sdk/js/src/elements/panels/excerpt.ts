@@ -68,7 +68,10 @@ function findStart(text: string, pattern: RegExp): number {
 function toSearchedText({ host }: Context, message: Message): string {
   const text = message.text.slice(0, SEARCHED_LIMIT_CHARS);
   const options = { mentions: [], isUnfinished: false, limitCount: SYNTAX_LIMIT_COUNT };
-  return (isMarkdown(message, host.markdown) ? toPlainText(parseMarkdown(text, options)) : text).replace(/\s+/g, " ");
+  return (isMarkdown(message, host.markdown) ? toPlainText(parseMarkdown(text, options).parts) : text).replace(
+    /\s+/g,
+    " ",
+  );
 }
 
 /** Returns the parts of a hit's line. Those at the odd positions are words of the query. */

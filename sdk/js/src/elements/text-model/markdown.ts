@@ -23,7 +23,13 @@ export interface MarkdownOptions {
   limitCount: number;
 }
 
-export function parseMarkdown(text: string, { mentions, isUnfinished, limitCount }: MarkdownOptions): Part[] {
+export interface Markdown {
+  parts: Part[];
+  /** The text has reached the limit of its syntax. */
+  isLimited: boolean;
+}
+
+export function parseMarkdown(text: string, { mentions, isUnfinished, limitCount }: MarkdownOptions): Markdown {
   const placeholders = new Placeholders(text, mentions);
   const lines = placeholders.text.split(/\r\n?|\n/);
   const lastLine = isUnfinished ? removeUndecided(lines.pop() ?? "") : lines.pop();
@@ -39,7 +45,10 @@ export function parseMarkdown(text: string, { mentions, isUnfinished, limitCount
   const shared = { definitions: parser.definitions, placeholders, signsLeftCount: limitCount };
   fillBlocks(blocks, shared, isUnfinished ? parser.openBlock : undefined);
   const rest = placeholders.restore(lines.slice(readCount).join("\n"));
-  return rest ? [...blocks, { kind: "paragraph", parts: [rest] }] : blocks;
+  return {
+    parts: rest ? [...blocks, { kind: "paragraph", parts: [rest] }] : blocks,
+    isLimited: rest !== "" || shared.signsLeftCount <= 0,
+  };
 }
 
 function removeUndecided(line: string): string {

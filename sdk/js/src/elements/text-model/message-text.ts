@@ -17,12 +17,14 @@ const EXPANDED_SYNTAX_LIMIT_COUNT = 10_000;
 
 /** A message or a quote. */
 export type Source = Pick<Message, "text"> &
-  Partial<Pick<Message, "content" | "isBot" | "isStreaming" | "streamed" | "isCut">>;
+  Partial<Pick<Message, "content" | "isBot" | "isStreaming" | "streamed" | "streamError" | "isCut">> & {
+    readonly isStopped?: boolean | undefined;
+  };
 
 export interface ParsedText {
   readonly parts: readonly Part[];
   readonly isMarkdown: boolean;
-  /** The parts are only the beginning of the text. */
+  /** "Show all" would show or format more of the text. */
   readonly isFolded: boolean;
 }
 
@@ -71,10 +73,16 @@ function parseText(source: Source, isMarkdown: boolean, isExpanded: boolean, all
   const text = isExpanded ? source.text : foldText(source.text);
   const isFolded = text.length < source.text.length;
   const mentions = all.filter((each) => findEnd(each) <= text.length);
-  const isUnfinished = Boolean(isFolded || source.isStreaming || source.isCut);
+  if (!isMarkdown) {
+    return { parts: parsePlain(text, mentions), isMarkdown, isFolded };
+  }
+  // A stream that has broken off looks as it did while it ran.
+  const isUnfinished = Boolean(
+    isFolded || source.isCut || source.isStreaming || source.streamError || source.isStopped,
+  );
   const limitCount = isExpanded ? EXPANDED_SYNTAX_LIMIT_COUNT : FOLDED_SYNTAX_LIMIT_COUNT;
-  const parts = isMarkdown ? parseMarkdown(text, { mentions, isUnfinished, limitCount }) : parsePlain(text, mentions);
-  return { parts, isMarkdown, isFolded };
+  const { parts, isLimited } = parseMarkdown(text, { mentions, isUnfinished, limitCount });
+  return { parts, isMarkdown, isFolded: isFolded || (isLimited && !isExpanded) };
 }
 
 interface Entry {

@@ -12,8 +12,6 @@ import { CHINESE } from "./zh.js";
 const DAY_MS = 86_400_000;
 const HALF_YEAR_MS = 182 * DAY_MS;
 
-export { toLine };
-
 /** Returns the language of the nearest element that has one, or else the browser's. */
 export function findLanguage(element: Element): string {
   const { host } = element.getRootNode() as Partial<ShadowRoot>;
