@@ -116,6 +116,28 @@ chatTest("a group of 10,000 is read only for the open list, which keeps two page
   assert.deepEqual(countCalls(), [0, 0]);
 });
 
+chatTest("the header counts who is online up to 100 members, and takes the newer count", async (world, team, t) => {
+  const uids = Array.from({ length: 100 }, (_, index) => `user${index}`);
+  const { client, server, draw } = await open(world, team, t, uids);
+  assert.equal(await draw(), "100 members, 0 online");
+  server.uids.push("bob");
+  assert.equal(await draw(true, 3_000), "101 members");
+  await draw();
+  team.state.members = 150;
+  await Promise.all([client.refresh(), world.pass()]);
+  assert.equal(await draw(), "150 members");
+});
+
+chatTest("a refresh during a read is followed by another read", async (world, team, t) => {
+  const { server, roster, draw } = await open(world, team, t);
+  const release = world.hold("presence");
+  await draw(true);
+  server.uids.push("dan");
+  roster.refresh();
+  await release(200);
+  assert.equal(roster.list.items.length, 4);
+});
+
 chatTest("old presence is not shown after a failure or offline, but the members stay", async (world, team, t) => {
   const { client, roster, draw, grant } = await open(world, team, t);
   await draw(true);

@@ -229,6 +229,75 @@ chatTest("on a slow network, abandoned queries neither pile up nor replace the l
   assert.deepEqual([textsOf(last), takeCalls("search").map((each) => each.text)], [["9"], ["1", "2", "3", "9"]]);
 });
 
+chatTest("a slow refresh does not undo the page that the user has asked for meanwhile", async (world, team, t) => {
+  const { search, hold, answer, takeCalls } = await open(world, team, t);
+  team.fill(200);
+  const found = search("1");
+  await world.pass();
+  const release = hold();
+  await world.pass(4_000);
+  world.answers.search = answer;
+  takeCalls("search");
+  const moved = found.list.loadMore();
+  await world.pass(100);
+  assert.deepEqual(takeCalls("search"), []);
+  release();
+  await Promise.all([moved, world.pass(100)]);
+  assert.equal(found.hits.length, 40);
+});
+
+chatTest("a query that is abandoned during its refresh reads no further page", async (world, team, t) => {
+  const { search, hold, takeCalls } = await open(world, team, t);
+  team.fill(200);
+  const found = search("1");
+  await world.pass();
+  await found.list.loadMore();
+  takeCalls("search");
+  const release = hold();
+  await world.pass(4_000);
+  found.close();
+  release();
+  await world.pass();
+  assert.equal(takeCalls("search").length, 1);
+});
+
+chatTest("a recall that the client has missed while it was away shows after the login", async (world, team, t) => {
+  const row = team.store("noon");
+  const { search } = await open(world, team, t);
+  const found = search("noon");
+  await world.pass(1_000);
+  await world.whileDisconnected(() => recall(team, row));
+  assert.deepEqual(textsOf(found), []);
+});
+
+chatTest("a server that still builds its index is asked until it answers", async (world, team, t) => {
+  team.store("noon");
+  const { search, describe, answer } = await open(world, team, t);
+  world.answers.search = failWith(503);
+  const found = search("noon");
+  await world.pass();
+  assert.equal(describe(found), "Searching…");
+  world.answers.search = answer;
+  await world.pass(4_000);
+  assert.deepEqual(textsOf(found), ["noon"]);
+});
+
+chatTest("hits follow what the open chat knows, also while no search is possible", async (world, team, t) => {
+  const row = team.store("noon");
+  const { client, search, page } = await open(world, team, t, { isOpen: true });
+  const found = search("noon");
+  await world.pass();
+  page.isVisible = false;
+  world.silently(() => team.edit(row, "noon or later"));
+  await Promise.all([client.refresh(), world.pass()]);
+  assert.deepEqual(textsOf(found), ["noon or later"]);
+  world.answers.changes = world.answers.history = failWith(403);
+  team.hint("message_reacted", row);
+  await world.pass();
+  assert.deepEqual(textsOf(found), []);
+  world.errors = [];
+});
+
 test("a hit's line marks what the server has matched, and begins shortly before it", (t) => {
   const context = { words: createWords({}, t, "bots"), host: { markdown: "bots" } };
   const show = (text, query, isBot) => findExcerpt(context, { text, isBot, fromUid: "bob" }, query).join("|");
