@@ -263,10 +263,11 @@ chatTest("a query that is abandoned during its refresh reads no further page", a
 
 chatTest("a recall that the client has missed while it was away shows after the login", async (world, team, t) => {
   const row = team.store("noon");
+  team.fill(50);
   const { search } = await open(world, team, t);
   const found = search("noon");
   await world.pass(1_000);
-  await world.whileDisconnected(() => recall(team, row));
+  await world.whileDisconnected(() => world.silently(() => recall(team, row)));
   assert.deepEqual(textsOf(found), []);
 });
 
