@@ -19,7 +19,8 @@ from wukong.api.user_calls.answers import (
 )
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.cursors import Cursor, end_cursor, parse_cursor
-from wukong.api.user_calls.fields import ReadFields, Switch
+from wukong.api.user_calls.fields import PreviewFields, Switch
+from wukong.api.user_calls.previews import CUT, Previews
 from wukong.api.user_calls.read_counts import read_count_steps
 from wukong.channel.messages.changes import NUMBERS_PER_SCAN
 from wukong.channel.messages.reactions import last_dropped_reaction
@@ -30,7 +31,7 @@ BACKLOG_LIMIT_COUNT: Final = 10_000
 """A client that has missed more reactions reads the history again, which costs less."""
 
 
-class ChangesFields(ReadFields, kw_only=True):
+class ChangesFields(PreviewFields, kw_only=True):
     cursor: str | None = None
     extras: Switch = None
     counts: Switch = None
@@ -56,6 +57,7 @@ class ChangesAnswer(msgspec.Struct, kw_only=True):
     next_update_cursor: Annotated[str, "The cursor for the next call"]
     more: Annotated[bool, "Whether further changes follow"]
     reset_required: Annotated[bool, "The cursor cannot be continued: drop the messages and read the history again"]
+    cut: Annotated[list[int] | msgspec.UnsetType, CUT] = msgspec.UNSET
 
 
 async def changes(call: Call, fields: ChangesFields) -> ChangesAnswer:
@@ -70,7 +72,8 @@ async def changes(call: Call, fields: ChangesFields) -> ChangesAnswer:
     if start is None or is_reset:
         start = end
     updates = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT, page_limit_bytes(fields.page_bytes))
-    after = await _add_updates(call, chat, fields, updates, start.changes.after, end.changes.after)
+    previews = Previews(fields.preview_bytes)
+    after = await _add_updates(call, chat, fields, updates, previews, start.changes.after, end.changes.after)
     reached = end._replace(changes=end.changes._replace(after=after))
     reactions = AnswerList[ChangedReaction](REACTIONS_LIMIT_COUNT, updates.room_bytes)
     if start.reaction is not None and end.reaction is not None:
@@ -88,6 +91,7 @@ async def changes(call: Call, fields: ChangesFields) -> ChangesAnswer:
         next_update_cursor=reached.text,
         more=reached != end,
         reset_required=is_reset,
+        cut=previews.cut_seqs,
     )
 
 
@@ -103,7 +107,13 @@ def _can_continue(start: Cursor, end: Cursor) -> bool:
 
 
 async def _add_updates(
-    call: Call, chat: ChatReader, fields: ChangesFields, page: AnswerList[MessageShape], after: int, last: int
+    call: Call,
+    chat: ChatReader,
+    fields: ChangesFields,
+    page: AnswerList[MessageShape],
+    previews: Previews,
+    after: int,
+    last: int,
 ) -> int:
     """Fill a page with the messages whose last change is after a number. Returns the number that it has reached."""
     if after == last:
@@ -124,7 +134,7 @@ async def _add_updates(
             else:
                 await page.pause()
                 continue
-            await page.add(with_channel_id(shape, fields.channel_id))
+            await page.add(with_channel_id(previews.cut(shape), fields.channel_id))
     return upto
 
 

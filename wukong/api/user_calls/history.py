@@ -23,7 +23,8 @@ from wukong.api.user_calls.answers import (
 )
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.cursors import end_cursor
-from wukong.api.user_calls.fields import Number, ReadFields, Switch
+from wukong.api.user_calls.fields import Number, PreviewFields, ReadFields, Switch
+from wukong.api.user_calls.previews import CUT, Previews
 from wukong.channel.messages.views.access import Action
 from wukong.channel.schema.effects import Message
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id
@@ -53,7 +54,7 @@ class HistoryAnswer(msgspec.Struct, kw_only=True):
     epoch: Annotated[str, EPOCH]
 
 
-class MessagesFields(ReadFields, kw_only=True):
+class MessagesFields(PreviewFields, kw_only=True):
     seqs: Annotated[list[Number], msgspec.Meta(max_length=MESSAGES_LIMIT_COUNT)]
 
 
@@ -61,15 +62,17 @@ class MessagesAnswer(msgspec.Struct):
     messages: Annotated[list[MessageShape], "By ascending seq, without those that the chat does not show"]
     more: Annotated[bool, "Large messages have filled the answer: ask again for the seqs above its last one"]
     epoch: Annotated[str, EPOCH]
+    cut: Annotated[list[int] | msgspec.UnsetType, CUT] = msgspec.UNSET
 
 
-class PinsFields(ReadFields, kw_only=True):
+class PinsFields(PreviewFields, kw_only=True):
     above: Number | None = None
 
 
 class PinsAnswer(msgspec.Struct):
     messages: Annotated[list[MessageShape], "By ascending seq; forwarded without `above`, in the order of pinning"]
     more: Annotated[bool, "Whether further pinned messages follow"]
+    cut: Annotated[list[int] | msgspec.UnsetType, CUT] = msgspec.UNSET
 
 
 async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
@@ -128,13 +131,14 @@ async def messages(call: Call, fields: MessagesFields) -> MessagesAnswer:
     chat = await call.open_chat(fields)
     page, has_more = AnswerList[MessageShape](MESSAGES_LIMIT_COUNT, page_limit_bytes(fields.page_bytes)), False
     extras, epoch = MessageExtras(call.slots, chat.channel, fields.channel_id), call.epoch
+    previews = Previews(fields.preview_bytes)
     for seq in sorted(set(fields.seqs)):
         if (message := chat.message_by_seq(seq)) is None:
             continue
         if has_more := page.is_full:
             break
-        await page.add(shape_for_user(call.slots, chat.channel, message, call.uid, extras))
-    return MessagesAnswer(messages=page.items, more=has_more, epoch=str(epoch))
+        await page.add(previews.cut(shape_for_user(call.slots, chat.channel, message, call.uid, extras)))
+    return MessagesAnswer(messages=page.items, more=has_more, epoch=str(epoch), cut=previews.cut_seqs)
 
 
 async def pins(call: Call, fields: PinsFields) -> PinsAnswer:
@@ -146,9 +150,10 @@ async def pins(call: Call, fields: PinsFields) -> PinsAnswer:
     limits = (MESSAGES_LIMIT_COUNT, limit_bytes) if has_pages else (MAX_PINS_PER_CHANNEL, math.inf)
     page, has_more = AnswerList[MessageShape](*limits), False
     extras = MessageExtras(call.slots, chat.channel, fields.channel_id)
+    previews = Previews(fields.preview_bytes)
     for _, message in chat.pinned_messages(above=fields.above or 0, by_seq=has_pages):
         if has_more := page.is_full:
             break
         shape = shape_for_user(call.slots, chat.channel, message, call.uid, extras)
-        await page.add(with_channel_id(shape, fields.channel_id))
-    return PinsAnswer(messages=page.items, more=has_more)
+        await page.add(with_channel_id(previews.cut(shape), fields.channel_id))
+    return PinsAnswer(messages=page.items, more=has_more, cut=previews.cut_seqs)

@@ -39,6 +39,8 @@ export interface Reply extends CheckedContent {
      * Absent if the reply names no seq. "copy": the sender's unchecked words, which only a client without chats has.
      */
     readonly state?: "loading" | "found" | "removed" | "missing" | "copy";
+    /** The original has over 8 KiB and is not among the chat's messages, so `text` may be only its beginning. */
+    readonly isCut?: boolean;
 }
 export declare function toText(value: unknown): string;
 /** Returns the address if a page can use it in a link without running a script, or else "". */

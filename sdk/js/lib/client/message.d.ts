@@ -53,7 +53,7 @@ export interface Message extends CheckedContent {
     /** Users who have read it, and members who have not. Up to date for the user's own messages in an open chat. */
     readonly readCount: number;
     readonly unreadCount?: number;
-    /** Only in `lastMessage`: the option `previewBytes` has cut its content short. */
+    /** Its content is cut short: in `lastMessage` by the option `previewBytes`, and in `pins` if it has over 8 KiB. */
     readonly isCut?: boolean;
 }
 type RequiredField = "messageId" | "messageSeq" | "clientMsgNo" | "channelId" | "channelType" | "fromUid" | "timestamp";

@@ -5,6 +5,9 @@ export const IMAGE = 2;
 export const FILE = 8;
 export const COMMAND = 99;
 
+/** For each text in the copy of a quoted message, whose sender would otherwise choose the size of the reply. */
+const COPY_LIMIT_CHARS = 4_000;
+
 /** A text, which is sent as `{ type: 1, content: text }`, or any JSON object. */
 export type Content = string | object;
 
@@ -48,6 +51,8 @@ export interface Reply extends CheckedContent {
   readonly state?: "loading" | "found" | "removed" | "missing" | "copy";
   /** @internal The original counts as a bot's. */
   readonly isBot?: boolean;
+  /** The original has over 8 KiB and is not among the chat's messages, so `text` may be only its beginning. */
+  readonly isCut?: boolean;
 }
 
 export function toText(value: unknown): string {
@@ -133,11 +138,22 @@ export function toEditedContent(old: RawContent | undefined, content: Content): 
 /** Returns the field `reply` of a content that answers the message. senderName: without it, there is no copy. */
 export function toQuote(message: Omit<Reply, "state">, senderName: string | undefined): object {
   const { text, image, file } = message;
+  const shown = image ?? file;
+  const attachment = shown && {
+    ...shown,
+    name: cutText(shown.name),
+    url: shown.url.length > COPY_LIMIT_CHARS ? "" : shown.url,
+  };
   const copy = senderName !== undefined && {
     from_uid: message.fromUid,
     from_name: senderName,
     // Only the checked parts, so that a chain of answers does not grow.
-    payload: { type: image ? IMAGE : file ? FILE : TEXT, content: text, ...image, ...file },
+    payload: { type: image ? IMAGE : file ? FILE : TEXT, content: cutText(text), ...attachment },
   };
   return { message_id: message.messageId, message_seq: message.messageSeq, ...copy };
+}
+
+/** Half of a surrogate pair is not valid in UTF-8. */
+function cutText(text: string): string {
+  return text.length > COPY_LIMIT_CHARS ? text.slice(0, COPY_LIMIT_CHARS).replace(/[\ud800-\udbff]$/, "") : text;
 }

@@ -3,6 +3,10 @@ import { decodeBase64, decodeUtf8, encodeBase64, encodeUtf8 } from "./encodings.
 
 /** JSON.stringify and the frameworks of pages overflow the stack on values that are nested much deeper. */
 const DEPTH_LIMIT_COUNT = 100;
+/** Limits in bytes count only payloads from this size on, so that ordinary messages cost no bookkeeping. */
+const LARGE_BYTES = 16 * 1024;
+
+const largeSizes = new WeakMap<object, number>();
 
 /** Returns a JSON value as a payload in base64. */
 export function encode(content: unknown): string {
@@ -14,10 +18,20 @@ export function encode(content: unknown): string {
 export function decode(payload: string): any {
   const text = decodeText(payload);
   try {
-    return parseJson(text);
+    const content = parseJson(text);
+    if (text.length >= LARGE_BYTES && typeof content === "object" && content !== null) {
+      largeSizes.set(content, text.length);
+    }
+    return content;
   } catch {
     return text;
   }
+}
+
+/** @internal Returns about the size of the large ones among the contents that `decode` has returned for these messages. */
+export function countLargeBytes(messages: readonly { content: object | string }[]): number {
+  const sizes = messages.map(({ content }) => (typeof content === "string" ? content.length : largeSizes.get(content)));
+  return sizes.reduce((sum: number, size = 0) => sum + (size < LARGE_BYTES ? 0 : size), 0);
 }
 
 export function decodeText(payload: string): string {

@@ -22,4 +22,6 @@ export declare function readRules(entry: Entry | undefined): Rules;
 export declare function isAuthorInTime(message: Message, uid: string, limitS: number, now: number): boolean;
 /** Whether anybody can change a message. */
 export declare function isChangeable({ messageId, isRemoved }: Message): boolean;
+/** An edit of a preview would lose the rest of its content. */
+export declare function isEditable(message: Message): boolean;
 export {};

@@ -5,6 +5,7 @@
 
 import { findLast } from "../arrays.js";
 import type { Message } from "../message.js";
+import { countLargeBytes } from "../payload.js";
 import type { ChatEntry } from "./chat-entry.js";
 import type { MessageStore } from "./message-store.js";
 import { type Original, withOriginal } from "./originals.js";
@@ -16,6 +17,8 @@ import type { StreamTexts } from "./stream-texts.js";
  * the same last message, however much of the history each of them has.
  */
 const LOOK_BACK_COUNT = 500;
+/** It also ends its search when hidden messages have this size, or a blocked member could make it read 300 MiB. */
+const LOOK_BACK_BYTES = 2 * 1024 * 1024;
 /** The client estimates the time of a message that is not stored. */
 const CLOCK_ERROR_S = 1;
 
@@ -94,7 +97,8 @@ export class ChatView {
     const { preview, server } = this.#entry;
     const known = preview?.messageSeq === firstSeq - 1 ? [preview, ...messages] : messages;
     const isShort = known.filter(this.isShown).length < Math.min(count, known.length);
-    return isShort && hasOlder && firstSeq > Math.max(server?.first_seq ?? 1, this.#lookBackSeq);
+    const isWithinSeqs = isShort && hasOlder && firstSeq > Math.max(server?.first_seq ?? 1, this.#lookBackSeq);
+    return isWithinSeqs && countLargeBytes(messages.filter((each) => !this.isShown(each))) < LOOK_BACK_BYTES;
   }
 
   /** Whether all of the newest messages are hidden, while older ones that the chat has not read are unread. */

@@ -25,9 +25,9 @@ export function withOriginal(message: Message, original: Original): Message {
   if (!original || original.isCommand || (reply.messageId && reply.messageId !== original.messageId)) {
     return { ...message, reply: { ...reply, state: "missing" } };
   }
-  const { messageId, messageSeq, fromUid, text, image, file, isRemoved } = original;
+  const { messageId, messageSeq, fromUid, text, image, file, isRemoved, isCut } = original;
   const quote: Reply = { messageId, messageSeq, fromUid, text, image, file, state: isRemoved ? "removed" : "found" };
-  return { ...message, reply: isOfBot(original) ? { ...quote, isBot: true } : quote };
+  return { ...message, reply: { ...quote, ...(isOfBot(original) && { isBot: true }), ...(isCut && { isCut }) } };
 }
 
 export class Originals {
@@ -47,7 +47,9 @@ export class Originals {
   /** Takes a new state of a message. Returns whether it is one of the originals. */
   update(message: Message): boolean {
     const old = this.#bySeq.get(message.messageSeq);
-    const isNewer = old !== undefined && message.version >= (old?.version ?? 0);
+    // A preview replaces a whole message only if that is outdated.
+    const neededVersion = old ? old.version + Number(Boolean(message.isCut && !old.isCut)) : 0;
+    const isNewer = old !== undefined && message.version >= neededVersion;
     if (isNewer) {
       this.#bySeq.set(message.messageSeq, message);
     }

@@ -71,7 +71,7 @@ export class ReadPlan {
   }
 
   get hasPins(): boolean {
-    return this.isLoaded && !this.pending.pins && !this.#running.pins;
+    return this.isLoaded && ![this.pending, this.#running].some((reads) => reads.pins || reads.pinsAbove);
   }
 
   add(reads: Reads): void {

@@ -29,6 +29,8 @@ export interface Reads {
   /** A short newest page for the storage, unless the chat is loaded. */
   preload?: boolean;
   pins?: boolean;
+  /** The pins above this seq, which the previous page has left. `pins` begins anew instead. */
+  pinsAbove?: number;
   /** Messages that are read again from the history, because `changes` does not report what has changed in them. */
   reread?: Seqs;
   /** As `reread`, but only those that are still unconfirmed or unfinished when the read begins. Often there are none. */
@@ -92,9 +94,12 @@ export function findReads(cause: Cause, seq: number, chat: Situation, refresh: F
 }
 
 /** Adds further reads to `reads`. Two ranges of seqs become one that covers both. */
-export function addReads(reads: Reads, { reread, guesses, ...flags }: Reads): void {
+export function addReads(reads: Reads, { reread, guesses, pinsAbove, ...flags }: Reads): void {
   for (const [name, isNeeded] of Object.entries(flags)) {
     reads[name as keyof typeof flags] ||= isNeeded;
+  }
+  if (pinsAbove) {
+    reads.pinsAbove = pinsAbove;
   }
   if (reread) {
     reads.reread = joinSeqs(reread, reads.reread);

@@ -41,3 +41,8 @@ export function isAuthorInTime(message: Message, uid: string, limitS: number, no
 export function isChangeable({ messageId, isRemoved }: Message): boolean {
   return messageId !== "" && !isRemoved;
 }
+
+/** An edit of a preview would lose the rest of its content. */
+export function isEditable(message: Message): boolean {
+  return isChangeable(message) && !message.isCut;
+}

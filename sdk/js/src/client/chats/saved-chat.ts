@@ -8,6 +8,7 @@ import { countBytes, type Line, type Page, toLine } from "../storage/snapshot.js
 import type { Chat } from "./chat.js";
 
 const MESSAGES_LIMIT_COUNT = 50;
+const ENTRY_LIMIT_BYTES = 128 * 1024;
 
 export interface SavedChat {
   entry: Line;
@@ -39,7 +40,10 @@ export function saveChat(chat: Chat, entry: Entry, isOutdated: boolean, limitByt
   };
   const isEdited = (store.find(entry.last_seq)?.version ?? 0) > Number(entry.message?.version ?? 0);
   // The message of an outdated entry may be erased, so it is left out. The empty tag makes the next sync send the entry.
-  const kept = isOutdated || isEdited ? { ...entry, message: null, tag: "" } : toEntry(chat, entry, readContent);
+  // A large one is left out too, because it would take the room of the other chats.
+  const isLarge = (entry.message?.payload?.length ?? 0) + (entry.message?.stream_data?.length ?? 0) > ENTRY_LIMIT_BYTES;
+  const kept =
+    isOutdated || isEdited || isLarge ? { ...entry, message: null, tag: "" } : toEntry(chat, entry, readContent);
   const page = isCurrent ? toPage(chat, entry, limitBytes, readContent) : undefined;
   const senders = new Set([entry.message?.from_uid, ...(page?.messages ?? []).map((each) => each.fromUid)]);
   const addsNothing = page?.position === entry.last_seq && page.firstSeq >= entry.last_seq && !page.pins && !isEdited;

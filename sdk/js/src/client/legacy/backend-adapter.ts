@@ -94,7 +94,12 @@ export class BackendAdapter {
     return { ...(await this.#backend("history", fields)), ...(cursor && { cursor }) };
   }
 
-  async #changes({ extras, counts, ...fields }: Bodies["changes"]): Promise<Answers["changes"] & Limitations> {
+  async #changes({
+    extras,
+    counts,
+    preview_bytes,
+    ...fields
+  }: Bodies["changes"]): Promise<Answers["changes"] & Limitations> {
     try {
       return { ...(await this.#backend("changes", fields)), lacksExtras: true };
     } catch (error) {
@@ -106,7 +111,7 @@ export class BackendAdapter {
     }
   }
 
-  async #pins({ above, ...fields }: Bodies["pins"]): Promise<Answers["pins"] & Limitations> {
+  async #pins({ above, preview_bytes, ...fields }: Bodies["pins"]): Promise<Answers["pins"] & Limitations> {
     return { ...(await this.#backend("pins", fields)), more: false, lacksExtras: true };
   }
 }
