@@ -60,7 +60,7 @@ test("the client disconnects in the background, and catches up afterwards", asyn
   await until(() => texts(chat.messages).join() === "你好 👋,收到");
 });
 
-test("the manual's page without uni-app sends and shows a text", async (context) => {
+test("the manual's page without uni-app sends and shows a text, also after large ones", async (context) => {
   const wechat = new WeChat({ onFault: assert.fail });
   context.after(() => wechat.hide());
   const globalData = await createLogin();
@@ -70,6 +70,10 @@ test("the manual's page without uni-app sends and shows a text", async (context)
   page.onLoad({ to: "ben" });
   page.send({ detail: { value: "你好" } });
   await until(() => page.data.messages.some(({ text, state }) => text === "你好" && state === "sent"));
+  // JSON has six bytes for each of these characters.
+  await Promise.all(Array.from({ length: 50 }, () => page.chat.send("\x01".repeat(4_000))));
+  await until(() => page.data.messages.every(({ text, state }) => text.length > 2 && state === "sent"));
+  assert.ok(Buffer.byteLength(JSON.stringify(page.data)) < 1_000_000);
   page.onUnload();
 });
 
