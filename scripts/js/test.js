@@ -8,7 +8,7 @@ import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { buildSync } from "esbuild";
+import { build } from "esbuild";
 
 const TESTS = fileURLToPath(new URL("../../sdk/js/test", import.meta.url));
 const FILE_TIMEOUT_MS = 60_000;
@@ -25,7 +25,21 @@ const folder = mkdtempSync(join(tmpdir(), "wukong-js-test-"));
 process.on("exit", () => rmSync(folder, { recursive: true }));
 const output = { outdir: folder, outExtension: { ".js": ".mjs" }, sourcemap: "inline" };
 const entryPoints = names.map((name) => join(TESTS, name));
-buildSync({ entryPoints, bundle: true, format: "esm", platform: "node", target: "es2022", ...output });
+/** The handler imports this module, which only the build writes. */
+const clientSource = {
+  name: "client-source",
+  setup: ({ onResolve }) =>
+    onResolve({ filter: /client-source/ }, () => ({ path: join(TESTS, "../lib/client-source.js") })),
+};
+await build({
+  entryPoints,
+  plugins: [clientSource],
+  bundle: true,
+  format: "esm",
+  platform: "node",
+  target: "es2022",
+  ...output,
+});
 
 const options = ["--enable-source-maps", "--test", "--test-reporter=spec", `--test-timeout=${FILE_TIMEOUT_MS}`];
 const { status } = spawnSync(process.execPath, [...options, ...names], { cwd: folder, stdio: "inherit" });

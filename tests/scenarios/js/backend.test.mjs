@@ -1,4 +1,7 @@
-/** The handler and its tokens. The environment names a server that checks tokens and has search. */
+/**
+ * The handler and its tokens with a real server and real frameworks; sdk/js/test has the back end's own decisions.
+ * The environment names a server that checks tokens and has search.
+ */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
@@ -57,7 +60,6 @@ test("allow and isMember also hide a chat from lists, commands and search", asyn
 
     await assert.rejects(call("history", group("paid")), { status: 403 });
     await assert.rejects(call("search", { ...group("paid"), text: "noon" }), { status: 403 });
-    await assert.rejects(call("history", { channel_id: "paid", channel_type: "2" }), { status: 400 });
     assert.deepEqual(names(await call("conversations", {})), ["free"]);
     const { chats } = await call("sync", {});
     const paid = chats.find((each) => each.channel_id === "paid");
@@ -99,25 +101,6 @@ test("the pages of a search don't reveal that a hidden chat has the words", asyn
   assert.deepEqual([first.messages.length, second.next, seqs.length, new Set(seqs).size], [20, "", 25, 25]);
 });
 
-test("no call returns a message of a chat whose history is refused, or reveals its words", async () => {
-  const chat = group("for-payers");
-  await api.channel({ ...chat, subscribers: ["ida"] });
-  const refusing = (name) =>
-    createBackend(api, "ida", { grants: ["read", "search"], allow: ({ call }) => call !== name });
-  for (const name of ["pins", "changes"]) {
-    await assert.rejects(refusing("history")(name, chat), { code: "not_allowed" });
-    await assert.rejects(refusing(name)(name, chat), { code: "not_allowed" });
-    await refusing("search")(name, chat);
-  }
-  await assert.rejects(refusing("history")("messages", { ...chat, seqs: [1] }), { code: "not_allowed" });
-  await refusing("history")("read", chat);
-
-  await Promise.all(Array.from({ length: 21 }, () => api.messageSend({ ...chat, from_uid: "ida", payload: "tip" })));
-  const search = { ...chat, text: "tip" };
-  await until(async () => (await refusing("pins")("search", search)).next);
-  assert.deepEqual(await refusing("history")("search", search), { messages: [], next: "" });
-});
-
 test("a rule that lists the first 13 calls allows sync, and judges after the server", async () => {
   await api.channel({ ...group("ruled"), subscribers: ["cat"] });
   const { message_id } = (await api.messageSend({ ...group("ruled"), from_uid: "cat", payload: "noon" })).data;
@@ -150,7 +133,6 @@ test("a session lists the granted calls, and the others are refused", async () =
   const onlyMembers = createBackend(api, "dan", { grants: ["members"] });
   assert.deepEqual((await onlyMembers("session", {})).calls, ["session", "logout", "members"]);
   assert.deepEqual((await onlyMembers("members", group("granted"))).uids, ["dan"]);
-  assert.throws(() => createHandler(api, { authenticate, grants: ["history"] }), /read, write, pin/);
 });
 
 test("finer grants also work with a node that knows only those of version 0.5", async () => {
@@ -208,8 +190,6 @@ test("signed tokens log in without being stored", async () => {
   const token = await signToken(SECRET, "小明", { audience: "chat" });
   assert.equal(await canLogIn({ ...session, token }, 0), true);
   assert.equal(await canLogIn({ ...session, token, uid: "fay" }), false);
-  await assert.rejects(signToken("小明", SECRET), /wukong.tokenSecret/);
-  assert.throws(() => createHandler(api, { authenticate, tokenSecret: "" }), /wukong.tokenSecret/);
 });
 
 test("the handler works behind Express, Fastify and Koa, with and without their parsers", async () => {
@@ -233,15 +213,6 @@ test("the handler works behind Express, Fastify and Koa, with and without their 
     assert.match(script.headers.get("Content-Type"), /^text\/javascript/);
     assert.match(await script.text(), /WukongClient/);
   }
-});
-
-test("the log says what to pass if the handler cannot get the body", async () => {
-  const errors = [];
-  const chat = createHandler(api, { authenticate, onError: (error) => errors.push(error.message) });
-  const fastify = Fastify().all("/*", (request, reply) => chat(request.raw, reply.hijack().raw));
-  await fastify.ready();
-  assert.equal((await post(`${await listen(fastify.routing)}/sync`)).status, 500);
-  assert.match(errors[0], /pass Fastify's request and reply/);
 });
 
 test("a bundled handler serves the client", async () => {
@@ -298,14 +269,7 @@ test("an app that refuses a chat's history or its reports gives out no reported 
   await moderate(({ message }) => message.from_uid === "troll")("dismiss", body);
 });
 
-test("the options of a query work in either argument", async () => {
-  const signal = AbortSignal.abort();
-  await assert.rejects(api.getMessageReports({ signal }), { name: "AbortError" });
-  await assert.rejects(api.getMessageReports({ limit: 1 }, { signal }), { name: "AbortError" });
-  await assert.rejects(api.getMessageReports({ limit: "many", raw: true }), { status: 400 });
-});
-
-test("a server without /user/call is named as the cause, and a nested body is the caller's fault", async () => {
+test("a server without /user/call is named as the cause", async () => {
   const errors = [];
   const options = { authenticate, onError: (error) => errors.push(error.message) };
   // Below this path the server answers as it answers every unknown route.
@@ -313,8 +277,6 @@ test("a server without /user/call is named as the cause, and a nested body is th
   const { status, code, msg } = await post(`${await listen(createHandler(oldApi, options))}/conversations`);
   assert.deepEqual([status, code], [503, "server_too_old"]);
   assert.match(msg, /upgrade all its nodes/);
-  const nested = `{"have": ${"[".repeat(100_000)}${"]".repeat(100_000)}}`;
-  assert.equal((await post(`${await listen(createHandler(api, options))}/sync`, nested)).status, 400);
   assert.deepEqual(errors, [msg]);
 });
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { GROUP, PERSON, WukongClient } from "wukong-im-client";
-import { WukongApi, createBackend, createHandler } from "wukong-im-client/backend";
+import { WukongApi, createBackend } from "wukong-im-client/backend";
 import { api, connect, listen, serve, until } from "./setup.mjs";
 
 const backend = await serve();
@@ -196,17 +196,6 @@ test("the handler serves a user only their own chats and messages", async () => 
   await assert.rejects(call("hal", "edit", group("private"), { allow: ({ message }) => message.payload.content !== "secret" }), { code: "not_allowed" });
   assert.equal((await call("ha", "history", group("private"), { isMember: () => true })).messages.length, 1);
   assert.deepEqual(await call("ha", "conversations"), []);
-
-  const handler = createHandler(api, { authenticate: request => request.headers.get("user") }), json = { "Content-Type": "application/json" };
-  for (const [name, headers, body, status] of [
-    ["session", { ...json, user: "hal" }, "{}", 200], ["session", json, "{}", 401], ["session", { user: "hal" }, "{}", 415],
-    ["constructor", { ...json, user: "hal" }, "{}", 404], ["history", { ...json, user: "hal" }, "{", 400],
-    ["history", { ...json, user: "hal" }, " ".repeat(2 << 20), 413],
-  ]) {
-    const request = { method: "POST", headers, body };
-    assert.equal((await handler(new Request(`${backend}/${name}`, request))).status, status);
-    assert.equal((await fetch(`${backend}/${name}`, request)).status, status);
-  }
 });
 
 test("the API has exact ids, decoded payloads, and errors that say what to do", async () => {
@@ -214,7 +203,6 @@ test("the API has exact ids, decoded payloads, and errors that say what to do", 
   const { message_id, message_idstr } = await post(group("ids"), "ida", content);
   const { messages: [found] } = await api.messages({ ...group("ids"), message_ids: [message_id] });
   assert.deepEqual([message_id, found.message_id, found.payload], [message_idstr, message_idstr, content]);
-  await assert.rejects(api.messages({ ...group("ids"), message_ids: [Number(message_id)] }), /string of digits/);
   await assert.rejects(api.message({ ...group("ids"), message_id: "1" }), { status: 404 });
   const { coverage } = await api.conversationList({ uid: "ida" });
   await api.conversationList({ uid: "ida", completed_coverage: coverage });
@@ -235,7 +223,6 @@ test("the API repeats a request with a lost answer only if that is safe", async 
   assert.equal((await through(losesAnswers).messageSend({ ...group("once"), payload: "once" })).data.message_seq, 1);
   await assert.rejects(through(losesAnswers).channel(group("once")), { isOutcomeUnknown: true });
   await through(process.env.UNUSED_ADDRESS).channel(group("once"));
-  await assert.rejects(new WukongApi({ url: await listen(() => {}), timeoutMs: 20 }).channel(group("once")), /timeout after 20 ms/);
 });
 
 test("the API recognizes the answer of every route that reads without parameters", async () => {
@@ -243,13 +230,4 @@ test("the API recognizes the answer of every route that reads without parameters
   const statuses = await Promise.all(names.map(name => api[name]().then(() => 200, error => error.status)));
   assert.deepEqual(names.filter((_, at) => statuses[at] === 502), []);
   assert.ok(statuses.filter(status => status === 200).length > 20);
-});
-
-test("the API takes no other server's 200 for success", async () => {
-  const methods = ["channelSubscriberAdd", "userToken", "messageSend", "messageRevoke", "message", "messages", "getRoute",
-    "conversationSync", "importMessages", "getClusterChannels", "getMetrics"];
-  for (const body of ["<html>Sign in</html>", "", "{}", "null", '{"status":"ok"}', '{"error":"sign in"}']) {
-    const foreign = new WukongApi({ url: await listen((request, response) => response.end(body)) });
-    for (const name of methods) await assert.rejects(foreign[name]({}), { status: 502, isOutcomeUnknown: true }, `${name}: ${body}`);
-  }
 });
