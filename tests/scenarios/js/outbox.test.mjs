@@ -136,7 +136,7 @@ describe("the outbox", { concurrency: 4 }, () => {
     closed.stop();
     const chat = teamOf(await logIn(ann, options));
     await until(async () => `${await readStored(ann, team)}` === "after");
-    assert.equal(chat.lastMessage.error.message, "the file was not kept");
+    assert.equal(chat.messages.find((each) => each.error).error.message, "the file was not kept");
   });
 
   scenario("marks as read only what the user saw", WAYS, async ({ way, ann, ben, team, logIn, teamOf }) => {
@@ -267,9 +267,9 @@ describe("the outbox", { concurrency: 4 }, () => {
       ["too_old", undefined],
       ["not_author", { type: 1, content: "my words" }],
     ]);
-    const { lastMessage, isMuted } = teamOf(client);
-    assert.deepEqual([lastMessage.state, isMuted, await readStored(ann, team)], ["failed", false, ["not hers"]]);
-    await teamOf(client).retry(lastMessage);
+    const { messages, isMuted } = teamOf(client);
+    assert.deepEqual([messages.at(-1).state, isMuted, await readStored(ann, team)], ["failed", false, ["not hers"]]);
+    await teamOf(client).retry(messages.at(-1));
     assert.deepEqual(await readStored(ann, team), ["not hers", "old"]);
   });
 
