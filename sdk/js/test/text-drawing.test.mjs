@@ -1,0 +1,56 @@
+/** The nodes that are described for the parts of a text. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { drawAvatar } from "../src/elements/controls.js";
+import { drawParts } from "../src/elements/messages/text.js";
+import { parse } from "./parts-html.mjs";
+
+const listNodes = (nodes) => nodes.flatMap((node) => (node?.tag ? [node, ...listNodes(node.children)] : []));
+const toText = (node) => (node?.tag ? node.children.map(toText).join("") : node || "");
+
+/** Returns all nodes of a text in Markdown whose tag matches. */
+function draw(text, tag, options) {
+  const context = { words: { get: (name) => name } };
+  return listNodes(drawParts(context, parse(text, options))).filter((node) => tag.test(node.tag));
+}
+
+test("only a safe link has an address, which opens apart from the page, and a picture is a link", () => {
+  const text = "[a](javascript:alert(1)) [b](/logout) ![c](https://c.example/1) [](https://d.example) http://e.example";
+  const links = draw(text, /^(a|img)$/);
+  assert.deepEqual(
+    links.map((link) => [link.tag, link.props.href, toText(link)]),
+    [
+      ["a", undefined, "a"],
+      ["a", undefined, "b"],
+      ["a", "https://c.example/1", "c (c.example)"],
+      ["a", "https://d.example/", "https://d.example"],
+      ["a", "http://e.example/", "http://e.example"],
+    ],
+  );
+  assert.deepEqual([links[2].props.target, links[2].props.rel], ["_blank", "noopener noreferrer"]);
+});
+
+test("headings begin below the chat's name, and skip no level", () => {
+  const tags = draw("### a\n# b\n#### c\n## d\n### e\n#### f\n##### g\n#", /^h\d/).map((node) => node.tag);
+  assert.deepEqual(tags, ["h3", "h3", "h4", "h4", "h5", "h6", "h6"]);
+});
+
+test("each block has the direction of its sentence, and a mention has its own", () => {
+  const mentions = [{ uid: "ann", offset: 0, length: 4 }];
+  const nodes = draw("@Ann هذا PDF\n\n3. one\n\n> هذا", /^(p|b|ol|blockquote)$/, { mentions });
+  assert.deepEqual(
+    nodes.map(({ tag, props }) => `${tag} ${props.dir}`),
+    ["p rtl", "b auto", "ol ltr", "p ltr", "blockquote rtl", "p rtl"],
+  );
+  assert.equal(nodes[2].props.start, 3);
+});
+
+test("a table has a header, and its columns their alignment", () => {
+  const cells = draw("a|b\n-|-:\n1|2", /^t[hd]$/).map(({ tag, props }) => `${tag} ${props.class}`);
+  assert.deepEqual(cells, ["th undefined", "th align-right", "td undefined", "td align-right"]);
+});
+
+test("an avatar shows the whole first character of a name", () => {
+  const letters = ["🇩🇪 Support", "ann", ""].map((name) => drawAvatar(name, undefined).props["data-letter"]);
+  assert.deepEqual(letters, ["🇩🇪", "A", "#"]);
+});
