@@ -6,6 +6,50 @@ var AGENT = 11;
 var LIVE_TYPES = [8, 9];
 var SYSTEM_UID = "____system";
 
+// src/elements/styles/answers.css
+var answers_default = `/* The lines of bots' unfinished answers. They take the room of an empty line "is typing". */
+.answers {
+  flex: none;
+  padding: 0 18px;
+}
+.answers:not(:empty) + .typing:empty {
+  display: none;
+}
+.answer {
+  display: flex;
+  align-items: center;
+  gap: 10px;
+  min-height: 18px;
+  color: var(--_accent);
+  font-size: 12px;
+}
+.answer.is-failed {
+  color: var(--_danger);
+}
+.stop {
+  display: flex;
+  flex: none;
+  align-items: center;
+  gap: 6px;
+  min-height: 28px;
+  margin-block: 2px 4px;
+  margin-inline-start: auto;
+  padding: 0 12px;
+  border: 1px solid var(--_line);
+  border-radius: var(--_radius);
+  background: var(--_raised);
+  color: var(--_text);
+}
+.stop:hover {
+  background: var(--_hover);
+}
+.stop::before {
+  content: "";
+  border: 4px solid;
+  border-radius: 2px;
+}
+`;
+
 // src/elements/styles/base.css
 var base_default = `/* Colours and shared controls. Private variables begin with "_", because the app's content in slots inherits them. */
 :host {
@@ -897,7 +941,7 @@ function getStyleSheets(owner) {
   let sheet = sheets.get(owner);
   if (!sheet && owner.defaultView) {
     sheet = new owner.defaultView.CSSStyleSheet();
-    sheet.replaceSync([base_default, frame_default, messages_default, bubble_default, markdown_default, composer_default, menu_default, panels_default].join(""));
+    sheet.replaceSync([base_default, frame_default, answers_default, messages_default, bubble_default, markdown_default, composer_default, menu_default, panels_default].join(""));
     sheets.set(owner, sheet);
   }
   return sheet ? [sheet] : [];
@@ -2961,6 +3005,42 @@ var ChatList = class {
   };
 };
 
+// src/elements/answer-lines.ts
+var LINES_LIMIT_COUNT = 3;
+var TEXTS = {
+  thinking: "thinking",
+  writing: "oneTyping",
+  failed: "attemptFailed"
+};
+function chooseAnswers(answers) {
+  const rank = ({ mayStop, state }) => (mayStop ? 0 : 2) + Number(state === "failed");
+  const ranked = answers.filter((each) => each.mayStop || each.state !== "writing").sort((a, b) => rank(a) - rank(b));
+  const chosen = ranked.filter((each, index) => ranked.findIndex(({ botUid }) => botUid === each.botUid) === index);
+  return chosen.slice(0, LINES_LIMIT_COUNT);
+}
+function listTypists({ typing, pendingAnswers }) {
+  return typing.filter((uid) => !pendingAnswers.some((each) => each.botUid === uid));
+}
+function drawAnswerLines(context, chat) {
+  const lines = chooseAnswers(chat.pendingAnswers).map((answer, index) => drawLine(context, chat, answer, index));
+  return h("div.answers", { "aria-live": "polite" }, ...lines);
+}
+function drawLine(context, chat, answer, index) {
+  const { words, notices } = context;
+  const name = words.nameUser(answer.botUid);
+  const id = `answer-${index}`;
+  const onclick = () => {
+    context.focus(isTouchScreen() ? ".log" : "textarea");
+    void notices.attempt(() => chat.stopAnswer(answer));
+  };
+  return h(
+    `p.answer.is-${answer.state}`,
+    { key: answer.botUid },
+    h("span.clipped", { id }, words.get(TEXTS[answer.state], { name, names: name })),
+    answer.mayStop && h("button.stop", { "aria-describedby": id, onclick }, words.get("stopAnswer"))
+  );
+}
+
 // src/elements/context.ts
 function mayChange({ client, notices }, call) {
   const isUnknown = client.state !== "connected" && !client.supports("history");
@@ -4673,6 +4753,7 @@ function drawMeta(context, message) {
     message.isPinned && drawIcon("pin", words.get("pinned")),
     message.version > 0 && !isRemoved && h("span", {}, words.get("edited")),
     message.streamError && h("span", {}, words.get("incomplete")),
+    message.isStopped && h("span", {}, words.get("answerStopped")),
     h("span", {}, words.formatTime(message.timestamp)),
     progress && drawIcon(progress.icon, progress.label)
   );
@@ -5859,6 +5940,7 @@ var Conversation = class {
       h("slot", { name: "header" }, drawHeader(this.#context, this.chat, this.panel)),
       this.#pins.draw(),
       this.messages.draw(),
+      drawAnswerLines(this.#context, this.chat),
       h("p.typing.clipped", {}, this.#describeTyping()),
       h("slot", { name: "footer" }),
       this.#composer.draw()
@@ -5871,7 +5953,7 @@ var Conversation = class {
   }
   #describeTyping() {
     const { words } = this.#context;
-    const names = this.chat.typing.slice(0, TYPISTS_LIMIT_COUNT).map((uid) => words.nameUser(uid));
+    const names = listTypists(this.chat).slice(0, TYPISTS_LIMIT_COUNT).map((uid) => words.nameUser(uid));
     return names.length > 0 ? words.get(names.length > 1 ? "manyTyping" : "oneTyping", { names: names.join(", ") }) : "";
   }
 };

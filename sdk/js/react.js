@@ -57,6 +57,7 @@ var ROW_FIELDS = {
 var OPEN_FIELDS = {
   messages: [],
   pins: [],
+  pendingAnswers: [],
   isLoaded: false,
   hasOlder: false,
   hasNewer: false,

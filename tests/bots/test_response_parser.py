@@ -2,7 +2,8 @@
 
 import pytest
 
-from wukong.bots.response_parser import LINE_LIMIT_CHARS, BadResponse, EventStreamParser, encode_text, parse_payload
+from wukong.bots.response_parser import LINE_LIMIT_CHARS, BadResponse, EventStreamParser, parse_payload
+from wukong.channel.messages.bot_answers import encode_text
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,6 @@ from tests.pre_send_hooks.fake_hooks import FakeHookClient
 from tests.support.waiting import until
 from wukong.bots import service
 from wukong.bots.question import reply_client_msg_no
-from wukong.bots.response_parser import encode_text
 from wukong.channel.commands import (
     LIST_DENY,
     OP_ADD,
@@ -33,6 +32,7 @@ from wukong.channel.commands import (
 )
 from wukong.channel.integrations.bot_queue import list_questions
 from wukong.channel.integrations.webhooks import NOTIFY, OFFLINE, pending_records
+from wukong.channel.messages.bot_answers import encode_text
 from wukong.channel.schema.formats import CHECKED_ANSWERS_FORMAT
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.channel.schema.rows import Settings, encode
@@ -548,7 +548,7 @@ async def test_over_the_limit_the_oldest_questions_are_dropped(monkeypatch: pyte
 
 
 async def test_too_long_a_stream_is_finished_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("wukong.bots.reply_writer.TEXT_LIMIT_BYTES", 10)
+    monkeypatch.setattr("wukong.bots.reply_writer.MAX_BOT_TEXT_BYTES", 10)
     go_on = asyncio.Event()
 
     async def answer(request: web.Request, question: dict[str, Any]) -> Answer:

@@ -37,6 +37,7 @@ from wukong.channel.messages.edits import request_digest
 from wukong.channel.permissions import SUCCESS, is_denied
 from wukong.channel.queries import channels_with_rows
 from wukong.channel.schema.effects import (
+    AnswerStateShown,
     BlocksChanged,
     Effect,
     EventPush,
@@ -51,6 +52,7 @@ from wukong.channel.schema.effects import (
     MessagesRemoved,
     Propagate,
     QuestionAdded,
+    QuestionStopped,
     SessionEnded,
     SessionStarted,
     WebhookAdded,
@@ -554,18 +556,36 @@ class ChannelEnvironment:
         random = Random(step.number)
         asked = [(uid, number) for uid, some in self.model.questions.items() for number in some]
         for uid, number in random.sample(asked, min(len(asked), random.choice((1, 1, 5)))):
-            channel = self.model.questions[uid][number][1]
+            _, channel, question = self.model.questions[uid][number]
             payload, goes_on = random.choice((None, b"yes", random.choice(MENTIONS))), random.random() < 0.4
             if payload is None:
                 goes_on = False
             answer = commands.AnswerQuestion(uid, number, payload, random.choice(("n1", "n2", "n3")), goes_on)
+            control = Random(step.number + number)
+            if control.random() < 0.15:
+                self._control_answer(step, control, answer, question.from_uid, channel)
             for _ in range(random.choice((1, 1, 2))):
                 self.propose(step.node, answer)
+            if control.random() < (0.6 if goes_on else 0.1):
+                self._control_answer(step, control, answer, question.from_uid, channel)
             if goes_on and random.random() < 0.5:
                 if self.model.settings.format >= 3 and random.random() < 0.3:
                     self.propose(step.node, commands.MuteInChannel(channel, uid, True, self.now_ms + 3_000))
                 end = {"payload": MENTIONS[0], "is_partial": False, "is_cut_off": random.random() < 0.3}
                 self.propose(step.node, msgspec.structs.replace(answer, **end))
+
+    def _control_answer(
+        self, step: Step, random: Random, answer: commands.AnswerQuestion, asker: str, channel: ChannelId
+    ) -> None:
+        """Show an answer's state and stop it, between two pieces of its text."""
+        uid, number = answer.uid, answer.client_msg_no
+        delta = commands.PostEvent(channel, number, "main", "d", "stream.delta", 2, channel.id, uid, text='"é"\n')
+        self.propose(step.node, delta)
+        named = channel if random.random() < 0.9 else LIVE_ROOM
+        self.propose(step.node, commands.ShowAnswerState(named, uid, answer.id, asker, random.randrange(4)))
+        stopper = asker if random.random() < 0.7 else random.choice(("alice", "bob"))
+        self.propose(step.node, commands.StopAnswer(named, uid, answer.id, stopper, random.choice((1, 1, 2))))
+        self.propose(step.node, msgspec.structs.replace(delta, kind=random.choice((2, 3, 4)), is_checked=True))
 
     def _tell(self, step: Step) -> None:
         random = Random(step.number)
@@ -678,6 +698,10 @@ class ChannelEnvironment:
                     seen.append(("extra", effect.channel, effect.extra, effect.message))
                 case QuestionAdded():
                     seen.append(("asked", effect.uid))
+                case QuestionStopped():
+                    seen.append(("stopped", *msgspec.structs.astuple(effect)))
+                case AnswerStateShown():
+                    seen.append(("state", *msgspec.structs.astuple(effect)))
                 case WebhookDelivered():
                     seen.append(("taken", effect.kind))
                 case IncarnationEnded():

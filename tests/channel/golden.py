@@ -21,11 +21,13 @@ from wukong.channel.commands import (
     encode_entry,
     encode_pack,
 )
-from wukong.channel.copies import COPY_SETTINGS
+from wukong.channel.copies import COPY_BOT, COPY_SETTINGS
 from wukong.channel.machine import apply_pack
-from wukong.channel.schema.effects import ChatChanged, ContentErased
-from wukong.channel.schema.rows import Settings, encode
+from wukong.channel.schema.effects import ChatChanged, ContentErased, Message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Bot, Settings, encode
 from wukong.channel.state import State
+from wukong.constants import FROM_BOT
 from wukong.store.overlay import Overlay
 
 SLOT = 3
@@ -72,6 +74,7 @@ CHAPTERS = (
     "golden_v11_imports.json",
     "golden_v12_members.json",
     "golden_v12_backups.json",
+    "golden_v12_bots.json",
 )
 
 
@@ -79,9 +82,43 @@ def _settings(version: int, log_format: int) -> PutCopy:
     return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=log_format)))
 
 
+_ROOM = ChannelId(2, "room with a bot")
+_ASKED = (1724552000164605952, 1724552000164605953, 1724552000164605954)
+"""The ids that the questions below get."""
+
+
+def _ask(text: bytes) -> Command:
+    return commands.SendMessage(_ROOM, False, "asker", text)
+
+
+def _bots_event(number: str, kind: int, text: str) -> Command:
+    event = (number, "main", text, commands.EVENT_TYPES[kind], kind, _ROOM.id, "sage")
+    return commands.PostEvent(_ROOM, *event, text=text, is_checked=True)
+
+
 NEW: list[list[Command]] = [
-    [_settings(18, 11), commands.RecordBackupCopy(NOW_MS - 2)],
-    [_settings(19, 12), commands.RecordBackupCopy(0), commands.RecordBackupCopy(NOW_MS - 1)],
+    [
+        _settings(20, 11),
+        PutCopy(COPY_BOT, 1 << 59, ["sage"], encode(Bot("http://127.0.0.1/answer"))),
+        commands.PutChannel(_ROOM, None, ["asker", "other", "sage"]),
+        *map(_ask, (b"first", b"second", b"third")),
+        commands.ShowAnswerState(_ROOM, "sage", _ASKED[0], "asker", commands.ANSWER_THINKING),
+        commands.StopAnswer(_ROOM, "sage", _ASKED[0], "asker", commands.CHECK_USER),
+        commands.AnswerQuestion("sage", _ASKED[0], b"without the flag", "a1"),
+        commands.RestoreMessages(_ROOM, [Message(1, 1, FROM_BOT, 0, "sage", "", 0, b"refused")]),
+    ],
+    [
+        _settings(21, 12),
+        commands.ShowAnswerState(_ROOM, "sage", _ASKED[1], "asker", commands.ANSWER_FAILED),
+        commands.AnswerQuestion("sage", _ASKED[1], b"", "a2", is_partial=True),
+        _bots_event("a2", commands.EVENT_DELTA, 'So "far"\n\x01\u00e9'),
+        commands.StopAnswer(_ROOM, "sage", _ASKED[1], "other", commands.CHECK_USER),
+        commands.StopAnswer(_ROOM, "sage", _ASKED[1], "asker", commands.CHECK_USER),
+        commands.StopAnswer(_ROOM, "sage", _ASKED[1], "asker", commands.CHECK_USER),
+        _bots_event("a2", commands.EVENT_SNAPSHOT, "late"),
+        commands.StopAnswer(_ROOM, "sage", _ASKED[2], "asker", commands.CHECK_VOUCHED),
+        commands.RestoreMessages(_ROOM, [Message(1, 1, FROM_BOT, 0, "sage", "", 0, b"accepted")]),
+    ],
 ]
 
 

@@ -6,6 +6,7 @@ caches. Members at a position are found by replaying the channel's history, and 
 it. Where the machine has a choice (message ids), the model checks the rule and then uses the machine's choice.
 """
 
+import json
 from dataclasses import replace
 from itertools import zip_longest
 
@@ -42,7 +43,7 @@ from wukong.channel.messages import bot_answers
 from wukong.channel.messages.deletion import restoring, retention
 from wukong.channel.messages.deletion.erasure_records import erasure_digest
 from wukong.channel.schema.effects import Change, Message
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, shown_id
 from wukong.channel.schema.replies import PostedEvent, Reply
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Replacement
@@ -243,6 +244,37 @@ class Model(Rooms, Blocks, Changes, Roles, Reports):
         append = commands.SendMessage(channel_id, False, uid, b"")
         recipients = self._recipients(self.channel(channel_id), append)
         self._add_message_event(append, partial.message, recipients, is_silent=is_silent)
+
+    def _is_open(self, command: commands.StopAnswer | commands.ShowAnswerState) -> bool:
+        asked = self.questions.get(command.uid, {}).get(command.id)
+        return asked is not None and asked[1] == command.channel
+
+    def _on_ShowAnswerState(self, command: commands.ShowAnswerState) -> Reply:
+        if command.state and not self._is_open(command):
+            return Reply(duplicate=True)
+        if (reason := self.answer_reason(command.channel, command.uid)) == OK:
+            self._effects.append(("state", *msgspec.structs.astuple(command)))
+        return Reply(reason)
+
+    def _on_StopAnswer(self, command: commands.StopAnswer) -> Reply:
+        channel_id, bot, number = command.channel, command.uid, command.id
+        if not self._is_open(command):
+            return Reply(duplicate=True)
+        if (reason := self.stop_reason(command, self.questions[bot][number][2])) != OK:
+            return Reply(reason)
+        if (partial := self._partial_answer(channel_id, (bot, number))) is None:
+            self._end_question(bot, number, None, is_silent=True)
+        else:
+            stream_no = partial.message.client_msg_no
+            text = self.message_streams.get((channel_id, stream_no), MessageStream()).lanes.get("main", Lane()).text
+            payload = json.dumps({"type": 1, "content": text}, ensure_ascii=False, separators=(",", ":"))
+            self._end_question(bot, number, payload.encode(), is_silent=True)
+            for lane, name, kind in (("main", "stream.cancel", 6), ("__finish__", "stream.finish", 7)):
+                event = (stream_no, lane, f"stop.{number}.{lane}", name, kind, shown_id(channel_id, bot), bot)
+                self._on_PostEvent(commands.PostEvent(channel_id, *event, occurred_at=self.now_ms))
+        self._effects.append(("stopped", channel_id, bot, number))
+        self._on_ShowAnswerState(commands.ShowAnswerState(channel_id, bot, number, command.asker, 0))
+        return Reply()
 
     def _on_DiscardQuestions(self, command: commands.DiscardQuestions) -> Reply:
         questions = self.questions.get(command.uid, {})
@@ -556,6 +588,8 @@ class Model(Rooms, Blocks, Changes, Roles, Reports):
         if (command.channel, command.client_msg_no) not in self.message_streams and self._is_late(command, newest):
             return Reply(256)
         stream = self.message_streams.get((command.channel, command.client_msg_no), MessageStream())
+        if command.is_checked and stream.finished and self.settings.format >= 12:
+            return Reply(256)
         old_lane = stream.lanes.get(command.event_key)
         lane = old_lane or Lane()
         is_delta = command.kind == 2

@@ -24,6 +24,7 @@ from tests.channel.model_state import (
 from wukong.channel import commands
 from wukong.channel.permissions import ONLY_MODERATORS_POST
 from wukong.channel.schema import replies
+from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import MESSAGE_LOCKED, NOT_A_MEMBER, NOT_FOUND, NOT_THE_AUTHOR, Reply
 from wukong.channel.schema.row_keys import channel_part
@@ -141,6 +142,19 @@ class Calls(ModelState):
             return replies.NOT_A_MODERATOR
         reason = self._sending_reason(channel, uid)
         return self._age_reason(channel, "edit_s", stored) if is_edit and reason == OK else reason
+
+    def stop_reason(self, command: commands.StopAnswer, question: Message) -> int:
+        """Judge a user who stops the answer to a question."""
+        channel, uid, seq = self.channel(command.channel), command.asker, question.message_seq
+        if seq and channel.is_gone(False, seq):
+            return NOT_FOUND
+        is_vouched = command.check == commands.CHECK_VOUCHED and channel.id.type not in (PERSON, AGENT)
+        if not is_vouched and not channel.has_member(uid):
+            return NOT_A_MEMBER
+        if 0 < seq <= max(channel.forgotten_upto(uid), channel.hidden_upto(uid)):
+            return NOT_FOUND
+        is_of_former_holder = seq <= channel.forgotten_after.get(uid, -1)
+        return NOT_THE_AUTHOR if question.from_uid != uid or is_of_former_holder else OK
 
     def _age_reason(self, channel: Channel, rule: str, stored: Stored) -> int:
         if rule not in channel.rules:

@@ -15,7 +15,7 @@ _ADDED_COMMANDS = {
     9: "SetChat",
     10: "AddOfflineEvent BlockUser CountReport SetModerators SetChatRules SetChatData MuteAsModerator",
     11: "DismissReports ImportHistory ImportTombstones RecordBackup RecordErasure SetInstallationId UndeleteMessages",
-    12: "RecordBackupCopy",
+    12: "RecordBackupCopy ShowAnswerState StopAnswer",
 }
 _FIRST_FORMATS = {name: log_format for log_format, names in _ADDED_COMMANDS.items() for name in names.split()}
 

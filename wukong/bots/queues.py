@@ -20,6 +20,10 @@ class ChatQueue:
     first: Suspect = field(default_factory=Suspect)
     """The failures of the first question."""
     timer: asyncio.TimerHandle | None = None
+    attempt: asyncio.Task[None] | None = None
+    """The task that is sending a question."""
+    attempt_id: int = 0
+    """The question of the last attempt."""
 
 
 class BotQueues:

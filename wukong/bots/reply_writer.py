@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from wukong.bots.question import reply_client_msg_no
-from wukong.bots.response_parser import BadResponse, encode_text, parse_text
+from wukong.bots.response_parser import BadResponse, parse_text
 from wukong.channel.commands import (
     EVENT_CLOSE,
     EVENT_DELTA,
@@ -21,22 +21,19 @@ from wukong.channel.commands import (
 )
 from wukong.channel.integrations import bot_queue
 from wukong.channel.integrations.bot_queue import Question
-from wukong.channel.messages.bot_answers import unfinished_answer
-from wukong.channel.messages.streams import FINISH_LANE, MAIN_LANE, read_event_meta
+from wukong.channel.messages.bot_answers import encode_text, unfinished_answer, written_text
+from wukong.channel.messages.streams import FINISH_LANE, MAIN_LANE
 from wukong.channel.permissions import SUCCESS
 from wukong.channel.schema.ids import shown_id
 from wukong.channel.schema.replies import EVENT_LATE
 from wukong.channel.schema.replies import Reply as LogReply
-from wukong.channel.schema.row_keys import channel_part
 from wukong.errors import TooMuchToWrite, Unavailable
-from wukong.limits import KIB, MAX_EVENT_LANE_BYTES
+from wukong.limits import KIB, MAX_BOT_TEXT_BYTES
 from wukong.node.node import Node
 from wukong.protocol.reasons import reason_text
 
 CHUNK_CHARS: Final = 32 * KIB
 """Longer chunks of text are split into several events."""
-TEXT_LIMIT_BYTES: Final = 128 * KIB
-"""Of a streamed answer. It fits into one event, even with all characters escaped in JSON."""
 CUT_OFF: Final = "the bot may no longer write in this chat"
 _EMPTY_TEXT = encode_text("")
 
@@ -84,8 +81,8 @@ class ReplyWriter:
     def buffer(self, text: str) -> None:
         """Collect a chunk of a bot's streamed text in memory without showing it. Raises BadResponse if too long."""
         self._size += len(text.encode())
-        if self._size > TEXT_LIMIT_BYTES:
-            raise BadResponse(f"its answer has more than {TEXT_LIMIT_BYTES} bytes")
+        if self._size > MAX_BOT_TEXT_BYTES:
+            raise BadResponse(f"its answer has more than {MAX_BOT_TEXT_BYTES} bytes")
         self._text.append(text)
 
     async def stream(self, text: str) -> None:
@@ -119,12 +116,7 @@ class ReplyWriter:
         await self._complete(encode_text(text), None if text == written else text, error)
 
     def _written_text(self) -> str:
-        part = channel_part(self.question.channel)
-        meta = read_event_meta(
-            self._node.states[self._slot], part, self.client_msg_no, content_limit_bytes=MAX_EVENT_LANE_BYTES
-        )
-        lane = next((view for view in meta.lanes if view.key == MAIN_LANE), None) if meta is not None else None
-        return "" if lane is None or lane.content is None else lane.content.data.decode()
+        return written_text(self._node.states[self._slot], self.question.channel, self.client_msg_no)
 
     def _has_message(self) -> bool:
         """Whether the message of the answer exists, possibly created by another node or before a restart."""

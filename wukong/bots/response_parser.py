@@ -91,11 +91,6 @@ def parse_payload(body: bytes) -> bytes | None:
         raise BadResponse('it answers something else than {"payload": {…}}, {"payload": "BASE64"} or {}') from None
 
 
-def encode_text(text: str) -> bytes:
-    """Encode a text as the payload of a text message."""
-    return msgspec.json.encode({"type": 1, "content": text})
-
-
 def parse_text(payload: bytes) -> str | None:
     """Read the text of a text message's payload; None for any other payload."""
     try:

@@ -11,19 +11,23 @@ import random
 from collections import Counter
 from collections.abc import Coroutine, Sequence
 from functools import partial
+from itertools import islice
 from typing import Any, Final, Protocol
 
 import msgspec
 
+from wukong.bots.answer_states import AnswerStates
 from wukong.bots.pre_send_hooks import check_answer, is_answer_checked
 from wukong.bots.program_client import ProgramClient, Unreachable
 from wukong.bots.question import BotQuestion, build_question, encode_question
 from wukong.bots.queues import BotQueues, ChatQueue
 from wukong.bots.reply_writer import AlreadyAnswered, ReplyRefused, ReplyWriter
-from wukong.bots.response_parser import BadResponse, encode_text
-from wukong.channel.commands import DiscardQuestions
+from wukong.bots.response_parser import BadResponse
+from wukong.channel.commands import ANSWER_FAILED, ANSWER_THINKING, ANSWER_WRITING, DiscardQuestions
 from wukong.channel.integrations import bot_queue, bots
+from wukong.channel.messages.bot_answers import encode_text
 from wukong.channel.messages.messages import ERASED
+from wukong.channel.schema.effects import QuestionStopped
 from wukong.channel.schema.replies import Reply as LogReply
 from wukong.channel.users.presence import sessions_of
 from wukong.constants import LEVEL_MASTER
@@ -67,8 +71,10 @@ RETRY_LIMIT_S: Final = 30.0
 LOG_INTERVAL_S: Final = 60.0
 _READ_COUNT = 100
 _LOG_PAUSE_S = 0.5
+_OUTAGE_CHATS_COUNT = 50
+"""Waiting chats that are shown an outage after each failed attempt to reach the program, the newest first."""
 
-ANSWERED, SILENT, FAILED, DROPPED = "answered", "silent", "failed", "dropped"
+ANSWERED, SILENT, FAILED, DROPPED, STOPPED = "answered", "silent", "failed", "dropped", "stopped"
 
 
 class PluginReceiver(Protocol):
@@ -115,6 +121,7 @@ class Bots:
         # For signatures; empty for none.
         self.secret = ""
         self._programs = ProgramClient(payload_limit_bytes)
+        self._states = AnswerStates(node)
         self._led_slots: set[int] = set()
         # Slots that this node has just begun to lead.
         self._starting_slots: set[int] = set()
@@ -149,6 +156,21 @@ class Bots:
             bot.unread_slots[slot] = None
             asyncio.get_running_loop().call_soon(self._schedule, bot)
 
+    def question_stopped(self, slot: int, stopped: QuestionStopped) -> None:
+        """Called when a user has closed their question: cancels its request, and lets the chat's next one go."""
+        if slot not in self._led_slots:
+            return
+        self.counts[STOPPED] += 1
+        bot = self._bots.get(stopped.uid)
+        if bot is None or (queue := bot.queues.get(stopped.channel)) is None:
+            return
+        # The queue's next attempt finds the question closed, and removes it.
+        if queue.attempt is not None and queue.attempt_id == stopped.question_id:
+            queue.attempt.cancel()
+        if queue.timer is not None and queue.ids and queue.ids[0] == stopped.question_id:
+            queue.timer.cancel()
+            self._retry_later(bot, queue, 0)
+
     def leadership_changed(self, slot: int, is_leader: bool) -> None:
         """Start or stop answering the questions of a slot whose leader has changed."""
         if is_leader and not self._is_closed and slot not in self._led_slots and slot not in self._starting_slots:
@@ -159,6 +181,7 @@ class Bots:
             self._starting_slots.discard(slot)
             for task in [task for task, task_slot in self._tasks.items() if task_slot == slot]:
                 task.cancel()
+            self._states.discard_slot(slot)
             for bot in self._bots.values():
                 bot.discard_slot(slot)
 
@@ -193,9 +216,9 @@ class Bots:
             queue = next(iter(bot.ready))
             del bot.ready[queue]
             bot.in_flight += 1
-            self._start_task(queue.slot, self._answer(bot, queue)).add_done_callback(
-                partial(self._on_answered, bot, queue)
-            )
+            queue.attempt_id = queue.ids[queue.index]
+            queue.attempt = self._start_task(queue.slot, self._answer(bot, queue))
+            queue.attempt.add_done_callback(partial(self._on_answered, bot, queue))
         if not (bot.queues or bot.unread_slots or bot.in_flight) and self._bots.get(bot.uid) is bot:
             del self._bots[bot.uid]
 
@@ -209,6 +232,8 @@ class Bots:
                 queue.timer.cancel()
                 queue.timer, queue.index = None, len(queue.ids) - 1
                 bot.ready[queue] = None
+            if bot.unreachable_count and len(queue.ids) == 1:
+                self._show_failure(bot, queue, question_id)
         if len(found) == _READ_COUNT:
             bot.unread_slots[slot] = None
         stored = bot_queue.read_queue(state, bot.uid)
@@ -228,9 +253,12 @@ class Bots:
     def _on_answered(self, bot: BotQueues, queue: ChatQueue, task: asyncio.Task[None]) -> None:
         del self._tasks[task]
         bot.in_flight -= 1
+        queue.attempt = None
+        self._states.end_if_closed(bot.uid, queue.attempt_id)
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("sending a question to a bot failed; trying again", exc_info=error)
             self._retry_later(bot, queue, RETRY_LIMIT_S)
+            self._show_failure(bot, queue, queue.attempt_id)
         if bot.queues.get(queue.channel) is queue and queue.timer is None:
             if queue.ids:
                 bot.ready[queue] = None  # after the other chats
@@ -251,7 +279,7 @@ class Bots:
 
     async def _answer(self, bot: BotQueues, queue: ChatQueue) -> None:
         """Make one attempt to have a bot answer a chat's next message: store the answer, or handle the failure."""
-        question = bot_queue.find_question(self._node.states[queue.slot], bot.uid, queue.ids[queue.index])
+        question = bot_queue.find_question(self._node.states[queue.slot], bot.uid, queue.attempt_id)
         if question is None:
             bot.finish(queue)
             return
@@ -265,6 +293,7 @@ class Bots:
             async with asyncio.timeout(ANSWER_TIMEOUT_S):
                 outcome = await self._request_answer(bot, queue.slot, question, reply)
         except Unreachable as fault:
+            self._show_failure(bot, queue, question.id)
             if fault.is_response:
                 await self._record_failure(bot, queue, reply, str(fault), is_unavailable=True)
             else:
@@ -280,6 +309,7 @@ class Bots:
             bot.finish(queue)
         except (BadResponse, TimeoutError) as fault:
             await self._record_failure(bot, queue, reply, str(fault) or f"no end within {ANSWER_TIMEOUT_S:.0f} s")
+            self._show_failure(bot, queue, question.id)
         except WukongError:
             # The slot has no leader at the moment.
             self._retry_later(bot, queue, _LOG_PAUSE_S)
@@ -308,14 +338,20 @@ class Bots:
         body = encode_question(request)
         headers = signed_headers(self.secret, self._clock.now_ms() // 1000, reply.client_msg_no, body)
         is_checked = is_answer_checked(self._pre_send_hooks, reply)
+        show_state = partial(self._states.show, slot, bot.uid, question.id)
+        if question.answer_seq:
+            # An earlier leader has begun the answer, and its asker must be able to stop it.
+            show_state(ANSWER_WRITING)
         async with self._programs.request(program.url, body, headers) as answer:
             if not answer.is_stream:
                 return await self._store_answer(reply, await answer.payload(), is_checked=is_checked)
+            show_state(ANSWER_WRITING if question.answer_seq else ANSWER_THINKING)
             async for text in answer.texts():
                 if program.is_whole or is_checked:
                     reply.buffer(text)
                 else:
                     await reply.stream(text)
+                    show_state(ANSWER_WRITING)
                     await asyncio.sleep(CHUNK_INTERVAL_S)
         if not reply.is_started:
             payload = encode_text(reply.text) if reply.text else None
@@ -343,11 +379,18 @@ class Bots:
 
     # -- failures --
 
+    def _show_failure(self, bot: BotQueues, queue: ChatQueue, question_id: int) -> None:
+        if queue.slot in self._led_slots:
+            self._states.show(queue.slot, bot.uid, question_id, ANSWER_FAILED)
+
     def _record_outage(self, bot: BotQueues, why: str) -> None:
         self._record_error(bot, why)
         if bot.retry_timer is not None:
             return  # several requests of the same outage count once
         bot.unreachable_count += 1
+        # These chats get no attempt of their own for a long time.
+        for queue in islice(reversed(bot.ready), _OUTAGE_CHATS_COUNT):
+            self._show_failure(bot, queue, queue.ids[0])
         delay_s = backoff_s(bot.unreachable_count, RETRY_FIRST_S, RETRY_LIMIT_S, self._rng)
         bot.retry_timer = asyncio.get_running_loop().call_later(delay_s, self._end_pause, bot)
 
@@ -402,7 +445,7 @@ class Bots:
         return [each for each in failing if each.since_s >= FAILING_NOTICE_S]
 
     def metrics(self) -> list[MetricSpec]:
-        outcomes = (ANSWERED, SILENT, FAILED, DROPPED)
+        outcomes = (ANSWERED, SILENT, FAILED, DROPPED, STOPPED)
         return [
             counter(
                 "wukong_bot_questions",

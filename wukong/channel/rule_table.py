@@ -22,7 +22,17 @@ from wukong.channel.members import (
     slow_mode,
     temporary_members,
 )
-from wukong.channel.messages import bot_answers, changes, edits, imports, pins, reactions, sending, streams
+from wukong.channel.messages import (
+    answer_control,
+    bot_answers,
+    changes,
+    edits,
+    imports,
+    pins,
+    reactions,
+    sending,
+    streams,
+)
 from wukong.channel.messages.deletion import erasure_records, restoring, retention
 from wukong.channel.permissions import SYSTEM_ERROR
 from wukong.channel.rules.bounds import NOTHING, Bound, own_rows

@@ -46,7 +46,9 @@ class CoreClient:
         self._transport.send(messages.SendRequest(number, received_at, packet))
 
     def request_hints(self, number: int, request: HintsSwitch) -> None:
-        self._transport.send(messages.HintsRequested(number, request.enabled, request.chats, request.blocks))
+        self._transport.send(
+            messages.HintsRequested(number, request.enabled, request.chats, request.blocks, request.answers)
+        )
 
     def call(self, number: int, call: ClientCall) -> None:
         self._transport.send(messages.CallRequest(number, call.request_id, call.name, call.body))

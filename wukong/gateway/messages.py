@@ -100,6 +100,7 @@ class HintsRequested(_Message, tag=9):
     enabled: bool
     chats: bool = False
     blocks: bool = False
+    answers: bool = False
 
 
 class CallRequest(_Message, tag=10):

@@ -23,6 +23,9 @@ CHAT_CHANGED: Final = "chat_changed"
 BLOCKS_CHANGED: Final = "blocks_changed"
 """Wukong's own hint about the list of users whom the user has blocked."""
 
+ANSWER_STATE: Final = "answer_state"
+"""Wukong's own event about a bot's unfinished answer (docs/bots.md)."""
+
 _REQUEST_LIMIT_BYTES: Final = 128
 
 
@@ -34,6 +37,8 @@ class HintsSwitch(msgspec.Struct, frozen=True, gc=False):
     """Also CHAT_CHANGED. Older clients take an unknown event for a part of a stream."""
     blocks: bool = False
     """Also BLOCKS_CHANGED, which the clients of version 0.5 do not know."""
+    answers: bool = False
+    """Also ANSWER_STATE, which the clients of version 0.7 do not know."""
 
 
 class Hint(msgspec.Struct, frozen=True, gc=False):
@@ -47,6 +52,20 @@ class Hint(msgspec.Struct, frozen=True, gc=False):
     message_id: str
     message_seq: str
     version: str
+
+
+class AnswerState(msgspec.Struct, frozen=True, gc=False):
+    """Data of the EVENT ANSWER_STATE."""
+
+    channel_id: str
+    """As the receiving user names the channel."""
+    channel_type: int
+    bot_uid: str
+    message_id: str
+    """Of the question."""
+    state: str
+    is_asker: bool
+    """The receiving user has sent the question."""
 
 
 _decode_switch = msgspec.json.Decoder(HintsSwitch).decode
@@ -82,6 +101,11 @@ def chat_changed_event(channel_id: str, channel_type: int, at_ms: int) -> Event:
 def blocks_changed_event(at_ms: int) -> Event:
     """Build the EVENT that tells a client to read the user's blocks again."""
     return Event(f"{BLOCKS_CHANGED}.{at_ms}", BLOCKS_CHANGED, at_ms, b"{}")
+
+
+def answer_state_event(state: AnswerState, at_ms: int) -> Event:
+    """Build the EVENT that tells a client how far a bot is with its answer to a question."""
+    return Event(f"{ANSWER_STATE}.{state.message_id}.{at_ms}", ANSWER_STATE, at_ms, msgspec.json.encode(state))
 
 
 def hint_event(hint: Hint, at_ms: int, event_type: str = UPDATED) -> Event:

@@ -28,6 +28,7 @@ declare const ROW_FIELDS: {
 declare const OPEN_FIELDS: {
     readonly messages: readonly [];
     readonly pins: readonly [];
+    readonly pendingAnswers: readonly [];
     readonly isLoaded: false;
     readonly hasOlder: false;
     readonly hasNewer: false;

@@ -4,6 +4,7 @@ export type { ChatSwitches } from "./client/answers.js";
 export type { Backend } from "./client/calls.js";
 export { GROUP, PERSON } from "./client/channel.js";
 export type { Chat, MemberPage, MutePage, Presence, ReportPage } from "./client/chats/chat.js";
+export type { PendingAnswer } from "./client/chats/pending-answers.js";
 export type { Rules } from "./client/chats/rules.js";
 export { getSwitches, setSwitch } from "./client/chats/switches.js";
 export { type ClientOptions, type SearchPage, WukongClient } from "./client/client.js";

@@ -43,6 +43,7 @@ const ROW_FIELDS = {
 const OPEN_FIELDS = {
   messages: [],
   pins: [],
+  pendingAnswers: [],
   isLoaded: false,
   hasOlder: false,
   hasNewer: false,

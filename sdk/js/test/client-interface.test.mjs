@@ -98,7 +98,7 @@ timedTest("a client asks for the hints that it needs", async () => {
   for (const [options, expected] of [
     [{}, []],
     [{ hints: true }, [{ enabled: true }]],
-    [LOGIN, [{ enabled: true, chats: true, blocks: true }]],
+    [LOGIN, [{ enabled: true, chats: true, blocks: true, answers: true }]],
   ]) {
     const { server } = await startWithoutChats(options);
     assert.deepEqual(

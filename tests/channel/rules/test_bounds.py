@@ -37,6 +37,7 @@ TIDYING = {
     commands.EditMessage: EXPIRED_ROWS,
     # A lane has at most 160 pieces.
     commands.PostEvent: (bounds.rows(164, LONGEST_IDS_BYTES) + bounds.content(2 * MAX_EVENT_LANE_BYTES)) * 4,
+    commands.StopAnswer: (bounds.rows(164, LONGEST_IDS_BYTES) + bounds.content(2 * MAX_EVENT_LANE_BYTES)) * 5,
     commands.EraseStream: EXPIRED_ROWS,
     commands.EraseMessages: EXPIRED_ROWS * retention.MESSAGES_PER_COMMAND,
     commands.TrimMessages: EXPIRED_ROWS * retention.MESSAGES_PER_COMMAND,

@@ -283,3 +283,14 @@ test("a server without /user/call is named as the cause", async () => {
 test("the online status of no users is an empty list", async () => {
   assert.deepEqual(await api.userOnlinestatus([]), []);
 });
+
+test("the rules judge the stop of a bot's answer by its question", async () => {
+  const chat = group("stopping");
+  await api.channel({ ...chat, subscribers: ["ann", "ben"] });
+  const { data } = await api.messageSend({ ...chat, from_uid: "ann", payload: "why?" });
+  const body = { ...chat, message_id: data.message_idstr, bot_uid: "helper" };
+  const allow = ({ call, message }) => call === "stop_answer" && message.from_uid === "ann";
+  await createBackend(api, "ann", { allow })("stop_answer", body);
+  await assert.rejects(createBackend(api, "ann", { allow: () => false })("stop_answer", body), { code: "not_allowed" });
+  await assert.rejects(createBackend(api, "ben")("stop_answer", body), { code: "not_author" });
+});

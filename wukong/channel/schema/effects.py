@@ -221,6 +221,24 @@ class QuestionAdded(msgspec.Struct, frozen=True, gc=False):
     uid: str
 
 
+class QuestionStopped(msgspec.Struct, frozen=True, gc=False):
+    """Effect: a user has stopped the answer to their question, so the slot's leader cancels its request."""
+
+    channel: ChannelId
+    uid: str
+    question_id: int
+
+
+class AnswerStateShown(msgspec.Struct, frozen=True, gc=False):
+    """Effect: tell the clients that want it how far the bot `uid` is with a question. state: an ANSWER_* number."""
+
+    channel: ChannelId
+    uid: str
+    question_id: int
+    asker: str
+    state: int
+
+
 class MessagesRemoved(msgspec.Struct, frozen=True, gc=False):
     """Effect: retention deleted messages, or their contents were erased. For disk compaction and the search index."""
 
@@ -296,6 +314,8 @@ Effect = (
     | WebhookAdded
     | WebhookDelivered
     | QuestionAdded
+    | QuestionStopped
+    | AnswerStateShown
     | MessagesRemoved
     | ContentErased
     | MessageCompleted

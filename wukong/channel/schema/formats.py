@@ -198,3 +198,6 @@ BACKUP_COPY_FORMAT = 12
 """Slot 0 has the time of the last backup that was copied to another machine. Command 88."""
 BOT_FLAG_FORMAT = 12
 """A bot's messages get the flag FROM_BOT. Restores with it are invalid in older formats."""
+ANSWER_CONTROL_FORMAT = 12
+"""Clients see the state of a bot's answer, and its asker can stop it. A bot's events after the end of its stream are
+ignored. Commands 89 and 90."""

@@ -124,7 +124,7 @@ class GatewayPool:
                 ack.session, ack.place
             ),
             messages.HintsRequested: lambda gateway, request: self._sessions.set_hints(
-                request.session, HintsSwitch(request.enabled, request.chats, request.blocks)
+                request.session, HintsSwitch(request.enabled, request.chats, request.blocks, request.answers)
             ),
             messages.CallRequest: lambda gateway, request: self._sessions.calls.handle(
                 request.session, ClientCall(request.request_id, request.name, request.body)

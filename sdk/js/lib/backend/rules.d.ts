@@ -13,7 +13,7 @@ export interface Access {
     /** Absent for session, logout, conversations, commands, block, unblock, blocked, and a search in all chats. */
     channelId?: string;
     channelType?: number;
-    /** For edit, recall, react, pin, unpin, report and dismiss. */
+    /** For edit, recall, react, pin, unpin, report and dismiss. For stop_answer: the question. */
     message?: MessageShape;
     /** For block and unblock: the other user. */
     blockedUid?: string;

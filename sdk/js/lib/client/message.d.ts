@@ -36,6 +36,8 @@ export interface Message extends CheckedContent {
     readonly isStreaming: boolean;
     /** Set if its stream has broken off, so that `text` is incomplete: the writer's error, or else "error" or "cancelled". */
     readonly streamError?: string | undefined;
+    /** A bot's answer was stopped, so `text` is what it had written by then. It has no `streamError`. */
+    readonly isStopped?: boolean | undefined;
     /** 0 until the message is edited, recalled or erased. */
     readonly version: number;
     readonly updatedAtMs?: number;

@@ -38,6 +38,8 @@ export interface Message extends CheckedContent {
   readonly isStreaming: boolean;
   /** Set if its stream has broken off, so that `text` is incomplete: the writer's error, or else "error" or "cancelled". */
   readonly streamError?: string | undefined;
+  /** A bot's answer was stopped, so `text` is what it had written by then. It has no `streamError`. */
+  readonly isStopped?: boolean | undefined;
   /** 0 until the message is edited, recalled or erased. */
   readonly version: number;
   readonly updatedAtMs?: number;
@@ -122,6 +124,8 @@ export function withStoredTime(message: Message): Message {
 /** Converts a row of the chat `channelId`, without its reactions, pin and read counts. */
 export function parseRow(row: MessageShape, channelId: string, channelType: number): MessageFields {
   const isRemoved = row.revoke === 1;
+  const streamError = isRemoved ? undefined : findStreamError(row);
+  const isStopped = Boolean(row.bot) && streamError === "cancelled";
   return {
     messageId: row.message_idstr,
     messageSeq: Number(row.message_seq),
@@ -136,9 +140,10 @@ export function parseRow(row: MessageShape, channelId: string, channelType: numb
     revoker: row.revoker ?? "",
     isStreaming: Boolean(row.event_meta) && !row.event_meta?.completed && !row.end && !isRemoved,
     streamed: row.stream_data && !isRemoved ? decodeText(row.stream_data) : undefined,
-    streamError: isRemoved ? undefined : findStreamError(row),
+    streamError: isStopped ? undefined : streamError,
+    // The field stays, so that the row of a recalled answer overwrites it.
+    ...(row.bot && { isBot: true, isStopped: isStopped || undefined }),
     ...(row.updated_at_ms && { updatedAtMs: row.updated_at_ms }),
-    ...(row.bot && { isBot: true }),
     ...(row.locked && { isLocked: true }),
     ...(row.header.sync_once && { isCommand: true }),
   };

@@ -45,6 +45,14 @@ interface EventData extends Ready {
   channel_type: number;
   message_seq?: string;
   from_uid?: string;
+  /** Only the server's "answer_state" has it, and no stream's event with that type. */
+  bot_uid?: string;
+}
+
+interface AnswerStateData extends EventData {
+  message_id: string;
+  state: string;
+  is_asker: boolean;
 }
 
 export function onRecv({ connection, list, commands, emit }: Recipients, params: RecvParams): void {
@@ -95,6 +103,9 @@ export function onEvent(
     blocks.refresh();
     // Only the server knows in which chats the change hides or reveals a mention.
     list.entries.scheduleFullSync();
+  } else if (type === "answer_state" && fields.bot_uid) {
+    const { message_id: questionId, state, is_asker: isAsker } = fields as AnswerStateData;
+    list.chat(channelId, channelType).onAnswerState(fields.bot_uid, questionId, state, isAsker);
   } else if (messageHint || type === "chat_changed") {
     if (list.isEnabled) {
       void list.chat(channelId, channelType).onHint(messageHint ?? "chat_changed", Number(fields.message_seq));

@@ -1,5 +1,6 @@
 /** The open chat: its header, pins, messages and message field, and the panel beside them. */
 import type { Chat } from "../wukong-client.js";
+import { drawAnswerLines, listTypists } from "./answer-lines.js";
 import { Composer } from "./composer/composer.js";
 import type { Context } from "./context.js";
 import { h, type VNode } from "./dom.js";
@@ -58,6 +59,7 @@ export class Conversation {
       h("slot", { name: "header" }, drawHeader(this.#context, this.chat, this.panel)),
       this.#pins.draw(),
       this.messages.draw(),
+      drawAnswerLines(this.#context, this.chat),
       h("p.typing.clipped", {}, this.#describeTyping()),
       h("slot", { name: "footer" }),
       this.#composer.draw(),
@@ -72,7 +74,9 @@ export class Conversation {
 
   #describeTyping(): string {
     const { words } = this.#context;
-    const names = this.chat.typing.slice(0, TYPISTS_LIMIT_COUNT).map((uid) => words.nameUser(uid));
+    const names = listTypists(this.chat)
+      .slice(0, TYPISTS_LIMIT_COUNT)
+      .map((uid) => words.nameUser(uid));
     return names.length > 0
       ? words.get(names.length > 1 ? "manyTyping" : "oneTyping", { names: names.join(", ") })
       : "";

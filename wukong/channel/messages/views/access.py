@@ -74,10 +74,13 @@ class Action(Enum):
     """Mute another member for a time, lift that, or list the muted members."""
     REVIEW_REPORTS = auto()
     """List the reported messages, or dismiss the reports of one."""
+    STOP_ANSWER = auto()
+    """Stop a bot's answer to the user's own message."""
 
 
 MODERATOR_ACTIONS: Final = {Action.RECALL: Action.RECALL_AS_MODERATOR, Action.PIN: Action.PIN_AS_MODERATOR}
 """The rows that judge the same change if a user makes it by their role."""
+_AUTHOR_ACTIONS: Final = (Action.EDIT, Action.RECALL, Action.STOP_ANSWER)
 
 
 class Access(ChatView, gc=False, kw_only=True):
@@ -104,9 +107,10 @@ class Access(ChatView, gc=False, kw_only=True):
         """SUCCESS, or the reason for which the user is refused an action. message: the one that it would change."""
         if not self.is_member:
             return NOT_A_MEMBER
-        if message is not None and message.message_seq < self.oldest_seq:
+        # A question to a bot has the seq 0 if it is not stored.
+        if message is not None and 0 < message.message_seq < self.oldest_seq:
             return NOT_FOUND
-        if message is not None and action in (Action.EDIT, Action.RECALL) and not self._is_author(message):
+        if message is not None and action in _AUTHOR_ACTIONS and not self._is_author(message):
             return NOT_THE_AUTHOR
         if message is not None and action in (Action.EDIT, Action.RECALL) and message.flags & LOCKED:
             return MESSAGE_LOCKED
@@ -259,8 +263,8 @@ def _peer_wrote(access: Access) -> int:
 _GROUP_COLUMN: Final = 1
 _COLUMNS: Final = {PERSON: 0, CUSTOMER_SERVICE: 2, VISITORS: 2, LIVE: 3, TEMP: 3, AGENT: 4}
 
-# Only members may do anything, and EDIT and RECALL are only for a message's author, within the chat's time limits
-# (Access.check).
+# Only members may do anything. EDIT, RECALL and STOP_ANSWER are only for a message's author, the first two within the
+# chat's time limits (Access.check).
 # fmt: off
 _TABLE: Final[dict[Action, tuple[Callable[[Access], int], ...]]] = {
     #                            1 person     2 group      3 service    9 live       11 agent
@@ -282,5 +286,6 @@ _TABLE: Final[dict[Action, tuple[Callable[[Access], int], ...]]] = {
     Action.PIN_AS_MODERATOR:    (_no,         _mod_sends,  _mod_sends,  _mod_sends,  _no),
     Action.MUTE:                (_no,         _moderator,  _moderator,  _moderator,  _no),
     Action.REVIEW_REPORTS:      (_no,         _reviewer,   _reviewer,   _reviewer,   _no),
+    Action.STOP_ANSWER:         (_yes,        _yes,        _yes,        _yes,        _yes),
 }
 # fmt: on

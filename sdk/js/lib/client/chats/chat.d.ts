@@ -4,6 +4,7 @@ import { type Message } from "../message.js";
 import type { SendOptions, Sent } from "../outbox/sending.js";
 import type { PickedFile } from "../picked-file.js";
 import type { Profile } from "../profiles.js";
+import { type PendingAnswer } from "./pending-answers.js";
 import { type Rules } from "./rules.js";
 export interface MemberPage {
     /** Up to 200, sorted. */
@@ -83,10 +84,14 @@ export declare class Chat {
     retry({ clientMsgNo }: Message): Promise<Sent>;
     /** Removes a message that is not stored, and ends its upload. If it is already on its way, it may still arrive. */
     discard({ clientMsgNo }: Message): void;
-    /** The uids of the other users who are typing. */
+    /** The uids of the other users who are typing, and of the bots that are thinking. */
     get typing(): readonly string[];
     /** Call it at every key; it sends at most one command in 3 seconds. */
     sendTyping(): void;
+    /** The answers that bots are working on, oldest first. In a large chat, only those to the user's own questions. */
+    get pendingAnswers(): readonly PendingAnswer[];
+    /** Stops a bot's answer to the user's own message, and keeps its text so far. An answer that has ended stays as it is. */
+    stopAnswer({ botUid, questionId }: Pick<PendingAnswer, "botUid" | "questionId">): Promise<void>;
     /** Pass the message as the user saw it: if it has changed since, the error has the code "version_conflict". */
     edit(message: Message | SeenMessage, content: Content): Promise<void>;
     recall(message: StoredMessage): Promise<void>;

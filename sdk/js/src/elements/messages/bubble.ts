@@ -98,6 +98,7 @@ function drawMeta(context: Context, message: Message): VNode {
     message.isPinned && drawIcon("pin", words.get("pinned")),
     message.version > 0 && !isRemoved && h("span", {}, words.get("edited")),
     message.streamError && h("span", {}, words.get("incomplete")),
+    message.isStopped && h("span", {}, words.get("answerStopped")),
     h("span", {}, words.formatTime(message.timestamp)),
     progress && drawIcon(progress.icon, progress.label),
   );

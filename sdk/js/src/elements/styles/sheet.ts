@@ -1,4 +1,5 @@
 /** The style sheet that all elements of a document share. Unlike a <style>, a constructed one passes a strict security policy. */
+import answers from "./answers.css";
 import base from "./base.css";
 import bubble from "./bubble.css";
 import composer from "./composer.css";
@@ -15,7 +16,7 @@ export function getStyleSheets(owner: Document): CSSStyleSheet[] {
   let sheet = sheets.get(owner);
   if (!sheet && owner.defaultView) {
     sheet = new owner.defaultView.CSSStyleSheet();
-    sheet.replaceSync([base, frame, messages, bubble, markdown, composer, menu, panels].join(""));
+    sheet.replaceSync([base, frame, answers, messages, bubble, markdown, composer, menu, panels].join(""));
     sheets.set(owner, sheet);
   }
   return sheet ? [sheet] : [];
