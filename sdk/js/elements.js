@@ -2431,6 +2431,35 @@ function isRefusal(error) {
   return hasStatus(error, 400, 403);
 }
 
+// src/elements/messages/positions.ts
+function findIndexFrom(messages, seq) {
+  let [low, high] = [0, messages.length];
+  while (low < high) {
+    const middle = low + high >> 1;
+    if ((messages[middle]?.messageSeq || Infinity) < seq) {
+      low = middle + 1;
+    } else {
+      high = middle;
+    }
+  }
+  return low;
+}
+function locate(messages, { key, messageSeq }) {
+  const index = findIndexFrom(messages, messageSeq || Infinity);
+  if (messages[index]?.key === key) {
+    return index;
+  }
+  const ownIndex = messages.findLastIndex((each) => each.key === key);
+  return ownIndex >= 0 ? ownIndex : Math.min(messageSeq ? index : Infinity, messages.length - 1);
+}
+function findCurrent(messages, message) {
+  const found = messages[locate(messages, message)];
+  return found?.key === message.key ? found : void 0;
+}
+function findLastStored(messages) {
+  return messages.findLast((each) => each.messageSeq > 0);
+}
+
 // src/elements/panels/paged-list.ts
 var PagedList = class {
   items = [];
@@ -2590,12 +2619,8 @@ function toHitKey({ channelType, channelId, messageSeq }) {
   return `${channelType} ${messageSeq} ${channelId}`;
 }
 function findLoaded({ messages }, { messageSeq, messageId }) {
-  let [low, high] = [0, messages.length];
-  while (low < high) {
-    const middle = Math.floor((low + high) / 2);
-    [low, high] = (messages[middle]?.messageSeq || Infinity) < messageSeq ? [middle + 1, high] : [low, middle];
-  }
-  return messages[low]?.messageId === messageId ? messages[low] : void 0;
+  const found = messages[findIndexFrom(messages, messageSeq)];
+  return found?.messageId === messageId ? found : void 0;
 }
 var Search = class {
   query;
@@ -2978,7 +3003,7 @@ var ChatList = class {
       const details = h(
         "span.line",
         {},
-        h("span.clipped.muted", {}, preview),
+        h("span.clipped.muted", { dir: "auto" }, preview),
         isMentioned && drawBadge("@", words.get("mentionsYou")),
         unread > 0 && drawBadge(unread, words.get("unreadCount", { count: unread }), isMuted),
         unread === 0 && isMarkedUnread && drawBadge("", words.get("markedUnread"))
@@ -3282,9 +3307,9 @@ var Draft = class {
   }
   /** Follows the quoted and the edited messages, so that no recalled or erased words are shown or sent again. */
   follow(chat) {
-    this.replyTo &&= findCurrent(chat, { ...this.replyTo, text: "", image: void 0, file: void 0 });
-    this.#waitingEdits = this.#waitingEdits.filter((each) => findCurrent(chat, each.message));
-    if (this.#editing && !findCurrent(chat, this.#editing.message)) {
+    this.replyTo &&= findCurrent2(chat, { ...this.replyTo, text: "", image: void 0, file: void 0 });
+    this.#waitingEdits = this.#waitingEdits.filter((each) => findCurrent2(chat, each.message));
+    if (this.#editing && !findCurrent2(chat, this.#editing.message)) {
       this.takeEdit();
     }
   }
@@ -3304,7 +3329,7 @@ var Draft = class {
     }
   }
 };
-function findCurrent(chat, message) {
+function findCurrent2(chat, message) {
   const { messages } = chat;
   const current = messages.findLast((each) => each.messageId === message.messageId);
   if (current) {
@@ -3443,7 +3468,7 @@ async function saveEdit(context, chat, candidates) {
   if (await context.notices.attempt(() => chat.edit(message, { ...message.content, ...toContent(writing, names) }))) {
     return;
   }
-  const current = context.client.state === "stopped" ? void 0 : findCurrent(chat, message);
+  const current = context.client.state === "stopped" ? void 0 : findCurrent2(chat, message);
   if (current) {
     draft.restoreEdit({ message: current, original: { text: current.text, picks: [] }, writing });
   }
@@ -3899,6 +3924,9 @@ function listItems(context, chat, anchor) {
 function findWindow(element) {
   return element.ownerDocument.defaultView ?? window;
 }
+function findClipboard(element) {
+  return findWindow(element).navigator.clipboard;
+}
 
 // src/elements/messages/actions.ts
 var LAST_ACTIONS = ["discard", "report", "recall", "block", "unblock"];
@@ -3966,15 +3994,11 @@ var MessageActions = class {
       isAllowedOn(this.#context, "discard", this.#chat, message) && h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard"))
     );
   }
-  /** Only pages on https have a clipboard, and only that of the window with the focus takes a text. */
-  get #clipboard() {
-    return findWindow(this.#context.host).navigator.clipboard;
-  }
   #listActions(message) {
     return listMessageActions(this.#context, this.#chat, message, {
       mayWrite: this.#composer.mayWrite,
       mayEdit: this.#composer.mayEdit(message),
-      canCopy: this.#clipboard !== void 0
+      canCopy: findClipboard(this.#context.host) !== void 0
     });
   }
   #openMenu(message, anchor) {
@@ -4000,9 +4024,10 @@ var MessageActions = class {
     }
   }
   #createItems(message, anchor) {
-    const { words, menu, notices } = this.#context;
+    const { host, words, menu, notices } = this.#context;
     const chat = this.#chat;
-    const copy = () => this.#clipboard?.writeText(message.text).then(() => notices.confirm("copied"));
+    const clipboard = findClipboard(host);
+    const copy = () => clipboard?.writeText(message.text).then(() => notices.confirm("copied"));
     const removal = { icon: "recall", isDangerous: true };
     const recall = { ...removal, label: words.get("recall"), run: () => chat.recall(message) };
     return {
@@ -4088,35 +4113,6 @@ function formatSize(bytes) {
   return bytes > 0 ? `${Number((bytes / 1e3 ** power).toFixed(1))} ${SIZE_UNITS[power]}` : "";
 }
 
-// src/elements/messages/positions.ts
-function findIndexFrom(messages, seq) {
-  let [low, high] = [0, messages.length];
-  while (low < high) {
-    const middle = low + high >> 1;
-    if ((messages[middle]?.messageSeq || Infinity) < seq) {
-      low = middle + 1;
-    } else {
-      high = middle;
-    }
-  }
-  return low;
-}
-function locate(messages, { key, messageSeq }) {
-  const index = findIndexFrom(messages, messageSeq || Infinity);
-  if (messages[index]?.key === key) {
-    return index;
-  }
-  const ownIndex = messages.findLastIndex((each) => each.key === key);
-  return ownIndex >= 0 ? ownIndex : Math.min(messageSeq ? index : Infinity, messages.length - 1);
-}
-function findCurrent2(messages, message) {
-  const found = messages[locate(messages, message)];
-  return found?.key === message.key ? found : void 0;
-}
-function findLastStored(messages) {
-  return messages.findLast((each) => each.messageSeq > 0);
-}
-
 // src/elements/messages/attachment.ts
 var EXTERNAL_LINK = { target: "_blank", rel: "noopener noreferrer" };
 var Attachments = class {
@@ -4155,7 +4151,7 @@ var Attachments = class {
   }
   /** Draws the viewer while its message has the picture. It is no part of the row, which new messages displace. */
   drawViewer() {
-    const message = this.#viewed && findCurrent2(this.#chat.messages, this.#viewed);
+    const message = this.#viewed && findCurrent(this.#chat.messages, this.#viewed);
     const shown = message && this.#describe(message);
     if (shown?.kind !== "picture") {
       this.#viewed = void 0;
@@ -4453,7 +4449,7 @@ var ReadProgress = class {
   onSeen(message) {
     const { state } = this.#client;
     const chat = this.#chat;
-    const isCurrent = message ? findCurrent2(chat.messages, message) : chat.messages.length === 0;
+    const isCurrent = message ? findCurrent(chat.messages, message) : chat.messages.length === 0;
     if (!isCurrent || this.lacksUnseen) {
       return;
     }
@@ -4596,15 +4592,22 @@ var INLINE_TAGS = { emphasis: "em", strong: "strong", struck: "s" };
 var BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };
 var FIRST_HEADING_LEVEL = 3;
 var LAST_HEADING_LEVEL = 6;
-function drawParts(context, parts) {
-  return new TextDrawing(context).drawAll(parts);
+function drawParts(context, parts, isFolded) {
+  return new TextDrawing(context, isFolded ? findLastGroup(parts) : void 0).drawAll(parts);
+}
+function findLastGroup(parts) {
+  const last = parts.at(-1);
+  return typeof last === "object" ? findLastGroup(last.parts) ?? last : void 0;
 }
 var TextDrawing = class {
   #context;
+  /** The group in which the text is folded. */
+  #cutGroup;
   /** The written levels of the headings above the present place. The drawn levels skip none, for screen readers. */
   #outline = [];
-  constructor(context) {
+  constructor(context, cutGroup) {
     this.#context = context;
+    this.#cutGroup = cutGroup;
   }
   drawAll(parts) {
     return parts.map((part) => typeof part === "string" ? part : this.#draw(part));
@@ -4634,7 +4637,7 @@ var TextDrawing = class {
       case "item":
         return h("li", {}, ...this.drawAll(parts));
       case "codeBlock":
-        return this.#drawCode(part.language, toPlainText(parts));
+        return this.#drawCode(part.language, toPlainText(parts), part === this.#cutGroup);
       case "table":
         return this.#drawTable(parts);
       default:
@@ -4658,10 +4661,11 @@ var TextDrawing = class {
     const tag = parts.length > 0 ? `h${drawnLevel}` : "p";
     return h(`${tag}.headline.level-${level}`, { dir: findDirection(parts) }, ...this.drawAll(parts));
   }
-  #drawCode(language, code) {
-    const { words, notices } = this.#context;
-    const copy = () => navigator.clipboard.writeText(code).then(() => notices.confirm("copied"));
-    const button = navigator.clipboard && drawIconButton("copy", words.get("copyCode"), { onclick: () => notices.attempt(copy) });
+  #drawCode(language, code, isCut) {
+    const { host, words, notices } = this.#context;
+    const clipboard = findClipboard(host);
+    const copy = () => clipboard?.writeText(code).then(() => notices.confirm("copied"));
+    const button = clipboard && !isCut && drawIconButton("copy", words.get("copyCode"), { onclick: () => notices.attempt(copy) });
     return h(
       "div.code",
       { dir: "ltr" },
@@ -4739,7 +4743,7 @@ function drawText(context, message, { isExpanded, expand }) {
   return h(
     isMarkdown2 ? "div.words.markdown" : "span.words",
     { class: isStreaming && "streaming", dir: findDirection(parts) ?? "auto" },
-    ...drawParts(context, parts),
+    ...drawParts(context, parts, isFolded),
     isFolded && h("button.pager", { key: "more", onclick: expand }, words.get("showAll"))
   );
 }

@@ -10,8 +10,9 @@ const toText = (node) => (node?.tag ? node.children.map(toText).join("") : node 
 
 /** Returns all nodes of a text in Markdown whose tag matches. */
 function draw(text, tag, options) {
-  const context = { words: { get: (name) => name } };
-  return listNodes(drawParts(context, parse(text, options))).filter((node) => tag.test(node.tag));
+  const host = { ownerDocument: { defaultView: { navigator: { clipboard: {} } } } };
+  const context = { host, words: { get: (name) => name } };
+  return listNodes(drawParts(context, parse(text, options), options?.isFolded)).filter((node) => tag.test(node.tag));
 }
 
 test("only a safe link has an address, which opens apart from the page, and a picture is a link", () => {
@@ -48,6 +49,12 @@ test("each block has the direction of its sentence, and a mention has its own", 
 test("a table has a header, and its columns their alignment", () => {
   const cells = draw("a|b\n-|-:\n1|2", /^t[hd]$/).map(({ tag, props }) => `${tag} ${props.class}`);
   assert.deepEqual(cells, ["th undefined", "th align-right", "td undefined", "td align-right"]);
+});
+
+test("code that the fold cuts short has no button to copy it", () => {
+  const text = "```\nwhole\n```\n\n- ```\n  half";
+  assert.equal(draw(text, /^button$/).length, 2);
+  assert.equal(draw(text, /^button$/, { isFolded: true }).length, 1);
 });
 
 test("an avatar shows the whole first character of a name", () => {

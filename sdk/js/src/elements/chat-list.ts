@@ -128,7 +128,7 @@ export class ChatList {
       const details = h(
         "span.line",
         {},
-        h("span.clipped.muted", {}, preview),
+        h("span.clipped.muted", { dir: "auto" }, preview),
         isMentioned && drawBadge("@", words.get("mentionsYou")),
         unread > 0 && drawBadge(unread, words.get("unreadCount", { count: unread }), isMuted),
         unread === 0 && isMarkedUnread && drawBadge("", words.get("markedUnread")),

@@ -10,3 +10,8 @@ export type OwnWindow = Window & typeof globalThis;
 export function findWindow(element: Element): OwnWindow {
   return element.ownerDocument.defaultView ?? window;
 }
+
+/** Only pages on https have a clipboard, and only that of the window with the focus takes a text. */
+export function findClipboard(element: Element): Clipboard | undefined {
+  return findWindow(element).navigator.clipboard;
+}

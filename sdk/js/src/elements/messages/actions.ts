@@ -7,7 +7,7 @@ import type { Context } from "../context.js";
 import { drawIconButton } from "../controls.js";
 import { h, type VNode } from "../dom.js";
 import type { MenuItem } from "../menu.js";
-import { findWindow } from "../windows.js";
+import { findClipboard } from "../windows.js";
 
 /** The app's own items come before these. */
 const LAST_ACTIONS = ["discard", "report", "recall", "block", "unblock"];
@@ -86,16 +86,11 @@ export class MessageActions {
     );
   }
 
-  /** Only pages on https have a clipboard, and only that of the window with the focus takes a text. */
-  get #clipboard(): Clipboard | undefined {
-    return findWindow(this.#context.host).navigator.clipboard;
-  }
-
   #listActions(message: Message) {
     return listMessageActions(this.#context, this.#chat, message, {
       mayWrite: this.#composer.mayWrite,
       mayEdit: this.#composer.mayEdit(message),
-      canCopy: this.#clipboard !== undefined,
+      canCopy: findClipboard(this.#context.host) !== undefined,
     });
   }
 
@@ -123,9 +118,10 @@ export class MessageActions {
   }
 
   #createItems(message: Message, anchor: HTMLElement) {
-    const { words, menu, notices } = this.#context;
+    const { host, words, menu, notices } = this.#context;
     const chat = this.#chat;
-    const copy = () => this.#clipboard?.writeText(message.text).then(() => notices.confirm("copied"));
+    const clipboard = findClipboard(host);
+    const copy = () => clipboard?.writeText(message.text).then(() => notices.confirm("copied"));
     const removal = { icon: "recall", isDangerous: true } as const;
     const recall = { ...removal, label: words.get("recall"), run: () => chat.recall(message) };
     return {

@@ -5,6 +5,7 @@ import { type Child, h, type VNode } from "../dom.js";
 import { toLine } from "../text-model/characters.js";
 import { checkLink } from "../text-model/links.js";
 import { findDirection, type Group, type Part, toPlainText } from "../text-model/parts.js";
+import { findClipboard } from "../windows.js";
 import { EXTERNAL_LINK } from "./attachment.js";
 
 const INLINE_TAGS = { emphasis: "em", strong: "strong", struck: "s" };
@@ -13,17 +14,27 @@ const BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };
 const FIRST_HEADING_LEVEL = 3;
 const LAST_HEADING_LEVEL = 6;
 
-export function drawParts(context: Context, parts: readonly Part[]): Child[] {
-  return new TextDrawing(context).drawAll(parts);
+/** isFolded: the text goes on after the last part. */
+export function drawParts(context: Context, parts: readonly Part[], isFolded: boolean): Child[] {
+  return new TextDrawing(context, isFolded ? findLastGroup(parts) : undefined).drawAll(parts);
+}
+
+/** Returns the innermost group at the end of a text. */
+function findLastGroup(parts: readonly Part[]): Group | undefined {
+  const last = parts.at(-1);
+  return typeof last === "object" ? (findLastGroup(last.parts) ?? last) : undefined;
 }
 
 class TextDrawing {
   #context: Context;
+  /** The group in which the text is folded. */
+  #cutGroup: Group | undefined;
   /** The written levels of the headings above the present place. The drawn levels skip none, for screen readers. */
   #outline: number[] = [];
 
-  constructor(context: Context) {
+  constructor(context: Context, cutGroup: Group | undefined) {
     this.#context = context;
+    this.#cutGroup = cutGroup;
   }
 
   drawAll(parts: readonly Part[]): Child[] {
@@ -55,7 +66,7 @@ class TextDrawing {
       case "item":
         return h("li", {}, ...this.drawAll(parts));
       case "codeBlock":
-        return this.#drawCode(part.language, toPlainText(parts));
+        return this.#drawCode(part.language, toPlainText(parts), part === this.#cutGroup);
       case "table":
         return this.#drawTable(parts as Group[]);
       default:
@@ -83,12 +94,13 @@ class TextDrawing {
     return h(`${tag}.headline.level-${level}`, { dir: findDirection(parts) }, ...this.drawAll(parts));
   }
 
-  #drawCode(language: string, code: string): VNode {
-    const { words, notices } = this.#context;
-    const copy = () => navigator.clipboard.writeText(code).then(() => notices.confirm("copied"));
-    // Only pages on https have a clipboard.
+  #drawCode(language: string, code: string, isCut: boolean): VNode {
+    const { host, words, notices } = this.#context;
+    const clipboard = findClipboard(host);
+    const copy = () => clipboard?.writeText(code).then(() => notices.confirm("copied"));
+    // The user would not notice that they have copied only half of a program.
     const button =
-      navigator.clipboard && drawIconButton("copy", words.get("copyCode"), { onclick: () => notices.attempt(copy) });
+      clipboard && !isCut && drawIconButton("copy", words.get("copyCode"), { onclick: () => notices.attempt(copy) });
     return h(
       "div.code",
       { dir: "ltr" },

@@ -3,6 +3,7 @@
 import { isRefusal } from "../../client/errors.js";
 import type { Chat, Events, Message, WukongClient } from "../../wukong-client.js";
 import type { Context } from "../context.js";
+import { findIndexFrom } from "../messages/positions.js";
 import { PagedList } from "./paged-list.js";
 import { Poller } from "./poller.js";
 
@@ -33,13 +34,8 @@ export function toHitKey({ channelType, channelId, messageSeq }: Message): strin
 
 /** Returns the chat's own copy of a message, if it has one. */
 function findLoaded({ messages }: Chat, { messageSeq, messageId }: Message): Message | undefined {
-  let [low, high] = [0, messages.length];
-  while (low < high) {
-    const middle = Math.floor((low + high) / 2);
-    // The messages without a seq come last.
-    [low, high] = (messages[middle]?.messageSeq || Infinity) < messageSeq ? [middle + 1, high] : [low, middle];
-  }
-  return messages[low]?.messageId === messageId ? messages[low] : undefined;
+  const found = messages[findIndexFrom(messages, messageSeq)];
+  return found?.messageId === messageId ? found : undefined;
 }
 
 export class Search {
