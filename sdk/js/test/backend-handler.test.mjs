@@ -226,3 +226,10 @@ test("the limit counts all chunks of a body, and leaves the request able to get 
   const { status } = await FRAMEWORKS.Express(start(context).handle, request);
   assert.deepEqual([status, request.destroyed], [413, false]);
 });
+
+test("only an object with both `request` and `set` is taken for Koa's context", async (context) => {
+  for (const fields of [{ request: {} }, { set() {} }]) {
+    const request = Object.assign(await createNodeRequest(true), fields);
+    assert.equal((await FRAMEWORKS.Express(start(context).handle, request, BODY)).status, 200);
+  }
+});

@@ -146,3 +146,8 @@ test("a refusal that comes with HTTP 200 is an error", async (context) => {
     assert.deepEqual(await server.api[name]({}), answer);
   }
 });
+
+test("an app's tests can replace a method", () => {
+  const api = Object.assign(new WukongApi(), { channel: () => "replaced" });
+  assert.equal(api.channel({}), "replaced");
+});
