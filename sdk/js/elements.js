@@ -6382,7 +6382,7 @@ var WukongChatElement = class extends Base {
     this.#allowUrl = filter;
     this.#updateSoon();
   }
-  /** Returns false to remove an item from a menu, with its shortcuts. Assign a new function when its results change. */
+  /** Returns true for each item that a menu keeps, with its shortcuts. Assign a new function when its results change. */
   get allowAction() {
     return this.#allowAction;
   }

@@ -22,7 +22,7 @@ export declare class WukongChatElement extends Base {
     /** Decides which pictures of messages load. Without it, all are links. */
     get allowUrl(): UrlFilter | null | undefined;
     set allowUrl(filter: UrlFilter | null | undefined);
-    /** Returns false to remove an item from a menu, with its shortcuts. Assign a new function when its results change. */
+    /** Returns true for each item that a menu keeps, with its shortcuts. Assign a new function when its results change. */
     get allowAction(): ActionFilter | null | undefined;
     set allowAction(filter: ActionFilter | null | undefined);
     /** The reactions that users can choose, instead of the usual six. The first is also in a message's toolbar. */

@@ -108,7 +108,7 @@ export class WukongChatElement extends Base {
     this.#updateSoon();
   }
 
-  /** Returns false to remove an item from a menu, with its shortcuts. Assign a new function when its results change. */
+  /** Returns true for each item that a menu keeps, with its shortcuts. Assign a new function when its results change. */
   get allowAction(): ActionFilter | null | undefined {
     return this.#allowAction;
   }

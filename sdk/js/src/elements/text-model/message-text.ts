@@ -17,9 +17,7 @@ const EXPANDED_SYNTAX_LIMIT_COUNT = 10_000;
 
 /** A message or a quote. */
 export type Source = Pick<Message, "text"> &
-  Partial<Pick<Message, "content" | "isBot" | "isStreaming" | "streamed" | "streamError" | "isCut">> & {
-    readonly isStopped?: boolean | undefined;
-  };
+  Partial<Pick<Message, "content" | "isBot" | "isStreaming" | "streamed" | "streamError" | "isStopped" | "isCut">>;
 
 export interface ParsedText {
   readonly parts: readonly Part[];
