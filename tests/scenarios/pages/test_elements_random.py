@@ -1,0 +1,344 @@
+"""Random days of a user of <wukong-inbox>, with recalls, blocks, failed sends, reloads, streams and costly payloads.
+
+After each round the page shows what a new device shows, and no message is read that was never on its screen.
+SEEDS=1-20 runs further seeds. RELEASE=0.7 runs them with that release's built files, whose faults they should find.
+"""
+
+import asyncio
+import base64
+import itertools
+import json
+import os
+import random
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pytest
+from playwright.async_api import Browser, Locator, expect
+
+from tests.scenarios.demo_page import chat, say
+from tests.scenarios.elements_site import Site, open_site, serving, wait_for_frames
+from tests.support.browser import AWAY, DESKTOP, TIMEOUT_S
+from tests.support.released import released_program
+from tests.support.server import ROOT, ServerProcess
+
+pytestmark = pytest.mark.timeout(900)
+FIRST, _, LAST = os.environ.get("SEEDS", "1-3").partition("-")
+RELEASE = os.environ.get("RELEASE", "")
+WITNESS = Path(__file__).parent.parent / "js/elements-witness.js"
+ROUNDS_COUNT, STEPS_COUNT = 3, 16
+# A release is expected to fail, and each difference waits for this long.
+SETTLE_S = 10 if RELEASE else TIMEOUT_S
+HEIGHT_LIMIT_PX = 10 * DESKTOP[1]
+
+
+@pytest.fixture(scope="module")
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+    with serving(tmp_path_factory.mktemp("random")) as server:
+        yield server
+
+
+@dataclass
+class Posted:
+    """A message of another member."""
+
+    label: str
+    uid: str
+    id: str
+    seq: int
+    is_removed: bool = False
+    is_stream: bool = False
+    was_hidden: bool = False
+    """Ann has read past it while she had blocked its sender."""
+
+
+@dataclass
+class Group:
+    id: str
+    name: str
+    posted: list[Posted] = field(default_factory=list)
+    skipped_seq: int = 0
+    """Ann has skipped the messages up to here on purpose, by sending or by going to the end."""
+    failed_after_seq: int = -1
+    """The last message before the last one of Ann that has failed."""
+
+    @property
+    def fields(self) -> dict[str, object]:
+        return {"channel_id": self.id, "channel_type": 2}
+
+    @property
+    def last_seq(self) -> int:
+        return max(self.skipped_seq, self.posted[-1].seq)
+
+
+class World:
+    """Ann's page, and three groups in which Ben and Cora write."""
+
+    inbox: Locator
+
+    def __init__(self, site: Site, seed: int) -> None:
+        self.site, self.admin, self.rng = site, site.admin, random.Random(seed)
+        self.groups = [Group(site.team.replace("team", name), name.title()) for name in ("team", "club", "family")]
+        self.open: Group | None = None
+        self.labels = (f"m{number}." for number in itertools.count())
+        self.shown: set[str] = set()
+        self.seen: set[str] = set()
+        """The labels that were on the screen while Ann was present."""
+        self.streams: list[dict[str, object]] = []
+        self.is_offline = self.is_cora_blocked = False
+
+    async def begin(self) -> None:
+        site = self.site
+        for group in self.groups:
+            await self.admin.create_channel(group.id, subscribers=[site.ann, site.ben, site.cora])
+            await self.post(group, site.ben)
+        self.inbox = await site.visit(site.ann, opens_team=False, forgiven=[AWAY])
+        self.page = self.inbox.page
+        await self.page.expose_function("noteShown", self.note_shown)
+        await self.page.add_init_script(path=WITNESS)
+        await self.reload()
+
+    def note_shown(self, labels: list[str], is_present: bool) -> None:
+        self.shown.update(labels)
+        self.seen.update(labels if is_present else ())
+
+    async def post(self, group: Group, uid: str, tail: str = "", **fields: object) -> Posted:
+        label = next(self.labels)
+        payload = json.dumps({"type": 1, "content": label + tail, **fields}).encode()
+        sent = await self.admin.send_message(group.id, 2, payload, from_uid=uid)
+        group.posted.append(Posted(label, uid, str(sent.message_id), sent.message_seq))
+        return group.posted[-1]
+
+    async def change(self, group: Group, message: Posted, call: str, **fields: object) -> None:
+        await self.admin.user_call(message.uid, call, {**group.fields, "message_id": message.id, **fields})
+
+    def pick_group(self) -> Group:
+        return self.rng.choice(self.groups)
+
+    def pick_member(self) -> str:
+        return self.rng.choice((self.site.ben, self.site.cora))
+
+    def pick_messages(self, group: Group, count: int) -> list[Posted]:
+        recent = [each for each in group.posted[-30:] if not each.is_removed and not each.is_stream]
+        return self.rng.sample(recent, min(count, len(recent)))
+
+    async def find_read_seq(self, group: Group) -> int:
+        return int((await self.admin.user_call(self.site.ann, "sync", group.fields))["chats"][0]["read_seq"])
+
+    # -- steps of the others --
+
+    async def write(self) -> None:
+        group = self.pick_group()
+        for _ in range(self.rng.choice((1, 2, 5, 25, 25, 60))):
+            await self.post(group, self.pick_member(), "\nmore" * self.rng.choice((0, 0, 0, 3)))
+
+    async def recall(self) -> None:
+        group = self.pick_group()
+        for message in self.pick_messages(group, self.rng.choice((1, 4, 10))):
+            message.is_removed = True
+            if self.rng.random() < 0.8:
+                await self.change(group, message, "recall")
+            else:
+                await self.admin.erase_message(group.id, message.seq)
+
+    async def respond(self) -> None:
+        group = self.pick_group()
+        for message in self.pick_messages(group, 2):
+            await self.change(group, message, "react", emoji="👍")
+            await self.post(group, self.pick_member(), reply={"message_id": message.id, "message_seq": message.seq})
+
+    async def stream(self) -> None:
+        """Begin a stream, and continue all that are open."""
+        group, label = self.pick_group(), next(self.labels)
+        stream = {**group.fields, "from_uid": self.site.ben, "client_msg_no": label}
+        payload = base64.b64encode(json.dumps({"type": 1, "content": label}).encode()).decode()
+        answer = await self.admin.call("POST", "/message/send", body={**stream, "is_stream": 1, "payload": payload})
+        seq = json.loads(answer)["data"]["message_seq"]
+        group.posted.append(Posted(label, self.site.ben, "", seq, is_stream=True))
+        self.streams.append(stream)
+        for each in self.streams:
+            delta = f"{each['client_msg_no']} and so on\n" * self.rng.choice((1, 12))
+            await self.send_event(each, "stream.delta", {"kind": "text", "delta": delta})
+
+    async def send_event(self, stream: dict[str, object], kind: str, payload: object) -> None:
+        event = {"event_id": next(self.labels), "event_type": kind, "payload": payload}
+        await self.admin.call("POST", "/message/event", body=stream | event)
+
+    async def send_costly(self) -> None:
+        group, rng = self.pick_group(), self.rng
+        strangers = [f"nobody{rng.getrandbits(32)}" for _ in range(2_000)]
+        tail, fields = rng.choice(
+            (
+                ("\n" * 9_000 + "end", {}),
+                ("w" * 300_000, {}),
+                (" https://example.com/a" * 2_000, {}),
+                ("e" + "\u0301" * 5_000, {}),
+                (" @" + " @".join(strangers[:50]), {"mention": {"uids": strangers}}),
+            )
+        )
+        message = await self.post(group, self.site.cora, tail, **fields)
+        if rng.random() < 0.3:
+            await self.change(group, message, "pin")
+
+    # -- steps of Ann --
+
+    async def come_back(self) -> None:
+        await self.page.evaluate("setAbsence('')")
+
+    async def hide_tab(self) -> None:
+        await self.page.evaluate("setAbsence('hidden')")
+
+    async def leave_window(self) -> None:
+        await self.page.evaluate("setAbsence('unfocused')")
+
+    async def open_chat(self) -> None:
+        await self.come_back()
+        self.open = self.pick_group()
+        await chat(self.inbox, self.open.name).dispatch_event("click")
+        if not self.is_offline and self.rng.random() < 0.8:
+            await self.page.wait_for_function("() => inbox.chat.isLoaded")
+
+    async def scroll(self) -> None:
+        """Scroll by less than a screen at a time, so that no message is skipped."""
+        await self.come_back()
+        screens = self.rng.choice((-0.8, 0.8, 0.8))
+        for _ in range(self.rng.randint(1, 4) if self.open else 0):
+            await wait_for_frames(self.inbox)
+            await self.inbox.get_by_role("log").evaluate("(log, n) => log.scrollBy(0, n * log.clientHeight)", screens)
+
+    async def go_to_end(self) -> None:
+        if self.open:
+            await self.come_back()
+            self.open.skipped_seq = self.open.last_seq
+            await self.inbox.get_by_role("log").press("End")
+
+    async def send(self) -> None:
+        if self.open:
+            await self.come_back()
+            self.open.skipped_seq = self.open.last_seq
+            await say(self.inbox, next(self.labels))
+
+    async def fail_to_send(self) -> None:
+        """Send until slow mode refuses a message, which then stays in the chat."""
+        if not self.open or self.is_offline:
+            return
+        is_sending = "client.chats.some((chat) => chat.messages.some((each) => each.isSending))"
+        await self.page.wait_for_function(f"() => client.state === 'connected' && !{is_sending}")
+        await self.admin.set_slow_mode(self.open.id, 2, seconds=600)
+        for _ in range(2):
+            await self.send()
+            await wait_for_frames(self.inbox)
+            await self.page.wait_for_function(f"() => !{is_sending}")
+        await self.admin.set_slow_mode(self.open.id, 2, seconds=0)
+        self.open.failed_after_seq = await self.admin.max_message_seq(self.open.id, 2)
+
+    async def toggle_block(self) -> None:
+        """Block or unblock Cora, on this page or on another device."""
+        if self.is_offline:
+            return
+        name = "unblock" if self.is_cora_blocked else "block"
+        if self.rng.random() < 0.5:
+            await self.page.wait_for_function("() => client.state === 'connected'")
+            await self.page.evaluate(f"(uid) => client.{name}(uid)", self.site.cora)
+        else:
+            await self.admin.user_call(self.site.ann, name, {"uid": self.site.cora}, grants=["block"])
+        # The marks that are on their way must not be taken for later ones.
+        await self.page.wait_for_function("(count) => client.blocked.length === count", arg=int(name == "block"))
+        await self.page.evaluate("client.refresh()")
+        await self.note_hidden()
+        self.is_cora_blocked = not self.is_cora_blocked
+
+    async def note_hidden(self) -> None:
+        for group in self.groups if self.is_cora_blocked else []:
+            for message in group.posted:
+                message.was_hidden |= message.uid == self.site.cora
+
+    async def toggle_network(self) -> None:
+        self.is_offline = not self.is_offline
+        if self.is_offline:
+            await self.page.context.route("**/token/*", lambda route: route.abort())
+            await self.page.evaluate("client.reconnect()")
+        else:
+            await self.page.context.unroute("**/token/*")
+            await self.page.evaluate("client.resume()")
+
+    async def reload(self) -> None:
+        self.open = None
+        await self.page.reload()
+        if self.is_offline and self.rng.random() < 0.5:
+            await self.toggle_network()
+        await expect(self.inbox.locator(".row")).to_have_count(len(self.groups))
+
+    # -- checks --
+
+    async def check(self) -> None:
+        if self.is_offline:
+            await self.toggle_network()
+        while self.streams:
+            await self.send_event(self.streams.pop(), self.rng.choice(("stream.close", "stream.cancel")), {})
+        await self.page.evaluate("startNewDevice()")
+        deadline = time.monotonic() + SETTLE_S
+        while (fault := self.compare(await self.page.evaluate("describeDevices()"))) and time.monotonic() < deadline:
+            await asyncio.sleep(0.1)
+        await self.page.evaluate("stopNewDevice()")
+        await self.note_hidden()
+        faults = [fault, *[await self.find_unseen(group) for group in self.groups]]
+        assert not any(faults), "\n".join(filter(None, faults))
+
+    def compare(self, devices: list[dict[str, Any]]) -> str:
+        """Return how the page differs from the new device."""
+        page, new = devices
+        if page["waitsFor"] or new["waitsFor"]:
+            return f"the page waits for {page['waitsFor']}, and the new device for {new['waitsFor']}"
+        # Only this page has the failed message, which is the chat's last until another one shows.
+        failed = tuple(each.name for each in self.groups if new["lastSeqs"].get(each.id, 0) <= each.failed_after_seq)
+        lists = [[row for row in each["chats"] if not row.startswith(failed)] for each in devices]
+        if lists[0] != lists[1] or not new["chats"]:
+            return f"the list is {lists[0]}, and on a new device {lists[1]}"
+        rows, all_rows = ("\0".join(["", *each["messages"], ""]) for each in devices)
+        has_rows = all_rows.endswith(rows) if page["isAtEnd"] else rows in all_rows
+        if not has_rows or bool(page["messages"]) != bool(new["messages"]) or page["pins"] != new["pins"]:
+            return f"the chat is {page}, and on a new device {new}"
+        return f"a message is {new['tallestPx']} px high" if new["tallestPx"] > HEIGHT_LIMIT_PX else ""
+
+    async def find_unseen(self, group: Group) -> str:
+        """Name the messages that are read, but were neither on the screen, nor skipped, removed or hidden."""
+        read_seq = await self.find_read_seq(group)
+        await wait_for_frames(self.inbox)
+        # Sending moves the read position, also past the messages that came while the own one waited.
+        posted_seqs = {each.seq for each in group.posted}
+        own_seq = max(set(range(read_seq + 1)) - posted_seqs)
+        group.skipped_seq = max(group.skipped_seq, own_seq)
+        read = [each for each in group.posted if group.skipped_seq < each.seq <= read_seq]
+        unseen = [each for each in read if not (each.label in self.seen or each.is_removed or each.was_hidden)]
+        reasons = {each.seq: "Ann was away" if each.label in self.shown else "never on the screen" for each in unseen}
+        return f"{group.name} is read up to {read_seq}, but {reasons}" if unseen else ""
+
+
+COMMON_STEPS = (World.write, World.write, World.write, World.open_chat, World.open_chat, World.open_chat, World.scroll)
+OTHER_STEPS = (
+    *(World.recall, World.respond, World.stream, World.send_costly, World.hide_tab, World.leave_window),
+    *(World.go_to_end, World.send, World.fail_to_send, World.toggle_block, World.toggle_network, World.reload),
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(int(FIRST), int(LAST or FIRST) + 1))
+async def test_a_page_shows_what_a_new_device_shows_and_reads_only_what_was_on_its_screen(
+    node: ServerProcess, browser: Browser, seed: int
+) -> None:
+    async with open_site(node, browser, released_program(RELEASE) if RELEASE else ROOT) as site:
+        world = World(site, seed)
+        await world.begin()
+        # A seed leaves out some kinds of steps, so that the others meet more often.
+        kinds = [*COMMON_STEPS, *world.rng.sample(OTHER_STEPS, 8)]
+        for _ in range(ROUNDS_COUNT):
+            for step in world.rng.choices(kinds, k=STEPS_COUNT):
+                print(f"seed {seed}: {step.__name__}")
+                await step(world)
+                await wait_for_frames(world.inbox)
+            print(f"seed {seed}: check")
+            await world.check()
