@@ -318,9 +318,9 @@ class World:
         return f"{group.name} is read up to {read_seq}, but {reasons}" if unseen else ""
 
 
-COMMON_STEPS = (World.write, World.write, World.write, World.open_chat, World.open_chat, World.open_chat, World.scroll)
+COMMON_STEPS = (*[World.write, World.open_chat] * 3, World.scroll, World.recall)
 OTHER_STEPS = (
-    *(World.recall, World.respond, World.stream, World.send_costly, World.hide_tab, World.leave_window),
+    *(World.respond, World.stream, World.send_costly, World.hide_tab, World.leave_window),
     *(World.go_to_end, World.send, World.fail_to_send, World.toggle_block, World.toggle_network, World.reload),
 )
 
@@ -334,7 +334,7 @@ async def test_a_page_shows_what_a_new_device_shows_and_reads_only_what_was_on_i
         world = World(site, seed)
         await world.begin()
         # A seed leaves out some kinds of steps, so that the others meet more often.
-        kinds = [*COMMON_STEPS, *world.rng.sample(OTHER_STEPS, 8)]
+        kinds = [*COMMON_STEPS, *world.rng.sample(OTHER_STEPS, 7)]
         for _ in range(ROUNDS_COUNT):
             for step in world.rng.choices(kinds, k=STEPS_COUNT):
                 print(f"seed {seed}: {step.__name__}")
