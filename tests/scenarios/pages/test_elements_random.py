@@ -26,7 +26,7 @@ from tests.support.released import released_program
 from tests.support.server import ROOT, ServerProcess
 
 pytestmark = pytest.mark.timeout(900)
-FIRST, _, LAST = os.environ.get("SEEDS", "1-3").partition("-")
+FIRST, _, LAST = os.environ.get("SEEDS", "1-6").partition("-")
 RELEASE = os.environ.get("RELEASE", "")
 WITNESS = Path(__file__).parent.parent / "js/elements-witness.js"
 ROUNDS_COUNT, STEPS_COUNT = 3, 16
@@ -52,7 +52,7 @@ class Posted:
     is_removed: bool = False
     is_stream: bool = False
     was_hidden: bool = False
-    """Ann has read past it while she had blocked its sender."""
+    """Ann had blocked its sender, so she may have read past it."""
 
 
 @dataclass
@@ -83,6 +83,7 @@ class World:
         self.site, self.admin, self.rng = site, site.admin, random.Random(seed)
         self.groups = [Group(site.team.replace("team", name), name.title()) for name in ("team", "club", "family")]
         self.open: Group | None = None
+        self.busiest = self.groups[0]
         self.labels = (f"m{number}." for number in itertools.count())
         self.shown: set[str] = set()
         self.seen: set[str] = set()
@@ -116,7 +117,9 @@ class World:
         await self.admin.user_call(message.uid, call, {**group.fields, "message_id": message.id, **fields})
 
     def pick_group(self) -> Group:
-        return self.rng.choice(self.groups)
+        """Prefer the group of the last step, so that steps meet."""
+        self.busiest = self.rng.choice((self.busiest, self.busiest, *self.groups))
+        return self.busiest
 
     def pick_member(self) -> str:
         return self.rng.choice((self.site.ben, self.site.cora))
@@ -209,16 +212,20 @@ class World:
             await wait_for_frames(self.inbox)
             await self.inbox.get_by_role("log").evaluate("(log, n) => log.scrollBy(0, n * log.clientHeight)", screens)
 
+    async def skip(self, group: Group) -> None:
+        """Check the marks so far, because Ann is about to read all messages on purpose."""
+        await self.come_back()
+        assert not (fault := await self.find_unseen(group)), fault
+        group.skipped_seq = group.last_seq
+
     async def go_to_end(self) -> None:
         if self.open:
-            await self.come_back()
-            self.open.skipped_seq = self.open.last_seq
+            await self.skip(self.open)
             await self.inbox.get_by_role("log").press("End")
 
     async def send(self) -> None:
         if self.open:
-            await self.come_back()
-            self.open.skipped_seq = self.open.last_seq
+            await self.skip(self.open)
             await say(self.inbox, next(self.labels))
 
     async def fail_to_send(self) -> None:
@@ -245,13 +252,11 @@ class World:
             await self.page.evaluate(f"(uid) => client.{name}(uid)", self.site.cora)
         else:
             await self.admin.user_call(self.site.ann, name, {"uid": self.site.cora}, grants=["block"])
-        # The marks that are on their way must not be taken for later ones.
         await self.page.wait_for_function("(count) => client.blocked.length === count", arg=int(name == "block"))
-        await self.page.evaluate("client.refresh()")
-        await self.note_hidden()
+        self.note_hidden()
         self.is_cora_blocked = not self.is_cora_blocked
 
-    async def note_hidden(self) -> None:
+    def note_hidden(self) -> None:
         for group in self.groups if self.is_cora_blocked else []:
             for message in group.posted:
                 message.was_hidden |= message.uid == self.site.cora
@@ -284,7 +289,6 @@ class World:
         while (fault := self.compare(await self.page.evaluate("describeDevices()"))) and time.monotonic() < deadline:
             await asyncio.sleep(0.1)
         await self.page.evaluate("stopNewDevice()")
-        await self.note_hidden()
         faults = [fault, *[await self.find_unseen(group) for group in self.groups]]
         assert not any(faults), "\n".join(filter(None, faults))
 
@@ -307,6 +311,7 @@ class World:
     async def find_unseen(self, group: Group) -> str:
         """Name the messages that are read, but were neither on the screen, nor skipped, removed or hidden."""
         read_seq = await self.find_read_seq(group)
+        self.note_hidden()
         await wait_for_frames(self.inbox)
         # Sending moves the read position, also past the messages that came while the own one waited.
         posted_seqs = {each.seq for each in group.posted}
