@@ -131,6 +131,20 @@ chatTest("the progress follows the read position of a real client", async (world
   assert.deepEqual([world.group("team").state.read_seq, progress.unseenSeq, progress.lineSeq], [12, 13, 6]);
 });
 
+chatTest("the place of skipped messages outlasts a reload, unless the user has read them elsewhere", async (world) => {
+  const team = world.group("team");
+  team.fill(30);
+  Object.assign(team.state, { read_seq: 30, marked_unread: true });
+  const { chat } = await world.start({ storage: world.storage });
+  chat.onSkipped({ firstSeq: 6, lastSeq: 29 });
+  chat.render();
+  await world.pass();
+  const findUnseenSeq = (device) => new ReadProgress(device.client, device.chat).unseenSeq;
+  assert.equal(findUnseenSeq(await world.reload({ isOpen: true })), 6);
+  team.state.marked_unread = false;
+  assert.equal(findUnseenSeq(await world.reload({ isOpen: true })), 0);
+});
+
 test("a message is found by its key, and one that is gone gives its place to the next", () => {
   const messages = [messageAt(2), messageAt(4, { key: "own" }), messageAt(6), waiting("first"), waiting("second")];
   assert.deepEqual(

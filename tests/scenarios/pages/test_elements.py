@@ -50,6 +50,15 @@ async def go_offline(inbox: Locator) -> None:
     await expect(inbox.locator(".connection")).to_have_text("Offline, reconnecting…")
 
 
+async def wait_until_stored(inbox: Locator, word: str) -> None:
+    read_all = """async () => {
+        const storage = (await import("/sdk/indexeddb.js")).createIndexedDbStorage();
+        return (await Promise.all((await storage.getAllKeys()).map((key) => storage.getItem(key)))).join();
+    }"""
+    while word not in await inbox.page.evaluate(read_all):
+        await wait_for_frames(inbox)
+
+
 async def go_online(inbox: Locator) -> None:
     await inbox.page.context.unroute("**/token/*")
     await inbox.page.evaluate("client.resume()")
@@ -564,7 +573,7 @@ async def test_the_choice_of_the_user_never_mixes_with_the_channel_of_the_app(
             assert await ann.page.evaluate("inbox.chat && [inbox.chat.id, inbox.chat.type]") == opened
 
 
-@pytest.mark.parametrize("meanwhile", ["open", "closed", "reloaded"])
+@pytest.mark.parametrize("meanwhile", ["open", "closed", "reloaded", "reloaded afterwards"])
 async def test_messages_that_came_while_an_own_one_waited_stay_new(
     node: ServerProcess, browser: Browser, meanwhile: str
 ) -> None:
@@ -582,6 +591,9 @@ async def test_messages_that_came_while_an_own_one_waited_stay_new(
             await expect(line(ann, "waiting")).to_be_visible()
         await go_online(ann)
         await expect(chat(ann, "Team")).to_contain_text("Marked as unread")
+        if meanwhile == "reloaded afterwards":
+            await wait_until_stored(ann, "skipped")
+            await ann.page.reload()
         await chat(ann, "Team").click()
         await expect(ann.get_by_text("New messages")).to_be_in_viewport()
         await expect(line(ann, "number 1.")).to_be_in_viewport()

@@ -117,10 +117,10 @@ export class ChatCache {
     this.#text = text;
     connection.clockOffsetMs ??= snapshot.header.clockOffsetMs;
     blocks.restore(snapshot.records.find((each) => each.blocked)?.blocked ?? []);
-    for (const { entry, page, profile } of snapshot.records) {
+    for (const { entry, skipped, page, profile } of snapshot.records) {
       if (entry) {
         const chat = this.#list.chat(entry.channel_id, entry.channel_type);
-        chat.restoreEntry(entry);
+        chat.restoreEntry(entry, skipped);
         this.#restoredTags.set(chat, entry.tag);
       } else if (page) {
         this.#list.chat(page.id, page.type).restorePage(page);

@@ -48,7 +48,7 @@ export function saveChat(chat: Chat, entry: Entry, isOutdated: boolean, limitByt
   const senders = new Set([entry.message?.from_uid, ...(page?.messages ?? []).map((each) => each.fromUid)]);
   const addsNothing = page?.position === entry.last_seq && page.firstSeq >= entry.last_seq && !page.pins && !isEdited;
   return {
-    entry: toLine({ entry: kept }),
+    entry: toLine({ entry: kept, skipped: chat.isMarkedUnread ? chat.skipped : undefined }),
     page: page && !addsNothing ? toLine({ page: { id, type, ...page } }) : undefined,
     names: [[id, type], ...[...senders].map((uid): [string, number] => [uid ?? "", PERSON])],
   };

@@ -51,6 +51,8 @@ export interface SavedProfile {
 export interface Saved {
   blocked?: readonly string[];
   entry?: Entry;
+  /** Beside an entry that is marked as unread: the chat's `skipped`. */
+  skipped?: { firstSeq: number; lastSeq: number } | undefined;
   page?: StoredPage & { id: string; type: number };
   profile?: SavedProfile;
 }
