@@ -1,5 +1,6 @@
 /** Which actions the elements' menus offer. */
 import assert from "node:assert/strict";
+import { test } from "node:test";
 import {
   listChatActions,
   listMemberActions,
@@ -8,8 +9,10 @@ import {
   listUnblockable,
   mayJoinReaction,
 } from "../src/elements/action-rules.js";
+import { MessageActions } from "../src/elements/messages/actions.js";
 import { chatTest } from "./chat-world.mjs";
 import { setGlobal } from "./exact-clock.mjs";
+import { messageAt } from "./shown-chat.mjs";
 
 const READ_CALLS = ["sync", "history", "messages", "blocked"];
 const CHANGE_CALLS = ["unread", "set_chat", "react", "edit", "recall", "pin", "unpin", "report", "block", "unblock"];
@@ -138,4 +141,17 @@ chatTest("the app's reactions replace the usual ones, also below a message", asy
   assert.equal(offer(1), "reply copy pin recall");
   context.host = { allowAction: ({ name }) => name !== "react" };
   assert.deepEqual([offer(1), mayJoin("👍")], ["reply copy pin recall", false]);
+});
+
+test("choosing the user's own reaction takes it back, and choosing another one replaces it", () => {
+  const sent = [];
+  const actions = new MessageActions({ client: { uid: "ann" } }, { react: (_, emoji) => sent.push(emoji) });
+  const reactions = [
+    { uid: "bob", emoji: "🎉" },
+    { uid: "ann", emoji: "👍" },
+  ];
+  for (const emoji of ["👍", "🎉", "😂"]) {
+    actions.toggleReaction({ ...messageAt(1), reactions }, emoji);
+  }
+  assert.deepEqual(sent, ["", "🎉", "😂"]);
 });

@@ -1,6 +1,8 @@
 /** The message field: its keys, its mentions and its draft. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { LIVE_TYPES } from "../src/client/channel.js";
+import { Composer } from "../src/elements/composer/composer.js";
 import { Draft, isChanged } from "../src/elements/composer/draft.js";
 import { decideKey } from "../src/elements/composer/keys.js";
 import {
@@ -13,6 +15,8 @@ import {
 } from "../src/elements/composer/writing.js";
 import { isForField } from "../src/elements/controls.js";
 import { indexNames, readRanges } from "../src/elements/text-model/mentions.js";
+import { setGlobal } from "./exact-clock.mjs";
+import { chatWith, createContext, findNodes, messageAt } from "./shown-chat.mjs";
 
 const NAMES = { ann: "Ann", ren: "Ren", wang: "王伟", wei: "王伟", li: "李明", "@": "all" };
 const KNOWN = indexNames(Object.keys(NAMES), (uid) => NAMES[uid]);
@@ -218,4 +222,28 @@ test("a failed message or edit returns without replacing what the user has begun
   correct(draft, SECOND, "other");
   draft.restoreEdit({ message: FIRST, original: BLANK, writing: write("refused") });
   assert.deepEqual([draft.takeEdit().writing.text, draft.writing.text], ["other", "refused"]);
+});
+
+test("typing is sent for a new message or a reply, but not for an edit, an empty field or a large chat", (t) => {
+  setGlobal(t, "matchMedia", () => ({ matches: false }));
+  const message = messageAt(1, { fromUid: "ann" });
+  const sendsTyping = ({ value = "a", subject, ...fields }) => {
+    const context = { ...createContext(), focus() {} };
+    context.client.on = () => {};
+    const sendTyping = t.mock.fn();
+    const chat = chatWith([message], { mayPost: true, memberCount: 100, sendTyping, ...fields });
+    const composer = new Composer(context, chat, () => {});
+    if (subject) {
+      composer.begin(subject);
+    }
+    const [field] = findNodes(composer.draw(), "textarea");
+    field.props.oninput({ target: { value, selectionStart: value.length, selectionEnd: value.length } });
+    return sendTyping.mock.callCount() > 0;
+  };
+  assert.equal(sendsTyping({}), true);
+  assert.equal(sendsTyping({ subject: { replyTo: message } }), true);
+  assert.equal(sendsTyping({ subject: { edited: message } }), false);
+  assert.equal(sendsTyping({ value: "" }), false);
+  assert.equal(sendsTyping({ memberCount: 101 }), false);
+  assert.equal(sendsTyping({ type: LIVE_TYPES[0] }), false);
 });

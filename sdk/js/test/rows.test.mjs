@@ -4,8 +4,10 @@ import { test } from "node:test";
 import { ChatList } from "../src/elements/chat-list.js";
 import { describeLastMessage, selectRows } from "../src/elements/chat-rows.js";
 import { handleListKey } from "../src/elements/list-keys.js";
+import { Attachments } from "../src/elements/messages/attachment.js";
 import { Pager } from "../src/elements/messages/pager.js";
 import { layOutRows } from "../src/elements/messages/row-layout.js";
+import { Rows } from "../src/elements/messages/rows.js";
 import { chatWith, createContext, findNodes, messageAt, messagesFrom, NOON_S, waiting } from "./shown-chat.mjs";
 
 /** Returns the indexes of the rows that have this flag. */
@@ -140,4 +142,26 @@ test("a page loads by itself once for each outermost message, while the user is 
     counts.push(loadsCount);
   }
   assert.deepEqual(counts, [0, 1, 1, 2, 2, 3]);
+});
+
+test("a message's row is drawn again only when it gets the name of a user whom it shows", () => {
+  for (const [role, fields] of Object.entries({
+    sender: { fromUid: "cora" },
+    quoted: { reply: { state: "found", fromUid: "cora", messageSeq: 1, text: "a question" } },
+    reactor: { reactions: [{ uid: "cora", emoji: "👍" }] },
+    revoker: { isRemoved: true, revoker: "cora" },
+  })) {
+    const context = createContext();
+    const names = {};
+    context.client.profile = (uid) => ({ name: names[uid] });
+    const chat = chatWith([{ ...messageAt(2), ...fields }]);
+    const actions = { rowInputs: [], drawToolbar() {}, findOwnReaction() {}, mayJoinReaction() {} };
+    const rows = new Rows(context, chat, actions, new Attachments(context, chat));
+    const draw = () => rows.draw(chat.messages, undefined, 0)[0];
+    const first = draw();
+    names.dan = "Dan Wu";
+    assert.equal(draw(), first, role);
+    names.cora = "Cora Li";
+    assert.ok(JSON.stringify(draw()).includes("Cora Li"), role);
+  }
 });
