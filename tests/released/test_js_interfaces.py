@@ -34,6 +34,15 @@ _WRITTEN_BY_PROGRAMS = re.compile(
 )
 """Types whose values programs pass to the package. Programs receive the values of the other types."""
 
+CORRECTIONS = {
+    # Until 0.7, a failed message stayed `lastMessage` although later ones were stored.
+    'chat.lastMessage.error.message, "the file': 'chat.messages.find((each) => each.error).error.message, "the file',
+    "const { lastMessage, isMuted } = teamOf(client);": (
+        "const { messages, isMuted } = teamOf(client), lastMessage = messages.at(-1);"
+    ),
+}
+"""Code in the tests of a release that expects a wrong result -> its replacement."""
+
 
 def package_of(version: str) -> Path:
     return released_program(version) / "sdk/js"
@@ -186,7 +195,10 @@ def test_the_tests_of_a_released_package_still_pass(
     for name in files_of(COMMITS[version], "tests/scenarios/js"):
         file = project / Path(name).relative_to("tests/scenarios/js")
         file.parent.mkdir(exist_ok=True)
-        file.write_text(text_of(COMMITS[version], name))
+        text = text_of(COMMITS[version], name)
+        for wrong, right in CORRECTIONS.items():
+            text = text.replace(wrong, right)
+        file.write_text(text)
     grants = ["read", "write", "pin", "members", "presence", "search"]
     if FORMATS[version] >= 10:
         grants += ["block", "report", "moderate"]
