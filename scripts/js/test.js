@@ -31,9 +31,24 @@ const clientSource = {
   setup: ({ onResolve }) =>
     onResolve({ filter: /client-source/ }, () => ({ path: join(TESTS, "../lib/client-source.js") })),
 };
+/** Node loads happy-dom several times faster as one file, which the tests share and which has no source map. */
+let domBuild;
+const domLibrary = {
+  name: "dom-library",
+  setup: ({ onResolve }) =>
+    onResolve({ filter: /^happy-dom$/ }, async ({ path }) => {
+      const entryPoints = [fileURLToPath(import.meta.resolve(path))];
+      domBuild ??= build({ entryPoints, bundle: true, platform: "node", outfile: join(folder, "happy-dom.cjs") });
+      await domBuild;
+      return { path: "./happy-dom.cjs", external: true };
+    }),
+};
 await build({
   entryPoints,
-  plugins: [clientSource],
+  plugins: [clientSource, domLibrary],
+  loader: { ".css": "text" },
+  // The package declares the side effects of its built files only, but the sources also register the elements.
+  ignoreAnnotations: true,
   bundle: true,
   format: "esm",
   platform: "node",

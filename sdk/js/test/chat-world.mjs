@@ -365,7 +365,10 @@ class World {
     return { reasonCode: 1 };
   }
 
-  #send({ channelId, clientMsgNo, payload }) {
+  #send({ channelId, clientMsgNo, payload, header }) {
+    if (header?.noPersist) {
+      return { reasonCode: 1 };
+    }
     const group = this.group(channelId);
     const json = this.rewrite(Buffer.from(payload, "base64").toString());
     const earlier = group.rows.find((each) => each.client_msg_no === clientMsgNo);
