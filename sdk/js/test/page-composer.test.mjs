@@ -78,26 +78,24 @@ pageTest("with keepFailed, a refused message stays in the chat for a retry", asy
   assert.deepEqual(page.read(".meta .icon"), ["Sent"]);
 });
 
-pageTest(
-  "Up edits the last own text, which keeps its other fields and survives a failure",
-  async (page, world, team) => {
-    team.store("older", "ann");
-    team.store({ type: 1, content: "mine", extra: 7 }, "ann");
-    team.store("theirs");
-    await page.open();
-    await page.type("");
-    await page.press("ArrowUp");
-    assert.deepEqual([readField(page), page.focusedLabel], ["mine", "Edit your message"]);
-    await page.press("Enter");
-    assert.deepEqual([page.listCalls("edit"), readField(page)], [[], ""]);
-    world.answers.edit = () => Promise.reject({ code: 403, message: "no", data: { code: "too_late" } });
-    await page.press("ArrowUp");
-    await page.type("!");
-    await page.click("Save");
-    assert.deepEqual(decode(page.listCalls("edit")[0]), { type: 1, content: "mine!", extra: 7 });
-    assert.deepEqual([readField(page), page.read(".problem p")], ["mine!", ["It is too late to change this message."]]);
-  },
-);
+pageTest("Up edits the last own text with its fields, and a failure keeps it", async (page, world, team) => {
+  team.store("older", "ann");
+  team.store({ type: 1, content: "mine", extra: 7 }, "ann");
+  team.store({ type: 1001, content: "no text" }, "ann");
+  team.store("theirs");
+  await page.open();
+  await page.type("");
+  await page.press("ArrowUp");
+  assert.deepEqual([readField(page), page.focusedLabel], ["mine", "Edit your message"]);
+  await page.press("Enter");
+  assert.deepEqual([page.listCalls("edit"), readField(page)], [[], ""]);
+  world.answers.edit = () => Promise.reject({ code: 403, message: "no", data: { code: "too_late" } });
+  await page.press("ArrowUp");
+  await page.type("!");
+  await page.click("Save");
+  assert.deepEqual(decode(page.listCalls("edit")[0]), { type: 1, content: "mine!", extra: 7 });
+  assert.deepEqual([readField(page), page.read(".problem p")], ["mine!", ["It is too late to change this message."]]);
+});
 
 pageTest("a closed field says why", async (page, _, team) => {
   team.store("hi");
@@ -138,25 +136,22 @@ pageTest("an @ suggests recent senders and members, and a pick becomes a mention
   assert.deepEqual([content, mention.uids, page.listCalls("members").length], ["a@ @Dan @Bob", ["dan2", "bob"], 1]);
 });
 
-pageTest(
-  "everybody is suggested only where the rules allow it, and in a chat of two the other",
-  async (page, world, team) => {
-    team.store("hi");
-    addPerson(world, "cora");
-    world.answers.members = () => ({ uids: [], next: "", count: 3 });
-    await page.open();
-    await page.type("@");
-    assert.deepEqual(page.read('[role="option"]'), ["Bob", "all"]);
-    await page.changeEntry(team, { rules: { mention_all: "moderators" } });
-    assert.deepEqual(page.read('[role="option"]'), ["Bob"]);
-    await page.changeEntry(team, { role: "moderator" });
-    assert.deepEqual(page.read('[role="option"]'), ["Bob", "all"]);
-    await page.set({ channel: "cora", channelType: 1 });
-    await page.type("@");
-    await page.fire(page.find('[role="option"]'), "click");
-    assert.equal(readField(page), "@Cora ");
-  },
-);
+pageTest("the rules decide on @all, and a chat of two suggests the other", async (page, world, team) => {
+  team.store("hi");
+  addPerson(world, "cora");
+  world.answers.members = () => ({ uids: [], next: "", count: 3 });
+  await page.open();
+  await page.type("@");
+  assert.deepEqual(page.read('[role="option"]'), ["Bob", "all"]);
+  await page.changeEntry(team, { rules: { mention_all: "moderators" } });
+  assert.deepEqual(page.read('[role="option"]'), ["Bob"]);
+  await page.changeEntry(team, { role: "moderator" });
+  assert.deepEqual(page.read('[role="option"]'), ["Bob", "all"]);
+  await page.set({ channel: "cora", channelType: 1 });
+  await page.type("@");
+  await page.fire(page.find('[role="option"]'), "click");
+  assert.equal(readField(page), "@Cora ");
+});
 
 pageTest("files are picked, dropped and pasted, up to ten", async (page) => {
   await page.open({ options: { upload } });

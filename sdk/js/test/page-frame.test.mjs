@@ -281,24 +281,21 @@ pageTest("the inbox's rows show what is new, and keys and clicks open their chat
   assert.deepEqual(ids, ["bob", null, "team", null]);
 });
 
-pageTest(
-  "a long inbox grows as the user scrolls, and draws only the rows near the screen",
-  async (page, world, team) => {
-    team.isListed = false;
-    for (let number = 110; number > 0; number--) {
-      world.group(`chat ${number}`).store("hi");
-    }
-    await page.open(INBOX);
-    const describe = () => [page.read(".row strong")[0], page.read(".row strong").at(-1), page.read(".pager").length];
-    assert.deepEqual(describe(), ["chat 1", "chat 50", 1]);
-    await page.scroll(".chats", 40);
-    assert.deepEqual(describe(), ["chat 1", "chat 83", 1]);
-    await page.scroll(".chats", 90);
-    assert.deepEqual(describe(), ["chat 51", "chat 110", 0]);
-    assert.equal(page.find(".gap").style.height, `${50 * ROW_PX}px`);
-    assert.deepEqual(page.read('.row[tabindex="0"] strong'), ["chat 91"]);
-  },
-);
+pageTest("a long inbox grows, and draws only the rows near the screen", async (page, world, team) => {
+  team.isListed = false;
+  for (let number = 110; number > 0; number--) {
+    world.group(`chat ${number}`).store("hi");
+  }
+  await page.open(INBOX);
+  const describe = () => [page.read(".row strong")[0], page.read(".row strong").at(-1), page.read(".pager").length];
+  assert.deepEqual(describe(), ["chat 1", "chat 50", 1]);
+  await page.scroll(".chats", 40);
+  assert.deepEqual(describe(), ["chat 1", "chat 83", 1]);
+  await page.scroll(".chats", 90);
+  assert.deepEqual(describe(), ["chat 51", "chat 110", 0]);
+  assert.equal(page.find(".gap").style.height, `${50 * ROW_PX}px`);
+  assert.deepEqual(page.read('.row[tabindex="0"] strong'), ["chat 91"]);
+});
 
 pageTest("an empty inbox says so only after it has loaded", async (page, world, team) => {
   team.isListed = false;
@@ -320,7 +317,7 @@ pageTest("the inbox's search marks its words, opens a hit, and ends with Escape"
   await page.fire(page.focused, "compositionend");
   await world.pass();
   assert.deepEqual([page.listCalls("search")[0].text, page.read(".summary")], ["red", ["Messages found: 1"]]);
-  assert.deepEqual([page.read(".results bdi"), page.read("mark")], [["Bob", "Team"], ["red"]]);
+  assert.deepEqual([page.read(".results .clipped"), page.read("mark")], [["Bob · Team"], ["red"]]);
   await page.press("Escape", { isComposing: true });
   await page.press("ArrowDown");
   await page.click(page.focused);
@@ -340,6 +337,8 @@ pageTest("a chat's search goes on at the next page's first hit, and keeps its hi
   await page.type("note", ".panel input");
   await world.pass();
   assert.deepEqual([page.listCalls("search")[0].channel_id, page.read(".summary")], ["team", ["Messages found: 20+"]]);
+  await page.press("Escape", { isComposing: true });
+  await page.press("F2");
   await page.click("More results");
   await world.pass();
   assert.deepEqual([page.read(".excerpt", page.focused), page.read(".results .pager")], [["note 2"], []]);
@@ -376,6 +375,9 @@ pageTest("the members have roles, presence and menus, while the user has the gra
   assert.deepEqual(page.read(".panel, .show-members"), []);
   await page.grant(GRANTS);
   await page.click("Members");
+  await page.set({ allowAction: ({ name, uid }) => name === "block" && uid === "bob" });
+  assert.deepEqual(page.read("button.member strong"), ["Bob"]);
+  await page.set({ allowAction: null });
   await page.click(page.find("button.member"));
   assert.deepEqual(page.read(".menu button"), ["Send a message", "Block Bob"]);
   await page.click("Send a message");

@@ -131,16 +131,16 @@ pageTest("of two jumps the last decides, and one to a lost message says so", asy
 pageTest("a screen reader hears the last new messages of others, and a stream once", async (page, world, team) => {
   team.store("old");
   await page.open();
-  team.post("new");
+  team.post({ type: 1001 });
   team.post("own", "ann");
   const stream = team.stream();
   stream.write("half");
   await world.pass();
-  assert.deepEqual(page.read(".announcer p"), ["Bob: new"]);
+  assert.deepEqual(page.read(".announcer p"), ["Bob: Message"]);
   assert.deepEqual(page.read(".streaming"), ["half"]);
   stream.end();
   await world.pass();
-  assert.deepEqual(page.read(".announcer p"), ["Bob: new", "bot: half"]);
+  assert.deepEqual(page.read(".announcer p"), ["Bob: Message", "bot: half"]);
   for (const row of team.fill(6)) {
     team.push(row);
   }
