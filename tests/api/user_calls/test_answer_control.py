@@ -1,4 +1,4 @@
-"""The call `stop_answer`, and the mark on bots' messages in the answers of calls."""
+"""The call `stop_answer`, and what the other calls say about bots and their messages."""
 
 from base64 import b64decode
 
@@ -65,3 +65,9 @@ async def test_before_format_12_a_stop_asks_for_the_upgrade() -> None:
     async with Api(await Stack().start(Settings(format=11))) as api:
         status, _, text = await User(api, "a").refusal("stop_answer", **GROUP, **await ask(api))
         assert status == 503 and "upgrade" in text and is_open(api)
+
+
+async def test_a_bot_is_online_without_a_session(api: Api) -> None:
+    await ask(api)
+    users = (await User(api).in_group("presence", uids=["helper", "a"]))["users"]
+    assert [(each["uid"], each["online"]) for each in users] == [("helper", True), ("a", False)]
