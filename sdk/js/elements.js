@@ -1715,24 +1715,49 @@ function isRule(content) {
   return /^[-*_][-*_ \t]*$/.test(content) && /^(?:-{3,}|\*{3,}|_{3,})$/.test(content.replace(/[ \t]/g, ""));
 }
 
+// src/elements/text-model/formulas.ts
+var FORMULA_LIMIT_CHARS = 2e3;
+var MANY2 = `{0,${FORMULA_LIMIT_CHARS}}?`;
+var LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60])${MANY2}`;
+var LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60])${MANY2}`;
+function createPattern(orEnd) {
+  const forms = [
+    String.raw`\$\$(?:${LINE}|${LINES})\$?(?:\$\$${orEnd})`,
+    String.raw`\\\[(?:${LINE}|${LINES})(?:\\\]${orEnd})`,
+    // In an address such as /wiki/Go_\(game\), the backslashes are escapes.
+    String.raw`(?<!\w|\]\()\\\(${LINE}(?:\\\)${orEnd})`,
+    // In "$5 or $6" and "5$ or 6$", the signs are those of prices.
+    String.raw`(?<!\w)\$(?!\s)${LINE}(?<!\s)\$(?!\w)`,
+    ...orEnd ? [String.raw`(?<!\w)\$(?![\s\d])${LINE}$`] : []
+  ];
+  return new RegExp(String.raw`(?<!\\)(?:${forms.join("|")})`, "g");
+}
+var WHOLE = createPattern("");
+var WHOLE_OR_OPEN = createPattern("|$");
+function findFormulas(text, isUnfinished) {
+  const found = text.matchAll(isUnfinished ? WHOLE_OR_OPEN : WHOLE);
+  return Array.from(found, ({ 0: written, index }) => ({ offset: index, length: written.length }));
+}
+
 // src/elements/text-model/emphasis.ts
 var DEPTH_LIMIT_COUNT2 = 8;
 var SPACE = /^[\p{Zs}\t\n\f\r]?$/u;
 var PUNCTUATION = /[\p{P}\p{S}]/u;
+var PRODUCT_OR_POWER = /^[a-z\d)](?:\*[a-z\d(]|\*\*\d)$/i;
 function createRun(text, start, end) {
   const sign = text.charAt(start);
   const before = [...text.slice(Math.max(0, start - 2), start)].at(-1) ?? "";
   const [after = ""] = text.slice(end, end + 2);
   const isUnspaced = sign !== "_" && (UNSPACED_LETTER.test(before + after) || WIDE_PUNCTUATION.test(before + after));
   const touches = (inner, outer) => !SPACE.test(inner) && (isUnspaced || !PUNCTUATION.test(inner) || SPACE.test(outer) || PUNCTUATION.test(outer));
-  const [isLeft, isRight] = [touches(after, before), touches(before, after)];
+  const isOperator = PRODUCT_OR_POWER.test(before + text.slice(start, end) + after);
+  const [isLeft, isRight] = [!isOperator && touches(after, before), !isOperator && touches(before, after)];
   return {
     kind: "run",
     sign,
     length: end - start,
     canOpen: isLeft && (sign !== "_" || !isRight || PUNCTUATION.test(before)),
-    canClose: isRight && (sign !== "_" || !isLeft || PUNCTUATION.test(after)),
-    isInWord: /^\w\w$/.test(before + after)
+    canClose: isRight && (sign !== "_" || !isLeft || PUNCTUATION.test(after))
   };
 }
 function pairRuns(tokens, isUnfinished) {
@@ -1765,7 +1790,6 @@ var Pairing = class {
     this.parts.push(token.sign.repeat(unusedCount));
   }
   closeAll() {
-    this.#openers = this.#openers.filter(({ run }) => !run.isInWord);
     while (this.#openers.length > 0) {
       this.#closeLast(Infinity);
     }
@@ -1896,7 +1920,7 @@ var InlineParser = class {
         return this.#readAutolink(offset);
       case "\0":
         this.#position = this.#text.indexOf("\0", offset + 1) + 1 || this.#text.length;
-        return this.#shared.placeholders.findMention(this.#text.slice(offset, this.#position));
+        return this.#shared.placeholders.findPart(this.#text.slice(offset, this.#position));
       default:
         return this.#readBareAddress(offset);
     }
@@ -1990,24 +2014,26 @@ function removeLinks(parts) {
 
 // src/elements/text-model/placeholders.ts
 var Placeholders = class {
-  /** The text with a placeholder for each mention. */
+  /** The text with a placeholder for each mention and formula. */
   text;
-  #mentions = /* @__PURE__ */ new Map();
-  constructor(text, mentions) {
-    const pieces = replaceSpans(text.replaceAll("\0", "\uFFFD"), mentions, (written, { uid }) => {
-      const placeholder = `\0${this.#mentions.size}\0`;
-      this.#mentions.set(placeholder, { uid, written });
+  #originals = /* @__PURE__ */ new Map();
+  constructor(text, mentions, formulas) {
+    const apart = formulas.filter((formula) => !mentions.some((each) => overlaps(each, formula)));
+    const spans = [...mentions, ...apart];
+    const pieces = replaceSpans(text.replaceAll("\0", "\uFFFD"), spans, (written, { uid }) => {
+      const placeholder = `\0${this.#originals.size}\0`;
+      this.#originals.set(placeholder, { uid, written });
       return placeholder;
     });
     this.text = pieces.join("");
   }
-  findMention(placeholder) {
-    const mention = this.#mentions.get(placeholder);
-    return mention ? { kind: "mention", uid: mention.uid, parts: [mention.written] } : "";
+  findPart(placeholder) {
+    const { uid, written = "" } = this.#originals.get(placeholder) ?? {};
+    return uid === void 0 ? written : { kind: "mention", uid, parts: [written] };
   }
   /** Returns a piece of the text as it was written, for code and addresses. */
   restore(piece) {
-    return piece.replace(/\0\d+\0/g, (placeholder) => this.#mentions.get(placeholder)?.written ?? "");
+    return piece.replace(/\0\d+\0/g, (placeholder) => this.#originals.get(placeholder)?.written ?? "");
   }
 };
 
@@ -2018,7 +2044,7 @@ var UNDECIDED_LIMIT_CHARS = 1e3;
 var UNDECIDED_LINE = /^(?:[\s#>*+=_`~|:-]|\d{1,3}[.)]\s)*(?:\d{1,3}[.)]?)?$/;
 var UNDECIDED_END = /(?:[*_~`\\]{1,8}|(?<!\S)!|&#?\w{0,7}|<(?:[a-z]{0,6}|(?:https?|mailto):[^\s<>]*))$/;
 function parseMarkdown(text, { mentions, isUnfinished, limitCount }) {
-  const placeholders = new Placeholders(text, mentions);
+  const placeholders = new Placeholders(text, mentions, findFormulas(text, isUnfinished));
   const lines = placeholders.text.split(/\r\n?|\n/);
   const lastLine = isUnfinished ? removeUndecided(lines.pop() ?? "") : lines.pop();
   if (lastLine) {
@@ -3195,8 +3221,11 @@ function joinWritings(first, second) {
 }
 function toContent({ text, picks }, names) {
   const content = text.trim();
-  const picked = movePicks(picks, text.trimStart().length - text.length).filter((pick) => coversName(content, pick));
-  const typed = matchTypedNames(content, names).filter((each) => !picked.some((pick) => overlaps(pick, each)));
+  const named = matchTypedNames(content, names);
+  const isExtended = (pick) => named.some((each) => each.offset === pick.offset && each.length > pick.length);
+  const moved = movePicks(picks, text.trimStart().length - text.length);
+  const picked = moved.filter((pick) => coversName(content, pick) && !isExtended(pick));
+  const typed = named.filter((each) => !picked.some((pick) => overlaps(pick, each)));
   return { type: TEXT, content, mention: toMentionField([...picked, ...typed]) };
 }
 

@@ -23,7 +23,7 @@ function ruleTest(title, body) {
 }
 
 /** Returns the call `search` over these hits. A cursor is the number of the hits before it. */
-function searchIn(hits) {
+function searchChats(hits) {
   return ({ body }) => {
     const first = Number(body.cursor ?? 0);
     const messages = hits.slice(first, first + 20);
@@ -73,14 +73,14 @@ ruleTest("a command to a list of users belongs to no chat", async (start) => {
 ruleTest("the pages of a search are full, and have a cursor only if a readable hit follows", async (start) => {
   const hits = Array.from({ length: 120 }, (_, seq) => ({ ...(seq % 3 ? HIDDEN : OPEN), seq }));
   const open = hits.filter((each) => each.channel_id === "open");
-  const server = start({ search: searchIn(hits) });
+  const server = start({ search: searchChats(hits) });
   assert.deepEqual(await server.call("search", { text: "a" }), { messages: open.slice(0, 20), next: "58" });
   assert.deepEqual(await server.call("search", { text: "a", cursor: "58" }), { messages: open.slice(20), next: "" });
   assert.ok(server.takeCalls().every(({ body }) => body.text === "a"));
 });
 
 ruleTest("one search reads at most 50 pages", async (start) => {
-  const { call } = start({ search: searchIn(Array(1_001).fill(HIDDEN)) });
+  const { call } = start({ search: searchChats(Array(1_001).fill(HIDDEN)) });
   assert.deepEqual(await call("search", {}), { messages: [], next: "1000" });
 });
 

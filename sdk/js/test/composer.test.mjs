@@ -141,6 +141,13 @@ test("a pick moves with the text before it, and ends when its name changes", () 
   assert.deepEqual(listSent(joinWritings(pick(BLANK, "ann"), pick(BLANK, "ren"))), ["ann 0", "ren 6"]);
 });
 
+test("a picked name that the writer extends to another user's alerts that user", () => {
+  const names = indexNames(["ann", "lee"], (uid) => ({ ann: "Ann", lee: "Ann Lee" })[uid]);
+  const picked = pick(write(""), "ann");
+  assert.deepEqual(listSent(change(picked, "@Ann Lee hi|"), names), ["lee 0"]);
+  assert.deepEqual(listSent(change(picked, "@Ann Leeds is far|"), names), ["ann 0"]);
+});
+
 test("a typed name is a mention only if it is whole and belongs to one user", () => {
   const typed = {
     "@ann, @REN你好 @李明 @wei": ["ann 0", "ren 6", "li 13", "wei 17"],

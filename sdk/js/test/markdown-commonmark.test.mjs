@@ -15,6 +15,7 @@ const DIFFERENCES = {
   "a picture inside a link is only its text, because a picture is a link itself": [517, 531],
   "the text of a picture keeps its emphasis, because it is shown": [573, 576, 577, 585, 589],
   "a bare address is a link, as in a text without Markdown": [602, 608, 611],
+  "a formula stays as it is written": [12, 355, 356, 370, 429],
 };
 
 /** The package's own list needs `require`, which a bundled test lacks. */

@@ -75,6 +75,34 @@ test("a table has the columns of its header, and ends at a blank line or another
   });
 });
 
+test("a formula keeps all of its signs, also while it is streamed", () => {
+  const formulas = String.raw`2*3*4 = a*b + c*d, x**2 + y**2, (a)*(b) + (c)*d
+\(a_{1} + b_{2}\) \[\{b\}\] $a\,b$ $\hat{x}_{1} + \hat{y}_{2}$ $$a \\ b$$
+$$
+x
+=
+- y
+$$
+\[
+a \\[2pt] *b*
+\]`;
+  check({ [formulas]: formulas, "**2*3**": "<strong>2*3</strong>" });
+  for (let length = 1; length <= formulas.length; length++) {
+    const shown = toPlainText(parse(formulas.slice(0, length), { isUnfinished: true })).trimEnd();
+    assert.ok(formulas.startsWith(shown), shown);
+  }
+  check({ "f|n\n-|-\n$|x|$|5": "<table><tr><td>f</td><td>n</td></tr><tr><td>$|x|$</td><td>5</td></tr></table>" });
+});
+
+test("prices and the variables of a shell are no formulas", () => {
+  check({
+    "$5 or **$6**, 5$ *or* 6$": "$5 or <strong>$6</strong>, 5$ <em>or</em> 6$",
+    "`$a` *b* `c$` $A/*d*/$B": "<code>$a</code> <em>b</em> <code>c$</code> $A/<em>d</em>/$B",
+    "- ```\n  echo $a$ $$\n  kill $$": "<ul><li><pre><code>echo $a$ $$\nkill $$</code></pre></li></ul>",
+    "**A**pple": "<strong>A</strong>pple",
+  });
+});
+
 test("a mention keeps its place in any block, and its name is never syntax", () => {
   const text = "> - **@_a_** `@_a_` \0" + "0\0\n```\n@_a_";
   const mentions = [...text.matchAll(/@/g)].map(({ index }) => ({ uid: "ann", offset: index, length: 4 }));
@@ -189,6 +217,7 @@ const COSTLY_TEXTS = {
         "(",
       ],
       ...["https://a.b中", "[a]: b\n", "- - - - - - - - - a\n", "```\n", "<a@a.", "_"],
+      ...["$a ", "$a$ ", "$$\n", " \\(a", "\\[\na", `$${"a".repeat(2500)} `],
     ].map((piece) => [JSON.stringify(piece), `a\n\n${fill(piece)}x`]),
   ),
   "one run around a word": `${fill("*", 0.5)}a${fill("*", 0.5)}`,

@@ -57,7 +57,11 @@ export function joinWritings(first: Writing, second: Writing): Writing {
 /** Returns the content to send. names: those of the users whom the writer can mention without picking them. */
 export function toContent({ text, picks }: Writing, names: Names): RawContent {
   const content = text.trim();
-  const picked = movePicks(picks, text.trimStart().length - text.length).filter((pick) => coversName(content, pick));
-  const typed = matchTypedNames(content, names).filter((each) => !picked.some((pick) => overlaps(pick, each)));
+  const named = matchTypedNames(content, names);
+  // The writer may have picked Anna, and then have made "@Anna Lena" of it.
+  const isExtended = (pick: Span) => named.some((each) => each.offset === pick.offset && each.length > pick.length);
+  const moved = movePicks(picks, text.trimStart().length - text.length);
+  const picked = moved.filter((pick) => coversName(content, pick) && !isExtended(pick));
+  const typed = named.filter((each) => !picked.some((pick) => overlaps(pick, each)));
   return { type: TEXT, content, mention: toMentionField([...picked, ...typed]) };
 }

@@ -5,6 +5,7 @@ import type { Part } from "./parts.js";
 const DEPTH_LIMIT_COUNT = 8;
 const SPACE = /^[\p{Zs}\t\n\f\r]?$/u;
 const PUNCTUATION = /[\p{P}\p{S}]/u;
+const PRODUCT_OR_POWER = /^[a-z\d)](?:\*[a-z\d(]|\*\*\d)$/i;
 
 /** A row of one sign, which may open or close emphasis. */
 export interface Run {
@@ -13,8 +14,6 @@ export interface Run {
   length: number;
   canOpen: boolean;
   canClose: boolean;
-  /** It stands between Latin letters or digits, as in "2*3". */
-  isInWord: boolean;
 }
 
 export type Token = Part | Run;
@@ -35,14 +34,15 @@ export function createRun(text: string, start: number, end: number): Run {
   const isUnspaced = sign !== "_" && (UNSPACED_LETTER.test(before + after) || WIDE_PUNCTUATION.test(before + after));
   const touches = (inner: string, outer: string) =>
     !SPACE.test(inner) && (isUnspaced || !PUNCTUATION.test(inner) || SPACE.test(outer) || PUNCTUATION.test(outer));
-  const [isLeft, isRight] = [touches(after, before), touches(before, after)];
+  // CommonMark would show "2*3*4" as "234".
+  const isOperator = PRODUCT_OR_POWER.test(before + text.slice(start, end) + after);
+  const [isLeft, isRight] = [!isOperator && touches(after, before), !isOperator && touches(before, after)];
   return {
     kind: "run",
     sign,
     length: end - start,
     canOpen: isLeft && (sign !== "_" || !isRight || PUNCTUATION.test(before)),
     canClose: isRight && (sign !== "_" || !isLeft || PUNCTUATION.test(after)),
-    isInWord: /^\w\w$/.test(before + after),
   };
 }
 
@@ -80,7 +80,6 @@ class Pairing {
   }
 
   closeAll(): void {
-    this.#openers = this.#openers.filter(({ run }) => !run.isInWord);
     while (this.#openers.length > 0) {
       this.#closeLast(Infinity);
     }

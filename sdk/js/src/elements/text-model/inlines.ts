@@ -96,7 +96,7 @@ class InlineParser {
         return this.#readAutolink(offset);
       case "\0":
         this.#position = this.#text.indexOf("\0", offset + 1) + 1 || this.#text.length;
-        return this.#shared.placeholders.findMention(this.#text.slice(offset, this.#position));
+        return this.#shared.placeholders.findPart(this.#text.slice(offset, this.#position));
       default:
         return this.#readBareAddress(offset);
     }

@@ -1,5 +1,6 @@
 /** The parser of Markdown: CommonMark without HTML, and with tables and `~~`. Its time is linear in the text's length. */
 import { BlockParser } from "./blocks.js";
+import { findFormulas } from "./formulas.js";
 import { parseInlines, type Shared } from "./inlines.js";
 import type { Mention } from "./mentions.js";
 import { type Group, type Part, toPlainText } from "./parts.js";
@@ -30,7 +31,7 @@ export interface Markdown {
 }
 
 export function parseMarkdown(text: string, { mentions, isUnfinished, limitCount }: MarkdownOptions): Markdown {
-  const placeholders = new Placeholders(text, mentions);
+  const placeholders = new Placeholders(text, mentions, findFormulas(text, isUnfinished));
   const lines = placeholders.text.split(/\r\n?|\n/);
   const lastLine = isUnfinished ? removeUndecided(lines.pop() ?? "") : lines.pop();
   if (lastLine) {

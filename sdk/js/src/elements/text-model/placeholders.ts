@@ -1,31 +1,33 @@
 /**
- * Placeholders for the mentions in Markdown, whose parser moves the text away from their ranges. They also keep a name
- * such as "__ann__" from being read as syntax. Each is a number between two NULs, which CommonMark allows in no text.
+ * Placeholders for the mentions and formulas in Markdown, whose parser moves the text away from their places. They keep a
+ * name such as "__ann__" from being read as syntax. Each is a number between two NULs, which CommonMark allows in no text.
  */
 import type { Mention } from "./mentions.js";
-import { type Part, replaceSpans } from "./parts.js";
+import { overlaps, type Part, replaceSpans, type Span } from "./parts.js";
 
 export class Placeholders {
-  /** The text with a placeholder for each mention. */
+  /** The text with a placeholder for each mention and formula. */
   readonly text: string;
-  #mentions = new Map<string, { uid: string; written: string }>();
+  #originals = new Map<string, { uid: string | undefined; written: string }>();
 
-  constructor(text: string, mentions: readonly Mention[]) {
-    const pieces = replaceSpans(text.replaceAll("\0", "\ufffd"), mentions, (written, { uid }) => {
-      const placeholder = `\0${this.#mentions.size}\0`;
-      this.#mentions.set(placeholder, { uid, written });
+  constructor(text: string, mentions: readonly Mention[], formulas: readonly Span[]) {
+    const apart = formulas.filter((formula) => !mentions.some((each) => overlaps(each, formula)));
+    const spans: (Span & { uid?: string })[] = [...mentions, ...apart];
+    const pieces = replaceSpans(text.replaceAll("\0", "\ufffd"), spans, (written, { uid }) => {
+      const placeholder = `\0${this.#originals.size}\0`;
+      this.#originals.set(placeholder, { uid, written });
       return placeholder;
     });
     this.text = pieces.join("");
   }
 
-  findMention(placeholder: string): Part {
-    const mention = this.#mentions.get(placeholder);
-    return mention ? { kind: "mention", uid: mention.uid, parts: [mention.written] } : "";
+  findPart(placeholder: string): Part {
+    const { uid, written = "" } = this.#originals.get(placeholder) ?? {};
+    return uid === undefined ? written : { kind: "mention", uid, parts: [written] };
   }
 
   /** Returns a piece of the text as it was written, for code and addresses. */
   restore(piece: string): string {
-    return piece.replace(/\0\d+\0/g, (placeholder) => this.#mentions.get(placeholder)?.written ?? "");
+    return piece.replace(/\0\d+\0/g, (placeholder) => this.#originals.get(placeholder)?.written ?? "");
   }
 }

@@ -1,0 +1,32 @@
+/** Formulas in TeX, as bots write them. They stay as they are written, because Markdown would drop some of their signs. */
+import type { Span } from "./parts.js";
+
+const FORMULA_LIMIT_CHARS = 2000;
+const MANY = `{0,${FORMULA_LIMIT_CHARS}}?`;
+/** No formula has a backtick, so none reaches into code. None has an opener either, which keeps the search linear. */
+const LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60])${MANY}`;
+/** The opener, which has two characters, is alone on its line. */
+const LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60])${MANY}`;
+
+/** orEnd: what may stand for a closer. */
+function createPattern(orEnd: "" | "|$"): RegExp {
+  const forms = [
+    String.raw`\$\$(?:${LINE}|${LINES})\$?(?:\$\$${orEnd})`,
+    String.raw`\\\[(?:${LINE}|${LINES})(?:\\\]${orEnd})`,
+    // In an address such as /wiki/Go_\(game\), the backslashes are escapes.
+    String.raw`(?<!\w|\]\()\\\(${LINE}(?:\\\)${orEnd})`,
+    // In "$5 or $6" and "5$ or 6$", the signs are those of prices.
+    String.raw`(?<!\w)\$(?!\s)${LINE}(?<!\s)\$(?!\w)`,
+    ...(orEnd ? [String.raw`(?<!\w)\$(?![\s\d])${LINE}$`] : []),
+  ];
+  return new RegExp(String.raw`(?<!\\)(?:${forms.join("|")})`, "g");
+}
+
+const WHOLE = createPattern("");
+const WHOLE_OR_OPEN = createPattern("|$");
+
+/** isUnfinished: more text may follow, so a formula may still lack its closer. */
+export function findFormulas(text: string, isUnfinished: boolean): Span[] {
+  const found = text.matchAll(isUnfinished ? WHOLE_OR_OPEN : WHOLE);
+  return Array.from(found, ({ 0: written, index }) => ({ offset: index, length: written.length }));
+}
