@@ -69,3 +69,24 @@ async def test_a_picture_and_a_text_that_wait_offline_survive_a_reload_and_arriv
         await ann.expect("all('.preview img').map((each) => each.naturalWidth)", [1280])
         await expect(ben.locator(".words")).to_have_text(["look", "and this"])
         assert list(site.files.values()) == [PICTURE.read_bytes()]
+
+
+async def test_markdown_search_and_members_are_drawn(node: ServerProcess, browser: Browser, tmp_path: Path) -> None:
+    async with open_site(node, browser) as site, opening_webkit(site.page_url(site.ann), tmp_path) as ann:
+        await site.post(
+            site.ben, "**Lunch**: [menu](https://example.com/午饭)\n\n| $a_1|b_2$ |\n|-|\n| soup |", "other"
+        )
+        await ann.expect("window.client?.isLoaded && texts('.words').length", 2)
+        await ann.evaluate("void Object.assign(inbox, { markdown: 'all', features: 'search members online' })")
+        await ann.expect(
+            "texts('.markdown :is(strong, .host, th, td)')", ["Lunch", " (example.com)", "$a_1|b_2$", "soup"]
+        )
+
+        await ann.click(".show-members")
+        await ann.expect("texts('.member strong')", ["Ann", "Ben", "Cora"])
+        await ann.expect("texts('.member:has(.online) strong')", ["Ann"])
+        await ann.click(".show-search")
+        await ann.type("soup")
+        await ann.expect("texts('.results mark')", ["soup"])
+        await ann.click(".results .row")
+        await ann.expect("texts('.message.target td')", ["soup"])
