@@ -84,6 +84,7 @@ def _settings(version: int, log_format: int) -> PutCopy:
 
 _ROOM = ChannelId(2, "room with a bot")
 _ASKED = (1724552000164605952, 1724552000164605953, 1724552000164605954)
+_ASKED_LATER = (_ASKED[0] + (2_000 << 22), _ASKED[1] + (2_000 << 22))
 """The ids that the questions below get."""
 
 
@@ -118,6 +119,13 @@ NEW: list[list[Command]] = [
         _bots_event("a2", commands.EVENT_SNAPSHOT, "late"),
         commands.StopAnswer(_ROOM, "sage", _ASKED[2], "asker", commands.CHECK_VOUCHED),
         commands.RestoreMessages(_ROOM, [Message(1, 1, FROM_BOT, 0, "sage", "", 0, b"accepted")]),
+    ],
+    [
+        *map(_ask, (b"erased", b"forgotten")),
+        commands.EraseMessages(_ROOM, False, "asker", [6]),
+        commands.AnswerQuestion("sage", _ASKED_LATER[0], b"dropped", "a3"),
+        commands.ForgetUser("asker"),
+        commands.AnswerQuestion("sage", _ASKED_LATER[1], b"", "a4", is_partial=True),
     ],
 ]
 

@@ -202,12 +202,18 @@ class Model(Rooms, Blocks, Changes, Roles, Reports):
             if partial is not None and reason != OK and command.payload is not None and not is_cut_off:
                 return Reply(reason)
             is_silent = reason != OK or (is_cut_off and self.settings.format >= 11)
+            is_silent |= self.settings.format >= 12 and self._is_question_forgotten(*question_key)
             self._end_question(command.uid, command.id, command.payload, is_silent=is_silent)
             return Reply() if partial is not None else Reply(duplicate=True)
         reply = Reply()
         if command.payload is not None:
             setting = 2 if command.is_partial else 0
-            is_there = not question.message_seq or not self.channel(channel_id).is_gone(False, question.message_seq)
+            channel, seq = self.channel(channel_id), question.message_seq
+            is_there = not seq or not channel.is_gone(False, seq)
+            is_intact = is_there and not (seq and channel.chat[seq - 1].message.flags & ERASED)
+            if self.settings.format >= 12 and (not is_intact or self._is_question_forgotten(*question_key)):
+                del questions[command.id]
+                return Reply(duplicate=True)
             reply = self._on_SendMessage(
                 commands.SendMessage(
                     channel_id, False, command.uid, command.payload, command.client_msg_no, 2, setting
@@ -220,6 +226,15 @@ class Model(Rooms, Blocks, Changes, Roles, Reports):
         else:
             del questions[command.id]
         return reply
+
+    def _is_question_forgotten(self, bot: str, number: int) -> bool:
+        _, channel_id, question = self.questions[bot][number]
+        channel, seq = self.channel(channel_id), question.message_seq
+        uids = {question.from_uid, *channel.implicit()}
+        if seq and channel.is_gone(False, seq):
+            uids, seq = set(channel.implicit()), 0
+        seq = seq or self.partial_answers.get((bot, number), 0)
+        return any(0 < seq <= channel.forgotten_after.get(uid, 0) for uid in uids)
 
     def _partial_answer(self, channel_id: ChannelId, question_key: tuple[str, int]) -> Stored | None:
         seq, channel = self.partial_answers.get(question_key, 0), self.channel(channel_id)
@@ -250,9 +265,10 @@ class Model(Rooms, Blocks, Changes, Roles, Reports):
         return asked is not None and asked[1] == command.channel
 
     def _on_ShowAnswerState(self, command: commands.ShowAnswerState) -> Reply:
-        if command.state and not self._is_open(command):
+        if command.state and (not self._is_open(command) or self._is_question_forgotten(command.uid, command.id)):
             return Reply(duplicate=True)
-        if (reason := self.answer_reason(command.channel, command.uid)) == OK:
+        reason = self.answer_reason(command.channel, command.uid) if command.state else OK
+        if reason == OK:
             self._effects.append(("state", *msgspec.structs.astuple(command)))
         return Reply(reason)
 

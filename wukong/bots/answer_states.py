@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from wukong.channel.commands import ANSWER_ENDED, ANSWER_FAILED, ShowAnswerState
 from wukong.channel.integrations.bot_queue import find_question
+from wukong.channel.messages.bot_answers import is_forgotten
 from wukong.channel.messages.messages import ERASED
 from wukong.channel.schema.formats import ANSWER_CONTROL_FORMAT
 from wukong.node.node import Node
@@ -73,9 +74,9 @@ class AnswerStates:
         return self._node.states[slot].settings.format >= ANSWER_CONTROL_FORMAT
 
     def _build_command(self, slot: int, key: _Key, state: int) -> ShowAnswerState | None:
-        """None if the question is closed, or if it is deleted or recalled and so will get no further attempt."""
+        """None if the question is closed, or if it is withdrawn and so will get no further attempt."""
         question = find_question(self._node.states[slot], *key)
-        if question is None or question.message is None:
+        if question is None or question.message is None or is_forgotten(self._node.states[slot], question):
             return None
         if state == ANSWER_FAILED and question.message.flags & ERASED:
             return None

@@ -35,6 +35,7 @@ from wukong.protocol.reasons import reason_text
 CHUNK_CHARS: Final = 32 * KIB
 """Longer chunks of text are split into several events."""
 CUT_OFF: Final = "the bot may no longer write in this chat"
+INTERRUPTED: Final = "its answer was interrupted"
 _EMPTY_TEXT = encode_text("")
 
 
@@ -106,12 +107,15 @@ class ReplyWriter:
     async def finish(self, error: str = "") -> None:
         """Complete a bot's streamed answer, or close the question without an answer if none was begun.
 
-        `error` says why an answer is incomplete."""
+        `error` says why an answer is incomplete. One that an earlier attempt has left always is."""
         if not self._has_message() or self._is_deleted():
             await self._answer(None)
             return
         written = self._written_text()
-        text = self.text if self.is_started else written
+        if not self.is_started:
+            await self._complete(encode_text(written), None, error or INTERRUPTED)
+            return
+        text = self.text
         # Late events of an earlier attempt may have changed the text.
         await self._complete(encode_text(text), None if text == written else text, error)
 

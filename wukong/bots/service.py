@@ -21,12 +21,11 @@ from wukong.bots.pre_send_hooks import check_answer, is_answer_checked
 from wukong.bots.program_client import ProgramClient, Unreachable
 from wukong.bots.question import BotQuestion, build_question, encode_question
 from wukong.bots.queues import BotQueues, ChatQueue
-from wukong.bots.reply_writer import AlreadyAnswered, ReplyRefused, ReplyWriter
+from wukong.bots.reply_writer import INTERRUPTED, AlreadyAnswered, ReplyRefused, ReplyWriter
 from wukong.bots.response_parser import BadResponse
 from wukong.channel.commands import ANSWER_FAILED, ANSWER_THINKING, ANSWER_WRITING, DiscardQuestions
 from wukong.channel.integrations import bot_queue, bots
-from wukong.channel.messages.bot_answers import encode_text
-from wukong.channel.messages.messages import ERASED
+from wukong.channel.messages.bot_answers import encode_text, is_forgotten, is_withdrawn
 from wukong.channel.schema.effects import QuestionStopped
 from wukong.channel.schema.replies import Reply as LogReply
 from wukong.channel.users.presence import sessions_of
@@ -324,8 +323,9 @@ class Bots:
 
     async def _request_answer(self, bot: BotQueues, slot: int, question: bot_queue.Question, reply: ReplyWriter) -> str:
         """Send a question to the bot's program or plugins and store the answer. Returns the outcome for metrics."""
-        program, message = bots.find_bot(self._node.states[slot], bot.uid), question.message
-        if program is None or message is None or message.flags & ERASED or self._has_master_session(bot.uid):
+        state = self._node.states[slot]
+        program, message = bots.find_bot(state, bot.uid), question.message
+        if program is None or message is None or is_withdrawn(state, question) or self._has_master_session(bot.uid):
             await reply.finish()
             return SILENT
         request = build_question(bot.uid, question.channel, message)
@@ -347,6 +347,9 @@ class Bots:
                 return await self._store_answer(reply, await answer.payload(), is_checked=is_checked)
             show_state(ANSWER_WRITING if question.answer_seq else ANSWER_THINKING)
             async for text in answer.texts():
+                if is_forgotten(self._node.states[slot], question):
+                    await reply.finish(INTERRUPTED)
+                    return SILENT
                 if program.is_whole or is_checked:
                     reply.buffer(text)
                 else:

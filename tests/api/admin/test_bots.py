@@ -8,6 +8,7 @@ from tests.support.stack import Stack
 from wukong.api.admin import bots
 from wukong.channel.commands import AnswerQuestion
 from wukong.channel.integrations.bot_queue import list_questions, read_queue
+from wukong.channel.schema.effects import EventPush
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.channel.schema.rows import Settings
 from wukong.constants import NO_PERSIST, PERSON
@@ -63,6 +64,29 @@ async def test_erasing_a_user_deletes_their_unstored_messages_to_bots(api: Api) 
     rows = [value for state in api.stack.node.states for _, value in state.scan(b"Q", b"R")]
     assert sum(b"secret" in value and b"alice" in value for value in rows) == 0
     assert sum(b"secret" in value and b"bob" in value for value in rows) == 1
+
+
+@pytest.mark.parametrize("flags", [0, NO_PERSIST])
+async def test_the_next_holder_of_a_uid_reads_no_answer_to_the_former_one(api: Api, flags: int) -> None:
+    await api.post("/bot", {"uid": "helper", "url": URL})
+    chats = {uid: ChannelId(PERSON, person_id(uid, "helper")) for uid in ("alice", "bob")}
+    asked = {chat: await api.stack.client_sends(chat, uid, b"secret", flags=flags) for uid, chat in chats.items()}
+    await api.post("/user/forget", {"uid": "alice"})
+    for chat, question in asked.items():
+        await api.stack.execute(chat.id, AnswerQuestion("helper", question.message_id, b"{}", "answer"))
+    for uid, is_answered in (("alice", False), ("bob", True)):
+        read = {"channel_id": "helper", "channel_type": PERSON, "login_uid": uid, "limit": 9}
+        assert bool((await api.post("/channel/messagesync", read))["messages"]) == is_answered
+
+
+@pytest.mark.parametrize("path", ["/user/forget", "/erase"])
+async def test_the_stream_that_answers_a_discarded_unstored_message_ends(api: Api, path: str) -> None:
+    await api.post("/bot", {"uid": "helper", "url": URL})
+    chat = ChannelId(PERSON, person_id("alice", "helper"))
+    question = await api.stack.client_sends(chat, "alice", b"secret", flags=NO_PERSIST)
+    await api.stack.execute(chat.id, AnswerQuestion("helper", question.message_id, b"{}", "answer", True))
+    await api.post(path, {"uid": "alice"})
+    assert [each.event_type for each in api.stack.effects_of(EventPush)] == ["stream.cancel", "stream.finish"]
 
 
 @pytest.mark.parametrize("path", ["/user/forget", "/bot/remove"])

@@ -141,7 +141,7 @@ class Bots:
                     await self._cancel_answer(slot, uid, page[0][0])
 
     async def _cancel_answer(self, slot: int, uid: str, question_id: int) -> None:
-        """Close a question whose streamed answer has begun. The part that users have seen stays."""
+        """Close a question, and cancel its streamed answer if that has begun. The part that users have seen stays."""
         state = self._slots.local_slot_state(slot)
         question = find_question(state, uid, question_id)
         if question is not None and (answer := unfinished_answer(state, question)) is not None:
@@ -153,7 +153,7 @@ class Bots:
         await self._slots.execute_in_slot(slot, AnswerQuestion(uid, question_id))
 
     async def discard_unstored_messages(self, uid: str, channel: ChannelId | None) -> None:
-        """Delete a user's unstored messages that still wait for a bot's answer, when the user's content is erased."""
+        """Delete a user's unstored messages that wait for a bot's answer, when the user is erased or forgotten."""
         time_slice = TimeSlice()
         for slot, state in enumerate(await self._slots.read_all()):
             for bot in bots_with_questions(state):
@@ -164,7 +164,7 @@ class Bots:
                         message = question.message if question is not None else None
                         matches = channel in (None, bot_channel) and message is not None and not message.message_seq
                         if matches and message is not None and message.from_uid == uid:
-                            await self._slots.execute_in_slot(slot, AnswerQuestion(bot, question_id))
+                            await self._cancel_answer(slot, bot, question_id)
                             await start_erasure_deadline(self._slots, bot_channel)
                         await time_slice.yield_if_expired()
                     after_id = page[-1][0]

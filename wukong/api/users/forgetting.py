@@ -168,6 +168,8 @@ class Forgetting:
         """Delete everything of a user that an index leads to, beginning with their sessions and tokens."""
         slots, record = self._slots, ChannelId(PERSON, uid)
         await slots.execute_until_done(uid, ForgetUser(uid))
+        # Before the channels, so that their marks also cover an answer that is stored meanwhile.
+        await Bots(slots).discard_unstored_messages(uid, None)
         for slot in range(slots.slot_count):
             # The copy of another user's allowlist would give this user a conversation afterwards.
             await slots.await_copies(slot)

@@ -18,6 +18,7 @@ from wukong.channel.messages.bot_answers import (
     answer_bound,
     answer_question,
     encode_text,
+    is_forgotten,
     unfinished_answer,
     written_text,
 )
@@ -44,12 +45,16 @@ def find_question_in(state: State, channel: ChannelId, uid: str, question_id: in
 
 @rule(ShowAnswerState, bound=bounds.only_own_rows, subjects=NoSubjects.NOT_FROM_REQUEST)
 def show_answer_state(state: State, command: ShowAnswerState) -> Reply:
-    """Push the state of an answer, unless its question has been closed since, or the bot may not write in the chat."""
+    """Push the state of an answer, unless its question is closed or forgotten, or the bot may not write in the chat.
+
+    The end is always pushed, because clients may still show an earlier state."""
     channel, uid = command.channel, command.uid
-    if command.state != ANSWER_ENDED and find_question_in(state, channel, uid, command.id) is None:
-        return _NO_QUESTION
-    if (reason := check_answer_permission(state, channel, uid)) != SUCCESS:
-        return Reply(reason)
+    if command.state != ANSWER_ENDED:
+        question = find_question_in(state, channel, uid, command.id)
+        if question is None or is_forgotten(state, question):
+            return _NO_QUESTION
+        if (reason := check_answer_permission(state, channel, uid)) != SUCCESS:
+            return Reply(reason)
     state.effects.append(AnswerStateShown(channel, uid, command.id, command.asker, command.state))
     return DONE
 

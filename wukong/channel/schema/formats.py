@@ -201,3 +201,6 @@ BOT_FLAG_FORMAT = 12
 ANSWER_CONTROL_FORMAT = 12
 """Clients see the state of a bot's answer, and its asker can stop it. A bot's events after the end of its stream are
 ignored. Commands 89 and 90."""
+WITHDRAWN_QUESTIONS_FORMAT = 12
+"""No answer begins once its question is recalled, erased or deleted, or its asker is forgotten. An answer to a
+forgotten user that had begun causes no `msg.offline`."""
