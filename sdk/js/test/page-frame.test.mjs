@@ -384,6 +384,19 @@ pageTest("the members have roles, presence and menus, while the user has the gra
   assert.deepEqual([page.element.chat.id, page.element.chat.type], ["bob", 1]);
 });
 
+pageTest("a member's row follows their presence while the members fail to load again", async (page, world, team) => {
+  team.store("hi");
+  answerMembers(world, ["bob", "cora"]);
+  await page.open({ features: "members online" });
+  await page.click("Members");
+  await world.pass();
+  assert.deepEqual(page.read(".member"), ["Bob Moderator Online", "Cora Offline"]);
+  world.answers.members = failWith(503);
+  world.answers.presence = () => ({ users: [{ uid: "cora", online: true, last_seen: 0 }] });
+  await world.pass(10_000);
+  assert.deepEqual(page.read(".member"), ["Bob Moderator Offline", "Cora Online"]);
+});
+
 pageTest("a hidden element asks for no presence, and a failed list says why", async (page, world, team) => {
   team.store("hi");
   answerMembers(world, ["ann", "bob"]);

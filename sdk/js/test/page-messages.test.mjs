@@ -356,3 +356,26 @@ pageTest("a line shows that a bot is thinking, and lets the user who asked stop 
   await page.click("Stop");
   assert.deepEqual([page.listCalls("stop_answer").length, page.focusedLabel], [1, "Message"]);
 });
+
+pageTest("each line stops the answer of its own bot, whichever began first", async (page, world, team) => {
+  await page.open();
+  await page.grant([...GRANTS, "stop_answer"]);
+  for (const answer of [
+    { bot_uid: "other", message_id: "1", is_asker: false },
+    { bot_uid: "helper", message_id: "2", is_asker: true },
+    { bot_uid: "writer", message_id: "3", is_asker: true },
+  ]) {
+    world.pushEvent("answer_state", { ...team.fields, ...answer, state: "thinking" });
+  }
+  await page.settle();
+  assert.deepEqual(page.read(".answer"), [
+    "helper is thinking… Stop",
+    "writer is thinking… Stop",
+    "other is thinking…",
+  ]);
+  await page.click("Stop", page.findAll(".answer")[1]);
+  assert.deepEqual(
+    page.listCalls("stop_answer").map((call) => call.message_id),
+    ["3"],
+  );
+});
