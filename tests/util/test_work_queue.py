@@ -1,7 +1,6 @@
 """Work queues and time slices."""
 
 import asyncio
-import time
 
 import pytest
 
@@ -50,12 +49,15 @@ async def test_a_work_queue_runs_priority_callbacks_first_and_few_per_iteration(
 
 
 @pytest.mark.parametrize(("work_s", "most"), [(0.003, 4), (0.0, 64)])
-async def test_few_tasks_continue_per_iteration_of_the_loop_in_order(work_s: float, most: int) -> None:
+async def test_few_tasks_continue_per_iteration_of_the_loop_in_order(
+    work_s: float, most: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     through = list[int]()
+    # Only the work takes time. A busy machine can end a turn early, after which the queue admits more tasks.
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: len(through) * work_s)
 
     async def work(number: int) -> None:
         await TaskAdmissionQueue.current().wait_turn()
-        time.sleep(work_s)  # noqa: ASYNC251 - work that holds the loop
         through.append(number)
 
     tasks = [asyncio.create_task(work(number)) for number in range(200)]
