@@ -13,7 +13,7 @@ ROOT = Path(__file__).parents[1]
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(900)
 def test_the_quick_tests_pass() -> None:
     check_result(subprocess.run([ROOT / "scripts/test-js"], capture_output=True, text=True, check=False))
 

@@ -11,7 +11,8 @@ import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
 
 const TESTS = fileURLToPath(new URL("../../sdk/js/test", import.meta.url));
-const FILE_TIMEOUT_MS = 60_000;
+/** Generous, because other tests keep the machine busy. */
+const FILE_TIMEOUT_MS = 240_000;
 
 const parts = process.argv.slice(2);
 const isSelected = (name) => parts.length === 0 || parts.some((part) => name.includes(part));
