@@ -60,6 +60,7 @@ test("allow and isMember also hide a chat from lists, commands and search", asyn
 
     await assert.rejects(call("history", group("paid")), { status: 403 });
     await assert.rejects(call("search", { ...group("paid"), text: "noon" }), { status: 403 });
+    await assert.rejects(call("history", { channel_id: "paid", channel_type: "2" }), { status: 400 });
     assert.deepEqual(names(await call("conversations", {})), ["free"]);
     const { chats } = await call("sync", {});
     const paid = chats.find((each) => each.channel_id === "paid");
@@ -99,6 +100,25 @@ test("the pages of a search don't reveal that a hidden chat has the words", asyn
   const second = await call("search", { text: "guess", cursor: first.next });
   const seqs = [...first.messages, ...second.messages].map((each) => each.message_seq);
   assert.deepEqual([first.messages.length, second.next, seqs.length, new Set(seqs).size], [20, "", 25, 25]);
+});
+
+test("no call returns a message of a chat whose history is refused, or reveals its words", async () => {
+  const chat = group("for-payers");
+  await api.channel({ ...chat, subscribers: ["ida"] });
+  const refusing = (name) =>
+    createBackend(api, "ida", { grants: ["read", "search"], allow: ({ call }) => call !== name });
+  for (const name of ["pins", "changes"]) {
+    await assert.rejects(refusing("history")(name, chat), { code: "not_allowed" });
+    await assert.rejects(refusing(name)(name, chat), { code: "not_allowed" });
+    await refusing("search")(name, chat);
+  }
+  await assert.rejects(refusing("history")("messages", { ...chat, seqs: [1] }), { code: "not_allowed" });
+  await refusing("history")("read", chat);
+
+  await Promise.all(Array.from({ length: 21 }, () => api.messageSend({ ...chat, from_uid: "ida", payload: "tip" })));
+  const search = { ...chat, text: "tip" };
+  await until(async () => (await refusing("pins")("search", search)).next);
+  assert.deepEqual(await refusing("history")("search", search), { messages: [], next: "" });
 });
 
 test("a rule that lists the first 13 calls allows sync, and judges after the server", async () => {
