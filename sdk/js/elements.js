@@ -1276,7 +1276,7 @@ function toSummary(parts) {
 // src/elements/text-model/line.ts
 var TAB_COLUMNS = 4;
 var Line = class {
-  /** What has not been taken yet. */
+  /** The text that the parser has not taken yet. */
   rest;
   /** The rest after its indentation. */
   content = "";
@@ -1722,6 +1722,7 @@ var LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60])${MANY2}`;
 var LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60])${MANY2}`;
 function createPattern(orEnd) {
   const forms = [
+    // An unfinished text may end in the first half of this closer.
     String.raw`\$\$(?:${LINE}|${LINES})\$?(?:\$\$${orEnd})`,
     String.raw`\\\[(?:${LINE}|${LINES})(?:\\\]${orEnd})`,
     // In an address such as /wiki/Go_\(game\), the backslashes are escapes.
@@ -3081,7 +3082,7 @@ function drawLine(context, chat, answer, index) {
   const name = words.nameUser(answer.botUid);
   const id = `answer-${index}`;
   const onclick = () => {
-    context.focus(isTouchScreen() ? ".log" : "textarea");
+    context.focusChat();
     void notices.attempt(() => chat.stopAnswer(answer));
   };
   return h(
@@ -3264,7 +3265,7 @@ var Draft = class {
   get editing() {
     return this.#editing;
   }
-  /** What is in the field. */
+  /** The text in the field, with its mentions. */
   get writing() {
     return this.#editing?.writing ?? this.#newWriting;
   }
@@ -6446,7 +6447,7 @@ var WukongChatElement = class extends Base {
   set markdown(scope) {
     this.setAttribute("markdown", scope ?? "");
   }
-  /** What to show in addition, as far as the user's grants allow: any of "search members online". By default nothing. */
+  /** The optional parts to show, as far as the user's grants allow: any of "search members online". By default none. */
   get features() {
     return this.getAttribute("features") ?? "";
   }

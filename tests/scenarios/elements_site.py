@@ -120,7 +120,7 @@ class Site:
 
 @contextlib.asynccontextmanager
 async def open_site(server: ServerProcess, browser: Browser, program: Path = ROOT) -> AsyncIterator[Site]:
-    """Serve the site with this program's client. At the end, check that no page has complained, as of its policy."""
+    """Serve the site with this program's client. At the end, check that no page has logged an error."""
     async with operator(server) as admin, contextlib.AsyncExitStack() as stack:
         site = Site(server, admin, browser, stack)
         site.url = str((await stack.enter_async_context(TestServer(site.build_app(program)))).make_url("/"))
@@ -133,3 +133,8 @@ async def open_site(server: ServerProcess, browser: Browser, program: Path = ROO
 async def wait_for_frames(place: Locator) -> None:
     """Wait until the page has drawn its state, and has reported what is visible."""
     await place.page.evaluate("async () => { for (const _ of Array(4)) await new Promise(requestAnimationFrame) }")
+
+
+async def unread_count(inbox: Locator) -> int:
+    await wait_for_frames(inbox)
+    return int(await inbox.evaluate("(inbox) => inbox.chat.unread"))

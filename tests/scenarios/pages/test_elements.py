@@ -9,7 +9,7 @@ import pytest
 from playwright.async_api import Browser, Locator, Route, expect
 
 from tests.scenarios.demo_page import button, chat, choose, line, say
-from tests.scenarios.elements_site import open_site, serving, wait_for_frames
+from tests.scenarios.elements_site import open_site, serving, unread_count, wait_for_frames
 from tests.support.browser import AWAY, PHONE
 from tests.support.server import ROOT, ServerProcess
 
@@ -30,11 +30,6 @@ def numbered(first: int, last: int) -> list[str]:
 async def top_of(message: Locator) -> float:
     await wait_for_frames(message)
     return float(await message.locator(".bubble").evaluate("(bubble) => bubble.getBoundingClientRect().top"))
-
-
-async def unread_count(inbox: Locator) -> int:
-    await wait_for_frames(inbox)
-    return int(await inbox.evaluate("(inbox) => inbox.chat.unread"))
 
 
 async def expect_menu(message: Locator, *items: str) -> None:

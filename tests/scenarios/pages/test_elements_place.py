@@ -7,7 +7,7 @@ import pytest
 from playwright.async_api import Browser, Locator, expect
 
 from tests.scenarios.demo_page import button, chat, line
-from tests.scenarios.elements_site import open_site, serving, wait_for_frames
+from tests.scenarios.elements_site import open_site, serving, unread_count, wait_for_frames
 from tests.support.server import ROOT, ServerProcess
 
 pytestmark = pytest.mark.timeout(180)
@@ -21,11 +21,6 @@ def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 def numbered(count: int) -> list[str]:
     return [f"number {number + 1}." for number in range(count)]
-
-
-async def unread_count(inbox: Locator) -> int:
-    await wait_for_frames(inbox)
-    return int(await inbox.evaluate("(inbox) => inbox.chat.unread"))
 
 
 async def test_a_chat_opens_at_its_first_unread_message_between_pages_of_removed_ones(

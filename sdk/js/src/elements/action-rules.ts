@@ -7,7 +7,7 @@ import type { Action, ActionName } from "./options.js";
 const DEFAULT_REACTIONS: readonly string[] = ["👍", "❤️", "😂", "😮", "😢", "🎉"];
 const REACTIONS_LIMIT_COUNT = 48;
 
-/** What the message field and the browser can do with a message. */
+/** The abilities of the message field and the browser that actions on a message need. */
 export interface Abilities {
   mayWrite: boolean;
   mayEdit: boolean;

@@ -1,7 +1,6 @@
 /** The lines below the messages that show the unfinished answers of bots, with the button "Stop". */
 import type { Chat, PendingAnswer } from "../wukong-client.js";
 import type { Context } from "./context.js";
-import { isTouchScreen } from "./controls.js";
 import { h, type VNode } from "./dom.js";
 import type { TextName } from "./options.js";
 
@@ -40,8 +39,8 @@ function drawLine(context: Context, chat: Chat, answer: PendingAnswer, index: nu
   const name = words.nameUser(answer.botUid);
   const id = `answer-${index}`;
   const onclick = () => {
-    // The button is about to go. On a touch screen, the message field would open the keyboard.
-    context.focus(isTouchScreen() ? ".log" : "textarea");
+    // The button is about to go.
+    context.focusChat();
     void notices.attempt(() => chat.stopAnswer(answer));
   };
   return h(

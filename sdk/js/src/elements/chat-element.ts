@@ -151,7 +151,7 @@ export class WukongChatElement extends Base {
     this.setAttribute("markdown", scope ?? "");
   }
 
-  /** What to show in addition, as far as the user's grants allow: any of "search members online". By default nothing. */
+  /** The optional parts to show, as far as the user's grants allow: any of "search members online". By default none. */
   get features(): string {
     return this.getAttribute("features") ?? "";
   }

@@ -6,6 +6,8 @@ import type { Notices } from "./notices.js";
 export interface Context extends BaseContext {
   readonly menu: Menu;
   readonly notices: Notices;
+  /** Moves the focus to the message field, or on a touch screen to the messages. */
+  focusChat(): void;
 }
 
 /** Whether to offer a change that can wait in the outbox. A page that starts offline does not know its grants yet. */

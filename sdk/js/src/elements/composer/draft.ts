@@ -53,7 +53,7 @@ export class Draft {
     return this.#editing;
   }
 
-  /** What is in the field. */
+  /** The text in the field, with its mentions. */
   get writing(): Writing {
     return this.#editing?.writing ?? this.#newWriting;
   }

@@ -1,4 +1,4 @@
-/** What a key does in the message field. */
+/** The actions of the keys in the message field. */
 import { isForInputMethod, type KeyPress } from "../controls.js";
 
 export interface FieldState {

@@ -8,9 +8,10 @@ const LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60])${MANY}`;
 /** The opener, which has two characters, is alone on its line. */
 const LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60])${MANY}`;
 
-/** orEnd: what may stand for a closer. */
+/** orEnd: "|$" lets the end of the text stand for a closer. */
 function createPattern(orEnd: "" | "|$"): RegExp {
   const forms = [
+    // An unfinished text may end in the first half of this closer.
     String.raw`\$\$(?:${LINE}|${LINES})\$?(?:\$\$${orEnd})`,
     String.raw`\\\[(?:${LINE}|${LINES})(?:\\\]${orEnd})`,
     // In an address such as /wiki/Go_\(game\), the backslashes are escapes.

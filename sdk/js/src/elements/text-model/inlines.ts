@@ -14,7 +14,7 @@ const PENDING_LABEL_LIMIT_CHARS = 200;
 const SIGN = new RegExp(String.raw`${ESCAPE.source}|\\\n|\`+|\*+|_+|~+|!?\[|[\]<\0]|[hH][tT][tT][pP][sS]?://`, "g");
 const AUTOLINK = /<(?:([a-z][a-z\d+.-]{1,31}:[^\s<>]*)|([\w.!#$%&'*+/=?^`{|}~-]+@[a-z\d][a-z\d.-]*))>/iy;
 
-/** What all paragraphs of one text share. */
+/** The state that all paragraphs of one text share. */
 export interface Shared {
   readonly definitions: Definitions;
   readonly placeholders: Placeholders;

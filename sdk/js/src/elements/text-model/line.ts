@@ -3,7 +3,7 @@
 const TAB_COLUMNS = 4;
 
 export class Line {
-  /** What has not been taken yet. */
+  /** The text that the parser has not taken yet. */
   rest: string;
   /** The rest after its indentation. */
   content = "";

@@ -84,7 +84,7 @@ function parseText(source: Source, isMarkdown: boolean, isExpanded: boolean, all
 }
 
 interface Entry {
-  /** What the parts depend on apart from the message. */
+  /** The inputs of the parser apart from the message. */
   inputs: string;
   parsed: ParsedText;
   summary?: string;
