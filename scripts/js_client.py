@@ -99,14 +99,14 @@ class Generator(TypeWriter):
         return [f".{required[0]}" if required else schema.get("type", "any")]
 
     def routes(self) -> Iterator[tuple[str, Schema, str]]:
-        """Yield each route's method name, its entry for ROUTES and its declarations. Web pages are left out."""
+        """Yield each route's method name, its entry for ROUTES and its declarations. Pages and files have none."""
         declared = {(each.method, each.path): each for each in all_operations()}
         for path, operations in sorted(self._document["paths"].items()):
             for method, operation in sorted(operations.items()):
                 content = operation["responses"].get("200", {}).get("content", {})
-                if not content.keys() & {JSON, "text/plain"}:
-                    continue
                 route = declared.get((method.upper(), path), Operation(method, path))
+                if route.streams_body or not content.keys() & {JSON, "text/plain"}:
+                    continue
                 body = operation.get("requestBody", {}).get("content", {}).get(JSON, {}).get("schema")
                 answer = content.get(JSON, {"schema": {"type": "string"}})["schema"]
                 marks = _UNTYPED_MARKS.get(path) or self.marks(answer)

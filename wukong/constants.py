@@ -108,7 +108,7 @@ EMPTY_PAYLOAD: Final = b'{"type":0}'
 
 USER_CALL_GRANTS: Final = ("read", "write", "pin", "members", "presence", "search")
 """The grants of a forwarded call that names none (docs/calls.md). It never grows, so that no back end gains a grant."""
-ALL_GRANTS: Final = (*USER_CALL_GRANTS, "block", "report", "moderate")
+ALL_GRANTS: Final = (*USER_CALL_GRANTS, "block", "report", "moderate", "upload")
 """The grants that together allow every call."""
 WRITE_GRANTS: Final = ("react", "edit", "recall")
 """The finer grants for which `write` stands."""

@@ -18,7 +18,9 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Settings, encode
+from wukong.config.keys import FilesConfig
 from wukong.dispatch.session_registry import LocalSession, SessionRegistry
+from wukong.files.store import FileStore
 from wukong.gateway.statistics import ConnectionInfo, Counters
 from wukong.node.node import Node
 from wukong.raft.statemachine import Committed
@@ -181,6 +183,8 @@ class Stack:
         clock: Clock | None = None,
         node_id: int = NODE_ID,
         log: InProcessLog | None = None,
+        files_config: FilesConfig | None = None,
+        file_store: FileStore | None = None,
         **limits: Any,
     ) -> None:
         """clock: a FakeClock by default. log: one that other nodes share. limits: further arguments of Node."""
@@ -210,7 +214,12 @@ class Stack:
             children=[self.child_usage],
         )
         self.use_cases = UseCases(
-            self.node, overview, timeout_ms=timeout_ms, conversation_max_count=conversation_max_count
+            self.node,
+            overview,
+            timeout_ms=timeout_ms,
+            conversation_max_count=conversation_max_count,
+            files_config=files_config,
+            file_store=file_store,
         )
 
     def run_effects(self, effects: list[Effect]) -> None:

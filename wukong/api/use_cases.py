@@ -19,6 +19,8 @@ from wukong.api.data.slots import DEFAULT_TIMEOUT_MS, Slots
 from wukong.api.data.text_search import SearchIndex, TextSearch
 from wukong.api.explain.delivery_facts import DeliveryFacts
 from wukong.api.explain.explain import MessageExplainer
+from wukong.api.files.files import Files
+from wukong.api.files.routes import FileRoutes
 from wukong.api.messages.messages import Messages
 from wukong.api.messages.streams import Events
 from wukong.api.user_calls.calls import UserCalls
@@ -27,8 +29,10 @@ from wukong.api.users.moderation import Moderation
 from wukong.api.users.report_lists import ReportLists
 from wukong.api.users.reports import Reports
 from wukong.api.users.users import Users
+from wukong.config.keys import FilesConfig
 from wukong.dispatch.latency_probes import LatencyProbes
 from wukong.dispatch.login_history import LoginHistory
+from wukong.files.store import FileStore
 from wukong.limits import MAX_PAYLOAD_BYTES
 from wukong.node.node import Node
 from wukong.plugins.service import Plugins
@@ -58,6 +62,8 @@ class UseCases:
         pre_send_hooks: PreSendHooks | None = None,
         plugins: Plugins | None = None,
         login_history: LoginHistory | None = None,
+        files_config: FilesConfig | None = None,
+        file_store: FileStore | None = None,
     ) -> None:
         self.plugins = plugins or Plugins(node, Path("plugins"))
         self.slots = Slots(node, timeout_ms=timeout_ms)
@@ -78,12 +84,15 @@ class UseCases:
         self.retention = Retention(self.slots, app_commands, self.webhooks, self.bots)
         self.full_scan = FullScan(self.slots)
         self.text_search = TextSearch(self.slots, indexer)
+        self.files = Files(self.slots, files_config, file_store)
+        self.file_routes = FileRoutes(self.files)
         self.chats = Chats(
             self.slots,
             MessageChanges(self.slots, app_commands, pre_send_hooks, payload_limit_bytes),
             ConversationChanges(self.slots, app_commands),
             CommandPages(self.slots) if is_command_sync_on else None,
             self.text_search,
+            self.files,
             conversation_max_count,
         )
         self.user_calls = UserCalls(self.chats)

@@ -140,7 +140,7 @@ class Worker:
         services.apply_config(self._config, self._operator_token)
         self._set_status(self._status)
         self._handlers |= {
-            messages.HttpSocket: lambda message: services.adopt_http(message.data),
+            messages.HttpSocket: services.adopt_http,
             messages.ClientSocket: lambda message: services.adopt_client(message.listener_kind),
             messages.OthersCharges: lambda message: services.buckets.add_charges(message.charges),
             messages.CloseClients: lambda message: self._replica.gateway.local.send(message.request),

@@ -295,11 +295,29 @@ class Workers:
     # -- wukong.api.http.handover.Handover --
 
     def wants(self, data: bytes) -> bool:
-        return self.requests.matches(data) and not self._core.is_stopping and bool(self._responsive())
+        return self.requests.matches(data) and self.can_take
 
-    def take(self, file_number: int, data: bytes) -> bool:
+    @property
+    def can_take(self) -> bool:
+        return not self._core.is_stopping and bool(self._responsive())
+
+    def take(self, file_number: int, data: bytes, *, is_for_files: bool = False) -> bool:
+        worker = min(self._responsive(), key=attrgetter("http_load"))
         try:
-            min(self._responsive(), key=attrgetter("http_load")).pass_http(file_number, data)
+            worker.pass_http(file_number, data, is_for_files=is_for_files)
         except OSError:
             return False
         return True
+
+
+class FileHandover:
+    """The `Handover` of the files' port. Workers serve all its requests, so a connection never comes back."""
+
+    def __init__(self, workers: Workers) -> None:
+        self._workers = workers
+
+    def wants(self, data: bytes) -> bool:
+        return self._workers.can_take
+
+    def take(self, file_number: int, data: bytes) -> bool:
+        return self._workers.take(file_number, data, is_for_files=True)

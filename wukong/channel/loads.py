@@ -15,6 +15,7 @@ from wukong.channel.commands import (
     UpdateConversation,
 )
 from wukong.channel.integrations.bot_queue import find_question
+from wukong.channel.messages.files.ids import FILE_MARKER
 from wukong.channel.messages.mentions import MENTION_FIELD
 from wukong.channel.messages.message_bounds import (
     mention_index,
@@ -55,7 +56,8 @@ def _is_usual(state: State, command: Command) -> bool:
     """Whether a command is a usual message, login, logout or read mark, which are too frequent to compute bounds."""
     if type(command) is SendMessage:
         # A plain message writes a small multiple of its own size, which packs limit anyway.
-        return command.recipients is None and MENTION_FIELD not in command.payload and len(state.bots) <= _FEW_BOTS
+        is_indexed = MENTION_FIELD in command.payload or FILE_MARKER in command.payload
+        return command.recipients is None and not is_indexed and len(state.bots) <= _FEW_BOTS
     if type(command) is OpenSession or type(command) is CloseSession:
         id_chars = len(command.uid) + (len(command.device_id) if type(command) is OpenSession else 0)
         return id_chars <= _SHORT_IDS_CHARS and state.sessions.counts.get(command.uid, 0) <= _FEW_SESSIONS

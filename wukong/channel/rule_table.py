@@ -8,7 +8,7 @@ from typing import Final
 # Importing a module declares its rules.
 # ruff: noqa: F401
 from wukong.channel import access_lists, copies, list_slices
-from wukong.channel.cluster import installation, last_backup, nodes
+from wukong.channel.cluster import file_store, installation, last_backup, nodes
 from wukong.channel.commands import Command, Guarded
 from wukong.channel.guards import records
 from wukong.channel.guards.subjects import Subject
@@ -33,7 +33,8 @@ from wukong.channel.messages import (
     sending,
     streams,
 )
-from wukong.channel.messages.deletion import erasure_records, restoring, retention
+from wukong.channel.messages.deletion import erasure_records, files, restoring, retention
+from wukong.channel.messages.files import uploads
 from wukong.channel.permissions import SYSTEM_ERROR
 from wukong.channel.rules.bounds import NOTHING, Bound, own_rows
 from wukong.channel.rules.registry import NoSubjects, rule, rules_of
@@ -51,6 +52,7 @@ from wukong.channel.users import (
     preferences,
     presence,
     reports,
+    upload_quota,
 )
 from wukong.limits import KIB
 

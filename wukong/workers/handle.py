@@ -83,10 +83,10 @@ class WorkerHandle(GatewayHandle):
             return 0
         return report.http_connections + self._http_passed - report.http_arrived - self.http_returned
 
-    def pass_http(self, file_number: int, data: bytes) -> None:
+    def pass_http(self, file_number: int, data: bytes, *, is_for_files: bool = False) -> None:
         """Raises OSError, as `send_socket` does."""
         send_socket(self.child.sockets, file_number)
-        self.child.send(messages.HttpSocket(data))
+        self.child.send(messages.HttpSocket(data, is_for_files))
         self._http_passed += 1
 
     # -- webhooks --

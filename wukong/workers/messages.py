@@ -26,6 +26,7 @@ class HttpSocket(_Message):
     """Either way: serve the HTTP connection whose socket was just passed. data: the start of its next request."""
 
     data: bytes
+    is_for_files: bool = False
 
 
 # To a worker ---------------------------------------------------------------------------------------------------------

@@ -7,6 +7,7 @@ import msgspec
 
 from wukong.api.data.node_rpc import UNKNOWN_CALL, NodeRpc
 from wukong.api.data.slots import Slots
+from wukong.api.files.deletion import FileSweeper
 from wukong.api.http.route import get, operator_post
 from wukong.channel.cluster.last_backup import last_backup_ms
 from wukong.cluster.control_channel import Body
@@ -18,7 +19,9 @@ _CALL_TIMEOUT_S: Final = 3.0
 
 
 class PurgeBody(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    all: Annotated[bool, "true: rewrite the whole store, which also removes recalled and edited texts"] = False
+    all: Annotated[
+        bool, "true: rewrite the whole store, which also removes recalled and edited texts and their files"
+    ] = False
 
 
 class NodePurgeShape(msgspec.Struct, frozen=True):
@@ -36,10 +39,10 @@ class PurgeShape(msgspec.Struct, frozen=True):
 
 
 class PurgeRoutes:
-    """Starts a purge on every node, and reports its progress. purger: None for a server without files."""
+    """Starts a purge on every node, and reports its progress. purger: None for a server without a disk."""
 
-    def __init__(self, slots: Slots, nodes: NodeRpc, purger: Purger | None) -> None:
-        self._slots, self._nodes, self._purger = slots, nodes, purger
+    def __init__(self, slots: Slots, nodes: NodeRpc, purger: Purger | None, sweeper: FileSweeper) -> None:
+        self._slots, self._nodes, self._purger, self._sweeper = slots, nodes, purger, sweeper
         nodes.register(_CALL, self._answer)
 
     @operator_post("/purge", example={"all": False})
@@ -75,5 +78,10 @@ class PurgeRoutes:
         if self._purger is None:
             return msgspec.json.encode(NodePurgeShape(self._nodes.node_id, "done"))
         if args.get("start"):
+            await self._sweeper.request_purge(of_released=bool(args.get("all")))
             self._purger.request(of_all_rows=bool(args.get("all")))
-        return msgspec.json.encode(NodePurgeShape(self._nodes.node_id, *self._purger.status()))
+        state, detail = self._purger.status()
+        if state == "done" and self._sweeper.is_purging:
+            obstacle = self._sweeper.obstacle
+            state, detail = ("failed", obstacle) if obstacle else ("running", "deleting uploaded files")
+        return msgspec.json.encode(NodePurgeShape(self._nodes.node_id, state, detail))

@@ -43,6 +43,7 @@ ROUTE_GROUPS: Final = (
         "Messages to many users, messages that arrive word by word, and command messages",
         "/message/send /message/event /message/sync /message/cmd",
     ),
+    RouteGroup("Files", "Pictures and other files of messages, and their store", "/file/upload /file/download /file"),
     RouteGroup(
         "Conversations",
         "A user's list of chats, and their unread counts",

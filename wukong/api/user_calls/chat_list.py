@@ -12,6 +12,7 @@ from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.entries import TAG_BYTES, Entries, Entry
 from wukong.api.user_calls.fields import ChatFields, Number, OptionalChatFields, PageBytes, Switch
 from wukong.api.user_calls.list_pass import LIST_LIMIT_COUNT, Listed, ListPass, Selection
+from wukong.api.user_calls.uploads import FilesShape, describe_files
 from wukong.channel.schema.ids import ChannelId, shown_id, stored_channel
 from wukong.limits import KIB
 from wukong.util.work_queue import TimeSlice
@@ -56,6 +57,7 @@ class SyncAnswer(msgspec.Struct, kw_only=True):
     ] = UNSET
     unread_beyond: Annotated[int | UnsetType, "Only with `unread`: its part in the chats after the limit"] = UNSET
     epoch: Annotated[str, EPOCH]
+    files: Annotated[FilesShape | UnsetType, "Only if the server stores files"] = UNSET
 
 
 async def sync(call: Call, fields: SyncFields) -> SyncAnswer:
@@ -127,6 +129,7 @@ async def _answer(call: Call, entries: Entries, list_pass: ListPass, fields: Syn
         unread=list_pass.unread_count if list_pass.has_totals else UNSET,
         unread_beyond=list_pass.unread_beyond_count if list_pass.has_totals else UNSET,
         epoch=str(entries.epoch),
+        files=describe_files(call),
     )
 
 

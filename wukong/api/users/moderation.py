@@ -13,12 +13,13 @@ from wukong.api.chats.actor import UNTIL_UPGRADE
 from wukong.api.data.app_commands import AppCommands
 from wukong.api.data.channel_names import check_real_type, parse_operator_channel
 from wukong.api.data.slots import PAGE_LIMIT, Slots, check_id, check_uid, require_format
+from wukong.api.files.deletion import erase_files
 from wukong.api.http.body import Uint8
 from wukong.api.http.fields import CHANNEL_TYPE
 from wukong.api.http.request import refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, get, ok_with_hint, operator_post
 from wukong.api.users.reports import MessageBody, Reports, read_message
-from wukong.channel.commands import BAN_USER, MUTE_USER, EraseMessages, MuteInChannel, RestrictUser
+from wukong.channel.commands import BAN_USER, MUTE_USER, EraseFiles, EraseMessages, MuteInChannel, RestrictUser
 from wukong.channel.legacy.shared_limits import MUTES_PER_CHANNEL
 from wukong.channel.permissions import Restriction, channel_mute_of, is_system, restrictions_of
 from wukong.channel.queries import muted_page, muted_users, next_uid, restricted_users
@@ -222,6 +223,7 @@ class Moderation:
             await self._slots.execute(
                 channel.id, EraseMessages(channel, False, message.from_uid, [message.message_seq])
             )
+        await erase_files(self._slots, EraseFiles(message.from_uid, channel, message.message_seq))
         await self._app_commands.announce_recall(channel, message, self._slots.settings.system_uid)
         return await self._reports.close_reports(body)
 

@@ -3,6 +3,7 @@
 from typing import Final
 
 from wukong.channel.messages import mentions, reactions, streams
+from wukong.channel.messages.files.binding import binding_bound
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
@@ -23,6 +24,11 @@ def mention_index(state: State, channel: ChannelId, payload: bytes) -> Bound:
     return Bound(*mentions.index_size(state, channel_part(channel), payload))
 
 
+def payload_index(state: State, channel: ChannelId, payload: bytes) -> Bound:
+    """Indexing the mentions of a payload, and binding its files."""
+    return mention_index(state, channel, payload) + binding_bound(channel, payload)
+
+
 def message_insertion(channel: ChannelId, message: Message) -> Bound:
     """Importing a message."""
     return bounds.rows(_MESSAGE_ROWS, bounds.size_of(channel.id, message.from_uid, message.client_msg_no))
@@ -30,7 +36,7 @@ def message_insertion(channel: ChannelId, message: Message) -> Bound:
 
 def message_restoration(state: State, channel: ChannelId, message: Message) -> Bound:
     """Restoring a message from a backup."""
-    index = mention_index(state, channel, message.payload)
+    index = payload_index(state, channel, message.payload)
     return message_insertion(channel, message) + index + _reactions(state, channel, message.message_seq) * 3
 
 
@@ -46,6 +52,7 @@ def message_removal(state: State, channel: ChannelId, message: Message) -> Bound
     keys = mentions.indexed_keys(state, part, message)
     search = Bound(mentions.indexing_cost(state, message.payload) // 4)
     bound = bounds.rows(_MESSAGE_ROWS + _DELETION_ROWS, bounds.size_of(channel.id, message.from_uid, number)) + search
+    bound += binding_bound(channel, message.payload)
     if keys:
         bound += Bound(len(keys), sum(map(len, keys)))
     if message.recipients:

@@ -12,7 +12,14 @@ from typing import Annotated, Any, get_args, get_origin
 import msgspec
 
 from wukong.constants import LOCKED
-from wukong.limits import DAY_MS, MAX_EVENT_PAYLOAD_BYTES, MAX_NODE_ID, MAX_REASON_CHARS, MAX_STRING_BYTES
+from wukong.limits import (
+    DAY_MS,
+    MAX_EVENT_PAYLOAD_BYTES,
+    MAX_MEDIA_TYPE_BYTES,
+    MAX_NODE_ID,
+    MAX_REASON_CHARS,
+    MAX_STRING_BYTES,
+)
 
 Validator = Callable[[Any], bool]
 
@@ -50,6 +57,8 @@ NonEmptyText = Annotated[str, f"{{0}} and {max_utf8_bytes(MAX_STRING_BYTES)}"]
 StoredId = Annotated[str, max_utf8_bytes(2 * MAX_STRING_BYTES + 1)]
 # Address of a node. Host names have at most 255 bytes, and the whole node table is sent to all nodes.
 Address = Annotated[str, max_utf8_bytes(1_024)]
+FileId = Annotated[str, max_utf8_bytes(64)]
+MediaType = Annotated[str, max_utf8_bytes(MAX_MEDIA_TYPE_BYTES)]
 Reason = Annotated[str, max_length(MAX_REASON_CHARS)]
 EventData = Annotated[bytes, max_length(MAX_EVENT_PAYLOAD_BYTES)]
 EventText = Annotated[str, max_length(MAX_EVENT_PAYLOAD_BYTES)]

@@ -204,3 +204,5 @@ ignored. Commands 89 and 90."""
 WITHDRAWN_QUESTIONS_FORMAT = 12
 """No answer begins once its question is recalled, erased or deleted, or its asker is forgotten. An answer to a
 forgotten user that had begun causes no `msg.offline`."""
+FILES_FORMAT = 12
+"""Files belong to the messages that name them. Commands 91 to 100."""

@@ -43,9 +43,12 @@ REPORTS_OFF = 325
 
 TOO_MANY_BLOCKS = 340
 DAILY_LIMIT = 341
-"""The user has reached a limit of daily_limits.py. The reply has `retry_after_ms`."""
+"""The user has reached a limit of daily_limits.py or upload_quota.py. The reply has `retry_after_ms`."""
 TOO_MANY_REPORTS = 342
 """The user has used up their share of the open reports."""
+
+UPLOAD_USED = 350
+UPLOAD_EXPIRED = 351
 
 IMPORT_GAP = 1_001
 """The imported messages do not continue the log. The reply's message_seq is its last one."""

@@ -63,6 +63,13 @@ MENTION = b"\x06"  # uid seq: message that may mention a user, for uid "" everyb
 
 EXACT_MENTION = b"Cm"  # digest of C, digest of uid, seq: a mention since format 8, with the digest of the sender
 
+# -- files --
+
+FILE = b"CFf"  # id: a file that was uploaded for a channel of this slot
+FILE_QUEUE = b"CFq"  # state ms id: files that are not live, by the time since which they are in their state
+FILE_UPLOADER = b"CFu"  # digest of uid, digest of C, seq, id: files that no message names, for erasures
+FILE_TOTALS = b"CFn"  # number and size of the files in each state
+
 # -- users --
 
 TOKEN = b"t"  # uid flag: device token
@@ -79,6 +86,7 @@ REPORTER_COUNT = b"Cpu"  # digest of uid: number of the open reports that the ba
 REPORTED_CONTENT = b"CA"  # C seq digest: copy of a message's content as it was reported
 DAILY_BLOCKS = b"Cdb"  # uid: times and digests of the blocks that count against the daily limit
 DAILY_REPORTS = b"Cdr"  # uid: the same for reports
+DAILY_UPLOADS = b"Cdu"  # uid: bytes uploaded in each of the last hours
 SEND_BAN_VERSION = b"Zs"  # C: version that earlier send bans have reached
 
 # -- webhooks, bots and plugins --
@@ -112,6 +120,7 @@ SYSTEM_UIDS = b"Y"
 CONTENT_EPOCH = b"Z"
 RESTORED_MARK = b"Zr"  # a backup was restored, and the epoch has to rise
 INSTALLATION_ID = b"Ci"
+FILE_STORE_CLAIM = b"CFo"  # the node that may mark a store of files as the cluster's, and whether it has
 LAST_BACKUP = b"Cb"  # time of the last complete backup
 LAST_BACKUP_COPY = b"Ck"  # time of the last backup that was copied to another machine
 LINEAGE = b"Cl"  # the cluster from which this one was restored; only a restore writes it, and only backups read it

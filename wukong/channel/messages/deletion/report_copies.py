@@ -23,6 +23,11 @@ def count_copies(state: State, part: bytes, seq: int) -> int:
     return len(_copy_keys(state, part, seq, seq))
 
 
+def has_copies(state: State, part: bytes, seq: int) -> bool:
+    """Whether a report keeps a content of a message."""
+    return bool(state.scan(copy_prefix(part, seq), copy_prefix(part, seq + 1), limit=1))
+
+
 def copy_prefix(part: bytes, seq: int) -> bytes:
     """Key prefix of a message's copies. The digest of each follows."""
     return row_keys.REPORTED_CONTENT + part + seq_part(seq)

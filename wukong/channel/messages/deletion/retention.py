@@ -14,6 +14,7 @@ from wukong.channel.guards.subjects import Subject
 from wukong.channel.integrations.webhooks import add_change_event
 from wukong.channel.messages.changes import announce_ended_pin, delete_changes, store_changed
 from wukong.channel.messages.deletion.report_copies import copies_bound, delete_copies
+from wukong.channel.messages.files.binding import release_files
 from wukong.channel.messages.idempotency import message_by_client_number, remember_deleted, unindex_client_number
 from wukong.channel.messages.mentions import indexing_cost, unindex_mentions
 from wukong.channel.messages.message_bounds import (
@@ -160,7 +161,7 @@ def _delete(state: State, part: bytes, is_cmd: bool, message: Message, imported:
     else:
         rows += delete_changes(state, part, message) + delete_reactions(state, part, seq)
         unindex_mentions(state, part, message)
-        rows += indexing_cost(state, message.payload)
+        rows += indexing_cost(state, message.payload) + release_files(state, part, message)
         own = row_keys.LAST_SENT_SEQ + part + message.from_uid.encode()
         if state.get(own) == row:
             state.delete(own)
@@ -229,6 +230,7 @@ def erase_messages(state: State, command: EraseMessages) -> Reply:
                 (row_keys.CMD_MESSAGE if is_cmd else row_keys.MESSAGE) + part + seq_part(seq), encode(emptied(message))
             )
         else:
+            release_files(state, part, message, is_erasure=True)
             changed = store_changed(state, part, emptied(message), message, message.revoker)
             add_change_event(state, channel, "erase", "", seq, message.message_id)
             announce_ended_pin(state, channel, message, changed)

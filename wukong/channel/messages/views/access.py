@@ -76,6 +76,7 @@ class Action(Enum):
     """List the reported messages, or dismiss the reports of one."""
     STOP_ANSWER = auto()
     """Stop a bot's answer to the user's own message."""
+    UPLOAD = auto()
 
 
 MODERATOR_ACTIONS: Final = {Action.RECALL: Action.RECALL_AS_MODERATOR, Action.PIN: Action.PIN_AS_MODERATOR}
@@ -287,5 +288,6 @@ _TABLE: Final[dict[Action, tuple[Callable[[Access], int], ...]]] = {
     Action.MUTE:                (_no,         _moderator,  _moderator,  _moderator,  _no),
     Action.REVIEW_REPORTS:      (_no,         _reviewer,   _reviewer,   _reviewer,   _no),
     Action.STOP_ANSWER:         (_yes,        _yes,        _yes,        _yes,        _yes),
+    Action.UPLOAD:              (_may_send,   _may_post,   _may_post,   _may_post,   _may_send),
 }
 # fmt: on

@@ -1,0 +1,1 @@
+"""Files that belong to messages: their port, their routes, and the deletion of their bytes (docs/design/files.md)."""

@@ -1,0 +1,137 @@
+"""What the parts of the files share in one process: configuration, store, limits and counters."""
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Final
+
+from wukong.api.data.slots import Slots
+from wukong.api.files.ownership import Ownership
+from wukong.channel.messages.files.ids import is_file_id, named_files, slot_of_file
+from wukong.channel.messages.files.rows import FileRow, read_file
+from wukong.config.keys import FilesConfig
+from wukong.errors import RequestRefused, Unavailable
+from wukong.files.store import FileStore, StoreError, StoreFull
+from wukong.util.clock import SystemClock
+from wukong.util.log_throttle import LogThrottle
+from wukong.util.metrics import MetricSpec, counter, gauge, with_single_label
+
+log = logging.getLogger(__name__)
+
+PATH: Final = "/wukong-files"
+"""Sites already use /files for their own."""
+UPLOAD, DOWNLOAD = "upload", "download"
+_QUEUE_TIMEOUT_S: Final = 10.0
+_LOG_INTERVAL_S: Final = 60.0
+
+
+class Files:
+    """The files of one process. store: None if they are off."""
+
+    def __init__(self, slots: Slots, config: FilesConfig | None = None, store: FileStore | None = None) -> None:
+        self.slots = slots
+        self.config = config or FilesConfig()
+        self.url = f"{self.config.url.rstrip('/')}{PATH}/"
+        """The beginning of every address."""
+        self._ownership = None if store is None else Ownership(slots, store)
+        self._permits = {direction: asyncio.Semaphore(self.config.transfers) for direction in (UPLOAD, DOWNLOAD)}
+        self._transfers = Counter({UPLOAD: 0, DOWNLOAD: 0})
+        self._may_log = LogThrottle(SystemClock(), _LOG_INTERVAL_S)
+        self.uploads_by_user: Counter[bytes] = Counter()
+        self.transferred_bytes = Counter({UPLOAD: 0, DOWNLOAD: 0})
+        self.failures = Counter({"store": 0, "missing": 0, "busy": 0, "broken": 0})
+
+    @property
+    def is_on(self) -> bool:
+        return self._ownership is not None
+
+    def turn_off(self) -> None:
+        """For a node that starts without the port of the files."""
+        self._ownership = None
+
+    @property
+    def ownership(self) -> Ownership:
+        """Raises RequestRefused if files are off."""
+        if self._ownership is None:
+            text = "this server stores no files; its operator has to set wukong.files.url"
+            raise RequestRefused(text, status=403, error_code="files_off")
+        return self._ownership
+
+    @property
+    def store(self) -> FileStore:
+        return self.ownership.store
+
+    def local_row(self, file_id: str) -> FileRow | None:
+        """A file's row as applied on this node."""
+        slot = slot_of_file(file_id)
+        return read_file(self.slots.local_slot_state(slot), file_id) if slot < self.slots.slot_count else None
+
+    async def read_row(self, file_id: str) -> FileRow | None:
+        """A file's row, with every change that any node has confirmed. Raises Unavailable."""
+        if (slot := slot_of_file(file_id)) < self.slots.slot_count:
+            await self.slots.catch_up_slot(slot)
+        return self.local_row(file_id)
+
+    @asynccontextmanager
+    async def transfer(self, direction: str) -> AsyncIterator[None]:
+        """Wait for room for an upload or a download. Turns the store's errors into answers that any user may see."""
+        try:
+            async with asyncio.timeout(_QUEUE_TIMEOUT_S):
+                await self._permits[direction].acquire()
+        except TimeoutError:
+            self.failures["busy"] += 1
+            raise Unavailable("too many files are being transferred; try again") from None
+        self._transfers[direction] += 1
+        try:
+            yield
+        except StoreError as error:
+            raise self.record_store_failure(error) from None
+        finally:
+            self._transfers[direction] -= 1
+            self._permits[direction].release()
+
+    def record_store_failure(self, error: StoreError) -> RequestRefused:
+        """Count and log a failure of the store. Returns the answer for users, which doesn't name the store."""
+        self.failures["store"] += 1
+        if self._may_log():
+            log.warning("the store of files has failed (logged once a minute): %s", error)
+        if isinstance(error, StoreFull):
+            return RequestRefused("the server has no room for further files", status=507, error_code="store_full")
+        return RequestRefused("files are not available now; try again", status=503, error_code="unavailable")
+
+    def metrics(self) -> list[MetricSpec]:
+        return [
+            gauge(
+                "wukong_file_transfers",
+                "Uploads and downloads in progress.",
+                lambda: with_single_label(self._transfers),
+                "direction",
+            ),
+            counter(
+                "wukong_file_transferred_bytes",
+                "Bytes of uploads and downloads.",
+                lambda: with_single_label(self.transferred_bytes),
+                "direction",
+            ),
+            counter(
+                "wukong_file_failures",
+                "Failures by their cause: store, missing (a file's bytes), busy (at the limit), broken (an upload).",
+                lambda: with_single_label(self.failures),
+                "why",
+            ),
+        ]
+
+
+def no_such_file() -> RequestRefused:
+    return RequestRefused("there is no such file, or its message is gone", status=404, error_code="file_not_found")
+
+
+def parse_file_id(text: str) -> str:
+    """The id of the file that a request names by its id or its address. Raises RequestRefused."""
+    if is_file_id(text):
+        return text
+    if not (found := named_files(text.partition(f"{PATH}/")[2].encode())):
+        raise RequestRefused(f"name a file by its address, which has {PATH}/wkfile, or by the id in it")
+    return found[0]

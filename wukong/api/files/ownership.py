@@ -1,0 +1,188 @@
+"""Decides whether this cluster may change its store of files (docs/design/files.md, "The owner")."""
+
+import asyncio
+import logging
+from typing import Final, Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from wukong.api.data.slots import Slots
+from wukong.channel.cluster.file_store import Claim, file_store_claim
+from wukong.channel.commands import ClaimFileStore
+from wukong.channel.messages.changes import is_content_epoch_due
+from wukong.channel.schema.formats import FILES_FORMAT
+from wukong.errors import RequestRefused, Unavailable
+from wukong.files.owner import Owner, read_owner, write_owner
+from wukong.files.store import FileStore, StoreError
+
+log = logging.getLogger(__name__)
+
+CHECK_INTERVAL_S: Final = 5.0
+CONTEST_CHECKS_COUNT: Final = 4
+"""An owner that still runs has this many intervals to keep its store."""
+_CLAIM_INTERVAL_S: Final = 0.5
+_CHECK_TIMEOUT_S: Final = 10.0
+
+ProblemName = Literal[
+    "upgrade", "unclaimed", "unreachable", "no_owner", "foreign", "restored", "moving", "moved", "full"
+]
+
+
+class StoreProblem(NamedTuple):
+    """Why uploads fail. All but `full` also stop deletions."""
+
+    name: ProblemName
+    text: str
+    """For operators: the cause, and what to do."""
+
+
+class Identity(NamedTuple):
+    """What a node's core knows beyond the log. Workers have none, and only read the owner."""
+
+    node_id: int
+    cluster: str
+
+
+class Ownership:
+    """Compares the store's owner with this cluster. In a node's core, it also claims a new store and defends it.
+
+    problem: the result of the last check. Whoever changes the store checks again, before and afterwards."""
+
+    def __init__(self, slots: Slots, store: FileStore) -> None:
+        self.store = store
+        self.identity: Identity | None = None
+        self.problem: StoreProblem | None = StoreProblem("unclaimed", f"{store.location} has not been checked yet")
+        self._slots = slots
+
+    @property
+    def may_delete(self) -> bool:
+        return self.problem is None or self.problem.name == "full"
+
+    async def run(self) -> None:
+        """Check the store at intervals, until cancelled."""
+        while True:
+            problem = await self.check()
+            await asyncio.sleep(_CLAIM_INTERVAL_S if problem and problem.name == "unclaimed" else CHECK_INTERVAL_S)
+
+    async def check(self) -> StoreProblem | None:
+        """Read the store's owner now, and return the problem."""
+        try:
+            async with asyncio.timeout(_CHECK_TIMEOUT_S):
+                problem = await self._find_problem()
+        except TimeoutError:
+            problem = StoreProblem("unreachable", f"{self.store.location} does not respond")
+        except StoreError as error:
+            problem = StoreProblem("unreachable", str(error))
+        except Unavailable:
+            problem = StoreProblem("unclaimed", f"{self.store.location} is claimed once the cluster is available")
+        self._log_change(problem)
+        self.problem = problem
+        return problem
+
+    def _log_change(self, problem: StoreProblem | None) -> None:
+        if self.identity is None or problem == self.problem:
+            return
+        if problem is None:
+            log.info("files: %s", self.store.location)
+        else:
+            level = logging.INFO if problem.name in ("upgrade", "unclaimed") else logging.WARNING
+            log.log(level, "files cannot be uploaded: %s", problem.text)
+
+    async def require_owner(self) -> None:
+        """Raise StoreError unless this cluster may delete in the store at this moment."""
+        if (problem := await self.check()) is not None and problem.name != "full":
+            raise StoreError(problem.text)
+
+    async def _find_problem(self) -> StoreProblem | None:
+        state = self._slots.local_slot_state(0)
+        if state.settings.format < FILES_FORMAT or not state.installation_id or is_content_epoch_due(state):
+            return StoreProblem("upgrade", "run `wukong cluster upgrade` once every node has the new version")
+        was_claimed = (claim := self._claim()) is not None and claim.is_complete
+        owner = await read_owner(self.store)
+        if self.identity is not None:
+            owner = await self._claim_or_keep(owner, self.identity)
+        if owner is None and not was_claimed and (claim := self._claim()) is not None:
+            advice = "if that node is gone for good, run `wukong files adopt --force`"
+            return StoreProblem("unclaimed", f"node {claim.node} is about to claim the store; {advice}")
+        if (problem := self._judge(owner)) is None and not await self.store.has_room():
+            return StoreProblem("full", f"the disk of {self.store.location} is nearly full; make room there")
+        return problem
+
+    def _judge(self, owner: Owner | None) -> StoreProblem | None:
+        state, place = self._slots.local_slot_state(0), self.store.location
+        if owner is None:
+            advice = (
+                "mount it, and give all nodes the same store. `wukong files move` changes to another store, and "
+                "`wukong files adopt --force` gives up a lost one"
+            )
+            return StoreProblem("no_owner", f"{place} is not this cluster's store, because it has no owner: {advice}")
+        if owner.installation != state.installation_id:
+            return StoreProblem("foreign", f"{place} belongs to another installation; configure an empty store")
+        if owner.epoch != state.content_epoch:
+            advice = "if this cluster replaces that one for good, run `wukong files adopt`"
+            return StoreProblem("restored", f"{place} belongs to this installation before or after a restore; {advice}")
+        if owner.state == "moving":
+            return StoreProblem("moving", f"{place} is being moved; if `wukong files move` has ended, run it again")
+        if owner.state == "moved":
+            return StoreProblem("moved", f"the files have left {place}; restart this node with the new store")
+        return None
+
+    # -- only in the core --
+
+    def _as_owner(self, identity: Identity) -> Owner:
+        state = self._slots.local_slot_state(0)
+        return Owner(state.installation_id, identity.cluster, state.content_epoch)
+
+    async def _claim_or_keep(self, owner: Owner | None, identity: Identity) -> Owner | None:
+        """Take a new store or one that a restore has filled, and keep a contested one. Returns the owner afterwards."""
+        own = self._as_owner(identity)
+        if owner is None:
+            return await self._take(identity) if await self._wins_first_claim(identity) else None
+        if owner == replace(own, epoch=None):
+            return await self._take(identity)
+        if (owner.installation, owner.epoch) == (own.installation, own.epoch):
+            if owner.is_contested:
+                log.warning("another cluster has tried to adopt %s; this one keeps it", self.store.location)
+                await write_owner(self.store, replace(owner, is_contested=False))
+            await self._complete_claim(identity)
+        return owner
+
+    async def _wins_first_claim(self, identity: Identity) -> bool:
+        if self._claim() is None and not await self.store.list_files("", 1):
+            await self._slots.execute_in_slot(0, ClaimFileStore(identity.node_id, False))
+        return self._claim() == Claim(identity.node_id, False)
+
+    def _claim(self) -> Claim | None:
+        return file_store_claim(self._slots.local_slot_state(0))
+
+    async def _take(self, identity: Identity) -> Owner:
+        await write_owner(self.store, own := self._as_owner(identity))
+        await self._complete_claim(identity)
+        return own
+
+    async def _complete_claim(self, identity: Identity) -> None:
+        if (claim := self._claim()) is None or not claim.is_complete:
+            await self._slots.execute_in_slot(0, ClaimFileStore(identity.node_id, True))
+
+    async def adopt(self, *, is_forced: bool) -> None:
+        """Take the store over, within one installation. Raises RequestRefused or StoreError.
+
+        is_forced: also if it has no owner, or was left by a move."""
+        assert self.identity is not None
+        owner, own = await read_owner(self.store), self._as_owner(self.identity)
+        if (problem := self._judge(owner)) is None:
+            return
+        if problem.name == "foreign" or (not is_forced and (owner is None or owner.state == "moved")):
+            raise RequestRefused(problem.text, status=409)
+        if owner is not None and owner.epoch != own.epoch:
+            await self._contest(owner)
+        await self._take(self.identity)
+        await self.check()
+
+    async def _contest(self, owner: Owner) -> None:
+        """Raise RequestRefused if the owner still runs. A rehearsed restore would otherwise delete its files."""
+        await write_owner(self.store, contested := replace(owner, is_contested=True))
+        await asyncio.sleep(CONTEST_CHECKS_COUNT * CHECK_INTERVAL_S)
+        if await read_owner(self.store) != contested:
+            text = f"the cluster that owns {self.store.location} is still running; stop it, or use another store"
+            raise RequestRefused(text, status=409)

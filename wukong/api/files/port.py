@@ -1,0 +1,77 @@
+"""The application of the files' port. Anybody can reach it, so it serves nothing else, and logs no address."""
+
+from typing import Final
+
+from aiohttp import web
+
+from wukong.api.files.downloads import SAFE_HEADERS, send_file
+from wukong.api.files.files import PATH, Files, no_such_file
+from wukong.api.files.uploads import UPLOAD_FOLDER, receive_upload
+from wukong.api.http import responses
+from wukong.api.http.log import log_internal_error
+from wukong.api.http.request import Handler
+from wukong.api.http.route import OK
+from wukong.channel.messages.files.ids import ID_PATTERN, TOKEN_PATTERN
+from wukong.channel.messages.files.rows import FileState
+from wukong.errors import RequestRefused, Unavailable
+from wukong.util.work_queue import TaskAdmissionQueue
+
+# An address is all that a request needs, so any page may make it.
+_CORS_HEADERS: Final = {
+    "Access-Control-Allow-Origin": "*",
+    "Access-Control-Expose-Headers": "*",
+    "Cross-Origin-Resource-Policy": "cross-origin",
+}
+_PREFLIGHT_HEADERS: Final = {
+    "Access-Control-Allow-Methods": "GET, HEAD, PUT, POST",
+    "Access-Control-Allow-Headers": "*",
+    "Access-Control-Max-Age": "86400",
+}
+
+
+def build_files_app(files: Files) -> web.Application:
+    async def upload(request: web.Request) -> web.Response:
+        await receive_upload(files, request, request.match_info["token"])
+        return responses.json_response(OK)
+
+    async def download(request: web.Request) -> web.StreamResponse:
+        file_id, name = request.match_info["id"], request.match_info.get("name", "")
+        return await send_file(files, request, file_id, lambda row: row.state is FileState.LIVE, name)
+
+    upload_path, file_path = f"/{UPLOAD_FOLDER}/{{token:{TOKEN_PATTERN}}}", f"/{{id:{ID_PATTERN}}}"
+    app = web.Application(middlewares=[_answer])
+    app.add_routes(
+        [
+            web.put(PATH + upload_path, upload),
+            web.post(PATH + upload_path, upload),
+            web.get(PATH + file_path, download),
+            web.get(PATH + file_path + "/{name:.*}", download),
+        ]
+    )
+    app.on_response_prepare.append(_add_headers)
+    return app
+
+
+async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:
+    response.headers.update(SAFE_HEADERS | _CORS_HEADERS)
+
+
+@web.middleware
+async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
+    if request.method == "OPTIONS":
+        return web.Response(status=204, headers=_PREFLIGHT_HEADERS)
+    await TaskAdmissionQueue.current().wait_turn()
+    try:
+        return await handler(request)
+    except RequestRefused as error:
+        refusal = error
+    except (web.HTTPNotFound, web.HTTPMethodNotAllowed):
+        refusal = no_such_file()
+    except (Unavailable, ConnectionError):
+        # Their texts may name nodes and disks.
+        refusal = RequestRefused("files are not available now; try again", status=503, error_code="unavailable")
+    except Exception as error:
+        log_internal_error(request, error)
+        refusal = RequestRefused("internal error", status=500, error_code="internal_error")
+    error_code = refusal.error_code or "invalid_request"
+    return responses.error_response(refusal.text, http_status=refusal.status, error_code=error_code)

@@ -1,0 +1,44 @@
+"""The ids of files: a marker, the slot, and a hash of the upload's secret.
+
+An id has only letters and digits, so that it looks the same in any payload, however JSON escapes its address. Whoever
+knows it can download the file, but cannot derive the secret with which it is uploaded.
+"""
+
+import re
+from hashlib import blake2b
+from itertools import islice
+from typing import Final
+
+from wukong.limits import MAX_FILES_PER_MESSAGE
+
+FILE_MARKER: Final = b"wkfile"
+SECRET_BYTES: Final = 16
+ID_CHARS: Final = 42
+ID_PATTERN: Final = "wkfile[0-9a-f]{36}"
+TOKEN_PATTERN: Final = "[0-9a-f]{36}"
+"""The end of an upload's address: the slot and the secret."""
+
+_SLOT_DIGITS: Final = 4
+_ID: Final = re.compile(ID_PATTERN.encode())
+
+
+def upload_token(slot: int, secret: bytes) -> str:
+    return f"{slot:0{_SLOT_DIGITS}x}{secret.hex()}"
+
+
+def id_of_token(token: str) -> str:
+    digest = blake2b(token.encode(), digest_size=SECRET_BYTES).hexdigest()
+    return f"{FILE_MARKER.decode()}{token[:_SLOT_DIGITS]}{digest}"
+
+
+def is_file_id(text: str) -> bool:
+    return _ID.fullmatch(text.encode()) is not None
+
+
+def slot_of_file(file_id: str) -> int:
+    return int(file_id[len(FILE_MARKER) :][:_SLOT_DIGITS], 16)
+
+
+def named_files(payload: bytes) -> list[str]:
+    """The different ids among the first that a payload or an address has."""
+    return list(dict.fromkeys(found[0].decode() for found in islice(_ID.finditer(payload), MAX_FILES_PER_MESSAGE)))
