@@ -68,6 +68,7 @@ EXACT_MENTION = b"Cm"  # digest of C, digest of uid, seq: a mention since format
 FILE = b"CFf"  # id: a file that was uploaded for a channel of this slot
 FILE_QUEUE = b"CFq"  # state ms id: files that are not live, by the time since which they are in their state
 FILE_UPLOADER = b"CFu"  # digest of uid, digest of C, seq, id: files that no message names, for erasures
+FILE_BARRED = b"CFx"  # id: a sent file that DeleteFile has deleted, so that no backup brings it back
 FILE_TOTALS = b"CFn"  # number and size of the files in each state
 
 # -- users --

@@ -80,9 +80,11 @@ def expire_files(state: State, command: ExpireFiles) -> Reply:
 
 @rule(DeleteFile, bound=lambda state, c: _files_bound(state, [c.id]), subjects=NoSubjects.CANNOT_UNDO)
 def delete_file(state: State, command: DeleteFile) -> Reply:
-    """Begin to delete a file in any state. Its message stays as it is."""
+    """Begin to delete a file in any state. Its message stays as it is, and no backup brings the file back to it."""
     if (row := read_file(state, command.id)) is None:
         return Reply(NOT_FOUND)
+    if row.seq:
+        state.put(row_keys.FILE_BARRED + command.id.encode(), b"")
     if row.state is not FileState.DELETING:
         write_file(state, command.id, row, replace(row, state=FileState.DELETING, since_ms=state.now_ms))
     return DONE

@@ -11,6 +11,7 @@ from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
 from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Message
 from wukong.channel.schema.replies import DONE, NOT_FOUND, UPLOAD_EXPIRED, UPLOAD_USED, Reply
 from wukong.channel.schema.row_keys import channel_of_part, channel_part
 from wukong.channel.state import State
@@ -32,8 +33,7 @@ def reserve_file(state: State, command: ReserveFile) -> Reply:
 def revive_file(state: State, command: ReviveFile) -> Reply:
     """Begin the upload of a backup's copy of a deleted file, if a restored message names it. It may be repeated."""
     part = channel_part(command.channel)
-    message = undeleted_message(state, part, command.seq)
-    if message is None or command.id not in named_files(message.payload):
+    if (message := message_wanting_file(state, part, command.seq, command.id)) is None:
         return Reply(NOT_FOUND)
     uploader = uploader_digest(message.from_uid)
     new = FileRow(
@@ -44,6 +44,13 @@ def revive_file(state: State, command: ReviveFile) -> Reply:
         return Reply(UPLOAD_USED)
     write_file(state, command.id, old, new)
     return DONE
+
+
+def message_wanting_file(state: State, part: bytes, seq: int, file_id: str) -> Message | None:
+    """The message with this seq, if it names a file that was not deleted on request."""
+    message = undeleted_message(state, part, seq)
+    is_named = message is not None and file_id in named_files(message.payload)
+    return message if is_named and state.get(row_keys.FILE_BARRED + file_id.encode()) is None else None
 
 
 def check_upload(row: FileRow | None, now_ms: int) -> Reply | FileRow:
