@@ -10,10 +10,10 @@ import pytest
 from tests.api.calls import OK, Api
 from tests.support.stack import Stack
 from wukong.api.users import report_lists, reports
-from wukong.channel.commands import SendMessage
+from wukong.channel.commands import PutSettings, SendMessage
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.ids import ChannelId, person_id
-from wukong.channel.schema.rows import Settings
+from wukong.channel.schema.rows import Settings, encode
 from wukong.limits import MAX_OPEN_REPORTS_PER_USER
 
 ROOM = ChannelId(2, "room")
@@ -134,6 +134,25 @@ async def test_closing_erasing_and_retention_delete_the_copy_and_no_other(
     await api.post("/retention/set", {**IN_ROOM, "count": 1})
     await api.post(path, IN_ROOM | body)
     assert (await reported(api), count_copies(api)) == (left | {"troll": b"answer"}, 1)
+
+
+async def test_closing_the_only_open_report_deletes_its_copy(api: Api) -> None:
+    await send(api, b"threat")
+    await report(api, "alice")
+    await api.post("/message/report/close", {**IN_ROOM, "message_seq": 1})
+    assert count_copies(api) == 0
+
+
+async def test_an_erasure_deletes_the_copy_that_format_11_has_left_of_a_closed_report() -> None:
+    async with Api(await Stack().start(Settings(format=11))) as api:
+        await send(api, b"threat")
+        await report(api, "alice")
+        await api.post("/message/report/close", {**IN_ROOM, "message_seq": 1})
+        await api.post("/erase", {"uid": "troll"})
+        assert count_copies(api) == 1
+        await api.stack.execute(0, PutSettings(encode(Settings(format=12))))
+        await api.post("/erase", {"uid": "troll"})
+        assert count_copies(api) == 0
 
 
 async def test_a_report_that_an_erasure_overtakes_keeps_no_copy(api: Api) -> None:

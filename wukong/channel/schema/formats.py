@@ -206,3 +206,5 @@ WITHDRAWN_QUESTIONS_FORMAT = 12
 forgotten user that had begun causes no `msg.offline`."""
 FILES_FORMAT = 12
 """Files belong to the messages that name them. Commands 91 to 100."""
+CLOSED_COPIES_FORMAT = 12
+"""Closing a slot's last report deletes its copy too, and erasure and retention find the copies that were left."""

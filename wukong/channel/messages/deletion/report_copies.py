@@ -2,7 +2,8 @@
 
 from wukong.channel.rules.bounds import Bound
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.row_keys import seq_part
+from wukong.channel.schema.formats import CLOSED_COPIES_FORMAT
+from wukong.channel.schema.row_keys import prefix_end, seq_part
 from wukong.channel.state import State
 
 
@@ -24,8 +25,9 @@ def count_copies(state: State, part: bytes, seq: int) -> int:
 
 
 def has_copies(state: State, part: bytes, seq: int) -> bool:
-    """Whether a report keeps a content of a message."""
-    return bool(state.scan(copy_prefix(part, seq), copy_prefix(part, seq + 1), limit=1))
+    """Whether an open report keeps a content of a message."""
+    prefixes = (kind + part + seq_part(seq) for kind in (row_keys.REPORTED_CONTENT, row_keys.COMPLAINT))
+    return all(state.scan(prefix, prefix_end(prefix), limit=1) for prefix in prefixes)
 
 
 def copy_prefix(part: bytes, seq: int) -> bytes:
@@ -34,8 +36,8 @@ def copy_prefix(part: bytes, seq: int) -> bytes:
 
 
 def _copy_keys(state: State, part: bytes, first: int, last: int) -> list[bytes]:
-    """At most one key for each of the slot's reports."""
-    has_reports = any(state.get(row_keys.COMPLAINT) or b"")
-    if first > last or not has_reports:
+    # Older formats overlook the copies while the slot has no open report, so closing the last one leaves its copy.
+    is_searched = state.settings.format >= CLOSED_COPIES_FORMAT or any(state.get(row_keys.COMPLAINT) or b"")
+    if first > last or not is_searched:
         return []
     return [key for key, _ in state.scan(copy_prefix(part, first), copy_prefix(part, last + 1))]
