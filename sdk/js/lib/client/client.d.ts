@@ -34,7 +34,7 @@ export declare class WukongClient extends Target {
     get unread(): number;
     /** The seq of the last delivered message of each chat. It is JSON, for the option `positions` of the next client. */
     get positions(): Record<string, number>;
-    /** Calls the listener now and after every change of a chat, a profile or `state`. Returns a function that ends this. */
+    /** Calls the listener now and after every change of a chat, a profile, `state` or `canSendFiles`. Returns a function that ends this. */
     readonly subscribe: (listener: (chats: readonly Chat[]) => void) => (() => void);
     /** Always the same object for a channel. For a chat of two, the default type, the id is the other user's uid. */
     chat(channelId: string, channelType?: number): Chat;
@@ -42,7 +42,7 @@ export declare class WukongClient extends Target {
     profile(uid: string): Profile;
     /** Whether the server or the back end has named this call at the login, such as "search" or "set_chat". */
     supports(call: string): boolean;
-    /** Whether the client has the option `upload`, which `sendFile` needs. */
+    /** Whether the server takes this user's files, as far as the client knows, or the client has the option `upload`. */
     get canSendFiles(): boolean;
     /** The uids of the users whom this user has blocked, sorted. A new array after every change. */
     get blocked(): readonly string[];

@@ -11,11 +11,15 @@ export interface RawContent {
     readonly [field: string]: any;
 }
 export interface FileContent {
-    /** An http or https address, or one relative to the page. During the upload, a local address of the file. */
+    /** An http or https address, or one relative to the page. Until the message is stored, a local address of the file. */
     readonly url: string;
     readonly name: string;
     /** In bytes; 0 if unknown. */
     readonly size: number;
+    /** `url` leads to this server's own files, whichever host the sender has named. With `?download`, browsers save it. */
+    readonly isStored?: true;
+    /** Of a file that is no picture, such as "video/mp4". Its sender has chosen it. */
+    readonly mediaType?: string;
 }
 export interface ImageContent extends FileContent {
     /** In pixels; 0 if unknown. */
@@ -45,7 +49,7 @@ export interface Reply extends CheckedContent {
 export declare function toText(value: unknown): string;
 /** Returns the address if a page can use it in a link without running a script, or else "". */
 export declare function toSafeUrl(value: unknown): string;
-/** localUrl: replaces the address of a file that is being uploaded. */
+/** localUrl: replaces the address of a file whose message is not stored. */
 export declare function checkContent(content: RawContent | undefined, localUrl?: string): CheckedContent;
 /** Returns which message a content answers, without the sender's copy of it. */
 export declare function checkReply({ reply }: RawContent): Reply | undefined;

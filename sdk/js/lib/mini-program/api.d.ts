@@ -42,6 +42,18 @@ interface UploadOptions extends Callbacks<Answer> {
     formData: Record<string, string>;
     timeout: number;
 }
+interface FileSystemManager {
+    readFile: (options: {
+        filePath: string;
+    } & Callbacks<{
+        data: unknown;
+    }>) => void;
+    getFileInfo?: (options: {
+        filePath: string;
+    } & Callbacks<{
+        size: number;
+    }>) => void;
+}
 /** `wx` and `uni` fit. */
 export interface MiniProgramApi {
     connectSocket: (options: {
@@ -60,13 +72,7 @@ export interface MiniProgramApi {
         }) => void) => void;
     };
     /** uni-app has it only in mini programs. */
-    getFileSystemManager?: (() => {
-        readFile: (options: {
-            filePath: string;
-        } & Callbacks<{
-            data: unknown;
-        }>) => void;
-    }) | undefined;
+    getFileSystemManager?: (() => FileSystemManager) | undefined;
     getStorageInfo: (options: Callbacks<{
         keys: string[];
     }>) => void;

@@ -7,17 +7,21 @@ const TIMEOUT_MS = 600_000;
 const NORMAL_CLOSURE = 1000;
 /** WeChat's name for any answer that it must not parse as JSON. */
 const UNPARSED = "其他";
+/** The addresses of picked files on the web. */
+const WEB_ADDRESS = /^(blob|data):/;
 const MISSING_FILE_TEXT = /no such file|file (error|not found|(does ?n.t|not) exist)/i;
 export function createHost(api) {
     return {
         name: "mini-program",
         uploadsLimitCount: UPLOADS_LIMIT_COUNT,
+        prefersForms: true,
         openSocket: (url, listener) => openSocket(api, url, listener),
         async post(url, header, data, cancellation) {
             const answer = await request(api, { url, method: "POST", header, data }, cancellation);
             return { status: answer.statusCode, text: answer.data };
         },
         upload: (file, target, ...rest) => (target.fields ? postForm : putFile)(api, file, target, ...rest),
+        readSize: (file, cancellation) => readSize(api, file.uri, cancellation),
         watch: (listener) => watch(api, listener),
     };
 }
@@ -72,14 +76,21 @@ const putFile = async (api, file, { uploadUrl, headers = {} }, cancellation) => 
     return (await request(api, { url: uploadUrl, method: "PUT", header: headers, data }, cancellation)).statusCode;
 };
 async function readFile(api, filePath, cancellation) {
-    // These are the addresses of picked files on the web.
-    if (/^(blob|data):/.test(filePath)) {
+    if (WEB_ADDRESS.test(filePath)) {
         const answer = await request(api, { url: filePath, method: "GET", responseType: "arraybuffer" }, cancellation);
         return answer.data;
     }
     const files = api.getFileSystemManager?.();
     const read = files && (await toPromise((callbacks) => files.readFile({ filePath, ...callbacks })));
     return read?.data;
+}
+async function readSize(api, filePath, cancellation) {
+    if (WEB_ADDRESS.test(filePath)) {
+        return (await readFile(api, filePath, cancellation))?.byteLength;
+    }
+    const files = api.getFileSystemManager?.();
+    const getFileInfo = files?.getFileInfo?.bind(files);
+    return (getFileInfo && (await toPromise((callbacks) => getFileInfo({ filePath, ...callbacks }))).size);
 }
 function watch(api, listener) {
     const onShow = () => listener("foreground");

@@ -18,11 +18,15 @@ export interface RawContent {
 }
 
 export interface FileContent {
-  /** An http or https address, or one relative to the page. During the upload, a local address of the file. */
+  /** An http or https address, or one relative to the page. Until the message is stored, a local address of the file. */
   readonly url: string;
   readonly name: string;
   /** In bytes; 0 if unknown. */
   readonly size: number;
+  /** `url` leads to this server's own files, whichever host the sender has named. With `?download`, browsers save it. */
+  readonly isStored?: true;
+  /** Of a file that is no picture, such as "video/mp4". Its sender has chosen it. */
+  readonly mediaType?: string;
 }
 
 export interface ImageContent extends FileContent {
@@ -70,15 +74,16 @@ export function toSafeUrl(value: unknown): string {
   return /^(\s*https?:|[^:/?#]*([/?#]|$))/i.test(url) ? url : "";
 }
 
-/** localUrl: replaces the address of a file that is being uploaded. */
+/** localUrl: replaces the address of a file whose message is not stored. */
 export function checkContent(content: RawContent | undefined, localUrl?: string): CheckedContent {
   const { type, name, size, width, height } = content ?? {};
   const url = localUrl ?? (type === IMAGE || type === FILE ? toSafeUrl(content?.url) : "");
+  const mediaType = toText(content?.media_type);
   const file = url ? { url, name: toText(name), size: toCount(size) } : undefined;
   return {
     text: toText(content?.content ?? content),
     image: file && type === IMAGE ? { ...file, width: toCount(width), height: toCount(height) } : undefined,
-    file: type === FILE ? file : undefined,
+    file: file && type === FILE ? { ...file, ...(mediaType && { mediaType }) } : undefined,
   };
 }
 
@@ -140,9 +145,10 @@ export function toQuote(message: Omit<Reply, "state">, senderName: string | unde
   const { text, image, file } = message;
   const shown = image ?? file;
   const attachment = shown && {
-    ...shown,
-    name: cutText(shown.name),
     url: shown.url.length > COPY_LIMIT_CHARS ? "" : shown.url,
+    name: cutText(shown.name),
+    size: shown.size,
+    ...(image && { width: image.width, height: image.height }),
   };
   const copy = senderName !== undefined && {
     from_uid: message.fromUid,

@@ -13,6 +13,7 @@ import type { Emit, Renderer } from "./events.js";
 import type { Options } from "./options.js";
 import type { Platform } from "./platform/platform.js";
 import type { Profiles } from "./profiles.js";
+import type { ServerFiles } from "./server-files.js";
 
 export interface Context extends Platform {
   options: Options<never>;
@@ -26,4 +27,5 @@ export interface Context extends Platform {
   background: Background;
   blocks: Blocks;
   profiles: Profiles;
+  files: ServerFiles;
 }

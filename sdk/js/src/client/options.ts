@@ -30,7 +30,8 @@ export interface Options<Chat> {
   /** Returns the names and avatars of users or channels, for `client.profile` and `chat.profile`. */
   profiles?: ProfileLoader | undefined;
   /**
-   * For `sendFile`: returns where the client uploads the file to, or uploads it and returns its address.
+   * Keeps the files of `sendFile` in your own store instead of the server's.
+   * Returns where the client uploads the file to, or uploads it and returns its address.
    * It gets the File or the PickedFile, and may report values from 0 to 1 to `onProgress`.
    */
   upload?:

@@ -5,12 +5,12 @@
  * In a browser, `uri` is a blob or data address, which `fetch` reads.
  */
 export interface PickedFile {
-  /** Also shows the file until it is uploaded. */
+  /** Also shows the file until its message is stored. */
   readonly uri: string;
   readonly name: string;
   /** The media type, such as "image/jpeg". */
   readonly type: string;
-  /** In bytes. */
+  /** In bytes. The server's store needs it where the client cannot read it. */
   readonly size?: number | undefined;
   /** Of a picture, in pixels. */
   readonly width?: number | undefined;

@@ -40,6 +40,11 @@ interface UploadOptions extends Callbacks<Answer> {
   timeout: number;
 }
 
+interface FileSystemManager {
+  readFile: (options: { filePath: string } & Callbacks<{ data: unknown }>) => void;
+  getFileInfo?: (options: { filePath: string } & Callbacks<{ size: number }>) => void;
+}
+
 /** `wx` and `uni` fit. */
 export interface MiniProgramApi {
   connectSocket: (options: { url: string } & Callbacks) => SocketTask;
@@ -51,9 +56,7 @@ export interface MiniProgramApi {
     onProgressUpdate: (listener: (event: { progress: number }) => void) => void;
   };
   /** uni-app has it only in mini programs. */
-  getFileSystemManager?:
-    | (() => { readFile: (options: { filePath: string } & Callbacks<{ data: unknown }>) => void })
-    | undefined;
+  getFileSystemManager?: (() => FileSystemManager) | undefined;
   getStorageInfo: (options: Callbacks<{ keys: string[] }>) => void;
   getStorage: (options: { key: string } & Callbacks<{ data: unknown }>) => void;
   setStorage: (options: { key: string; data: string } & Callbacks) => void;

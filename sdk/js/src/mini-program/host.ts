@@ -11,18 +11,22 @@ const TIMEOUT_MS = 600_000;
 const NORMAL_CLOSURE = 1000;
 /** WeChat's name for any answer that it must not parse as JSON. */
 const UNPARSED = "其他";
+/** The addresses of picked files on the web. */
+const WEB_ADDRESS = /^(blob|data):/;
 const MISSING_FILE_TEXT = /no such file|file (error|not found|(does ?n.t|not) exist)/i;
 
 export function createHost(api: MiniProgramApi): Host {
   return {
     name: "mini-program",
     uploadsLimitCount: UPLOADS_LIMIT_COUNT,
+    prefersForms: true,
     openSocket: (url, listener) => openSocket(api, url, listener),
     async post(url, header, data, cancellation) {
       const answer = await request(api, { url, method: "POST", header, data }, cancellation);
       return { status: answer.statusCode, text: answer.data as string };
     },
     upload: (file, target, ...rest) => (target.fields ? postForm : putFile)(api, file, target, ...rest),
+    readSize: (file, cancellation) => readSize(api, file.uri, cancellation),
     watch: (listener) => watch(api, listener),
   };
 }
@@ -86,14 +90,24 @@ const putFile: Upload = async (api, file, { uploadUrl, headers = {} }, cancellat
 };
 
 async function readFile(api: MiniProgramApi, filePath: string, cancellation: Cancellation) {
-  // These are the addresses of picked files on the web.
-  if (/^(blob|data):/.test(filePath)) {
+  if (WEB_ADDRESS.test(filePath)) {
     const answer = await request(api, { url: filePath, method: "GET", responseType: "arraybuffer" }, cancellation);
     return answer.data as ArrayBuffer;
   }
   const files = api.getFileSystemManager?.();
   const read = files && (await toPromise<{ data: unknown }>((callbacks) => files.readFile({ filePath, ...callbacks })));
   return read?.data as ArrayBuffer | undefined;
+}
+
+async function readSize(api: MiniProgramApi, filePath: string, cancellation: Cancellation) {
+  if (WEB_ADDRESS.test(filePath)) {
+    return (await readFile(api, filePath, cancellation))?.byteLength;
+  }
+  const files = api.getFileSystemManager?.();
+  const getFileInfo = files?.getFileInfo?.bind(files);
+  return (
+    getFileInfo && (await toPromise<{ size: number }>((callbacks) => getFileInfo({ filePath, ...callbacks }))).size
+  );
 }
 
 function watch(api: MiniProgramApi, listener: (event: HostEvent) => void): () => void {

@@ -78,7 +78,7 @@ export declare class Chat {
     jumpToEnd(): void;
     /** As `send` of the client, but a string is sent as a text. */
     send(content: Content, options?: SendOptions & ReplyOption): Promise<Sent>;
-    /** Uploads a picture or another file with the client's option `upload`, and sends it. Its message has `progress`. */
+    /** Uploads a picture or another file, to the server or with the option `upload`, and sends it. Its message has `progress`. */
     sendFile(file: File | PickedFile, options?: ReplyOption): Promise<Sent>;
     /** Sends a failed message again. */
     retry({ clientMsgNo }: Message): Promise<Sent>;

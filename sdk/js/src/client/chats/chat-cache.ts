@@ -100,7 +100,7 @@ export class ChatCache {
   }
 
   async #restore(): Promise<void> {
-    const { storage, connection, background, blocks, profiles } = this.#context;
+    const { storage, connection, background, blocks, files, profiles } = this.#context;
     const { entries } = this.#list;
     const erasuresCount = this.#erasuresCount;
     const text = await storage.get(this.#key);
@@ -116,6 +116,7 @@ export class ChatCache {
     connection.installation.onCopyLoaded(snapshot.header.installation);
     this.#text = text;
     connection.clockOffsetMs ??= snapshot.header.clockOffsetMs;
+    files.set(snapshot.header.files);
     blocks.restore(snapshot.records.find((each) => each.blocked)?.blocked ?? []);
     for (const { entry, skipped, page, profile } of snapshot.records) {
       if (entry) {
@@ -263,7 +264,7 @@ export class ChatCache {
 
   /** Takes first the blocks, then the entries, then the messages, then the names, each in the order of the list while there is room. */
   #build(): string {
-    const { connection, blocks, profiles } = this.#context;
+    const { connection, blocks, files, profiles } = this.#context;
     const { sorted, entries } = this.#list;
     const { uid, clockOffsetMs } = connection;
     const header = {
@@ -272,6 +273,7 @@ export class ChatCache {
       clockOffsetMs,
       epoch: entries.epoch,
       unreadOutside: entries.unreadOutside,
+      files: files.settings,
     };
     const lines: string[] = [];
     let sizeBytes = toHeaderLine({ ...header, unreadOutside: Number.MAX_SAFE_INTEGER }).sizeBytes;

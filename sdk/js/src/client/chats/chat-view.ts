@@ -1,9 +1,10 @@
 /**
  * The messages of a chat as programs get them: with the user's own changes, the growing texts of streams and the
- * originals of their quotes, and without what blocked users have written.
+ * originals of their quotes, with the present addresses of their files, and without what blocked users have written.
  */
 
 import { findLast } from "../arrays.js";
+import type { Context } from "../context.js";
 import type { Message } from "../message.js";
 import { countLargeBytes } from "../payload.js";
 import type { ChatEntry } from "./chat-entry.js";
@@ -30,12 +31,14 @@ interface ViewedChat {
   readonly streams: StreamTexts;
 }
 
+type ViewContext = Pick<Context, "connection" | "files">;
+
 export class ChatView {
   #store: MessageStore;
   #changes: OwnChanges;
   #entry: ChatEntry;
   #streams: StreamTexts;
-  #user: { readonly uid: string };
+  #context: ViewContext;
   #isHidden: (uid: string) => boolean;
   #withoutHiddenReactions = new WeakMap<Message, Message>();
   /** A reply stays the same object while its original does, so that pages need not draw it again. */
@@ -43,14 +46,14 @@ export class ChatView {
 
   constructor(
     { store, entry, changes, streams }: ViewedChat,
-    user: { readonly uid: string },
+    context: ViewContext,
     isHidden: (uid: string) => boolean,
   ) {
     this.#store = store;
     this.#changes = changes;
     this.#entry = entry;
     this.#streams = streams;
-    this.#user = user;
+    this.#context = context;
     this.#isHidden = isHidden;
   }
 
@@ -120,8 +123,10 @@ export class ChatView {
     }
   }
 
-  readonly show = (stored: Message): Message => {
-    const message = this.#hideReactions(this.#withGuesses(stored));
+  readonly show = (stored: Message): Message =>
+    this.#context.files.show(this.#withQuote(this.#hideReactions(this.#withGuesses(stored))));
+
+  #withQuote(message: Message): Message {
     if (!message.reply) {
       return message;
     }
@@ -133,10 +138,10 @@ export class ChatView {
       this.#replies.set(message, cached);
     }
     return cached.shown;
-  };
+  }
 
   #withGuesses(message: Message): Message {
-    return this.#changes.applyTo(this.#streams.applyTo(message), this.#user.uid);
+    return this.#changes.applyTo(this.#streams.applyTo(message), this.#context.connection.uid);
   }
 
   /** Removes the reactions of blocked users, because a reaction may be a short text. */

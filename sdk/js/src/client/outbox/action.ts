@@ -24,6 +24,15 @@ export interface Change {
   unseenSinceMs?: number;
 }
 
+/** What tells whether the server still has a file that no message names. */
+export interface Uploaded {
+  /** Unix seconds. */
+  expiresAt: number;
+  /** As they were before the upload. */
+  epoch: string | undefined;
+  installation: string | undefined;
+}
+
 export interface Sending {
   name: "send";
   clientMsgNo: string;
@@ -33,6 +42,8 @@ export interface Sending {
   syncOnce?: boolean;
   /** Set until the file is uploaded. Without `uri`, its bytes have a key of their own in the storage. */
   file?: PickedFile | { name: string; type: string } | undefined;
+  /** Set if the payload names a file that was uploaded to the server's store. */
+  uploaded?: Uploaded | undefined;
   /** The `clientMsgNo` of a quoted message that had no seq yet. */
   quotedNo?: string | undefined;
 }

@@ -7,14 +7,18 @@ import { createMessage, type Message } from "../message.js";
 import { computeCrc32, decode } from "../payload.js";
 import type { PickedFile } from "../picked-file.js";
 import { createLocalUrl, revokeLocalUrl } from "../platform/web-extras.js";
+import { isFileAddress } from "../server-files.js";
 import { Backoff, Timer } from "../util.js";
 import type { Action, Change, Origin, Sending } from "./action.js";
 import type { Sent } from "./sending.js";
+import type { ServerUpload } from "./server-upload.js";
 
 /** After this time, an action has waited although the connection never closed. */
 const PROMPT_MS = 2_000;
 /** Nobody expects an older action to take effect. The server recognises a repeated message for 7 days. */
 const AGE_LIMIT_H = 24;
+/** The time that a message may need to reach the server, which must still have its file then. */
+const EXPIRY_MARGIN_S = 600;
 
 /** An upload, the transmission of a message, or the call of a change. */
 export interface Attempt {
@@ -61,6 +65,7 @@ export class Item {
   hasUnsavedFile = false;
   localUrl: string | undefined;
   progress: number | undefined;
+  serverUpload: ServerUpload | undefined;
   #state: ItemState = { name: "waiting" };
   #hasWaited: boolean;
   /** A connection has ended while it carried the message. */
@@ -196,6 +201,7 @@ export class Item {
     this.#backoff.reset();
     this.#failingSinceMs = undefined;
     this.#hasWaited = hasWaited;
+    this.serverUpload = undefined;
   }
 
   onFound(sent: Sent): void {
@@ -231,8 +237,17 @@ export class Item {
     this.localUrl = undefined;
   }
 
-  /** Returns an error if the action must not be sent any more. */
-  findObstacle({ installation }: Connection): Error | undefined {
+  /** Returns an error if the action must not be sent any more. epoch: the present content epoch, if that is certain. */
+  findObstacle({ installation, now }: Connection, epoch?: string): Error | undefined {
+    // The file isn't uploaded again: some tab may have sent the message, and another address would make it a second one.
+    const uploaded = this.isMessage() ? this.action.uploaded : undefined;
+    if (uploaded && now + EXPIRY_MARGIN_S > uploaded.expiresAt) {
+      return giveUp("file_lost", "the server has deleted the file, because it was not sent in time; send it anew");
+    }
+    const isRestored = epoch !== undefined && epoch !== (uploaded?.epoch ?? epoch);
+    if (uploaded && (isRestored || installation.differsFrom(uploaded.installation))) {
+      return giveUp("file_lost", "the server was restored or installed anew after the upload; send the file anew");
+    }
     if (installation.differsFrom(this.action.installation)) {
       return this.#toError("the server was installed anew while it waited", "installation_changed");
     }
@@ -253,8 +268,11 @@ export class Item {
 
   /** sent: the server has stored the message. */
   toMessage(this: MessageItem, { uid, now }: Connection, sent?: Sent): Message {
-    const { action, error, progress, localUrl, isOfOtherTab } = this;
+    const { action, error, progress, isOfOtherTab } = this;
     const { clientMsgNo, channelId, channelType } = action;
+    const content = decode(action.payload);
+    // The server answers 404 until it has the message, and a page would not load the picture again.
+    const localUrl = this.localUrl ?? (isFileAddress(content?.url) ? "" : undefined);
     const waiting = {
       state: error ? "failed" : "sending",
       messageId: "",
@@ -271,7 +289,7 @@ export class Item {
       channelId,
       channelType,
       fromUid: uid,
-      content: decode(action.payload),
+      content,
       ...(sent ? { ...sent, timestamp: now } : waiting),
       ...(isOfOtherTab && { isOfOtherTab }),
       ...(action.quotedNo && { quotedNo: action.quotedNo }),

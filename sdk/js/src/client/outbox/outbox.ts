@@ -2,7 +2,6 @@
 
 import { findLast, lastOf } from "../arrays.js";
 import type { Chat } from "../chats/chat.js";
-import { withCode } from "../error-code.js";
 import { BackendError, giveUp } from "../errors.js";
 import type { Message } from "../message.js";
 import { computeCrc32, encode } from "../payload.js";
@@ -126,13 +125,8 @@ export class Outbox {
   }
 
   #start(item: MessageItem): void {
-    const { connection, options } = this.#context;
-    const stopped = connection.state === "stopped" && giveUp("stopped");
-    const lacksUpload =
-      item.needsUpload &&
-      !options.upload &&
-      withCode(new TypeError("sendFile needs the option upload"), "upload_failed");
-    const error = stopped || lacksUpload || findSizeError(item.action.payload);
+    const stopped = this.#context.connection.state === "stopped" && giveUp("stopped");
+    const error = stopped || this.#sender.findFileRefusal(item) || findSizeError(item.action.payload);
     item.progress = item.needsUpload ? 0 : undefined;
     if (error) {
       this.#items.fail(item, error);
@@ -219,6 +213,10 @@ export class Outbox {
   onLogin(): void {
     this.#coordinator.onLogin();
     this.#sender.onLogin();
+  }
+
+  advanceAll(): void {
+    this.#items.advanceAll();
   }
 
   onClosed(): void {

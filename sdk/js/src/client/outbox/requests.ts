@@ -2,6 +2,7 @@
 import type { HistoryAnswer } from "../answers.js";
 import { type Frame, SUCCESS } from "../connection.js";
 import type { Context } from "../context.js";
+import { errorCode } from "../error-code.js";
 import { BackendError, hasStatus, needsUpgrade, Refused } from "../errors.js";
 import type { Sending } from "./action.js";
 import type { ChangeItem } from "./item.js";
@@ -97,6 +98,9 @@ async function findUnseen({ calls, connection }: Context, item: ChangeItem): Pro
 export function isTemporary(error: Error): boolean {
   if (hasStatus(error, 503)) {
     return !needsUpgrade(error);
+  }
+  if (errorCode(error) === "daily_limit") {
+    return false;
   }
   // A hotel's login page answers 200. After 401 the client logs in again, or stops.
   return ((error as BackendError).status ?? 0) < 400 || hasStatus(error, 401, 408, 429, 502, 504);

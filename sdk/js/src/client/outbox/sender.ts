@@ -8,12 +8,14 @@ import { decode, encode } from "../payload.js";
 import { isNetworkError } from "../platform/failures.js";
 import { isUnreadable } from "../platform/web-extras.js";
 import { Cancellation, Limiter } from "../util.js";
+import type { Uploaded } from "./action.js";
 import type { ActionRegistry, OutboxContext } from "./action-registry.js";
 import type { Attempt, ChangeItem, Item, MessageItem } from "./item.js";
 import type { Queue } from "./queue.js";
 import { callChange, isTemporary, transmit } from "./requests.js";
+import { ServerUpload } from "./server-upload.js";
 import type { TabCoordinator } from "./tab-coordinator.js";
-import { measureImage, uploadFile } from "./upload.js";
+import { measureImage, type Upload, uploadFile } from "./upload.js";
 
 const TOO_LARGE = 9;
 /** For a larger payload the server would close the connection, again after each login. */
@@ -26,6 +28,12 @@ const HEAD_START_MS = 2_000;
 /** Returns an error if the server would not take the payload. */
 export function findSizeError(payload: string): Error | undefined {
   return decodeBase64(payload).length > PAYLOAD_LIMIT_BYTES ? new Refused(TOO_LARGE) : undefined;
+}
+
+/** The fields that an upload adds to the content, and what the action keeps beside them. */
+interface UploadResult {
+  fields: object;
+  uploaded?: Uploaded;
 }
 
 export class Sender {
@@ -71,9 +79,22 @@ export class Sender {
     }
   }
 
+  /** Returns an error if the item's file is for the server, and that is known to refuse it. */
+  findFileRefusal(item: Item): Error | undefined {
+    return this.#isForServer(item) ? this.#context.files.findRefusal(item.file?.size) : undefined;
+  }
+
+  #isForServer(item: Item): boolean {
+    return item.needsUpload && !this.#context.options.upload;
+  }
+
   #mayBegin(item: Item): boolean {
-    const { calls, connection, options } = this.#context;
+    const { calls, connection, files, options } = this.#context;
     if (item.state !== "waiting" || !this.#items.isMine(item) || !this.#items.has(item)) {
+      return false;
+    }
+    // Only a sync tells of a restore, which may have taken an uploaded file.
+    if (!files.isCurrent && (this.#isForServer(item) || (item.isMessage() && item.action.uploaded))) {
       return false;
     }
     // A back end may be reachable without the connection, so what this page's user does gets one attempt.
@@ -90,7 +111,8 @@ export class Sender {
     if (item.attempt !== attempt) {
       return;
     }
-    const obstacle = item.findObstacle(this.#context.connection);
+    const { connection, list } = this.#context;
+    const obstacle = item.findObstacle(connection, list.entries.epoch) ?? this.findFileRefusal(item);
     if (stored === null || (stored && (stored.failure || stored.tab !== item.action.tab))) {
       this.#coordinator.onLost(item, stored);
     } else if (obstacle) {
@@ -126,7 +148,6 @@ export class Sender {
   }
 
   async #upload(item: MessageItem, attempt: Attempt): Promise<void> {
-    const { host, options } = this.#context;
     const cancellation = new Cancellation();
     const showProgress = (progress: number) => {
       if (item.attempt === attempt) {
@@ -151,16 +172,10 @@ export class Sender {
       }
       addFields(item, size);
       showProgress(0);
-      const askApp = (onProgress: typeof showProgress) => {
-        if (!options.upload) {
-          throw giveUp("upload_failed", "sendFile needs the option upload");
-        }
-        return options.upload(file as File, item.chat as Chat, onProgress);
-      };
       const upload = { file, cancellation, onProgress: showProgress };
-      const url = await this.#uploads.run(false, () => uploadFile(host, upload, askApp));
+      const result = await this.#uploads.run(false, () => this.#transfer(item, upload));
       showProgress(1);
-      await this.#onUploaded(item, attempt, url);
+      await this.#onUploaded(item, attempt, result);
     } catch (thrown) {
       const error = toError(thrown);
       if (["unknown", "offline"].includes(errorCode(error))) {
@@ -176,8 +191,21 @@ export class Sender {
     }
   }
 
+  async #transfer(item: MessageItem, upload: Upload): Promise<UploadResult> {
+    const { connection, host, list, options } = this.#context;
+    const chat = item.chat as Chat;
+    const askApp = options.upload?.bind(options, upload.file as File, chat);
+    if (askApp) {
+      return { fields: { url: await uploadFile(host, upload, askApp) } };
+    }
+    const before = { epoch: list.entries.epoch, installation: connection.installation.id };
+    item.serverUpload ??= new ServerUpload();
+    const { url, size, expires_at: expiresAt } = await item.serverUpload.run(this.#context, chat.fields, upload);
+    return { fields: { size, url }, uploaded: { expiresAt, ...before } };
+  }
+
   /** The first address in the storage counts, also if another tab has taken over and uploads the file too. */
-  async #onUploaded(item: MessageItem, attempt: Attempt, url: string): Promise<void> {
+  async #onUploaded(item: MessageItem, attempt: Attempt, { fields, uploaded }: UploadResult): Promise<void> {
     const stored = await this.#coordinator.read(item);
     if (item.attempt !== attempt) {
       return;
@@ -186,7 +214,8 @@ export class Sender {
       this.#coordinator.onLost(item, stored);
       return;
     }
-    addFields(item, { url });
+    addFields(item, fields);
+    item.action.uploaded = uploaded;
     item.action.file = undefined;
     this.#items.save(item);
     await item.saving;

@@ -1,4 +1,4 @@
-/** Uploads of files: by the app itself, or to an address that its back end has signed. */
+/** The transfer of a file, and uploads with the option `upload`: by the app, or to an address that it names. */
 import { FILE, IMAGE, toSafeUrl } from "../content.js";
 import { BackendError, giveUp, toError } from "../errors.js";
 import { estimateTransferMs } from "../pace.js";
@@ -13,7 +13,7 @@ const PICTURE_TYPE = /^image\/(p?jpe?g|a?png|gif|webp|avif|(x-ms-)?bmp|x-icon|vn
 
 type OnProgress = (progress: number) => void;
 
-interface Upload {
+export interface Upload {
   file: File | PickedFile;
   cancellation: Cancellation;
   /** Gets values from 0 to 1. */
@@ -22,7 +22,9 @@ interface Upload {
 
 /** Returns the content of a message with this file, without its address. */
 export function describeFile({ name, size, type }: File | PickedFile): object {
-  return { type: PICTURE_TYPE.test(type) ? IMAGE : FILE, name, size };
+  return PICTURE_TYPE.test(type)
+    ? { type: IMAGE, name, size }
+    : { type: FILE, name, size, media_type: type || undefined };
 }
 
 /** Returns the width and height of a picture, with which recipients reserve its space. */
@@ -51,11 +53,11 @@ export async function uploadFile(
 }
 
 /** Rejects with BackendError, which has the status 0 if no answer came. */
-async function transfer(host: Host, upload: Upload, target: UploadTarget): Promise<void> {
+export async function transfer(host: Host, upload: Upload, target: UploadTarget): Promise<void> {
   const { file } = upload;
   const hasType = Object.keys(target.headers ?? {}).some((name) => name.toLowerCase() === "content-type");
   const needsType = "uri" in file && !hasType && !target.fields;
-  const headers = { ...target.headers, ...(needsType && { "Content-Type": file.type }) };
+  const headers = { ...target.headers, ...(needsType && { "Content-Type": file.type || "application/octet-stream" }) };
   const status = await runStep("the upload", upload, (cancellation, onProgress) =>
     host.upload(file, { ...target, headers }, cancellation, onProgress),
   ).catch((thrown) => {
@@ -70,7 +72,7 @@ async function transfer(host: Host, upload: Upload, target: UploadTarget): Promi
 }
 
 /** The step has time for the whole file, and once it reports progress, for the next part. */
-async function runStep<Result>(
+export async function runStep<Result>(
   what: string,
   { file, cancellation, onProgress }: Upload,
   step: (cancellation: Cancellation, onProgress: OnProgress) => Result | Promise<Result>,

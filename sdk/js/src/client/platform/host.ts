@@ -36,6 +36,8 @@ export interface Host {
   readonly name: string;
   /** @internal Uploads at once, in all chats together. */
   readonly uploadsLimitCount: number;
+  /** @internal Only a form is uploaded with progress, and without having the whole file in memory. */
+  readonly prefersForms: boolean;
   /** @internal Throws if no attempt to connect could work. */
   check?(): void;
   /** @internal */
@@ -54,6 +56,8 @@ export interface Host {
     cancellation: Cancellation,
     onProgress: (progress: number) => void,
   ): Promise<number | "unreadable">;
+  /** @internal Resolves to the size in bytes. Rejects, or resolves to undefined, if the platform cannot tell. */
+  readSize(file: PickedFile, cancellation: Cancellation): Promise<number | undefined>;
   /** @internal Returns a function that removes the listener. */
   watch(listener: (event: HostEvent) => void): () => void;
 }

@@ -20,10 +20,12 @@ export function createWebHost(socketClass?: unknown): Host {
   return {
     name: "web",
     uploadsLimitCount: Infinity,
+    prefersForms: false,
     check: findSocketClass,
     openSocket: (url, listener) => adaptSocket(new (findSocketClass())(url), listener),
     post,
     upload,
+    readSize,
     watch,
   };
 }
@@ -77,11 +79,34 @@ const upload: Host["upload"] = async (file, { uploadUrl, headers = {}, fields },
   });
 };
 
+function isReactNative(): boolean {
+  return typeof navigator !== "undefined" && navigator.product === "ReactNative";
+}
+
+const readSize: Host["readSize"] = async (file, cancellation) => {
+  if (!isReactNative()) {
+    return (await readFile(file)).size;
+  }
+  // An app may have replaced `fetch` by one that reads no files.
+  return new Promise((resolve) => {
+    const request = new XMLHttpRequest();
+    request.open("GET", file.uri);
+    request.responseType = "blob";
+    request.onloadend = () => {
+      resolve(request.response?.size);
+      // Frees the bytes, which are in native memory.
+      request.response?.close?.();
+    };
+    cancellation.listen(() => request.abort());
+    request.send();
+  });
+};
+
 async function readFile(file: File | PickedFile): Promise<Blob> {
   if (!("uri" in file)) {
     return file;
   }
-  if (typeof navigator !== "undefined" && navigator.product === "ReactNative") {
+  if (isReactNative()) {
     // Its XMLHttpRequest reads the file itself.
     return { uri: file.uri, name: file.name, type: file.type } as unknown as Blob;
   }

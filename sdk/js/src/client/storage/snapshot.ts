@@ -4,7 +4,7 @@
  * It is one value, so that a crash or a second tab never leaves a new tag beside old messages. Each line has a
  * checksum: the server would never replace a damaged entry whose tag is intact.
  */
-import type { Entry } from "../answers.js";
+import type { Entry, FilesShape } from "../answers.js";
 import type { MessageFields } from "../message.js";
 import type { Profile } from "../profiles.js";
 
@@ -20,6 +20,8 @@ export interface Header {
   unreadOutside: number;
   /** With it, a mute ends on time on a device that has a wrong clock and no network. Version 0.6 stored none. */
   clockOffsetMs: number | undefined;
+  /** Missing if the server stores no files, and in the copies of version 0.7. */
+  files: FilesShape | undefined;
 }
 
 /** The newest messages of a chat, without gaps from `firstSeq` to `position`. */
