@@ -14,10 +14,12 @@ class Owner(msgspec.Struct, frozen=True):
     """The content epoch, which tells a restored cluster from its source even if both have the same ids.
 
     None: a restore has filled the store, and the restored cluster takes it at its first start."""
-    state: Literal["active", "moving", "moved"] = "active"
-    """While and after the files are moved to another store, this one is only read."""
+    state: Literal["active", "moving", "moved", "filling"] = "active"
+    """While and after the files are moved to another store, this one is only read. The other is `filling` till then."""
     is_contested: bool = False
     """A restored cluster wants the store. An owner that still runs clears this, and so keeps it."""
+    move_id: str = ""
+    """The same in both stores of a move, so that a repeated `wukong files move` completes only its own pair."""
 
 
 async def read_owner(store: FileStore) -> Owner | None:

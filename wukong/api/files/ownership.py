@@ -121,7 +121,7 @@ class Ownership:
         if owner.epoch != state.content_epoch:
             advice = "if this cluster replaces that one for good, run `wukong files adopt`"
             return StoreProblem("restored", f"{place} belongs to this installation before or after a restore; {advice}")
-        if owner.state == "moving":
+        if owner.state in ("moving", "filling"):
             return StoreProblem("moving", f"{place} is being moved; if `wukong files move` has ended, run it again")
         if owner.state == "moved":
             return StoreProblem("moved", f"the files have left {place}; restart this node with the new store")
@@ -167,12 +167,12 @@ class Ownership:
     async def adopt(self, *, is_forced: bool) -> None:
         """Take the store over, within one installation. Raises RequestRefused or StoreError.
 
-        is_forced: also if it has no owner, or was left by a move."""
+        is_forced: also if it has no owner, or a move has left it or only partly filled it."""
         assert self.identity is not None
         owner, own = await read_owner(self.store), self._as_owner(self.identity)
         if (problem := self._judge(owner)) is None:
             return
-        if problem.name == "foreign" or (not is_forced and (owner is None or owner.state == "moved")):
+        if problem.name == "foreign" or (not is_forced and (owner is None or owner.state in ("moved", "filling"))):
             raise RequestRefused(problem.text, status=409)
         if owner is not None and owner.epoch != own.epoch:
             await self._contest(owner)
