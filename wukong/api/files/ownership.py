@@ -36,6 +36,26 @@ class StoreProblem(NamedTuple):
     """For operators: the cause, and what to do."""
 
 
+def judge_owner(owner: Owner | None, place: str, installation: str, epoch: int) -> StoreProblem | None:
+    """Why the cluster with this installation id and content epoch may not change the store at a place."""
+    if owner is None:
+        advice = (
+            "mount it, and give all nodes the same store. `wukong files move` changes to another store, and "
+            "`wukong files adopt --force` gives up a lost one"
+        )
+        return StoreProblem("no_owner", f"{place} is not this cluster's store, because it has no owner: {advice}")
+    if owner.installation != installation:
+        return StoreProblem("foreign", f"{place} belongs to another installation; configure an empty store")
+    if owner.epoch != epoch:
+        advice = "if this cluster replaces that one for good, run `wukong files adopt`"
+        return StoreProblem("restored", f"{place} belongs to this installation before or after a restore; {advice}")
+    if owner.state in ("moving", "filling"):
+        return StoreProblem("moving", f"{place} is being moved; if `wukong files move` has ended, run it again")
+    if owner.state == "moved":
+        return StoreProblem("moved", f"the files have left {place}; restart this node with the new store")
+    return None
+
+
 class Identity(NamedTuple):
     """What a node's core knows beyond the log. Workers have none, and only read the owner."""
 
@@ -109,23 +129,8 @@ class Ownership:
         return problem
 
     def _judge(self, owner: Owner | None) -> StoreProblem | None:
-        state, place = self._slots.local_slot_state(0), self.store.location
-        if owner is None:
-            advice = (
-                "mount it, and give all nodes the same store. `wukong files move` changes to another store, and "
-                "`wukong files adopt --force` gives up a lost one"
-            )
-            return StoreProblem("no_owner", f"{place} is not this cluster's store, because it has no owner: {advice}")
-        if owner.installation != state.installation_id:
-            return StoreProblem("foreign", f"{place} belongs to another installation; configure an empty store")
-        if owner.epoch != state.content_epoch:
-            advice = "if this cluster replaces that one for good, run `wukong files adopt`"
-            return StoreProblem("restored", f"{place} belongs to this installation before or after a restore; {advice}")
-        if owner.state in ("moving", "filling"):
-            return StoreProblem("moving", f"{place} is being moved; if `wukong files move` has ended, run it again")
-        if owner.state == "moved":
-            return StoreProblem("moved", f"the files have left {place}; restart this node with the new store")
-        return None
+        state = self._slots.local_slot_state(0)
+        return judge_owner(owner, self.store.location, state.installation_id, state.content_epoch)
 
     # -- only in the core --
 
