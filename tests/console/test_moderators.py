@@ -25,6 +25,7 @@ OPEN_PATHS = {
     *("/", "/web", "/web/", "/web/static/x", "/web/session", "/web/login", "/web/logout"),
     *("/message/reported", "/message/reports", "/message/report/context", "/message/report/close", "/message/erase"),
     *("/user/restricted", "/user/ban", "/user/unban", "/user/mute", "/user/unmute"),
+    "/file/reported",
 }
 
 

@@ -90,6 +90,7 @@ def test_an_entry_omits_secrets_and_shortens_long_values() -> None:
         "config",
         "cursor",
         "events",
+        "file",
         "batches",
         "messages",
         "op_node_id",

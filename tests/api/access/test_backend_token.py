@@ -15,7 +15,7 @@ from wukong.api.options import ApiOptions
 BACK_END = {"token": "of-a-back-end"}
 
 OPEN_ROUTES_OF_OPERATORS = {
-    *("/bot", "/bot/remove", "/channel/search", "/channel/slow_mode"),
+    *("/bot", "/bot/remove", "/channel/search", "/channel/slow_mode", "/file/delete"),
     *(f"/message/{name}" for name in ("days", "erase", "explain", "search")),
     *(f"/message/{name}" for name in ("report", "report/close", "report/context", "reported", "reports")),
     *(f"/user/{name}" for name in ("ban", "unban", "mute", "unmute", "restricted", "forget", "logins", "search")),

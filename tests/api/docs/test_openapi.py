@@ -15,6 +15,7 @@ from referencing import Registry
 
 from tests.api.calls import Api, all_operations
 from tests.api.fake_cluster import FakeAdmin
+from tests.api.files.site import running_site
 from tests.support.browser import PHONE, visiting
 from tests.support.http import ApiResponse
 from tests.support.routes import DECLARED_OPERATIONS
@@ -181,9 +182,9 @@ def operations_with_examples(spec: Document) -> Iterator[tuple[str, str, Documen
 
 
 @pytest.mark.slow
-async def test_each_example_works_on_an_empty_server_and_gets_the_documented_response() -> None:
+async def test_each_example_works_on_an_empty_server_and_gets_the_documented_response(tmp_path) -> None:
     wrong = []
-    async with Api(cluster=FakeAdmin()) as api:
+    async with running_site(tmp_path) as site, Api(site.stack, cluster=FakeAdmin()) as api:
         spec = await api.get("/docs/openapi.json")
         for method, path, operation in operations_with_examples(spec):
             query = {each["name"]: each["example"] for each in operation.get("parameters", []) if "example" in each}
@@ -301,7 +302,7 @@ def calls() -> Iterator[tuple[str, str, Any]]:
 
 
 # Responses of these routes are not validated here; the tests of their modules call them.
-TESTED_ELSEWHERE = re.compile(r"/(cluster|tags?|manager|import)\b")
+TESTED_ELSEWHERE = re.compile(r"/(cluster|tags?|manager|import|file)\b")
 
 
 @pytest.mark.slow

@@ -6,7 +6,6 @@ from typing import Final
 from urllib.parse import quote
 
 from wukong.limits import MAX_FILE_NAME_CHARS, MAX_MEDIA_TYPE_BYTES
-from wukong.util.printable import is_invisible
 
 BYTES_TYPE: Final = "application/octet-stream"
 
@@ -50,6 +49,8 @@ _ALIASES: Final = {
     "audio/x-wav": "audio/wav",
     "video/x-m4v": "video/mp4",
 }
+_DISGUISES: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+"""Control characters, and those that change the direction of a text."""
 _MEDIA_TYPE: Final = re.compile(r"[a-z0-9.+-]+/[a-z0-9.+_-]+")
 
 
@@ -64,5 +65,5 @@ def media_type_of(claimed: str, name: str) -> str:
 def encode_name(name: str) -> str:
     """A name for an address or a header: without folders, and without characters that could disguise its suffix."""
     last_part = re.split(r"[/\\]", name)[-1][-MAX_FILE_NAME_CHARS:]
-    visible = "".join(" " if each.isspace() else "" if is_invisible(each) else each for each in last_part).strip()
+    visible = _DISGUISES.sub("", re.sub(r"\s", " ", last_part)).strip()
     return quote(visible if visible.strip(".") else "file", safe="", errors="replace")

@@ -174,11 +174,14 @@ class Ownership:
 
         is_forced: also if it has no owner, or a move has left it or only partly filled it."""
         assert self.identity is not None
+        await self.check()
         owner, own = await read_owner(self.store), self._as_owner(self.identity)
         if (problem := self._judge(owner)) is None:
             return
         if problem.name == "foreign" or (not is_forced and (owner is None or owner.state in ("moved", "filling"))):
             raise RequestRefused(problem.text, status=409)
+        if owner is None and self._claim() is None:
+            raise RequestRefused(f"{self.store.location} has files, but this cluster has never had any", status=409)
         if owner is not None and owner.epoch != own.epoch:
             await self._contest(owner)
         await self._take(self.identity)

@@ -42,14 +42,18 @@ def build_files_app(files: Files) -> web.Application:
     app = web.Application(middlewares=[_answer])
     app.add_routes(
         [
-            web.put(PATH + upload_path, upload),
-            web.post(PATH + upload_path, upload),
+            web.put(PATH + upload_path, upload, expect_handler=_answer_later),
+            web.post(PATH + upload_path, upload, expect_handler=_answer_later),
             web.get(PATH + file_path, download),
             web.get(PATH + file_path + "/{name:.*}", download),
         ]
     )
     app.on_response_prepare.append(_add_headers)
     return app
+
+
+async def _answer_later(request: web.Request) -> None:
+    """`receive_upload` answers `Expect: 100-continue`, so that a refused client sends no bytes."""
 
 
 async def _add_headers(request: web.Request, response: web.StreamResponse) -> None:

@@ -15,6 +15,7 @@ from wukong.api.files.media import encode_name, media_type_of
 from wukong.api.http.connections import HTTP_CONNECTIONS
 from wukong.channel.commands import BeginUpload, Command, FinishUpload, ReserveFile
 from wukong.channel.messages.files.ids import SECRET_BYTES, id_of_token, slot_of_file, upload_token
+from wukong.channel.messages.files.rows import FileState
 from wukong.channel.messages.files.uploads import check_upload
 from wukong.channel.permissions import SUCCESS
 from wukong.channel.schema.formats import FILES_FORMAT
@@ -110,6 +111,8 @@ async def receive_upload(files: Files, request: web.Request, token: str) -> None
         raise RequestRefused(text, status=429, error_code="rate_limited")
     running[row.uploader] += 1
     try:
+        if request.headers.get("Expect", "").lower() == "100-continue" and request.transport is not None:
+            request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         read_piece = await _open_form(request) if is_form else request.content.readany
         await store_upload(files, request, read_piece, file_id, row.size_bytes, BeginUpload(file_id))
     finally:
@@ -127,7 +130,13 @@ async def store_upload(
         _raise_problem(files)
         await execute(files, file_id, begin)
         async with aclosing(_exact_pieces(files, request, read_piece, size_bytes)) as pieces:
-            await files.store.put(file_id, size_bytes, pieces)
+            try:
+                await files.store.put(file_id, size_bytes, pieces)
+            except StoreError:
+                # A directory fails an upload whose file is deleted meanwhile.
+                if (row := await files.read_row(file_id)) is None or row.state is FileState.DELETING:
+                    raise no_such_file() from None
+                raise
         # A move that began meanwhile may not have copied the file.
         await files.ownership.require_owner()
         reason = (await files.slots.execute_in_slot(slot_of_file(file_id), FinishUpload(file_id))).reason

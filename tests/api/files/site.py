@@ -1,0 +1,136 @@
+"""A node in memory with a real directory of files, their port, and a sweeper that runs when a test says so."""
+
+import asyncio
+import json
+from base64 import b64encode
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+from yarl import URL
+
+from tests.api.calls import GROUP, Api, create_group, send
+from tests.api.user_calls.users import User
+from tests.support.ports import free_ports
+from tests.support.stack import Stack
+from wukong.api.files.deletion import FileSweeper
+from wukong.api.files.ownership import Identity
+from wukong.api.files.port import build_files_app
+from wukong.api.http.connections import HTTP_CONNECTIONS, HttpConnections
+from wukong.api.http.server import ApiServer
+from wukong.channel.commands import SetInstallationId
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.rows import Settings
+from wukong.config.keys import FilesConfig
+from wukong.constants import ALL_GRANTS
+from wukong.files.directory import DirectoryStore
+from wukong.limits import HOUR_MS
+
+DAY_S = 24 * 3600
+ERASURE_DELAY_S = 12 * 3600
+DATA = b"0123456789"
+
+
+class Site:
+    def __init__(self, directory: Path, timeout_ms: int, **keys: Any) -> None:
+        (self.port,) = free_ports(1)
+        self.directory, self.store = directory, DirectoryStore(directory)
+        config = FilesConfig(url=f"http://127.0.0.1:{self.port}", dir=directory, **keys)
+        self.stack = Stack(slot_count=2, files_config=config, file_store=self.store)
+        self.files = self.stack.use_cases.files
+        self.files.ownership.identity = Identity(self.stack.node.node_id, "c1")
+        self.sweeper = FileSweeper(self.files, 12 * HOUR_MS)
+        self.api = Api(self.stack, sweeper=self.sweeper)
+        self.api.app[HTTP_CONNECTIONS] = HttpConnections()
+        self.server = ApiServer(build_files_app(self.files), HttpConnections(timeout_ms=timeout_ms))
+        self.session = aiohttp.ClientSession()
+
+    def user(self, uid: str = "a") -> User:
+        return User(self.api, uid, grants=ALL_GRANTS)
+
+    async def reserve(self, size: int = len(DATA), uid: str = "a", **fields: Any) -> dict[str, Any]:
+        return await self.user(uid).in_group("upload", **{"size": size, "name": "photo.png"} | fields)
+
+    async def request(self, method: str, url: str, **options: Any) -> aiohttp.ClientResponse:
+        response = await self.session.request(method, URL(url, encoded=True), **options)
+        await response.read()
+        return response
+
+    async def code(self, method: str, url: str, **options: Any) -> tuple[int, str]:
+        response = await self.request(method, url, **options)
+        return response.status, (await response.json()).get("code", "")
+
+    async def upload(self, data: bytes = DATA, uid: str = "a", **fields: Any) -> str:
+        target = await self.reserve(len(data), uid, **fields)
+        assert await self.code("PUT", target["uploadUrl"], data=pieces_of(data)) == (200, "")
+        return target["url"]
+
+    async def send(self, *urls: str, uid: str = "a", **fields: Any) -> str:
+        """Send a message that names files. Returns its id."""
+        return (await send(self.api, from_uid=uid, payload=payload_of(*urls), **fields))["message_idstr"]
+
+    async def send_file(self, data: bytes = DATA, uid: str = "a", **fields: Any) -> tuple[str, str]:
+        """Returns the file's address and the message's id."""
+        url = await self.upload(data, uid, **fields)
+        return url, await self.send(url, uid=uid, **{key: fields[key] for key in GROUP if key in fields})
+
+    async def download(self, url: str) -> bytes | int:
+        response = await self.request("GET", url)
+        return await response.read() if response.status == 200 else response.status
+
+    async def edit(self, message_id: str, version: int, *urls: str) -> None:
+        fields = {"version": str(version), "epoch": "0", "request_id": f"edit-{version}", "payload": payload_of(*urls)}
+        await self.user().in_group("edit", message_id=message_id, **fields)
+
+    async def recall(self, message_id: str, uid: str = "a") -> None:
+        await self.user(uid).in_group("recall", message_id=message_id)
+
+    async def sweep_after(self, seconds: float) -> None:
+        self.stack.clock.advance(seconds)
+        await self.sweeper.sweep()
+
+    def stored(self) -> set[str]:
+        """The names of the files and parts in the directory."""
+        return {path.name for path in self.directory.rglob("wkfile*")}
+
+    async def begin_request(self, method: str, url: str, *headers: str):
+        """Send a request's head on a connection of its own. Returns its reader and writer."""
+        reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
+        writer.write("\r\n".join([f"{method} {URL(url).raw_path} HTTP/1.1", "Host: chat", *headers, "", ""]).encode())
+        return reader, writer
+
+
+@asynccontextmanager
+async def running_site(
+    directory: Path, *, timeout_ms: int = 30_000, installation: str = "", log_format: int = NEWEST_FORMAT, **keys: Any
+) -> AsyncIterator[Site]:
+    """keys: fields of FilesConfig. The users a and b are in GROUP."""
+    site = Site(directory, timeout_ms, **keys)
+    await site.stack.start(Settings(format=log_format))
+    await site.stack.execute(0, SetInstallationId(installation or f"installation-{site.port}"))
+    await site.server.start("127.0.0.1", site.port)
+    try:
+        async with site.api, site.session:
+            await site.files.ownership.check()
+            await create_group(site.api, "a", "b")
+            yield site
+    finally:
+        await site.server.stop()
+        await site.store.close()
+
+
+async def pieces_of(data: bytes) -> AsyncIterator[bytes]:
+    """A body that is sent in chunks, without its length."""
+    for start in range(0, len(data), 100_000):
+        yield data[start : start + 100_000]
+
+
+def payload_of(*urls: str) -> str:
+    # As PHP and Android write it.
+    return b64encode(json.dumps({"type": 2, "urls": urls}).replace("/", "\\/").encode()).decode()
+
+
+def id_of(url: str) -> str:
+    return url.split("/")[4]
