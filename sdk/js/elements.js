@@ -2083,10 +2083,12 @@ function fillBlocks(blocks, shared, openBlock) {
   }
 }
 
-// src/client/content.ts
-var TEXT = 1;
+// src/file-content.ts
 var IMAGE = 2;
 var FILE = 8;
+
+// src/client/content.ts
+var TEXT = 1;
 function isOfBot(message) {
   return message.isBot ?? (message.isStreaming || message.streamed !== void 0);
 }

@@ -38,7 +38,8 @@ var LIST_FIELDS = {
   isLoaded: false,
   hasMoreChats: false,
   unread: 0,
-  blocked: []
+  blocked: [],
+  canSendFiles: false
 };
 var ROW_FIELDS = {
   data: void 0,

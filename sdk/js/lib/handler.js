@@ -3,8 +3,8 @@ import { checkOptions, createBackend } from "./backend/calls.js";
 import { ApiError, CallRefused, invalidRequest } from "./backend/errors.js";
 import { readContentType, readJson, writeAnswer, } from "./backend/frameworks.js";
 import { CLIENT_SOURCE } from "./client-source.js";
-/** With these statuses the server refuses the user's call. The others are faults of the back end or the server. */
-const REFUSAL_STATUSES = [400, 403, 404, 409, 413, 422, 429];
+/** With these statuses the server refuses the user's call; with 507 a file. The others are faults of the back end or the server. */
+const REFUSAL_STATUSES = [400, 403, 404, 409, 413, 422, 429, 507];
 const UNAVAILABLE = "the chat is not available now; the back end's log says why";
 /** Serves the calls of WukongClient below any path, and the client itself as wukong-client.js. */
 // biome-ignore lint/suspicious/noExplicitAny: an `authenticate` without a declared type works with every framework

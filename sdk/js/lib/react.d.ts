@@ -10,6 +10,7 @@ declare const LIST_FIELDS: {
     readonly hasMoreChats: false;
     readonly unread: 0;
     readonly blocked: readonly [];
+    readonly canSendFiles: false;
 };
 declare const ROW_FIELDS: {
     readonly data: undefined;

@@ -13,8 +13,8 @@ import {
 } from "./backend/frameworks.js";
 import { CLIENT_SOURCE } from "./client-source.js";
 
-/** With these statuses the server refuses the user's call. The others are faults of the back end or the server. */
-const REFUSAL_STATUSES = [400, 403, 404, 409, 413, 422, 429];
+/** With these statuses the server refuses the user's call; with 507 a file. The others are faults of the back end or the server. */
+const REFUSAL_STATUSES = [400, 403, 404, 409, 413, 422, 429, 507];
 const UNAVAILABLE = "the chat is not available now; the back end's log says why";
 
 export interface HandlerOptions<R> extends BackendOptions {

@@ -23,6 +23,7 @@ const LIST_FIELDS = {
   hasMoreChats: false,
   unread: 0,
   blocked: [],
+  canSendFiles: false,
 } as const;
 
 const ROW_FIELDS = {

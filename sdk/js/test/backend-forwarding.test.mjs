@@ -159,6 +159,24 @@ test("a node of version 0.5 gets `write` only for the call whose part of it is g
   }
 });
 
+test("a node of version 0.7 gets all grants but `upload`", async (context) => {
+  const block = ({ grants }) => (grants.includes("upload") ? refuse(400, { msg: "grants can have read" }) : {});
+  const server = serveCalls(context, { block });
+  await createBackend(server.api, "ann", { grants: ["read", "block", "upload"] })("block", { uid: "bob" });
+  assert.deepEqual(server.takeCalls()[1].grants, ["read", "block"]);
+});
+
+test("an upload needs the rules to allow both it and the chat's history", async (context) => {
+  const server = serveCalls(context, { upload: { url: "/a" } });
+  const upload = (rules) => createBackend(server.api, "ann", { grants: ["upload"], ...rules })("upload", TEAM);
+  for (const refused of ["upload", "history"]) {
+    await assert.rejects(upload({ allow: ({ call }) => call !== refused }), NOT_ALLOWED);
+  }
+  await assert.rejects(upload({ isMember: () => false }), { code: "channel_not_accessible" });
+  assert.ok(server.takeCalls().every((each) => each.dry_run));
+  assert.deepEqual(await upload({ allow: () => true }), { url: "/a" });
+});
+
 test("a server without /user/call is named as the cause, and a nested body is the caller's fault", async (context) => {
   const call = createBackend(serveCalls(context, { sync: () => refuse(404) }).api, "ann");
   await assert.rejects(call("sync", {}), { status: 503, code: "server_too_old", message: /upgrade all its nodes/ });

@@ -65,6 +65,13 @@ test("the last part of the path names the call, and `authenticate` its user", as
   assert.deepEqual(server.requests, []);
 });
 
+test("a page learns at once that the store of files is full", async (context) => {
+  const { post, server, errors } = start(context, { grants: ["upload"] });
+  server.answer = () => refuse(507, { code: "store_full", msg: "no room" });
+  const { status, json } = await post("upload");
+  assert.deepEqual([status, json.code, server.requests.length, errors], [507, "store_full", 1, []]);
+});
+
 test("a request that another site's form could make is refused before the login is checked", async (context) => {
   const users = [];
   const { post } = start(context, { authenticate: () => users.push("ann") && "ann" });

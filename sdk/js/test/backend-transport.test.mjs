@@ -20,6 +20,23 @@ function serveInTurn(context, ...answers) {
   return serve(context, (request) => answers.shift()?.(request) ?? OK, CLUSTER);
 }
 
+test("a file whose upload fails is not sent, and neither its address nor the token gets out", async (context) => {
+  const server = serve(context, undefined, { token: "t" });
+  const target = { uploadUrl: "http://files.test/upload/secret", url: "http://files.test/a" };
+  for (const [fail, expected] of [
+    [() => refuse(507, { code: "store_full", msg: "no room" }), { status: 507, code: "store_full" }],
+    [refuseConnection, { status: 0, code: "upload_failed" }],
+  ]) {
+    server.answer = ({ method }) => (method === "PUT" ? fail() : target);
+    const sent = server.api.sendFile(new File(["bytes"], "a.txt"), { channel_id: "team", channel_type: 2 });
+    await assert.rejects(sent, { ...expected, message: /^(?!.*secret).*files\.test/ });
+    assert.deepEqual(
+      server.requests.splice(0).map((each) => each.headers?.token),
+      ["t", undefined],
+    );
+  }
+});
+
 test("a request that was not sent goes to the next node, which also gets the later ones", async (context) => {
   const server = serve(context, undefined, CLUSTER);
   const causes = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"].map((code) => ({ code }));

@@ -17,7 +17,8 @@ export function serve(context, answer = () => OK, options = {}) {
   const server = { answer, requests: [], api: new WukongApi({ url: "http://a.test", ...options }) };
   setGlobal(context, "fetch", async (url, init) => {
     const { host, pathname, search } = new URL(url);
-    const request = { ...init, url, host, path: pathname + search, json: init.body && JSON.parse(init.body) };
+    const json = typeof init.body === "string" ? JSON.parse(init.body) : undefined;
+    const request = { ...init, url, host, path: pathname + search, json };
     server.requests.push(request);
     const result = await server.answer(request);
     return result instanceof Response

@@ -176,6 +176,8 @@ class Group {
 class World {
   epoch = "0";
   installation = "first";
+  /** The field `files` of `sync`. */
+  files = undefined;
   blocked = [];
   messagesCount = 0;
   /** The number of entries in an answer of `sync`. */
@@ -358,7 +360,7 @@ class World {
       return this.answers.send?.(answer, params) ?? answer;
     } else if (method === "call") {
       const { name, body } = params;
-      this.calls.push({ name, ...body });
+      this.calls.push({ ...body, name });
       const answer = structuredClone(this.answer(name, body));
       return this.answers[name]?.(answer, body) ?? answer;
     }
@@ -407,6 +409,7 @@ class World {
       displaced: tags.filter((tag) => beyond.some((entry) => entry.tag === tag)),
       more: false,
       epoch: this.epoch,
+      files: this.files,
       ...(!ids && { beyond: beyond.length, unread: countUnread(all), unread_beyond: countUnread(beyond) }),
     };
   }

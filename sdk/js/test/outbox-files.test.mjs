@@ -4,9 +4,18 @@ import { resolveObjectURL } from "node:buffer";
 import { test } from "node:test";
 import { FILE, IMAGE } from "../src/client/content.js";
 import { errorCode } from "../src/client/error-code.js";
-import { describeFile } from "../src/client/outbox/upload.js";
 import { isNetworkError } from "../src/client/platform/failures.js";
-import { never, OPTIONS, outboxTest, setGlobal, statesOf, storedIn, waitingKeys } from "./outbox-world.mjs";
+import { describeFile } from "../src/file-content.js";
+import {
+  never,
+  OPTIONS,
+  outboxTest,
+  recordRequests,
+  setGlobal,
+  statesOf,
+  storedIn,
+  waitingKeys,
+} from "./outbox-world.mjs";
 
 const PICKED = { uri: "data:,bytes", name: "a.png", type: "image/png", size: 5, width: 4, height: 3 };
 const upload = () => ({ uploadUrl: "/put", url: "/a", headers: { "x-key": "1" } });
@@ -16,22 +25,7 @@ const textFile = (text = "bytes") => new File([text], "a.txt", { type: "text/pla
 function sendTest(title, body) {
   const run = (tools) => {
     const { world, chat, context } = tools;
-    const puts = [];
-    class Request {
-      upload = {};
-      headers = {};
-      isAborted = false;
-      open = (method, url) => Object.assign(this, { method, url });
-      setRequestHeader = (name, value) => Object.assign(this.headers, { [name]: value });
-      send = (sent) => puts.push(Object.assign(this, { body: sent }));
-      abort = () => Object.assign(this, { isAborted: true, status: 0 }).onloadend();
-
-      answer(status) {
-        Object.assign(this, { status }).onloadend();
-        return world.pass();
-      }
-    }
-    setGlobal(context, "XMLHttpRequest", Request);
+    const puts = recordRequests(world, context);
     setGlobal(context, "fetch", async (uri) =>
       uri === PICKED.uri ? { blob: textFile } : Promise.reject(new TypeError()),
     );
@@ -120,7 +114,7 @@ sendTest("a file shows its progress and a preview, and leaves nothing behind", a
   await put.answer(204);
   assert.deepEqual([chat.messages[1].progress, waitingKeys(world).length], [undefined, 1]);
   await release(31_000);
-  assert.deepEqual(storedIn(team)[1], { type: FILE, name: "a.txt", size: 5, url: "/a" });
+  assert.deepEqual(storedIn(team)[1], { type: FILE, name: "a.txt", size: 5, media_type: "text/plain", url: "/a" });
   assert.deepEqual([resolveObjectURL(localUrl), waitingKeys(world), put.isAborted], [undefined, [], false]);
 });
 
@@ -172,14 +166,6 @@ sendTest("React Native gets the address as the body, and a signed type stays", a
 sendTest("a picked file that is gone fails at once", async ({ chat, send }) => {
   await send({ ...PICKED, uri: "blob:gone" });
   assert.match(chat.messages[1].error.message, /cannot be read/);
-});
-
-sendTest("a file fails without the option upload, also while offline", async ({ world }) => {
-  world.isOffline = true;
-  const { chat } = await world.reload();
-  await assert.rejects(chat.sendFile(textFile()), TypeError);
-  await world.pass();
-  assert.deepEqual(waitingKeys(world), []);
 });
 
 for (const status of [0, 300, 503]) {

@@ -35,3 +35,24 @@ export function setGlobal(context, name, value) {
   Object.defineProperty(globalThis, name, { value, configurable: true });
   context.after(() => (before ? Object.defineProperty(globalThis, name, before) : delete globalThis[name]));
 }
+
+/** Replaces XMLHttpRequest. Returns the list of its requests, which the test ends with `answer(status)`. */
+export function recordRequests(world, context) {
+  const requests = [];
+  class Request {
+    upload = {};
+    headers = {};
+    isAborted = false;
+    open = (method, url) => Object.assign(this, { method, url });
+    setRequestHeader = (name, value) => Object.assign(this.headers, { [name]: value });
+    send = (sent) => requests.push(Object.assign(this, { body: sent }));
+    abort = () => Object.assign(this, { isAborted: true, status: 0 }).onloadend();
+
+    answer(status) {
+      Object.assign(this, { status }).onloadend();
+      return world.pass();
+    }
+  }
+  setGlobal(context, "XMLHttpRequest", Request);
+  return requests;
+}

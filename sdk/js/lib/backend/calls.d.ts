@@ -7,8 +7,8 @@ import { type RuleOptions } from "./rules.js";
 import { type SessionOptions } from "./session.js";
 export interface BackendOptions extends RuleOptions, SessionOptions {
     /**
-     * The calls that users may make. Default: read, write and pin. The others are members, presence, search, block, report
-     * and moderate. Write stands for react, edit and recall.
+     * The calls that users may make. Default: read, write and pin. The others are members, presence, search, block,
+     * report, moderate and upload. Write stands for react, edit and recall.
      */
     grants?: readonly Grant[] | undefined;
 }

@@ -7,7 +7,7 @@ export interface Access {
     uid: string;
     /**
      * `sync` comes as "conversations". `messages`, and each chat in a list, in commands and in hits, come as "history".
-     * Other calls that return a chat's messages, such as `pins`, need both their own name and "history".
+     * Other calls that return a chat's messages, such as `pins`, and `upload` need both their own name and "history".
      */
     call: "session" | "logout" | Exclude<UserCallName, "sync" | "messages">;
     /** Absent for session, logout, conversations, commands, block, unblock, blocked, and a search in all chats. */

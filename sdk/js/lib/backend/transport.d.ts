@@ -19,4 +19,6 @@ export declare class Transport {
      * not sent, and repeats a request with an unknown outcome if that is safe.
      */
     send(request: HttpRequest): Promise<HttpAnswer>;
+    /** Sends a file to the address of its upload, which needs no token. Rejects with ApiError. */
+    put(uploadUrl: string, file: Blob, signal: AbortSignal | undefined): Promise<void>;
 }

@@ -1,7 +1,9 @@
 /** HTTP requests to the nodes of a cluster, with time limits, failover and retries. */
 import { ApiError } from "./errors.js";
 
+const STORE_FULL = 507;
 const RETRY_DELAYS_MS = [250, 500, 1_000, 2_000];
+const SLOWEST_UPLOAD_BYTES_PER_MS = 16;
 /** With these errors the request was never sent, so another node may get it. */
 const NOT_SENT_CODES = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
 
@@ -58,7 +60,8 @@ export class Transport {
       if ("response" in result) {
         return result;
       }
-      const isRefused = result.error.status > 0 && result.error.status < 500;
+      const { status } = result.error;
+      const isRefused = (status > 0 && status < 500) || status === STORE_FULL;
       isOutcomeUnknown ||= result.isSent && !isRefused;
       const error = Object.assign(result.error, { isOutcomeUnknown });
       if (isRefused) {
@@ -81,9 +84,28 @@ export class Transport {
     }
   }
 
+  /** Sends a file to the address of its upload, which needs no token. Rejects with ApiError. */
+  async put(uploadUrl: string, file: Blob, signal: AbortSignal | undefined): Promise<void> {
+    const limitMs = this.#timeoutMs + Math.ceil(file.size / SLOWEST_UPLOAD_BYTES_PER_MS);
+    // The rest of the address is a secret, and errors get into logs.
+    const place = `the upload to ${new URL(uploadUrl).origin}`;
+    const answer = await this.#fetch(uploadUrl, { method: "PUT", body: file }, limitMs, signal).catch((error) => {
+      signal?.throwIfAborted();
+      const text = `no answer to ${place}: ${(error.cause ?? error).message}; can this program reach wukong.files.url?`;
+      throw new ApiError(text, { code: "upload_failed", cause: error });
+    });
+    const { ok, status } = answer.response;
+    if (!ok) {
+      const { msg = `HTTP ${status}`, code = "upload_failed" } = parseRefusal(answer.text);
+      throw new ApiError(`${place} has failed: ${msg}`, { status, code });
+    }
+  }
+
   async #attempt(url: string, request: HttpRequest): Promise<HttpAnswer | Failure> {
     try {
-      const answer = await this.#fetch(url, request);
+      const { method, body, signal } = request;
+      const headers = { "Content-Type": "application/json", ...(this.#token && { token: this.#token }) };
+      const answer = await this.#fetch(url, { method, body, headers }, this.#timeoutMs, signal);
       return answer.response.ok ? answer : { error: this.#explainStatus(request.path, answer), isSent: true };
     } catch (error) {
       request.signal?.throwIfAborted();
@@ -91,16 +113,15 @@ export class Transport {
     }
   }
 
-  async #fetch(url: string, { method, body, signal }: HttpRequest): Promise<HttpAnswer> {
+  async #fetch(url: string, init: RequestInit, limitMs: number, signal: AbortSignal | undefined): Promise<HttpAnswer> {
     signal?.throwIfAborted();
     const controller = new AbortController();
     const abort = () => controller.abort();
-    const timer = setTimeout(() => controller.abort(new Error(`timeout after ${this.#timeoutMs} ms`)), this.#timeoutMs);
+    const timer = setTimeout(() => controller.abort(new Error(`timeout after ${limitMs} ms`)), limitMs);
     signal?.addEventListener("abort", abort);
     try {
-      const headers = { "Content-Type": "application/json", ...(this.#token && { token: this.#token }) };
       // A redirect would take the token to another address.
-      const response = await fetch(url, { method, body, headers, redirect: "manual", signal: controller.signal });
+      const response = await fetch(url, { ...init, redirect: "manual", signal: controller.signal });
       return { response, text: await response.text() };
     } finally {
       clearTimeout(timer);

@@ -1,8 +1,9 @@
 /** Texts, pictures, files and replies in the JSON that WuKongIM's SDKs use. Other users write it, so all is checked. */
 
+import { FILE, IMAGE } from "../file-content.js";
+
+export { FILE, IMAGE };
 export const TEXT = 1;
-export const IMAGE = 2;
-export const FILE = 8;
 export const COMMAND = 99;
 
 /** For each text in the copy of a quoted message, whose sender would otherwise choose the size of the reply. */

@@ -42,6 +42,8 @@ export interface Sending {
   syncOnce?: boolean;
   /** Set until the file is uploaded. Without `uri`, its bytes have a key of their own in the storage. */
   file?: PickedFile | { name: string; type: string } | undefined;
+  /** With `file`: its sender had no option `upload`. Other files must not get into the server's store, which has no logins. */
+  isForServer?: boolean | undefined;
   /** Set if the payload names a file that was uploaded to the server's store. */
   uploaded?: Uploaded | undefined;
   /** The `clientMsgNo` of a quoted message that had no seq yet. */

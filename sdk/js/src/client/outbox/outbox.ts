@@ -125,7 +125,9 @@ export class Outbox {
   }
 
   #start(item: MessageItem): void {
-    const stopped = this.#context.connection.state === "stopped" && giveUp("stopped");
+    const { connection, options } = this.#context;
+    item.action.isForServer = (item.needsUpload && !options.upload) || undefined;
+    const stopped = connection.state === "stopped" && giveUp("stopped");
     const error = stopped || this.#sender.findFileRefusal(item) || findSizeError(item.action.payload);
     item.progress = item.needsUpload ? 0 : undefined;
     if (error) {

@@ -79,12 +79,17 @@ export class Sender {
     }
   }
 
-  /** Returns an error if the item's file is for the server, and that is known to refuse it. */
+  /** Returns an error if this tab is known to have no place for the item's file. */
   findFileRefusal(item: Item): Error | undefined {
-    return this.#isForServer(item) ? this.#context.files.findRefusal(item.file?.size) : undefined;
+    if (!this.#needsServerUpload(item)) {
+      return undefined;
+    }
+    return item.action.isForServer
+      ? this.#context.files.findRefusal(item.file?.size)
+      : giveUp("upload_failed", "the file was meant for the option upload, which this client lacks");
   }
 
-  #isForServer(item: Item): boolean {
+  #needsServerUpload(item: Item): item is MessageItem {
     return item.needsUpload && !this.#context.options.upload;
   }
 
@@ -94,7 +99,7 @@ export class Sender {
       return false;
     }
     // Only a sync tells of a restore, which may have taken an uploaded file.
-    if (!files.isCurrent && (this.#isForServer(item) || (item.isMessage() && item.action.uploaded))) {
+    if (!files.isCurrent && item.isMessage() && (item.action.uploaded || this.#needsServerUpload(item))) {
       return false;
     }
     // A back end may be reachable without the connection, so what this page's user does gets one attempt.

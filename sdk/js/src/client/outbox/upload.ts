@@ -1,5 +1,6 @@
 /** The transfer of a file, and uploads with the option `upload`: by the app, or to an address that it names. */
-import { FILE, IMAGE, toSafeUrl } from "../content.js";
+import { isPicture } from "../../file-content.js";
+import { toSafeUrl } from "../content.js";
 import { BackendError, giveUp, toError } from "../errors.js";
 import { estimateTransferMs } from "../pace.js";
 import type { PickedFile } from "../picked-file.js";
@@ -8,8 +9,6 @@ import { readImageSize } from "../platform/web-extras.js";
 import { APP_TIMEOUT_MS, type Cancellation, withTimeLimit } from "../util.js";
 
 const BUFFER_BYTES = 256 * 1024;
-/** The formats that all browsers draw, unlike HEIC and TIFF. An SVG file can contain scripts. Some pickers name none. */
-const PICTURE_TYPE = /^image\/(p?jpe?g|a?png|gif|webp|avif|(x-ms-)?bmp|x-icon|vnd\.microsoft\.icon|\*)\s*(;|$)/i;
 
 type OnProgress = (progress: number) => void;
 
@@ -20,19 +19,12 @@ export interface Upload {
   onProgress: OnProgress;
 }
 
-/** Returns the content of a message with this file, without its address. */
-export function describeFile({ name, size, type }: File | PickedFile): object {
-  return PICTURE_TYPE.test(type)
-    ? { type: IMAGE, name, size }
-    : { type: FILE, name, size, media_type: type || undefined };
-}
-
 /** Returns the width and height of a picture, with which recipients reserve its space. */
 export async function measureImage(file: File | PickedFile): Promise<object | undefined> {
   if ("uri" in file) {
     return { width: file.width, height: file.height };
   }
-  return PICTURE_TYPE.test(file.type) ? readImageSize(file) : undefined;
+  return isPicture(file.type) ? readImageSize(file) : undefined;
 }
 
 /** Resolves to the address for the recipients. askApp: calls the option `upload`. */
