@@ -15,6 +15,7 @@ from wukong.constants import LOCKED
 from wukong.limits import (
     DAY_MS,
     MAX_EVENT_PAYLOAD_BYTES,
+    MAX_FILE_BYTES,
     MAX_MEDIA_TYPE_BYTES,
     MAX_NODE_ID,
     MAX_REASON_CHARS,
@@ -58,6 +59,8 @@ StoredId = Annotated[str, max_utf8_bytes(2 * MAX_STRING_BYTES + 1)]
 # Address of a node. Host names have at most 255 bytes, and the whole node table is sent to all nodes.
 Address = Annotated[str, max_utf8_bytes(1_024)]
 FileId = Annotated[str, max_utf8_bytes(64)]
+# A slot's totals add up the sizes, and must fit into 64 bits.
+FileSize = Annotated[int, between(0, MAX_FILE_BYTES)]
 MediaType = Annotated[str, max_utf8_bytes(MAX_MEDIA_TYPE_BYTES)]
 Reason = Annotated[str, max_length(MAX_REASON_CHARS)]
 EventData = Annotated[bytes, max_length(MAX_EVENT_PAYLOAD_BYTES)]

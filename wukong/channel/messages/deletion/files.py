@@ -5,6 +5,8 @@ their bytes, and only then has their rows dropped. So a crash leaves no bytes be
 bytes are about to go.
 """
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from wukong.channel.commands import DeleteFile, DropFiles, EraseFiles, ExpireFiles
@@ -28,6 +30,8 @@ from wukong.channel.schema.row_keys import channel_part, prefix_end, seq_part
 from wukong.channel.state import State
 from wukong.limits import FILES_PER_COMMAND
 
+_EXPIRING_STATES: Final = frozenset(FileState) - {FileState.LIVE, FileState.DELETING}
+
 
 def _files_bound(state: State, file_ids: list[str]) -> Bound:
     rows = (bounds.stored_row(state, row_keys.FILE + file_id.encode()) for file_id in file_ids)
@@ -38,19 +42,24 @@ def _rows_of(state: State, file_ids: list[str]) -> list[tuple[str, FileRow]]:
     return [(file_id, row) for file_id in dict.fromkeys(file_ids) if (row := read_file(state, file_id)) is not None]
 
 
-def erasable_files(state: State, command: EraseFiles, limit: int = FILES_PER_COMMAND) -> list[str]:
+def erasable_files(state: State, command: EraseFiles, *, limit: int) -> list[str]:
     """The first files within an erasure's scope that no message names."""
     prefix = uploader_prefix(uploader_digest(command.uid), channel_part(command.channel) if command.channel else b"")
-    if command.channel and command.seq:
+    if command.seq:
         prefix += seq_part(command.seq)
     rows = state.scan(prefix, prefix_end(prefix), limit=limit)
     return [key[-ID_CHARS:].decode() for key, _ in rows]
 
 
-@rule(EraseFiles, bound=lambda state, c: _files_bound(state, erasable_files(state, c)), subjects=NoSubjects.CANNOT_UNDO)
+@rule(
+    EraseFiles,
+    bound=lambda state, c: _files_bound(state, erasable_files(state, c, limit=FILES_PER_COMMAND)),
+    subjects=NoSubjects.CANNOT_UNDO,
+    is_valid=lambda c: c.channel is not None or not c.seq,
+)
 def erase_files(state: State, command: EraseFiles) -> Reply:
     """Give some of a user's unsent and released files the deadline of an erasure. The reply's count: their number."""
-    rows = _rows_of(state, erasable_files(state, command))
+    rows = _rows_of(state, erasable_files(state, command, limit=FILES_PER_COMMAND))
     for file_id, row in rows:
         # Without all its bytes, it must not return to a restored message.
         seq = row.seq if row.state is FileState.RELEASED else 0
@@ -62,7 +71,7 @@ def erase_files(state: State, command: EraseFiles) -> Reply:
     ExpireFiles,
     bound=lambda state, c: _files_bound(state, c.ids),
     subjects=NoSubjects.NOT_FROM_REQUEST,
-    is_valid=lambda c: len(c.ids) <= FILES_PER_COMMAND and c.state in set(FileState) - {FileState.LIVE},
+    is_valid=lambda c: len(c.ids) <= FILES_PER_COMMAND and c.state in _EXPIRING_STATES,
 )
 def expire_files(state: State, command: ExpireFiles) -> Reply:
     """Begin to delete those of the files that have not changed since they became due.

@@ -15,6 +15,7 @@ from wukong.channel.guards import subjects
 from wukong.channel.messages.changes import store_changed, store_unchanged, was_recalled
 from wukong.channel.messages.deletion.erasure_records import exempt_from_erasures, is_sender_erased
 from wukong.channel.messages.deletion.retention import MAX_NAMED_MESSAGES, emptied, trims_of
+from wukong.channel.messages.files.binding import bind_files
 from wukong.channel.messages.idempotency import index_client_number, message_by_client_number
 from wukong.channel.messages.imports import is_valid_message
 from wukong.channel.messages.mentions import index_mentions
@@ -106,6 +107,7 @@ def restore_messages(state: State, command: RestoreMessages) -> Reply:
         _index(state, part, message, is_imported=message.message_seq <= imported)
         if not message.flags & ERASED:
             exempt_from_erasures(state, part, message, was_erased=was_erased)
+            bind_files(state, part, message, is_restored=True)
         first_seq = min(first_seq, message.message_seq)
         count += 1
     # Read again, because a restored message may have changed the head's `removed_seq`.

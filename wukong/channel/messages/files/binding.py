@@ -16,16 +16,18 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.state import State
 
 
-def bind_files(state: State, part: bytes, message: Message) -> None:
+def bind_files(state: State, part: bytes, message: Message, *, is_restored: bool = False) -> None:
     """Make the files live that a stored message names, if they were uploaded for its chat and sender.
 
-    Other ids are mere links. A file that has been sent returns only to its own message."""
+    Other ids are mere links. A file that has been sent returns only to its own message, and an erased one only if
+    that message is restored."""
     seq = message.message_seq
+    returning = (FileState.RELEASED, FileState.ERASED) if is_restored else (FileState.RELEASED,)
     for file_id in named_files(message.payload):
         row = read_file(state, file_id)
         if row is None or row.part != part or row.uploader != uploader_digest(message.from_uid):
             continue
-        if row.state is FileState.UNSENT or (row.state in (FileState.RELEASED, FileState.ERASED) and row.seq == seq):
+        if row.state is FileState.UNSENT or (row.state in returning and row.seq == seq):
             write_file(state, file_id, row, replace(row, state=FileState.LIVE, since_ms=state.now_ms, seq=seq))
 
 

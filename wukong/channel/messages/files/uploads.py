@@ -3,17 +3,16 @@
 from msgspec.structs import replace
 
 from wukong.channel.commands import BeginUpload, FinishUpload, ReserveFile, ReviveFile
-from wukong.channel.messages.files.binding import bind_files, binding_bound
 from wukong.channel.messages.files.ids import is_file_id, named_files
 from wukong.channel.messages.files.rows import FileRow, FileState, read_file, uploader_digest, write_file
 from wukong.channel.messages.messages import undeleted_message
 from wukong.channel.rules import bounds
-from wukong.channel.rules.bounds import NOTHING, Bound
+from wukong.channel.rules.bounds import Bound
 from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.replies import DONE, NOT_FOUND, UPLOAD_EXPIRED, UPLOAD_USED, Reply
-from wukong.channel.schema.row_keys import channel_of_part, channel_part
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.limits import UPLOAD_ADDRESS_MS
 
@@ -29,7 +28,7 @@ def reserve_file(state: State, command: ReserveFile) -> Reply:
     return DONE
 
 
-@rule(ReviveFile, bound=bounds.only_own_rows, subjects=NoSubjects.HAS_OWN_ID, is_valid=lambda c: is_file_id(c.id))
+@rule(ReviveFile, bound=bounds.only_own_rows, subjects=NoSubjects.HAS_OWN_ID)
 def revive_file(state: State, command: ReviveFile) -> Reply:
     """Begin the upload of a backup's copy of a deleted file, if a restored message names it. It may be repeated."""
     part = channel_part(command.channel)
@@ -76,14 +75,7 @@ def begin_upload(state: State, command: BeginUpload) -> Reply:
     return DONE
 
 
-def _finish_bound(state: State, c: FinishUpload) -> Bound:
-    row = read_file(state, c.id)
-    message = None if row is None else undeleted_message(state, row.part, row.seq)
-    binding = NOTHING if row is None or message is None else binding_bound(channel_of_part(row.part), message.payload)
-    return _row_bound(state, c) + binding
-
-
-@rule(FinishUpload, bound=_finish_bound, subjects=NoSubjects.HAS_OWN_ID)
+@rule(FinishUpload, bound=_row_bound, subjects=NoSubjects.HAS_OWN_ID)
 def finish_upload(state: State, command: FinishUpload) -> Reply:
     """Note that a file's bytes are durable. NOT_FOUND: it is deleted, so the proposer has to delete them again."""
     row = read_file(state, command.id)
@@ -91,7 +83,11 @@ def finish_upload(state: State, command: FinishUpload) -> Reply:
         return Reply(NOT_FOUND)
     if row.state is not FileState.RECEIVING:
         return Reply(UPLOAD_USED)
-    write_file(state, command.id, row, replace(row, state=FileState.RELEASED if row.seq else FileState.UNSENT))
-    if row.seq and (message := undeleted_message(state, row.part, row.seq)) is not None:
-        bind_files(state, row.part, message)
+    new = replace(row, state=FileState.UNSENT)
+    if row.seq:
+        # The message may have lost a revived file again during its upload.
+        message = message_wanting_file(state, row.part, row.seq, command.id)
+        is_named = message is not None and uploader_digest(message.from_uid) == row.uploader
+        new = replace(row, state=FileState.LIVE if is_named else FileState.RELEASED, since_ms=state.now_ms)
+    write_file(state, command.id, row, new)
     return DONE
