@@ -7,6 +7,7 @@ from random import Random
 import msgspec
 
 from tests.channel.checks import Comparison, check_chat_lists, decode_command, same
+from tests.channel.file_steps import FileSteps
 from tests.channel.markers import Markers
 from tests.channel.model import Model
 from tests.channel.model_state import EffectTuple, as_sent, digest_of
@@ -19,6 +20,7 @@ from tests.channel.steps import (
     SYSTEM,
     UIDS,
     Step,
+    random_attachments,
     random_channel,
     random_check,
     random_conversation_command,
@@ -396,7 +398,7 @@ class ChannelEnvironment:
             uid, number = random.choice(UIDS), random.choice(NUMBERS)
             seq = first + len(messages)
             flags, setting, topic = random.choice((0, 2, 4)), random.choice((0, 128)), random.choice(("", "old"))
-            payload = random.choice((b"old", MENTIONS[0]))
+            payload = random.choice((b"old", MENTIONS[0], random_attachments(random)))
             messages.append(Message(message_id, seq, flags, setting, uid, number, second, payload, 60, topic))
         if random.random() < 0.1:
             messages[0] = msgspec.structs.replace(messages[0], payload=b"another")
@@ -444,7 +446,7 @@ class ChannelEnvironment:
             for _ in range(random.randint(1, 3)):
                 message_id = each.message.message_id + (random.random() < 0.05)
                 version = max(0, each.message.version - (random.random() < 0.15))
-                payload = random.choice((b"hi", b"new", random.choice(MENTIONS)))
+                payload = random.choice((b"hi", b"new", random.choice(MENTIONS), random_attachments(random)))
                 request = version, random.choice(("r1", "r2", "r3", "r4")), request_digest(version, payload), payload
                 uid, check = random.choice((sent.from_uid, sent.from_uid, random.choice(UIDS))), random_check(random)
                 edit = commands.EditMessage(channel, seq, message_id, *request, check, uid)
@@ -530,6 +532,9 @@ class ChannelEnvironment:
 
     def _markers(self, step: Step) -> None:
         self.markers.step(step.node, Random(step.number))
+
+    def _files(self, step: Step) -> None:
+        FileSteps(self, step.node, Random(step.number)).run()
 
     def _room(self, step: Step) -> None:
         random = Random(step.number)

@@ -21,13 +21,12 @@ from wukong.channel.commands import (
     encode_entry,
     encode_pack,
 )
-from wukong.channel.copies import COPY_BOT, COPY_SETTINGS
+from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.machine import apply_pack
-from wukong.channel.schema.effects import ChatChanged, ContentErased, Message
+from wukong.channel.schema.effects import ChatChanged, ContentErased
 from wukong.channel.schema.ids import ChannelId
-from wukong.channel.schema.rows import Bot, Settings, encode
+from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.state import State
-from wukong.constants import FROM_BOT
 from wukong.store.overlay import Overlay
 
 SLOT = 3
@@ -75,6 +74,7 @@ CHAPTERS = (
     "golden_v12_members.json",
     "golden_v12_backups.json",
     "golden_v12_bots.json",
+    "golden_v12_files.json",
 )
 
 
@@ -82,50 +82,62 @@ def _settings(version: int, log_format: int) -> PutCopy:
     return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=log_format)))
 
 
-_ROOM = ChannelId(2, "room with a bot")
-_ASKED = (1724552000164605952, 1724552000164605953, 1724552000164605954)
-_ASKED_LATER = (_ASKED[0] + (2_000 << 22), _ASKED[1] + (2_000 << 22))
-"""The ids that the questions below get."""
+_ALBUM = ChannelId(2, "album")
+_RECALLED, _EDITED, _ERASED, _UNSENT, _REVIVED, _BROKEN = (f"wkfile0003{number:032x}" for number in range(6))
+_SENT_ID = 1724552021136125952
+"""The id that the first message with a file gets."""
 
 
-def _ask(text: bytes) -> Command:
-    return commands.SendMessage(_ROOM, False, "asker", text)
+def _upload(file_id: str) -> list[Command]:
+    reserve = commands.ReserveFile(file_id, _ALBUM, "painter", 48_213, "image/png")
+    return [reserve, commands.BeginUpload(file_id), commands.FinishUpload(file_id)]
 
 
-def _bots_event(number: str, kind: int, text: str) -> Command:
-    event = (number, "main", text, commands.EVENT_TYPES[kind], kind, _ROOM.id, "sage")
-    return commands.PostEvent(_ROOM, *event, text=text, is_checked=True)
+def _send(*file_ids: str) -> Command:
+    return commands.SendMessage(_ALBUM, False, "painter", " ".join(file_ids).encode(), trusted=True)
 
+
+_OTHERS: list[Command] = [
+    commands.CountUpload("painter", 1, 1),
+    commands.ReviveFile(_UNSENT, _ALBUM, 1, 1, ""),
+    commands.EraseFiles("painter"),
+    commands.ExpireFiles([_UNSENT], 2, 1 << 62),
+    commands.DeleteFile(_UNSENT),
+    commands.DropFiles([_UNSENT]),
+    commands.ClaimFileStore(2, True),
+]
 
 NEW: list[list[Command]] = [
+    [_settings(22, 11), *_upload(_UNSENT), _send(_UNSENT), *_OTHERS],
     [
-        _settings(20, 11),
-        PutCopy(COPY_BOT, 1 << 59, ["sage"], encode(Bot("http://127.0.0.1/answer"))),
-        commands.PutChannel(_ROOM, None, ["asker", "other", "sage"]),
-        *map(_ask, (b"first", b"second", b"third")),
-        commands.ShowAnswerState(_ROOM, "sage", _ASKED[0], "asker", commands.ANSWER_THINKING),
-        commands.StopAnswer(_ROOM, "sage", _ASKED[0], "asker", commands.CHECK_USER),
-        commands.AnswerQuestion("sage", _ASKED[0], b"without the flag", "a1"),
-        commands.RestoreMessages(_ROOM, [Message(1, 1, FROM_BOT, 0, "sage", "", 0, b"refused")]),
+        _settings(23, 12),
+        commands.ClaimFileStore(1, False),
+        commands.ClaimFileStore(2, False),
+        commands.CountUpload("painter", 6, 10),
+        commands.CountUpload("painter", 6, 10),
+        *(command for file_id in (_RECALLED, _EDITED, _ERASED, _UNSENT) for command in _upload(file_id)),
+        *_upload(_BROKEN)[:2],
+        commands.BeginUpload(_BROKEN),
     ],
     [
-        _settings(21, 12),
-        commands.ShowAnswerState(_ROOM, "sage", _ASKED[1], "asker", commands.ANSWER_FAILED),
-        commands.AnswerQuestion("sage", _ASKED[1], b"", "a2", is_partial=True),
-        _bots_event("a2", commands.EVENT_DELTA, 'So "far"\n\x01\u00e9'),
-        commands.StopAnswer(_ROOM, "sage", _ASKED[1], "other", commands.CHECK_USER),
-        commands.StopAnswer(_ROOM, "sage", _ASKED[1], "asker", commands.CHECK_USER),
-        commands.StopAnswer(_ROOM, "sage", _ASKED[1], "asker", commands.CHECK_USER),
-        _bots_event("a2", commands.EVENT_SNAPSHOT, "late"),
-        commands.StopAnswer(_ROOM, "sage", _ASKED[2], "asker", commands.CHECK_VOUCHED),
-        commands.RestoreMessages(_ROOM, [Message(1, 1, FROM_BOT, 0, "sage", "", 0, b"accepted")]),
+        _send(_RECALLED),
+        _send(_EDITED, _RECALLED, _REVIVED),
+        _send(_ERASED),
+        commands.ReportMessage(_ALBUM, 2, "critic", content=commands.ReportedContent(b"a picture")),
+        commands.RecallMessage(_ALBUM, 2, _SENT_ID, "painter"),
+        commands.EditMessage(_ALBUM, 3, _SENT_ID + 1, 0, "edit", bytes(8), _REVIVED.encode()),
+        commands.EraseMessages(_ALBUM, False, "painter", [4]),
+        commands.ClaimFileStore(1, True),
     ],
     [
-        *map(_ask, (b"erased", b"forgotten")),
-        commands.EraseMessages(_ROOM, False, "asker", [6]),
-        commands.AnswerQuestion("sage", _ASKED_LATER[0], b"dropped", "a3"),
-        commands.ForgetUser("asker"),
-        commands.AnswerQuestion("sage", _ASKED_LATER[1], b"", "a4", is_partial=True),
+        commands.ExpireFiles([_RECALLED, _UNSENT], 4, NOW_MS + 10_000_000),
+        commands.EraseFiles("painter", _ALBUM, 3),
+        commands.EraseFiles("critic"),
+        commands.ReviveFile(_REVIVED, _ALBUM, 3, 5, "video/mp4"),
+        commands.FinishUpload(_REVIVED),
+        commands.ExpireFiles([_BROKEN], 1, 1 << 62),
+        commands.DeleteFile(_ERASED),
+        commands.DropFiles([_ERASED, _REVIVED]),
     ],
 ]
 

@@ -15,6 +15,7 @@ import msgspec
 from tests.channel import model_legacy
 from tests.channel.model_blocks import Blocks
 from tests.channel.model_changes import Changes
+from tests.channel.model_files import Files
 from tests.channel.model_reports import Reports
 from tests.channel.model_roles import Roles
 from tests.channel.model_rooms import Rooms
@@ -53,7 +54,7 @@ def _is_erased(message: Message) -> bool:
     return bool(message.flags & ERASED) and not message.revoker
 
 
-class Model(Rooms, Blocks, Changes, Roles, Reports):
+class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
     """Model of one slot."""
 
     # -- the log --
@@ -88,11 +89,12 @@ class Model(Rooms, Blocks, Changes, Roles, Reports):
         self.now_ms = max(self.now_ms, now_ms)
         self.node, self.incarnation = node, self.incarnations[node]
         self._machine_reply, self._replacement = machine_reply, replacement
-        self._effects = []
+        self._effects, self._rewritten = [], []
         if model_legacy.is_too_new(self, command):
             return Reply(REFUSED), []
         with self.counting_send_bans(command):
             reply = getattr(self, "_on_" + type(command).__name__)(command)
+        self.settle_files(command)
         return reply, self._effects
 
     # -- messages --
@@ -433,7 +435,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports):
             channel.retired[is_cmd] = message.message_seq
             if not is_cmd:
                 channel.pins.pop(message.message_seq, None)
-                channel.reported.pop(message.message_seq, None)
+                self.delete_copies(channel, message.message_seq)
                 channel.chat[message.message_seq - 1].reactions.clear()
                 if message.revoker and self.settings.format >= 8:
                     channel.recalled.add(message.message_seq)
@@ -450,7 +452,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports):
             has_content = not message.flags & ERASED or (message.revoker and message.client_msg_no)
             is_named = message.message_seq in command.seqs and message.from_uid == command.uid
             if is_named and not is_cmd:
-                channel.reported.pop(message.message_seq, None)
+                self.delete_copies(channel, message.message_seq)
             if is_named and has_content:
                 erased.append(message)
                 named = self._messages_with_number(channel, is_cmd, message.client_msg_no, message.from_uid)

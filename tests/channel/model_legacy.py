@@ -15,7 +15,8 @@ _ADDED_COMMANDS = {
     9: "SetChat",
     10: "AddOfflineEvent BlockUser CountReport SetModerators SetChatRules SetChatData MuteAsModerator",
     11: "DismissReports ImportHistory ImportTombstones RecordBackup RecordErasure SetInstallationId UndeleteMessages",
-    12: "RecordBackupCopy ShowAnswerState StopAnswer",
+    12: "RecordBackupCopy ShowAnswerState StopAnswer CountUpload ReserveFile ReviveFile BeginUpload FinishUpload "
+    "EraseFiles ExpireFiles DeleteFile DropFiles ClaimFileStore",
 }
 _FIRST_FORMATS = {name: log_format for log_format, names in _ADDED_COMMANDS.items() for name in names.split()}
 
@@ -86,3 +87,11 @@ def update_conversation(model: ModelState, channel: Channel, command: commands.U
         stays = command.uid in channel.members() or command.uid in channel.implicit()
         conversation = channel.conversations[command.uid] = ConversationState(visible_until=None if stays else last)
     conversation.read, conversation.updated_ms = max(conversation.read, wanted), model.now_ms
+
+
+# -- formats 10 and 11 --
+
+
+def overlooks_copies(model: ModelState) -> bool:
+    """Whether the copies of reported messages stay, because the slot has no open report."""
+    return model.settings.format < 12 and not any(channel.complaints for channel in model.channels.values())

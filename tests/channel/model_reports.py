@@ -1,5 +1,6 @@
 """Model: reports of messages, their limits, and their dismissal by the moderators of a chat."""
 
+from tests.channel import model_legacy
 from tests.channel.model_calls import Calls
 from tests.channel.model_state import DENIED, OK, REFUSED, REPORT, Channel
 from wukong.channel import commands
@@ -39,7 +40,7 @@ class Reports(Calls):
         is_unerased = message and (not message.flags & ERASED or (message.revoker and message.client_msg_no))
         content = command.content if is_unerased and self.settings.format >= 10 else None
         if self.settings.format >= 11:
-            copies = channel.reported.get(seq, ())
+            copies = () if model_legacy.overlooks_copies(self) else channel.reported.get(seq, ())
             if content not in copies and len(copies) >= reports.MAX_REPORTED_CONTENTS:
                 content = None
             if not command.check:
@@ -71,15 +72,20 @@ class Reports(Calls):
         return REFUSED if len(in_slot) >= shared_limits.REPORTS_PER_SLOT else OK
 
     def _close_reports(self, channel: Channel, seq: int) -> Reply:
-        left = channel.complaints.get(seq, {})
+        if not (left := channel.complaints.get(seq)):
+            return Reply()
         for uid in sorted(left)[: reports.LIST_SLICE_ROWS if self.settings.format >= 11 else None]:
             del left[uid]
             channel.counted_reports.discard((seq, uid))
         channel.undismissed[seq] = min(channel.undismissed.get(seq, 0), len(left))
         if not left:
             channel.complaints.pop(seq, None)
-            channel.reported.pop(seq, None)
+            self.delete_copies(channel, seq)
         return Reply(message_seq=len(left))
+
+    def delete_copies(self, channel: Channel, seq: int) -> None:
+        if not model_legacy.overlooks_copies(self):
+            channel.reported.pop(seq, None)
 
     def _on_DismissReports(self, command: commands.DismissReports) -> Reply:
         channel, uid = self.channel(command.channel), command.moderator

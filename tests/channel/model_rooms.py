@@ -68,6 +68,7 @@ class Rooms(Members, Users):
         self._add_status_event(entries)
         self.session_ends.pop(uid, None)
         self.sync_positions.pop(uid, None)
+        self.uploads.pop(uid, None)
         self.daily_uses = {key: uses for key, uses in self.daily_uses.items() if key[1] != uid}
         for channel in sorted(self.channels.values(), key=lambda each: channel_part(each.id)):
             self._on_RemoveMembers(commands.RemoveMembers(channel.id, [uid]))

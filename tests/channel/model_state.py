@@ -348,6 +348,19 @@ class Event:
 
 
 @dataclass
+class File:
+    """An uploaded file. state: its name in docs/design/files.md. seq: of its message, 0 if it has never had one."""
+
+    channel: ChannelId
+    uid: str
+    size_bytes: int
+    media_type: str
+    state: str
+    since_ms: int
+    seq: int = 0
+
+
+@dataclass
 class Remembered:
     """The newest message under a (channel, sender, client_msg_no)."""
 
@@ -434,6 +447,16 @@ class ModelState:
         self.daily_uses: dict[tuple[bytes, str], dict[bytes, int]] = {}
         # (position, channel's part, uid) -> the machine's choice of the seqs after which an imported membership begins.
         self.imported_since: dict[tuple[int, bytes, str], tuple[int, int]] = {}
+        self.files: dict[str, File] = {}
+        # The states before and after each change of a file; "" for none.
+        self.file_transitions: set[tuple[str, str]] = set()
+        # Ids of sent files that were deleted on request.
+        self.barred_files: set[str] = set()
+        # uid -> the time and size of each counted upload
+        self.uploads: dict[str, list[tuple[int, int]]] = {}
+        self.file_store_claim: tuple[int, bool] | None = None
+        # The messages to which the present command has given a payload.
+        self._rewritten: list[tuple[Channel, Stored]] = []
         self._effects: list[EffectTuple] = []
         self._machine_reply = Reply()
         self._replacement: Replacement | None = None
@@ -449,7 +472,8 @@ class ModelState:
         return rule not in channel.rules or uid in channel.moderators or self.is_system(uid)
 
     def note_new_payload(self, channel: Channel, stored: Stored, author: str) -> None:
-        """A payload's mentions are judged when it is stored."""
+        """A payload's mentions and files are judged when it is stored."""
+        self._rewritten.append((channel, stored))
         stored.can_mention = self.settings.format >= 6
         stored.can_mention_all = self.passes_rule(channel, "only_moderators_mention_all", author)
 

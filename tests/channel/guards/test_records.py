@@ -86,6 +86,7 @@ OPPOSITES = [
         (commands.ForgetUser("bob"), ADD),
         (commands.BlockUser("ann", "bob", True), commands.ForgetUser("bob")),
         (commands.CountReport("bob", bytes(8)), commands.ForgetUser("bob")),
+        (commands.CountUpload("bob", 1, 9), commands.ForgetUser("bob")),
         (commands.SetModerators(TEAM, ["bob"], True), REMOVE),
         (commands.SetChatData(ChannelId(10, "bob"), b"{}"), commands.ForgetUser("bob")),
         (commands.SetChat(TEAM, "bob", True), commands.ForgetUser("bob")),
@@ -277,6 +278,7 @@ def test_every_command_with_subjects_has_an_example():
         commands.RestoreEvents(TEAM, "n", commands.MessageStream(), []),
         commands.EraseStream(TEAM, "bob", "n"),
         commands.PutSettings(b""),
+        commands.CountUpload("bob", 1, 9),
     )
     examples = [command for pair in (*OPPOSITES, others) for command in pair]
     assert all(subjects_of(Slot().state, command) for command in examples)

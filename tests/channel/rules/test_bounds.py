@@ -11,22 +11,31 @@ import pytest
 from tests.channel import golden
 from tests.channel.environment import ChannelEnvironment
 from tests.channel.slot import Slot
-from tests.channel.steps import SYSTEM, keep_format, make_limits_small, random_steps
+from tests.channel.steps import FILE_IDS, SYSTEM, keep_format, make_limits_small, naming, random_steps
 from wukong.channel import commands, machine
 from wukong.channel.commands import Command, ContinueReplacement, Guarded, PutChannel, RemoveAllMembers
 from wukong.channel.messages import edits, message_bounds, sending
 from wukong.channel.messages.deletion import retention
+from wukong.channel.messages.files.rows import FileState
+from wukong.channel.messages.messages import stored_message
 from wukong.channel.queries import member_page
 from wukong.channel.rule_table import RULES, bound_of
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import LONGEST_IDS_BYTES, NOTHING
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.formats import SLICE_BYTES_FORMAT
+from wukong.channel.schema.formats import FILES_FORMAT, SLICE_BYTES_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
-from wukong.limits import LIST_SLICE_ROWS, MAX_EVENT_LANE_BYTES, MAX_STRING_BYTES, MIB
+from wukong.limits import (
+    LIST_SLICE_ROWS,
+    MAX_EVENT_LANE_BYTES,
+    MAX_FILES_PER_MESSAGE,
+    MAX_MEDIA_TYPE_BYTES,
+    MAX_STRING_BYTES,
+    MIB,
+)
 
 TIDIED = (row_keys.EXPIRY_QUEUE, row_keys.LANE_TEXT, row_keys.OPEN_LANE_QUEUE)
 GUARD_ROWS = (row_keys.CHANGE_RECORD, row_keys.RECENT_CHANGES)
@@ -100,7 +109,7 @@ def stretched(value: Any, random: Random, name: str = "") -> Any:
         items = [stretched(item, random, "uid" if name == "members" else name) for item in value]
         is_long = name in ("uids", "add", "recipients") and random.random() < 0.03
         return type(value)(items + MANY * is_long)
-    if isinstance(value, str) and name in ID_FIELDS and value.strip():
+    if isinstance(value, str) and name in ID_FIELDS and value.strip() and value not in FILE_IDS:
         uids = value.split("@")
         return "@".join(uid if uid == SYSTEM else "_" * (MAX_STRING_BYTES - len(uid.encode())) + uid for uid in uids)
     return MENTIONS if name == "payload" and b"mention" in (value or b"") and random.random() < 0.1 else value
@@ -124,7 +133,7 @@ def run_stretched(applied: list[tuple[Command, int]], log_format: int, seed: int
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("log_format", "seed"), [(1, 0), (5, 1), (7, 2), (8, 3), (9, 4), (10, 5)])
+@pytest.mark.parametrize(("log_format", "seed"), [(1, 0), (5, 1), (7, 2), (8, 3), (9, 4), (10, 5), (12, 6)])
 def test_random_commands_stay_within_their_bounds(
     applied: list[tuple[Command, int]], log_format: int, seed: int
 ) -> None:
@@ -144,6 +153,29 @@ def test_the_random_commands_find_a_bound_that_is_too_low(
         for seed in range(2, 10):
             applied.clear()
             run_stretched(applied, 7, seed)
+
+
+def test_messages_with_the_most_files_stay_within_their_bounds(applied: list[tuple[Command, int]]) -> None:
+    slot, channel = Slot(format=FILES_FORMAT), ChannelId(2, "g" * MAX_STRING_BYTES)
+    file_ids = [f"wkfile{number:036x}" for number in range(2 * MAX_FILES_PER_MESSAGE)]
+    for file_id in file_ids:
+        slot.do(commands.ReserveFile(file_id, channel, "a", 1, "t" * MAX_MEDIA_TYPE_BYTES))
+        slot.do(commands.BeginUpload(file_id))
+        slot.do(commands.FinishUpload(file_id))
+    first, second = file_ids[::2], file_ids[1::2]
+    message_id = slot.do(commands.SendMessage(channel, False, "a", naming(*first), trusted=True)).message_id
+    restore = commands.RestoreMessages(channel, [stored_message(slot.state, channel_part(channel), False, 1)])
+    for command in (
+        commands.EditMessage(channel, 1, message_id, 0, "r", bytes(8), naming(*second)),
+        commands.EraseMessages(channel, False, "a", [1]),
+        commands.EraseFiles("a"),
+        restore,
+        commands.TrimMessages(channel, False, 1),
+        commands.ExpireFiles(first, FileState.RELEASED, slot.now_ms),
+    ):
+        slot.do(command)
+        assert applied[-1][1] > MAX_FILES_PER_MESSAGE * MAX_STRING_BYTES, type(command)
+    assert slot.do(commands.DropFiles(first)).count == len(first)
 
 
 def test_lists_with_long_ids_are_replaced_in_small_slices(applied: list[tuple[Command, int]]) -> None:

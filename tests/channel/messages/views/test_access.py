@@ -24,7 +24,7 @@ CHANNELS = PAIR, GROUP, DESK, VISIT, ROOM, AGENT, ChannelId(6, "news"), ChannelI
 BY_ROLE = {Action.RECALL_AS_MODERATOR, Action.PIN_AS_MODERATOR, Action.MUTE}
 # Reviewing reports needs a rule as well as the role.
 ALL = set(Action) - BY_ROLE - {Action.REVIEW_REPORTS}
-WRITING = {Action.EDIT, Action.REACT, Action.REACT_WITH_TEXT, Action.PIN, Action.PIN_OVER_CONNECTION}
+WRITING = {Action.EDIT, Action.REACT, Action.REACT_WITH_TEXT, Action.PIN, Action.PIN_OVER_CONNECTION, Action.UPLOAD}
 OTHERS = {Action.COUNT_MEMBERS, Action.LIST_MEMBERS, Action.SEE_PRESENCE}
 IN_ROOMS = ALL - {Action.LIST, Action.PIN_OVER_CONNECTION, Action.LIST_MEMBERS, Action.SEE_PRESENCE}
 # What bob may do by the channel's type. He is the visitor, and the user of the agent ann.
@@ -157,7 +157,7 @@ def moderated_by_ann(channel: ChannelId = GROUP, **rules: int) -> Slot:
     ("rules", "lost"),
     [
         ({}, set()),
-        ({"only_moderators_post": True}, {Action.EDIT, Action.REACT_WITH_TEXT}),
+        ({"only_moderators_post": True}, {Action.EDIT, Action.REACT_WITH_TEXT, Action.UPLOAD}),
         ({"only_moderators_pin": True}, {Action.PIN, Action.PIN_OVER_CONNECTION}),
     ],
 )
