@@ -708,7 +708,7 @@ class ChannelEnvironment:
                 case AnswerStateShown():
                     seen.append(("state", *msgspec.structs.astuple(effect)))
                 case WebhookDelivered():
-                    seen.append(("taken", effect.kind))
+                    seen.append(("taken", effect.kind, effect.sent_ms))
                 case IncarnationEnded():
                     seen.append(("gone", effect.node, effect.incarnation))
                 case Propagate():

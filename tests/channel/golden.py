@@ -24,7 +24,6 @@ from wukong.channel.commands import (
 from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import ChatChanged, ContentErased
-from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
@@ -75,6 +74,7 @@ CHAPTERS = (
     "golden_v12_backups.json",
     "golden_v12_bots.json",
     "golden_v12_files.json",
+    "golden_v12_webhooks.json",
 )
 
 
@@ -82,64 +82,12 @@ def _settings(version: int, log_format: int) -> PutCopy:
     return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=log_format)))
 
 
-_ALBUM = ChannelId(2, "album")
-_RECALLED, _EDITED, _ERASED, _UNSENT, _REVIVED, _BROKEN = (f"wkfile0003{number:032x}" for number in range(6))
-_SENT_ID = 1724552021136125952
-"""The id that the first message with a file gets."""
-
-
-def _upload(file_id: str) -> list[Command]:
-    reserve = commands.ReserveFile(file_id, _ALBUM, "painter", 48_213, "image/png")
-    return [reserve, commands.BeginUpload(file_id), commands.FinishUpload(file_id)]
-
-
-def _send(*file_ids: str) -> Command:
-    return commands.SendMessage(_ALBUM, False, "painter", " ".join(file_ids).encode(), trusted=True)
-
-
-_OTHERS: list[Command] = [
-    commands.CountUpload("painter", 1, 1),
-    commands.ReviveFile(_UNSENT, _ALBUM, 1, 1, ""),
-    commands.EraseFiles("painter"),
-    commands.ExpireFiles([_UNSENT], 2, 1 << 62),
-    commands.DeleteFile(_UNSENT),
-    commands.DropFiles([_UNSENT]),
-    commands.ClaimFileStore(2, True),
+_REPORTS = [
+    commands.AdvanceWebhooks(1, 0, delivered=True),
+    commands.AdvanceWebhooks(1, 0, delivered=True, sent_ms=NOW_MS),
 ]
 
-NEW: list[list[Command]] = [
-    [_settings(22, 11), *_upload(_UNSENT), _send(_UNSENT), *_OTHERS],
-    [
-        _settings(23, 12),
-        commands.ClaimFileStore(1, False),
-        commands.ClaimFileStore(2, False),
-        commands.CountUpload("painter", 6, 10),
-        commands.CountUpload("painter", 6, 10),
-        *(command for file_id in (_RECALLED, _EDITED, _ERASED, _UNSENT) for command in _upload(file_id)),
-        *_upload(_BROKEN)[:2],
-        commands.BeginUpload(_BROKEN),
-    ],
-    [
-        _send(_RECALLED),
-        _send(_EDITED, _RECALLED, _REVIVED),
-        _send(_ERASED),
-        commands.ReportMessage(_ALBUM, 2, "critic", content=commands.ReportedContent(b"a picture")),
-        commands.RecallMessage(_ALBUM, 2, _SENT_ID, "painter"),
-        commands.EditMessage(_ALBUM, 3, _SENT_ID + 1, 0, "edit", bytes(8), _REVIVED.encode()),
-        commands.EraseMessages(_ALBUM, False, "painter", [4]),
-        commands.ClaimFileStore(1, True),
-    ],
-    [
-        commands.ExpireFiles([_RECALLED, _UNSENT], 4, NOW_MS + 10_000_000),
-        commands.EraseFiles("painter", _ALBUM, 3),
-        commands.EraseFiles("critic"),
-        commands.ReviveFile(_REVIVED, _ALBUM, 3, 5, "video/mp4"),
-        commands.FinishUpload(_REVIVED),
-        commands.ExpireFiles([_BROKEN], 1, 1 << 62),
-        commands.DeleteFile(_ERASED),
-        commands.DropFiles([_ERASED, _REVIVED]),
-    ],
-]
+NEW: list[list[Command]] = [[_settings(24, 11), *_REPORTS], [_settings(25, 12), *_REPORTS]]
 
 
 def path(chapter: str) -> Path:

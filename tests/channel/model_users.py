@@ -360,7 +360,7 @@ class Users(ModelState):
         if command.dropped:
             self.dropped_count += len(passed)
         if command.delivered and self.settings.format >= 3:
-            self._effects.append(("taken", kind))
+            self._effects.append(("taken", kind, command.sent_ms if self.settings.format >= 12 else 0))
         return Reply()
 
     def _on_RecordOnlineRecipients(self, command: commands.RecordOnlineRecipients) -> Reply:

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from wukong.util.clock import SystemClock
+from tests.support.clock import FakeClock
 from wukong.webhook.delivery import DeliveryClient, DeliveryTotals, MemoryBudget, is_at_fault
 from wukong.webhook.queues import Attempts
 from wukong.webhook.transport import DeliveryFailed, Outcome
@@ -31,8 +31,9 @@ class Environment:
 
     def __init__(self) -> None:
         self.backend = FakeTransport()
+        self.clock = FakeClock()
         self.client = DeliveryClient(
-            self.backend, "msg.offline", secret="", retry_limit=0, clock=SystemClock(), totals=DeliveryTotals()
+            self.backend, "msg.offline", secret="", retry_limit=0, clock=self.clock, totals=DeliveryTotals()
         )
 
     async def post(self, answer: Outcome, attempts: Attempts | None = None, *, times: int = 1) -> Attempts:
@@ -58,9 +59,25 @@ async def test_deliveries_by_other_nodes_count() -> None:
     env = Environment()
     event = await env.post(Outcome.REFUSED)
     for _ in range(4):
-        env.client.record_remote_delivery()
+        env.clock.advance(1)
+        env.client.record_remote_delivery(env.clock.now_ms())
         await env.post(Outcome.REFUSED, event)
     assert is_at_fault(event)
+
+
+@pytest.mark.parametrize("outcome", [Outcome.REFUSED, Outcome.CONNECTION_LOST])
+@pytest.mark.parametrize("ahead_ms", [0, 10_000, 3_600_000])
+async def test_late_reports_of_requests_from_before_an_outage_put_no_event_at_fault(
+    outcome: Outcome, ahead_ms: int
+) -> None:
+    env = Environment()
+    outage_ms = env.clock.now_ms() + ahead_ms  # by the other node's clock
+    event = await env.post(outcome)
+    for sent_ms in range(outage_ms - 20, outage_ms):
+        env.clock.advance(1)
+        env.client.record_remote_delivery(sent_ms)
+        await env.post(outcome, event)
+    assert not is_at_fault(event)
 
 
 async def test_no_event_is_at_fault_for_outages_of_the_back_end() -> None:

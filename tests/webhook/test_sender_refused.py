@@ -240,6 +240,34 @@ async def test_after_an_outage_with_refusals_all_events_are_delivered_in_order(m
         assert main.seqs(channel.id) == main.seqs(channel.id, OFFLINE_EVENT) == list(range(1, 41))
 
 
+@pytest.mark.parametrize("log_format", [11, 12])
+async def test_late_answers_to_requests_from_before_an_outage_cause_no_dead_letter(
+    make: Make, log_format: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    env = await make(main := FakeBackEnd(lambda event, data: False)).start(webhook_events=[NOTIFY], format=log_format)
+    answers = asyncio.Semaphore(0)
+    held: list[object] = []
+
+    async def accept_later(*request: object) -> None:
+        held.append(request)
+        await answers.acquire()
+
+    with monkeypatch.context() as before_outage:
+        before_outage.setattr(main, "post", accept_later)
+        for count, channel in enumerate(in_other_slots(env, 2 * delivery.REFUSALS_LIMIT), 1):
+            await env.send(channel)
+            await until(lambda count=count: len(held) == count)
+    await env.send()
+    for _ in held:
+        tries = len(main.tries)
+        await until(lambda seen=tries: len(main.tries) > seen + 1 or env.sender.totals.refused)
+        answers.release()
+    main.recover()
+    await env.until_delivered()
+    assert not env.sender.totals.refused
+    assert main.seqs() == [1]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
 async def test_events_of_many_refused_chats_become_dead_letters_without_delaying_others(make: Make, event: str) -> None:

@@ -37,8 +37,10 @@ class PoisonDetector:
     def record_success(self, request: int) -> None:
         self._last_accepted = max(self._last_accepted, request)
 
-    def record_failure(self, suspect: Suspect) -> None:
-        """Count a failed request that contained only the suspect message; blame it unless the receiver seems down."""
+    def record_failure(self, suspect: Suspect, *, has_accepted_elsewhere: bool = False) -> None:
+        """Count a failed request that contained only the suspect message; blame it unless the receiver seems down.
+
+        has_accepted_elsewhere: the receiver has accepted a request that another node sent after the last failure."""
         suspect.failures += 1
-        suspect.faults += not suspect.faults or self._last_accepted > suspect.failed_at
+        suspect.faults += not suspect.faults or has_accepted_elsewhere or self._last_accepted > suspect.failed_at
         suspect.failed_at = self._last_sent

@@ -126,7 +126,7 @@ class Flow:
                 items = [item for item in receiver.items(event) if item["channel_id"] == channel]
                 delivered = list(dict.fromkeys(item["message_id"] for item in items))
                 if missing := set(ids) - set(delivered):
-                    found.append(f"{event} {channel}: {len(missing)} of {len(ids)} are missing")
+                    found.append(f"{event} {channel}: {len(missing)} of {len(ids)} are missing: {sorted(missing)}")
                 seqs = list(dict.fromkeys(item["message_seq"] for item in items))
                 # Late msg.offline events are sent concurrently, so their order may change.
                 crossing = 16 if event == OFFLINE else 1
@@ -139,12 +139,27 @@ class Flow:
                 ]
         return found
 
-    async def settled(self, receiver: WebhookReceiver, *events: str) -> list[str]:
-        """Return the faults that remain after all events had time to arrive."""
+    async def assert_delivered(self, receiver: WebhookReceiver, *events: str) -> None:
+        """Fail if faults remain after all events had time to arrive, and say what the servers still hold."""
         deadline = time.monotonic() + SETTLE_S
         while (found := self.faults(receiver, *events)) and time.monotonic() < deadline:
             await asyncio.sleep(0.1)
-        return found
+        if found:
+            found += [await describe_undelivered(server) for server in self._servers if server.is_running]
+            pytest.fail("\n".join(found))
+
+
+async def describe_undelivered(server: ServerProcess) -> str:
+    """Return the dead letters that a server lists, and the backlog and counters of the slots that it leads."""
+    try:
+        async with asyncio.timeout(10), open_api(server.http_url) as api:
+            dead_letters = (await api.get("/webhook/refused"))["refused"]
+            metrics = await (await api.request("GET", "/metrics", None, {})).text()
+    except (*NO_ANSWER, ApiError) as error:
+        return f"{server.http_url} does not answer: {error!r}"
+    samples = re.findall(r"\nwukong_webhook_(.+)", metrics)
+    shown = [each for each in samples if each.startswith("backlog") or float(each.split()[-1])]
+    return f"{server.http_url}: {', '.join(shown)}; dead letters: {dead_letters}"
 
 
 def unsigned(receiver: WebhookReceiver) -> list[Request]:
@@ -194,7 +209,7 @@ async def test_no_event_is_lost_when_the_back_end_fails_or_the_node_is_killed(
             await asyncio.to_thread(server.start)
         receiver.answer = lambda request: 200
         await flow.more(5)
-    assert await flow.settled(receiver, NOTIFY, OFFLINE) == []
+    await flow.assert_delivered(receiver, NOTIFY, OFFLINE)
     assert unsigned(receiver) == []
     assert receiver.tries > len(receiver.requests), "nothing failed"
 
@@ -287,7 +302,7 @@ async def test_a_cluster_delivers_every_event_while_its_leaders_are_killed(
         receiver.answer = lambda request: 200
         receiver.open()
         await flow.more(5)
-    assert await flow.settled(receiver, NOTIFY, OFFLINE) == []
+    await flow.assert_delivered(receiver, NOTIFY, OFFLINE)
     assert unsigned(receiver) == []
     # Each request names its node, which belongs to the cluster.
     assert {item["source_id"] for item in receiver.items(OFFLINE)} <= {1, 2, 3}

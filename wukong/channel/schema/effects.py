@@ -213,6 +213,8 @@ class WebhookDelivered(msgspec.Struct, frozen=True, gc=False):
     """Effect: the back end has accepted webhook events of this kind, so other leaders know that it is reachable."""
 
     kind: int
+    sent_ms: int = 0
+    """When the accepted request was sent, by its sender's clock. 0 before format 12."""
 
 
 class QuestionAdded(msgspec.Struct, frozen=True, gc=False):

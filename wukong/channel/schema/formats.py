@@ -208,3 +208,5 @@ FILES_FORMAT = 12
 """Files belong to the messages that name them. Commands 91 to 100."""
 CLOSED_COPIES_FORMAT = 12
 """Closing a slot's last report deletes its copy too, and erasure and retention find the copies that were left."""
+WEBHOOK_SENT_TIME_FORMAT = 12
+"""A report that the back end has accepted a webhook request says when that request was sent."""
