@@ -151,6 +151,7 @@ def test_no_workflow_uses_an_action_that_needs_node_20() -> None:
         "docker/metadata-action": 6,
         "docker/setup-buildx-action": 4,
         "docker/setup-qemu-action": 4,
+        "mamba-org/setup-micromamba": 3,
     }
     text = "".join(path.read_text() for path in (ROOT / ".github/workflows").iterdir())
     used = re.findall(r"uses: (\S+)@v(\d+)", text)

@@ -28,6 +28,9 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends webkit2gtk-driver xvfb xauth
+      - uses: mamba-org/setup-micromamba@v3 # .ci/run installs SeaweedFS with it
+        with:
+          init-shell: none
       - run: .ci/run
         env:
           PYTHON: python${{ matrix.python }} # otherwise the script prefers the distribution's
