@@ -130,6 +130,18 @@ for (const [method, fields, expected] of [
   });
 }
 
+test("a picked file without a size goes to the server's store as a form, with progress", async (context) => {
+  const { client, chat } = await start(context);
+  const progress = new Set();
+  chat.subscribe(() => progress.add(chat.lastMessage?.progress));
+  await chat.sendFile({ ...PICTURE, size: undefined });
+  await until(() => chat.lastMessage.image.isStored);
+  const { url, size } = chat.lastMessage.image;
+  const found = [client.canSendFiles, progress.has(0.5), size, await (await fetch(url)).text()];
+  assert.deepEqual(found, [true, true, 9, "the bytes"]);
+  assert.equal(await chat.sendFile({ ...PICTURE, uri: "wxfile://gone" }).catch(errorCode), "file_lost");
+});
+
 test("the largest message and many chats fit into their keys", async (context) => {
   const { values, client, chat } = await start(context);
   await chat.send("a".repeat(639 * 1024));

@@ -26,7 +26,7 @@ class PlainAbortController {
   }
 }
 
-/** Reads a body `{ uri }` from the disk, and as on Android refuses one without a type. */
+/** Reads a file as a blob, or as the body `{ uri }`. As on Android, it refuses such a body without a type. */
 class FileRequest {
   upload = {};
   status = 0;
@@ -41,9 +41,11 @@ class FileRequest {
     this.#headers.append(name, value);
   }
 
-  async send({ uri }) {
+  async send({ uri } = {}) {
     const { method, url } = this.#target;
-    if (this.#headers.has("Content-Type")) {
+    if (this.responseType === "blob") {
+      this.response = new Blob([readFileSync(new URL(url))]);
+    } else if (this.#headers.has("Content-Type")) {
       this.status = (await fetch(url, { method, headers: this.#headers, body: readFileSync(new URL(uri)) })).status;
     }
     this.onloadend();
@@ -72,14 +74,9 @@ function loadClient() {
 test("the client sends texts and picked files, and starts from its storage, without the APIs of browsers", async (t) => {
   const { WukongClient } = loadClient();
   const uid = `ann-${WukongClient.newNumber()}`;
-  const uploads = [];
-  const store = await listen(async (request, response) => {
-    uploads.push([request.headers["content-type"], `${Buffer.concat(await request.toArray())}`]);
-    response.end();
-  });
+  const grants = ["read", "upload"];
   const options = {
-    backend: await listen(createHandler(api, { authenticate: () => uid, wsUrl: NODES, deviceFlag: 0 })),
-    upload: () => ({ uploadUrl: store, url: "https://files.example.com/a.png" }),
+    backend: await listen(createHandler(api, { authenticate: () => uid, wsUrl: NODES, deviceFlag: 0, grants })),
     profiles: () => ({ ben: { name: "Ben" } }),
     storage: new MemoryStorage(),
   };
@@ -107,7 +104,8 @@ test("the client sends texts and picked files, and starts from its storage, with
 
   const { messages } = (await start()).chat("ben");
   assert.deepEqual([...texts(messages.slice(0, 3))], ["你好 😀 100%", "", "hi\ufffd"]);
-  assert.deepEqual([uploads, messages[1].image.width], [[["image/png", "the bytes"]], 3]);
+  const { url, width, size } = messages[1].image;
+  assert.deepEqual([await (await fetch(url)).text(), width, size], ["the bytes", 3, 9]);
   assert.deepEqual([...messages.slice(3).map((each) => each.file?.url)], [undefined, undefined, undefined, "/a:b.png"]);
   assert.deepEqual(errors, []);
 });

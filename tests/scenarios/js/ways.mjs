@@ -5,7 +5,18 @@ import { createBackend, signToken } from "wukong-im-client/backend";
 import { api, until } from "./setup.mjs";
 
 export const NODES = process.env.WUKONG_WS.split(",");
-export const GRANTS = ["read", "write", "pin", "members", "presence", "search", "block", "report", "moderate"];
+export const GRANTS = [
+  "read",
+  "write",
+  "pin",
+  "members",
+  "presence",
+  "search",
+  "block",
+  "report",
+  "moderate",
+  "upload",
+];
 
 export const group = (id) => ({ channel_id: id, channel_type: GROUP });
 export const person = (uid) => ({ channel_id: uid, channel_type: PERSON });

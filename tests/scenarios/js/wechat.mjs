@@ -50,11 +50,13 @@ export class WeChat {
     const ofStorage = (name, operate) => (options) =>
       void this.#answer(name, options, () => sleep(this.#settings.delayMs).then(() => operate(options)));
     const readFile = (options) => void this.#answer("readFile", options, () => ({ data: this.#readFile(options) }));
+    const getFileInfo = (options) =>
+      void this.#answer("getFileInfo", options, () => ({ size: this.#readFile(options).byteLength }));
     this.wx = {
       connectSocket: (options) => this.#connect(options),
       request: (options) => this.#request(options),
       uploadFile: (options) => this.#upload(options),
-      getFileSystemManager: () => ({ readFile }),
+      getFileSystemManager: () => ({ readFile, getFileInfo }),
       getStorageInfo: ofStorage("getStorageInfo", () => ({ keys: [...values.keys()] })),
       getStorage: ofStorage("getStorage", ({ key }) => ({ data: values.get(key) ?? fail("data not found") })),
       setStorage: ofStorage("setStorage", (options) => this.#store(options)),

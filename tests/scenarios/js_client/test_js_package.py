@@ -18,6 +18,7 @@ from tests.scenarios.backups import wukong
 from tests.scenarios.demo_page import say
 from tests.support.browser import AWAY, visiting
 from tests.support.cluster import ClusterProcesses, running_cluster
+from tests.support.files import file_settings
 from tests.support.node import run
 from tests.support.pages import DOCS, blocks_of, links_of
 from tests.support.ports import free_port
@@ -55,6 +56,14 @@ def nodes(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Ite
     settings = {**SETTINGS, "wukong": {"slotCount": 3, "tokenSecret": SECRET, "userCalls": list(ALL_GRANTS)}}
     with running_cluster(tmp_path_factory.mktemp("cluster"), settings=settings, proxied=False) as cluster:
         yield cluster
+
+
+@pytest.fixture(scope="module")
+def files_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+    files = file_settings(maxBytes="100KiB", dailyBytes="1MiB")
+    own = {"slotCount": 2, "tokenSecret": SECRET, "userCalls": list(ALL_GRANTS), "files": files}
+    with started_server(server := ServerProcess(tmp_path_factory.mktemp("files"), {**SETTINGS, "wukong": own})):
+        yield server
 
 
 def addresses(nodes: Iterable[ServerProcess]) -> dict[str, str]:
@@ -171,13 +180,29 @@ def test_the_links_of_the_installed_readme_lead_to_installed_files(project: Path
     assert paths and [path for path in paths if not (installed / path).exists()] == []
 
 
-def test_the_client_works_with_the_globals_of_react_native(project: Path, nodes: ClusterProcesses) -> None:
-    run(project, "node", "react-native.test.mjs", **addresses(nodes))
+@pytest.mark.slow
+def test_clients_and_back_ends_send_files_to_the_servers_store(project: Path, files_server: ServerProcess) -> None:
+    shutil.copytree(released_program("0.7") / "sdk/js", project / "released-0.7")
+    run(project, "node", "files.test.mjs", **addresses([files_server]), WUKONG_WAYS="connection,forwarded")
 
 
-def test_the_client_works_in_a_stand_in_for_wechat(project: Path, nodes: ClusterProcesses) -> None:
+@pytest.mark.slow
+def test_a_server_from_before_files_refuses_only_them(project: Path, tmp_path: Path) -> None:
+    server = ServerProcess(tmp_path, {**SETTINGS, "wukong": {"slotCount": 2}})
+    server.program = released_program("0.7")
+    with started_server(server):
+        run(project, "node", "without-files.test.mjs", **addresses([server]), WUKONG_WAYS="forwarded")
+
+
+@pytest.mark.slow
+def test_the_client_works_with_the_globals_of_react_native(project: Path, files_server: ServerProcess) -> None:
+    run(project, "node", "react-native.test.mjs", **addresses([files_server]))
+
+
+@pytest.mark.slow
+def test_the_client_works_in_a_stand_in_for_wechat(project: Path, files_server: ServerProcess) -> None:
     [page] = (each for each in blocks_of((DOCS / "mini-programs.md").read_text()) if "pages/chat.js" in each.words)
-    run(project, "node", "mini-program.test.mjs", **addresses(nodes), PAGE=page.text)
+    run(project, "node", "mini-program.test.mjs", **addresses([files_server]), PAGE=page.text)
 
 
 @pytest.mark.slow

@@ -1,0 +1,137 @@
+/** Files in the store of a real server, which takes 100 KiB in a file and 1 MiB from a user in a day. */
+import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { WebSocket } from "ws";
+import { errorCode, GROUP } from "wukong-im-client";
+import { signToken } from "wukong-im-client/backend";
+import * as released from "./released-0.7/wukong-client.js";
+import { scenario, WITH_SYNC } from "./scenario.mjs";
+import { api, serve, until } from "./setup.mjs";
+import { MemoryStorage } from "./storages.mjs";
+import { cut, NODES, open, untilSynced } from "./ways.mjs";
+
+const textFile = (text = "bytes") => new File([text], "a.txt", { type: "text/plain" });
+const download = async ({ url }) => Buffer.from(await (await fetch(url)).arrayBuffer());
+const listActions = (storage) => [...storage.values].filter(([key]) => key.startsWith("wukong-outbox:"));
+
+scenario("a file reaches the others, and goes with its message", WITH_SYNC, async ({ ann, ben, logIn, teamOf }) => {
+  const client = await logIn(ann);
+  const [chat, theirs] = [client, await logIn(ben)].map(teamOf);
+  await open(theirs);
+  const bytes = randomBytes(100 * 1024);
+  await Promise.all([chat.sendFile(new File([bytes], "午餐 (1).mp4", { type: "video/mp4" })), chat.send("look")]);
+  await until(() => theirs.messages.length === 2);
+  const { url, ...file } = theirs.messages[0].file;
+  assert.deepEqual(file, { name: "午餐 (1).mp4", size: bytes.length, mediaType: "video/mp4", isStored: true });
+  assert.deepEqual([client.canSendFiles, url, await download({ url })], [true, theirs.messages[0].content.url, bytes]);
+  await chat.recall(theirs.messages[0]);
+  assert.equal((await fetch(url)).status, 404);
+});
+
+scenario("the limits of a file and of a day have their codes", WITH_SYNC, async ({ ann, logIn, teamOf }) => {
+  const chat = teamOf(await logIn(ann));
+  assert.equal(await chat.sendFile(textFile("x".repeat(100 * 1024 + 1))).catch(errorCode), "too_large");
+  // Each counts as 256 KiB.
+  await Promise.all(["", "a", "b", "c"].map((text) => chat.sendFile(textFile(text))));
+  assert.equal(await chat.sendFile(textFile()).catch(errorCode), "daily_limit");
+});
+
+scenario("a used address is replaced", ["forwarded"], async ({ ann, logIn, teamOf }) => {
+  const client = await logIn(ann);
+  client.network.interceptAnswer = async (name, { uploadUrl }) => {
+    if (name === "upload") {
+      client.network.interceptAnswer = () => {};
+      await fetch(uploadUrl, { method: "PUT", body: "other" });
+    }
+  };
+  await teamOf(client).sendFile(textFile());
+  await until(() => teamOf(client).lastMessage?.file?.isStored);
+  assert.equal(`${await download(teamOf(client).lastMessage.file)}`, "bytes");
+});
+
+scenario("a file from an offline start arrives once, though its acknowledgement is lost", WITH_SYNC, async (tools) => {
+  const { ann, ben, create, logIn, teamOf } = tools;
+  const options = { uid: ann, storage: new MemoryStorage(), keepFailed: true };
+  const first = await logIn(ann, options);
+  await until(() => options.storage.chats);
+  first.stop();
+
+  const second = await create(ann, options);
+  second.network.isCut = true;
+  second.start();
+  await until(() => second.canSendFiles);
+  teamOf(second).sendFile(textFile());
+  teamOf(second).send("after it");
+  await until(() => listActions(options.storage).length === 2 && options.storage.values.size === 4);
+  second.stop();
+
+  const theirs = teamOf(await logIn(ben));
+  await open(theirs);
+  const third = await create(ann, options);
+  third.network.drops = ({ result, method }) => result?.messageSeq || method === "recv";
+  third.start();
+  await until(() => theirs.messages.length === 2);
+  third.stop();
+
+  await teamOf(await logIn(ann, options)).send("last");
+  await until(() => theirs.lastMessage.text === "last");
+  const shown = theirs.messages.map(async ({ file, text }) => (file ? `${await download(file)}` : text));
+  assert.deepEqual(await Promise.all(shown), ["bytes", "after it", "last"]);
+});
+
+scenario("a tab of 0.7 sends an uploaded file, and fails a waiting one visibly", ["connection"], async (tools) => {
+  const { ann, team, logIn, teamOf } = tools;
+  const options = { storage: new MemoryStorage(), keepFailed: true };
+  const client = await logIn(ann, options);
+  options.storage.intercept = (name) => name === "removeItem" && cut(client);
+  teamOf(client).sendFile(textFile("uploaded"));
+  await until(() => client.network.isCut);
+  options.storage.intercept = () => {};
+  teamOf(client).sendFile(textFile("waiting"));
+  await until(() => [...options.storage.values.values()].includes(btoa("waiting")));
+  client.stop();
+
+  const token = await signToken(process.env.WUKONG_SECRET, ann);
+  const old = new released.WukongClient({ url: NODES, uid: ann, token, WebSocket, ...options });
+  try {
+    await untilSynced(old, () => old.start());
+    const shown = old.chat(team.channel_id, GROUP);
+    await open(shown);
+    await until(() => shown.messages.map((each) => each.state).join() === "sent,failed");
+  } finally {
+    old.stop();
+  }
+
+  const chat = teamOf(await logIn(ann, options));
+  await open(chat);
+  await chat.retry(chat.messages[1]);
+  assert.deepEqual((await Promise.all(chat.messages.map((each) => download(each.file)))).join(), "uploaded,waiting");
+});
+
+scenario("a handler takes files only with its grant and its rules", ["connection"], async (tools) => {
+  const { ann, logIn, teamOf } = tools;
+  for (const [options, expected] of [
+    [{}, [false, "not_granted"]],
+    [{ grants: ["read", "upload"], allow: ({ call }) => call !== "upload" }, [true, "not_allowed"]],
+    [{ grants: ["read", "upload"], allow: () => true }, [true, "sent"]],
+  ]) {
+    const client = await logIn(ann, { backend: await serve({ wsUrl: NODES, ...options }), headers: { user: ann } });
+    const sent = teamOf(client).sendFile(textFile());
+    assert.deepEqual([client.canSendFiles, await sent.then(() => "sent", errorCode)], expected);
+  }
+});
+
+scenario("a back end sends a file to a group and to a user", ["connection"], async ({ ann, ben, team, logIn }) => {
+  const client = await logIn(ann);
+  const picture = new File(["pixels"], "a.png", { type: "image/png" });
+  for (const [channel, chat] of [
+    [team, client.chat(team.channel_id, GROUP)],
+    [{ channel_id: ann, channel_type: 1 }, client.chat(ben)],
+  ]) {
+    const { url, message_id } = await api.sendFile(picture, { ...channel, from_uid: ben, payload: { width: 3 } });
+    await until(() => chat.lastMessage?.messageId === message_id);
+    assert.deepEqual(chat.lastMessage.image, { url, name: "a.png", size: 6, width: 3, height: 0, isStored: true });
+    assert.equal(`${await download({ url })}`, "pixels");
+  }
+  await assert.rejects(api.sendFile(textFile("x".repeat(200_000)), team), { status: 413, code: "too_large" });
+});
