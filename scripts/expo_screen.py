@@ -15,17 +15,13 @@ from playwright.async_api import Page, expect
 from scripts.js_client import PACKAGE
 from tests.scenarios.backups import started
 from tests.support.browser import PHONE, browsing, visiting
+from tests.support.files import download, file_settings
 from tests.support.pages import DOCS, blocks_of
 from tests.support.ports import free_port
 from tests.support.server import ROOT, ServerProcess
 from wukong.client import AdminClient, sign_token
 
 TOKEN, SECRET = "a-back-end-s-token", "s" * 32
-SETTINGS = {
-    "tokenAuthOn": True,
-    "managerToken": TOKEN,
-    "wukong": {"slotCount": 2, "tokenSecret": SECRET, "userCalls": ["read", "write"]},
-}
 PICTURE = ROOT / "examples/team-chat/screenshot.png"
 EXPO = "expo@59"
 TOOLS = ["typescript", "@types/react"]
@@ -43,6 +39,16 @@ SET_VISIBILITY = """value => {
     document.dispatchEvent(new Event("visibilitychange"));
 }"""
 TSCONFIG = {"extends": "expo/tsconfig.base", "compilerOptions": {"strict": True}, "files": ["App.tsx"]}
+
+
+def create_server(directory: Path) -> ServerProcess:
+    own = {"slotCount": 2, "tokenSecret": SECRET, "userCalls": ["read", "write", "upload"], "files": file_settings()}
+    return ServerProcess(directory, {"tokenAuthOn": True, "managerToken": TOKEN, "wukong": own})
+
+
+async def expect_stored_picture(page: Page) -> None:
+    address = await page.locator("img[src*='/wukong-files/']").get_attribute("src")
+    assert address is not None and await download(address) == PICTURE.read_bytes()
 
 
 def install(project: Path) -> None:
@@ -75,19 +81,12 @@ def bundle(project: Path, ws_url: str, backend_url: str) -> None:
         assert list(project.glob(f"dist/_expo/static/js/{platform}/*.hbc")), f"no bytecode for {platform}"
 
 
-def create_backend(project: Path, url: str) -> web.Application:
+def create_backend(project: Path) -> web.Application:
     async def token(request: web.Request) -> web.Response:
         return web.Response(text=sign_token(SECRET, "alice", device_flag=0))
 
-    async def uploads(request: web.Request) -> web.Response:
-        return web.json_response({"uploadUrl": f"{url}/picture.png", "url": f"{url}/picture.png"})
-
-    async def store(request: web.Request) -> web.Response:
-        (project / "dist/picture.png").write_bytes(await request.read())
-        return web.Response()
-
     app = web.Application()
-    app.add_routes([web.post("/token", token), web.post("/uploads", uploads), web.put("/picture.png", store)])
+    app.router.add_post("/token", token)
     app.router.add_static("/", project / "dist")
     return app
 
@@ -106,7 +105,7 @@ async def chat(page: Page, admin: AdminClient) -> None:
     async with page.expect_file_chooser() as chooser:
         await page.get_by_role("button", name="Picture").click()
     await (await chooser.value).set_files(PICTURE)
-    await expect(page.locator("img[src$='/picture.png']")).to_have_count(1)
+    await expect_stored_picture(page)
     await expect(page.get_by_text("sending")).to_have_count(0)
 
     await set_visibility(page, "hidden")
@@ -122,7 +121,7 @@ async def chat(page: Page, admin: AdminClient) -> None:
 
 async def run_screen(project: Path, server: ServerProcess, port: int) -> None:
     url = f"http://127.0.0.1:{port}"
-    runner = web.AppRunner(create_backend(project, url))
+    runner = web.AppRunner(create_backend(project))
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", port).start()
     try:
@@ -138,14 +137,13 @@ async def run_screen(project: Path, server: ServerProcess, port: int) -> None:
             assert visit.complaints == [], visit.complaints
     finally:
         await runner.cleanup()
-    assert (project / "dist/picture.png").read_bytes() == PICTURE.read_bytes()
 
 
 def main() -> None:
     project = Path(sys.argv[1])
     install(project)
     with tempfile.TemporaryDirectory() as home:
-        server, port = ServerProcess(Path(home), SETTINGS), free_port()
+        server, port = create_server(Path(home)), free_port()
         with started(server):
             bundle(project, server.ws_url, f"http://127.0.0.1:{port}")
             asyncio.run(run_screen(project, server, port))

@@ -12,7 +12,7 @@ from pathlib import Path
 from aiohttp import web
 from playwright.async_api import Page, expect
 
-from scripts.expo_screen import PICTURE, SECRET, SETTINGS, TOKEN, set_visibility
+from scripts.expo_screen import PICTURE, SECRET, TOKEN, create_server, expect_stored_picture, set_visibility
 from scripts.js_client import PACKAGE
 from tests.scenarios.backups import started
 from tests.support.browser import PHONE, browsing, visiting
@@ -85,21 +85,12 @@ def build(project: Path, ws_url: str, backend_url: str) -> None:
     assert "this.#" not in libraries, "older phones lack private fields"
 
 
-def create_backend(project: Path, url: str) -> web.Application:
-    """Return the app's back end, which refuses the first file."""
-    refusals = [web.Response(status=500)]
-
+def create_backend(project: Path) -> web.Application:
     async def token(request: web.Request) -> web.Response:
         return web.Response(text=sign_token(SECRET, "alice"))
 
-    async def store(request: web.Request) -> web.Response:
-        field = (await request.post())["file"]
-        assert isinstance(field, web.FileField)
-        (project / WEB / "picture.png").write_bytes(field.file.read())
-        return refusals.pop() if refusals else web.Response(text=f"{url}/picture.png")
-
     app = web.Application()
-    app.add_routes([web.post("/token", token), web.post("/files", store)])
+    app.router.add_post("/token", token)
     app.router.add_static("/", project / WEB)
     return app
 
@@ -115,11 +106,14 @@ async def chat(page: Page, admin: AdminClient) -> None:
     await send_text(page, "你在哪里？👋")
     await page.get_by_text("Earlier 11", exact=True).scroll_into_view_if_needed()
     await expect(page.get_by_text("Earlier 0", exact=True)).to_be_attached()
+    await admin.mute("alice")
     async with page.expect_file_chooser() as chooser:
         await page.get_by_text("Picture").click()
     await (await chooser.value).set_files(PICTURE)
+    await expect(page.get_by_text("You are muted")).to_be_visible()
+    await admin.unmute("alice")
     await page.get_by_text("Retry").click()
-    await expect(page.locator("img[src$='/picture.png']")).to_have_count(1)
+    await expect_stored_picture(page)
     await expect(page.get_by_text("Sending")).to_have_count(0)
 
     await set_visibility(page, "hidden")
@@ -143,19 +137,21 @@ async def reload_offline(page: Page) -> None:
 
 async def run_screen(project: Path, server: ServerProcess, port: int) -> None:
     url = f"http://127.0.0.1:{port}"
-    runner = web.AppRunner(create_backend(project, url))
+    runner = web.AppRunner(create_backend(project))
     await runner.setup()
     await web.TCPSite(runner, "127.0.0.1", port).start()
     try:
         async with (
             browsing() as browser,
-            visiting(browser, size=PHONE, forgiven=["favicon", "/files", "/token", "shadow-grey.png"]) as visit,
+            visiting(browser, size=PHONE, forgiven=["favicon", "/token", "shadow-grey.png"]) as visit,
             AdminClient(server.http_url, TOKEN) as admin,
         ):
             for number in range(HISTORY_COUNT):
                 await admin.send_message("alice", 1, {"type": 1, "content": f"Earlier {number}"}, from_uid="bob")
             # uni-app's styles load a picture from its maker's site.
-            await visit.page.route(lambda each: url not in each, lambda route: route.fulfill())
+            await visit.page.route(
+                lambda each: not each.startswith(("http://127.0.0.1:", "blob:")), lambda route: route.fulfill()
+            )
             await visit.page.goto(f"{url}/index.html")
             await chat(visit.page, admin)
             await reload_offline(visit.page)
@@ -163,7 +159,6 @@ async def run_screen(project: Path, server: ServerProcess, port: int) -> None:
             assert visit.complaints == [], visit.complaints
     finally:
         await runner.cleanup()
-    assert (project / WEB / "picture.png").read_bytes() == PICTURE.read_bytes()
 
 
 def main() -> None:
@@ -171,7 +166,7 @@ def main() -> None:
     install(project)
     check_types(project)
     with tempfile.TemporaryDirectory() as home:
-        server, port = ServerProcess(Path(home), SETTINGS), free_port()
+        server, port = create_server(Path(home)), free_port()
         with started(server):
             build(project, server.ws_url, f"http://127.0.0.1:{port}")
             asyncio.run(run_screen(project, server, port))
