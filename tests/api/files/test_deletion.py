@@ -29,6 +29,17 @@ async def test_unsent_and_recalled_files_stay_for_eight_days_and_live_ones_for_g
     assert await site.download(live) == DATA
 
 
+async def test_a_late_upload_expires_although_newer_files_were_unsent_before_it(site):
+    late = await site.reserve()
+    await site.sweep_after(1_800)
+    newer = await site.upload()
+    await site.sweep_after(10)
+    await site.request("PUT", late["uploadUrl"], data=DATA)
+    assert site.stored() == ids(late["url"], newer)
+    await site.sweep_after(8 * DAY_S - 1_000)
+    assert site.stored() == ids(newer)
+
+
 async def test_a_report_holds_a_recalled_file_until_it_is_closed(site):
     url, message_id = await site.send_file()
     await site.user("b").in_group("report", message_id=message_id)

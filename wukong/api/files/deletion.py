@@ -16,7 +16,7 @@ from wukong.channel.messages.files.rows import FileState, Total, file_totals, ol
 from wukong.channel.schema.field_types import MAX_I63
 from wukong.errors import RequestRefused, Unavailable
 from wukong.files.store import StoreError
-from wukong.limits import DAY_MS, FILES_PER_COMMAND, MAX_CLOCK_AHEAD_MS, SECOND_MS
+from wukong.limits import DAY_MS, FILES_PER_COMMAND, MAX_CLOCK_AHEAD_MS, MINUTE_MS, SECOND_MS
 from wukong.util.metrics import MetricSpec, counter, gauge, with_single_label
 from wukong.util.tasks import wait_for_event
 from wukong.util.work_queue import TimeSlice
@@ -24,6 +24,9 @@ from wukong.util.work_queue import TimeSlice
 log = logging.getLogger(__name__)
 
 SWEEP_INTERVAL_S: Final = 10.0
+REWIND_INTERVAL_MS: Final = 10 * MINUTE_MS
+"""How often the queues are read from their first key. A file can enter one before its oldest entry: an upload keeps the
+time of its reservation, and a clock may have been behind."""
 _PARALLEL_DELETIONS_COUNT: Final = 8
 
 
@@ -74,6 +77,7 @@ class FileSweeper:
         self._purged_until_ms: dict[FileState, int] = {}
         self._oldest_ms: dict[tuple[int, FileState], int] = {}
         """Where each queue began when it was last read. The store is slow to skip the deleted rows before that."""
+        self._rewound_ms = 0
         self._is_wanted = asyncio.Event()
         self.overdue_s = 0
         self._deleted_count = 0
@@ -147,6 +151,8 @@ class FileSweeper:
 
     def _find_due(self, slot: int) -> Iterator[_Due]:
         state, now_ms = self._slots.local_slot_state(slot), self._slots.now_ms
+        if abs(now_ms - self._rewound_ms) >= REWIND_INTERVAL_MS:
+            self._oldest_ms, self._rewound_ms = {}, now_ms
         totals = file_totals(state)
         for file_state, delay_ms in self._delays_ms.items():
             if not totals[file_state].files:
