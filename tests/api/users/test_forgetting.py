@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.api.calls import GROUP, Api, FakeNodes, create_group, history, send, seqs
-from tests.support.files import read_files
+from tests.support.disk import read_files
 from tests.support.stack import NODE_ID, Stack, make_session
 from tests.support.waiting import until
 from wukong.api.data.worker_rpc import WorkerRpc

@@ -8,7 +8,7 @@ import pytest
 
 from tests.raft.runtime_environment import Machine, running
 from tests.support.clock import FakeClock
-from tests.support.files import read_files
+from tests.support.disk import read_files
 from tests.support.waiting import until
 from wukong.channel.commands import encode_entry, encode_pack
 from wukong.limits import DAY_MS, GIB, HOUR_MS, MINUTE_MS

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.support.cluster import running_cluster
-from tests.support.files import size_of_files
+from tests.support.disk import size_of_files
 from tests.support.http import Api, ApiError, open_api
 from tests.support.server import ServerProcess
 from tests.support.waiting import until

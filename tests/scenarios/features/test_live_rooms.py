@@ -8,7 +8,7 @@ import pytest
 
 from tests.scenarios.conftest import open_clients
 from tests.support.cluster import running_cluster
-from tests.support.files import read_files
+from tests.support.disk import read_files
 from tests.support.http import open_api
 from tests.support.waiting import until
 from tests.support.wire import GROUP, fence

@@ -22,7 +22,7 @@ import pytest
 from tests.cluster.nemesis import line, run
 from tests.support.certificates import write_certificate
 from tests.support.connection import Connection
-from tests.support.files import read_files
+from tests.support.disk import read_files
 from tests.support.http import Api, open_api
 from tests.support.server import KEEP_PAUSED_WORKERS, ServerProcess, changed, free_ports
 from tests.support.waiting import TIMEOUT_S, until
