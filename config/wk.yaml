@@ -55,3 +55,8 @@ wukong:
 #  fsync: on
 #  httpBodyBytes: 16MiB
 #  idempotencyRetention: 7d
+#  files: # pictures and other files: docs/files.md
+#    url: https://im.example # where clients reach `addr`; files are off without it, and messages keep it forever
+#    addr: 0.0.0.0:5400
+#    dir: ~/wukongim/files # the nodes of a cluster share one directory, or a bucket (s3.bucket)
+#    maxBytes: 25MiB

@@ -29,6 +29,7 @@ def config_of(directory: Path, **environment: str) -> Config:
         "WK_MANAGER_ADDR": anywhere,
         "WK_DEMO_ON": "true",
         "WK_DEMO_ADDR": anywhere,
+        "WK_WUKONG_FILES_ADDR": anywhere,
         "WK_WUKONG_SLOTCOUNT": "1",
     }
     config, _ = load_config(None, keys | environment, local_defaults=True)

@@ -77,6 +77,11 @@ def test_init_keeps_the_data_and_opens_the_requested_ports(
     assert ("set tokenAuthOn: true" in result_text.stdout) == (not options)
     assert Path("wk.yaml").stat().st_mode & 0o777 == 0o600
     assert wukong("config", "check", "wk.yaml").stdout.endswith("no faults\n")
+    assert (config.wukong.files.on, "set wukong.files.url" in result_text.stdout) == (False, True)
+    Path("wk.yaml").write_text(Path("wk.yaml").read_text().replace("#url:", "url:"))
+    config, warnings = load_config("wk.yaml", {}, local_defaults=False)
+    assert (config.files_dir, warnings) == (without_file.wukong.files.dir.absolute(), [])
+    assert config.wukong.files.addr.is_loopback == (not options)
 
 
 def test_init_does_not_replace_a_file(wukong: RunWukong, tmp_path: Path) -> None:

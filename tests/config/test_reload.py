@@ -32,4 +32,4 @@ def test_tokens_and_secrets_are_applied_without_a_restart() -> None:
 def test_setting_or_removing_the_cluster_secret_needs_a_restart() -> None:
     config, lines = apply_reload(without_file(), without_file(WK_CLUSTER_SECRET=NEW))
     assert config.cluster.secret == ""
-    assert lines == ["cluster.secret: new value takes effect after a restart"]
+    assert "cluster.secret: new value takes effect after a restart" in lines

@@ -127,7 +127,7 @@ def links_of(page: str) -> list[str]:
 
 def ports_of(page: str) -> set[int]:
     """Return the ports that a sandbox remaps: those on the page, and those of its own server."""
-    return {5001, 5100, 5172, 5200, 5300, 5400, *(int(port) for _, port in _PORT.findall(page))}
+    return {5001, 5100, 5172, 5200, 5300, 5400, 5410, *(int(port) for _, port in _PORT.findall(page))}
 
 
 def unmovable_addresses(text: str) -> list[str]:
@@ -161,7 +161,7 @@ class Sandbox:
     def _populate(self) -> None:
         listeners = {"HTTPADDR": "127.0.0.1:5001", "ADDR": "tcp://127.0.0.1:5100", "WSADDR": "ws://127.0.0.1:5200",
                      "MANAGER_ADDR": "127.0.0.1:5300", "DEMO_ADDR": "127.0.0.1:5172",
-                     "CLUSTER_ADDR": "tcp://127.0.0.1:5400"}  # fmt: skip
+                     "WUKONG_FILES_ADDR": "127.0.0.1:5400", "CLUSTER_ADDR": "tcp://127.0.0.1:5410"}  # fmt: skip
         moved = " ".join(f"WK_{key}={self.moved(value)}" for key, value in listeners.items())
         python = shlex.quote(sys.executable)
         # The same program as in .venv/bin, with the sandbox's ports.

@@ -1,33 +1,45 @@
 """Derives and checks the section `wukong.files`."""
 
+import os
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import cast
 from urllib.parse import urlsplit
 
-from wukong.config.keys import BucketConfig, Config, FilesConfig
-from wukong.config.values import Address
+from wukong.config.keys import BucketConfig, Config
+from wukong.config.values import is_loopback_url
 
 _PREFIX = "wukong.files."
 _ACCESS_KEY, _SECRET_KEY = f"{_PREFIX}s3.accessKeyId", f"{_PREFIX}s3.secretAccessKey"
 
 
 def derive_files(values: dict[str, object], environ: Mapping[str, str]) -> None:
-    """Fill in the directory and the bucket's keys, and turn files on for a local server with our defaults."""
-    root_dir, data_dir = cast("Path", values["rootDir"]), cast("Path", values["dataDir"]).absolute()
-    # Not within dataDir, which a restore needs empty. If that is outside rootDir, rootDir may be on no lasting disk.
-    is_in_root = root_dir.absolute() in data_dir.parents
-    values.setdefault(f"{_PREFIX}dir", root_dir / "files" if is_in_root else Path(f"{data_dir}-files"))
+    """Fill in the directory and the bucket's keys."""
+    root_dir, data_dir = cast("Path", values["rootDir"]), os.path.abspath(cast("Path", values["dataDir"]))
+    # Not within dataDir, which a restore needs empty. With a dataDir of its own, a server may share rootDir with
+    # others, and rootDir may be on no lasting disk.
+    has_default_data = data_dir == os.path.abspath(root_dir / "data")
+    values.setdefault(f"{_PREFIX}dir", root_dir / "files" if has_default_data else Path(f"{data_dir}-files"))
     if not any(values.get(key) for key in (_ACCESS_KEY, _SECRET_KEY, f"{_PREFIX}s3.useRole")):
         has_bucket = f"{_PREFIX}s3.bucket" in values
         for key, variable in ((_ACCESS_KEY, "AWS_ACCESS_KEY_ID"), (_SECRET_KEY, "AWS_SECRET_ACCESS_KEY")):
             values[key] = environ.get(variable, "") if has_bucket else ""
-    has_peers = bool(values["cluster.initNodes"] or values["cluster.seed"])
-    is_local = bool(values.get("has_local_defaults")) and cast("Address", values["httpAddr"]).is_loopback
-    if is_local and not has_peers:
-        addr = cast("Address", values.setdefault(f"{_PREFIX}addr", FilesConfig.addr._replace(host="127.0.0.1")))
-        if f"{_PREFIX}url" not in values and addr.is_loopback and addr.port:
-            values |= {f"{_PREFIX}url": f"http://{addr}", f"{_PREFIX}is_url_derived": True}
+
+
+def with_local_files(config: Config, values: Mapping[str, object]) -> Config:
+    """Keep the files of a server with our defaults on loopback, and turn them on if it is that of the quick start.
+
+    Any other server may be a site behind a proxy, whose messages would keep a loopback address forever."""
+    if not (config.has_local_defaults and config.http_addr.is_loopback and config.cluster.is_single_node):
+        return config
+    files = config.wukong.files
+    addr = files.addr if f"{_PREFIX}addr" in values else files.addr._replace(host="127.0.0.1")
+    files = replace(files, addr=addr)
+    is_free = not any(map(addr.conflicts_with, [*config.listeners().values(), config.cluster.addr]))
+    if not files.on and config.trusts_local_clients and addr.is_loopback and addr.port and is_free:
+        files = replace(files, url=f"http://{addr}", is_url_derived=True)
+    return replace(config, wukong=replace(config.wukong, files=files))
 
 
 def check_files(config: Config, errors: list[str], warnings: list[str]) -> None:
@@ -42,6 +54,12 @@ def check_files(config: Config, errors: list[str], warnings: list[str]) -> None:
         errors.append(
             f"{_PREFIX}url: the server appends /wukong-files/ and the rest to it, and shows it to all users; write "
             "only the address of the server, such as https://chat.example.com"
+        )
+    clients_url = config.external_addresses().ws_addr
+    if is_loopback_url(files.url) and config.public_client_addresses() and not is_loopback_url(clients_url):
+        warnings.append(
+            f"{_PREFIX}url: only works on this machine, but clients connect to {clients_url}. Messages keep this "
+            "address forever; set it to the one at which clients reach the files"
         )
     if files.daily_bytes < files.max_bytes:
         errors.append(f"{_PREFIX}dailyBytes: less than {_PREFIX}maxBytes, so no large file would fit; raise it")

@@ -112,7 +112,7 @@ def test_the_first_process_of_a_container_handles_a_stop_during_startup(tmp_path
     anywhere: dict[str, Any] = {
         f"WK_{name}": f"{scheme}127.0.0.1:0"
         for name, scheme in (("HTTPADDR", ""), ("ADDR", "tcp://"), ("WSADDR", "ws://"), ("MANAGER_ADDR", ""))
-    }
+    } | {"WK_WUKONG_FILES_ADDR": "127.0.0.1:0"}
     container = subprocess.Popen(
         ["unshare", "--pid", "--fork", "--kill-child", *command], env=os.environ | anywhere | {"WK_DEMO_ON": "false"}
     )
