@@ -1,3 +1,4 @@
+import asyncio
 import json
 import os
 import signal
@@ -11,6 +12,9 @@ import pytest
 
 from tests.cli.cluster.dev_process import DevProcess, free_base_port, is_alive
 from tests.cli.conftest import RunWukong, json_output
+from tests.support.disk import read_files
+from tests.support.files import download, send_file
+from tests.support.http import open_api
 from wukong.cli.cluster.dev import data_directory, startup_progress
 from wukong.cli.cluster.layout import plan_cluster
 from wukong.cli.cluster.probe import ask
@@ -107,6 +111,27 @@ def test_one_node_runs_until_ctrl_c(tmp_path: Path) -> None:
     assert not Path(found["dir"]).exists()
 
 
+@pytest.mark.slow
+async def test_a_joining_node_shares_the_files_which_go_with_the_data(tmp_path: Path) -> None:
+    options = ("--nodes", "1", "--base-port", str(base_port := free_base_port(2)))
+    (tmp_path / "second").mkdir()
+    with closing(DevProcess(tmp_path, *options)) as first:
+        directory = Path((await asyncio.to_thread(first.ready))["dir"])
+        with closing(DevProcess(tmp_path / "second", *options, "--first", "1002")) as second:
+            (node,) = (await asyncio.to_thread(second.ready))["nodes"]
+            async with open_api(node["api"]) as api:
+                while (await api.get("/file/status"))["problem"]:
+                    await asyncio.sleep(0.05)
+                await api.create("lunch", ["alice"])
+                url, _ = await send_file(api, "alice", "lunch", b"a picture")
+            for port in (base_port + 450, base_port + 451):
+                assert await download(url.replace(f":{base_port + 451}/", f":{port}/")) == b"a picture"
+            assert read_files(directory, "files/**/wkfile*") == b"a picture"
+            first.signal(signal.SIGINT)
+            assert (second.interrupt(), first.wait()) == (0, 0)
+    assert not await asyncio.to_thread(directory.exists)
+
+
 FIELDS_OF_0_1 = {
     *("id", "addr", "api_url", "disk", "state", "connected", "leads", "lag_entries", "sessions", "version", "health")
 }
@@ -175,3 +200,4 @@ def test_timeout_without_a_majority(tmp_path: Path) -> None:
         assert process.wait() == 1
     assert "not healthy within 1 s" in process.stderr_text
     assert "node 1002:" in process.stderr_text
+    assert "files are off on these nodes" in process.stderr_text
