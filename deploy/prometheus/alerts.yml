@@ -48,7 +48,7 @@ groups:
       - alert: ProblemFound
         expr: >-
           max by (cluster, job, of, problem, advice) (wukong_problems{level="error",
-          problem!~"away|certificate|disk|files|leaderless|not_serving|unanswered"}) > 0
+          problem!~"away|certificate|disk|file_store|files|leaderless|not_serving|unanswered"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -179,6 +179,37 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} events {{ $labels.event }} were given up"
           what: "The backlog's limit, or webhook.msgNotifyEventRetryMaxCount, was reached: docs/webhooks.md."
+
+      - alert: FileStoreFailing
+        expr: max by (cluster, job, of, advice) (wukong_problems{problem="file_store"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.of }} cannot store users' files"
+          what: "Uploads fail, and texts flow. `wukong cluster status` says why: docs/operating.md, Files."
+
+      - alert: FileTransfersFail
+        expr: sum by (cluster, job, node, why) (increase(wukong_file_failures_total{why=~"store|busy"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} keeps failing to transfer or delete files ({{ $labels.why }})"
+          what: "store: the node's log has the store's error. busy: raise wukong.files.transfers, or add workers or nodes."
+
+      - alert: FileBytesMissing
+        expr: sum by (cluster, job) (increase(wukong_file_failures_total{why="missing"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "users ask for files that the store of {{ or $labels.cluster $labels.job }} has lost"
+          what: "`wukong files check` lists them. Does another program, or a rule of the bucket, delete there?"
+
+      - alert: FileDeletionOverdue
+        expr: max by (cluster, job, of, advice) (wukong_problems{problem="file_deletion"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "deleted files stay in the store of {{ or $labels.cluster $labels.job }}"
+          what: "An erasure may miss its deadline. Repair the store, and turn files on at every node: docs/operating.md, Files."
 
       - alert: SlowClients
         expr: sum by (cluster, job, node) (rate(wukong_slow_sessions_closed_total[5m])) > 1

@@ -180,6 +180,10 @@ RAISED: dict[str, Series] = {
     "WebhookBehind": {"wukong_webhook_oldest_seconds": f"400x{LONG}"},
     "WebhookEventsRefused": {'wukong_webhook_refused_events{event="e"}': UP},
     "WebhookEventsLost": {'wukong_webhook_dropped_total{event="e"}': GROWS},
+    "FileStoreFailing": found("file_store"),
+    "FileTransfersFail": {'wukong_file_failures_total{why="store"}': GROWS},
+    "FileBytesMissing": {'wukong_file_failures_total{why="missing"}': GROWS},
+    "FileDeletionOverdue": found("file_deletion"),
     "SlowClients": {"wukong_slow_sessions_closed_total": GROWS},
     "NodeCutOff": {"wukong_nodes_connected": DOWN, "wukong_nodes": f"3x{LONG}"},
     "NodeCannotFollow": {"wukong_apply_backlog_bytes": f"20000000x{LONG}"},
@@ -197,6 +201,11 @@ def test_refused_connections_raise_an_alert_whatever_the_limit_of_files(tmp_path
     check(
         tmp_path, firing(few, minute=5, expected=[]), firing(few | found("files"), minute=5, expected=["FilesRunOut"])
     )
+
+
+def test_a_failing_store_raises_one_alert_and_broken_uploads_none(tmp_path: Path) -> None:
+    series = cluster("a", UP) | {'wukong_file_failures_total{why="broken"}': GROWS} | found("file_store")
+    check(tmp_path, firing(series, minute=LONG, expected=["FileStoreFailing"]))
 
 
 def test_every_alert_can_fire_and_has_units(tmp_path: Path) -> None:

@@ -188,6 +188,25 @@ NODE_CASES = {
         NodeMetrics(clock_ahead_s=-60),
         ["warning the clock of node 7 is 1 min behind those of the other nodes"],
     ),
+    "a store of files that is not ours": (
+        NodeMetrics(file_store_problem="foreign", file_store_detail="/files belongs to another installation"),
+        ["error node 7 cannot store files: /files belongs to another installation"],
+    ),
+    "a store that was moved, so that the nodes have to restart": (
+        NodeMetrics(file_store_problem="moved", file_store_detail="the files have left"),
+        ["warning node 7 cannot store files: the files have left"],
+    ),
+    "files that wait for the upgrade": (NodeMetrics(file_store_problem="upgrade", uptime_s=999), []),
+    "a store that a starting node has not claimed yet": (NodeMetrics(file_store_problem="unclaimed", uptime_s=59), []),
+    "a store that stays unclaimed": (
+        NodeMetrics(file_store_problem="unclaimed", file_store_detail="node 2 is about to claim it", uptime_s=60),
+        ["warning node 7 cannot store files: node 2 is about to claim it"],
+    ),
+    "files that are being deleted": (NodeMetrics(file_deletion_overdue_s=899), []),
+    "files that are not deleted": (
+        NodeMetrics(file_deletion_overdue_s=900),
+        ["warning the deletion of files is 15 min overdue, so an erasure may miss its deadline"],
+    ),
     "no more files can be opened": (
         NodeMetrics(file_limit=1_024),
         ["error node 7 refuses connections: it may open 1,024 files"],
