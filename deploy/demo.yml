@@ -18,12 +18,14 @@ services:
       WK_WUKONG_CLIENTCHANNELTYPES: 1 2 4 5 7 8 9 10 12
       # Lets a page read its chats with any token, as the API lets anyone who reaches these ports.
       WK_WUKONG_TRUSTALLCLIENTS: "true"
+      WK_WUKONG_FILES_URL: http://127.0.0.1:5400
     ports:
       - 127.0.0.1:5001:5001 # HTTP API
       - 127.0.0.1:5100:5100 # clients over TCP
       - 127.0.0.1:5172:5172 # chat demo
       - 127.0.0.1:5200:5200 # clients over WebSocket
       - 127.0.0.1:5300:5300 # console
+      - 127.0.0.1:5400:5400 # pictures and other files
     volumes:
       - data:/data
     # Makes signals reach a server that is still starting.

@@ -6,6 +6,18 @@
 #
 # Enter your image, and where clients reach the Service `wukong-clients`. `kubectl scale --replicas 5` adds nodes; before
 # you take some away: `wukong cluster remove`. Each node needs a host of its own. Give back ends only `backend-token`.
+#
+# Files (docs/files.md) are off until this Secret exists and the pods have restarted. Create a private bucket without versioning,
+# and lead the path /wukong-files/ of `url` to the Service `wukong-files`, without an access log. Amazon S3 needs no endpoint.
+#
+#   kubectl create secret generic wukong-files --from-env-file=files.env
+#
+#   url=https://chat.example.com
+#   endpoint=https://s3.example.com
+#   region=us-east-1
+#   bucket=wukong-files
+#   access-key-id=...
+#   secret-access-key=...
 apiVersion: v1
 kind: Service
 metadata:
@@ -43,6 +55,17 @@ spec:
   ports:
     - {name: tcp, port: 5100}
     - {name: websocket, port: 5200}
+---
+# For your Ingress or Gateway. Fronts serve no files, so this is not part of `wukong-clients`.
+apiVersion: v1
+kind: Service
+metadata:
+  name: wukong-files
+  labels: {app: wukong}
+spec:
+  selector: {app: wukong}
+  ports:
+    - {name: files, port: 5400}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -115,11 +138,24 @@ spec:
             # What /route tells clients.
             - {name: WK_EXTERNAL_TCPADDR, value: "chat.example.com:5100"}
             - {name: WK_EXTERNAL_WSADDR, value: "ws://chat.example.com:5200"}
+            - name: WK_WUKONG_FILES_URL
+              valueFrom: {secretKeyRef: {name: wukong-files, key: url, optional: true}}
+            - name: WK_WUKONG_FILES_S3_ENDPOINT
+              valueFrom: {secretKeyRef: {name: wukong-files, key: endpoint, optional: true}}
+            - name: WK_WUKONG_FILES_S3_REGION
+              valueFrom: {secretKeyRef: {name: wukong-files, key: region, optional: true}}
+            - name: WK_WUKONG_FILES_S3_BUCKET
+              valueFrom: {secretKeyRef: {name: wukong-files, key: bucket, optional: true}}
+            - name: WK_WUKONG_FILES_S3_ACCESSKEYID
+              valueFrom: {secretKeyRef: {name: wukong-files, key: access-key-id, optional: true}}
+            - name: WK_WUKONG_FILES_S3_SECRETACCESSKEY
+              valueFrom: {secretKeyRef: {name: wukong-files, key: secret-access-key, optional: true}}
           ports:
             - {name: api, containerPort: 5001}
             - {name: tcp, containerPort: 5100}
             - {name: websocket, containerPort: 5200}
             - {name: console, containerPort: 5300}
+            - {name: files, containerPort: 5400}
             - {name: cluster, containerPort: 11110}
           # If you add a liveness probe, use /healthz: /health fails without a majority, and a restart does not help then.
           readinessProbe:

@@ -1,11 +1,12 @@
 """Sample files in deploy/, checked by the programs that read them."""
 
 import asyncio
+import json
 import re
 import shutil
 import ssl
 import subprocess
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
@@ -15,13 +16,16 @@ import yaml
 
 from tests.support.certificates import write_certificate
 from tests.support.debian import program, unpacked
+from tests.support.files import reserve
+from tests.support.http import Api
 from tests.support.pages import blocks_of
 from tests.support.server import ROOT, ServerProcess, free_ports
 from wukong.cli.config import _FIRST_FILE
-from wukong.cli.container.entrypoint import require_tokens_if_published
+from wukong.cli.container.entrypoint import add_published_defaults
 from wukong.client import connect, text_payload
 from wukong.config import load_config
 from wukong.constants import OPEN_CHANNEL_TYPES, ChannelType
+from wukong.limits import MIB
 
 TOKEN = "an-operator-s-token"
 NGINX = (ROOT / "deploy/nginx.conf").read_text()
@@ -54,6 +58,7 @@ def sample_configs() -> dict[str, str]:
         mode="release",
         host="0.0.0.0",
         external="",
+        files_url="",
     )
     found = {"config/wk.yaml": (ROOT / "config/wk.yaml").read_text(), "wukong config init --public": init}
     for path in (ROOT / "docs").rglob("*.md"):
@@ -96,8 +101,24 @@ def test_compose_requires_tokens_where_other_machines_reach_the_ports(
     environ = compose_environment(WUKONG_BIND=address) | {"DEFAULT_WK_ROOTDIR": str(tmp_path)}
     del environ["WK_CLUSTER_SECRET_FILE"]
     environ |= {"WK_CLUSTER_SECRET": "s" * 32}
-    config, _ = load_config(None, require_tokens_if_published(environ), local_defaults=False)
+    config, _ = load_config(None, add_published_defaults(environ), local_defaults=False)
     assert config.token_auth_on is is_required
+
+
+@pytest.mark.parametrize(
+    ("variables", "url"),
+    [
+        ({}, "http://127.0.0.1:5400"),
+        ({"WUKONG_BIND": "0.0.0.0"}, ""),
+        ({"WUKONG_HOST": "im.example"}, ""),
+        ({"WUKONG_FILES_URL": "https://im.example"}, "https://im.example"),
+        ({"WUKONG_BIND": "0.0.0.0", "WUKONG_FILES_URL": "https://im.example"}, "https://im.example"),
+    ],
+)
+def test_compose_has_files_only_on_loopback_or_on_request(variables: dict[str, str], url: str) -> None:
+    environ = compose_environment(**variables) | {"WK_CLUSTER_SECRET": "s" * 32}
+    del environ["WK_CLUSTER_SECRET_FILE"]
+    assert load_config(None, add_published_defaults(environ), local_defaults=True)[0].wukong.files.url == url
 
 
 def test_the_samples_allow_the_channel_types_of_a_first_configuration() -> None:
@@ -166,10 +187,10 @@ class Proxied(NamedTuple):
     tcp: int
 
 
-def own_settings(https: int, tcp: int) -> dict[str, object]:
-    """Return the node's settings from the header of nginx.conf, without the listen addresses."""
+def own_settings(https: int, tcp: int, files: int) -> dict[str, object]:
+    """Return the node's settings from the header of nginx.conf, without the listen addresses of clients and the API."""
     lines = re.findall(r"^#   (\w+: .*)$", NGINX, re.MULTILINE)
-    text = "\n".join(lines).replace("im.example.com:5100", f"127.0.0.1:{tcp}")
+    text = "\n".join(lines).replace("im.example.com:5100", f"127.0.0.1:{tcp}").replace(":5400", f":{files}")
     settings: dict[str, object] = yaml.safe_load(text.replace("im.example.com", f"127.0.0.1:{https}"))
     return {key: value for key, value in settings.items() if key not in ("httpAddr", "addr", "wsAddr")}
 
@@ -179,8 +200,8 @@ def proxied(starts_server: None, tmp_path: Path) -> Iterator[Proxied]:
     """A node behind nginx, with ports and files of this test."""
     nginx = program("nginx", "nginx")
     module = MODULE if MODULE.exists() else unpacked("**/ngx_stream_module.so", "libnginx-mod-stream")
-    https, tcp, manager = free_ports(3)
-    settings = own_settings(https, tcp)
+    https, tcp, manager, files = free_ports(4)
+    settings = own_settings(https, tcp, files)
     settings["manager"] = {**settings["manager"], "on": True, "addr": f"127.0.0.1:{manager}"}  # type: ignore[dict-item]
     node = ServerProcess(tmp_path / "node", {**settings, "managerToken": TOKEN})
     node.start()
@@ -189,7 +210,7 @@ def proxied(starts_server: None, tmp_path: Path) -> Iterator[Proxied]:
     text = NGINX
     for original, replacement in {
         "include /etc/nginx/modules-enabled/*.conf;": f"load_module {module};",
-        "http {": f"http {{ access_log off; {folders}",
+        "http {": f"http {{ access_log {tmp_path}/access.log; error_log {tmp_path}/error.log info; {folders}",
         "/etc/nginx/im.example.com.pem": str(chain),
         "/etc/nginx/im.example.com.key": str(key),
         "listen 443": f"listen 127.0.0.1:{https}",
@@ -197,6 +218,7 @@ def proxied(starts_server: None, tmp_path: Path) -> Iterator[Proxied]:
         "127.0.0.1:5001/": f"127.0.0.1:{node.http_port}/",
         "127.0.0.1:5200/": f"127.0.0.1:{node.ws_port}/",
         "127.0.0.1:5300/": f"127.0.0.1:{manager}/",
+        "127.0.0.1:5400;": f"127.0.0.1:{files};",
         "proxy_pass 127.0.0.1:15100": f"proxy_pass 127.0.0.1:{node.tcp_port}",
     }.items():
         assert original in text
@@ -214,6 +236,12 @@ def proxied(starts_server: None, tmp_path: Path) -> Iterator[Proxied]:
     assert node.complaints() == []
 
 
+def unchecked_tls() -> ssl.SSLContext:
+    tls = ssl.create_default_context()
+    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    return tls
+
+
 async def until_served(session: aiohttp.ClientSession, url: str) -> None:
     while True:
         try:
@@ -226,8 +254,7 @@ async def until_served(session: aiohttp.ClientSession, url: str) -> None:
 
 async def test_the_nginx_sample_proxies_clients_back_ends_and_operators(proxied: Proxied) -> None:
     site = f"https://127.0.0.1:{proxied.https}"
-    tls = ssl.create_default_context()
-    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    tls = unchecked_tls()
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls), headers={"token": TOKEN}) as session:
         await until_served(session, f"{site}/wukong/health")
         for uid in ("alice", "bob"):
@@ -248,3 +275,38 @@ async def test_the_nginx_sample_proxies_clients_back_ends_and_operators(proxied:
         ours = {"X-Wukong-Console": "1", "Origin": site}
         async with session.post(f"{site}/console/web/login", json={"token": TOKEN}, headers=ours) as answer:
             assert (answer.status, (await answer.json())["role"]) == (200, "admin")
+
+
+async def test_the_nginx_sample_streams_the_largest_file_and_logs_no_address(proxied: Proxied, tmp_path: Path) -> None:
+    site, data = f"https://127.0.0.1:{proxied.https}", bytes(25 * MIB)
+    connector = aiohttp.TCPConnector(ssl=unchecked_tls())
+    async with aiohttp.ClientSession(connector=connector, headers={"token": TOKEN}) as session:
+        await until_served(session, f"{site}/wukong/health")
+        api = Api(f"{site}/wukong", session)
+        await api.create("lunch", ["alice", "bob"])
+        target = await reserve(api, "alice", "lunch", len(data))
+
+        async def pausing_halfway() -> AsyncIterator[bytes]:
+            yield data[:MIB]
+            # If nginx buffered the body, the node would never get this far.
+            async with asyncio.timeout(60):
+                while not (await api.get("/file/status"))["totals"]["receiving"]["files"]:
+                    await asyncio.sleep(0.05)
+            yield data[MIB:]
+
+        length = {"Content-Length": str(len(data))}
+        async with session.put(target["uploadUrl"], data=pausing_halfway(), headers=length) as answer:
+            assert answer.status == 200
+        await api.send("alice", "lunch", json.dumps({"type": 2, "url": target["url"]}).encode())
+        await api.post("/message/report", {"uid": "bob", "channel_id": "lunch", "message_seq": 1})
+        by_routes = [
+            f"{site}/{path}?file={target['url']}" for path in ("wukong/file/download", "console/file/reported")
+        ]
+        for url in (target["url"], *by_routes):
+            async with session.get(url) as answer:
+                assert (answer.status, await answer.read() == data) == (200, True)
+        async with session.put(target["uploadUrl"], headers={"Content-Length": str(27 * MIB)}) as answer:
+            assert (answer.status, "nginx" in await answer.text()) == (413, True)
+    logs = (tmp_path / "access.log").read_text() + (tmp_path / "error.log").read_text()
+    assert "/wukong/message/send" in logs
+    assert re.findall("wukong-files|wkfile", logs) == []

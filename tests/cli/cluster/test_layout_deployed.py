@@ -10,6 +10,7 @@ import pytest
 import yaml
 
 from tests.support.cluster import NodeProcess
+from wukong.cli.container.entrypoint import add_published_defaults
 from wukong.config import Config, load_config
 
 ROOT = Path(__file__).parents[3]
@@ -29,7 +30,7 @@ FRONTS = [name for name in services() if name.startswith("front")]
 def config_of(name: str) -> tuple[Config, list[str]]:
     """Load a service's configuration, with the image's defaults and the secret that its entry point reads from a
     file."""
-    environment = dict(services()[name]["environment"])
+    environment = add_published_defaults(services()[name]["environment"])
     assert environment.pop("WK_CLUSTER_SECRET_FILE") == "/secrets/cluster"
     return load_config(None, {**IMAGE, **environment, "WK_CLUSTER_SECRET": "s" * 16}, local_defaults=True)
 
@@ -68,6 +69,14 @@ def test_compose_announces_the_published_ports(name: str) -> None:
     assert shown.ws_addr == f"ws://127.0.0.1:{published[config.ws_addr.port]}"
     assert shown.api_url == f"http://127.0.0.1:{published[config.http_addr.port]}"
     assert config.manager.url == f"http://127.0.0.1:{published[config.manager.addr.port]}"
+    assert config.wukong.files.url == f"http://127.0.0.1:{published[config.wukong.files.addr.port]}"
+
+
+@pytest.mark.parametrize("name", NODES)
+def test_compose_nodes_share_a_volume_of_files_that_their_user_owns(name: str) -> None:
+    directory = config_of(name)[0].files_dir
+    assert f"files:{directory}" in services()[name]["volumes"]
+    assert re.search(rf"install -d -o 10001 .* {directory} ", (ROOT / "Dockerfile").read_text())
 
 
 def test_no_port_is_published_twice() -> None:
@@ -110,13 +119,16 @@ POD = OBJECTS["StatefulSet", "wukong"]["template"]["spec"]
 (CONTAINER,) = POD["containers"]
 
 
-def environment(number: int, container: dict[str, Any] = CONTAINER) -> dict[str, str]:
+def environment(number: int, container: dict[str, Any] = CONTAINER, **files_secret: str) -> dict[str, str]:
     """Build a pod's environment as Kubernetes does: a value may contain earlier variables."""
     found: dict[str, str] = {}
     for entry in container["env"]:
         source: dict[str, Any] = entry.get("valueFrom", {})
         if "fieldRef" in source:
             value = str(number)
+        elif source.get("secretKeyRef", {}).get("name") == "wukong-files":
+            assert source["secretKeyRef"]["optional"]
+            value = files_secret.get(source["secretKeyRef"]["key"], "")
         elif "secretKeyRef" in source:
             value = f"{SECRET}-{source['secretKeyRef']['key']}"
         else:
@@ -136,6 +148,16 @@ def test_pod_configuration_is_valid(number: int) -> None:
     assert config.cluster.node_id == number
     assert str(config.cluster.server_addr) == f"wukong-{number}.wukong-nodes:{config.cluster.addr.port}"
     assert config.cluster.founders == ({1, 2, 3} if number <= 3 else set())
+
+
+def test_pods_have_files_only_with_the_secret_that_the_comment_describes() -> None:
+    assert not config_of_pod(1)[0].wukong.files.on
+    secret = dict(re.findall(r"^#   ([\w-]+)=(.*)", (ROOT / "deploy/kubernetes.yaml").read_text(), re.MULTILINE))
+    secret |= {"access-key-id": "an-id", "secret-access-key": "a-key"}
+    config, warnings = load_config(None, {**IMAGE, **environment(1, CONTAINER, **secret)}, local_defaults=True)
+    files, s3 = config.wukong.files, config.wukong.files.s3
+    found = [files.url, s3.endpoint, s3.region, s3.bucket, s3.access_key_id, s3.secret_access_key]
+    assert (found, warnings, files.addr.is_wildcard) == (list(secret.values()), [], True)
 
 
 def test_each_node_has_its_own_host_and_the_memory_that_it_may_use() -> None:
@@ -181,6 +203,7 @@ def test_services_and_probes_use_listening_ports() -> None:
         "tcp": config.tcp_addr.port,
         "websocket": config.ws_addr.port,
         "console": config.manager.addr.port,
+        "files": config.wukong.files.addr.port,
         "cluster": config.cluster.addr.port,
     }
     assert CONTAINER["readinessProbe"]["httpGet"] == {"path": "/health", "port": "console"}

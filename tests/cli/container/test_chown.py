@@ -30,15 +30,16 @@ def test_only_the_data_directory_changes_its_owner(mounted: Path) -> None:
     assert (mounted.stat().st_uid, mounted.stat().st_mode & 0o777) == (0, 0o701)
 
 
-def test_existing_data_changes_its_owner_but_links_are_not_followed(mounted: Path) -> None:
+@pytest.mark.parametrize("marker", ["node.json", "owner"], ids=["of a node", "of a store of files"])
+def test_existing_data_changes_its_owner_but_links_are_not_followed(mounted: Path, marker: str) -> None:
     (mounted / "data" / "wal").mkdir(parents=True)
-    (mounted / "data" / "node.json").write_text("{}")
+    (mounted / "data" / marker).write_text("{}")
     (mounted / "data" / "link").symlink_to(mounted / "wk.yaml")
     chown.chown_data_directory(mounted / "data", SERVER, SERVER)
     assert owners(mounted) == {
         "wk.yaml": 0,
         "data": SERVER,
-        **{f"data/{name}": SERVER for name in ("wal", "node.json", "link")},
+        **{f"data/{name}": SERVER for name in ("wal", marker, "link")},
     }
 
 

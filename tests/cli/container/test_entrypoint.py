@@ -17,6 +17,7 @@ from wukong.cli.container.entrypoint import (
     reread_file_variables,
 )
 from wukong.cli.container.storage import Mount
+from wukong.config import load_config
 
 NAMED = "/var/lib/docker/volumes/chat_data/_data"
 NAMELESS = f"/var/lib/docker/volumes/{'0a' * 32}/_data"
@@ -158,6 +159,22 @@ def test_data_directory_is_on_a_mounted_volume_unless_configured(root: Path, cas
     assert str(started.data_dir) == started.environ["WK_DATADIR"] == f"{root}{case.data}"
     assert started.environ["WUKONG_API"] == case.api
     assert started.command == ["wukong", "serve", *(["--config", f"{root}{case.config}"] if case.config else [])]
+
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.what)
+def test_files_are_beside_the_data_directory_once_they_are_on(root: Path, case: Case) -> None:
+    assert start(root, case).files_dir is None
+    started = start(root, case._replace(environ={**case.environ, "WK_WUKONG_FILES_URL": "https://im.example"}))
+    assert str(started.files_dir) in (f"{root}{case.data}-files", f"{root}{case.data.removesuffix('data')}files")
+
+
+def test_the_keys_of_a_bucket_may_come_from_files(root: Path) -> None:
+    (root / "key").write_text("a-key\n")
+    environ = {"WK_WUKONG_FILES_URL": "https://im.example", "WK_WUKONG_FILES_S3_BUCKET": "chat"}
+    environ |= {f"WK_WUKONG_FILES_S3_{key}_FILE": str(root / "key") for key in ("ACCESSKEYID", "SECRETACCESSKEY")}
+    started = plan_start([], IMAGE | read_file_variables(environ), [], root)
+    config, _ = load_config(None, started.environ, local_defaults=True)
+    assert (config.wukong.files.s3.secret_access_key, started.files_dir) == ("a-key", None)
 
 
 def test_unreadable_configuration_file_is_reported(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -55,6 +55,10 @@ def test_warning_about_data_loss_names_the_volume_to_mount(monkeypatch: pytest.M
     [beside] = storage.data_loss_warnings(Path("/data/data"), Path("/data"), container)
     assert "docker cp CONTAINER:/data/data DIRECTORY" in beside
     assert storage.data_loss_warnings(Path("/root/wukongim/data"), Path("/root/wukongim"), container) == []
+    [files] = storage.file_loss_warnings(Path("/data-files"), Path("/root/wukongim/data"), container)
+    assert "THE FILES WILL BE LOST: /data-files is in the container itself" in files
+    assert storage.file_loss_warnings(Path("/root/wukongim/files"), Path("/root/wukongim/data"), container) == []
+    assert storage.file_loss_warnings(Path("/data/files"), Path("/data/data"), container) == [], "one warning is enough"
 
 
 @pytest.mark.parametrize(

@@ -16,6 +16,8 @@ from tests.cli.cluster.dev_process import free_base_port
 from tests.scenarios.demo_page import line, say, window
 from tests.scenarios.examples.test_first_chat import PAGE, chat_in_two_browsers
 from tests.support.browser import visiting
+from tests.support.files import download, send_file
+from tests.support.http import open_api
 from tests.support.pages import ROOT, Block, blocks_of, ports_of, sandbox
 
 README = (ROOT / "README.md").read_text()
@@ -83,5 +85,9 @@ async def test_two_users_chat_in_the_demo_and_in_the_page_of_the_quick_start(bro
                 await expect(line(receiver, words)).to_be_visible()
             assert set(sockets) == {place.moved("ws://127.0.0.1:5200")}, "only the published port is reachable"
             assert visit.complaints == []
+        async with open_api(place.moved("http://127.0.0.1:5001")) as api:
+            await api.create("photos", ["carol"])
+            url, _ = await send_file(api, "carol", "photos", b"a picture")
+        assert (url.startswith(place.moved("http://127.0.0.1:5400/")), await download(url)) == (True, b"a picture")
         place.do(PAGE)
         await chat_in_two_browsers(browser, (tmp_path / "chat.html").as_uri())

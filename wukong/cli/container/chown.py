@@ -3,14 +3,15 @@
     python -I -m wukong.cli.container.chown DIRECTORY          make it the caller's data directory
     python -I -m wukong.cli.container.chown --reach DIRECTORY  only let the caller open files in it
 
-A directory mounted from the host mostly belongs to root, while the server runs as another user. Only the data directory
-changes its owner: files beside it and WuKongIM's data do not.
+A directory mounted from the host mostly belongs to root, while the server runs as another user. Only the directories of
+data and users' files change their owner: files beside them and WuKongIM's data do not.
 """
 
 import os
 import sys
 from pathlib import Path
 
+from wukong.cli.container.storage import has_server_files
 from wukong.store import wukongim_data
 
 
@@ -37,7 +38,7 @@ def chown_data_directory(directory: Path, user: int, group: int) -> None:
     make_reachable(directory.parent)
     if not os.access(directory, os.R_OK | os.W_OK | os.X_OK):
         os.chown(directory, user, group)
-    if (directory / "node.json").exists():
+    if has_server_files(directory):
         # Data of this server, written by another user or copied here.
         for parent, directories, files in os.walk(directory):
             for name in (*directories, *files):
