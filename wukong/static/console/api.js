@@ -50,6 +50,8 @@ function withQuery(path, query = {}) {
 }
 
 export const get = (path, query) => call("GET", withQuery(path, query));
+/** URL of a reported message's file. It has only the id, so the browser never loads an address that a user wrote. */
+export const reportedFileUrl = (id) => `..${withQuery("/file/reported", { file: id })}`;
 export const post = (path, body = {}) => call("POST", path, body);
 
 /** URL of a console page; query: what the page shows. */

@@ -8,6 +8,11 @@ const STRING = /("[^"\\]*(?:\\.[^"\\]*)*")(\s*:)?/g;
 /** Fields whose values apps don't show as long as they look like ids. */
 const IDS = new Map([["message_id", /^\d+$/], ["root_mid", /^\d+$/], ["uids", /^\S+$/]]);
 
+/** The id of one of the server's own files, as in wukong/channel/messages/files/ids.py. */
+const FILE_ID = /wkfile[0-9a-f]{36}/g;
+/** The server binds no further ones to a message. */
+const FILE_IDS_PER_MESSAGE = 64;
+
 const toText = (value) => (typeof value === "string" ? value : "");
 
 function decodeBase64(base64) {
@@ -68,6 +73,12 @@ export function readContent(base64) {
   const parts = readParts(value);
   const shown = textsOf(parts);
   return shown.length ? { ...parts, other: findOtherTexts(source, shown).join("\n") } : { text: withoutEscapes(source) };
+}
+
+/** The server's own files that a payload names in any field: [{id, isImage}]. isImage: apps show it as the message's picture. */
+export function findOwnFiles(base64, { file }) {
+  const ids = new Set(atob(base64 || "").match(FILE_ID)?.slice(0, FILE_IDS_PER_MESSAGE));
+  return [...ids].map((id) => ({ id, isImage: Boolean(file?.isImage && file.url.includes(id)) }));
 }
 
 /** The address as a URL if the console may open it: an absolute one of the web, and none of the console's own. */

@@ -1,8 +1,8 @@
 // A reported message as its recipients saw it, between the messages around it, with the reports of its users.
 import { html, useMemo, useState } from "./view.js";
-import { get, viewer } from "./api.js";
+import { get, reportedFileUrl, viewer } from "./api.js";
 import { LastChange } from "./columns.js";
-import { readContent, toOpenableUrl } from "./content.js";
+import { findOwnFiles, readContent, toOpenableUrl } from "./content.js";
 import { messageKey, Summary } from "./extras.js";
 import { bytes, clock, typeName } from "./format.js";
 import { t } from "./i18n.js";
@@ -49,6 +49,19 @@ function Attachment({ file: { isImage, name, url, size }, limit }) {
   </div>`;
 }
 
+/** A file that the server keeps for the report. A picture loads only on request: it may be shocking, or very large. */
+function OwnFile({ file: { id, isImage }, label }) {
+  const [state, setState] = useState("hidden");
+  return html`<div class="attachment">
+    <div class="byline">
+      ${isImage && html`<button class="small" onClick=${() => setState(state === "shown" ? "hidden" : "shown")}>${state === "shown" ? t("Hide picture") : t("Show picture")}</button>`}
+      <a href="${reportedFileUrl(id)}&download" download>${label}</a>
+    </div>
+    ${state === "shown" && html`<img src=${reportedFileUrl(id)} alt=${t("The reported picture")} onError=${() => setState("failed")} />`}
+    ${state === "failed" && html`<small role="status">${t("It cannot be shown: it is deleted, belongs to another message or is no picture, or the store is down.")}</small>`}
+  </div>`;
+}
+
 const Parts = ({ content: { text, file, quote, other, binaryBytes }, limit }) => html`
   ${quote && html`<blockquote><${Words} text=${quote.names.join(" · ")} limit=${limit} kind="name" /><${Parts} content=${quote} limit=${limit} /></blockquote>`}
   ${file && html`<${Attachment} file=${file} limit=${limit} />`}
@@ -56,14 +69,17 @@ const Parts = ({ content: { text, file, quote, other, binaryBytes }, limit }) =>
   ${text && html`<${Words} text=${text} limit=${limit} />`}
   ${other && html`<${Words} text=${other} limit=${limit} kind="aside" />`}`;
 
-/** Both parts of a streamed message, because apps may show either. They are equal in a bot's complete answer. */
-function Bubble({ message: { payload, stream_data, revoke, revoker }, limit, isReported }) {
+/** Both parts of a streamed message, because apps may show either. They are equal in a bot's complete answer.
+ * hasFiles: the message has an open report, without which the server hands out none of its files. */
+function Bubble({ message: { payload, stream_data, revoke, revoker }, limit, isReported, hasFiles }) {
   const contents = useMemo(() => {
     const [streamed, own] = [stream_data, payload].map(readContent);
     return streamed.text === own.text ? [own] : [streamed, own];
   }, [payload, stream_data]);
+  const files = useMemo(() => (hasFiles && !revoke ? findOwnFiles(payload, contents.at(-1)) : []), [contents, hasFiles, revoke]);
   return html`<div class=${isReported ? "bubble reported" : "bubble"}>
     ${revoke ? html`<p class="muted">${revoker ? t("(recalled)") : t("(erased)")}</p>` : contents.map((content) => html`<${Parts} content=${content} limit=${limit} />`)}
+    ${files.map((file, at) => html`<${OwnFile} key=${file.id} file=${file} label=${files.length > 1 ? t("Download file {n}", { n: at + 1 }) : t("Download")} />`)}
   </div>`;
 }
 
@@ -82,11 +98,11 @@ function Reported({ row }) {
     <${Byline} message=${row}><${Badge} tone="bad">${t("reported")}<//><//>
     ${versions.map((version) => html`
       ${versions.length > 1 && html`<small>${t("As reported by {uids}", { uids: version.uids.join(", ") })}</small>`}
-      <${Bubble} message=${version} limit=${REPORTED_CHARS} isReported />
+      <${Bubble} message=${version} limit=${REPORTED_CHARS} isReported hasFiles />
       ${version.is_excerpt && html`<small>${t("An excerpt: the message had more than 4 KiB.")}</small>`}`)}
     ${!isShown && html`
       ${versions.length > 0 && html`<small>${t("The message now")}</small>`}
-      <${Bubble} message=${row} limit=${versions.length ? BRIEF_CHARS : REPORTED_CHARS} isReported=${!versions.length} />`}
+      <${Bubble} message=${row} limit=${versions.length ? BRIEF_CHARS : REPORTED_CHARS} isReported=${!versions.length} hasFiles />`}
     ${row.version && html`<div class="byline"><${LastChange} row=${row} /></div>`}
     ${!viewer.isModerator && html`<${Summary} row=${row} />`}
   </li>`;
