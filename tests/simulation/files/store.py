@@ -1,0 +1,105 @@
+"""A store of files in simulated time, which can be down, slow or unmounted."""
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterable, Callable
+from random import Random
+from typing import TypeVar
+
+from tests.simulation.loop import Scheduler
+from wukong.files.store import FileMissing, StoredFile, StoreError
+
+T = TypeVar("T")
+
+
+class SharedStore:
+    """The store that all nodes use. fault: "", "down", "flaky", "slow" or "unmounted"."""
+
+    def __init__(self, scheduler: Scheduler, random: Random) -> None:
+        self.scheduler, self.random = scheduler, random
+        self.files: dict[str, bytes] = {}
+        self.owner: bytes | None = None
+        self.fault = ""
+        self.on_put: Callable[[str], None] = lambda file_id: None
+        self.on_delete: Callable[[str], None] = lambda file_id: None
+
+    @property
+    def visible_files(self) -> dict[str, bytes]:
+        return {} if self.fault == "unmounted" else self.files
+
+    def draw_delay_s(self) -> float:
+        return self.random.uniform(0.001, 3.0 if self.fault == "slow" else 0.02)
+
+    def draw_failure(self) -> bool:
+        return self.fault == "down" or (self.fault == "flaky" and self.random.random() < 0.15)
+
+
+class StoreClient:
+    """One process's `FileStore`. As with a bucket, a request takes effect even if its sender has died or given up.
+
+    on_step: called when a file is stored or deleted, before the process learns of it."""
+
+    location = "the simulated store"
+
+    def __init__(self, store: SharedStore, on_step: Callable[[], None]) -> None:
+        self._store, self._on_step = store, on_step
+
+    async def _request(self, effect: Callable[[], T]) -> T:
+        store, answer = self._store, asyncio.get_running_loop().create_future()
+
+        def arrive() -> None:
+            is_lost = store.draw_failure()
+            result = None if is_lost else effect()
+            store.scheduler.after(store.draw_delay_s(), respond, result, is_lost or store.draw_failure())
+
+        def respond(result: T, has_failed: bool) -> None:
+            if not answer.done():
+                answer.set_result((result, has_failed))
+
+        store.scheduler.after(store.draw_delay_s(), arrive)
+        result, has_failed = await answer
+        if has_failed:
+            raise StoreError("the simulated store has failed")
+        return result
+
+    async def read_owner(self) -> bytes | None:
+        return await self._request(lambda: None if self._store.fault == "unmounted" else self._store.owner)
+
+    async def write_owner(self, data: bytes) -> None:
+        await self._request(lambda: setattr(self._store, "owner", data))
+
+    async def has_room(self) -> bool:
+        return True
+
+    async def put(self, file_id: str, size_bytes: int, chunks: AsyncIterable[bytes]) -> None:
+        data = b"".join([chunk async for chunk in chunks])
+
+        def put() -> None:
+            self._store.visible_files[file_id] = data
+            self._store.on_put(file_id)
+            self._on_step()
+
+        await self._request(put)
+
+    async def read(self, file_id: str, start: int, end: int) -> AsyncGenerator[bytes, None]:
+        if (data := await self._request(lambda: self._store.visible_files.get(file_id))) is None:
+            raise FileMissing
+        yield data[start:end]
+
+    async def size_of(self, file_id: str) -> int | None:
+        data = await self._request(lambda: self._store.visible_files.get(file_id))
+        return None if data is None else len(data)
+
+    async def delete(self, file_id: str) -> None:
+        def delete() -> None:
+            if self._store.visible_files.pop(file_id, None) is not None:
+                self._store.on_delete(file_id)
+            self._on_step()
+
+        await self._request(delete)
+
+    async def list_files(self, after: str, limit: int) -> list[StoredFile]:
+        files = await self._request(lambda: sorted(self._store.visible_files.items()))
+        return [StoredFile(file_id, len(data)) for file_id, data in files if file_id > after][:limit]
+
+    async def close(self) -> None:
+        pass

@@ -1,0 +1,52 @@
+"""The simulation of files with a few seeds, and with planted bugs. file_sim.py has the command for more."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from tests.simulation.files.file_sim import run_seed
+from tests.support.seeds import few_quick
+from wukong.api.admin import retention
+from wukong.api.files.files import Files
+from wukong.api.files.ownership import Ownership
+from wukong.channel.messages.deletion import files
+
+MAX_SEEDS = 30
+
+
+@pytest.mark.parametrize("seed", few_quick(1, range(1, 5)))
+def test_files_keep_their_guarantees_under_random_requests_and_faults(seed: int) -> None:
+    cluster = run_seed(seed)
+    print(f"python -m tests.simulation.files.file_sim --first {seed}", cluster.counts)
+    assert cluster.violations == []
+    # An idle run would prove nothing.
+    assert min(cluster.counts[each] for each in ("file bound", "file deleted", "erased file deleted")) > 10
+    assert cluster.counts["kill"] and cluster.counts["POST /restore/messages 200"]
+
+
+async def _do_nothing(*arguments: Any) -> None:
+    pass
+
+
+async def _read_without_barrier(self: Files, file_id: str) -> Any:
+    return self.local_row(file_id)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("owner", "name", "bug", "violation"),
+    [
+        pytest.param(retention, "erase_files", _do_nothing, "not deleted in time", id="an erasure misses old files"),
+        pytest.param(files, "has_copies", lambda *arguments: False, "deleted too early", id="reports hold nothing"),
+        pytest.param(Files, "read_row", _read_without_barrier, "served", id="a download passes no barrier"),
+        pytest.param(Ownership, "require_owner", _do_nothing, "", id="a missing mount goes unnoticed"),
+    ],
+)
+def test_a_planted_bug_is_found(
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, bug: Callable[..., object], violation: str
+) -> None:
+    monkeypatch.setattr(owner, name, bug)
+    found = next(filter(None, (run_seed(seed).violations for seed in range(1, MAX_SEEDS))), None)
+    print(found)
+    assert found and violation in found[0] and "Error" not in found[0]
