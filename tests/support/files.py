@@ -2,6 +2,7 @@
 
 import io
 import json
+from pathlib import Path
 from typing import Any
 
 import aiohttp
@@ -14,6 +15,11 @@ def file_settings(**keys: Any) -> dict[str, Any]:
     """The section `wukong.files` of one node, with a port of its own. Nodes of a cluster also need the same store."""
     (port,) = free_ports(1)
     return {"url": f"http://127.0.0.1:{port}", "addr": f"127.0.0.1:{port}", **keys}
+
+
+def stored_files(directory: Path) -> set[bytes]:
+    """The contents of the files in a store or a backup."""
+    return {path.read_bytes() for path in directory.rglob("wkfile*")}
 
 
 async def request(method: str, url: str, **options: Any) -> tuple[int, bytes]:

@@ -131,7 +131,7 @@ def open_channel(backup: Backup, channel: ChannelId, progress: Callable[[int], N
 
     def include_key(key: bytes) -> bool:
         # Include the heads of all channels, to suggest other types of this id.
-        return bool(source.entries) or key[:1] in (b"\0", row_keys.HEAD) or key.startswith(part, 1)
+        return bool(source.entries) or key.startswith((b"\0", row_keys.HEAD, row_keys.FILE)) or key.startswith(part, 1)
 
     with temporary_store() as overlay:
         SlotReplay(overlay, source, progress, include_key).run()

@@ -13,9 +13,12 @@ import msgspec
 from wukong.backup.channel_backup import SavedMessage, newest_messages, temporary_store, with_stream
 from wukong.backup.lineage import History
 from wukong.backup.replay import SlotReplay
+from wukong.backup.saved_files import SavedFile
 from wukong.channel.commands import RestoreEvents
 from wukong.channel.messages.changes import last_change
 from wukong.channel.messages.deletion.retention import first_seq, may_have_trims_since, trims_of
+from wukong.channel.messages.files.ids import named_files
+from wukong.channel.messages.files.rows import read_file
 from wukong.channel.messages.gaps import read_gaps
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.queries import channel_heads
@@ -76,6 +79,7 @@ class _SavedRow(msgspec.Struct, array_like=True):
 
 
 _decode_summary = msgspec.msgpack.Decoder(ChannelDeletions).decode
+_decode_file = msgspec.msgpack.Decoder(SavedFile).decode
 _decode_saved = msgspec.msgpack.Decoder(_SavedRow).decode
 
 
@@ -90,6 +94,7 @@ class SlotDeletions:
         self._selection = selection
         self._summaries = overlay.view(b"c")
         self._messages = overlay.view(b"m")
+        self._files = overlay.view(b"f")
         self._stretch = 0
 
     def summary(self, part: bytes) -> ChannelDeletions:
@@ -111,6 +116,13 @@ class SlotDeletions:
                     is_verified = saved.is_verified and saved.stretch >= summary.verified_from
                     yield SavedMessage(message, saved.events), is_verified
             end = rows[-1][0]
+
+    def files(self) -> Iterator[SavedFile]:
+        """Yield the files that belonged to the deleted messages, as opposed to those to which they had links."""
+        start = b""
+        while rows := self._files.scan(start, limit=_PAGE_ROWS):
+            yield from (_decode_file(row) for _, row in rows)
+            start = rows[-1][0] + b"\0"
 
     def add_stretch(self, replay: SlotReplay, from_ms: int) -> None:
         """Replay the next part of the history that has no gap. The store of the previous one must still be open."""
@@ -176,7 +188,11 @@ class SlotDeletions:
         # In older formats, an erasure after the deletion left no record.
         is_verified = self.state.settings.format >= UNDELETE_FORMAT and not (is_in_gap and can_grow)
         row = _SavedRow(encode(message), events, self._stretch, is_verified)
-        self._messages.put(channel_part(channel) + seq_part(message.message_seq), encode(row))
+        part, seq = channel_part(channel), message.message_seq
+        self._messages.put(part + seq_part(seq), encode(row))
+        for file_id in named_files(message.payload):
+            if (file := read_file(self.state, file_id)) is not None and (file.part, file.seq) == (part, seq):
+                self._files.put(file_id.encode(), encode(SavedFile.from_row(file_id, file)))
         self._overlay.commit_if_large()
 
     def _put_summary(self, part: bytes, summary: ChannelDeletions) -> None:

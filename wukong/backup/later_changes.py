@@ -1,6 +1,6 @@
-"""The changes that a restore undoes: erasures, forgotten users, bans and logouts in the saved logs after its point.
+"""The changes that a restore undoes: erasures, deleted files, forgotten users, bans and logouts after its point.
 
-The logs are only read, not applied. So the list can have a change that the cluster had refused or had made before.
+The saved logs are only read, not applied. So the list can have a change that the cluster had refused or made before.
 """
 
 from collections.abc import Callable
@@ -18,7 +18,7 @@ from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import PERSON
 from wukong.errors import DataError
 
-Kind = Literal["erasure", "erased_message", "forgotten", "ban", "mute", "send_ban", "logout"]
+Kind = Literal["erasure", "erased_message", "deleted_file", "forgotten", "ban", "mute", "send_ban", "logout"]
 
 
 class Change(NamedTuple):
@@ -31,6 +31,8 @@ class Change(NamedTuple):
     """None: in all channels."""
     number: int = 0
     """The seq of an erased message, or the device flag of a logout, which is -1 for all devices."""
+    file: str = ""
+    """The id of a deleted file."""
 
 
 class Details(NamedTuple):
@@ -119,6 +121,10 @@ class LaterChanges:
                 self._erasure_digests.add(digest)
             case commands.EraseMessages():
                 self._add_erasure(command, at_ms)
+            case commands.EraseFiles():
+                self._add_file_erasure(command, at_ms)
+            case commands.DeleteFile(file_id):
+                self.changes[Change("deleted_file", "", file=file_id)] = Details(at_ms)
             case commands.ForgetUser(uid):
                 self.changes[Change("forgotten", uid)] = Details(at_ms)
             case commands.QuitDevices(uid, device_flags):
@@ -156,6 +162,15 @@ class LaterChanges:
                 return
         for seq in () if command.is_cmd else command.seqs:
             self.changes[Change("erased_message", uid, channel, seq)] = Details(at_ms)
+
+    def _add_file_erasure(self, command: commands.EraseFiles, at_ms: int) -> None:
+        """Name an erasure by its files, which it also finds if their messages are recalled or were never sent."""
+        uid, channel = command.uid, command.channel
+        if command.seq:
+            self.changes.setdefault(Change("erased_message", uid, channel, command.seq), Details(at_ms))
+        else:
+            self._named_digests.add(erasure_digest(uid, channel_part(channel)) if channel else erasure_digest(uid))
+            self.changes.setdefault(Change("erasure", uid, channel), Details(at_ms))
 
 
 def _flag_change(kind: Kind, channel: ChannelId) -> Change:

@@ -74,6 +74,10 @@ class Lineage:
             raise DataError(f"{path} is from a backup or a deletion that was interrupted. Use another backup")
         return lineage, backup
 
+    def newest_first(self) -> list[Backup]:
+        """All backups, in the order in which they are searched for the copy of a file."""
+        return [backup for branch in reversed(self.branches) for backup in reversed(branch.backups)]
+
     def branch_of(self, backup: Backup) -> Branch:
         return next(branch for branch in self.branches if backup in branch)
 

@@ -2,7 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import Any
+from typing import Any, TypeVar
+
+T = TypeVar("T")
 
 
 async def cancel_and_wait(tasks: Iterable[asyncio.Task[Any] | None]) -> None:  # any result
@@ -11,6 +13,21 @@ async def cancel_and_wait(tasks: Iterable[asyncio.Task[Any] | None]) -> None:  #
     for task in running:
         task.cancel()
     await asyncio.gather(*running, return_exceptions=True)
+
+
+async def run_in_parallel(work: Callable[[T], Awaitable[None]], items: Iterable[T], count: int) -> None:
+    """Do the work for each item, for `count` at a time. The first error cancels the others, and is raised."""
+    remaining = iter(items)
+
+    async def work_in_turn() -> None:
+        for item in remaining:
+            await work(item)
+
+    tasks = [asyncio.create_task(work_in_turn()) for _ in range(count)]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        await cancel_and_wait(tasks)
 
 
 class TaskSet(set[asyncio.Task[None]]):

@@ -17,6 +17,7 @@ from wukong.backup.channel_backup import message_batches, newest_messages, open_
 from wukong.backup.deletions import Selection
 from wukong.backup.lineage import History, Lineage
 from wukong.backup.manifest import Backup
+from wukong.backup.saved_files import files_of_slot
 from wukong.backup.times import format_time
 from wukong.channel.messages.deletion.retention import first_seq
 from wukong.channel.messages.messages import is_erased, last_seq
@@ -73,6 +74,11 @@ async def restore_channel(
         # A message can return as erased first, and then get its content from the backup. It counts once.
         restored = run.restored + min(from_backup, max(count - overlap, 0))
         erased = _locate_erased(history, newest_messages(state, part, first, last))
+        sent = (each for each in files_of_slot(state) if each.message_seq)
+        await run.files.find_missing(
+            each for each in sent if (each.channel_id, each.channel_type) == (channel.id, kind)
+        )
+    await run.files.upload()
     present = max(count - overlap - from_backup - len(recalled_seqs), 0)
     problems = [*missing, *run.shortfalls.lines(), *run.faults, *erased, *_name_recalled(recalled_seqs)]
     lines = [summarize(channel_name(kind, channel_id), restored, present, before.policy)]
@@ -101,11 +107,12 @@ async def restore_channel(
         "recalled_seqs": recalled_seqs,
         "policy": before.policy,
         "problems": problems,
+        "files": run.files.to_json(),
     }
     # Most channels have messages that were removed on purpose. Those are a failure only if nothing else was found.
     is_incomplete = missing or run.faults or run.shortfalls.by_reason.keys() - {Reason.POLICY, Reason.BEFORE_BACKUPS}
-    has_failed = is_incomplete or (problems and not restored)
-    return Result(value, "\n".join(lines + problems), EXIT_REFUSED if has_failed else 0)
+    has_failed = is_incomplete or run.files.is_incomplete or (problems and not (restored or run.files.has_restored))
+    return Result(value, "\n".join(lines + problems + run.files.lines()), EXIT_REFUSED if has_failed else 0)
 
 
 async def _send(

@@ -15,6 +15,7 @@ from wukong.api.monitoring.status import ClusterStatus
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup, verify
 from wukong.backup.prune import delete_backups, plan_pruning
+from wukong.backup.saved_files import verify_files
 from wukong.channel.schema.formats import BACKUP_COPY_FORMAT
 from wukong.cli.backup import restic
 from wukong.cli.backup.take import take_backup
@@ -78,12 +79,16 @@ class Job:
 
     async def _back_up(self, *, is_incremental: bool) -> None:
         backup, result = await take_backup(self._admin, self._directory, is_incremental=is_incremental)
-        if faults := verify([backup]):
+        if faults := verify([backup]) or verify_files(backup, lambda done, total: None, skips_linked=True):
             # Otherwise it would count as a backup to keep, and make a good one expire.
             delete_backups([backup.path])
             raise DataError(f"the new backup was damaged on the disk, and is deleted: {faults[0]}")
         self._taken = backup
         self.lines.append(result.text)
+        # The backup counts nevertheless: it has the messages, and the next incremental one fetches what it lacks.
+        with self._step("the backup of the files"):
+            if result.exit_status:
+                raise DataError("some are lacking, as described above")
 
     def _prune(self, lineage: Lineage, keep: str) -> None:
         if not keep.strip().isdecimal() or not int(keep):

@@ -1,6 +1,7 @@
 """`wukong restore --data-dir`: creates the data directories of a new cluster from backups."""
 
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -11,9 +12,10 @@ from wukong.backup.restore import Target, check_empty, check_ids, restored_forma
 from wukong.backup.restore import restore as write
 from wukong.backup.restore_point import RestorePoint, choose_point
 from wukong.backup.times import format_time
+from wukong.cli.backup.new_store import NewStore
 from wukong.cli.backup.plan import make_plan
 from wukong.cli.backup.shared import read_time, show_progress
-from wukong.cli.common.output import Result, os_errors_at, print_result
+from wukong.cli.common.output import EXIT_REFUSED, Result, os_errors_at, print_result
 from wukong.errors import DataError
 from wukong.store.datadir import random_id
 
@@ -25,7 +27,9 @@ def restore_nodes(
     nodes: str,
     cluster_id: str,
     until: str | None,
+    files_dir: Path | None,
     *,
+    is_without_files: bool,
     is_dry_run: bool,
     as_json: bool,
 ) -> Result:
@@ -50,11 +54,16 @@ def restore_nodes(
         )
     for directory in data_dir:
         check_empty(directory)
+        if files_dir and files_dir.resolve().is_relative_to(directory.resolve()):
+            raise typer.BadParameter("--files-dir is within --data-dir; choose a directory beside it")
     lineage, point = choose_point(path, time)
     if cluster_id:
         _check_cluster_id(lineage, cluster, point)
+    store = NewStore(lineage, point, f"{cluster:x}", files_dir, is_left_out=is_without_files)
+    if not is_dry_run:
+        store.check_choice()
     plan = make_plan(lineage, point)
-    text = (f"--until was read as {time.description}.\n" if time else "") + plan.text
+    text = (f"--until was read as {time.description}.\n" if time else "") + plan.text + store.plan()
     value = {
         "from": str(point.backup.path),
         "at_ms": point.at_ms,
@@ -68,13 +77,16 @@ def restore_nodes(
         sys.stderr.write(text)
     else:
         print_result(Result(None, text), as_json=False)
-    formation, created = restored_formation(cluster, members, point.identity), []
+    formation = restored_formation(cluster, members, point.identity)
+    created: list[dict[str, Any]] = []
     for node, directory in zip(node_id, data_dir, strict=True):
         with show_progress(f"restoring node {node}") as on_progress, os_errors_at(directory):
-            write(point, Target(node, directory), formation, on_progress)
+            fill = None if created else partial(store.fill, on_progress.show_files)
+            write(point, Target(node, directory), formation, on_progress, fill)
         created.append({"node": node, "data_dir": str(directory), "disk": f"{dict(formation.members)[node]:x}"})
-    value |= {"cluster": f"{cluster:x}", "nodes": created}
-    return Result(value, _next_steps(point, cluster, members, created))
+    value |= {"cluster": f"{cluster:x}", "nodes": created, "files": store.to_json()}
+    lines = [_next_steps(point, cluster, members, created), *store.next_steps()]
+    return Result(value, "\n".join(lines), EXIT_REFUSED if store.has_lost_files else 0)
 
 
 def _check_cluster_id(lineage: Lineage, cluster: int, point: RestorePoint) -> None:

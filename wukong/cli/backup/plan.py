@@ -21,6 +21,7 @@ _CHANNELS_LIMIT_COUNT: Final = 20
 _DESCRIPTIONS: Final[dict[Kind, str]] = {
     "erasure": "erased the messages of {who}{where}",
     "erased_message": "erased message {number}{where}, by {who}",
+    "deleted_file": "deleted the file {file}",
     "forgotten": "forgot {who}",
     "ban": "banned {who}",
     "mute": "muted {who}{where}",
@@ -69,13 +70,15 @@ def make_plan(lineage: Lineage, point: RestorePoint) -> Result:
 
 def _list_changes(changes: list[tuple[Change, Details]], later: LaterChanges) -> list[str]:
     lines, counts = [], Counter[Kind]()
-    for (kind, uid, channel, number), (at_ms, until_ms) in changes:
+    for (kind, uid, channel, number, file), (at_ms, until_ms) in changes:
         counts[kind] += 1
         if counts[kind] > _LINES_LIMIT_COUNT:
             continue
         place = channel_name(channel.type, channel.id) if channel else ""
         who = f"user {printable(uid)}" if uid else place
-        text = _DESCRIPTIONS[kind].format(who=who, where=f" in {place}" if place else "", number=number)
+        text = _DESCRIPTIONS[kind].format(
+            who=who, where=f" in {place}" if place else "", number=number, file=printable(file)
+        )
         if kind == "ban" and channel and channel.type == PERSON:
             text += " with /channel/info"
         if kind == "erasure" and not channel:
@@ -119,6 +122,8 @@ def _to_json(change: Change, details: Details, later: LaterChanges) -> dict[str,
     elif change.kind == "erasure":
         channels = sorted(later.erased_channels.get(change.uid, ()))
         value["channels"] = [{"channel_id": each.id, "channel_type": each.type} for each in channels]
+    if change.file:
+        value["file"] = change.file
     if details.until_ms:
         value["until_ms"] = details.until_ms
     if change.kind in ("erased_message", "logout"):

@@ -61,7 +61,9 @@ class Repository:
         # Removes only stale locks, such as that of a job that was killed.
         self._run("unlock")
         tags = f"{_TAG},{self._installation_tag},{self._cluster_tag}"
-        self._run("backup", ".", "--host", _HOST, "--tag", tags, *(f"--exclude={each}" for each in _EXCLUDED))
+        # Each new hard link changes a file's ctime, for which restic would read it again in every backup that has it.
+        options = "--ignore-ctime", *(f"--exclude={each}" for each in _EXCLUDED)
+        self._run("backup", ".", "--host", _HOST, "--tag", tags, *options)
 
     def sort_out(self, installations: set[str], backup_names: set[str]) -> list[Snapshot]:
         """After a copy, correct the tags of earlier snapshots. Returns all snapshots of the job, oldest first.

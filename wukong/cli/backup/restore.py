@@ -35,6 +35,17 @@ def restore(
     nodes: Annotated[
         str, typer.Option("--nodes", help="All nodes of the new cluster, like 1,2,3, if this run restores only some.")
     ] = "",
+    files_dir: Annotated[
+        Path | None,
+        typer.Option(
+            "--files-dir",
+            help="Empty directory that becomes wukong.files.dir. The runs of one restore may share it.",
+            parser=options.path,
+        ),
+    ] = None,
+    without_files: Annotated[
+        bool, typer.Option("--without-files", help="Restore no files: the new cluster adopts the old directory.")
+    ] = False,
     until: Annotated[
         str | None,
         typer.Option(
@@ -81,6 +92,8 @@ def restore(
 
     Example: wukong restore /backups --data-dir /data --node-id 1001
 
+    With the users' files: wukong restore /backups --data-dir /data --files-dir /files
+
     Only the plan: wukong restore /backups --dry-run
 
     As it was at a time: wukong restore /backups --data-dir /data --until "2026-03-01 14:05:30 UTC"
@@ -105,10 +118,23 @@ def restore(
         raise typer.BadParameter(
             "give --data-dir for a new node, or --channel or --deleted-since for messages of a running cluster"
         )
+    if (files_dir and without_files) or (is_for_running_cluster and (files_dir or without_files)):
+        raise typer.BadParameter("give either --files-dir or --without-files, and only with --data-dir")
     if not is_for_running_cluster:
         from wukong.cli.backup.new_cluster import restore_nodes
 
-        return restore_nodes(path, data_dir, node_id, nodes, cluster_id, until, is_dry_run=dry_run, as_json=as_json)
+        return restore_nodes(
+            path,
+            data_dir,
+            node_id,
+            nodes,
+            cluster_id,
+            until,
+            files_dir,
+            is_without_files=without_files,
+            is_dry_run=dry_run,
+            as_json=as_json,
+        )
     from wukong.cli.backup.channel import restore_channel
     from wukong.cli.backup.restore_client import run_restore
     from wukong.cli.backup.undelete import restore_deleted

@@ -1,19 +1,23 @@
 """Arguments, output and the progress line that `wukong backup` and `wukong restore` share."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 from rich.filesize import decimal
 
 from wukong.backup.times import ParsedTime, parse_time
 from wukong.cli.common import options
-from wukong.cli.common.progress import progress
+from wukong.cli.common.output import format_count
+from wukong.cli.common.progress import ProgressCallback, progress
 
 if TYPE_CHECKING:
     from wukong.backup.manifest import Backup
+    from wukong.backup.saved_files import SavedFile
+
+_EXAMPLES_COUNT: Final = 5
 
 BackupPath = Annotated[
     Path,
@@ -31,7 +35,7 @@ def read_time(option: str, text: str) -> ParsedTime:
 
 def backup_json(backup: "Backup") -> dict[str, Any]:
     """Describe a backup for --json."""
-    manifest = backup.manifest
+    manifest, files = backup.manifest, backup.manifest.files
     return {
         "name": backup.path.name,
         "path": str(backup.path),
@@ -47,21 +51,39 @@ def backup_json(backup: "Backup") -> dict[str, Any]:
         "pairs": manifest.pairs,
         "bytes": manifest.bytes,
         "size_bytes": manifest.size_bytes,
+        "files": files and {"store": files.store, "count": files.count, "bytes": files.bytes, "lacking": files.lacking},
     }
 
 
+def name_files(files: Sequence["SavedFile"]) -> str:
+    """Count files, and name the messages of the first ones. Their ids are secrets."""
+    sent = [each for each in files if each.message_seq]
+    names = [
+        f"{options.channel_name(each.channel_type, each.channel_id)} seq {each.message_seq}"
+        for each in sent[:_EXAMPLES_COUNT]
+    ]
+    examples = ", ".join(names + ["..."] * (len(files) > len(names)))
+    return format_count(len(files), "file") + (f" ({examples})" if names else "")
+
+
+class ProgressLine:
+    """The progress of a backup, its verification or a restore."""
+
+    def __init__(self, description: str, update: ProgressCallback) -> None:
+        self._description, self._update = description, update
+        self._total_bytes = 0
+
+    def __call__(self, slots: int, size: int) -> None:
+        """Show the number of finished slots. size: the bytes of a step."""
+        self._total_bytes += size
+        self._update(f"{self._description}: {slots} slots, {decimal(self._total_bytes)}")
+
+    def show_files(self, done: int, total: int) -> None:
+        self._update(f"{self._description}: {done:,} of {total:,} files", done, total)
+
+
 @contextmanager
-def show_progress(description: str) -> Iterator[Callable[[int, int], None]]:
-    """Show the progress of a backup, its verification or a restore; yields the callback that updates it.
-
-    The callback takes the number of finished slots and the bytes of a step.
-    """
-    total = 0
-
-    def on_progress(slots: int, size: int) -> None:
-        nonlocal total
-        total += size
-        update(f"{description}: {slots} slots, {decimal(total)}")
-
+def show_progress(description: str) -> Iterator[ProgressLine]:
+    """Show a progress line while the block runs."""
     with progress(is_verbose=False) as update:
-        yield on_progress
+        yield ProgressLine(description, update)

@@ -38,6 +38,7 @@ from wukong.channel.schema.ids import ChannelId, slot_of
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
+from wukong.cli.backup.file_revival import FileRevival
 from wukong.cli.backup.restore_client import RestoreClient
 from wukong.cli.backup.shortfalls import Reason, Shortfalls
 from wukong.cli.common.output import EXIT_REFUSED, Result, format_count, interruptible
@@ -93,6 +94,8 @@ class Undeletion:
         self._shown_at = time.monotonic()
         self.restored = self.empty = self.present = self.channels = 0
         self.shortfalls = Shortfalls(shlex.quote(str(history.branch.newest.path.parent)))
+        self.files = FileRevival(admin, history.branch.newest.path.parent, progress)
+        """Has the files that the restored messages lack. The caller uploads them."""
         self.faults: list[str] = []
         """The problem of each slot whose backups cannot be read."""
 
@@ -123,6 +126,9 @@ class Undeletion:
                 channel = ChannelId(trimmed.channel_type, trimmed.channel_id)
                 for batch in message_batches(self._restorable_messages(channel, trimmed, deletions)):
                     await self._enqueue(channel, batch, trimmed.trim_count)
+            if deletions is not None and not self._is_dry_run:
+                await self._flush()
+                await self.files.find_missing(deletions.files())
 
     async def _trimmed_channels(self) -> AsyncIterator[TrimmedShape]:
         """Yield the selected channels of the present slot in which the cluster has deleted messages."""
@@ -235,6 +241,7 @@ async def restore_deleted(
     run = Undeletion(admin, history, selection, progress, is_dry_run=is_dry_run, with_unverified=with_unverified)
     progress(f"Looking for messages that were deleted since {since.description}")
     await run.run()
+    await run.files.upload()
     problems = run.shortfalls.lines() + run.faults
     lines = [
         f"{'Would restore' if is_dry_run else 'Restored'} {format_count(run.restored, 'message')} in "
@@ -255,8 +262,10 @@ async def restore_deleted(
         "channels": run.channels,
         "not_restored": run.shortfalls.to_json(),
         "faults": run.faults,
+        "files": run.files.to_json(),
     }
-    return Result(value, "\n".join(lines + problems), EXIT_REFUSED if problems else 0)
+    text = "\n".join(lines + problems + run.files.lines())
+    return Result(value, text, EXIT_REFUSED if problems or run.files.is_incomplete else 0)
 
 
 async def _own_history(admin: RestoreClient, path: Path) -> History:

@@ -1,0 +1,115 @@
+"""The users' files in a backup: their list, their copies, and the checks of both.
+
+    DIR/<time>/files.jsonl       a line for each file, with its checksum
+    DIR/<time>/files/003/<id>    its bytes, in a folder for each slot
+
+The manifest has only the totals and the list's checksum, because commands read all manifests of a directory. A file
+never changes and its id is random, so a copy in any backup serves every restore.
+"""
+
+import hashlib
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Annotated, Final
+
+import msgspec
+
+from wukong.backup.manifest import Backup
+from wukong.backup.slot_file import DAMAGE_ADVICE
+from wukong.channel.messages.files.ids import ID_PATTERN, slot_of_file
+from wukong.channel.messages.files.rows import COMPLETE_STATES, FileRow, files_after
+from wukong.channel.schema.row_keys import channel_of_part
+from wukong.channel.state import State
+
+FILE_LIST: Final = "files.jsonl"
+FILES_FOLDER: Final = "files"
+_PAGE_ROWS: Final = 500
+_NAMED_FAULTS_COUNT: Final = 20
+_COMPLETE_NAMES: Final = frozenset(each.name.lower() for each in COMPLETE_STATES)
+
+FileProgress = Callable[[int, int], None]
+"""(number of completed files, number of all)"""
+
+
+class SavedFile(msgspec.Struct, frozen=True, gc=False):
+    """A file as /file/list describes it, with the checksum of its copy. Field names are part of the format."""
+
+    id: Annotated[str, msgspec.Meta(pattern=f"^{ID_PATTERN}$")]
+    state: str = ""
+    channel_id: str = ""
+    channel_type: int = 0
+    message_seq: int = 0
+    size: int = 0
+    type: str = ""
+    sha256: str = ""
+    """Empty if the backup should have the file, but lacks it."""
+
+    @classmethod
+    def from_row(cls, file_id: str, row: FileRow) -> "SavedFile":
+        channel = channel_of_part(row.part)
+        return cls(file_id, row.state.name.lower(), channel.id, channel.type, row.seq, row.size_bytes, row.media_type)
+
+    @property
+    def is_required(self) -> bool:
+        """Whether the store must have its bytes: it is unsent, live or released."""
+        return self.state in _COMPLETE_NAMES
+
+    def path_in(self, backup_folder: Path) -> Path:
+        return backup_folder / f"{FILES_FOLDER}/{slot_of_file(self.id):03d}/{self.id}"
+
+
+_decode_line: Final = msgspec.json.Decoder(SavedFile).decode
+
+
+def read_file_list(backup: Backup) -> Iterator[SavedFile]:
+    """Yield the files of a backup's list, as far as it can be read.
+
+    Each line is checked against its copy when that is used. So a damaged line costs one file, and not all."""
+    if backup.manifest.files and backup.manifest.files.digest:
+        with suppress(OSError), (backup.path / FILE_LIST).open("rb") as lines:
+            for line in lines:
+                try:
+                    yield _decode_line(line)
+                except (msgspec.MsgspecError, UnicodeDecodeError):
+                    continue
+
+
+def files_of_slot(state: State) -> Iterator[SavedFile]:
+    """Yield the files that a slot's rows have, in every state."""
+    after = ""
+    while page := files_after(state, after, limit=_PAGE_ROWS):
+        yield from (SavedFile.from_row(*each) for each in page)
+        after = page[-1][0]
+
+
+def read_checksum(path: Path) -> str | None:
+    """The SHA-256 of a file on disk; None if it cannot be read. Blocks."""
+    try:
+        with path.open("rb") as file:
+            return hashlib.file_digest(file, "sha256").hexdigest()
+    except OSError:
+        return None
+
+
+def verify_files(backup: Backup, progress: FileProgress, *, skips_linked: bool = False) -> list[str]:
+    """Read a backup's list and copies, and return one text per problem. Blocks.
+
+    skips_linked: leave out the copies that earlier backups share, which a new backup has just checked."""
+    part = backup.manifest.files
+    if part is None or not part.digest:
+        return []
+    problems, damaged_count = [], 0
+    if read_checksum(backup.path / FILE_LIST) != part.digest:
+        problems.append(f"{backup.path / FILE_LIST} is missing or damaged. {DAMAGE_ADVICE}")
+    for number, saved in enumerate((each for each in read_file_list(backup) if each.sha256), 1):
+        path = saved.path_in(backup.path)
+        is_skipped = skips_linked and path.exists() and path.stat().st_nlink > 1
+        if not is_skipped and read_checksum(path) != saved.sha256:
+            damaged_count += 1
+            if damaged_count <= _NAMED_FAULTS_COUNT:
+                problems.append(f"{path} is missing or damaged. Take a full backup, which fetches it again")
+        progress(number, part.count)
+    if damaged_count > _NAMED_FAULTS_COUNT:
+        problems.append(f"{backup.path} has {damaged_count - _NAMED_FAULTS_COUNT:,} more such files")
+    return problems
