@@ -100,3 +100,14 @@ async def test_a_request_with_an_unreadable_stream_restores_none_of_its_batches(
     ]
     assert "not messages of a backup" in await api.refused("/restore/undelete", {"batches": batches})
     assert api.stack.messages(GROUP) == []
+
+
+async def test_a_file_is_missing_only_for_the_message_that_names_it(api: Api) -> None:
+    file_id = "wkfile" + "0" * 36
+    for payload in (file_id.encode(), b"a text"):
+        await api.stack.execute("g", SendMessage(GROUP, False, "alice", payload, "", trusted=True))
+    files = [
+        {"file": file_id, "channel_id": "g", "channel_type": 2, "message_seq": seq} for seq in (0, 1, 2, 2**64 - 1)
+    ]
+    assert await api.post("/restore/files", {"files": files}) == {"missing": [file_id]}
+    assert (await api.call("POST", "/restore/files", {"files": files * 26})).status == 400

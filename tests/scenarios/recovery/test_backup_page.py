@@ -8,12 +8,14 @@ import subprocess
 import sys
 import time
 import urllib.request
+from base64 import b64decode
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.support.debian import program
+from tests.support.files import file_settings
 from tests.support.pages import blocks_of
 from tests.support.server import ROOT, ServerProcess
 from wukong.backup.times import format_time
@@ -25,12 +27,21 @@ SECTIONS = dict(each.split("\n", 1) for each in (ROOT / "docs/backup.md").read_t
 CHATS = ({"channel_id": "lunch", "channel_type": 2}, {"channel_id": "bob", "channel_type": 1})
 
 
+def with_file(payload: bytes) -> bytes:
+    if not payload.startswith(b"http"):
+        return payload
+    with urllib.request.urlopen(payload.decode()) as answer:
+        return answer.read()
+
+
 class Site:
     """A server with two chats, and a backup from before their last messages."""
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.variables = folder, {}
-        self.node = ServerProcess(folder / "node", {"managerToken": TOKEN, "wukong": {"slotCount": 2}})
+        self.node = ServerProcess(
+            folder / "node", {"managerToken": TOKEN, "wukong": {"slotCount": 2, "files": file_settings()}}
+        )
         (folder / "backups").mkdir()
         (folder / "wukong").write_text(f'#!/bin/sh\nexec {sys.executable} -P -m wukong "$@"\n')
         (folder / "wukong").chmod(0o755)
@@ -50,11 +61,15 @@ class Site:
 
     def send(self) -> None:
         for chat in CHATS:
-            self.post("/message/send", chat | {"from_uid": "alice", "payload": list(b"%d" % time.time_ns())})
+            data = b"%d" % time.time_ns()
+            target = self.post("/file/upload", chat | {"from_uid": "alice", "name": "time", "size": len(data)})
+            urllib.request.urlopen(urllib.request.Request(target["uploadUrl"], data, method="PUT")).close()
+            self.post("/message/send", chat | {"from_uid": "alice", "payload": list(target["url"].encode())})
 
-    def payloads(self) -> list[str]:
+    def payloads(self) -> list[bytes]:
+        """The messages, each with its file in place of the address."""
         pages = (self.post("/channel/messagesync", chat | {"login_uid": "alice", "limit": 10}) for chat in CHATS)
-        return [each["payload"] for page in pages for each in page["messages"]]
+        return [with_file(b64decode(each["payload"])) for page in pages for each in page["messages"]]
 
     def shell(self, text: str, *, succeeds: bool = True) -> str:
         environment = {
@@ -63,6 +78,7 @@ class Site:
             "PATH": f"{self.folder}:{os.environ['PATH']}",
             "PYTHONPATH": str(ROOT),
             "DATA": str(self.node.data_dir),
+            "FILES": str(self.node.directory / "files"),
             "WUKONG_API": self.node.http_url,
             "WUKONG_TOKEN": TOKEN,
         }
