@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from wukong.channel.cluster.last_backup import last_backup_ms
 
 from tests.cli.backup.test_download import CHAT, Server
 from tests.support.backups import write_logs
@@ -18,6 +17,7 @@ from tests.support.stack import NODE_ID, Stack
 from wukong.api.files.ownership import Identity
 from wukong.backup.manifest import Backup, list_backups, verify
 from wukong.backup.saved_files import FILE_LIST, read_file_list, verify_files
+from wukong.channel.cluster.last_backup import last_backup_ms
 from wukong.channel.commands import (
     BeginUpload,
     Command,
