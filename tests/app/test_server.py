@@ -4,6 +4,7 @@ import asyncio
 import errno
 import os
 from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -11,6 +12,8 @@ from typing import Any
 import pytest
 from aiohttp import ClientSession
 
+from tests.support.ports import free_port
+from tests.support.waiting import until
 from tests.support.wire import Client, Kind, LoginRefused
 from wukong.api.http.server import ApiServer
 from wukong.app.server import Server
@@ -271,3 +274,17 @@ async def test_a_proxy_in_the_environment_gets_one_line_without_its_password(
     await server.stop()
     [line] = [line for line in caplog.messages if "HTTP_PROXY" in line]
     assert "https_proxy" in line and "hidden" not in line
+
+
+async def test_a_second_server_without_a_configuration_starts_without_files(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    address = f"127.0.0.1:{free_port()}"
+    async with AsyncExitStack() as running:
+        for name in ("first", "second"):
+            server = Server(config_of(tmp_path / name, WK_WUKONG_FILES_ADDR=address))
+            await server.start()
+            running.push_async_callback(server.stop)
+        await until((tmp_path / "first-files/owner").exists)
+    assert sum(message.startswith("files are off") for message in caplog.messages) == 1
+    assert not (tmp_path / "second-files").exists()

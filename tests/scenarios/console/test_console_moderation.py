@@ -1,5 +1,6 @@
 """Moderation in a real browser: a message is reported and deleted, and its sender is banned and muted."""
 
+import base64
 import json
 import re
 from collections.abc import Callable
@@ -11,9 +12,12 @@ from playwright.async_api import Browser, expect
 
 from tests.scenarios.console_page import TOKEN, log_in, open_page
 from tests.support.browser import visiting
+from tests.support.files import download, file_settings, send_file, upload
 from tests.support.http import Api
-from tests.support.server import ServerProcess, free_ports
+from tests.support.server import ROOT, ServerProcess, free_ports
 from wukong.client import connect
+
+PICTURE = (ROOT / "docs/images/demo-light-1280.png").read_bytes()
 
 
 async def test_a_moderator_deletes_a_reported_message_and_restricts_its_sender_under_their_own_name(
@@ -142,6 +146,62 @@ async def test_a_moderator_sees_all_that_recipients_saw_and_loads_an_address_onl
             await expect(opened.get_by_text("a picture")).to_be_visible()
             assert (referrers, await opened.evaluate("() => window.opener")) == ([None], None)
             assert visit.complaints == []
+
+
+async def test_a_moderator_sees_a_reported_picture_on_request_also_after_its_recall_or_an_edit(
+    own_server: Callable[..., ServerProcess], browser: Browser
+) -> None:
+    (port,) = free_ports(1)
+    manager = {"on": True, "addr": f"127.0.0.1:{port}"}
+    server = own_server(
+        managerToken=TOKEN, manager=manager, auth={"moderators": ["mia:pw"]}, wukong={"files": file_settings()}
+    )
+    server.start()
+    async with aiohttp.ClientSession(headers={"token": TOKEN}) as session, visiting(browser, size=(390, 844)) as visit:
+        api, page = Api(server.http_url, session), visit.page
+        for name in ("recalled", "edited", "linked", "document"):
+            await api.create(name, ["troll", "alice"])
+        recalled, first = await send_file(api, "troll", "recalled", PICTURE)
+        edited, second = await send_file(api, "troll", "edited", PICTURE)
+        unreported, _ = await send_file(api, "alice", "recalled", PICTURE)
+        await api.send("troll", "linked", json.dumps({"type": 2, "url": unreported}).encode())
+        document = await upload(api, "troll", "document", b"<script>alert(1)</script>", "page.html")
+        await api.send("troll", "document", json.dumps({"type": 8, "url": document}).encode())
+        for name in ("recalled", "edited", "linked", "document"):
+            await api.post("/message/report", {"uid": "alice", "channel_id": name, "message_seq": 1})
+        epoch = (await api.get("/file/status"))["epoch"]
+        change = {"payload": base64.b64encode(b"harmless").decode(), "version": "0", "epoch": epoch, "request_id": "1"}
+        for call, name, sent in (("recall", "recalled", first), ("edit", "edited", second)):
+            body = {"channel_id": name, "channel_type": 2, "message_id": sent["message_idstr"], **change}
+            await api.post("/user/call", {"uid": "troll", "call": call, "body": body})
+        assert (await download(recalled), await download(edited)) == (404, 404)
+
+        requests: list[str] = []
+        page.on("request", lambda request: requests.append(request.url))
+        await page.goto(f"http://127.0.0.1:{port}/web/")
+        await page.get_by_role("button", name="Log in with an account").click()
+        await page.get_by_label("Name").fill("mia")
+        await page.get_by_label("Password").fill("pw")
+        await page.keyboard.press("Enter")
+        await expect(page.get_by_role("link", name="Download")).to_have_count(4)
+        await expect(page.get_by_role("button", name="Show picture")).to_have_count(3)
+        assert [url for url in requests if "wkfile" in url] == []
+        for name in ("recalled", "edited"):
+            report = page.get_by_role("article", name=f"Message 1 in {name}")
+            await report.get_by_role("button", name="Show picture").click()
+            await expect(report.get_by_alt_text("The reported picture")).to_have_js_property("naturalWidth", 1280)
+        assert not await visit.is_wider_than_the_screen()
+        assert await visit.faults_of_accessibility() == []
+        await report.get_by_role("button", name="Hide picture").click()
+        await expect(report.locator("img")).to_have_count(0)
+        async with page.expect_download() as saving:
+            await page.get_by_role("article", name="Message 1 in document").get_by_role("link", name="Download").click()
+        saved = await (await saving.value).path()
+        assert saved.read_bytes() == b"<script>alert(1)</script>"
+        assert visit.complaints == []
+        await page.get_by_role("article", name="Message 1 in linked").get_by_role("button", name="Show picture").click()
+        await expect(page.get_by_text("It cannot be shown")).to_be_visible()
+        assert [url for url in requests if not url.startswith(f"http://127.0.0.1:{port}/")] == []
 
 
 async def test_a_visitor_whose_uid_has_control_characters_is_banned_and_muted_by_that_exact_uid(
