@@ -322,7 +322,228 @@ img {
 `;
 
 // src/elements/styles/bubble.css
-var bubble_default = '/* The bubble of a message and its contents. */\n.bubble {\n  display: flow-root;\n  padding: 7px 12px;\n  /* Stacked accents would otherwise cover other messages. */\n  overflow: clip;\n  border-radius: var(--_radius);\n  background: var(--_paper);\n  color: var(--_ink);\n  line-height: 21px;\n  overflow-wrap: anywhere;\n}\n/* Very wide letters or narrow columns make even a folded text too high to scroll past. */\n.bubble.long {\n  max-height: 7000px;\n  overflow: hidden auto;\n}\n.first.own .bubble {\n  border-start-end-radius: calc(var(--_radius) * 0.3);\n}\n.first:not(.own) .bubble {\n  border-start-start-radius: calc(var(--_radius) * 0.3);\n}\n.bubble :focus-visible {\n  outline-color: var(--_link);\n  outline-offset: 1px;\n}\n.words {\n  white-space: pre-wrap;\n}\n.words a[href] {\n  color: var(--_link);\n  text-underline-offset: 2px;\n}\n/* As a box of its own, it has no underline and stays apart from the text that the sender has chosen. */\n.host {\n  display: inline-block;\n  color: var(--_soft-ink);\n  font-size: 12px;\n}\n.absent {\n  color: var(--_soft-ink);\n}\n.absent:not(:lang(zh)) {\n  font-style: italic;\n}\n.mention {\n  color: var(--_link);\n  font-weight: 600;\n}\n.streaming:not(.markdown:has(*))::after,\n.streaming > :is(p, .headline):last-child::after,\n.streaming > blockquote:last-child > p:last-child::after,\n.streaming > :is(ul, ol):last-child > :last-child > p:last-child::after {\n  content: "";\n  display: inline-block;\n  width: 7px;\n  height: 14px;\n  margin-inline-start: 3px;\n  border-radius: 2px;\n  background: var(--_link);\n  vertical-align: -2px;\n}\n.meta {\n  --_icon-size: 14px;\n  display: flex;\n  float: inline-end;\n  align-items: center;\n  gap: 3px;\n  margin-block: 6px -3px;\n  margin-inline: 10px -2px;\n  color: var(--_soft-ink);\n  font-size: 11px;\n  line-height: 16px;\n  user-select: none;\n}\n.note .meta {\n  display: inline-flex;\n  float: none;\n  margin-block: 0;\n}\n.quote,\n.file {\n  margin: 3px 0 5px;\n  border-radius: calc(var(--_radius) * 0.4);\n  background: var(--_inset);\n  font-size: 13px;\n}\n.quote {\n  display: grid;\n  width: 100%;\n  padding: 4px 10px;\n  border-inline-start: 3px solid var(--_link);\n  line-height: 18px;\n}\n.quote strong {\n  color: var(--_link);\n  font-size: 12px;\n}\n.file {\n  --_icon-size: 24px;\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  min-width: 160px;\n  padding: 8px 12px 8px 10px;\n  color: inherit;\n  text-decoration: none;\n}\n.file .icon {\n  color: var(--_link);\n}\n.file small {\n  color: var(--_soft-ink);\n}\n.file + .meta {\n  margin-top: 0;\n}\n.picture {\n  margin: 0 -9px 5px;\n}\n.picture:first-child {\n  margin-top: -4px;\n}\n.picture:has(+ .meta) {\n  margin-bottom: -4px;\n}\n.preview {\n  position: relative;\n  display: block;\n  max-width: 100%;\n  overflow: clip;\n  border-radius: calc(var(--_radius) - 3px);\n  background: var(--_inset);\n}\n.picture + .meta {\n  position: absolute;\n  inset-inline-end: 9px;\n  bottom: 9px;\n  margin: 0;\n  padding: 1px 7px;\n  border-radius: 9px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\nprogress {\n  display: block;\n  width: 100%;\n  height: 4px;\n  margin-top: 8px;\n  overflow: clip;\n  border: 0;\n  border-radius: 2px;\n  background: var(--_inset);\n  appearance: none;\n}\n::-webkit-progress-bar {\n  background: none;\n}\n::-webkit-progress-value {\n  background: var(--_link);\n}\n::-moz-progress-bar {\n  background: var(--_link);\n}\ndialog {\n  --_link: #fff;\n  width: 100%;\n  max-width: none;\n  height: 100%;\n  max-height: none;\n  border: 0;\n  background: rgb(0 0 0 / 88%);\n  cursor: zoom-out;\n  -webkit-touch-callout: default;\n}\ndialog img {\n  object-fit: scale-down;\n}\ndialog .round {\n  position: absolute;\n  inset-inline-end: 12px;\n  top: 12px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\n';
+var bubble_default = `/* The bubble of a message and its contents. */
+.bubble {
+  display: flow-root;
+  padding: 7px 12px;
+  /* Stacked accents would otherwise cover other messages. */
+  overflow: clip;
+  border-radius: var(--_radius);
+  background: var(--_paper);
+  color: var(--_ink);
+  line-height: 21px;
+  overflow-wrap: anywhere;
+}
+/* Very wide letters or narrow columns make even a folded text too high to scroll past. */
+.bubble.long {
+  max-height: 7000px;
+  overflow: hidden auto;
+}
+.first.own .bubble {
+  border-start-end-radius: calc(var(--_radius) * 0.3);
+}
+.first:not(.own) .bubble {
+  border-start-start-radius: calc(var(--_radius) * 0.3);
+}
+.bubble :focus-visible {
+  outline-color: var(--_link);
+  outline-offset: 1px;
+}
+.words {
+  white-space: pre-wrap;
+}
+.words a[href] {
+  color: var(--_link);
+  text-underline-offset: 2px;
+}
+/* As a box of its own, it has no underline and stays apart from the text that the sender has chosen. */
+.host {
+  display: inline-block;
+  color: var(--_soft-ink);
+  font-size: 12px;
+}
+.absent {
+  color: var(--_soft-ink);
+}
+.absent:not(:lang(zh)) {
+  font-style: italic;
+}
+.mention {
+  color: var(--_link);
+  font-weight: 600;
+}
+.streaming:not(.markdown:has(*))::after,
+.streaming > :is(p, .headline):last-child::after,
+.streaming > blockquote:last-child > p:last-child::after,
+.streaming > :is(ul, ol):last-child > :last-child > p:last-child::after {
+  content: "";
+  display: inline-block;
+  width: 7px;
+  height: 14px;
+  margin-inline-start: 3px;
+  border-radius: 2px;
+  background: var(--_link);
+  vertical-align: -2px;
+}
+.meta {
+  --_icon-size: 14px;
+  display: flex;
+  float: inline-end;
+  align-items: center;
+  gap: 3px;
+  margin-block: 6px -3px;
+  margin-inline: 10px -2px;
+  color: var(--_soft-ink);
+  font-size: 11px;
+  line-height: 16px;
+  user-select: none;
+}
+.note .meta {
+  display: inline-flex;
+  float: none;
+  margin-block: 0;
+}
+.quote,
+.file {
+  margin: 3px 0 5px;
+  border-radius: calc(var(--_radius) * 0.4);
+  background: var(--_inset);
+  font-size: 13px;
+}
+.quote {
+  display: grid;
+  width: 100%;
+  padding: 4px 10px;
+  border-inline-start: 3px solid var(--_link);
+  line-height: 18px;
+}
+.quote strong {
+  color: var(--_link);
+  font-size: 12px;
+}
+.file {
+  --_icon-size: 24px;
+  display: flex;
+  align-items: center;
+  gap: 10px;
+  min-width: 160px;
+  padding: 8px 12px 8px 10px;
+  color: inherit;
+  text-decoration: none;
+}
+.file .icon {
+  color: var(--_link);
+}
+.file small {
+  color: var(--_soft-ink);
+}
+.file .title + .icon {
+  --_icon-size: 20px;
+}
+.attachment + .meta {
+  margin-top: 0;
+}
+/* A player's size is final before its file loads. */
+.player {
+  width: 300px;
+  max-width: 100%;
+}
+audio,
+video {
+  display: block;
+  width: 100%;
+  margin: 5px 0;
+}
+audio {
+  height: 40px;
+}
+video {
+  height: 190px;
+  border-radius: calc(var(--_radius) * 0.4);
+  background: #000;
+}
+.load-failure {
+  display: flex;
+  flex-wrap: wrap;
+  align-items: center;
+  justify-content: space-between;
+  gap: 2px 10px;
+  margin-bottom: 5px;
+  color: var(--_soft-ink);
+  font-size: 12px;
+}
+.picture {
+  margin: 0 -9px 5px;
+}
+.picture:first-child {
+  margin-top: -4px;
+}
+.picture:has(+ .meta) {
+  margin-bottom: -4px;
+}
+.preview {
+  position: relative;
+  display: block;
+  max-width: 100%;
+  overflow: clip;
+  border-radius: calc(var(--_radius) - 3px);
+  background: var(--_inset);
+}
+.picture + .meta {
+  position: absolute;
+  inset-inline-end: 9px;
+  bottom: 9px;
+  margin: 0;
+  padding: 1px 7px;
+  border-radius: 9px;
+  background: rgb(0 0 0 / 60%);
+  color: #fff;
+}
+progress {
+  display: block;
+  width: 100%;
+  height: 4px;
+  margin-top: 8px;
+  overflow: clip;
+  border: 0;
+  border-radius: 2px;
+  background: var(--_inset);
+  appearance: none;
+}
+::-webkit-progress-bar {
+  background: none;
+}
+::-webkit-progress-value {
+  background: var(--_link);
+}
+::-moz-progress-bar {
+  background: var(--_link);
+}
+dialog {
+  --_link: #fff;
+  width: 100%;
+  max-width: none;
+  height: 100%;
+  max-height: none;
+  border: 0;
+  background: rgb(0 0 0 / 88%);
+  cursor: zoom-out;
+  -webkit-touch-callout: default;
+}
+dialog img {
+  object-fit: scale-down;
+}
+dialog .round {
+  position: absolute;
+  inset-inline-end: 12px;
+  top: 12px;
+  background: rgb(0 0 0 / 60%);
+  color: #fff;
+}
+dialog a.round {
+  inset-inline-end: 64px;
+}
+`;
 
 // src/elements/styles/composer.css
 var composer_default = '/* The message field, and what stands above it. */\n.composer {\n  position: relative;\n  display: grid;\n  grid-template-columns: minmax(0, 1fr);\n  gap: 8px;\n  padding: 2px 14px 14px;\n}\n.closed:not(:empty) {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: center;\n  padding: 16px;\n  border-top: 1px solid var(--_line);\n  color: var(--_muted);\n  overflow-wrap: anywhere;\n}\n.entry {\n  display: flex;\n  align-items: end;\n  gap: 8px;\n}\n.entry .round {\n  --_icon-size: 20px;\n  width: 40px;\n  height: 40px;\n}\n.attach {\n  margin-inline: -6px -4px;\n}\n.primary {\n  background: var(--_accent);\n  color: var(--_accent-text);\n  outline-offset: 2px;\n}\n.primary[aria-disabled="true"] {\n  background: var(--_bubble);\n  color: var(--_muted);\n}\n.field {\n  display: grid;\n  flex: 1;\n  grid-template-columns: minmax(0, 1fr);\n}\ntextarea,\n.field::after {\n  grid-area: 1 / 1;\n  box-sizing: border-box;\n  max-height: 150px;\n  padding: 8px 16px;\n  border: 1px solid var(--_line);\n  font: inherit;\n  line-height: 22px;\n  white-space: pre-wrap;\n  overflow-wrap: anywhere;\n}\n.field::after {\n  content: attr(data-text) " ";\n  overflow: hidden;\n  visibility: hidden;\n}\ntextarea {\n  border-radius: calc(var(--_radius) * 1.25);\n  background: var(--_raised);\n  color: inherit;\n  resize: none;\n}\ntextarea:focus-visible {\n  outline-width: 1.5px;\n  outline-offset: -1px;\n}\n::placeholder {\n  color: var(--_muted);\n}\n.subject,\n.files li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.subject {\n  padding-block: 6px;\n  background: var(--_accent-bg);\n  color: var(--_accent);\n}\n.files {\n  display: flex;\n  gap: 6px;\n  overflow-x: auto;\n}\n.files li {\n  flex: none;\n  gap: 6px;\n  max-width: 220px;\n  background: var(--_bubble);\n}\n\n/* Safari zooms in on fields with smaller letters. */\n@media (pointer: coarse) {\n  .field {\n    font-size: 16px;\n  }\n}\n';
@@ -1121,6 +1342,7 @@ var ICONS = {
   close: "M5 5l10 10M15 5L5 15",
   copy: "M7.5 7.5h9v9h-9zM4.5 12.5h-1v-9h9v1",
   down: "M4.5 7.5L10 13l5.5-5.5",
+  download: "M10 3.5V13M6 9l4 4 4-4M4 16.5h12",
   edit: "M3.5 16.5l1-4 9-9 3 3-9 9zM11.5 5.5l3 3",
   failed: `${circle(10, 10, 7)}M10 6.5v4M10 13.5v.01`,
   file: "M5 2.5h6.5l4 4v11H5zM11 2.5V7h4.5",
@@ -1186,6 +1408,9 @@ function drawBadge(sign, label, isMuted = false) {
 function drawSpinner(label) {
   return h("p.spinner", {}, h("span.hidden", {}, label));
 }
+function isPlayer(target) {
+  return ["audio", "video"].includes(target.localName);
+}
 function isTouchScreen() {
   return matchMedia("(pointer: coarse)").matches;
 }
@@ -1214,12 +1439,13 @@ function findNextItem(key, index, count) {
 }
 function handleListKey(event, selector, goToEnd) {
   const list = event.currentTarget;
+  const target = event.target;
   const items = [...list.querySelectorAll(selector)];
-  const next = findNextItem(event.key, items.indexOf(event.target), items.length);
+  const next = findNextItem(event.key, items.indexOf(target), items.length);
   if (next !== void 0) {
     event.preventDefault();
     items[next]?.focus();
-  } else if (event.key === "End" && goToEnd && list.contains(event.target)) {
+  } else if (event.key === "End" && goToEnd && list.contains(target) && !isPlayer(target)) {
     event.preventDefault();
     goToEnd();
   }
@@ -4119,20 +4345,38 @@ var Announcer = class {
 var PICTURE_MIN_PX = 96;
 var PICTURE_MAX_PX = 280;
 var SIZE_UNITS = ["B", "kB", "MB", "GB"];
-function describeAttachment({ host, words }, { image, file }, isBroken) {
+var PLAYER_KINDS = ["audio", "video"];
+function describeAttachment({ host, words }, { image, file, state }, failure) {
   const attachment = image ?? file;
   if (!attachment) {
     return void 0;
   }
+  const { isStored } = attachment;
   const name = toLine(attachment.name) || words.get(image ? "picture" : "attachment");
   const url = URL.canParse(attachment.url, host.baseURI) ? new URL(attachment.url, host.baseURI) : void 0;
-  const href = url && /^https?:$/.test(url.protocol) ? url.href : void 0;
-  const isAllowed2 = href ? callApp(() => host.allowUrl?.(new URL(href))) === true : url?.protocol === "blob:";
-  if (image && url && isAllowed2 && !isBroken) {
-    return { kind: "picture", name, src: url.href, ...fitPicture(image) };
+  if (!url) {
+    return { kind: "download", name, href: void 0, details: formatSize(attachment.size) };
   }
-  const details = [formatSize(attachment.size), !isAllowed2 && url?.host].filter(Boolean).join(" \xB7 ");
-  return { kind: "download", name, href, details };
+  const src = url.href;
+  const isOfWeb = /^https?:$/.test(url.protocol);
+  const isAllowed2 = isOfWeb ? isStored || callApp(() => host.allowUrl?.(new URL(src))) === true : url.protocol === "blob:";
+  const details = [formatSize(attachment.size), !isAllowed2 && url.host].filter(Boolean).join(" \xB7 ");
+  const target = isStored ? new URL("?download", url).href : src;
+  const link = { name, href: isOfWeb && failure !== "fileDeleted" ? target : void 0, details };
+  if (!isAllowed2 || failure) {
+    return { kind: "download", ...link };
+  }
+  if (image) {
+    return { kind: "picture", ...link, src, ...fitPicture(image) };
+  }
+  const kind = isOfWeb && state === "sent" && PLAYER_KINDS.find((each) => file?.mediaType?.startsWith(`${each}/`));
+  return kind ? { kind, ...link, src } : { kind: "download", ...link };
+}
+function explainFailure(status, mayHavePassed) {
+  if (status === 200) {
+    return mayHavePassed ? void 0 : "fileUnsupported";
+  }
+  return status === 404 ? "fileDeleted" : "fileUnavailable";
 }
 function fitPicture({ width, height }) {
   const [wide, high] = width && height ? [width, height] : [PICTURE_MAX_PX, PICTURE_MAX_PX * 0.75];
@@ -4145,14 +4389,136 @@ function formatSize(bytes) {
   return bytes > 0 ? `${Number((bytes / 1e3 ** power).toFixed(1))} ${SIZE_UNITS[power]}` : "";
 }
 
+// src/elements/messages/load-failures.ts
+var CHECK_DELAYS_MS = [0, 2e3, 5e3, 15e3, 6e4, 24e4];
+var CHECK_TIMEOUT_MS = 1e4;
+async function fetchStatus(url) {
+  try {
+    const signal = AbortSignal.timeout(CHECK_TIMEOUT_MS);
+    return (await fetch(url, { method: "HEAD", cache: "no-store", credentials: "omit", signal })).status;
+  } catch {
+    return 0;
+  }
+}
+var LoadFailures = class {
+  #context;
+  /** By payload. An edit brings a new one, and a reaction none. */
+  #histories = /* @__PURE__ */ new WeakMap();
+  #timers = /* @__PURE__ */ new Set();
+  #wasConnected = true;
+  constructor(context) {
+    this.#context = context;
+  }
+  find(message) {
+    return this.#findHistory(message)?.failure;
+  }
+  add(message) {
+    const { url = "", isStored } = message.image ?? message.file ?? {};
+    const first = { url, failure: void 0, mayHavePassed: Boolean(message.image), checksCount: 0 };
+    const history = this.#findHistory(message) ?? first;
+    this.#histories.set(message.content, history);
+    if (isStored && !history.failure) {
+      this.#checkLater(message, history);
+    }
+    history.failure ??= "fileUnavailable";
+    this.#context.redraw();
+  }
+  retry({ content }) {
+    this.#histories.delete(content);
+    this.#context.redraw();
+  }
+  /** Tries all files again after a reconnect, because the network or a restore may have been the reason. */
+  followConnection() {
+    const isConnected = this.#context.client.state === "connected";
+    if (isConnected && !this.#wasConnected) {
+      this.clear();
+    }
+    this.#wasConnected = isConnected;
+  }
+  clear() {
+    this.#histories = /* @__PURE__ */ new WeakMap();
+    this.#timers.forEach(clearTimeout);
+    this.#timers.clear();
+  }
+  /** The address can change without the payload, as at the end of an upload. */
+  #findHistory({ content, image, file }) {
+    const history = this.#histories.get(content);
+    return history?.url === (image ?? file)?.url ? history : void 0;
+  }
+  #checkLater(message, history) {
+    const delayMs = CHECK_DELAYS_MS[history.checksCount++];
+    if (delayMs !== void 0) {
+      const timer = setTimeout(() => {
+        this.#timers.delete(timer);
+        void this.#check(message, history);
+      }, delayMs);
+      this.#timers.add(timer);
+    }
+  }
+  async #check(message, history) {
+    const isCurrent = () => this.#findHistory(message) === history;
+    const status = isCurrent() ? await fetchStatus(history.url) : 0;
+    if (!isCurrent()) {
+      return;
+    }
+    history.failure = explainFailure(status, history.mayHavePassed);
+    history.mayHavePassed = history.failure === "fileUnavailable";
+    if (history.mayHavePassed) {
+      this.#checkLater(message, history);
+    }
+    this.#context.redraw();
+  }
+};
+
+// src/elements/messages/players.ts
+var Players = class {
+  /** The players that the user has started. The others have loaded nothing. */
+  #started = /* @__PURE__ */ new Set();
+  #watched;
+  /** The message whose player is running, unless the user has turned to other messages since its start. */
+  get watched() {
+    return this.#watched?.player.paused === false ? this.#watched.message : void 0;
+  }
+  stopWatching() {
+    this.#watched = void 0;
+  }
+  draw(message, { kind, name, src }, onerror) {
+    const onplay = (event) => {
+      const player = event.target;
+      for (const other of this.#started) {
+        if (other !== player) {
+          other.pause();
+        }
+      }
+      this.#started.add(player);
+      this.#watched = { player, message };
+    };
+    const preload = "none";
+    return h(kind, { key: src, preload, controls: "", playsinline: "", "aria-label": name, src, onplay, onerror });
+  }
+  onDrawn() {
+    this.#end((player) => !player.isConnected);
+  }
+  close() {
+    this.#end(() => true);
+  }
+  /** Outside the page, a player would go on with its download, and in a window of its own with playing. */
+  #end(isOver) {
+    for (const player of [...this.#started].filter(isOver)) {
+      this.#started.delete(player);
+      player.removeAttribute("src");
+      player.load();
+    }
+  }
+};
+
 // src/elements/messages/attachment.ts
 var EXTERNAL_LINK = { target: "_blank", rel: "noopener noreferrer" };
 var Attachments = class {
+  failures;
+  players = new Players();
   #context;
   #chat;
-  /** The payloads whose pictures the browser has failed to draw. An edit brings a new payload, and a reaction none. */
-  #broken = /* @__PURE__ */ new WeakSet();
-  #wasConnected = true;
   #viewed;
   #dialog;
   /** The user has chosen a picture since the last drawing. */
@@ -4160,26 +4526,32 @@ var Attachments = class {
   constructor(context, chat) {
     this.#context = context;
     this.#chat = chat;
+    this.failures = new LoadFailures(context);
+  }
+  close() {
+    this.failures.clear();
+    this.players.close();
   }
   /** Whether the viewer covers the messages. */
   get isViewing() {
     return this.#viewed !== void 0;
   }
-  isBroken({ content }) {
-    return this.#broken.has(content);
-  }
-  /** Tries the broken pictures again after a reconnect, because the browser doesn't say why one has failed. */
-  followConnection() {
-    const isConnected = this.#context.client.state === "connected";
-    if (isConnected && !this.#wasConnected) {
-      this.#broken = /* @__PURE__ */ new WeakSet();
-    }
-    this.#wasConnected = isConnected;
-  }
   /** Draws the attachment in its bubble. */
   draw(message) {
     const shown = this.#describe(message);
-    return shown?.kind === "picture" ? this.#drawPreview(message, shown) : shown && drawDownload(message, shown);
+    if (!shown) {
+      return void 0;
+    }
+    if (shown.kind === "picture") {
+      return this.#drawPreview(message, shown);
+    }
+    return h(
+      "div.attachment",
+      { class: shown.kind !== "download" && "player" },
+      shown.kind !== "download" && this.players.draw(message, shown, () => this.failures.add(message)),
+      drawLink(message, shown),
+      this.#drawFailure(message)
+    );
   }
   /** Draws the viewer while its message has the picture. It is no part of the row, which new messages displace. */
   drawViewer() {
@@ -4190,6 +4562,8 @@ var Attachments = class {
       return void 0;
     }
     this.#viewed = message;
+    const { words } = this.#context;
+    const saving = { href: shown.href, ...EXTERNAL_LINK, title: words.get("download") };
     return h(
       "dialog",
       {
@@ -4199,10 +4573,12 @@ var Attachments = class {
         onclose: this.closeViewer
       },
       h("img", { alt: shown.name, src: shown.src }),
-      drawIconButton("close", this.#context.words.get("close"), {})
+      drawIconButton("close", words.get("close"), {}),
+      message?.image?.isStored && h("a.round", { ...saving, "aria-label": saving.title }, drawIcon("download"))
     );
   }
   onDrawn() {
+    this.players.onDrawn();
     if (this.#isOpening && this.#dialog?.isConnected) {
       this.#dialog.showModal();
     }
@@ -4216,7 +4592,18 @@ var Attachments = class {
     this.#dialog = dialog;
   };
   #describe(message) {
-    return describeAttachment(this.#context, message, this.isBroken(message));
+    return describeAttachment(this.#context, message, this.failures.find(message));
+  }
+  #drawFailure(message) {
+    const { words } = this.#context;
+    const failure = this.failures.find(message);
+    const onclick = () => this.failures.retry(message);
+    return failure && message.state === "sent" && h(
+      "p.load-failure",
+      {},
+      h("span", {}, words.get(failure)),
+      failure !== "fileDeleted" && h("button.pill", { onclick }, words.get("retry"))
+    );
   }
   #drawPreview(message, { name, src, widthPx, heightPx }) {
     const style = { width: `${widthPx}px`, aspectRatio: `${widthPx} / ${heightPx}` };
@@ -4225,20 +4612,17 @@ var Attachments = class {
       this.#isOpening = true;
       this.#context.redraw();
     };
-    const onerror = () => {
-      this.#broken.add(message.content);
-      this.#context.redraw();
-    };
-    const picture = h("img", { alt: name, loading: "lazy", src, onerror });
+    const picture = h("img", { alt: name, loading: "lazy", src, onerror: () => this.failures.add(message) });
     return h("div.picture", {}, h("button.preview", { style, "aria-haspopup": "dialog", onclick }, picture));
   }
 };
-function drawDownload({ image }, { name, href, details }) {
+function drawLink({ image, file }, { kind, name, href, details }) {
   return h(
     "a.file",
     href ? { href, ...EXTERNAL_LINK } : {},
-    drawIcon(image ? "picture" : "file"),
-    h("span.title", {}, h("strong.clipped", {}, name), h("small", {}, details))
+    kind === "download" && drawIcon(image ? "picture" : "file"),
+    h("span.title", {}, h("strong.clipped", {}, name), h("small", {}, details)),
+    href && (image ?? file)?.isStored && drawIcon("download")
   );
 }
 
@@ -4258,7 +4642,8 @@ function createLongPress() {
       const body = event.composedPath().find((each) => each.matches?.(".message > .body"));
       cancel();
       isLong = false;
-      button = event.pointerType === "mouse" ? void 0 : body?.querySelector(".more");
+      const isIgnored = event.pointerType === "mouse" || isPlayer(event.target);
+      button = isIgnored ? void 0 : body?.querySelector(".more");
       timer = button ? setTimeout(onLongPress, LONG_PRESS_MS) : void 0;
     },
     onpointerup: cancel,
@@ -4862,6 +5247,10 @@ var ENGLISH = {
   unknownType: "This message cannot be shown here.",
   picture: "Picture",
   attachment: "Attachment",
+  download: "Download",
+  fileUnavailable: "Could not be loaded.",
+  fileDeleted: "This file was deleted.",
+  fileUnsupported: "This browser cannot open it.",
   showAll: "Show all",
   copyCode: "Copy code",
   edited: "edited",
@@ -4953,6 +5342,7 @@ var ENGLISH = {
   "error.daily_limit": "You have reached today's limit. Try again tomorrow.",
   "error.disbanded": "This group was disbanded.",
   "error.file_lost": "The file is no longer here. Attach it again.",
+  "error.files_off": "Files cannot be sent here.",
   "error.limit_reached": "The limit is reached. Remove an earlier one first.",
   "error.message_locked": "This message cannot be changed.",
   "error.message_not_found": "This message no longer exists.",
@@ -4970,8 +5360,9 @@ var ENGLISH = {
   "error.search_off": "Search is not available.",
   "error.slow_mode": "Slow mode is on. Wait before you send again.",
   "error.stopped": "Not connected.",
+  "error.store_full": "The server has no room for files. Try again later.",
   "error.target_is_moderator": "You cannot do this to a moderator.",
-  "error.too_large": "This message is too large.",
+  "error.too_large": "The message or file is too large.",
   "error.too_late": "It is too late to change this message.",
   "error.too_many_mentions": "This message mentions too many users.",
   "error.unavailable": "The server has not confirmed this. Try again.",
@@ -5024,6 +5415,10 @@ var CHINESE = {
   unknownType: "\u6682\u4E0D\u652F\u6301\u663E\u793A\u8FD9\u6761\u6D88\u606F\u3002",
   picture: "\u56FE\u7247",
   attachment: "\u9644\u4EF6",
+  download: "\u4E0B\u8F7D",
+  fileUnavailable: "\u52A0\u8F7D\u5931\u8D25\u3002",
+  fileDeleted: "\u6587\u4EF6\u5DF2\u88AB\u5220\u9664\u3002",
+  fileUnsupported: "\u5F53\u524D\u6D4F\u89C8\u5668\u65E0\u6CD5\u6253\u5F00\u3002",
   showAll: "\u5C55\u5F00\u5168\u6587",
   copyCode: "\u590D\u5236\u4EE3\u7801",
   edited: "\u5DF2\u7F16\u8F91",
@@ -5115,6 +5510,7 @@ var CHINESE = {
   "error.daily_limit": "\u5DF2\u8FBE\u5230\u4ECA\u5929\u7684\u4E0A\u9650\uFF0C\u8BF7\u660E\u5929\u518D\u8BD5\u3002",
   "error.disbanded": "\u7FA4\u5DF2\u89E3\u6563\u3002",
   "error.file_lost": "\u6587\u4EF6\u5DF2\u5931\u6548\uFF0C\u8BF7\u91CD\u65B0\u6DFB\u52A0\u3002",
+  "error.files_off": "\u8FD9\u91CC\u4E0D\u80FD\u53D1\u9001\u6587\u4EF6\u3002",
   "error.limit_reached": "\u6570\u91CF\u5DF2\u8FBE\u4E0A\u9650\uFF0C\u8BF7\u5148\u79FB\u9664\u4E00\u9879\u3002",
   "error.message_locked": "\u8FD9\u6761\u6D88\u606F\u4E0D\u80FD\u4FEE\u6539\u3002",
   "error.message_not_found": "\u8FD9\u6761\u6D88\u606F\u5DF2\u4E0D\u5B58\u5728\u3002",
@@ -5132,8 +5528,9 @@ var CHINESE = {
   "error.search_off": "\u641C\u7D22\u529F\u80FD\u672A\u5F00\u542F\u3002",
   "error.slow_mode": "\u6162\u901F\u6A21\u5F0F\u5DF2\u5F00\u542F\uFF0C\u8BF7\u7A0D\u540E\u518D\u53D1\u3002",
   "error.stopped": "\u672A\u8FDE\u63A5\u3002",
+  "error.store_full": "\u670D\u52A1\u5668\u7684\u6587\u4EF6\u7A7A\u95F4\u5DF2\u6EE1\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
   "error.target_is_moderator": "\u4E0D\u80FD\u5BF9\u7BA1\u7406\u5458\u8FD9\u6837\u505A\u3002",
-  "error.too_large": "\u8FD9\u6761\u6D88\u606F\u592A\u5927\u3002",
+  "error.too_large": "\u6D88\u606F\u6216\u6587\u4EF6\u592A\u5927\u3002",
   "error.too_late": "\u5DF2\u8D85\u8FC7\u53EF\u4EE5\u4FEE\u6539\u8FD9\u6761\u6D88\u606F\u7684\u65F6\u95F4\u3002",
   "error.too_many_mentions": "\u8FD9\u6761\u6D88\u606F\u63D0\u5230\u7684\u4EBA\u592A\u591A\u3002",
   "error.unavailable": "\u670D\u52A1\u5668\u6CA1\u6709\u786E\u8BA4\u8FD9\u6B21\u64CD\u4F5C\uFF0C\u8BF7\u91CD\u8BD5\u3002",
@@ -5308,7 +5705,7 @@ var Rows = class {
       const place = {
         ...layout,
         isTarget: message.messageSeq === this.targetSeq,
-        hasBrokenPicture: this.#attachments.isBroken(message),
+        loadFailure: this.#attachments.failures.find(message),
         isExpanded: message.key === this.#expandedKey,
         slot: this.#contents.findSlot(message)
       };
@@ -5508,6 +5905,7 @@ var Scroller = class {
 
 // src/elements/messages/message-list.ts
 var UNREAD_OFFSET_PX = 100;
+var PLAYER_OFFSET_PX = 32;
 var NEAR_EDGE_PX = 400;
 var RECALLED_PAGES_LIMIT_COUNT = 10;
 var MessageList = class {
@@ -5546,6 +5944,7 @@ var MessageList = class {
     this.#scroller.close();
     this.#marker.close();
     this.#rows.close();
+    this.#attachments.close();
   }
   onMoved() {
     this.#scroller.onMoved();
@@ -5574,6 +5973,7 @@ var MessageList = class {
     this.#chat.jumpToEnd();
     this.#isJumping = false;
     this.#progress.passAll();
+    this.#attachments.players.stopWatching();
     this.#rows.targetSeq = void 0;
     this.#scroller.moveTo();
     this.#context.redraw();
@@ -5585,9 +5985,11 @@ var MessageList = class {
     this.#progress.forgetLost();
     if (scroller.measure() && scroller.isAtEnd) {
       this.#progress.pass(findLastStored(scroller.drawn)?.messageSeq ?? 0);
+      this.#attachments.players.stopWatching();
     }
-    this.#attachments.followConnection();
+    this.#attachments.failures.followConnection();
     this.#isDrawnAtEnd = scroller.isAtEnd;
+    this.#stopAtPlayer();
     this.#stopAtUnseen();
     const start = scroller.select(messages, hasNewer);
     const log = h(
@@ -5640,6 +6042,13 @@ var MessageList = class {
     const mayLoad = scroller.heightPx > 0 && !this.#isJumping;
     this.#older.update(first, mayLoad && hasOlder && first === messages[0] && scroller.abovePx < NEAR_EDGE_PX);
     this.#newer.update(last, mayLoad && hasNewer && last === messages.at(-1) && scroller.belowPx < NEAR_EDGE_PX);
+  }
+  /** Keeps a running player on the screen. New messages would push it out of the page, which ends it. */
+  #stopAtPlayer() {
+    const { watched } = this.#attachments.players;
+    if (watched && this.#scroller.isAtEnd && !this.#isJumping) {
+      this.#scroller.moveTo(watched, PLAYER_OFFSET_PX);
+    }
   }
   /**
    * Keeps the first unseen message on the screen, because a mark at the end would cover it. If all later ones fit below

@@ -21,8 +21,9 @@ from wukong.constants import ALL_GRANTS
 
 SECRET = "s" * 32
 POLICY = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob: data:;"
-    " connect-src 'self' ws://127.0.0.1:*; require-trusted-types-for 'script'; trusted-types 'none'"
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob: data: {files};"
+    " media-src 'self' {files}; connect-src 'self' ws://127.0.0.1:* {files};"
+    " require-trusted-types-for 'script'; trusted-types 'none'"
 )
 PAGE = """<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
 <title>Chat</title><link rel="icon" href="data:"><link rel="stylesheet" href="/page.css">
@@ -34,9 +35,9 @@ _numbers = itertools.count()
 
 
 @contextlib.contextmanager
-def serving(directory: Path, grants: Sequence[str] = tuple(ALL_GRANTS)) -> Iterator[ServerProcess]:
-    settings = {"tokenAuthOn": True, "wukong": {"slotCount": 2, "tokenSecret": SECRET, "userCalls": list(grants)}}
-    server = ServerProcess(directory, settings)
+def serving(directory: Path, grants: Sequence[str] = tuple(ALL_GRANTS), **wukong: Any) -> Iterator[ServerProcess]:
+    own = {"slotCount": 2, "tokenSecret": SECRET, "userCalls": list(grants), **wukong}
+    server = ServerProcess(directory, {"tokenAuthOn": True, "wukong": own})
     server.start()
     try:
         yield server
@@ -55,6 +56,8 @@ class Site:
         self.admin = admin
         self.url = ""
         self.files: dict[str, bytes] = {}
+        # Empty if the server stores no files. The page then uploads to this site.
+        self.files_url: str = server.settings["wukong"].get("files", {}).get("url", "")
         self.offline_uids: set[str] = set()
         self.visits: list[Visit] = []
         self._server = server
@@ -71,7 +74,8 @@ class Site:
     async def _answer(self, request: web.Request) -> web.Response:
         match request.path.split("/")[1:]:
             case [""]:
-                return web.Response(text=PAGE, content_type="text/html", headers={"Content-Security-Policy": POLICY})
+                headers = {"Content-Security-Policy": POLICY.format(files=self.files_url)}
+                return web.Response(text=PAGE, content_type="text/html", headers=headers)
             case ["page.css"]:
                 return web.Response(text=STYLE, content_type="text/css")
             case ["token", uid] if uid in self.offline_uids:
@@ -90,7 +94,7 @@ class Site:
 
     def page_url(self, uid: str, *, opens_team: bool = True) -> str:
         query = {"url": self._server.ws_url, "uid": uid, "group": self.team if opens_team else ""}
-        return f"{self.url}?{urlencode(query)}"
+        return f"{self.url}?{urlencode(query | {'files': self.files_url})}"
 
     async def visit(self, uid: str, *, opens_team: bool = True, **options: Any) -> Locator:
         """Return the user's inbox in a new browser context, once it is connected. options: those of `visiting`."""

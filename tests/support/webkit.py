@@ -27,7 +27,7 @@ _ELEMENT_KEY = "element-6066-11e4-a52e-4f735466cecf"
 _POLL_S = 0.1
 # The browser starts first and the driver attaches to it, because the driver cannot give it a display.
 _START = '"$1" --automation --geometry=1280x900 & WebKitWebDriver --port="$2" --target="$WEBKIT_INSPECTOR_SERVER"'
-_HELPERS = """const all = (selector) => [...(window.inbox?.shadowRoot?.querySelectorAll(selector) ?? [])];
+HELPERS = """const all = (selector) => [...(window.inbox?.shadowRoot?.querySelectorAll(selector) ?? [])];
 const texts = (selector) => all(selector).map((each) => each.textContent);"""
 
 
@@ -50,7 +50,7 @@ class WebKitPage:
         return value
 
     async def evaluate(self, expression: str) -> Any:
-        return await self.command("/execute/sync", script=f"{_HELPERS} return {expression}", args=[])
+        return await self.command("/execute/sync", script=f"{HELPERS} return {expression}", args=[])
 
     async def expect(self, expression: str, expected: object = True) -> None:
         """Wait until an expression has this value."""
@@ -69,6 +69,14 @@ class WebKitPage:
         """Press keys in the element that has the focus."""
         steps = [{"type": event, "value": key} for key in keys for event in ("keyDown", "keyUp")]
         await self.command("/actions", actions=[{"type": "key", "id": "keyboard", "actions": steps}])
+
+    async def open(self, url: str) -> None:
+        await self.command("/url", url=url)
+
+    async def open_tab(self, url: str) -> None:
+        """Open a further page, to which all later commands go. It gets a window, because a tab would stay hidden."""
+        await self.command("/window", handle=(await self.command("/window/new", type="window"))["handle"])
+        await self.open(url)
 
     async def choose_file(self, path: Path) -> None:
         field = await self._find("input[type=file]", "")
@@ -124,7 +132,7 @@ async def opening_webkit(url: str, home: Path) -> AsyncIterator[WebKitPage]:
     try:
         async with aiohttp.ClientSession() as http:
             page = await _start_session(http, f"http://127.0.0.1:{driver_port}")
-            await page.command("/url", url=url)
+            await page.open(url)
             yield page
     finally:
         os.killpg(process.pid, signal.SIGTERM)

@@ -121,6 +121,7 @@ test("the arrow keys move between the items of a list, and End leaves the app's 
   assert.deepEqual([press("ArrowUp", 0), press("ArrowDown", 2)], ["taken 0", "taken 2"]);
   assert.deepEqual([press("ArrowDown", "link"), press("a", 1)], ["", ""]);
   assert.deepEqual([press("End", "link"), press("End", "field")], ["taken end", ""]);
+  assert.equal(press("End", { localName: "video" }), "");
 });
 
 test("a page loads by itself once for each outermost message, while the user is near it and online", async () => {

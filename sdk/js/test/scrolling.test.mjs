@@ -64,10 +64,11 @@ test("the end of an excerpt is not the end of the chat", () => {
   assert.equal(draw(messagesFrom(1, 100), true), 41);
 });
 
-for (const [name, pointerType, interruption, opensMenu] of [
+for (const [name, pointerType, interruption, opensMenu, localName = "div"] of [
   ["a finger that stays", "touch", undefined, true],
   ["a tap", "touch", "onpointerup", false],
   ["a finger that scrolls", "touch", "onpointercancel", false],
+  ["a finger on a player's slider", "touch", undefined, false, "audio"],
   ["a mouse", "mouse", undefined, false],
 ]) {
   test(`${name} ${opensMenu ? "opens" : "does not open"} the menu of a message`, (t) => {
@@ -75,7 +76,7 @@ for (const [name, pointerType, interruption, opensMenu] of [
     const [click, preventDefault] = [t.mock.fn(), t.mock.fn()];
     const body = { matches: () => true, querySelector: () => ({ click }) };
     const listeners = createLongPress();
-    listeners.onpointerdown({ pointerType, composedPath: () => [body] });
+    listeners.onpointerdown({ pointerType, target: { localName }, composedPath: () => [body] });
     t.mock.timers.tick(300);
     listeners[interruption]?.();
     t.mock.timers.tick(300);

@@ -18,7 +18,7 @@ window.createClient = (uid, options) =>
 window.client = window.createClient(query.uid, {
   keepFailed: true,
   storage: createIndexedDbStorage(),
-  upload: ({ name }) => ({ uploadUrl: `/files/${name}`, url: `/files/${name}` }),
+  ...(!query.files && { upload: ({ name }) => ({ uploadUrl: `/files/${name}`, url: `/files/${name}` }) }),
 });
 window.inbox = Object.assign(document.querySelector("wukong-inbox"), {
   client: window.client,

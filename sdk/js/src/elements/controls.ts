@@ -57,6 +57,10 @@ export function drawSpinner(label: string): VNode {
   return h("p.spinner", {}, h("span.hidden", {}, label));
 }
 
+export function isPlayer(target: EventTarget | null): boolean {
+  return ["audio", "video"].includes((target as Element).localName);
+}
+
 export function isTouchScreen(): boolean {
   return matchMedia("(pointer: coarse)").matches;
 }

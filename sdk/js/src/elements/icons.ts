@@ -15,6 +15,7 @@ const ICONS = {
   close: "M5 5l10 10M15 5L5 15",
   copy: "M7.5 7.5h9v9h-9zM4.5 12.5h-1v-9h9v1",
   down: "M4.5 7.5L10 13l5.5-5.5",
+  download: "M10 3.5V13M6 9l4 4 4-4M4 16.5h12",
   edit: "M3.5 16.5l1-4 9-9 3 3-9 9zM11.5 5.5l3 3",
   failed: `${circle(10, 10, 7)}M10 6.5v4M10 13.5v.01`,
   file: "M5 2.5h6.5l4 4v11H5zM11 2.5V7h4.5",

@@ -40,6 +40,10 @@ export declare const ENGLISH: {
     unknownType: string;
     picture: string;
     attachment: string;
+    download: string;
+    fileUnavailable: string;
+    fileDeleted: string;
+    fileUnsupported: string;
     showAll: string;
     copyCode: string;
     edited: string;
@@ -125,6 +129,7 @@ export declare const ENGLISH: {
     "error.daily_limit": string;
     "error.disbanded": string;
     "error.file_lost": string;
+    "error.files_off": string;
     "error.limit_reached": string;
     "error.message_locked": string;
     "error.message_not_found": string;
@@ -142,6 +147,7 @@ export declare const ENGLISH: {
     "error.search_off": string;
     "error.slow_mode": string;
     "error.stopped": string;
+    "error.store_full": string;
     "error.target_is_moderator": string;
     "error.too_large": string;
     "error.too_late": string;

@@ -1,20 +1,21 @@
-/** The pictures and files of a chat's messages, and the viewer that shows a whole picture. */
+/** The pictures, players and files of a chat's messages, and the viewer that shows a whole picture. */
 import type { Chat, Message } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { drawIconButton } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
-import { type Download, describeAttachment, type Picture } from "./attachment-model.js";
+import { type Attachment, describeAttachment, type Picture } from "./attachment-model.js";
+import { LoadFailures } from "./load-failures.js";
+import { Players } from "./players.js";
 import { findCurrent } from "./positions.js";
 
 export const EXTERNAL_LINK = { target: "_blank", rel: "noopener noreferrer" };
 
 export class Attachments {
+  readonly failures: LoadFailures;
+  readonly players = new Players();
   #context: Context;
   #chat: Chat;
-  /** The payloads whose pictures the browser has failed to draw. An edit brings a new payload, and a reaction none. */
-  #broken = new WeakSet<object>();
-  #wasConnected = true;
   #viewed: Message | undefined;
   #dialog: HTMLDialogElement | undefined;
   /** The user has chosen a picture since the last drawing. */
@@ -23,6 +24,12 @@ export class Attachments {
   constructor(context: Context, chat: Chat) {
     this.#context = context;
     this.#chat = chat;
+    this.failures = new LoadFailures(context);
+  }
+
+  close(): void {
+    this.failures.clear();
+    this.players.close();
   }
 
   /** Whether the viewer covers the messages. */
@@ -30,23 +37,22 @@ export class Attachments {
     return this.#viewed !== undefined;
   }
 
-  isBroken({ content }: Message): boolean {
-    return this.#broken.has(content);
-  }
-
-  /** Tries the broken pictures again after a reconnect, because the browser doesn't say why one has failed. */
-  followConnection(): void {
-    const isConnected = this.#context.client.state === "connected";
-    if (isConnected && !this.#wasConnected) {
-      this.#broken = new WeakSet();
-    }
-    this.#wasConnected = isConnected;
-  }
-
   /** Draws the attachment in its bubble. */
   draw(message: Message): Child {
     const shown = this.#describe(message);
-    return shown?.kind === "picture" ? this.#drawPreview(message, shown) : shown && drawDownload(message, shown);
+    if (!shown) {
+      return undefined;
+    }
+    if (shown.kind === "picture") {
+      return this.#drawPreview(message, shown);
+    }
+    return h(
+      "div.attachment",
+      { class: shown.kind !== "download" && "player" },
+      shown.kind !== "download" && this.players.draw(message, shown, () => this.failures.add(message)),
+      drawLink(message, shown),
+      this.#drawFailure(message),
+    );
   }
 
   /** Draws the viewer while its message has the picture. It is no part of the row, which new messages displace. */
@@ -58,6 +64,8 @@ export class Attachments {
       return undefined;
     }
     this.#viewed = message;
+    const { words } = this.#context;
+    const saving = { href: shown.href, ...EXTERNAL_LINK, title: words.get("download") };
     return h(
       "dialog",
       {
@@ -67,11 +75,13 @@ export class Attachments {
         onclose: this.closeViewer,
       },
       h("img", { alt: shown.name, src: shown.src }),
-      drawIconButton("close", this.#context.words.get("close"), {}),
+      drawIconButton("close", words.get("close"), {}),
+      message?.image?.isStored && h("a.round", { ...saving, "aria-label": saving.title }, drawIcon("download")),
     );
   }
 
   onDrawn(): void {
+    this.players.onDrawn();
     // Only a dialog that is in the page can open.
     if (this.#isOpening && this.#dialog?.isConnected) {
       this.#dialog.showModal();
@@ -88,8 +98,24 @@ export class Attachments {
     this.#dialog = dialog;
   };
 
-  #describe(message: Message): Picture | Download | undefined {
-    return describeAttachment(this.#context, message, this.isBroken(message));
+  #describe(message: Message): Attachment | undefined {
+    return describeAttachment(this.#context, message, this.failures.find(message));
+  }
+
+  #drawFailure(message: Message): Child {
+    const { words } = this.#context;
+    const failure = this.failures.find(message);
+    const onclick = () => this.failures.retry(message);
+    return (
+      failure &&
+      message.state === "sent" &&
+      h(
+        "p.load-failure",
+        {},
+        h("span", {}, words.get(failure)),
+        failure !== "fileDeleted" && h("button.pill", { onclick }, words.get("retry")),
+      )
+    );
   }
 
   #drawPreview(message: Message, { name, src, widthPx, heightPx }: Picture): VNode {
@@ -99,20 +125,17 @@ export class Attachments {
       this.#isOpening = true;
       this.#context.redraw();
     };
-    const onerror = () => {
-      this.#broken.add(message.content);
-      this.#context.redraw();
-    };
-    const picture = h("img", { alt: name, loading: "lazy", src, onerror });
+    const picture = h("img", { alt: name, loading: "lazy", src, onerror: () => this.failures.add(message) });
     return h("div.picture", {}, h("button.preview", { style, "aria-haspopup": "dialog", onclick }, picture));
   }
 }
 
-function drawDownload({ image }: Message, { name, href, details }: Download): VNode {
+function drawLink({ image, file }: Message, { kind, name, href, details }: Attachment): VNode {
   return h(
     "a.file",
     href ? { href, ...EXTERNAL_LINK } : {},
-    drawIcon(image ? "picture" : "file"),
+    kind === "download" && drawIcon(image ? "picture" : "file"),
     h("span.title", {}, h("strong.clipped", {}, name), h("small", {}, details)),
+    href && (image ?? file)?.isStored && drawIcon("download"),
   );
 }

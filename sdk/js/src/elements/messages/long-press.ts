@@ -1,4 +1,5 @@
 /** The long press that opens the menu of a message on a touch screen. */
+import { isPlayer } from "../controls.js";
 import type { Props } from "../dom.js";
 
 const LONG_PRESS_MS = 450;
@@ -19,7 +20,9 @@ export function createLongPress(): Props {
       const body = (event.composedPath() as Element[]).find((each) => each.matches?.(".message > .body"));
       cancel();
       isLong = false;
-      button = event.pointerType === "mouse" ? undefined : body?.querySelector<HTMLElement>(".more");
+      // A finger rests on a player to drag its slider.
+      const isIgnored = event.pointerType === "mouse" || isPlayer(event.target);
+      button = isIgnored ? undefined : body?.querySelector<HTMLElement>(".more");
       timer = button ? setTimeout(onLongPress, LONG_PRESS_MS) : undefined;
     },
     onpointerup: cancel,

@@ -20,6 +20,8 @@ import { Scroller } from "./scroller.js";
 
 /** Room above the first unread bubble for the lines of the day and of new messages, and the sender's name. */
 const UNREAD_OFFSET_PX = 100;
+/** Room above a running player for the sender's name. */
+const PLAYER_OFFSET_PX = 32;
 const NEAR_EDGE_PX = 400;
 /** The search for the first unread message reads past this many pages of recalled ones. */
 const RECALLED_PAGES_LIMIT_COUNT = 10;
@@ -62,6 +64,7 @@ export class MessageList {
     this.#scroller.close();
     this.#marker.close();
     this.#rows.close();
+    this.#attachments.close();
   }
 
   onMoved(): void {
@@ -94,6 +97,7 @@ export class MessageList {
     this.#chat.jumpToEnd();
     this.#isJumping = false;
     this.#progress.passAll();
+    this.#attachments.players.stopWatching();
     this.#rows.targetSeq = undefined;
     this.#scroller.moveTo();
     this.#context.redraw();
@@ -107,9 +111,11 @@ export class MessageList {
     if (scroller.measure() && scroller.isAtEnd) {
       // The user has not scrolled past the messages that have come since the last drawing.
       this.#progress.pass(findLastStored(scroller.drawn)?.messageSeq ?? 0);
+      this.#attachments.players.stopWatching();
     }
-    this.#attachments.followConnection();
+    this.#attachments.failures.followConnection();
     this.#isDrawnAtEnd = scroller.isAtEnd;
+    this.#stopAtPlayer();
     this.#stopAtUnseen();
     const start = scroller.select(messages, hasNewer);
     const log = h(
@@ -163,6 +169,14 @@ export class MessageList {
     const mayLoad = scroller.heightPx > 0 && !this.#isJumping;
     this.#older.update(first, mayLoad && hasOlder && first === messages[0] && scroller.abovePx < NEAR_EDGE_PX);
     this.#newer.update(last, mayLoad && hasNewer && last === messages.at(-1) && scroller.belowPx < NEAR_EDGE_PX);
+  }
+
+  /** Keeps a running player on the screen. New messages would push it out of the page, which ends it. */
+  #stopAtPlayer(): void {
+    const { watched } = this.#attachments.players;
+    if (watched && this.#scroller.isAtEnd && !this.#isJumping) {
+      this.#scroller.moveTo(watched, PLAYER_OFFSET_PX);
+    }
   }
 
   /**

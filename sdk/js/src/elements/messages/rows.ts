@@ -7,6 +7,7 @@ import { listUidsToMatch } from "../text-model/message-text.js";
 import type { MessageActions } from "./actions.js";
 import { AppContents } from "./app-contents.js";
 import type { Attachments } from "./attachment.js";
+import type { LoadFailure } from "./attachment-model.js";
 import { describeProgress, drawBubble } from "./bubble.js";
 import { drawReactions, NAMED_REACTIONS_COUNT } from "./reactions.js";
 import { layOutRows, type RowLayout } from "./row-layout.js";
@@ -14,7 +15,7 @@ import { layOutRows, type RowLayout } from "./row-layout.js";
 /** All that a row shows apart from its message and the profiles. */
 interface Place extends RowLayout {
   isTarget: boolean;
-  hasBrokenPicture: boolean;
+  loadFailure: LoadFailure | undefined;
   isExpanded: boolean;
   slot: string | undefined;
 }
@@ -57,7 +58,7 @@ export class Rows {
       const place: Place = {
         ...layout,
         isTarget: message.messageSeq === this.targetSeq,
-        hasBrokenPicture: this.#attachments.isBroken(message),
+        loadFailure: this.#attachments.failures.find(message),
         isExpanded: message.key === this.#expandedKey,
         slot: this.#contents.findSlot(message),
       };
