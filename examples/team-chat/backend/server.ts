@@ -1,9 +1,9 @@
-/** The back end in Node: it logs users in, signs tokens and uploads, and manages members. Messages never pass it. */
+/** The back end in Node: it logs users in, signs tokens, and manages members. Messages and new files never pass it. */
 import { randomBytes } from "node:crypto";
 import cookieSession from "cookie-session";
 import express, { type ErrorRequestHandler, type Request } from "express";
 import { ApiError, signToken, WukongApi } from "wukong-im-client/backend";
-import { files } from "./files.js";
+import { oldFiles } from "./old-files.js";
 import { authenticate, Refusal, readName, readText } from "./requests.js";
 import team from "./team.json" with { type: "json" };
 
@@ -54,7 +54,7 @@ app.use((request, response, next) => {
 app.use(express.static("dist"));
 app.use("/api", express.json());
 app.use(cookieSession({ name: "team-chat", secret: COOKIE_SECRET, sameSite: "lax" }));
-app.use(files);
+app.use(oldFiles);
 
 // This accepts any name without a password. Put your own login here.
 app.post("/api/login", async (request, response) => {

@@ -2,7 +2,6 @@
 
 const TIMEOUT_MS = 20_000;
 
-/** The client repeats an upload if the status is a temporary one, such as 503. */
 export class RequestError extends Error {
   constructor(
     readonly status: number,

@@ -2,7 +2,6 @@
 import { createContext, use } from "react";
 import { ActionFailed, PERSON, WukongClient } from "wukong-im-client";
 import { createIndexedDbStorage } from "wukong-im-client/indexeddb";
-import { post } from "./backend";
 import { showError } from "./components/Toast";
 import { type Account, fetchSession } from "./session";
 
@@ -26,7 +25,6 @@ export function startClient({ uid, url }: Account, onEnd: () => void): WukongCli
     storage: createIndexedDbStorage(),
     // A real app fetches names and avatars from its back end here. Channels have their names in `chat.data`.
     profiles: (ids, type) => Object.fromEntries(ids.map((id) => [id, { name: type === PERSON ? capitalize(id) : id }])),
-    upload: ({ name, type, size }) => post("uploads", { name, type, size }),
   });
   client.on("state", ({ error }) => error?.status === 401 && onEnd());
   // An action from before a reload has no promise that could report its failure.

@@ -1,26 +1,29 @@
-"""The parts of examples/team-chat as its README starts them: the built page, the back end, the server and SeaweedFS."""
+"""The parts of examples/team-chat as its README starts them: the built page, the back end and the server."""
 
 import contextlib
 import os
-import shutil
 import socket
 import subprocess
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-import pytest
-
+from tests.support.files import file_settings
+from tests.support.seaweed import ACCESS_KEY, BUCKET, SECRET_KEY
 from tests.support.server import ROOT, FixedPorts, free_ports
 from wukong.constants import ALL_GRANTS
 
 EXAMPLE = ROOT / "examples/team-chat"
-SEAWEEDFS = "seaweedfs=4.18"
 TOKEN = "a-back-end-s-token"
 SECRET = "a secret of 32 characters or more, for tests"
 # The last key keeps the libraries from looking for other credentials.
-CREDENTIALS = {"AWS_ACCESS_KEY_ID": "chat", "AWS_SECRET_ACCESS_KEY": "chat-secret", "AWS_EC2_METADATA_DISABLED": "true"}
+CREDENTIALS = {
+    "AWS_ACCESS_KEY_ID": ACCESS_KEY,
+    "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
+    "AWS_EC2_METADATA_DISABLED": "true",
+}
 START_TIMEOUT_S = 90
+FILE_LIMIT_BYTES = 1 << 20
 BACK_END = ["node", "--import", str(EXAMPLE / "node_modules/tsx/dist/loader.mjs"), str(EXAMPLE / "backend/server.ts")]
 
 
@@ -33,18 +36,6 @@ def build(folder: Path) -> None:
     """Install the packages, and build the page into `dist` of the folder."""
     run("bash", "-c", "source scripts/setup team-chat")
     run("npm", "run", "build", "--", "--outDir", folder / "dist", cwd=EXAMPLE)
-
-
-def find_weed() -> str:
-    """Return SeaweedFS's program, installed from conda-forge if necessary. Skips the test if it is unavailable."""
-    if found := os.environ.get("WUKONG_WEED") or shutil.which("weed"):
-        return found
-    prefix = ROOT / ".venv/seaweedfs"
-    if not (prefix / "bin/weed").exists():
-        if not shutil.which("micromamba"):
-            pytest.skip("no SeaweedFS: install micromamba, or name the program weed in WUKONG_WEED")
-        run("micromamba", "create", "--yes", "--prefix", prefix, "--override-channels", "-c", "conda-forge", SEAWEEDFS)
-    return str(prefix / "bin/weed")
 
 
 @contextlib.contextmanager
@@ -65,18 +56,6 @@ def listening(command: Sequence[str], port: int, folder: Path, variables: dict[s
     finally:
         process.kill()
         process.wait()
-
-
-@contextlib.contextmanager
-def running_storage(folder: Path) -> Iterator[str]:
-    """Start SeaweedFS with the README's command, on free ports. Yields its S3 address."""
-    [line] = [each for each in (EXAMPLE / "README.md").read_text().splitlines() if each.startswith("weed ")]
-    names = [f"{part}.port{kind}" for part in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
-    ports = dict(zip(names, free_ports(len(names)), strict=True))
-    command = [find_weed(), *line.split()[1:], *(f"-{name}={port}" for name, port in ports.items())]
-    (folder / "files").mkdir()
-    with listening(command, ports["s3.port"], folder, CREDENTIALS):
-        yield f"http://127.0.0.1:{ports['s3.port']}"
 
 
 class App:
@@ -108,20 +87,20 @@ class App:
 
 
 def bucket_variables(storage_url: str) -> dict[str, str]:
-    return {**CREDENTIALS, "S3_ENDPOINT": storage_url, "S3_BUCKET": "team-chat"}
+    return {**CREDENTIALS, "S3_ENDPOINT": storage_url, "S3_BUCKET": BUCKET}
 
 
 @contextlib.contextmanager
-def running_app(built: Path, folder: Path, storage_url: str = "", api_version: int = 2) -> Iterator[App]:
+def running_app(built: Path, folder: Path, api_version: int = 2) -> Iterator[App]:
     """Start a server that checks tokens, and a back end."""
     own = {"tokenSecret": SECRET, "userCalls": list(ALL_GRANTS), "apiVersion": api_version}
+    own["files"] = file_settings(maxBytes=FILE_LIMIT_BYTES)
     server = FixedPorts(
         folder, {"tokenAuthOn": True, "managerToken": "an-operator-s-token", "backendToken": TOKEN, "wukong": own}
     )
     server.start()
-    variables = bucket_variables(storage_url) if storage_url else {}
     try:
-        with App(built, folder, server, **variables).running() as app:
+        with App(built, folder, server).running() as app:
             yield app
     finally:
         server.kill()

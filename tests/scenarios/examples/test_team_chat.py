@@ -1,9 +1,8 @@
-"""examples/team-chat: the back end, and the page in two browsers. The storage is a real SeaweedFS."""
+"""examples/team-chat: the back end, and the page in two browsers. The bucket of old files is a real SeaweedFS."""
 
 import asyncio
 import base64
 import contextlib
-import io
 import json
 import re
 import time
@@ -20,15 +19,17 @@ from yarl import URL
 from tests.scenarios.example_page import say
 from tests.scenarios.examples.team_chat import (
     EXAMPLE,
+    FILE_LIMIT_BYTES,
     SECRET,
     TOKEN,
     App,
     bucket_variables,
     build,
     running_app,
-    running_storage,
 )
 from tests.support.browser import AWAY, PHONE, TIMEOUT_S, Visit, visiting
+from tests.support.files import download
+from tests.support.seaweed import BUCKET, running_seaweed
 from tests.support.server import ROOT
 from wukong.client import AdminClient, ChannelType, text_payload
 from wukong.constants import SYSTEM_UID
@@ -37,8 +38,8 @@ pytestmark = pytest.mark.timeout(600)
 
 GROUP = ChannelType.GROUP
 GENERAL = {"channel_id": "general", "channel_type": GROUP}
-LIMIT_BYTES = 10 << 20
-FOLDER_LIMIT_BYTES = 1 << 30
+OLD_KEY = "0123456789abcdef" * 2
+OLD_URL = f"/files/{OLD_KEY}"
 PICTURE = EXAMPLE / "screenshot.png"
 MARKUP = "<img src=x onerror=window.hasRun=1>"
 TEAM = json.loads((EXAMPLE / "backend/team.json").read_bytes())
@@ -58,12 +59,6 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("built")
     build(folder)
     return folder
-
-
-@pytest.fixture(scope="module")
-def storage_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    with running_storage(tmp_path_factory.mktemp("storage")) as url:
-        yield url
 
 
 @pytest.fixture(scope="module")
@@ -93,17 +88,6 @@ async def post(session: aiohttp.ClientSession, route: str, status: int = 200, **
         return await response.json()
 
 
-async def put(
-    session: aiohttp.ClientSession,
-    target: dict[str, Any],
-    content: bytes,
-    changed_headers: dict[str, str] | None = None,
-) -> int:
-    url, headers = URL(target["uploadUrl"], encoded=True), target["headers"] | (changed_headers or {})
-    async with session.put(url, data=content, headers=headers) as response:
-        return response.status
-
-
 async def test_a_login_gives_tokens_until_the_logout(app: App) -> None:
     async with user(app, " Zoë ") as zoe, AdminClient(app.server.http_url, TOKEN) as admin:
         session = await post(zoe, "session")
@@ -116,8 +100,8 @@ async def test_a_login_gives_tokens_until_the_logout(app: App) -> None:
 
 async def test_requests_without_a_login_or_from_other_sites_are_refused(app: App) -> None:
     async with user(app) as stranger, user(app, "alice") as alice:
-        for route in ("session", "channels", "members/add", "members/remove", "uploads"):
-            await post(stranger, route, 401, name="bob", uid="bob", channel="general", type="", size=1)
+        for route in ("session", "channels", "members/add", "members/remove"):
+            await post(stranger, route, 401, name="bob", uid="bob", channel="general")
             async with alice.post(f"/api/{route}", data="{}", headers={"Content-Type": "text/plain"}) as response:
                 assert response.status == 415
         # The cookies of Alice, with her name changed in their base64.
@@ -133,9 +117,6 @@ async def test_bad_input_gets_an_error_for_the_user(app: App) -> None:
         for name in ("", "a b", "a@b", "____system", MARKUP, "a" * 33, "\ud800", 7, None, ["alice"]):
             for route in ("login", "channels", "members/add"):
                 assert (await post(alice, route, 400, name=name, channel="general"))["error"]
-        for size in (0, -1, 1.5, "1", True, LIMIT_BYTES + 1):
-            assert "10 MB" in (await post(alice, "uploads", 400, name="a", type="", size=size))["error"]
-        await post(alice, "uploads", 400, name="\ud800", type="", size=1)
         for body in ("{", "[]", "null"):
             async with alice.post("/api/login", data=body, headers={"Content-Type": "application/json"}) as response:
                 assert response.status == 400
@@ -172,85 +153,50 @@ async def test_members_add_others_and_leave_but_only_moderators_remove_others(ap
         assert await admin.subscribers(channel) == ["bob"]
 
 
-async def check_files(app: App) -> None:
-    """Both kinds of storage take only the signed file, and show only pictures."""
-    name = '../Zoë\'s "plan"; (1).x'
-    async with user(app, "alice") as alice, user(app, "bob") as bob, user(app) as stranger:
-        for content_type, content in {"image/png": PICTURE.read_bytes(), **SCRIPTS}.items():
-            target = await post(alice, "uploads", name=name, type=content_type, size=len(content))
-            assert await put(alice, target, content + b"more") == 403
-            assert await put(alice, target, content, {"Content-Type": "text/html"}) == 403
-            assert await put(alice, target, content, {"Content-Disposition": "inline"}) == 403
-            assert await put(alice, target, content) == 200
+def store_old_picture(app: App) -> None:
+    """Put a picture into the folder, as the back end of 0.7 did."""
+    headers = {"Content-Type": "image/png", "Content-Disposition": "inline; filename*=UTF-8''old.png"}
+    (app.folder / "uploads").mkdir()
+    (app.folder / f"uploads/{OLD_KEY}.bin").write_bytes(PICTURE.read_bytes())
+    (app.folder / f"uploads/{OLD_KEY}.json").write_text(json.dumps(headers))
 
-            async with stranger.get(target["url"]) as response:
+
+async def test_the_folder_gives_old_files_to_users_and_takes_no_new_ones(app: App) -> None:
+    store_old_picture(app)
+    async with user(app, "alice") as alice, user(app) as stranger:
+        async with alice.get(OLD_URL) as response:
+            assert (response.content_type, await response.read()) == ("image/png", PICTURE.read_bytes())
+            assert response.headers["Content-Security-Policy"] == "sandbox"
+            assert response.headers["X-Content-Type-Options"] == "nosniff"
+        for request, status in (
+            (stranger.get(OLD_URL), 401),
+            (alice.get(f"/files/{'f' * 32}"), 404),
+            (alice.put(OLD_URL, data=b"other"), 404),
+        ):
+            async with request as response:
+                assert response.status == status
+
+
+async def test_a_bucket_gives_old_files_only_to_users(app: App, tmp_path: Path) -> None:
+    with (
+        running_seaweed(tmp_path / "bucket") as seaweed,
+        another_back_end(app, tmp_path, **bucket_variables(seaweed.endpoint)) as with_bucket,
+    ):
+        await seaweed.client().put_async(OLD_KEY, b"old")
+        async with user(with_bucket, "alice") as alice, user(with_bucket) as stranger:
+            async with alice.get(OLD_URL, allow_redirects=False) as response:
+                signed = URL(response.headers["Location"], encoded=True)
+            async with stranger.get(signed) as response:
+                assert await response.read() == b"old"
+            async with stranger.get(OLD_URL) as response:
                 assert response.status == 401
-            async with bob.get(target["url"], allow_redirects=False) as response:
-                address = URL(response.headers.get("Location", target["url"]), encoded=True)
-            async with bob.get(address) as response:
-                assert await response.read() == content
-                assert response.content_disposition is not None
-                assert response.content_disposition.filename == name
-                served_as = (response.content_type, response.content_disposition.type)
-            assert served_as == (
-                ("application/octet-stream", "attachment") if content_type in SCRIPTS else ("image/png", "inline")
-            )
-            async with stranger.get(address.with_query(None)) as response:
-                assert response.status in (401, 403)
-
-
-async def test_a_bucket_takes_only_the_signed_file_and_shows_only_pictures(
-    app: App, storage_url: str, tmp_path: Path
-) -> None:
-    with another_back_end(app, tmp_path, **bucket_variables(storage_url)) as with_bucket:
-        await check_files(with_bucket)
 
 
 async def test_the_bucket_can_be_in_the_host_name(app: App, tmp_path: Path) -> None:
     variables = bucket_variables("https://storage.invalid")  # signing an address sends nothing to it
     with another_back_end(app, tmp_path, **variables, S3_ADDRESSING_STYLE="virtual") as with_bucket:
-        async with user(with_bucket, "alice") as alice:
-            target = await post(alice, "uploads", name="a", type="", size=1)
-            async with alice.get(target["url"], allow_redirects=False) as response:
-                download_url = response.headers["Location"]
-    for url in (target["uploadUrl"], download_url):
-        assert url.startswith(f"https://team-chat.storage.invalid/{target['url'].removeprefix('/files/')}?")
-
-
-async def test_the_folder_takes_only_the_signed_file_and_shows_only_pictures(app: App) -> None:
-    await check_files(app)
-    assert all(re.fullmatch(r"[0-9a-f]{32}\.(bin|json)", each.name) for each in (app.folder / "uploads").iterdir())
-
-
-async def test_a_file_in_the_folder_never_changes_and_has_no_origin(app: App) -> None:
-    async with user(app, "alice") as alice, user(app) as stranger:
-        target = await post(alice, "uploads", name="a", type="image/png", size=LIMIT_BYTES)
-        async with alice.get(target["url"]) as response:
-            assert response.status == 404
-        small = await post(alice, "uploads", name="a", type="image/png", size=1)
-        assert await put(stranger, small, b"1") == 401
-        for other_url in (small["url"], small["uploadUrl"].replace(small["url"], target["url"])):
-            assert await put(alice, small | {"uploadUrl": other_url}, b"1") == 403
-        assert [await put(alice, small, content) for content in (b"1", b"2")] == [200, 409]
-        async with alice.get(small["url"]) as response:
-            assert await response.read() == b"1"
-            assert response.headers["Content-Security-Policy"] == "sandbox"
-            assert response.headers["X-Content-Type-Options"] == "nosniff"
-        async with alice.put(
-            target["uploadUrl"], data=io.BytesIO(bytes(LIMIT_BYTES)), headers=target["headers"]
-        ) as response:
-            assert response.status == 200
-
-
-async def test_a_full_folder_refuses_files_and_names_its_limit(app: App, tmp_path: Path) -> None:
-    (tmp_path / "uploads").mkdir()
-    with (tmp_path / "uploads/earlier.bin").open("wb") as sparse:
-        sparse.truncate(FOLDER_LIMIT_BYTES - 100_000)
-    with another_back_end(app, tmp_path) as nearly_full:
-        async with user(nearly_full, "alice") as alice:
-            targets = [await post(alice, "uploads", name="a", type="", size=60_000) for _ in range(2)]
-            assert [await put(alice, target, bytes(60_000)) for target in targets] == [200, 409]
-            assert "1 GB" in (await post(alice, "uploads", 409, name="a", type="", size=60_000))["error"]
+        async with user(with_bucket, "alice") as alice, alice.get(OLD_URL, allow_redirects=False) as response:
+            assert response.headers["Location"].startswith(f"https://{BUCKET}.storage.invalid/{OLD_KEY}?")
 
 
 def test_no_lock_file_names_a_registry() -> None:
@@ -346,9 +292,9 @@ async def two_users(browser: Browser, app: App) -> AsyncIterator[tuple[Visit, Vi
 
 
 async def test_two_users_talk_reply_edit_react_search_mute_and_part(
-    browser: Browser, built: Path, storage_url: str, tmp_path: Path
+    browser: Browser, built: Path, tmp_path: Path
 ) -> None:
-    with running_app(built, tmp_path, storage_url) as app:
+    with running_app(built, tmp_path) as app:
         async with two_users(browser, app) as (wide, narrow, admin):
             alice, bob = wide.page, narrow.page
             await say(alice, "Lunch at noon?")
@@ -381,9 +327,18 @@ async def test_two_users_talk_reply_edit_react_search_mute_and_part(
 
             await attach(alice, "screen.png", "image/png", PICTURE.read_bytes())
             await expect(bob.get_by_alt_text("screen.png")).to_have_js_property("naturalWidth", 1280)
-            wide.forgive("400.*/api/uploads")
-            await attach(alice, "film.mp4", "video/mp4", bytes(LIMIT_BYTES + 1))
-            await expect(alice.get_by_role("alert")).to_contain_text("at most 10 MB")
+            address = await bob.get_by_alt_text("screen.png").evaluate("(picture) => picture.src")
+            await alice.get_by_role("article").last.hover()
+            alice.once("dialog", lambda dialog: dialog.accept())
+            await button(alice.get_by_role("article").last, "Delete").click()
+            await expect(bob.get_by_alt_text("screen.png")).to_have_count(0)
+            assert await download(address) == 404
+            store_old_picture(app)
+            old = json.dumps({"type": 2, "url": OLD_URL, "name": "old.png"})
+            await admin.send_message("general", GROUP, old.encode(), from_uid="alice")
+            await expect(bob.get_by_alt_text("old.png")).to_have_js_property("naturalWidth", 1280)
+            await attach(alice, "film.mp4", "video/mp4", bytes(FILE_LIMIT_BYTES + 1))
+            await expect(alice.get_by_role("alert")).to_contain_text("at most")
             await check_page(wide, narrow)
             await button(alice, "Discard").click()
 
@@ -777,9 +732,6 @@ async def test_only_an_ended_login_shows_the_login_form(browser: Browser, shared
             async with page.expect_response(lambda response: response.status == 502):
                 await start()
             await expect(page.get_by_role("status", include_hidden=True)).to_be_empty()
-        await page.route("**/api/uploads", fail, times=1)
-        await attach(page, "notes.txt", "text/plain", b"notes")
-        await expect(page.get_by_role("link", name="notes.txt")).to_be_visible()
 
         # The cookie is now that of another user, and then gone.
         await page.context.request.post(f"{shared_app.url}/api/login", data={"name": "Heidi"})

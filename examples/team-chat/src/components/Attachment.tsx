@@ -3,7 +3,8 @@ import { useState } from "react";
 import type { Message } from "wukong-im-client";
 import { formatSize, toSafeName } from "../format";
 
-const STORED_FILE = /^\/files\/[0-9a-f]{32}$/;
+/** The back end still serves the files that it stored before Wukong did. */
+const OLD_FILE = /^\/files\/[0-9a-f]{32}$/;
 const PICTURE_LIMIT_PX = { width: 400, height: 240 };
 
 export function Attachment({ message: { image, file, state } }: { message: Message }) {
@@ -12,11 +13,11 @@ export function Attachment({ message: { image, file, state } }: { message: Messa
   if (!attachment) {
     return null;
   }
-  const { url, size } = attachment;
+  const { url, size, isStored } = attachment;
   const name = toSafeName(attachment.name);
   // The sender chooses the address, and another site would see who reads the message. The local address of an upload
   // gets no link either, because an HTML file would run there as this app.
-  const href = STORED_FILE.test(url) ? url : undefined;
+  const href = isStored || OLD_FILE.test(url) ? url : undefined;
 
   if (image && (href || state !== "sent") && url !== brokenUrl) {
     // With its size set, the list does not move when the picture has loaded.
@@ -35,7 +36,7 @@ export function Attachment({ message: { image, file, state } }: { message: Messa
     );
   }
   return (
-    <a className="file" href={href} target="_blank" rel="noreferrer">
+    <a className="file" href={isStored ? `${url}?download` : href} target="_blank" rel="noreferrer">
       <FileText />
       <b className="name">{name || "File"}</b>
       <small>{formatSize(size)}</small>
