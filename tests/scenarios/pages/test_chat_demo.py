@@ -19,6 +19,8 @@ from tests.scenarios.demo_page import (
     write_to_lunch,
 )
 from tests.support.browser import AWAY, PHONE, visiting
+from tests.support.files import file_settings
+from tests.support.server import ROOT
 from wukong.client import ChannelType
 
 pytestmark = pytest.mark.timeout(120)
@@ -282,4 +284,17 @@ async def test_without_an_index_the_page_says_how_to_turn_search_on(tmp_path: Pa
         await visit.page.goto(f"{url}?users=ann")
         await expect(visit.page.get_by_text("Search is off")).to_contain_text("wukong.searchOn: true")
         await expect(visit.page.get_by_role("searchbox")).to_have_count(0)
+        assert visit.complaints == []
+
+
+async def test_a_picture_and_a_video_pass_between_the_windows(tmp_path: Path, browser: Browser) -> None:
+    async with running(tmp_path, files=file_settings()) as (_, url), visiting(browser) as visit:
+        await visit.page.goto(url)
+        alice, bob = window(visit, "alice"), window(visit, "bob")
+        files = [ROOT / "docs/images/demo-light-1280.png", Path(__file__).with_name("ball.webm")]
+        await alice.locator("input[type=file]").set_input_files(files)
+        await button(alice, "Send").click()
+        await expect(bob.locator(".preview img")).to_have_js_property("naturalWidth", 1280)
+        await bob.locator("video").press("Space")
+        await expect(bob.locator("video")).to_have_js_property("duration", 240)
         assert visit.complaints == []
