@@ -7,16 +7,21 @@ import secrets
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 from dataclasses import replace
+from datetime import timedelta
 from pathlib import Path
 from typing import NamedTuple
 
+import obstore
 import pytest
+from yarl import URL
 
 from tests.files.stores import chunks_of, errors_of_all_methods, new_id, put, read
-from tests.support.seaweed import ACCESS_KEY, SECRET_KEY, Seaweed
+from tests.support.files import request
+from tests.support.seaweed import ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed
 from tests.support.waiting import until
 from wukong.errors import RequestRefused
 from wukong.files.bucket import BucketStore
+from wukong.files.bucket_access import create_client
 from wukong.files.directory import DirectoryStore
 from wukong.files.store import CHUNK_BYTES, FileMissing, FileStore, StoredFile, StoreError, object_name
 from wukong.limits import MIB
@@ -168,3 +173,15 @@ async def test_a_wrong_setting_is_explained_and_never_taken_for_an_empty_bucket(
     for text in await errors_of_all_methods(store):
         assert re.search(advice, text)
         assert not re.search(f"{ACCESS_KEY}|{SECRET_KEY}|unknown-key|wrong-secret", text)
+
+
+async def test_a_bucket_in_the_host_name_reaches_the_same_objects(seaweed: Seaweed) -> None:
+    client = create_client(
+        replace(seaweed.config("hosted"), endpoint=f"http://localhost:{seaweed.port}", virtual_hosted=True)
+    )
+    url = URL(obstore.sign(client, "PUT", "a", timedelta(minutes=5)), encoded=True)
+    assert url.host == f"{BUCKET}.localhost"
+    # Not every machine resolves such a name by itself.
+    local = URL(seaweed.endpoint + url.raw_path_qs, encoded=True)
+    assert await request("PUT", local, data=b"abc", headers={"Host": url.authority}) == (200, b"")
+    assert seaweed.objects("hosted") == {"a": 3}

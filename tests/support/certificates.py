@@ -15,6 +15,7 @@ def create_certificate(name: str, days: int) -> tuple[x509.Certificate, ec.Ellip
     subject = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, name)])
     now, day = datetime.now(UTC), timedelta(days=1)
     builder = x509.CertificateBuilder(subject, subject, key.public_key(), 1, now - day, now + days * day)
+    builder = builder.add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
     return builder.sign(key, SHA256()), key
 
 

@@ -1,5 +1,6 @@
 """Creates obstore's client for a bucket, with no address or credentials but those that the operator has chosen."""
 
+import ipaddress
 import os
 import re
 from collections.abc import Iterator
@@ -19,6 +20,9 @@ if TYPE_CHECKING:
 
 KEYS: Final = "wukong.files.s3"
 CONNECT_TIMEOUT_S: Final = 5.0
+_NAME: Final = r"(?a)[\w-]+(\.[\w-]+)*"
+_HOST_NAME: Final = r"(?a)([\w-]+\.)*(?!\d+\.?$)[\w-]+\.?"
+"""The library panics at an address that it cannot parse, such as one whose host name ends in a number."""
 _IDLE_CONNECTIONS_COUNT: Final = 32
 _RETRIES: Final["RetryConfig"] = {"max_retries": 2, "retry_timeout": timedelta(seconds=3)}
 """The library's default would keep a user waiting for minutes while the store is down."""
@@ -73,7 +77,7 @@ def create_client(config: BucketConfig) -> S3Store:
 def endpoint_of(config: BucketConfig) -> URL:
     """The address to which requests go. Raises StoreError."""
     for key, name in (("bucket", config.bucket), ("region", config.region)):
-        if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]*", name):
+        if not re.fullmatch(_NAME, name):
             raise StoreError(f"{KEYS}.{key} is not a name; write only letters, digits, dots and hyphens")
     domain = "amazonaws.com.cn" if config.region.startswith("cn-") else "amazonaws.com"
     try:
@@ -81,12 +85,21 @@ def endpoint_of(config: BucketConfig) -> URL:
     except ValueError:
         url = URL()
     host = url.raw_host or ""
+    is_ip = _is_ip_address(host)
     has_extras = "@" in url.raw_authority or url.query_string or url.fragment
-    if url.scheme not in ("http", "https") or not re.fullmatch(r"[\w.:-]+", host) or has_extras:
+    if url.scheme not in ("http", "https") or not (is_ip or re.fullmatch(_HOST_NAME, host)) or has_extras:
         raise StoreError(f"{KEYS}.endpoint is not a plain address; write one such as https://s3.example.com")
-    if config.virtual_hosted and re.fullmatch(r"[\d.]+|.*:.*", host):
+    if config.virtual_hosted and is_ip:
         raise StoreError(f"{KEYS}.virtualHosted needs an endpoint with a host name; remove it for an IP address")
     return url.with_host(f"{config.bucket}.{host}") if config.virtual_hosted else url
+
+
+def _is_ip_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return "%" not in host
 
 
 def _credentials(config: BucketConfig) -> "S3Config":

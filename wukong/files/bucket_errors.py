@@ -11,6 +11,11 @@ from wukong.files.bucket_access import KEYS
 _CLOCK: Final = "the clocks of this machine and of the store differ; synchronize them"
 _REGION: Final = f"the bucket is in another region; correct {KEYS}.region, and the endpoint if it names one"
 _CAUSES: Final = (
+    (
+        # The addresses of EC2, of ECS and EKS, and of the token service, which the library hides.
+        r"/latest/(api/token|meta-data/iam)|/v\d/credentials|performing POST REDACTED|Failed to read .*token file",
+        f"the machine's role gives no credentials; attach a role, or set keys instead of {KEYS}.useRole",
+    ),
     ("<Code>NoSuchBucket<", f"there is no such bucket; create it, or correct {KEYS}.bucket"),
     ("<Code>InvalidAccessKeyId<", f"the store does not know the access key; correct {KEYS}.accessKeyId"),
     ("<Code>SignatureDoesNotMatch<", f"the signature is refused; correct {KEYS}.secretAccessKey"),
