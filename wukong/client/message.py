@@ -12,6 +12,8 @@ from wukong.constants import NO_PERSIST, RED_DOT, SYNC_ONCE
 
 TEXT_TYPE: Final = 1
 """`type` of a text message in the payload convention of the existing SDKs: {"type": 1, "content": "..."}."""
+IMAGE_TYPE: Final = 2
+FILE_TYPE: Final = 8
 
 # any: anything that JSON can represent
 Payload = bytes | bytearray | memoryview | str | Mapping[str, Any]
