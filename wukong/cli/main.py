@@ -47,6 +47,7 @@ COMMAND_GROUPS: Final = {
         "moderate": "moderate:app",
         "backup": "backup.command:app",
         "restore": "backup.restore:restore",
+        "files": "files.command:app",
         "retention": "retention:app",
         "erase": "retention:erase",
         "purge": "purge:purge",

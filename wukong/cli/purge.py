@@ -1,4 +1,4 @@
-"""`wukong purge` removes erased content from the files of all nodes at once."""
+"""`wukong purge` removes erased content from all nodes and the store of files at once."""
 
 import asyncio
 from collections import Counter
@@ -30,17 +30,19 @@ async def purge(
     admin: FailoverClient,
     as_json: bool,
     all_rows: Annotated[
-        bool, typer.Option("--all", help="Rewrite the whole store, which also removes recalled and edited texts.")
+        bool, typer.Option("--all", help="Also remove recalled and edited texts, and deleted messages' uploads.")
     ] = False,
     yes: Yes = False,
 ) -> Result:
-    """Remove erased content from the files of all nodes now, instead of within a day.
+    """Remove erased messages and their uploaded files from all disks and the bucket now, instead of within a day.
 
     This deletes the log, so no restore can reach a time between the last backup and the next one.
 
     Example: wukong purge
     """
     _warn_of_consequences(await admin.ask_object("GET", "/purge/status", "nodes", "last_backup_ms"))
+    if all_rows:
+        warn("--all also deletes the uploaded files of recalled and deleted messages, which a restore may need")
     if not yes:
         confirm("Purge all nodes?", as_json=as_json)
     answer = await admin.ask_object("POST", "/purge", "nodes", body={"all": all_rows})

@@ -31,7 +31,7 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
 QUESTIONS = {
     "retention set NAME --count 1": "channel NAME: keeps 1 message. Delete 2 messages in 1 channel, for good?",
     "retention default set --count 1": "every group: keeps 1 message. Delete ",
-    "erase ANN --channel NAME": "Erase all messages of ANN in channel NAME, for good?",
+    "erase ANN --channel NAME": "Erase all messages and files of ANN in channel NAME, for good?",
     "erase ANN --forget": "backups and log files\nForget ANN, for good?",
     "channel delete NAME": "Close group NAME?",
     "channel create NAME bob --reset": "Replace the 1 member of group NAME by 1?",

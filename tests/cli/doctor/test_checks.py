@@ -23,7 +23,8 @@ NOBODY = 65_534
 
 def config(data_dir: Path, **keys: str) -> Config:
     every = {"WK_HTTPADDR": "127.0.0.1:0", "WK_ADDR": "tcp://127.0.0.1:0", "WK_WSADDR": "ws://127.0.0.1:0"}
-    every |= {"WK_MANAGER_ON": "false", "WK_DEMO_ON": "false", "WK_DATADIR": str(data_dir), **keys}
+    every |= {"WK_MANAGER_ON": "false", "WK_DEMO_ON": "false", "WK_DATADIR": str(data_dir)}
+    every |= {"WK_WUKONG_FILES_ADDR": "127.0.0.1:0", **keys}
     return load_config(None, every, local_defaults=True)[0]
 
 

@@ -8,6 +8,7 @@ except line breaks.
 """
 
 import asyncio
+import json
 import signal
 import sys
 import threading
@@ -130,6 +131,8 @@ def explain_error(error: BaseException) -> tuple[str, int]:
             return text, EXIT_UNREACHABLE
         case client.ApiUnavailable() if error.text.startswith(client.INVALID_RESPONSE):
             return f"{text}. --api or WUKONG_API sets the address.", EXIT_UNREACHABLE
+        case client.ApiUnavailable(code=client.UPLOAD_FAILED):
+            return text, EXIT_UNREACHABLE
         case client.ApiRefused(code=str(code)) if code:
             return text, EXIT_REFUSED
         case client.ApiRefused(http_status=404 | 405) | client.ApiUnavailable(text="404 page not found"):
@@ -223,7 +226,26 @@ def message_value(message: Any, *fields: str) -> dict[str, Any]:  # any: one of 
 
 def streamed_text(message: "Message") -> str:
     """Return a message's text, with INCOMPLETE_MARK if it is a stream that is still open or has broken off."""
-    return message.text if message.stream_status in ("", "closed") else message.text + INCOMPLETE_MARK
+    text = _describe_file(message.payload) or message.text
+    return text if message.stream_status in ("", "closed") else text + INCOMPLETE_MARK
+
+
+def _describe_file(payload: bytes) -> str:
+    """Format the payload of a picture or a file: `[file] menu.pdf (47 KiB) https://…`. Empty for any other."""
+    from wukong.client.message import FILE_TYPE, IMAGE_TYPE
+    from wukong.util.metrics import format_bytes
+
+    try:
+        content = json.loads(payload)
+    except (ValueError, RecursionError):
+        return ""
+    match content:
+        case {"type": kind, "url": str(url)} if kind in (IMAGE_TYPE, FILE_TYPE):
+            name, size, caption = content.get("name"), content.get("size"), content.get("content")
+            label = "[picture]" if kind == IMAGE_TYPE else "[file]"
+            size_text = f"({format_bytes(size)})" if isinstance(size, int) and 0 <= size <= sys.maxsize else ""
+            return " ".join(part for part in (label, name, size_text, url, caption) if part and isinstance(part, str))
+    return ""
 
 
 def marked_text(message: "Message") -> str:

@@ -30,6 +30,7 @@ _ROUTES: Final = {
     "/cluster/status": "status.json",
     "/varz": "varz.json",
     "/metrics": "metrics.txt",
+    "/file/status": "files.json",
 }
 
 _README: Final = """\
@@ -39,7 +40,7 @@ messages, members and uids are not collected, but log.txt may contain some. Chec
 findings.json  results of all checks
 config.json    the effective configuration, including defaults
 versions.json  of wukong, Python, the system, and the packages that are installed
-api-N/         API responses of a node: health, status, varz, metrics; url.txt has its address
+api-N/         API responses of a node: health, status, varz, metrics, files; url.txt has its address
 log.txt        the end of the log that was given with --log
 """
 

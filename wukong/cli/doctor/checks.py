@@ -9,7 +9,7 @@ from wukong import __version__
 from wukong.api.monitoring import backend_checks
 from wukong.api.monitoring.health_rules import VERSIONS, mixed_versions, unreachable_backends
 from wukong.cli.common.local_server import find_config_file
-from wukong.cli.doctor import cluster, datadir, disk, front, machine, peers, ports, settings
+from wukong.cli.doctor import cluster, datadir, disk, file_nodes, file_store, front, machine, peers, ports, settings
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, CheckResult, from_problems, not_checked
 from wukong.cli.doctor.cluster import NodeReport
 from wukong.cluster.links.addresses import split_address
@@ -30,7 +30,7 @@ class Diagnosis(NamedTuple):
 async def run_checks(
     config_path: Path | None, environ: Mapping[str, str], urls: Sequence[str], token: str
 ) -> Diagnosis:
-    """Run all checks of `wukong doctor`: configuration, disk, ports, machine, cluster and other nodes.
+    """Run all checks of `wukong doctor`: configuration, disk, ports, machine, cluster, files and other nodes.
 
     `urls`: APIs to query; by default the configured one, if its server runs. `token` overrides the configured one.
     Without a configuration file, that of the queried server is used if it runs on this machine.
@@ -66,6 +66,7 @@ async def run_checks(
     results += cluster.evaluate_reports(reports, identity, node, stopped="" if pid else own_url)
     if config is not None and not (pid and any(report.reports_problems for report in reports)):
         results += from_problems("back ends", unreachable_backends(await backend_checks.find_unreachable(config)))
+    results += await _check_files(config, pid, reports)
     if not reports and config is not None:
         reason = "its API was not queried; --api queries another node"
         results.append(CheckResult("api", NOTE, f"no server runs with this configuration: {reason}"))
@@ -90,6 +91,17 @@ async def run_checks(
         version_problems = from_problems(VERSIONS, mixed_versions(versions | {__version__}))
         results += version_problems or [CheckResult(VERSIONS, OK, __version__)]
     return Diagnosis(results, config, reports)
+
+
+async def _check_files(config: Config | None, pid: int, reports: Sequence[NodeReport]) -> list[CheckResult]:
+    results = file_nodes.evaluate_nodes(reports) + await file_nodes.check_addresses(reports)
+    if config is None:
+        return results
+    statuses = [report.files for report in reports if report.files is not None]
+    # The configuration usually names the store about which its running node has just reported.
+    reported = [result.text for result in results] + [status.detail for status in statuses if pid]
+    own = await file_store.check_store(config, pid, statuses)
+    return results + [result for result in own if result.text not in reported]
 
 
 def peer_addresses(config: Config, reports: Sequence[NodeReport], *, is_running: bool) -> dict[int, tuple[str, int]]:

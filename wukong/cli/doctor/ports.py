@@ -30,7 +30,10 @@ _DEFAULTS: Final = {"manager.addr": ManagerConfig.addr, "demo.addr": DemoConfig.
 def configured_listeners(config: Config) -> list[Listener]:
     """Return the listeners whose ports `doctor` and `config check` test: all except those on port 0."""
     addresses = config.listeners().items()
-    return [Listener(key, address, address != _DEFAULTS.get(key)) for key, address in addresses if address.port]
+    files = config.wukong.files
+    # Files that the operator has not asked for stay off if their port is taken.
+    optional = _DEFAULTS | ({"wukong.files.addr": files.addr} if files.is_url_derived else {})
+    return [Listener(key, address, address != optional.get(key)) for key, address in addresses if address.port]
 
 
 def check_ports(config: Config, pid: int) -> list[CheckResult]:

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, Final
 from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
+from wukong.channel.messages.files.ids import ID_PATTERN, TOKEN_PATTERN
 from wukong.config import MASK, Account, Config, config_keys
 from wukong.config.pre_send_hooks import PreSendHookConfig
 
@@ -20,11 +21,13 @@ _LOOKS_SECRET: Final = (
     # a JWT
     (re.compile(r"\beyJ[\w-]+\.[\w-]+\.[\w-]+"), MASK),
     (re.compile(r"(?i)\b(bearer\s+)\S+"), rf"\1{MASK}"),
+    # the addresses with which a file is downloaded or uploaded, as a proxy logs them
+    (re.compile(rf"{ID_PATTERN}[^\s\"']*|(?<=/upload/){TOKEN_PATTERN}"), MASK),
     # token=..., "password": "..."
     (
         re.compile(
             r"""(?ix)
-            ([\w.-]*(?:token|secret|passw(?:or)?d|authorization|api[_-]?key)["']?\s*[:=]\s*)
+            ([\w.-]*(?:token|secret|passw(?:or)?d|authorization|(?:api|access)[_-]?key(?:[_-]?id)?|signature|credential)["']?\s*[:=]\s*)
             ("(?:[^"\\]|\\.)*"|'[^']*'|[^\s,;&]+)
             """
         ),
@@ -40,8 +43,8 @@ def config_secrets(config: Config) -> set[str]:
 
 
 def environment_secrets(environ: Mapping[str, str]) -> set[str]:
-    """Return the secrets in WK_ and WUKONG_ variables, which are masked even if the configuration cannot be read."""
-    secret_names = re.compile(r"^(WK|WUKONG)_.*(TOKEN|SECRET|PASSWORD)$")
+    """Return the secrets in WK_, WUKONG_ and AWS_ variables, which are masked even without a valid configuration."""
+    secret_names = re.compile(r"^(WK|WUKONG|AWS)_.*(TOKEN|SECRET|PASSWORD|ACCESS_?KEY(_?ID)?)$")
     secrets = {value for name, value in environ.items() if secret_names.match(name) and value}
     for name, value in environ.items():
         if name.startswith("WK_") and "://" in value:

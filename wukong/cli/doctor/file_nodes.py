@@ -1,0 +1,90 @@
+"""Checks what the running nodes report about their files, and where the files' public address leads."""
+
+import asyncio
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Final
+from urllib.parse import urlsplit
+
+from wukong.api.monitoring.problem import format_duration
+from wukong.channel.messages.files.ids import FILE_MARKER, ID_CHARS
+from wukong.cli.common.output import format_count
+from wukong.cli.doctor.check_result import ERROR, OK, WARNING, CheckResult, not_checked
+from wukong.cli.doctor.cluster import TIMEOUT_S, NodeReport
+from wukong.cli.doctor.file_store import CHECK, level_of
+from wukong.cli.files.server import OWNED, FileStatus
+from wukong.client import AdminClient, ApiError
+from wukong.config import Address
+
+OVERDUE_S: Final = 600
+"""A backlog of deletions, as after a new retention policy, is normal for a while."""
+_UNUSED_ID: Final = FILE_MARKER.decode().ljust(ID_CHARS, "0")
+_MISSING: Final = re.compile(rb'^wukong_file_failures_total\{.*why="missing".*\} (\S+)$', re.MULTILINE)
+
+
+def evaluate_nodes(reports: Sequence[NodeReport]) -> list[CheckResult]:
+    """Each finding once, with the nodes that have it."""
+    statuses = [report.files for report in reports if report.files is not None]
+    nodes: dict[CheckResult, list[str]] = defaultdict(list)
+    for report in reports:
+        if report.files is not None:
+            for finding in _evaluate_node(report.files, statuses, report.bodies.get("/metrics", b"")):
+                nodes[finding].append(report.url)
+    return [
+        each
+        if len(urls) == len(reports)
+        else CheckResult(CHECK, each.level, f"{', '.join(urls)}: {each.text}", each.advice)
+        for each, urls in nodes.items()
+    ]
+
+
+def _evaluate_node(status: FileStatus, statuses: Sequence[FileStatus], metrics: bytes) -> list[CheckResult]:
+    results = []
+    is_owned_elsewhere = any(each.store != "off" and each.problem in OWNED for each in statuses)
+    if status.store == "off":
+        if status.files_count or any(each.store != "off" for each in statuses):
+            text = "off, but the cluster uses files: this node neither serves nor erases them"
+            results.append(CheckResult(CHECK, WARNING, text, "set wukong.files.url, and restart it"))
+    elif status.problem == "no_owner" and is_owned_elsewhere:
+        text = f"{status.location} is not the store that the other nodes use, so its uploads and downloads fail"
+        results.append(CheckResult(CHECK, ERROR, text, "mount one shared directory on all nodes, or use one bucket"))
+    elif status.problem:
+        results.append(CheckResult(CHECK, level_of(status.problem), status.detail))
+    else:
+        results.append(CheckResult(CHECK, OK, f"{status.location} belongs to this cluster"))
+    if status.overdue_s >= OVERDUE_S:
+        text = f"a file has been due for deletion for {format_duration(status.overdue_s)}, so erasures may be late"
+        results.append(CheckResult(CHECK, ERROR, text, "correct the store's problem; the nodes' logs name it"))
+    if missing_count := sum(round(float(count)) for count in _MISSING.findall(metrics)):
+        text = (
+            f"{format_count(missing_count, 'download')} failed since the node's start, because its store lacks a file"
+        )
+        advice = "run `wukong files check` with this node's --api; nodes must share a directory, not copies of it"
+        results.append(CheckResult(CHECK, WARNING, text, advice))
+    return results
+
+
+async def check_addresses(reports: Sequence[NodeReport]) -> list[CheckResult]:
+    """Ask each public address for a file that doesn't exist. Only a port for files refuses that with its own code."""
+    nodes = {report.files.url: report.url for report in reports if report.files is not None and report.files.url}
+    return list(await asyncio.gather(*(_check_address(url, node) for url, node in nodes.items())))
+
+
+async def _check_address(url: str, node_url: str) -> CheckResult:
+    if _is_loopback(url) and not _is_loopback(node_url):
+        return not_checked(CHECK, f"{url}, which only clients on the machine of {node_url} can reach")
+    try:
+        async with AdminClient(url, timeout_s=TIMEOUT_S) as client:
+            answer = await client.exchange("GET", f"/{_UNUSED_ID}")
+            if client.refusal("", answer).code in ("file_not_found", "unavailable"):
+                return CheckResult(CHECK, OK, f"{url} leads to a port for files")
+            cause = f"another server answers with {answer.status}"
+    except ApiError as error:
+        cause = getattr(error, "text", str(error))
+    advice = "correct wukong.files.url, or let your proxy pass /wukong-files/ to wukong.files.addr"
+    return CheckResult(CHECK, WARNING, f"from this machine, {url} does not lead to the port for files: {cause}", advice)
+
+
+def _is_loopback(url: str) -> bool:
+    return Address(urlsplit(url).hostname or "", 0).is_loopback

@@ -1,0 +1,130 @@
+"""Checks the store of files that the configuration names, as the node would find it at its start. Only reads."""
+
+import asyncio
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from wukong.api.files.ownership import judge_owner
+from wukong.channel.schema import row_keys
+from wukong.cli.common.listening_sockets import user_name
+from wukong.cli.container.storage import nearest_existing
+from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult, not_checked
+from wukong.cli.files.server import FileStatus
+from wukong.config import Config
+from wukong.errors import DataError
+from wukong.files.opening import open_store
+from wukong.files.owner import Owner, read_owner
+from wukong.files.store import StoreError
+from wukong.store.generations import Generations
+from wukong.store.rocks import open_read_only
+
+CHECK: Final = "uploads"
+"""`files` is the check of the limit of open files."""
+TIMEOUT_S: Final = 10.0
+_NEW_EPOCH: Final = -1
+"""A restored cluster chooses its epoch at its first start."""
+
+
+class ClusterIds(NamedTuple):
+    """What a store's owner is compared with."""
+
+    installation: str
+    epoch: int
+    has_store: bool
+    """The cluster has claimed a store, so it takes no other."""
+
+
+async def check_store(config: Config, pid: int, statuses: Sequence[FileStatus]) -> list[CheckResult]:
+    """statuses: those of the cluster's running nodes. pid: 0 if this node is stopped."""
+    files = config.wukong.files
+    ids = _ids_of_nodes(statuses) or (None if pid else await asyncio.to_thread(_read_ids, config.data_dir))
+    if not files.on:
+        if ids is not None and ids.has_store and not pid:
+            text = "off, but the cluster has used files: this node neither serves nor erases them"
+            return [CheckResult(CHECK, WARNING, text, "set wukong.files.url")]
+        return []
+    if not files.s3.bucket and (results := check_directory(files.dir.absolute())):
+        return results
+    store = open_store(config)
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            owner = await read_owner(store)
+            # This also fails for a missing bucket, and for keys that may not list it.
+            has_files = bool(await store.list_files("", 1))
+    except (StoreError, TimeoutError) as error:
+        advice = "check wukong.files.s3" if files.s3.bucket else "check wukong.files.dir"
+        return [CheckResult(CHECK, ERROR, str(error) or f"{store.location} does not respond", advice)]
+    finally:
+        await store.close()
+    if owner is None and not (ids is not None and ids.has_store):
+        return [_evaluate_new_store(config, store.location, has_files=has_files)]
+    return [_evaluate_owner(config, store.location, owner, ids)]
+
+
+def check_directory(directory: Path) -> list[CheckResult]:
+    """Report it if this user cannot write the directory, or cannot create it."""
+    place, user = nearest_existing(directory), user_name(os.geteuid())
+    if place.is_dir() and os.access(place, os.W_OK | os.X_OK):
+        return []
+    if not place.is_dir():
+        return [CheckResult(CHECK, ERROR, f"{place} is not a directory", "correct wukong.files.dir")]
+    if place != directory:
+        text = f"{directory} does not exist, and {user} may not create it in {place}"
+        return [
+            CheckResult(CHECK, ERROR, text, "mount or create it for the server's user, or correct wukong.files.dir")
+        ]
+    advice = f"mount it for writing, and give it to the server's user: chown -R USER {directory}"
+    return [CheckResult(CHECK, ERROR, f"{user} may not write into {directory}", advice)]
+
+
+def _evaluate_new_store(config: Config, place: str, *, has_files: bool) -> CheckResult:
+    if has_files:
+        advice = "configure an empty store, because this cluster has never had files"
+        return CheckResult(CHECK, ERROR, f"{place} has files, but no owner", advice)
+    text = f"{place} is empty; a cluster that has had no store takes it"
+    if config.cluster.is_single_node or config.wukong.files.s3.bucket:
+        return CheckResult(CHECK, OK, text)
+    return CheckResult(CHECK, NOTE, text, "all nodes have to share this directory; otherwise use a bucket")
+
+
+def _evaluate_owner(config: Config, place: str, owner: Owner | None, ids: ClusterIds | None) -> CheckResult:
+    if ids is None:
+        if config.cluster.is_single_node and not (config.data_dir / "node.json").exists():
+            text = f"{place} belongs to another installation, because this node has no data yet"
+            return CheckResult(CHECK, ERROR, text, "correct dataDir, or configure an empty store")
+        return not_checked(CHECK, f"whether this cluster owns {place}; --api and --token name a running node")
+    if owner is not None and (owner.installation, owner.epoch) == (ids.installation, None):
+        return CheckResult(CHECK, OK, f"a restore has filled {place}; the restored cluster takes it at its start")
+    if (problem := judge_owner(owner, place, ids.installation, ids.epoch)) is None:
+        return CheckResult(CHECK, OK, f"{place} belongs to this cluster")
+    return CheckResult(CHECK, level_of(problem.name), problem.text)
+
+
+def level_of(problem: str) -> str:
+    """How bad a problem of /file/status is. The warnings are steps of an upgrade, a first start or a move."""
+    return WARNING if problem in ("upgrade", "unclaimed", "moving") else ERROR
+
+
+def _ids_of_nodes(statuses: Sequence[FileStatus]) -> ClusterIds | None:
+    if not statuses or not statuses[0].installation:
+        return None
+    has_store = any(
+        each.files_count or (each.store != "off" and each.problem not in ("upgrade", "unclaimed", "unreachable"))
+        for each in statuses
+    )
+    return ClusterIds(statuses[0].installation, int(statuses[0].epoch), has_store)
+
+
+def _read_ids(data_dir: Path) -> ClusterIds | None:
+    """Read slot 0 of a stopped node. None if it has no ids yet, or they cannot be read."""
+    keys = (row_keys.INSTALLATION_ID, row_keys.CONTENT_EPOCH, row_keys.FILE_STORE_CLAIM, row_keys.RESTORED_MARK)
+    try:
+        with open_read_only(data_dir / "store") as store:
+            prefix = Generations(store, is_read_only=True).prefix(0)
+            installation, epoch, claim, restored = store.get_many([prefix + key for key in keys])
+    except (OSError, DataError):
+        return None
+    number = int.from_bytes(epoch or b"", "big") if restored is None else _NEW_EPOCH
+    return ClusterIds(installation.decode(), number, claim is not None) if installation else None

@@ -1,0 +1,1 @@
+"""`wukong files`: looks after the store of uploaded files."""

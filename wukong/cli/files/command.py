@@ -1,0 +1,183 @@
+"""The command group `wukong files`."""
+
+from pathlib import Path
+from typing import Annotated, Final
+
+import typer
+
+from wukong.cli.common.command import FailoverClient, api_command
+from wukong.cli.common.options import Yes, path
+from wukong.cli.common.output import EXIT_REFUSED, Result, confirm, format_count, warn
+from wukong.cli.common.progress import progress
+from wukong.cli.files.check import check
+from wukong.cli.files.server import FILES_OFF, OWNED, read_status, require_files
+from wukong.errors import WukongError
+from wukong.util.printable import printable
+
+app = typer.Typer(no_args_is_help=True, help="Uploaded files and their store.")
+
+_STATE_NOTES: Final = {
+    "live": "in messages",
+    "reserved": "upload not begun",
+    "receiving": "upload running or broken",
+    "unsent": "uploaded, but in no message",
+    "released": "of recalled, edited or deleted messages; kept for wukong.files.keepDeleted",
+    "erased": "soon deleted",
+    "deleting": "",
+}
+_ADOPTION_TIMEOUT_S: Final = 120.0
+_AFTER_ADOPTION: Final = {
+    "restored": (
+        "this cluster will delete files there by its own messages, and the cluster that owns the store will lose it. "
+        "Never do this in a rehearsal"
+    ),
+    "moving": "this gives up the move, and uploads and deletions resume in this store. Wipe the other one afterwards",
+    "moved": "files that were uploaded to the new store will be missing. No node may use that store again: wipe it",
+    "no_owner": "this gives up the cluster's former store: each file that is not in this one stays missing",
+}
+_AFTER_MOVE: Final = """\
+Next:
+1. Restart the nodes one by one with the new wukong.files. Each refuses uploads and deletes no files until then.
+2. Run `wukong files check`.
+3. Wipe {source}. No erasure reaches it any more."""
+
+
+@app.command()
+@api_command
+async def status(admin: FailoverClient) -> Result:
+    """Show the store of files, its problem if it has one, and the number of files.
+
+    Exit status 1 if the store takes no uploads.
+
+    Example: wukong files status
+    """
+    from wukong.api.monitoring.problem import format_duration
+    from wukong.util.metrics import format_bytes
+
+    found = await read_status(admin)
+    lines = [FILES_OFF] if found.store == "off" else [f"{found.store}: {found.location}", f"addresses: {found.url}"]
+    for state, note in _STATE_NOTES.items():
+        if (total := found.totals.get(state)) and (total.files or (state == "live" and found.store != "off")):
+            amount = f"{format_count(total.files, 'file')}, {format_bytes(total.bytes)}"
+            lines.append(f"{state}: {amount} ({note})" if note else f"{state}: {amount}")
+    if found.overdue_s:
+        lines.append(f"overdue: a deletion has been due for {format_duration(found.overdue_s)}")
+    if found.problem:
+        lines.append(f"no uploads: {found.detail}")
+    return Result(found, "\n".join(map(printable, lines)), EXIT_REFUSED if found.problem else 0)
+
+
+app.command()(check)
+
+
+@app.command()
+@api_command
+async def delete(
+    admin: FailoverClient,
+    as_json: bool,
+    url: Annotated[str, typer.Argument(help="The file's address, or the id in it.", metavar="URL")],
+    yes: Yes = False,
+) -> Result:
+    """Delete one file at once, also a reported one. Its message stays, with an address that gives 404.
+
+    Example: wukong files delete https://chat.example.com/wukong-files/ID/menu.png
+    """
+    from wukong.client import ApiRefused
+
+    await require_files(admin)
+    if not yes:
+        confirm("Delete this file, for good?", as_json=as_json)
+    try:
+        await admin.delete_file(url)
+    except ApiRefused as error:
+        if error.code != "file_not_found":
+            raise
+        return Result({"deleted": False}, "this cluster has no such file: it is already deleted, or the id is wrong")
+    return Result({"deleted": True}, "file deleted; existing backups keep it")
+
+
+@app.command()
+@api_command
+async def adopt(
+    admin: FailoverClient,
+    as_json: bool,
+    force: Annotated[
+        bool, typer.Option("--force", help="Also take a store that has no owner, or that a move has left.")
+    ] = False,
+    yes: Yes = False,
+) -> Result:
+    """Make this cluster the owner of its store: after a restore, or to give up a move.
+
+    After a restore it takes 20 s, in which an owner that still runs keeps its store.
+
+    Example: wukong files adopt
+    """
+    found = await require_files(admin)
+    place = printable(found.location)
+    if found.problem in OWNED:
+        return Result({"adopted": False, "location": found.location}, f"this cluster already owns {place}")
+    consequence = _AFTER_ADOPTION.get("no_owner" if found.problem == "unclaimed" else found.problem)
+    if consequence is None or not (force or found.problem in ("restored", "moving")):
+        refusal = WukongError(found.detail)
+        if consequence is not None:
+            refusal.add_note(f"--force adopts it nevertheless; {consequence}")
+        raise refusal
+    warn(consequence)
+    if not yes:
+        confirm(f"Adopt {place}?", as_json=as_json)
+    admin.timeout_s = _ADOPTION_TIMEOUT_S
+    with progress() as report:
+        report("waiting 20 s for an owner that still runs" if found.problem == "restored" else "adopting")
+        await admin.change("/file/adopt", {"force": force})
+    text = f"this cluster now owns {place}; `wukong files check` lists missing and extra files"
+    return Result({"adopted": True, "location": found.location}, text)
+
+
+@app.command()
+@api_command
+async def move(
+    admin: FailoverClient,
+    as_json: bool,
+    to: Annotated[
+        Path, typer.Option("--to", help="A node's configuration with the new store.", parser=path, metavar="FILE")
+    ],
+    config: Annotated[
+        Path | None,
+        typer.Option("--config", "-c", help="The configuration that the node runs with.", parser=path, metavar="FILE"),
+    ] = None,
+    yes: Yes = False,
+) -> Result:
+    """Move all files to another directory or bucket, while the cluster runs.
+
+    It copies and verifies the files, pauses uploads and deletions, copies the rest, and hands the cluster's ownership
+    to the new store, which must be empty. Uploads resume as you restart the nodes with the new configuration. Nothing
+    is deleted in the old store. If it is interrupted, run it again.
+
+    Run it on a machine that has the directory, as the server's user.
+
+    Example: wukong files move --config wk.yaml --to wk-new.yaml
+    """
+    from wukong.cli.files.move import Move
+    from wukong.cli.files.stores import open_stores
+    from wukong.util.metrics import format_bytes
+
+    found = await require_files(admin)
+    async with open_stores(config, to) as (source, target):
+        old, new = printable(source.location), printable(target.location)
+
+        def ask() -> None:
+            if not yes:
+                confirm(f"Move the files from {old} to {new}? Each node needs a restart afterwards.", as_json=as_json)
+
+        outcome = await Move(admin, found, source, target).run(ask)
+    amount = f"{format_count(outcome.files, 'file')} ({format_bytes(outcome.size_bytes)})"
+    lines = [f"{new} is now the cluster's store, with {amount}"]
+    if outcome.was_complete:
+        lines = [f"the files have already been moved to {new}"]
+    if outcome.missing:
+        lines.append(f"the old store already lacked {format_count(outcome.missing, 'file')}; the check lists them")
+    lines.append(_AFTER_MOVE.format(source=old))
+    if "://" in target.location:
+        lines.append("Backups don't cover a bucket: protect it by other means.")
+    value = {"from": source.location, "to": target.location, **outcome._asdict()}
+    return Result(value, "\n".join(lines), EXIT_REFUSED if outcome.missing else 0)

@@ -1,0 +1,140 @@
+"""Makes one store hold exactly the files of another. It reads both in the order of the ids, a page at a time."""
+
+import asyncio
+import hashlib
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Final, NamedTuple, TypeVar
+
+from wukong.files.store import FileMissing, FileStore, StoredFile, StoreError
+
+T = TypeVar("T")
+
+PAGE_COUNT: Final = 1_000
+RETRY_DELAYS_S: Final = (1.0, 5.0)
+"""A bucket fails now and then, which must not end hours of work."""
+_PARALLEL_COUNT: Final = 8
+
+
+class Pair(NamedTuple):
+    """A file's sizes in two lists; None where it is absent."""
+
+    id: str
+    wanted_bytes: int | None
+    found_bytes: int | None
+
+
+async def stored_files(store: FileStore) -> AsyncIterator[StoredFile]:
+    after = ""
+    while True:
+        page = await _repeat(partial(store.list_files, after, PAGE_COUNT))
+        for file in page:
+            yield file
+        if len(page) < PAGE_COUNT:
+            return
+        after = page[-1].id
+
+
+async def pair_up(wanted: AsyncIterator[StoredFile], found: AsyncIterator[StoredFile]) -> AsyncIterator[Pair]:
+    """Merge two lists that are sorted by id."""
+    left, right = await anext(wanted, None), await anext(found, None)
+    while left or right:
+        file_id = min(file.id for file in (left, right) if file)
+        wanted_bytes, found_bytes = (file.size_bytes if file and file.id == file_id else None for file in (left, right))
+        yield Pair(file_id, wanted_bytes, found_bytes)
+        if wanted_bytes is not None:
+            left = await anext(wanted, None)
+        if found_bytes is not None:
+            right = await anext(found, None)
+
+
+class Mirror:
+    """Copies files, reads each copy back, and deletes from the target what the source lacks. It only reads the source.
+
+    check_target: raises if the target may no longer be changed."""
+
+    def __init__(self, source: FileStore, target: FileStore, check_target: Callable[[], Awaitable[None]]) -> None:
+        self._source, self._target, self._check_target = source, target, check_target
+        self._is_verified = False
+        """Whether this object has compared the content of all that the target has. Files never change."""
+
+    async def update(self, add_done: Callable[[int], None]) -> None:
+        """Go through both stores once. Raises StoreError."""
+        batch: list[Pair] = []
+        async for pair in pair_up(stored_files(self._source), stored_files(self._target)):
+            if self._is_verified and pair.wanted_bytes == pair.found_bytes:
+                add_done(1)
+                continue
+            batch.append(pair)
+            if len(batch) == PAGE_COUNT:
+                await self._update_batch(iter(batch), add_done)
+                batch = []
+        await self._update_batch(iter(batch), add_done)
+        self._is_verified = True
+
+    async def _update_batch(self, pairs: Iterator[Pair], add_done: Callable[[int], None]) -> None:
+        async def update_in_turn() -> None:
+            for pair in pairs:
+                await _repeat(partial(self._update_file, pair))
+                add_done(pair.wanted_bytes is not None)
+
+        await self._check_target()
+        try:
+            async with asyncio.TaskGroup() as group:
+                for _ in range(_PARALLEL_COUNT):
+                    group.create_task(update_in_turn())
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+
+    async def _update_file(self, pair: Pair) -> None:
+        if pair.wanted_bytes is not None:
+            with suppress(FileMissing):
+                await self._copy(pair.id, pair.wanted_bytes, may_exist=pair.found_bytes == pair.wanted_bytes)
+                return
+        # The source has deleted the file, and an erased one must not survive in the target.
+        await self._check_target()
+        await self._target.delete(pair.id)
+
+    async def _copy(self, file_id: str, size_bytes: int, *, may_exist: bool) -> None:
+        """Raises FileMissing if the source no longer has the file."""
+        if may_exist and await _digest(self._source, file_id, size_bytes) == await self._copied(file_id, size_bytes):
+            return
+        digest = hashlib.sha256()
+        async with aclosing(_read(self._source, file_id, size_bytes, digest.update)) as pieces:
+            await self._target.put(file_id, size_bytes, pieces)
+        if await self._copied(file_id, size_bytes) != digest.digest():
+            raise StoreError(f"{self._target.location} returns other bytes than were written; check that store")
+
+    async def _copied(self, file_id: str, size_bytes: int) -> bytes | None:
+        """The digest of a file in the target; None if it is not there."""
+        try:
+            return await _digest(self._target, file_id, size_bytes)
+        except FileMissing:
+            return None
+
+
+async def _read(
+    store: FileStore, file_id: str, size_bytes: int, observe: Callable[[bytes], None]
+) -> AsyncGenerator[bytes, None]:
+    # A bucket refuses an empty range.
+    if size_bytes:
+        async with aclosing(store.read(file_id, 0, size_bytes)) as pieces:
+            async for piece in pieces:
+                observe(piece)
+                yield piece
+
+
+async def _digest(store: FileStore, file_id: str, size_bytes: int) -> bytes:
+    digest = hashlib.sha256()
+    async for _ in _read(store, file_id, size_bytes, digest.update):
+        pass
+    return digest.digest()
+
+
+async def _repeat(step: Callable[[], Awaitable[T]]) -> T:
+    for delay_s in RETRY_DELAYS_S:
+        with suppress(StoreError):
+            return await step()
+        await asyncio.sleep(delay_s)
+    return await step()

@@ -1,0 +1,190 @@
+"""Moves a running cluster's files, and its ownership, from one store to another.
+
+The owners are written in this order. At no step are both stores active, and a second run continues from each:
+
+    source   target
+    active   filling   the files are copied and verified
+    moving   filling   nodes confirm no upload or deletion; the rest is copied
+    moved    filling   the target is complete
+    moved    active
+"""
+
+import asyncio
+import secrets
+import shutil
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from wukong.api.files.ownership import judge_owner
+from wukong.channel.messages.files.rows import COMPLETE_STATES
+from wukong.cli.common.command import FailoverClient
+from wukong.cli.common.output import warn
+from wukong.cli.files.copying import Mirror, pair_up, stored_files
+from wukong.cli.files.counting import counting_files
+from wukong.cli.files.server import OWNED, FileStatus, list_files, read_status
+from wukong.errors import WukongError
+from wukong.files.directory import INCOMING_FOLDER, DirectoryStore
+from wukong.files.owner import Owner, read_owner, write_owner
+from wukong.files.store import FileStore, StoredFile, StoreError
+
+_COMPLETE_STATES: Final = {state.name.lower() for state in COMPLETE_STATES}
+
+
+class Outcome(NamedTuple):
+    files: int = 0
+    size_bytes: int = 0
+    missing: int = 0
+    """Files of the cluster that the source lacked too."""
+    was_complete: bool = False
+    """An earlier run has done everything."""
+
+
+class Move:
+    """One run of `wukong files move`. status: that of the running cluster."""
+
+    def __init__(self, admin: FailoverClient, status: FileStatus, source: FileStore, target: FileStore) -> None:
+        self._admin, self._status, self._source, self._target = admin, status, source, target
+
+    async def run(self, confirm: Callable[[], None]) -> Outcome:
+        """Move the files. confirm: called before the first change. Raises WukongError."""
+        source, target = await self._read_source_owner(), await _read_uncontested(self._target)
+        if source.state == "moved":
+            return await self._complete(source, target)
+        await self._require_free_target(source, target)
+        if self._status.problem not in (*OWNED, "moving"):
+            raise WukongError(f"the cluster does not use {self._source.location} now: {self._status.detail}")
+        confirm()
+        # Each run has an id of its own, so an earlier one that still runs stops at its next check.
+        filling = replace(source, state="filling", move_id=secrets.token_hex(8))
+        active, moving = replace(source, state="active"), replace(filling, state="moving")
+        await write_owner(self._target, filling)
+        try:
+            if source.state == "moving":
+                # The next step takes long, and needs no pause.
+                await _change_owner(self._source, source, active)
+            outcome = await self._copy_and_pause(active, moving, filling)
+            await _change_owner(self._source, moving, moved := replace(moving, state="moved"))
+            await _require_owner(self._source, moved)
+            await _change_owner(self._target, filling, replace(filling, state="active"))
+        except BaseException:
+            await self._end_pause(moving, active)
+            raise
+        return outcome
+
+    async def _read_source_owner(self) -> Owner:
+        """Raises WukongError unless the cluster owns the source, so that a rehearsal cannot pause the real store."""
+        owner, status = await _read_uncontested(self._source), self._status
+        problem = judge_owner(owner, self._source.location, status.installation, int(status.epoch))
+        if owner is None or (problem is not None and problem.name not in ("moving", "moved")):
+            raise WukongError(
+                f"{self._source.location} does not belong to the cluster that answers, whose store is "
+                f"{status.location}. Give that cluster's configuration with --config, and run this where its store is"
+            )
+        if owner.state == "filling":
+            raise WukongError(f"{self._source.location} is the target of an unfinished move; swap --config and --to")
+        return owner
+
+    async def _require_free_target(self, source: Owner, target: Owner | None) -> None:
+        if target is None:
+            if not await self._target.list_files("", 1):
+                return
+            cause = "has files"
+        elif (target.installation, target.epoch) != (source.installation, source.epoch):
+            cause = "belongs to another cluster"
+        elif target.state == "filling":
+            return
+        elif target.state == "moved":
+            cause = "is a former store of this cluster, and has not been wiped"
+        else:
+            cause = f"is the same store as {self._source.location}, or a copy of it"
+        raise WukongError(f"{self._target.location} {cause}; the files can move only to an empty store")
+
+    async def _copy_and_pause(self, active: Owner, moving: Owner, filling: Owner) -> Outcome:
+        if isinstance(self._target, DirectoryStore):
+            # A killed run leaves parts of files, which may have been erased since.
+            with suppress(FileNotFoundError):
+                await asyncio.to_thread(shutil.rmtree, self._target.path / INCOMING_FOLDER)
+        mirror = Mirror(self._source, self._target, partial(_require_owner, self._target, filling))
+        with counting_files("copying and verifying", self._status.files_count) as add:
+            await mirror.update(add)
+        await _change_owner(self._source, active, moving)
+        if (await read_status(self._admin)).problem != "moving":
+            raise WukongError(
+                f"the cluster has not noticed the pause, so {self._source.location} is only a copy of its store "
+                f"{self._status.location}, or their mount caches changes"
+            )
+        with counting_files("uploads are paused; copying the rest", self._status.files_count) as add:
+            await mirror.update(add)
+        return await self._compare_with_cluster()
+
+    async def _compare_with_cluster(self) -> Outcome:
+        """Count the target's files. Raises WukongError if it lacks one that the cluster needs and the source has."""
+
+        async def needed_files() -> AsyncIterator[StoredFile]:
+            async for file in list_files(self._admin):
+                if file.state in _COMPLETE_STATES:
+                    yield StoredFile(file.id, file.size)
+
+        files_count = size_bytes = missing_count = 0
+        with counting_files("comparing with the cluster's files", self._status.files_count) as add:
+            async for pair in pair_up(needed_files(), stored_files(self._target)):
+                files_count += pair.found_bytes is not None
+                size_bytes += pair.found_bytes or 0
+                if pair.wanted_bytes not in (None, pair.found_bytes):
+                    if await self._source.size_of(pair.id) == pair.wanted_bytes:
+                        raise WukongError(
+                            f"{self._target.location} has lost a file that was copied; check that store. If the old "
+                            "one is marked as moved, `wukong files adopt --force` makes it usable again"
+                        )
+                    missing_count += 1
+                add(1)
+        return Outcome(files_count, size_bytes, missing_count)
+
+    async def _complete(self, source: Owner, target: Owner | None) -> Outcome:
+        """Continue after a run that has marked the source as moved."""
+        if target == replace(source, state="active"):
+            return Outcome(was_complete=True)
+        if target != (filling := replace(source, state="filling")):
+            raise WukongError(
+                f"the files have left {self._source.location}, but not for {self._target.location}; give the store "
+                "that has them now with --config, or with --to if that move was interrupted"
+            )
+        outcome = await self._compare_with_cluster()
+        await _require_owner(self._source, source)
+        await _change_owner(self._target, filling, replace(filling, state="active"))
+        return outcome
+
+    async def _end_pause(self, moving: Owner, active: Owner) -> None:
+        """After a failure or Ctrl-C, let the cluster go on with the source, and say where the move stands."""
+        state = "unknown"
+        with suppress(StoreError):
+            if (owner := await _read_uncontested(self._source)) == moving:
+                await write_owner(self._source, owner := active)
+            state = state if owner is None else owner.state
+        if state == "active":
+            warn(
+                f"the move is incomplete, and the cluster goes on with {self._source.location}. Run the command again, "
+                f"or wipe {self._target.location}, which no erasure reaches"
+            )
+        else:
+            warn("the move is incomplete, and uploads may be paused; run the command again")
+
+
+async def _read_uncontested(store: FileStore) -> Owner | None:
+    """A store's owner without the mark that a rehearsed restore may set at any time."""
+    owner = await read_owner(store)
+    return owner and replace(owner, is_contested=False)
+
+
+async def _require_owner(store: FileStore, expected: Owner) -> None:
+    if await _read_uncontested(store) != expected:
+        raise WukongError(f"the owner of {store.location} has changed, as by `wukong files adopt` or another move")
+
+
+async def _change_owner(store: FileStore, expected: Owner, new: Owner) -> None:
+    await _require_owner(store, expected)
+    await write_owner(store, new)

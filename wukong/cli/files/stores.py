@@ -1,0 +1,67 @@
+"""Opens the two stores of a move from their configuration files, and refuses pairs that would do harm."""
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path, PurePath
+
+from wukong.cli.common.listening_sockets import user_name
+from wukong.config import Config, load_config
+from wukong.errors import ConfigError
+from wukong.files.opening import open_store
+from wukong.files.store import OWNER_NAME, FileStore
+
+
+@asynccontextmanager
+async def open_stores(old_path: Path | None, new_path: Path) -> AsyncIterator[tuple[FileStore, FileStore]]:
+    """Yield the source and the target. Raises ValueError. old_path: None for a server without a configuration file."""
+    old, new = _load(old_path), _load(new_path)
+    if not new.wukong.files.on:
+        raise ValueError(f"{new_path} leaves files off; set wukong.files.url there, as `wukong files status` shows it")
+    if (place := _place(old)) == (new_place := _place(new)):
+        raise ValueError(
+            f"both configurations name the same store; set wukong.files.dir or wukong.files.s3 in {new_path}. "
+            "WK_ variables apply to both"
+        )
+    if place.is_relative_to(new_place) or new_place.is_relative_to(place):
+        raise ValueError("one store is within the other, so the old one could not be wiped; choose a place beside it")
+    async with AsyncExitStack() as stack:
+        stores = []
+        for config in (old, new):
+            if not config.wukong.files.s3.bucket:
+                _check_user(config)
+            stores.append(store := open_store(config))
+            stack.push_async_callback(store.close)
+        yield stores[0], stores[1]
+
+
+def _load(path: Path | None) -> Config:
+    try:
+        return load_config(path, os.environ, local_defaults=path is None, detect_ip=lambda: "127.0.0.1")[0]
+    except ConfigError as error:
+        raise ValueError(f"{path or 'the environment'}: {error}") from None
+
+
+def _place(config: Config) -> PurePath:
+    """A store as a path. A second name for the same store is noticed later, by its owner."""
+    files = config.wukong.files
+    if not files.s3.bucket:
+        return files.dir.resolve()
+    return PurePath("s3", files.s3.endpoint, files.s3.bucket, files.s3.prefix.strip("/"))
+
+
+def _check_user(config: Config) -> None:
+    """Raise ValueError unless this is the server's user. Only the writer of a file can read it, also of `owner`."""
+    directory = config.wukong.files.dir.absolute()
+    known = (path for path in (config.data_dir / "lock", directory / OWNER_NAME, directory) if os.path.exists(path))
+    if (path := next(known, None)) is None:
+        if os.geteuid() == 0:
+            raise ValueError(
+                f"{directory} does not exist; mount or create it for the server's user, and run this as them"
+            )
+    elif (uid := path.stat().st_uid) != os.geteuid():
+        user = user_name(uid)
+        raise ValueError(
+            f"run this as {user}, who owns {path}: the server could not read what {user_name(os.geteuid())} writes "
+            f"into {directory}"
+        )
