@@ -6,8 +6,17 @@ import sys
 import pytest
 import typer
 
-from wukong.cli.common.output import exit_with_error, explain_error, make_table, print_rich, run
-from wukong.client import ApiRefused, ApiUnavailable, ConnectFailed, Kicked, LoginRefused, SendRefused, SendTimeout
+from wukong.cli.common.output import exit_with_error, explain_error, make_table, marked_text, print_rich, run
+from wukong.client import (
+    ApiRefused,
+    ApiUnavailable,
+    ConnectFailed,
+    Kicked,
+    LoginRefused,
+    Message,
+    SendRefused,
+    SendTimeout,
+)
 
 
 @pytest.mark.parametrize(
@@ -105,3 +114,17 @@ run(work())
 def test_second_ctrl_c_does_not_interrupt_the_clean_up() -> None:
     done = subprocess.run([sys.executable, "-c", TWICE], capture_output=True, text=True, timeout=60, check=False)
     assert done.stdout == "ended well\n"
+
+
+@pytest.mark.parametrize(
+    ("content", "text"),
+    [
+        ({"type": 8, "url": "/a", "name": "a.pdf", "size": 0}, "[file] a.pdf (0 B) /a"),
+        ({"type": 2, "url": "/a", "name": [], "size": 10**400, "content": "look"}, "[picture] /a look"),
+        ({"type": 1, "url": "/a", "content": "look"}, "look"),
+        ({"type": 2, "url": 7}, '{"type": 2, "url": 7}'),
+    ],
+)
+def test_a_file_is_shown_whatever_its_sender_wrote(content: dict, text: str) -> None:
+    ids = {"channel_id": "g", "channel_type": 2, "from_uid": "a", "message_seq": 1, "message_id": 1}
+    assert marked_text(Message(**ids, client_msg_no="", timestamp=0, payload=json.dumps(content).encode())) == text
