@@ -292,7 +292,9 @@ for (const [event, happen] of Object.entries({
     await uploadOnly(tools);
     await world.stop();
     happen(tools);
+    const release = world.hold("sync");
     const { chat } = await world.reload(OPTIONS);
+    await release();
     assert.equal(codeOf(chat), "file_lost");
     assert.equal(await chat.retry(chat.lastMessage).catch(errorCode), "file_lost");
     assert.deepEqual([team.rows, puts.length], [[], 1]);
