@@ -29,8 +29,9 @@ class SharedStore:
     def draw_delay_s(self) -> float:
         return self.random.uniform(0.001, 3.0 if self.fault == "slow" else 0.02)
 
-    def draw_failure(self) -> bool:
-        return self.fault == "down" or (self.fault == "flaky" and self.random.random() < 0.15)
+    def draw_failure(self, is_change: bool) -> bool:
+        """A flaky store mostly fails changes, because a failed read of its owner would prevent them."""
+        return self.fault == "down" or (self.fault == "flaky" and self.random.random() < (0.4 if is_change else 0.03))
 
 
 class StoreClient:
@@ -43,13 +44,13 @@ class StoreClient:
     def __init__(self, store: SharedStore, on_step: Callable[[], None]) -> None:
         self._store, self._on_step = store, on_step
 
-    async def _request(self, effect: Callable[[], T]) -> T:
+    async def _request(self, effect: Callable[[], T], *, is_change: bool = False) -> T:
         store, answer = self._store, asyncio.get_running_loop().create_future()
 
         def arrive() -> None:
-            is_lost = store.draw_failure()
+            is_lost = store.draw_failure(is_change)
             result = None if is_lost else effect()
-            store.scheduler.after(store.draw_delay_s(), respond, result, is_lost or store.draw_failure())
+            store.scheduler.after(store.draw_delay_s(), respond, result, is_lost or store.draw_failure(is_change))
 
         def respond(result: T, has_failed: bool) -> None:
             if not answer.done():
@@ -78,7 +79,7 @@ class StoreClient:
             self._store.on_put(file_id)
             self._on_step()
 
-        await self._request(put)
+        await self._request(put, is_change=True)
 
     async def read(self, file_id: str, start: int, end: int) -> AsyncGenerator[bytes, None]:
         if (data := await self._request(lambda: self._store.visible_files.get(file_id))) is None:
@@ -95,7 +96,7 @@ class StoreClient:
                 self._store.on_delete(file_id)
             self._on_step()
 
-        await self._request(delete)
+        await self._request(delete, is_change=True)
 
     async def list_files(self, after: str, limit: int) -> list[StoredFile]:
         files = await self._request(lambda: sorted(self._store.visible_files.items()))
