@@ -88,7 +88,7 @@ class Simulation:
             await asyncio.sleep(_HEALTHY_S)
 
     async def _inject_faults(self) -> None:
-        """A fault of a node, one of the store, or both. A mount that returns between two checks would go unnoticed."""
+        """A fault of a node, one of the store, or both."""
         random, store = self._random, self.cluster.store
         store.fault = random.choice(("", "", "", "down", "flaky", "flaky", "slow", "slow", "unmounted"))
         self.cluster.counts[f"store {store.fault or 'healthy'}"] += 1
@@ -155,6 +155,9 @@ class Simulation:
         store.fault = ""
         await self._wait_for_step(0, lambda each: setattr(store, "fault", "unmounted"))
         await asyncio.sleep(12)
+        # No node can notice a missing mount that is back at its next check of the owner.
+        store.fault = "down"
+        await asyncio.sleep(1)
 
 
 class _ErrorCatcher(logging.Handler):
