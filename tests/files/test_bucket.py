@@ -273,6 +273,22 @@ async def test_an_upload_that_the_store_ends_halfway_fails_and_is_not_repeated(s
     assert len(stand_in.requests) == 2
 
 
+async def test_the_last_bytes_of_an_upload_wait_for_the_end_of_its_chunks(serve: Serve) -> None:
+    stand_in = await serve(hang)
+
+    async def chunks() -> AsyncIterator[bytes]:
+        yield b"first"
+        await until(lambda: stand_in.requests)
+        yield b"last"
+        raise ValueError("longer than announced")
+
+    with pytest.raises(ValueError, match="longer"):
+        await stand_in.store.put(new_id(), 9, chunks())
+    (request,) = stand_in.requests
+    await until(lambda: request.transport is None)
+    assert request.content.total_bytes == len(b"first")
+
+
 async def test_uploads_do_not_wait_for_the_connections_of_slow_ones(serve: Serve) -> None:
     stand_in, may_finish = await serve(accept), asyncio.Event()
 
