@@ -116,6 +116,13 @@ def test_second_ctrl_c_does_not_interrupt_the_clean_up() -> None:
     assert done.stdout == "ended well\n"
 
 
+@pytest.mark.parametrize(("base_url", "code"), [("", "unavailable"), ("http://files", "upload_failed")])
+def test_a_failed_upload_is_not_blamed_on_the_apis_address(base_url: str, code: str) -> None:
+    error = ApiUnavailable(base_url, "upload", "failed")
+    error.code = code
+    assert "--api" not in explain_error(error)[0]
+
+
 @pytest.mark.parametrize(
     ("content", "text"),
     [

@@ -133,6 +133,9 @@ def explain_error(error: BaseException) -> tuple[str, int]:
             return f"{text}. --api or WUKONG_API sets the address.", EXIT_UNREACHABLE
         case client.ApiUnavailable(code=client.UPLOAD_FAILED):
             return text, EXIT_UNREACHABLE
+        case client.ApiUnavailable(base_url="", code=str(code)) if code:
+            # The server has answered a user's call.
+            return f"{text}. `wukong doctor` finds the cause.", EXIT_UNREACHABLE
         case client.ApiRefused(code=str(code)) if code:
             return text, EXIT_REFUSED
         case client.ApiRefused(http_status=404 | 405) | client.ApiUnavailable(text="404 page not found"):
