@@ -15,6 +15,7 @@ from tests.cli.doctor.test_checks import config
 from tests.cli.files.site import Site, id_of, put_file
 from tests.support.files import download
 from tests.support.server import free_ports
+from tests.support.waiting import until
 from wukong.cli.common.output import run
 from wukong.cli.doctor import file_nodes, file_store, ports
 from wukong.cli.doctor.cluster import NodeReport
@@ -35,8 +36,9 @@ def test_a_running_node_reports_its_store_once(site: Site, wukong: RunWukong) ->
         f"ok: {url}/wukong-files/ leads to a port for files",
     ]
     (site.store / "owner").unlink()
-    [error] = [each for each in findings(wukong, site.config) if each.startswith("error")]
-    assert "because it has no owner" in error
+    run(until(lambda: b"has no owner" in site.open("/cluster/status", 30).read()))
+    result = wukong("doctor", "--config", site.config)
+    assert (result.exit_code, result.stdout.count("because it has no owner")) == (1, 1)
     assert not (site.store / "owner").exists()
 
 
@@ -120,7 +122,6 @@ def test_a_taken_port_is_an_error_only_if_the_operator_has_turned_files_on(tmp_p
     [
         ({"problem": "no_owner"}, "error", "/files is not the store that the other nodes use"),
         ({"store": "off"}, "warning", "off, but the cluster uses files"),
-        ({"overdue_s": 7200}, "error", "a file has been due for deletion for 2 h"),
     ],
 )
 def test_a_node_that_differs_from_the_others_is_named(change: dict, level: str, text: str) -> None:

@@ -66,7 +66,7 @@ async def run_checks(
     results += cluster.evaluate_reports(reports, identity, node, stopped="" if pid else own_url)
     if config is not None and not (pid and any(report.reports_problems for report in reports)):
         results += from_problems("back ends", unreachable_backends(await backend_checks.find_unreachable(config)))
-    results += await _check_files(config, pid, reports)
+    results = await _add_file_checks(results, config, pid, reports)
     if not reports and config is not None:
         reason = "its API was not queried; --api queries another node"
         results.append(CheckResult("api", NOTE, f"no server runs with this configuration: {reason}"))
@@ -93,15 +93,16 @@ async def run_checks(
     return Diagnosis(results, config, reports)
 
 
-async def _check_files(config: Config | None, pid: int, reports: Sequence[NodeReport]) -> list[CheckResult]:
-    results = file_nodes.evaluate_nodes(reports) + await file_nodes.check_addresses(reports)
-    if config is None:
-        return results
+async def _add_file_checks(
+    results: list[CheckResult], config: Config | None, pid: int, reports: Sequence[NodeReport]
+) -> list[CheckResult]:
+    """The cluster's status, the nodes and the configured store may all tell of one problem, which is shown once."""
     statuses = [report.files for report in reports if report.files is not None]
-    # The configuration usually names the store about which its running node has just reported.
-    reported = [result.text for result in results] + [status.detail for status in statuses if pid]
-    own = await file_store.check_store(config, pid, statuses)
-    return results + [result for result in own if result.text not in reported]
+    details = tuple(status.detail for status in statuses if status.detail)
+    results = [each for each in results if each.check != cluster.CLUSTER or not each.text.endswith(details)]
+    results += file_nodes.evaluate_nodes(reports) + await file_nodes.check_addresses(reports)
+    own = [] if config is None else await file_store.check_store(config, pid, statuses)
+    return results + [each for each in own if each not in results and not (pid and each.text in details)]
 
 
 def peer_addresses(config: Config, reports: Sequence[NodeReport], *, is_running: bool) -> dict[int, tuple[str, int]]:

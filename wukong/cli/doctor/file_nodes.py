@@ -1,4 +1,7 @@
-"""Checks what the running nodes report about their files, and where the files' public address leads."""
+"""Checks what the running nodes report about their files, and where the files' public address leads.
+
+Overdue deletions are among the problems that the cluster reports by itself.
+"""
 
 import asyncio
 import re
@@ -7,7 +10,6 @@ from collections.abc import Sequence
 from typing import Final
 from urllib.parse import urlsplit
 
-from wukong.api.monitoring.problem import format_duration
 from wukong.channel.messages.files.ids import FILE_MARKER, ID_CHARS
 from wukong.cli.common.output import format_count
 from wukong.cli.doctor.check_result import ERROR, OK, WARNING, CheckResult, not_checked
@@ -17,8 +19,6 @@ from wukong.cli.files.server import OWNED, FileStatus
 from wukong.client import AdminClient, ApiError
 from wukong.config import Address
 
-OVERDUE_S: Final = 600
-"""A backlog of deletions, as after a new retention policy, is normal for a while."""
 _UNUSED_ID: Final = FILE_MARKER.decode().ljust(ID_CHARS, "0")
 _MISSING: Final = re.compile(rb'^wukong_file_failures_total\{.*why="missing".*\} (\S+)$', re.MULTILINE)
 
@@ -53,9 +53,6 @@ def _evaluate_node(status: FileStatus, statuses: Sequence[FileStatus], metrics: 
         results.append(CheckResult(CHECK, level_of(status.problem), status.detail))
     else:
         results.append(CheckResult(CHECK, OK, f"{status.location} belongs to this cluster"))
-    if status.overdue_s >= OVERDUE_S:
-        text = f"a file has been due for deletion for {format_duration(status.overdue_s)}, so erasures may be late"
-        results.append(CheckResult(CHECK, ERROR, text, "correct the store's problem; the nodes' logs name it"))
     if missing_count := sum(round(float(count)) for count in _MISSING.findall(metrics)):
         text = (
             f"{format_count(missing_count, 'download')} failed since the node's start, because its store lacks a file"
