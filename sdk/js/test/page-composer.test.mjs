@@ -195,3 +195,15 @@ pageTest("a client without uploads takes no files", async (page) => {
   const isTaken = await page.fire(page.find(".conversation"), "drop", { dataTransfer: { files: createFiles("a") } });
   assert.deepEqual([isTaken, page.read(".attach, .files")], [false, []]);
 });
+
+pageTest("the button for files follows what the server announces", async (page, world) => {
+  await page.open();
+  const counts = [];
+  for (const can_upload of [true, false]) {
+    await world.whileDisconnected(() => {
+      world.files = { url: "https://chat.example/wukong-files/", max_bytes: 100, can_upload };
+    });
+    counts.push(page.findAll(".attach").length);
+  }
+  assert.deepEqual(counts, [1, 0]);
+});

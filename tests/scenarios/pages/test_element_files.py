@@ -28,6 +28,12 @@ VIDEO = Path(__file__).with_name("ball.webm").read_bytes()
 LIMIT_BYTES = 1 << 20
 PICTURE_WIDTHS = "all('.preview img').map((each) => each.naturalWidth)"
 FILE_REQUESTS = "performance.getEntriesByType('resource').filter((each) => each.name.includes('/wkfile')).length"
+STORED_FILES_AND_MESSAGES = """import(`${location.origin}/sdk/indexeddb.js`).then(async (module) => {
+    const storage = module.createIndexedDbStorage();
+    const values = await Promise.all((await storage.getAllKeys()).map((key) => storage.getItem(key)));
+    const isMessage = (value) => `${value}`.includes('"name":"send"');
+    return [values.filter((value) => typeof value === "object").length, values.filter(isMessage).length];
+})"""
 # A slow network: from the start of an upload, the page's packets wait until any tab releases them.
 HOLD_PACKETS = """void (() => {
     const [sendFile, sendPacket] = [XMLHttpRequest.prototype.send, WebSocket.prototype.send];
@@ -149,6 +155,7 @@ async def test_a_picture_sent_offline_survives_a_reload_arrives_once_and_goes_wi
     await send_from_page(ann, tmp_path / "午饭 #1.png", PICTURE)
     await ann.type(f"look{ENTER}")
     await ann.expect("all('.message.sending').length", 2)
+    await ann.expect(STORED_FILES_AND_MESSAGES, [1, 2])
 
     await ann.open(site.page_url(site.ann))
     await ann.expect("all('.message.sending').length", 2)
