@@ -208,7 +208,8 @@ async def test_a_video_seeks_and_plays_through_reactions_and_new_messages_until_
     await ann.expect("!video.seeking && video.currentTime > 100 && video.videoWidth", 96)
 
     await change(site, site.ben, "react", 1, emoji="👍")
-    await site.post(site.ben, *(f"number {number}" for number in range(80)))
+    # Ann writes on another device, because the list would stop at unread messages anyway.
+    await site.post(site.ann, *(f"number {number}" for number in range(80)))
     await ann.expect("inbox.chat.messages.length", 81)
     await ann.expect("all('.reactions button').length + all('.to-end').length", 2)
     assert await ann.evaluate("video.isConnected && !video.paused && video.currentTime > 100")
