@@ -57,7 +57,7 @@ class FileRevival:
                 if not self._restored_count % _PROGRESS_INTERVAL_COUNT:
                     self._progress(f"file {self._restored_count + 1:,} of {total:,}", self._restored_count, total)
                 try:
-                    await self._admin.upload_file(self._missing[saved.id], path)
+                    await self._admin.restore_file(self._missing[saved.id], path)
                 except ApiError as error:
                     if error.code == "upload_used":
                         self._problem = "their deletion is still in progress"

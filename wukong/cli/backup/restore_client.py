@@ -72,7 +72,7 @@ class RestoreClient(FailoverClient):
                     raise
                 await asyncio.sleep(_RETRY_DELAY_S)
 
-    async def upload_file(self, file: SavedFile, path: Path) -> None:
+    async def restore_file(self, file: SavedFile, path: Path) -> None:
         """Upload a backup's copy of a deleted file for its message, through the node that answered last."""
         node, route = self.nodes[0], "/file/restore"
         query = {"file": file.id, "channel_id": file.channel_id, "type": file.type}
