@@ -20,7 +20,7 @@ SECRETS = [
     for key in config_keys()
     if key.value_type.sensitive
     and not key.value_type.nested
-    and key.path not in ("auth.users", "auth.moderators")
+    and key.path not in ("auth.users", "auth.moderators", "wukong.files.url", "wukong.files.s3.endpoint")
     and "ddr" not in key.path
 ]
 
@@ -31,6 +31,8 @@ def test_every_secret_is_checked_from_files_and_environment(tmp_path: Path, path
     file = tmp_path / "wk.yaml"
     file.write_text(f"{path}: {'|-' if text[0] in chr(34) + chr(39) else ''}\n  {text}\n")
     required = {"WK_MANAGERTOKEN": "another-token"} if path == "backendToken" else {}
+    # With files on, one key of a bucket would require the others.
+    required["WK_WUKONG_FILES_ADDR"] = "127.0.0.1:0"
     for source, environ in ((file, {}), (None, {environment_name(path): text})):
         _, warnings = load_config(source, {"HOME": "/home/op", **required, **environ}, local_defaults=True)
         (warning,) = [each for each in warnings if "part of the value" in each]

@@ -42,7 +42,7 @@ def balanced(
 ) -> Iterator[dict[str, int]]:
     """Yield HAProxy's ports, keyed by the ports in the sample file. more: options for each server."""
     fronts = dict(zip(PORTS, free_ports(len(PORTS)), strict=True))
-    text = (ROOT / "deploy/haproxy.cfg").read_text()
+    text = re.sub("#.*", "", (ROOT / "deploy/haproxy.cfg").read_text())
     text = re.sub(r"bind \S*:(\d+)", lambda found: f"bind 127.0.0.1:{fronts[found[1]]}", text)
 
     def server(found: re.Match[str]) -> str:
