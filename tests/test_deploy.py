@@ -109,6 +109,7 @@ def test_compose_requires_tokens_where_other_machines_reach_the_ports(
     ("variables", "url"),
     [
         ({}, "http://127.0.0.1:5400"),
+        ({"WUKONG_BIND": "127.0.0.2", "WUKONG_HOST": "127.0.0.2"}, "http://127.0.0.1:5400"),
         ({"WUKONG_BIND": "0.0.0.0"}, ""),
         ({"WUKONG_HOST": "im.example"}, ""),
         ({"WUKONG_FILES_URL": "https://im.example"}, "https://im.example"),
