@@ -100,8 +100,9 @@ class Clients:
         pause_s = random.choice((0.0, 0.0, 0.1, random.uniform(0, 25)))
         pieces = (data[:1], pause_s, data[1:])[: 2 if random.random() < 0.05 else 3]
         path = target["uploadUrl"].removeprefix("http://files")
+        failure_count = self._cluster.store.failure_count
         status = (await self.call("PUT", path, *pieces, size_bytes=len(data))).status
-        if status == 404 and file_id in ledger.extra:
+        if status == 404 and file_id in ledger.extra and self._cluster.store.failure_count == failure_count:
             self._cluster.report(f"an upload has left the bytes of a deleted file: {file}")
         return file if status == 200 else None
 

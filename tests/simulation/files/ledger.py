@@ -84,7 +84,7 @@ class Ledger:
         self.erasures: list[Scope] = []
         """Those whose commands may still be applied."""
         self.extra: set[str] = set()
-        """Accidents: files whose bytes arrived after their deletion had begun."""
+        """Accidents: files whose bytes arrived after their deletion had begun, and whose node or store then failed."""
         self.lost: set[str] = set()
         """Accidents: files that a late request of their earlier deletion has deleted after their revival."""
         self._purged_ms = self._purged_all_ms = -inf

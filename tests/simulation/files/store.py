@@ -19,6 +19,8 @@ class SharedStore:
         self.files: dict[str, bytes] = {}
         self.owner: bytes | None = None
         self.fault = ""
+        self.failure_count = 0
+        """Requests that have failed, or have missed the mount."""
         self.on_put: Callable[[str], None] = lambda file_id: None
         self.on_delete: Callable[[str], None] = lambda file_id: None
 
@@ -50,7 +52,9 @@ class StoreClient:
         def arrive() -> None:
             is_lost = store.draw_failure(is_change)
             result = None if is_lost else effect()
-            store.scheduler.after(store.draw_delay_s(), respond, result, is_lost or store.draw_failure(is_change))
+            has_failed = is_lost or store.draw_failure(is_change)
+            store.failure_count += has_failed or store.fault == "unmounted"
+            store.scheduler.after(store.draw_delay_s(), respond, result, has_failed)
 
         def respond(result: T, has_failed: bool) -> None:
             if not answer.done():
