@@ -35,7 +35,7 @@ import uvloop
 from benchmarks.cpu_time import CpuMeter
 from benchmarks.day_mix import DAY, OUTDATED_CHATS_COUNT, PHONE, WEB, Site, draw_operations, outdated_sync_fields
 from benchmarks.day_site import CallClient, Clients, Job, PushBackEnd, run_jobs
-from benchmarks.figures import format_figures, format_names, medians
+from benchmarks.figures import format_figures, format_names, medians, ratios
 from benchmarks.servers import Nodes, compared_servers, serving
 from wukong.cli.common.raw_connection import RawConnection
 from wukong.constants import GROUP, PERSON
@@ -272,11 +272,15 @@ async def compare(targets: list[tuple[Nodes, PushBackEnd]], options: argparse.Na
             await days[-1].measure_idle()
             heartbeats.append(asyncio.create_task(days[-1].keep_alive()))
         for case in options.only.split(",") if options.only else [*DAY, "day"]:
-            rounds = [[await day.measure(case) for day in days] for _ in range(options.rounds)]
-            columns = [
-                medians([cost[column] for cost in costs] for costs in rounds) for column in range(len(Cost._fields))
+            rounds = [[await day.measure(case) for day in days] for _ in range(options.warm_up + options.rounds)]
+            by_column = [
+                [[cost[column] for cost in costs] for costs in rounds[options.warm_up :]]
+                for column in range(len(Cost._fields))
             ]
-            show(case, columns)
+            show(case, columns := list(map(medians, by_column)))
+            if case == "day" and options.against:
+                spreads = (f"{found[0]:.2f} to {found[-1]:.2f}" for found in map(ratios, by_column))
+                print(f"  ratios of the rounds: {'; '.join(spreads)}")
             if case == "day":
                 budget_us = USABLE_CORE_SHARE * 3_600e6 / PEAK_HOUR_SHARE
                 show("daily users (calculated)", [[budget_us / cost_us for cost_us in each] for each in columns])
@@ -294,6 +298,7 @@ def main() -> None:
     parser.add_argument("--against", metavar="COMMIT", help="another commit of this repository")
     parser.add_argument("--nodes", type=int, default=1, choices=(1, 3))
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--warm-up", action="store_true", help="begin each case with a round that doesn't count")
     parser.add_argument("--calls", action="store_true", help="this checkout's apps use calls instead of routes")
     parser.add_argument("--scale", type=float, default=1, help="below 1: fewer apps, groups, messages and operations")
     parser.add_argument("--only", default="", help=f"cases, separated by commas: {', '.join(DAY)}, day")

@@ -24,6 +24,7 @@ import signal
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -40,6 +41,7 @@ CALL_TIMEOUT_S = 2.0
 GIVE_UP_S = 30.0
 WRITE_EVERY_S = 0.02
 STEADY_S = 2.0
+UIDS_COUNT = 50
 BALANCED_TIMEOUT_S = 90.0
 
 
@@ -54,7 +56,7 @@ class Writers:
         while len(self.channels) < cluster.slot_count:
             number += 1
             self.channels.setdefault(cluster.slot(f"channel-{number}"), f"channel-{number}")
-        self._numbers = 0
+        self._numbers: Counter[int] = Counter()
 
     async def create(self) -> None:
         for channel in self.channels.values():
@@ -65,12 +67,12 @@ class Writers:
 
     async def pair(self, slot: int, node: NodeProcess) -> None:
         """Raises what a call raises."""
-        self._numbers += 1
-        channel = self.channels[slot]
-        await self._api(node).add(channel, [f"u{self._numbers}"])
+        self._numbers[slot] += 1
+        channel, number = self.channels[slot], self._numbers[slot] % UIDS_COUNT
+        await self._api(node).add(channel, [f"u{number}"])
         await self._api(node).send("a", channel, b"after the add")
-        # The list stays short, whatever the number of kills.
-        if self._numbers % 50 == 0:
+        # The same uids return, so that neither members nor former members pile up and slow the later kills.
+        if not number:
             await self._api(node).add(channel, ["a"], reset=True)
 
     async def until_written(self, slot: int, nodes: Sequence[NodeProcess], since: float) -> float:

@@ -12,6 +12,7 @@ row shows the medians of the rounds, their ratio, and the lowest and highest rat
 
 In the cases with a webhook, each message causes a `msg.offline` request, because without `tokenAuthOn` no user counts
 as online. Their CPU per message is that of all processes of the server, until the back end has got the last request.
+A slow answer takes 5 s, and a large one has 1 MiB.
 
 With --workers, both servers run that many on each node. The pairs then also show the CPU time per message of the core's
 main thread and of the busiest thread of any process, and compare this checkout's busiest thread with the other's core.
@@ -23,12 +24,15 @@ import os
 import shlex
 import subprocess
 import sys
+from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
 from benchmarks.cpu_time import CpuMeter
 from benchmarks.figures import format_figures, format_names, medians, ratios
 from benchmarks.servers import ROOT, BackEnd, Nodes, Server, compared_servers, serving
 from wukong.cli.bench.metrics import ServerProcesses
+from wukong.limits import MIB
 
 
 class Case(NamedTuple):
@@ -37,16 +41,19 @@ class Case(NamedTuple):
     name: str
     arguments: str
     figures: tuple[str, ...]
-    has_webhook: bool = False
+    back_end: Callable[[], BackEnd] | None = None
 
 
 FLOOD_FIGURES = ("acked_per_s", "ack_p50_ms", "server_us_per_msg")
+STEADY = "closed --pairs 10 --rate 100"
 CORE, BUSIEST = "core_us_per_msg", "busiest_thread_us_per_msg"
 CASES = (
     Case("100 pairs, 1 in flight", "closed --pairs 100 --window 1", FLOOD_FIGURES),
     Case("100 pairs, 10 in flight", "closed --pairs 100 --window 10", FLOOD_FIGURES),
-    Case("webhook, 100 pairs", "closed --pairs 100 --window 1", FLOOD_FIGURES, True),
-    Case("webhook, 100 messages/s", "closed --pairs 10 --rate 100", ("ack_p50_ms", "server_us_per_msg"), True),
+    Case("webhook, 100 pairs", "closed --pairs 100 --window 1", (*FLOOD_FIGURES, "webhooks_per_s"), BackEnd),
+    Case("webhook, 100 messages/s", STEADY, ("ack_p50_ms", "ack_p99_ms", "server_us_per_msg"), BackEnd),
+    Case("webhook, slow answers", STEADY, ("ack_p50_ms", "ack_p99_ms"), partial(BackEnd, delay_s=5)),
+    Case("webhook, large answers", STEADY, ("ack_p50_ms", "ack_p99_ms"), partial(BackEnd, answer_bytes=MIB)),
     Case("20 messages/s", "latency --rate 20", ("ack_p50_ms", "recv_p50_ms", "recv_p99_ms")),
     Case("2000 logins", "storm --connections 2000 --concurrency 50", ("logins_per_s", "server_us_per_login")),
     Case("group of 1000", "fanout --members 1000 --rate 10", ("ack_p50_ms", "recv_p50_ms", "server_us_per_recv")),
@@ -62,22 +69,27 @@ def generate_load(case: Case, server: Server, target: Nodes) -> dict[str, float]
     return json.loads(done.stdout)["median"]
 
 
-def measure_with_webhook(case: Case, server: Server, options: argparse.Namespace) -> dict[str, float]:
+def measure_with_webhook(
+    case: Case, back_end: BackEnd, server: Server, options: argparse.Namespace
+) -> dict[str, float]:
     """The generator's figures, with the CPU time until the back end has got all messages."""
-    with BackEnd() as back_end, serving(server, options.nodes, back_end.config, workers=options.workers) as target:
+    with back_end, serving(server, options.nodes, back_end.config, workers=options.workers) as target:
         processes = ServerProcesses(target.pids)
         before_s = processes.cpu_s()
         found = generate_load(case, server, target)
+        if back_end.delay_s:
+            return found
         # Before it measures, the generator sends one message for each pair.
         arguments = shlex.split(case.arguments)
         count = int(found["acked"]) + int(arguments[arguments.index("--pairs") + 1])
         back_end.wait_for(count)
-        return found | {"server_us_per_msg": 1e6 * (processes.cpu_s() - before_s) / count}
+        cpu_us, seconds = 1e6 * (processes.cpu_s() - before_s), back_end.last_at - back_end.first_at
+        return found | {"server_us_per_msg": cpu_us / count, "webhooks_per_s": count / seconds}
 
 
 def measure(case: Case, server: Server, options: argparse.Namespace) -> dict[str, float]:
-    if case.has_webhook:
-        return measure_with_webhook(case, server, options)
+    if case.back_end is not None:
+        return measure_with_webhook(case, case.back_end(), server, options)
     with serving(server, options.nodes, workers=options.workers) as target:
         if options.workers is None or case.figures != FLOOD_FIGURES:
             return generate_load(case, server, target)
@@ -106,6 +118,7 @@ def main() -> None:
     parser.add_argument("--against", metavar="SERVER", help="a commit, or the program of another server")
     parser.add_argument("--nodes", type=int, default=1, choices=(1, 3))
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--warm-up", action="store_true", help="begin each case with a round that doesn't count")
     parser.add_argument("--workers", type=int, help="of each node of both servers, which must be Wukong")
     parser.add_argument("--only", default="", help="parts of cases' names, separated by commas")
     options = parser.parse_args()
@@ -116,8 +129,9 @@ def main() -> None:
         print(f"{'':51}{names}{'   of the rounds' if options.against else ''}")
         for case in CASES:
             if any(word in case.name for word in words):
-                rounds = [[measure(case, server, options) for server in servers] for _ in range(options.rounds)]
-                show(case, rounds)
+                count = options.warm_up + options.rounds
+                rounds = [[measure(case, server, options) for server in servers] for _ in range(count)]
+                show(case, rounds[options.warm_up :])
 
 
 if __name__ == "__main__":

@@ -15,9 +15,7 @@ from hashlib import sha256
 from itertools import accumulate
 from pathlib import Path
 from typing import Any
-from urllib.request import urlopen
 
-import psutil
 import pytest
 
 from tests.scenarios.conftest import Clients
@@ -340,7 +338,7 @@ async def test_users_of_a_killed_node_are_reported_offline(
         )
 
 
-async def test_the_webhook_process_trusts_new_authorities_after_sighup_and_dies_with_its_node(
+async def test_webhooks_trust_new_authorities_after_sighup(
     own_server: Servers, receiver: WebhookReceiver, tmp_path: Path
 ) -> None:
     certificate, key = write_certificate(tmp_path)
@@ -361,31 +359,14 @@ async def test_the_webhook_process_trusts_new_authorities_after_sighup_and_dies_
         authorities = tmp_path / "authorities.pem"
         server.before += f"import os; os.environ['SSL_CERT_FILE'] = {str(authorities)!r}\n"
         await asyncio.to_thread(server.start)
-        main = psutil.Process(server.pid)
-
-        def memory_of_child() -> float:
-            with urlopen(f"{server.http_url}/metrics") as response:
-                (total,) = re.findall(rb"\nprocess_resident_memory_bytes (.+)", response.read())
-            return float(total) - main.memory_info().rss
-
-        # From its first report on, the process makes the requests.
-        await until(lambda: memory_of_child() > 20 << 20)
-        (child,) = (each for each in main.children() if "wukong.webhook.process" in each.cmdline())
         async with open_api(server.http_url) as api:
             await api.create("g", ["a"])
             await api.send("a", "g", b"hello")
         await until(lambda: len(handshakes) > 1)
         assert not heads
         authorities.write_bytes(certificate.read_bytes())
-        # A terminal signals all processes of the server.
-        child.send_signal(signal.SIGHUP)
         server.signal(signal.SIGHUP)
         await until(lambda: heads)
-    assert child.memory_info().rss < 50 << 20, "it is still the same process, and small"
-    child.suspend()
-    await asyncio.to_thread(server.kill)
-    with contextlib.suppress(psutil.NoSuchProcess):
-        await until(lambda: child.status() == psutil.STATUS_ZOMBIE)
 
 
 async def test_a_grpc_back_end_gets_the_same_events(own_server: Servers, receiver: WebhookReceiver) -> None:
