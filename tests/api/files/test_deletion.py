@@ -109,6 +109,26 @@ async def test_a_clock_that_was_years_ahead_delays_no_erasure(site):
     assert not site.stored()
 
 
+async def test_a_clock_that_may_be_wrong_deletes_only_erased_files(site):
+    (recalled, message_id), unsent, _ = await site.send_file(), await site.upload(), await site.send_file(uid="b")
+    await site.recall(message_id)
+    await site.api.post("/erase", {"uid": "b"})
+    site.sweeper.is_clock_doubted = True
+    await site.sweep_after(1_000 * DAY_S)
+    assert site.stored() == ids(recalled, unsent)
+
+
+async def test_a_purge_under_a_clock_that_was_ahead_covers_no_later_erasure(site):
+    site.stack.clock.advance(100 * DAY_S)
+    await site.send()
+    await site.sweeper.request_purge(of_released=True)
+    await site.sweep_after(-100 * DAY_S)
+    url, message_id = await site.send_file()
+    await site.recall(message_id)
+    await site.sweep_after(1)
+    assert site.stored() == ids(url)
+
+
 async def test_a_file_that_cannot_be_deleted_is_overdue_and_holds_up_no_other(site, monkeypatch):
     stuck, _ = await site.upload(), await site.upload()
     delete = site.store.delete

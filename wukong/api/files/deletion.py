@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 from wukong.api.data.slots import Slots
 from wukong.api.files.files import Files
 from wukong.api.files.uploads import unsent_lifetime_ms
+from wukong.api.http.log import format_exception
 from wukong.channel.cluster.file_store import file_store_claim
 from wukong.channel.commands import DropFiles, EraseFiles, ExpireFiles
 from wukong.channel.messages.deletion.files import erasable_files
@@ -79,30 +80,47 @@ class FileSweeper:
         """Where each queue began when it was last read. The store is slow to skip the deleted rows before that."""
         self._rewound_ms = 0
         self._is_wanted = asyncio.Event()
+        self.is_clock_doubted = False
         self.overdue_s = 0
         self._deleted_count = 0
 
-    async def run(self) -> None:
-        """Sweep at intervals, until cancelled. It also runs if files are off, to report those that are overdue."""
+    async def run(self, clock_doubt_s: float = 0) -> None:
+        """Sweep at intervals, until cancelled. It also runs if files are off, to report those that are overdue.
+
+        clock_doubt_s: for this long, only erasures and purges make files due, because the clock may be wrong."""
+        loop = asyncio.get_running_loop()
+        trusted_at = loop.time() + clock_doubt_s
         interval_s = min(SWEEP_INTERVAL_S, *(delay / SECOND_MS / 2 for delay in self._delays_ms.values() if delay))
         while True:
             await wait_for_event(self._is_wanted, interval_s)
             self._is_wanted.clear()
-            if file_store_claim(self._slots.local_slot_state(0)) is not None:
-                await self.sweep()
+            self.is_clock_doubted = loop.time() < trusted_at
+            try:
+                if file_store_claim(self._slots.local_slot_state(0)) is not None:
+                    await self.sweep()
+            except Exception as error:
+                # Without this task, no erasure would meet its deadline, and nothing would say so.
+                log.error("deleting files has failed: %s", format_exception(error))
 
     async def sweep(self) -> None:
         """Delete all that is due. The slots take turns, so that a backlog in one delays no other's erasures."""
-        busy = list(range(self._slots.slot_count))
-        while busy:
-            pace, late_ms, still_busy = TimeSlice(), 0, []
+        failed_slots: set[int] = set()
+        has_progressed = True
+        while has_progressed:
+            pace, late_ms, has_progressed = TimeSlice(), 0, False
             for slot in range(self._slots.slot_count):
                 due = list(self._find_due(slot))
                 late_ms = max([late_ms, *(each.late_ms for each in due)])
-                if due and slot in busy and self._files.is_on and self._slots.leads(slot):
-                    still_busy += [slot] if await self._try_step(slot, due) else []
+                if due and slot not in failed_slots and self._files.is_on and self._slots.leads(slot):
+                    if await self._try_step(slot, due):
+                        has_progressed = True
+                    else:
+                        failed_slots.add(slot)
                 await pace.yield_if_expired()
-            self.overdue_s, busy = late_ms // SECOND_MS, still_busy
+            self.overdue_s = late_ms // SECOND_MS
+        if not self.is_purging:
+            # A purge's time may have come from a clock that was ahead, and would then cover later erasures too.
+            self._purged_until_ms.clear()
 
     async def _try_step(self, slot: int, due: list[_Due]) -> bool:
         """Delete one page of each queue. Returns False if that has failed."""
@@ -160,7 +178,8 @@ class FileSweeper:
             from_ms = min(self._oldest_ms.get((slot, file_state), 0), now_ms - MAX_CLOCK_AHEAD_MS)
             oldest = oldest_files(state, file_state, from_ms=from_ms, limit=FILES_PER_COMMAND)
             self._oldest_ms[slot, file_state] = oldest[0][0] if oldest else 0
-            until_ms = max(now_ms - delay_ms, self._purged_until_ms.get(file_state, 0)) if delay_ms else MAX_I63
+            aged_ms = 0 if self.is_clock_doubted and file_state is not FileState.ERASED else now_ms - delay_ms
+            until_ms = max(aged_ms, self._purged_until_ms.get(file_state, 0)) if delay_ms else MAX_I63
             if ids := [file_id for since_ms, file_id in oldest if since_ms <= until_ms]:
                 yield _Due(file_state, until_ms, ids, now_ms - delay_ms - oldest[0][0])
             elif file_state is FileState.ERASED and (
