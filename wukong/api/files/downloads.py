@@ -51,8 +51,9 @@ async def send_file(
     is_head = request.method == "HEAD"
     chunks = store.read(file_id, wanted.start, wanted.start + 1 if is_head else wanted.stop)
     async with files.transfer(DOWNLOAD), aclosing(chunks):
-        first = await _first_chunk(files, chunks, is_still_served)
-        if not is_head and not await _stream(files, request, response, first, chunks, is_still_served):
+        if is_head:
+            await _first_chunk(files, chunks, is_still_served)
+        elif not await _stream(files, request, response, chunks, is_still_served):
             # The status has been sent, so only a broken connection tells the client that bytes are missing.
             response.force_close()
     return response
@@ -72,22 +73,25 @@ async def _stream(
     files: Files,
     request: web.Request,
     response: web.StreamResponse,
-    chunk: bytes,
-    rest: AsyncGenerator[bytes, None],
+    chunks: AsyncGenerator[bytes, None],
     is_served: Callable[[], bool],
 ) -> bool:
     """Returns whether all bytes were sent."""
+    chunk = await _first_chunk(files, chunks, is_served)
     with suppress(ConnectionError, FileMissing):
         await response.prepare(request)
         while chunk and is_served():
             await response.write(chunk)
             files.transferred_bytes[DOWNLOAD] += len(chunk)
+            # Otherwise each download would hold two chunks while the next one arrives.
+            del chunk
             try:
-                chunk = await anext(rest, b"")
+                chunk = await anext(chunks, b"")
             except StoreError as error:
                 files.record_store_failure(error)
-                break
-    return not chunk
+                return False
+        return not chunk
+    return False
 
 
 def _requested_range(request: web.Request, size_bytes: int) -> range | None:
