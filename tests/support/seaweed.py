@@ -23,6 +23,7 @@ from tests.support.costs import require_marker
 from tests.support.server import READY_TIMEOUT_S, ROOT, ServerFailed, free_ports
 from wukong.config.keys import BucketConfig
 from wukong.files.bucket_access import create_client
+from wukong.util.process import die_with_parent
 
 BUCKET = "chat-files"
 ACCESS_KEY, SECRET_KEY = "test-access-key", "test-secret-key"
@@ -72,6 +73,7 @@ class Seaweed:
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=subprocess.STDOUT,
+                preexec_fn=die_with_parent,  # noqa: PLW1509 (it only calls prctl)
             )
 
     def s3_settings(self, prefix: str = "") -> dict[str, Any]:
