@@ -1,6 +1,7 @@
 """What the files' port and the API's routes serve, and with which headers."""
 
 import asyncio
+import socket
 from urllib.parse import quote, unquote
 
 import pytest
@@ -10,7 +11,7 @@ from tests.api.files.site import DATA, id_of, running_site
 from tests.support.waiting import until
 from wukong.api.files import files
 from wukong.api.files.media import encode_name
-from wukong.limits import MIB
+from wukong.limits import KIB, MIB
 
 LARGE = bytes(24 * MIB)
 """More than the sockets' buffers hold."""
@@ -117,12 +118,26 @@ async def test_a_slow_download_breaks_off_when_its_file_ends(site, ending):
     writer.close()
 
 
-async def test_a_client_that_reads_nothing_gives_its_place_to_the_next(tmp_path):
+async def test_a_client_that_reads_nothing_gives_its_place_to_the_next(tmp_path, idle_time):
     async with running_site(tmp_path, timeout_ms=300, transfers=1) as site:
         (large, _), (small, _) = await site.send_file(LARGE), await site.send_file()
         reader, writer = await site.begin_request("GET", large)
         await reader.readline()
         assert await site.download(small) == DATA
+        writer.close()
+
+
+async def test_a_client_that_reads_slowly_but_steadily_gets_the_whole_file(tmp_path, idle_time):
+    async with running_site(tmp_path, timeout_ms=300) as site:
+        url, _ = await site.send_file(LARGE)
+        reader, writer = await site.begin_request("GET", url, "Connection: close")
+        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 * KIB)
+        await reader.readuntil(b"\r\n\r\n")
+        # For three timeouts, far less than frees a third of the server's socket buffer in one.
+        for _ in range(30):
+            await reader.readexactly(48 * KIB)
+            await asyncio.sleep(0.03)
+        assert len(await reader.read()) == len(LARGE) - 30 * 48 * KIB
         writer.close()
 
 

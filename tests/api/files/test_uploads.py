@@ -34,6 +34,10 @@ async def test_a_file_arrives_whole_by_each_way_of_sending_it(site, way, size):
     assert await site.download(target["url"]) == data
 
 
+async def test_null_counts_as_no_name_and_no_type(site):
+    assert (await site.reserve(name=None, type=None))["url"].endswith("/file")
+
+
 async def test_the_call_needs_its_own_grant_and_sync_says_so(site):
     plain = User(site.api, "a")
     assert await code_of(plain, "upload", size=1) == "not_granted"
@@ -165,7 +169,7 @@ async def test_a_post_without_a_file_in_a_form_says_what_to_send_and_keeps_the_a
 
 
 @pytest.mark.parametrize("is_stalling", [False, True])
-async def test_an_upload_that_breaks_off_or_stalls_leaves_no_bytes(tmp_path, is_stalling):
+async def test_an_upload_that_breaks_off_or_stalls_leaves_no_bytes(tmp_path, idle_time, is_stalling):
     async with running_site(tmp_path, timeout_ms=500) as site:
         reader, writer = await site.begin_request("PUT", (await site.reserve())["uploadUrl"], "Content-Length: 10")
         writer.write(b"01234")

@@ -17,8 +17,8 @@ _Text = Annotated[str, msgspec.Meta(max_length=4 * KIB)]
 
 
 class UploadFields(ChatFields, kw_only=True):
-    name: _Text = ""
-    type: _Text = ""
+    name: _Text | None = None
+    type: _Text | None = None
     size: Number
 
 
@@ -43,4 +43,5 @@ async def upload(call: Call, fields: UploadFields) -> UploadTarget:
     limit_bytes = files.config.daily_bytes
     counted = await call.slots.execute(uid, CountUpload(uid, max(fields.size, MIN_COUNTED_UPLOAD_BYTES), limit_bytes))
     refuse_at_daily_limit(counted, f"upload {format_bytes(limit_bytes)}")
-    return await reserve_file(files, channel, uid, name=fields.name, media_type=fields.type, size_bytes=fields.size)
+    name, media_type = fields.name or "", fields.type or ""
+    return await reserve_file(files, channel, uid, name=name, media_type=media_type, size_bytes=fields.size)
