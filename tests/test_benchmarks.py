@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.browser import chromium_path
+from tests.support.released import NEWEST, released_program
 from tests.support.server import ROOT
 
 SHORT_OPTIONS = {
@@ -61,6 +62,14 @@ def test_slow_motion_slows_clocks_and_timers_by_its_factor(tmp_path: Path) -> No
     for *slowed_s, real_s in json.loads(done.stdout):
         assert real_s > 0.1
         assert all(0.001 < each_s < real_s / 99 for each_s in slowed_s)
+
+
+@pytest.mark.slow
+def test_the_counts_find_their_modules_in_the_last_release() -> None:
+    command = [sys.executable, "-c", "import benchmarks.counts.drivers, wukong; print(wukong.__file__)"]
+    program, environ = released_program(NEWEST), os.environ | {"PYTHONPATH": str(ROOT)}
+    done = subprocess.run(command, cwd=program, env=environ, capture_output=True, text=True, check=False)
+    assert done.stdout.startswith(str(program)), done.stderr[-2000:]
 
 
 def test_every_documented_benchmark_is_run_here() -> None:
