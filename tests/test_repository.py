@@ -75,7 +75,7 @@ def test_the_sample_configuration_starts_a_node_without_warnings() -> None:
 
 def test_the_sample_configuration_has_known_keys_and_comments_out_their_defaults(tmp_path: Path) -> None:
     examples = ("mode", "httpAddr", "tokenAuthOn", "wssAddr", "wssConfig.", "external.", "webhook.", "cluster.")
-    examples += ("wukong.clientChannelTypes",)
+    examples += ("wukong.clientChannelTypes", "wukong.files.url", "wukong.files.dir")
     uncommented = tmp_path / "wk.yaml"
     uncommented.write_text(re.sub(r"^#(?=\S|  )", "", (ROOT / "config/wk.yaml").read_text(), flags=re.MULTILINE))
     keys = {key.path.lower(): key for key in config_keys()}

@@ -14,6 +14,7 @@ from typer.main import get_command
 from tests.cli.conftest import RunWukong
 from tests.released.write import DATA
 from tests.support.fake_server import FOREIGN_BODIES, FakeServer, in_thread
+from tests.support.files import file_settings
 from tests.support.server import ServerProcess
 from wukong.cli.main import app
 
@@ -163,7 +164,7 @@ def test_unreachable_server_is_reported_with_address_and_advice(
 
 @pytest.fixture(scope="module")
 def new_server(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    process = ServerProcess(tmp_path_factory.mktemp("help"))
+    process = ServerProcess(tmp_path_factory.mktemp("help"), {"wukong": {"files": file_settings()}})
     process.start()
     yield process
     process.stop()
@@ -178,6 +179,7 @@ def test_examples_work_with_a_server(
     shutil.copy(new_server.directory / "wk.yaml", "wk.yaml")
     shutil.copy(new_server.log_path, "server.log")
     shutil.copytree(DATA[max(DATA)], "stopped")
+    Path("menu.png").write_bytes(b"a picture")
     by_name = {verb.name: verb for verb in ALL_COMMANDS}
     failures: dict[str, str] = {}
     for name in EXAMPLES_IN_ORDER:

@@ -38,6 +38,7 @@ NOT_READ = {
             "/cluster/.*/(migrate|election|start|stop)",
         ),
     ),
+    "no message's text, and tests/simulation/files judges them": ("/file/",),
     "the demo's port": ("/chatdemo",),
     "static files": ("/docs", "/$", "/web/?$", "/web/static/"),
     "answered by plugins": ("/plugins/{plugin}",),

@@ -1,5 +1,6 @@
 """Every key in docs/configuration.md has an effect: a running server reads its value."""
 
+import json
 import re
 from collections.abc import Callable
 from contextlib import closing
@@ -7,6 +8,7 @@ from pathlib import Path
 from urllib.request import urlopen
 
 from tests.support.certificates import write_certificate
+from tests.support.files import file_settings
 from tests.support.server import ROOT, ServerProcess, free_ports
 from tests.support.webhooks import WebhookReceiver
 from wukong.channel.schema.rows import Settings
@@ -24,7 +26,7 @@ import wukong.config
 from wukong.config import Config
 
 FOR_ALL_KEYS = {"value_of", "_replace_nested", "replace", "__eq__", "__repr__"}
-reads = open("READS", "w", buffering=1)
+reads = open("READS", "a", buffering=1)
 load, seen = wukong.config.load_config, set()
 
 def load_config(*arguments, **options):
@@ -41,18 +43,18 @@ def record(section, prefix):
             print(prefix + name, file=reads)
         return read(self, name)
     section.__getattribute__ = get
+    for item in fields(section):
+        if "section" in item.metadata:
+            record(item.default_factory, f"{prefix}{item.name}.")
 
 wukong.config.load_config = load_config
 record(Config, "")
-for item in fields(Config):
-    if "section" in item.metadata:
-        record(item.default_factory, item.name + ".")
 """
 
 
 def test_a_running_server_reads_every_key(tmp_path: Path, own_server: Callable[..., ServerProcess]) -> None:
     write_certificate(tmp_path)
-    tls, manager, demo = (f"127.0.0.1:{port}" for port in free_ports(3))
+    tls, manager, demo, no_store = (f"127.0.0.1:{port}" for port in free_ports(4))
     with closing(WebhookReceiver()) as back_end:
         server = own_server(
             wssAddr=f"wss://{tls}",
@@ -60,10 +62,22 @@ def test_a_running_server_reads_every_key(tmp_path: Path, own_server: Callable[.
             datasource={"addr": back_end.address},
             manager={"addr": manager},
             demo={"on": True, "addr": demo},
+            wukong={"files": file_settings()},
         )
         server.before = RECORD_READS.replace("READS", str(tmp_path / "reads"))
         server.start()
         urlopen(server.http_url + "/metrics").close()
+        upload = {
+            "uid": "a",
+            "grants": ["upload"],
+            "call": "upload",
+            "body": {"channel_id": "b", "channel_type": 1, "size": 1},
+        }
+        urlopen(server.http_url + "/user/call", json.dumps(upload).encode()).close()
+        server.stop()
+        bucket = {"bucket": "files", "endpoint": f"http://{no_store}", "accessKeyId": "id", "secretAccessKey": "secret"}
+        server.settings["wukong"]["files"]["s3"] = bucket
+        server.start()
         server.stop()
     read = set((tmp_path / "reads").read_text().split())
     unread = {key.path for key in config_keys() if ".".join(key.attributes) not in read}
