@@ -1,4 +1,4 @@
-"""What `FileStore` promises, for a directory and for a real bucket; and what only a real bucket can show."""
+"""The contract of `FileStore`, for a directory and a real bucket, and the cases that only a bucket has."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""What a store of files can do. It knows nothing of messages: the log says which files it should have."""
+"""The interface of a store of files. It knows nothing of messages: the log says which files it should have."""
 
 from collections.abc import AsyncGenerator, AsyncIterable
 from typing import Final, NamedTuple, Protocol

@@ -1,4 +1,4 @@
-"""What the files' port and the API's routes serve, and with which headers."""
+"""Downloads from the files' port and the API's routes, and their headers."""
 
 import asyncio
 import socket

@@ -1,4 +1,4 @@
-"""What `wukong doctor` says about files, with and without a running node."""
+"""The checks of files in `wukong doctor`, with and without a running node."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""What operators see when a node's store of files fails."""
+"""The problems that a node reports when its store of files fails."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""What the design promises about each file (docs/design/files.md), and the checks against it.
+"""The expected state of each file (docs/design/files.md), and the checks against it.
 
 The ledger knows what clients have requested, and follows the messages in a replica of its own. It reads a file's row
 only to recognise the design's accidents.
@@ -40,13 +40,13 @@ class File:
     keep_until_ms: float
     """While no message names it, it must stay until then, unless it is purged."""
     due_ms: float
-    """It must be deleted then."""
+    """The time by which the file must be deleted."""
     seq: int = 0
     """Of its uploader's first message in its chat that has named it."""
     is_named: bool = False
     is_reported: bool = False
     is_held: bool = False
-    """It was reported before it could be deleted."""
+    """Whether a report came before the file could be deleted."""
     is_intact: bool = True
     """False once it has been named after a time at which its deletion was allowed."""
     released_ms: float = inf

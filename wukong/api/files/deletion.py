@@ -19,7 +19,7 @@ from wukong.errors import RequestRefused, Unavailable
 from wukong.files.store import StoreError
 from wukong.limits import DAY_MS, FILES_PER_COMMAND, MAX_CLOCK_AHEAD_MS, MINUTE_MS, SECOND_MS
 from wukong.util.metrics import MetricSpec, counter, gauge, with_single_label
-from wukong.util.tasks import wait_for_event
+from wukong.util.tasks import run_in_parallel, wait_for_event
 from wukong.util.work_queue import TimeSlice
 
 log = logging.getLogger(__name__)
@@ -149,17 +149,15 @@ class FileSweeper:
         deleted: list[str] = []
         errors: list[StoreError] = []
 
-        async def delete_in_turn(share: list[str]) -> None:
-            for file_id in share:
-                try:
-                    await files.store.delete(file_id)
-                    deleted.append(file_id)
-                except StoreError as error:
-                    errors.append(error)
+        async def delete(file_id: str) -> None:
+            try:
+                await files.store.delete(file_id)
+                deleted.append(file_id)
+            except StoreError as error:
+                errors.append(error)
 
         await files.ownership.require_owner()
-        count = _PARALLEL_DELETIONS_COUNT
-        await asyncio.gather(*(delete_in_turn(marked[start::count]) for start in range(count)))
+        await run_in_parallel(delete, marked, _PARALLEL_DELETIONS_COUNT)
         if deleted:
             # If a move has begun or the mount has gone meanwhile, the rows must stay for the store that has the bytes.
             await files.ownership.require_owner()
@@ -194,16 +192,19 @@ class FileSweeper:
         """Make the files that are erased by now due at once. Each node is asked, so any leader deletes them."""
         states = await self._slots.read_all()
         until_ms = max(state.slot_row.time_ms for state in states)
-        for file_state in (FileState.ERASED, FileState.RELEASED)[: 1 + of_released]:
-            self._purged_until_ms[file_state] = until_ms
+        self._purged_until_ms[FileState.ERASED] = until_ms
+        if of_released:
+            self._purged_until_ms[FileState.RELEASED] = until_ms
         self._is_wanted.set()
 
     @property
     def is_purging(self) -> bool:
         """Whether files that the last purge covers are left, in any slot."""
-        covered = (*self._purged_until_ms, FileState.DELETING) if self._purged_until_ms else ()
+        if not self._purged_until_ms:
+            return False
+        covered = (*self._purged_until_ms, FileState.DELETING)
         due = (each for slot in range(self._slots.slot_count) for each in self._find_due(slot))
-        return bool(covered) and any(each.state in covered for each in due)
+        return any(each.state in covered for each in due)
 
     @property
     def obstacle(self) -> str:

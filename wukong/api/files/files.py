@@ -1,4 +1,4 @@
-"""What the parts of the files share in one process: configuration, store, limits and counters."""
+"""A process's configuration, store, limits and counters for files."""
 
 import asyncio
 import logging

@@ -2,12 +2,13 @@
 
 import asyncio
 import hashlib
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from wukong.files.store import FileMissing, FileStore, StoredFile, StoreError
+from wukong.util.tasks import run_in_parallel
 
 T = TypeVar("T")
 
@@ -68,24 +69,18 @@ class Mirror:
                 continue
             batch.append(pair)
             if len(batch) == PAGE_COUNT:
-                await self._update_batch(iter(batch), add_done)
+                await self._update_batch(batch, add_done)
                 batch = []
-        await self._update_batch(iter(batch), add_done)
+        await self._update_batch(batch, add_done)
         self._is_verified = True
 
-    async def _update_batch(self, pairs: Iterator[Pair], add_done: Callable[[int], None]) -> None:
-        async def update_in_turn() -> None:
-            for pair in pairs:
-                await _repeat(partial(self._update_file, pair))
-                add_done(pair.wanted_bytes is not None)
+    async def _update_batch(self, pairs: list[Pair], add_done: Callable[[int], None]) -> None:
+        async def update(pair: Pair) -> None:
+            await _repeat(partial(self._update_file, pair))
+            add_done(pair.wanted_bytes is not None)
 
         await self._check_target()
-        try:
-            async with asyncio.TaskGroup() as group:
-                for _ in range(_PARALLEL_COUNT):
-                    group.create_task(update_in_turn())
-        except ExceptionGroup as errors:
-            raise errors.exceptions[0] from None
+        await run_in_parallel(update, pairs, _PARALLEL_COUNT)
 
     async def _update_file(self, pair: Pair) -> None:
         if pair.wanted_bytes is not None:
