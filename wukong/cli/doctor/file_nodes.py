@@ -8,7 +8,6 @@ import re
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Final
-from urllib.parse import urlsplit
 
 from wukong.channel.messages.files.ids import FILE_MARKER, ID_CHARS
 from wukong.cli.common.output import format_count
@@ -17,7 +16,7 @@ from wukong.cli.doctor.cluster import TIMEOUT_S, NodeReport
 from wukong.cli.doctor.file_store import CHECK, level_of
 from wukong.cli.files.server import OWNED, FileStatus
 from wukong.client import AdminClient, ApiError
-from wukong.config import Address
+from wukong.config.values import is_loopback_url
 
 _UNUSED_ID: Final = FILE_MARKER.decode().ljust(ID_CHARS, "0")
 _MISSING: Final = re.compile(rb'^wukong_file_failures_total\{.*why="missing".*\} (\S+)$', re.MULTILINE)
@@ -69,7 +68,7 @@ async def check_addresses(reports: Sequence[NodeReport]) -> list[CheckResult]:
 
 
 async def _check_address(url: str, node_url: str) -> CheckResult:
-    if _is_loopback(url) and not _is_loopback(node_url):
+    if is_loopback_url(url) and not is_loopback_url(node_url):
         return not_checked(CHECK, f"{url}, which only clients on the machine of {node_url} can reach")
     try:
         async with AdminClient(url, timeout_s=TIMEOUT_S) as client:
@@ -81,7 +80,3 @@ async def _check_address(url: str, node_url: str) -> CheckResult:
         cause = getattr(error, "text", str(error))
     advice = "correct wukong.files.url, or let your proxy pass /wukong-files/ to wukong.files.addr"
     return CheckResult(CHECK, WARNING, f"from this machine, {url} does not lead to the port for files: {cause}", advice)
-
-
-def _is_loopback(url: str) -> bool:
-    return Address(urlsplit(url).hostname or "", 0).is_loopback
