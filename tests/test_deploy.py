@@ -20,7 +20,7 @@ from tests.support.files import reserve
 from tests.support.http import Api
 from tests.support.pages import blocks_of
 from tests.support.server import ROOT, ServerProcess, free_ports
-from wukong.cli.config import _FIRST_FILE
+from wukong.cli.config import _BackendSecrets, _Choices, _first_configuration
 from wukong.cli.container.entrypoint import add_published_defaults
 from wukong.client import connect, text_payload
 from wukong.config import load_config
@@ -47,19 +47,8 @@ def test_systemd_accepts_the_unit_and_rates_it_as_sandboxed(name: str) -> None:
 
 def sample_configs() -> dict[str, str]:
     """Return the YAML of all sample configurations, by their location."""
-    init = _FIRST_FILE.format(
-        grants="read",
-        channel_types="1, 2",
-        root="/r",
-        backend_token="b" * 32,
-        token="t" * 32,
-        secret="s" * 32,
-        public="true",
-        mode="release",
-        host="0.0.0.0",
-        external="",
-        files_url="",
-    )
+    choices = _Choices(is_public=True, is_app=False, webhook=None, domain=None)
+    init = _first_configuration(choices, Path("/r"), _BackendSecrets("b" * 32, "t" * 32, "w" * 32))
     found = {"config/wk.yaml": (ROOT / "config/wk.yaml").read_text(), "wukong config init --public": init}
     for path in (ROOT / "docs").rglob("*.md"):
         for block in blocks_of(path.read_text()):

@@ -2,6 +2,7 @@ import re
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.cli.conftest import RunWukong, json_output
 from tests.support.server import ServerProcess
@@ -9,6 +10,7 @@ from wukong.config import load_config
 from wukong.constants import ALL_GRANTS
 
 SAMPLE = Path(__file__).parents[2] / "config" / "wk.yaml"
+NGINX = Path(__file__).parents[2] / "deploy" / "nginx.conf"
 
 
 def test_valid_file_has_no_faults(wukong: RunWukong) -> None:
@@ -96,6 +98,88 @@ def test_init_does_not_replace_a_file(wukong: RunWukong, tmp_path: Path) -> None
         assert (result.exit_code, result_text in result.stderr) == (1, True), result.output
     assert wukong("config", "init", str(tmp_path / "wk.toml")).exit_code == 2
     assert [each.read_text() for each in tmp_path.iterdir()] == ["mode: release\n"]
+
+
+def test_init_for_an_app_needs_no_further_setting(
+    wukong: RunWukong, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    webhook = 'http://127.0.0.1:8080/{聊天}/?key="a"#'
+    result = wukong("config", "init", "--app", "--webhook", webhook)
+    assert result.exit_code == 0, result.output
+    config, warnings = load_config("wk.yaml", {}, local_defaults=False)
+    assert warnings == []
+    assert (config.token_auth_on, config.user_call_grants) == (True, ALL_GRANTS)
+    assert config.wukong.client_channel_types == (1, 2)
+    assert config.wukong.files.url == f"http://{config.wukong.files.addr}"
+    assert config.webhook.http_addr == webhook
+    assert all(address.is_loopback for address in config.listeners().values())
+
+
+def test_init_gives_the_back_end_only_its_own_secrets(wukong: RunWukong, tmp_path: Path) -> None:
+    file, backend_file = tmp_path / "wk.yaml", tmp_path / "backend.env"
+    result = wukong("config", "init", "--app", str(file), "--json")
+    assert json_output(result)["backend_file"] == str(backend_file)
+    config, _ = load_config(file, {}, local_defaults=False)
+    variables = dict(line.split("=") for line in backend_file.read_text().splitlines())
+    assert variables == {
+        "WK_BACKENDTOKEN": config.backend_token,
+        "WK_WUKONG_TOKENSECRET": config.wukong.token_secrets[0],
+        "WK_WUKONG_WEBHOOKSECRET": config.wukong.webhook_secret,
+    }
+    secrets = {*variables.values(), config.manager_token, config.cluster.secret}
+    assert len(secrets) == 5
+    assert all(len(each) >= 32 and each not in result.output for each in secrets)
+    assert {each.stat().st_mode & 0o777 for each in (file, backend_file)} == {0o600}
+    assert not config.webhook.on
+    # A server that is started in the back end's shell reads these variables too.
+    assert load_config(file, variables, local_defaults=False) == (config, [])
+
+
+def test_init_with_a_domain_has_the_settings_that_nginx_expects(wukong: RunWukong, tmp_path: Path) -> None:
+    file = tmp_path / "wk.yaml"
+    assert wukong("config", "init", "--app", "--domain", "im.example.com", str(file)).exit_code == 0
+    written = yaml.safe_load(file.read_text())
+    expected = yaml.safe_load("\n".join(re.findall(r"^#   (\w+: .*)$", NGINX.read_text(), re.MULTILINE)))
+    for key, value in expected.items():
+        assert written[key] == (written[key] | value if isinstance(value, dict) else value)
+    config, warnings = load_config(file, {}, local_defaults=False)
+    assert (config.mode, warnings) == ("release", [])
+    assert all(address.is_loopback for address in config.listeners().values())
+
+
+def test_init_for_a_public_app_does_not_guess_the_address_of_files(wukong: RunWukong, tmp_path: Path) -> None:
+    result = wukong("config", "init", "--app", "--public", str(tmp_path / "wk.yaml"))
+    config, _ = load_config(tmp_path / "wk.yaml", {}, local_defaults=False)
+    assert (config.wukong.files.on, "set wukong.files.url" in result.stdout) == (False, True)
+
+
+@pytest.mark.parametrize("name", ["wk.yaml", "backend.env"])
+def test_init_for_an_app_writes_both_files_or_none(wukong: RunWukong, tmp_path: Path, name: str) -> None:
+    (tmp_path / name).write_text("mine")
+    result = wukong("config", "init", "--app", str(tmp_path / "wk.yaml"))
+    assert (result.exit_code, f"{name} exists and was not changed" in result.stderr) == (1, True)
+    assert {each.name: each.read_text() for each in tmp_path.iterdir()} == {name: "mine"}
+
+
+@pytest.mark.parametrize(
+    ("options", "advice"),
+    [
+        ("--webhook http://127.0.0.1:8080/", "add --app"),
+        ("--domain im.example.com", "add --app"),
+        ("--app --public --domain im.example.com", "behind nginx"),
+        ("--app --webhook 127.0.0.1:8080", "a whole URL"),
+        ("--app --webhook http:///webhook", "a whole URL"),
+        ("--app --domain https://im.example.com", "only a host name"),
+        ("--app --domain=", "only a host name"),
+    ],
+)
+def test_init_refuses_options_that_give_no_working_file(
+    wukong: RunWukong, tmp_path: Path, options: str, advice: str
+) -> None:
+    result = wukong("config", "init", *options.split(), str(tmp_path / "wk.yaml"))
+    assert (result.exit_code, advice in result.stderr) == (2, True), result.output
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_misspelt_key_is_shown_with_its_line_and_a_suggestion(wukong: RunWukong, tmp_path: Path) -> None:
