@@ -26,9 +26,25 @@ from support_bot import QUEUE_FULL, QUEUED, Bot, read_text
 from support_desk import AGENT, BOT, CUSTOMER, HOUR_S, Desk, Json
 
 try:
-    from wukong.client import AdminClient, ApiError, ApiRefused, ChannelType, sign_token
+    from wukong.client import (
+        AdminClient,
+        ApiError,
+        ApiRefused,
+        ChannelType,
+        InvalidSignature,
+        sign_token,
+        verify_webhook,
+    )
 except ImportError:  # the client alone is installed
-    from wukong_client import AdminClient, ApiError, ApiRefused, ChannelType, sign_token
+    from wukong_client import (
+        AdminClient,
+        ApiError,
+        ApiRefused,
+        ChannelType,
+        InvalidSignature,
+        sign_token,
+        verify_webhook,
+    )
 
 FAREWELL = re.compile(
     r"(\W|ok|okay|great|many|thanks?|thx|you|a lot|so much|very much|(good)?bye|cheers|好的|谢谢|再见)+", re.IGNORECASE
@@ -75,14 +91,10 @@ def server_routes(desk: Desk, bot: Bot, secret: str, own_url: str) -> list[web.R
     is_bot_added = False
 
     async def read_signed(request: web.Request) -> Json:
-        stamp, name, signature = (
-            request.headers.get(f"X-Wukong-{each}", "") for each in ("Timestamp", "Id", "Signature")
-        )
-        body = await request.read()
-        is_fresh = stamp.isdecimal() and abs(int(time.time()) - int(stamp)) <= 300
-        if not is_fresh or not is_same(signature, "v1=" + sign(secret, f"{stamp}.{name}.".encode() + body).hex()):
-            raise web.HTTPUnauthorized
-        return dict(json.loads(body))
+        try:
+            return dict(verify_webhook(secret, request.headers, await request.read()))
+        except InvalidSignature as error:
+            raise web.HTTPUnauthorized(text=str(error)) from None
 
     async def check(request: web.Request) -> web.Response:
         """The pre-send hook. It adds the bot before the first message is stored, so the bot gets that message."""

@@ -4,4 +4,5 @@ export { WukongApi } from "./api.js";
 export { createBackend } from "./backend/calls.js";
 export { ApiError } from "./backend/errors.js";
 export { signToken } from "./backend/tokens.js";
+export { verifyWebhook } from "./backend/webhooks.js";
 export { createHandler } from "./handler.js";

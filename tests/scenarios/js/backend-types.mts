@@ -2,7 +2,7 @@
 import { createServer, type IncomingMessage } from "node:http";
 import Fastify, { type FastifyRequest } from "fastify";
 import type { Rules } from "wukong-im-client";
-import { createHandler, signToken, WukongApi } from "wukong-im-client/backend";
+import { createHandler, signToken, verifyWebhook, WukongApi } from "wukong-im-client/backend";
 
 const { WUKONG_TOKEN, WUKONG_SECRET } = process.env;
 const api = new WukongApi({ url: process.env.WUKONG_API, token: WUKONG_TOKEN });
@@ -12,6 +12,8 @@ const sent = await api.messageSend({ channel_id: "team", channel_type: 2, payloa
 sent.data.message_id satisfies string;
 (await api.userOnlinestatus(["bob"])).map((each) => each.uid) satisfies string[];
 (await signToken(WUKONG_SECRET ?? "", "bob", { audience: process.env.AUDIENCE })) satisfies string;
+createServer((request) => verifyWebhook<string[]>([WUKONG_SECRET ?? ""], request.headers, Buffer.from("[]")));
+await verifyWebhook(WUKONG_SECRET ?? "", new Headers(), "[]", { toleranceS: 60 });
 await api.getMessageReports({ signal: AbortSignal.timeout(1000) });
 // @ts-expect-error: there is no such parameter
 await api.getMessageReports({ colour: 1 });

@@ -1,5 +1,6 @@
 """The back-end part of the JavaScript package, installed as users install it, against a real server."""
 
+import asyncio
 import json
 import shutil
 from pathlib import Path
@@ -12,6 +13,8 @@ from tests.compat import js_client
 from tests.scenarios.backups import started
 from tests.support.node import run
 from tests.support.server import ServerProcess
+from tests.support.webhooks import webhook_receiver
+from wukong.client import AdminClient, ChannelType, text_payload, verify_webhook
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 TOKEN, SECRET = "a-back-end-s-token", "s" * 32
@@ -31,6 +34,33 @@ def test_the_handler_forwards_calls_applies_rules_and_issues_tokens(project: Pat
     settings = {"tokenAuthOn": True, "managerToken": TOKEN, "external": {"ip": "127.0.0.1"}, "wukong": wukong}
     with started(server := ServerProcess(project / "server", settings)):
         run(project, "node", "backend.test.mjs", WUKONG_API=server.http_url, WUKONG_TOKEN=TOKEN, WUKONG_SECRET=SECRET)
+
+
+def test_both_sdks_accept_what_a_server_sends_to_a_webhook_a_hook_and_a_bot(project: Path) -> None:
+    async def ask_bot() -> None:
+        async with AdminClient(server.http_url, TOKEN) as admin:
+            await admin.set_bot("helper", f"{receiver.address}/bot")
+            await admin.send_message("helper", ChannelType.PERSON, text_payload("why?"), from_uid="小明")
+
+    with webhook_receiver() as receiver:
+        hook = {"url": f"{receiver.address}/check", "from": "all", "timeout": "10s"}
+        wukong = {"slotCount": 2, "webhookSecret": SECRET, "beforeSend": [hook]}
+        webhook = {"httpAddr": receiver.address, "focusEvents": ["msg.notify"]}
+        settings = {"managerToken": TOKEN, "webhook": webhook, "wukong": wukong}
+        with started(server := ServerProcess(project / "server", settings)):
+            asyncio.run(ask_bot())
+            assert receiver.wait(lambda: len({each.path for each in receiver.requests}) == 3)
+
+    requests = []
+    for request in receiver.requests:
+        content = verify_webhook(SECRET, request.headers, request.body)
+        assert content == json.loads(request.body)
+        headers = {name: value for name, value in request.headers.items() if name.startswith(("x-", "content-type"))}
+        expected = with_text_ids(content, {"message_id": "id"})
+        requests.append({"headers": headers, "body": request.body.decode(), "expected": expected})
+    run(
+        project, "node", "webhooks.mjs", WUKONG_API=server.http_url, WUKONG_SECRET=SECRET, REQUESTS=json.dumps(requests)
+    )
 
 
 def with_text_ids(value: object, kinds: object) -> object:

@@ -2,6 +2,10 @@
 /** Login tokens that the back end signs, and the server verifies with `wukong.tokenSecret`. */
 /** The device level at which a user's tabs stay connected side by side, and the user counts as online. */
 export declare const SHARED = 2;
+export declare const HMAC: {
+    name: string;
+    hash: string;
+};
 export interface TokenOptions {
     /** The server ends the connection after this time, and the client requests a new token. Default: 3,600 */
     lifetimeS?: number | undefined;

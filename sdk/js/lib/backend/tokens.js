@@ -3,7 +3,7 @@
 /** The device level at which a user's tabs stay connected side by side, and the user counts as online. */
 export const SHARED = 2;
 const SECRET_MIN_BYTES = 32;
-const HMAC = { name: "HMAC", hash: "SHA-256" };
+export const HMAC = { name: "HMAC", hash: "SHA-256" };
 /**
  * Returns a JWT with which a user logs in. `secret` is the server's `wukong.tokenSecret`. No request is made, so any
  * number of processes can sign tokens. A token stays valid until it expires, also after a logout.

@@ -3,7 +3,7 @@
 /** The device level at which a user's tabs stay connected side by side, and the user counts as online. */
 export const SHARED = 2;
 const SECRET_MIN_BYTES = 32;
-const HMAC = { name: "HMAC", hash: "SHA-256" };
+export const HMAC = { name: "HMAC", hash: "SHA-256" };
 
 export interface TokenOptions {
   /** The server ends the connection after this time, and the client requests a new token. Default: 3,600 */
