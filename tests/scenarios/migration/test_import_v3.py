@@ -8,20 +8,26 @@ import base64
 import contextlib
 import json
 import os
+import signal
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from subprocess import PIPE
 from typing import Any
 
+import aiohttp
 import psutil
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
 
 from tests.compat.v3_export import SECRET, Group, b64, rows_of, serving_history, write_export
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.http import Api, open_api
 from tests.support.server import ROOT
+from wukong.cli.common.local_server import find_local_token
+from wukong.limits import MIB
 
 MESSAGES = int(os.environ.get("WUKONG_IMPORT_MESSAGES", "0"))
 GROUPS = [Group(number, MESSAGES // 200 or 600) for number in range(200 if MESSAGES else 12)]
@@ -34,6 +40,27 @@ def cluster(starts_cluster: None, tmp_path: Path) -> Iterator[ClusterProcesses]:
     with running_cluster(tmp_path / "cluster", settings={"wukong": {"apiVersion": 3}}, proxied=False) as running:
         running.wait_format()
         yield running
+
+
+@contextlib.asynccontextmanager
+async def relaying(url: str, on_messages: Callable[[int], None]) -> AsyncIterator[str]:
+    """Pass requests on to a node, and yield the relay's URL.
+
+    on_messages gets the number of messages that the node has stored, while the importer still waits for that answer.
+    """
+
+    async def relay(request: web.Request) -> web.Response:
+        body = await request.read()
+        headers = {name: request.headers[name] for name in ("token", "Content-Type") if name in request.headers}
+        async with session.request(request.method, url + request.path_qs, data=body, headers=headers) as answer:
+            if request.path == "/import/messages" and answer.status == 200:
+                on_messages(len(json.loads(body)["messages"]))
+            return web.Response(body=await answer.read(), status=answer.status, content_type=answer.content_type)
+
+    app = web.Application(client_max_size=16 * MIB)
+    app.add_routes([web.route("*", "/{path:.*}", relay)])
+    async with aiohttp.ClientSession() as session, TestServer(app) as server:
+        yield str(server.make_url(""))
 
 
 async def finish(process: asyncio.subprocess.Process) -> Any:
@@ -90,37 +117,37 @@ async def test_an_export_arrives_whole_and_reveals_nothing_despite_kills(
 ) -> None:
     options = write_export(tmp_path / "export", rows_of(GROUPS), file_rows=100_000 if MESSAGES else 1_000)
     by_name = {group.name: group for group in GROUPS}
-    sample = GROUPS[:: len(GROUPS) // 12]
+    total_count, stored_count = sum(len(list(group.seqs_for("reader"))) for group in GROUPS), 0
+    statuses = []
 
-    async def wait_until_copied(api: Api, share: float) -> None:
-        while True:
-            ends = [await api.post("/import/compare", {**group.fields, "limit": 0}) for group in sample]
-            if sum(end["last_seq"] for end in ends) > share * sum(group.last_seq for group in sample):
-                return
-            await asyncio.sleep(1 if MESSAGES else 0.01)
-
-    async def kill_during_the_copy() -> None:
-        async with open_api(cluster[2].http_url) as api:
-            await wait_until_copied(api, 0.2)
+    def kill_during_the_copy(count: int) -> None:
+        nonlocal stored_count
+        before, stored_count = stored_count, stored_count + count
+        if before <= 0.2 * total_count < stored_count:
             process.kill()
-            await wait_until_copied(api, 0.6)
+        if before <= 0.6 * total_count < stored_count:
             cluster[1].kill()
 
-    killing = asyncio.create_task(kill_during_the_copy())
-    async with serving_history(lambda body: by_name[body["channel_id"]].history(body)) as url:
-        options += ["--from", url, "--to", cluster[2].http_url, "--resume", str(tmp_path / "state"), "--json"]
+    async with (
+        serving_history(lambda body: by_name[body["channel_id"]].history(body)) as old_url,
+        relaying(cluster[2].http_url, kill_during_the_copy) as new_url,
+    ):
+        options += ["--from", old_url, "--to", new_url, "--resume", str(tmp_path / "state"), "--json"]
+        environ = {**os.environ, "WUKONG_TOKEN": find_local_token(cluster[2].http_url).token}
         started = time.monotonic()
         # The third run is for channels that have failed while their slots had no leader.
         for _ in range(3):
             command = sys.executable, "-m", "wukong", "import", *options
-            process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, stdout=PIPE, stderr=PIPE)
-            if (report := await finish(process)).get("equal"):
+            process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, env=environ, stdout=PIPE, stderr=PIPE)
+            report = await finish(process)
+            statuses.append(process.returncode)
+            if report.get("equal"):
                 break
-    await killing
-    assert report.get("equal") and not cluster[1].is_running, report
+    assert statuses[0] == -signal.SIGKILL and not cluster[1].is_running
+    assert report.get("equal"), report
     copied = sum(each["new"]["messages"] for each in report["channels"])
     print(f"imported {copied:,} messages in {time.monotonic() - started:.1f} s, without {report['skipped']}")
-    assert copied == sum(len(list(group.seqs_for("reader"))) for group in GROUPS)
+    assert copied == total_count
     cluster[1].launch()
     cluster.wait_healthy(300)
     async with open_api(cluster[1].http_url) as api:
