@@ -19,7 +19,7 @@ def equal_cells(row: list[object]) -> list[int]:
     return [row.index(cell) for cell in row]
 
 
-@pytest.mark.parametrize("page", ["docs/concepts.md", "docs/zh/concepts.md"])
+@pytest.mark.parametrize("page", ["docs/compatibility.md", "docs/zh/compatibility.md"])
 def test_the_manual_has_a_row_for_each_difference_and_the_same_dialects_agree_in_it(page: str) -> None:
     text = (Path(__file__).parents[4] / page).read_text()
     table = text.partition("`apiVersion: 3` |")[2].partition("\n\n")[0].splitlines()[2:]
