@@ -1,4 +1,4 @@
-"""The job and the commands of docs/backup-jobs.md, with the test's paths and server, and a local restic repository."""
+"""The job of docs/backup.md and backup-jobs.md, with the test's paths and server, and a local restic repository."""
 
 import fcntl
 import json
@@ -23,7 +23,8 @@ TOKEN = "an-operator-s-token"
 
 
 def block_with(text: str) -> str:
-    (found,) = [each.text for each in blocks_of((DOCS / "backup-jobs.md").read_text()) if text in each.text]
+    pages = (DOCS / "backup.md").read_text() + (DOCS / "backup-jobs.md").read_text()
+    (found,) = [each.text for each in blocks_of(pages) if text in each.text]
     return found
 
 

@@ -1,4 +1,4 @@
-"""The accidents of docs/backup.md, with its commands. Paths and times are replaced, and the test plays systemd."""
+"""The commands of docs/backup.md and restoring.md. Paths and times are replaced, and the test plays systemd."""
 
 import json
 import os
@@ -14,16 +14,18 @@ from pathlib import Path
 
 import pytest
 
+from tests.cli.cluster.dev_process import free_base_port
 from tests.support.debian import program
 from tests.support.files import file_settings
-from tests.support.pages import blocks_of
+from tests.support.pages import DOCS, Block, blocks_of, ports_of, sandbox
 from tests.support.server import ROOT, ServerProcess
 from wukong.backup.times import format_time
 
 pytestmark = [pytest.mark.timeout(280), pytest.mark.skipif(sys.platform != "linux", reason="the job is for Linux")]
 EXAMPLE_TIME = "2026-03-01 14:05:30 UTC"
 TOKEN = "an-operator-s-token"
-SECTIONS = dict(each.split("\n", 1) for each in (ROOT / "docs/backup.md").read_text().split("\n## ")[1:])
+PAGES = (DOCS / "backup.md").read_text() + (DOCS / "restoring.md").read_text()
+SECTIONS = dict(each.split("\n", 1) for each in re.split(r"\n###? ", PAGES)[1:])
 CHATS = ({"channel_id": "lunch", "channel_type": 2}, {"channel_id": "bob", "channel_type": 1})
 
 
@@ -89,10 +91,10 @@ class Site:
         assert (done.returncode == 0) == succeeds, f"{text}\n{done.stdout}\n{done.stderr}"
         return done.stdout + done.stderr
 
-    def follow(self, section: str, blocks: slice = slice(None), **replacements: str) -> None:
-        """Run the lines of a section's blocks."""
+    def follow(self, section: str, **replacements: str) -> None:
+        """Run the lines of a section's blocks, without those of its subsections."""
         for line in (
-            "".join(each.text for each in blocks_of(SECTIONS[section])[blocks])
+            "".join(each.text for each in blocks_of(SECTIONS[section]))
             .replace(" && systemctl", "\nsystemctl")
             .splitlines()
         ):
@@ -121,14 +123,34 @@ def test_backups_are_taken_and_a_time_is_restored(site: Site) -> None:
     site.send()
     site.follow("Restore to a point in time")
     site.node.stop()
-    site.follow("I have lost the machine", slice(3, None), **{"--node-id": f'--until "{site.time}" --node-id'})
+    until = {"restore /backups": f'restore /backups --until "{site.time}"'}
+    site.follow("Create the new cluster", **until)
+    site.follow("On one machine", **until)
+    site.follow("Finish a restore")
     assert site.payloads() == site.before
     assert "wukong backup retire" in site.shell("wukong backup job /backups", succeeds=False)
 
 
+def test_a_rehearsal_serves_the_messages_without_a_configuration(site: Site, tmp_path: Path) -> None:
+    site.shell("wukong backup job /backups")
+    (block,) = blocks_of(SECTIONS["Rehearse a restore"])
+    _rsync, restore, serve = block.text.splitlines()
+    with sandbox(tmp_path / "rehearsal", free_base_port(1, ports_of(""))) as place:
+        shutil.copytree(site.folder / "backups", place.folder / "backups")
+        place.do(Block("sh", ("run",), restore, block.line, ("Restored 4 files",)))
+        # Only the test's server has so few slots.
+        place.do(Block("sh", ("serve",), f"WK_WUKONG_SLOTCOUNT=2 {serve}", block.line, ("ready: ",)))
+        query = json.dumps(CHATS[0] | {"login_uid": "alice", "limit": 10})
+        read = f"curl -s http://127.0.0.1:5001/channel/messagesync -d '{query}'"
+        place.do(Block("sh", ("run",), read, block.line, ('"message_seq":2',)))
+
+
 def test_a_remaining_disk_becomes_a_node_of_a_new_cluster(site: Site) -> None:
     site.node.stop()
-    site.follow("I have lost most nodes", **{"--node-id 1 --nodes 1,2,3": "--node-id 1001 --nodes 1001"})
+    site.follow("I have lost most nodes")
+    site.follow("Create the new cluster")
+    site.follow("On several machines", **{"--nodes 1001,1002,1003": "--nodes 1001"})
+    site.follow("Finish a restore")
     assert site.payloads() == site.before
 
 
@@ -143,12 +165,15 @@ def test_a_lost_machine_returns_from_restic_although_the_job_has_saved_an_empty_
     errors = site.shell("rm -r /backups; mkdir /backups; wukong backup job /backups", succeeds=False)
     assert "If this server has started empty" in errors
 
-    site.follow("I have lost the machine", slice(2), SNAPSHOT_ID=snapshot["id"])
+    site.follow("I have lost the machine")
+    site.follow("Fetch the backups from restic", SNAPSHOT_ID=snapshot["id"])
     _, retire_empty = re.findall(
         "wukong backup retire .*", site.shell("wukong restore /backups --dry-run", succeeds=False)
     )
     site.shell(retire_empty)
-    site.follow("I have lost the machine", slice(2, None))
+    site.follow("Create the new cluster")
+    site.follow("On one machine")
+    site.follow("Finish a restore")
     assert site.payloads() == site.before
     assert "another installation" not in site.shell("wukong backup job /backups")
 
