@@ -134,11 +134,21 @@ class FrontServer:
     def _metrics(self) -> Iterator[MetricSpec]:
         front = self._front
         yield info_gauge(self.config.cluster.node_id)
-        yield gauge("wukong_serving", "1 while this front serves clients.", lambda: not self._health(False))
-        yield gauge("wukong_connections", "Client sockets.", lambda: front.connection_count)
-        yield counter("process_cpu_seconds", "CPU time of the front.", time.process_time)
-        yield gauge("process_resident_memory_bytes", "Memory of the front.", process.resident_bytes)
-        yield gauge("process_open_fds", "Open files of the front.", process.open_file_count)
+        yield gauge("wukong_serving", "1 while this node or front serves clients.", lambda: not self._health(False))
+        yield gauge("wukong_connections", "Open connections of clients.", lambda: front.connection_count)
+        yield counter(
+            "process_cpu_seconds", "CPU time of this node with its workers, or of this front.", time.process_time
+        )
+        yield gauge(
+            "process_resident_memory_bytes",
+            "Memory of this node with its workers, or of this front.",
+            process.resident_bytes,
+        )
+        yield gauge(
+            "process_open_fds",
+            "Open files of the process; with workers, of the one that has most.",
+            process.open_file_count,
+        )
         yield counter(
             "wukong_links",
             "Counters of links to nodes: messages, frames, bytes, refusals.",

@@ -129,7 +129,7 @@ class StartupServer:
         return self._network.startup_status or "it starts"
 
     def _metrics(self) -> list[MetricSpec]:
-        serving = gauge("wukong_serving", "1 while this node serves clients.", lambda: 0)
+        serving = gauge("wukong_serving", "1 while this node or front serves clients.", lambda: 0)
         leaderless = leaderless_gauge(lambda: self.count_leaderless_slots())  # noqa: PLW0108 - it is replaced later
         return [info_gauge(self._config.cluster.node_id), serving, leaderless, *self._network.metrics()]
 

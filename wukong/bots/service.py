@@ -452,7 +452,7 @@ class Bots:
         return [
             counter(
                 "wukong_bot_questions",
-                "Messages for bots, by outcome.",
+                "Messages for bots, by outcome: answered, silent, failed, dropped, stopped.",
                 lambda: {(outcome,): self.counts[outcome] for outcome in outcomes},
                 "outcome",
             ),

@@ -60,11 +60,13 @@ class AudienceAudit:
     def metrics(self) -> list[MetricSpec]:
         return [
             counter(
-                "wukong_audit_channels", "Audiences compared with members and sessions.", lambda: self.checked_channels
+                "wukong_audit_channels",
+                "Channels whose recipients the self-check has compared with members and sessions.",
+                lambda: self.checked_channels,
             ),
             counter(
                 "wukong_audit_differences",
-                "Users found missing or wrong in an audience: must be 0.",
+                "Missing or wrong recipients that the self-check has found. Must be 0.",
                 lambda: self.differences,
             ),
         ]

@@ -52,8 +52,13 @@ class Purger:
         self._step = self._error = ""
 
     def metrics(self) -> list[MetricSpec]:
-        help_text = "1 while the store or the search index may have erased content."
-        return [gauge("wukong_purge_pending", help_text, lambda: self._stale.erased_at_ms is not None)]
+        return [
+            gauge(
+                "wukong_purge_pending",
+                "1 while the store or the search index may have erased content.",
+                lambda: self._stale.erased_at_ms is not None,
+            )
+        ]
 
     def request(self, *, of_all_rows: bool) -> None:
         """Start a purge that includes the log. of_all_rows: rewrite the whole store."""

@@ -53,10 +53,12 @@ class Snapshots:
     def metrics(self) -> list[MetricSpec]:
         return [
             gauge("wukong_snapshots", "Snapshot transfers in progress.", lambda: len(self.progress())),
-            counter("wukong_snapshot_sent_bytes", "Rows sent to other nodes.", lambda: self.sender.sent_bytes),
+            counter(
+                "wukong_snapshot_sent_bytes", "Bytes of snapshots sent to other nodes.", lambda: self.sender.sent_bytes
+            ),
             counter(
                 "wukong_log_archive_sent_bytes",
-                "Archived log entries sent to other nodes.",
+                "Bytes of the log archive sent to other nodes.",
                 lambda: self._catch_up.sender.sent_bytes,
             ),
         ]

@@ -161,26 +161,26 @@ class PreSendHooks:
         return [
             counter(
                 "wukong_before_send",
-                "Messages for each entry of wukong.beforeSend, by outcome.",
+                "Messages for each pre-send hook, by outcome: stored, changed, refused, failed, unasked (skipped).",
                 lambda: {(each.name, outcome): each.counts[outcome] for each in self.hooks for outcome in OUTCOMES},
                 "entry",
                 "outcome",
             ),
             histogram(
                 "wukong_before_send_duration_seconds",
-                "Duration of the successful calls of an entry.",
+                "Duration of the successful calls of a pre-send hook.",
                 lambda: {(each.name,): each.response_s for each in self.hooks},
                 "entry",
             ),
             gauge(
                 "wukong_before_send_failing",
-                "1 while an entry is skipped after failures.",
+                "1 while a pre-send hook is skipped after failures.",
                 lambda: {(each.name,): each.is_failing for each in self.hooks},
                 "entry",
             ),
             gauge(
                 "wukong_before_send_disconnecting",
-                "1 while senders are disconnected because an entry fails.",
+                "1 while senders are disconnected because a pre-send hook fails.",
                 lambda: {(each.name,): each.is_failing and each.refuses_on_failure for each in self.hooks},
                 "entry",
             ),

@@ -164,8 +164,13 @@ class Indexer:
         self._is_swapped.set()
 
     def metrics(self) -> list[MetricSpec]:
-        help_text = "Share of slots whose messages are all in the search index; 0 before the first search."
-        return [gauge("wukong_search_complete_ratio", help_text, lambda: self.complete_ratio)]
+        return [
+            gauge(
+                "wukong_search_complete_ratio",
+                "Share of slots whose messages are all in the search index; 0 before the first search.",
+                lambda: self.complete_ratio,
+            )
+        ]
 
     @property
     def complete_ratio(self) -> float:

@@ -223,11 +223,17 @@ class FileSweeper:
             return self._files.is_on and self._files.ownership.problem is not None
 
         return [
-            gauge("wukong_files", "Files of the cluster.", lambda: by_state("files"), "state"),
-            gauge("wukong_file_bytes", "Size of the cluster's files.", lambda: by_state("size_bytes"), "state"),
+            gauge("wukong_files", "Files of the whole cluster.", lambda: by_state("files"), "state"),
+            gauge("wukong_file_bytes", "Size of the whole cluster's files.", lambda: by_state("size_bytes"), "state"),
             gauge(
                 "wukong_file_store_failing", "1 while this node cannot store files, although they are on.", is_failing
             ),
-            gauge("wukong_file_deletion_overdue_seconds", "How long a file has been due.", lambda: self.overdue_s),
-            counter("wukong_files_deleted", "Files whose bytes this node has deleted.", lambda: self._deleted_count),
+            gauge(
+                "wukong_file_deletion_overdue_seconds",
+                "Delay of the most overdue deletion of a file.",
+                lambda: self.overdue_s,
+            ),
+            counter(
+                "wukong_files_deleted", "Files that this node has deleted from the store.", lambda: self._deleted_count
+            ),
         ]

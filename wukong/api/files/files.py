@@ -117,7 +117,8 @@ class Files:
             ),
             counter(
                 "wukong_file_failures",
-                "Failures by their cause: store, missing (a file's bytes), busy (at the limit), broken (an upload).",
+                "Failures by cause: store (it failed), missing (it lacks a file), busy (too many transfers), "
+                "broken (an upload broke off).",
                 lambda: with_single_label(self.failures),
                 "why",
             ),

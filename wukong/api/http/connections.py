@@ -160,7 +160,7 @@ class HttpConnections:
             gauge("wukong_http_connections", "Connections to the HTTP ports.", lambda: len(self._open)),
             counter(
                 "wukong_http_connections_ended",
-                "Connections to the HTTP ports closed by this node: rejected (at a limit), timeout, unread.",
+                "HTTP connections closed by this node: rejected (at a limit), timeout, unread (responses).",
                 lambda: self.closed,
                 "why",
             ),

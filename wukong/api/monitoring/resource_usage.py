@@ -78,10 +78,10 @@ class ResourceMonitor:
         own = self._process
         return [
             gauge("process_virtual_memory_bytes", "Virtual memory of the server.", lambda: own.memory_info().vms),
-            gauge("process_start_time_seconds", "When the server started, in unix time.", own.create_time),
+            gauge("process_start_time_seconds", "When the server started, in seconds since 1970.", own.create_time),
             gauge("process_max_fds", "Files that the server may open.", process.open_file_limit),
-            gauge("wukong_disk_free_bytes", "Free on the disk of the data.", partial(self._disk_bytes, free=True)),
-            gauge("wukong_disk_size_bytes", "Size of the disk of the data.", partial(self._disk_bytes, free=False)),
+            gauge("wukong_disk_free_bytes", "Free space on the data disk.", partial(self._disk_bytes, free=True)),
+            gauge("wukong_disk_size_bytes", "Size of the data disk.", partial(self._disk_bytes, free=False)),
         ]
 
     def _disk_bytes(self, *, free: bool) -> float:

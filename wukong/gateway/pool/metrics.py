@@ -7,7 +7,7 @@ from wukong.util.metrics import MetricSpec, counter, gauge, with_single_label
 
 def gateway_metrics(pool: GatewayPool) -> list[MetricSpec]:
     return [
-        gauge("wukong_connections", "Client sockets.", lambda: pool.connection_count),
+        gauge("wukong_connections", "Open connections of clients.", lambda: pool.connection_count),
         counter("wukong_logins", "Accepted logins.", lambda: pool.counters.logins),
         counter(
             "wukong_logins_refused",
@@ -17,8 +17,8 @@ def gateway_metrics(pool: GatewayPool) -> list[MetricSpec]:
         ),
         counter(
             "wukong_connections_ended",
-            "Sockets closed by this node: rejected (at the limit, or not serving), unanswered (a login), timeout, "
-            "protocol (invalid packets), dropped (so that the client reconnects).",
+            "Client connections closed by this node: rejected (at the limit, or not serving), unanswered (a "
+            "login), timeout, protocol (invalid packets), dropped (so that the client reconnects).",
             lambda: with_single_label(
                 {
                     "rejected": pool.counters.rejected,
@@ -32,7 +32,7 @@ def gateway_metrics(pool: GatewayPool) -> list[MetricSpec]:
         ),
         counter(
             "wukong_slow_sessions_closed",
-            "Clients closed because they did not read.",
+            "Clients disconnected because they did not read.",
             lambda: pool.counters.slow_closed,
         ),
         counter(
@@ -40,10 +40,10 @@ def gateway_metrics(pool: GatewayPool) -> list[MetricSpec]:
             "Times that reading a socket was paused because of a limit.",
             lambda: pool.counters.paused,
         ),
-        counter("wukong_sends", "SENDs from clients.", lambda: pool.counters.in_messages),
+        counter("wukong_sends", "Messages from clients.", lambda: pool.counters.in_messages),
         counter(
             "wukong_sends_refused",
-            "Refused SENDs, by reason code.",
+            "Refused messages of clients, by reason code.",
             lambda: with_single_label(pool.counters.send_refusals),
             "reason",
         ),
@@ -54,31 +54,37 @@ def gateway_metrics(pool: GatewayPool) -> list[MetricSpec]:
             "status",
         ),
         counter(
-            "wukong_recvs_written", "RECVs written, including retransmissions.", lambda: pool.counters.out_messages
+            "wukong_recvs_written",
+            "Messages written to clients, including repeated pushes.",
+            lambda: pool.counters.out_messages,
         ),
         counter(
             "wukong_recvacks_expected",
-            "Messages pushed for the first time that need a RECVACK.",
+            "Messages pushed for the first time that the client has to acknowledge.",
             lambda: pool.totals.tracked,
         ),
         counter(
             "wukong_recvacks",
-            "RECVACKs received: in_time before a retransmission, late after one.",
+            "Acknowledgements from clients: in_time before the push was repeated, late after that.",
             lambda: with_single_label({"in_time": pool.totals.in_time, "late": pool.totals.late}),
             "when",
         ),
         counter(
-            "wukong_pushes_repeated", "RECVs sent again, because a RECVACK was missing.", lambda: pool.totals.repeated
+            "wukong_pushes_repeated",
+            "Messages pushed again, because the client did not acknowledge them.",
+            lambda: pool.totals.repeated,
         ),
         counter(
             "wukong_retries_dropped",
-            "Messages no longer retransmitted, because too many were unacknowledged.",
+            "Messages no longer pushed again, because their client had too many unacknowledged ones.",
             lambda: pool.totals.dropped,
         ),
-        gauge("wukong_sessions_to_write", "Sessions with frames to write.", lambda: pool.pending_writer_count),
+        gauge(
+            "wukong_sessions_to_write", "Clients for which data waits to be written.", lambda: pool.pending_writer_count
+        ),
         gauge(
             "process_open_fds",
-            "Open files of the server or of a worker, whichever has more.",
+            "Open files of the process; with workers, of the one that has most.",
             lambda: max(process.open_file_count(), pool.max_gateway_connections),
         ),
     ]
