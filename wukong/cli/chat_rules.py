@@ -50,7 +50,7 @@ async def moderators(
     remove: Annotated[list[str] | None, typer.Option(help="Take the role from this user.", metavar="UID")] = None,
     kind: ChannelTypeOption = 2,
 ) -> Result:
-    """List the moderators, one a line, after adding or removing some.
+    """List a channel's moderators, one a line. The options change the list first.
 
     Example: wukong channel moderators lunch --add alice
     """
@@ -76,7 +76,7 @@ async def rules(
     reports: Annotated[Reviewers | None, typer.Option(help="Whether moderators see reported messages too.")] = None,
     kind: ChannelTypeOption = 2,
 ) -> Result:
-    """Show the rules, after changing those that options name.
+    """Show a channel's rules. Each option changes one of them first.
 
     Example: wukong channel rules lunch --history joined --edit-seconds 900
     """
@@ -106,7 +106,7 @@ async def data(
     ] = None,
     kind: ChannelTypeOption = 2,
 ) -> Result:
-    """Show the data that members get with the chat, after replacing it.
+    """Show the data that members get with the chat. With JSON, replace it first.
 
     Example: wukong channel data lunch '{"name": "Lunch"}'
     """

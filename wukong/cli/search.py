@@ -21,7 +21,7 @@ async def search(
     channel: Annotated[str, typer.Option("--channel", help="Only in this channel; for two people uid@uid.")] = "",
     kind: ChannelTypeOption = 2,
     sender: Annotated[str, typer.Option("--from", help="Only messages from this user.")] = "",
-    limit: Annotated[int, typer.Option("--limit", "-n", help="Messages.", min=1, max=100)] = 20,
+    limit: Annotated[int, typer.Option("--limit", "-n", help="Number of messages.", min=1, max=100)] = 20,
 ) -> Result:
     """Find messages by their words, the newest first.
 

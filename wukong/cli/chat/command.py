@@ -24,6 +24,8 @@ def chat(
     After a lost connection, missed messages are fetched over the HTTP API. Without the API the chat works, but does not
     show them, and has no edits and recalls. Input from a pipe is sent line by line.
 
+    A streamed text that ends with … is unfinished or has broken off; /history shows all that is stored.
+
     Example: wukong chat --uid alice --to bob
 
     Example: wukong chat --uid alice --group lunch

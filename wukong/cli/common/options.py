@@ -143,7 +143,7 @@ UserToken = Annotated[
         callback=clean_token,
     ),
 ]
-Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")]
+Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON, for programs.")]
 
 
@@ -152,7 +152,7 @@ def channel_type_option(default: str) -> Any:  # any: typer declares it so
     return typer.Option(
         "--type",
         "-t",
-        help="person, group, topic, ... or a number.",
+        help="Channel type: person, group, topic, ... or a number.",
         parser=parse_channel_type,
         metavar="TYPE",
         show_default=default,

@@ -46,7 +46,8 @@ async def check(
 ) -> Result:
     """List the files that the store lacks, and those that no message or upload accounts for.
 
-    Exit status 1 while there are files of either kind.
+    Missing files are listed with their chat and seq. Each list has at most 10,000 files. Exit status 1 while there are
+    files of either kind.
 
     Example: wukong files check
 

@@ -108,7 +108,7 @@ async def adopt(
 ) -> Result:
     """Make this cluster the owner of its store: after a restore, or to give up a move.
 
-    After a restore it takes 20 s, in which an owner that still runs keeps its store.
+    After a restore it waits 20 s, to make sure that no running cluster still uses the store.
 
     Example: wukong files adopt
     """
@@ -153,7 +153,10 @@ async def move(
     to the new store, which must be empty. Uploads resume as you restart the nodes with the new configuration. Nothing
     is deleted in the old store. If it is interrupted, run it again.
 
-    Run it on a machine that has the directory, as the server's user.
+    Run it on a machine that has the directory, as the server's user. WK_ variables apply to both
+    configurations, so name the new store in the file. Leave out --config for a server without a file.
+
+    Exit status 1 if the move is incomplete, or if the old store already lacked files.
 
     Example: wukong files move --config wk.yaml --to wk-new.yaml
     """

@@ -69,7 +69,7 @@ def import_data(
         str, typer.Option("--command-suffix", help="v3: its message.cmd_channel_suffix.")
     ] = CMD_SUFFIX,
     allow_missing: Annotated[
-        bool, typer.Option("--allow-missing", help="v3: import although the export lacks messages, and name the lost.")
+        bool, typer.Option("--allow-missing", help="v3: import although the export lacks messages, and list those.")
     ] = False,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="v3: make all checks, and write nothing.")] = False,
 ) -> Result:
