@@ -1,4 +1,4 @@
-"""Repository rules: documented configuration, the setup script, dependencies and packaging."""
+"""Repository rules: the sample configuration, the setup script, dependencies and packaging."""
 
 import os
 import re
@@ -14,9 +14,8 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
-from wukong.config import Key, config_keys, load_config
+from wukong.config import config_keys, load_config
 from wukong.config.sources import collect_settings
-from wukong.config.wukongim_keys import IGNORED_KEYS, UNSUPPORTED_KEYS
 
 ROOT = Path(__file__).parents[1]
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
@@ -28,43 +27,6 @@ def files_of_the_project() -> list[Path]:
     command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"]
     listed = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, timeout=60).stdout.decode()
     return [ROOT / name for name in listed.split("\0") if name and (ROOT / name).is_file()]
-
-
-def documented_rows(page: str = "docs/configuration.md") -> dict[str, str]:
-    """Return key -> default from the tables of a configuration page."""
-    text = (ROOT / page).read_text()
-    rows = re.findall(r"^\| `([^`]+)` \| *(.*?) *\| ", text, re.MULTILINE)
-    assert len(rows) == len(dict(rows)), "a key is documented twice"
-    return dict(rows)
-
-
-def shown_default(key: Key) -> str:
-    shown = "" if key.default is None else key.value_type.show(key.default)
-    if isinstance(shown, bool):
-        return str(shown).lower()
-    return " ".join(map(str, shown)) if isinstance(shown, list) else str(shown)
-
-
-def test_the_configuration_page_lists_exactly_the_keys_that_have_an_effect() -> None:
-    assert list(documented_rows().keys() ^ {key.path for key in config_keys()}) == []
-
-
-@pytest.mark.parametrize("key", config_keys(), ids=lambda key: key.path)
-def test_the_configuration_page_states_the_default(key: Key) -> None:
-    documented = documented_rows()[key.path].replace("\\*", "*")
-    if documented != "derived":
-        assert documented == shown_default(key)
-
-
-def test_the_chinese_configuration_page_has_the_same_keys_and_defaults() -> None:
-    wanted = {key: "自动" if default == "derived" else default for key, default in documented_rows().items()}
-    assert documented_rows("docs/zh/configuration.md") == wanted
-
-
-def test_the_configuration_page_lists_the_keys_that_are_ignored() -> None:
-    _, _, section = (ROOT / "docs/configuration.md").read_text().partition("## Keys of WuKongIM without a meaning here")
-    named = set(re.findall(r"`([^`]+)`", section))
-    assert {each.lower() for each in named} == {*(pattern.lower() for pattern in IGNORED_KEYS), *UNSUPPORTED_KEYS}
 
 
 @pytest.mark.usefixtures("empty_folder")

@@ -18,6 +18,7 @@ import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
+from scripts.docs.reference.metrics import find_metrics
 from tests.support.http import Api
 from tests.support.server import ROOT, ServerProcess, free_ports
 from tests.support.wire import Client, Kind, LoginRefused
@@ -194,16 +195,12 @@ def test_names_follow_the_conventions_of_prometheus(seen: Seen) -> None:
     assert text == []
 
 
-def test_every_metric_is_documented_for_operators(seen: Seen) -> None:
-    page = (ROOT / "docs/operating.md").read_text()
-    named = set(re.findall(r"`(wukong_[a-z_]+)", page))
-    ours = {
-        f"{name}_total" if kind == "counter" else name
-        for name, kind in seen.families.items()
-        if name.startswith("wukong_")
-    }
-    assert ours - named == set()
-    assert named - ours - {"wukong_links_total"} == set()
+def test_the_reference_has_the_metrics_that_a_node_serves(seen: Seen) -> None:
+    """The reference is generated from the source, without a server."""
+    served = {f"{name}_total" if kind == "counter" else name: kind for name, kind in seen.families.items()}
+    documented = {name: metric.kind for name, metric in find_metrics().items()}
+    # A single node has no links.
+    assert served | {"wukong_links_total": "counter"} == documented
 
 
 def test_both_ports_serve_the_same_metrics(seen: Seen) -> None:

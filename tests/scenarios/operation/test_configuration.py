@@ -7,6 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from urllib.request import urlopen
 
+from scripts.docs.reference.keys import descriptions
 from tests.support.certificates import write_certificate
 from tests.support.files import file_settings
 from tests.support.server import ROOT, ServerProcess, free_ports
@@ -81,8 +82,7 @@ def test_a_running_server_reads_every_key(tmp_path: Path, own_server: Callable[.
         server.stop()
     read = set((tmp_path / "reads").read_text().split())
     unread = {key.path for key in config_keys() if ".".join(key.attributes) not in read}
-    page = (ROOT / "docs/configuration.md").read_text()
-    without_effect = set(re.findall(r"^\| `([^`]+)` \|[^|]*\| no effect\b", page, re.MULTILINE | re.IGNORECASE))
+    without_effect = {path for path, text in descriptions().items() if text.startswith("No effect")}
     assert unread <= without_effect | USED_WHILE_LOADING
 
 
