@@ -275,6 +275,10 @@ class Sandbox:
         if done.returncode != 0:
             raise PageFailed(f"line {block.line}: exit status {done.returncode}\n{output}\n{self.logs()}")
         self._compare(block, output)
+        if "config init" in block.text:
+            # The file tells clients a default port, as the address of files.
+            for config in self.folder.glob("*.yaml"):
+                config.write_text(self.moved(config.read_text()))
 
     def _serve(self, block: Block) -> None:
         command = self._command(block)

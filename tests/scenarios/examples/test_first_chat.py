@@ -1,11 +1,14 @@
-"""The home page, the chat page of the quick start, and its way to production, as a reader follows them."""
+"""The home page, the chat page of the quick start, and the app of the guide, as a reader follows them."""
 
 import asyncio
 import re
 import shutil
 import subprocess
+import time
+from collections.abc import Iterator
 from pathlib import Path
 
+import aiohttp
 import pytest
 from playwright.async_api import Browser, expect
 
@@ -13,15 +16,18 @@ from tests.cli.cluster.dev_process import free_base_port
 from tests.compat import js_client
 from tests.scenarios.demo_page import choose, line, open_chat, say, window
 from tests.support.browser import visiting
-from tests.support.pages import DOCS, blocks_of, ports_of, sandbox
+from tests.support.pages import DOCS, Sandbox, blocks_of, ports_of, sandbox
 from tests.support.waiting import until
 from wukong.client import LoginRefused, connect
+from wukong.webhook.signature import signed_headers
 
 pytestmark = pytest.mark.timeout(300)
 HOME = (DOCS / "index.md").read_text()
-QUICK_START = (DOCS / "quickstart.md").read_text().partition("## Send from a back end")[0]
+QUICK_START = (DOCS / "quickstart.md").read_text().partition("## Reference")[0]
 [PAGE] = [block for block in blocks_of(QUICK_START) if block.language == "html"]
-BUILDING = (DOCS / "building.md").read_text().partition("## Manage members")[0]
+BUILDING = (DOCS / "building.md").read_text()
+JAVA = (DOCS / "connecting.md").read_text().partition("## Forward calls")[0]
+PICTURE = DOCS / "images/demo-light-1280.png"
 
 
 async def chat_in_two_browsers(browser: Browser, url: str) -> None:
@@ -67,24 +73,65 @@ async def test_two_people_chat_with_only_a_server_and_a_page_of_ten_lines(tmp_pa
         await chat_in_two_browsers(browser, (tmp_path / "chat.html").as_uri())
 
 
-async def test_the_same_page_logs_in_with_tokens_of_the_python_back_end(tmp_path: Path, browser: Browser) -> None:
-    [login] = [block for block in blocks_of(BUILDING) if block.language == "js"]
-    changed = re.sub(r"import .*client\.start\(\)", login.text, PAGE.text, flags=re.DOTALL)
-    with sandbox(tmp_path, free_base_port(1, ports_of(BUILDING))) as place:
-        for block in [PAGE._replace(text=changed), *blocks_of(BUILDING)]:
-            await asyncio.to_thread(place.do, block)
-        await chat_in_two_browsers(browser, place.moved("http://127.0.0.1:5480/"))
+@pytest.fixture(scope="module")
+def app(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sandbox]:
+    """The running server and back end of building.md."""
+    with sandbox(tmp_path_factory.mktemp("app"), free_base_port(1, ports_of(BUILDING))) as place:
+        for block in blocks_of(BUILDING):
+            place.do(block)
+        yield place
+
+
+async def test_two_people_chat_with_tokens_of_the_guides_back_end(app: Sandbox, browser: Browser) -> None:
+    await chat_in_two_browsers(browser, app.moved("http://127.0.0.1:5480/"))
+
+
+async def test_the_guides_app_has_names_a_group_pictures_a_bot_and_a_webhook(app: Sandbox, browser: Browser) -> None:
+    url = app.moved("http://127.0.0.1:5480/")
+    async with visiting(browser) as alice, visiting(browser) as bob:
+        await alice.page.goto(url)
+        await bob.page.goto(f"{url}?uid=bob&to=alice")
+        sender, reader = alice.page.locator("wukong-inbox"), bob.page.locator("wukong-inbox")
+        for inbox in (sender, reader):
+            await open_chat(inbox, "Lunch club")
+
+        await sender.locator("input[type=file]").set_input_files(PICTURE)
+        await say(sender, "The menu")
+        await expect(reader.locator(".message img")).to_have_js_property("naturalWidth", 1280)
+        await expect(line(reader, "The menu")).to_be_visible()
+        await expect(reader.get_by_role("log")).to_contain_text("Alice Adams")
+
+        await say(sender, "Where do we eat?")
+        answer = "Good question, Alice Adams."
+        await expect(reader.locator(".words")).to_have_text(["The menu", "Where do we eat?", answer])
+        await expect(line(reader, answer)).to_contain_text("Helper")
+        await until(lambda: f"helper wrote {answer!r}" in app.logs())
+        assert alice.complaints == bob.complaints == []
+
+
+async def test_the_guides_app_refuses_strangers_and_forged_requests(app: Sandbox) -> None:
+    with pytest.raises(LoginRefused):
+        async with connect(app.moved("127.0.0.1:5100"), "alice", token="any"):
+            pass
+    body = b'[{"from_uid": "mallory", "payload": ""}]'
+    async with aiohttp.ClientSession(app.moved("http://127.0.0.1:5480")) as session:
+        for secret in ("", "another server's secret"):
+            headers = signed_headers(secret, int(time.time()), "abc", body)
+            for path in ("/webhook?event=msg.notify", "/answer", "/token?me=mallory", "/profiles?me=mallory"):
+                async with session.post(path, data=body, headers=headers) as response:
+                    assert response.status == 401
+        async with session.get("/backend.env") as response:
+            assert response.status == 404
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("javac"), reason="needs a JDK")
 async def test_a_token_of_the_java_class_logs_in_only_its_user(tmp_path: Path) -> None:
     uid = 'a "quoted\\ name'
-    with sandbox(tmp_path, free_base_port(1, ports_of(BUILDING))) as place:
-        for block in blocks_of(BUILDING):
-            if "beside" not in block.words:
-                await asyncio.to_thread(place.do, block)
-        command = ["bash", "-c", 'source secrets.env && java Token.java "$0"', uid]
+    with sandbox(tmp_path, free_base_port(1, ports_of(JAVA))) as place:
+        for block in blocks_of(JAVA):
+            await asyncio.to_thread(place.do, block)
+        command = ["bash", "-c", 'set -a; source backend.env; java Token.java "$0"', uid]
         token = (
             await asyncio.to_thread(subprocess.check_output, command, cwd=tmp_path, text=True, timeout=120)
         ).strip()

@@ -14,7 +14,7 @@ from tests.support.released import text_of
 
 PAGE = (DOCS / "connecting.md").read_text()
 # The server, and the back end.
-RECIPE = PAGE.partition("## Forward calls")[0] + PAGE[PAGE.index("```python save forward.py") : PAGE.index("## Stored")]
+RECIPE = PAGE.partition("## Sign tokens")[0] + PAGE[PAGE.index("```python save forward.py") : PAGE.index("## Stored")]
 # Sends a message, edits it, and resolves when the chat shows the new words.
 SEND_AND_EDIT = """async (source) => {
     const { WukongClient } = await import(URL.createObjectURL(new Blob([source], { type: "text/javascript" })));
