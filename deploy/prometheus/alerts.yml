@@ -7,8 +7,8 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Prometheus asks no node"
-          what: "Its configuration names none, or none is found. Whether anybody is served is not known."
+          summary: "Prometheus scrapes no node"
+          what: "Check the targets in its configuration. Until then, no other alert can tell you of an outage."
 
       - alert: MajorityDown
         expr: >-
@@ -16,8 +16,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "nodes of {{ or $labels.cluster $labels.job }} that answer: {{ $value }}, no majority"
-          what: "Nobody is served below a majority. Start the others: docs/cluster.md, More than half of the nodes are lost."
+          summary: "{{ or $labels.cluster $labels.job }} has no majority: only {{ $value }} of its nodes answer"
+          what: "The cluster serves no users. Start the other nodes: docs/cluster.md, More than half of the nodes are lost."
 
       - alert: NodeDown
         expr: up{job=~"wukong.*"} == 0
@@ -25,14 +25,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} does not answer"
-          what: "The others serve on while they are a majority. Its log says why; docs/cluster.md, Replace a node."
+          what: "The other nodes go on serving while they are a majority. Read this node's log; docs/cluster.md, Replace a node."
 
       - alert: NodeNotServing
         expr: wukong_serving == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} takes no clients"
+          summary: "{{ $labels.node }} accepts no clients"
           what: "GET /health of the node says why."
 
       # Each node is asked by itself: what a node leads that is not watched yet is led all the same.
@@ -42,7 +42,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} knows no leader of {{ $value | humanize }} slots"
-          what: "What belongs to them is answered with 503. Is a majority up, and can its nodes reach each other?"
+          what: "Requests for their channels and users get 503. Check that most nodes run, and reach each other."
 
       # Errors in `wukong cluster status` that no other alert covers. Each node reports those of the whole cluster.
       - alert: ProblemFound
@@ -59,7 +59,7 @@ groups:
         expr: sum by (cluster, job, node) (increase(wukong_audit_differences_total[15m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.node }} found somebody missing or wrong in an audience"
+          summary: "{{ $labels.node }} found a missing or wrong recipient of a message"
           what: "A fault of the server: its log names channel and user. Restart the node, and report it with that line."
 
       - alert: ConfirmationsMissing
@@ -71,7 +71,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "clients of {{ $labels.node }} confirm only {{ $value | humanizePercentage }} of what they are pushed"
+          summary: "clients of {{ $labels.node }} acknowledge only {{ $value | humanizePercentage }} of the messages that it sends them"
           what: "Clients lose their connections, or do not send RECVACK. Nothing is lost: sync has it."
 
       - alert: RetriesLost
@@ -88,7 +88,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "one SEND in a hundred at {{ $labels.node }} waits {{ $value | humanizeDuration }} for its answer"
+          summary: "1 % of the clients' messages at {{ $labels.node }} wait over {{ $value | humanizeDuration }} for their acknowledgement"
           what: "Look at fsync, loop delay and commands in flight on the dashboard: disk, CPU, or another node."
 
       - alert: SlowBackEndMessages
@@ -98,7 +98,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "one message of back ends in a hundred takes {{ $labels.node }} {{ $value | humanizeDuration }}"
+          summary: "1 % of the back ends' messages at {{ $labels.node }} take over {{ $value | humanizeDuration }}"
           what: "Look at fsync, loop delay and commands in flight on the dashboard: disk, CPU, or another node."
 
       - alert: SlowDisk
@@ -107,8 +107,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "one write of the log in a hundred takes the disk of {{ $labels.node }} {{ $value | humanizeDuration }}"
-          what: "Every message waits for it. Who else writes to this disk, and is it one that syncs quickly?"
+          summary: "1 % of the log's writes to the disk of {{ $labels.node }} take over {{ $value | humanizeDuration }}"
+          what: "Every message waits for it. Check for other programs that write to this disk, or use a faster one."
 
       - alert: DiskAlmostFull
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="disk"}) > 0
@@ -122,7 +122,7 @@ groups:
         expr: wukong_storing_refused > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.node }} refuses messages, for the disk of a majority is full"
+          summary: "{{ $labels.node }} refuses messages, because the disks of most nodes are full"
           what: "Delete old messages (wukong retention) or enlarge the disks: docs/operating.md, A disk that fills up."
 
       - alert: BackupOverdue
@@ -170,14 +170,14 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "the back end refuses {{ $value | humanize }} events {{ $labels.event }}"
-          what: "`wukong webhook refused` says which and why. Mend the back end and repeat them, or drop them."
+          summary: "the back end refuses {{ $value | humanize }} {{ $labels.event }} events"
+          what: "`wukong webhook refused` says which and why. Repair the back end and repeat them, or drop them."
 
       - alert: WebhookEventsLost
         expr: sum by (cluster, job, event) (increase(wukong_webhook_dropped_total[15m])) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value | humanize }} events {{ $labels.event }} were given up"
+          summary: "{{ $value | humanize }} {{ $labels.event }} events were dropped"
           what: "The backlog's limit, or webhook.msgNotifyEventRetryMaxCount, was reached: docs/webhooks.md."
 
       - alert: FileStoreFailing
@@ -217,7 +217,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} closes {{ $value | humanize }} clients a second because they do not read"
-          what: "They come again and pull what they missed. Is the network towards them full?"
+          what: "They reconnect and fetch what they missed. Check whether the network to them is full."
 
       - alert: NodeCutOff
         expr: wukong_nodes_connected == 0 and wukong_nodes > 1
@@ -225,7 +225,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} reaches no other node"
-          what: "It takes no clients until it hears a majority again. Network, names, cluster.secret?"
+          what: "It accepts no clients until it reaches a majority again. Check the network, DNS and cluster.secret."
 
       - alert: NodeCannotFollow
         expr: wukong_apply_backlog_bytes > 16777216
@@ -241,7 +241,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "timers of {{ $labels.node }} are {{ $value | humanizeDuration }} late"
-          what: "The process wants more CPU than it gets: workers on idle cores, fewer clients per node, or a faster machine."
+          what: "The node lacks CPU time. Add workers if cores are idle, or else more nodes or a faster machine."
 
       - alert: CoresUnused
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="busy"}) > 0
@@ -269,7 +269,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} has {{ $value | humanize }} commands on their way into the log"
+          summary: "{{ $labels.node }} has {{ $value | humanize }} commands that wait to be written to the log"
           what: "At wukong.proposalsInFlight (8192) connections are no longer read and the API answers 503. Is a disk slow?"
 
       - alert: ApiErrors
@@ -278,7 +278,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} answers {{ $value | humanize }} requests a second with 5xx"
-          what: "503 is an invitation to try again; 500 is a fault, and the log has its traceback."
+          what: "With 503, the caller should try again. 500 is a fault of the server, whose log has the traceback."
 
       - alert: CertificateEnds
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="certificate"}) > 0
@@ -294,5 +294,5 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ or $labels.of $labels.node }} refuses connections for want of file descriptors, or soon will"
-          what: "One per client. Raise the limit (ulimit -n, LimitNOFILE, or ulimits of the container)."
+          summary: "{{ or $labels.of $labels.node }} refuses connections for lack of file descriptors, or soon will"
+          what: "Each client needs one. Raise the limit (ulimit -n, LimitNOFILE, or ulimits of the container)."
