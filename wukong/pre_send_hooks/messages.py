@@ -12,7 +12,7 @@ class MessageBody(msgspec.Struct, frozen=True, gc=False, kw_only=True):
 
     from_uid: Annotated[str, "The sender"]
     channel_id: Annotated[str, "Of a group its id; in a chat of two the receiver's uid"]
-    channel_type: Annotated[int, "1 person, 2 group; the others are listed in docs/concepts.md"]
+    channel_type: Annotated[int, "1 person, 2 group; the others are listed in docs/channels.md"]
     client_msg_no: Annotated[str, "The sender's own number for the message"]
     no_persist: Annotated[int, "1: it is not stored"]
     sync_once: Annotated[int, "1: a command for apps"]

@@ -49,7 +49,7 @@ class Entry(msgspec.Struct, gc=False):
 
     tag: Annotated[bytes, "Describes this state of the entry, for `have`"]
     channel_id: Annotated[str, "Id of the group, or the other user's uid"]
-    channel_type: Annotated[int, "1 person, 2 group; the others are listed in docs/concepts.md"]
+    channel_type: Annotated[int, "1 person, 2 group; the others are listed in docs/channels.md"]
     message: Annotated[MessageShape | None, "The last message, without reactions and read counts"]
     timestamp: Annotated[int, "Time of the last message, or in an empty chat of joining, in unix seconds"]
     first_seq: Annotated[int, FIRST_SEQ]

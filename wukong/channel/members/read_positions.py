@@ -1,4 +1,4 @@
-"""Read positions of a user in a channel: what they may read and how much of it is unread (docs/concepts.md).
+"""Read positions of a user in a channel: what they may read and how much of it is unread (docs/channels.md).
 
 The positions are in the user's row, and only the user moves them. The row stays when the user leaves the channel, so
 that they find their positions again, and records which messages were sent during their absence.

@@ -1,4 +1,4 @@
-"""The three dialects in which a user reaches their chats, and the one table of their differences (docs/concepts.md).
+"""The three dialects in which a user reaches their chats, and the table of their differences (docs/compatibility.md).
 
 V2 and V3 are the back end's routes with `wukong.apiVersion` 2 and 3. CALLS are the user's own calls.
 """
