@@ -130,7 +130,7 @@ class WukongConfig:
     recvack_timeout_ms: int = declare_key("recvackTimeout", values.or_off(values.duration(SECOND_MS, HOUR_MS)), 0)
     """If a client doesn't acknowledge a message within this time, send
     [`msg.offline`](webhooks.md#phones-that-have-lost-their-signal) for its user. The connection stays open. With 0, the
-    event is sent only when the connection times out."""
+    event is sent only when the connection ends, or the server stops repeating the message."""
     delivery_record_bytes: int = declare_key(
         "deliveryRecordBytes", values.or_off(values.size(64 * KIB, 64 * GIB)), 16 * MIB
     )
