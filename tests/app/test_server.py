@@ -2,7 +2,9 @@
 
 import asyncio
 import errno
+import json
 import os
+import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -10,13 +12,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from aiohttp import ClientSession
+from aiohttp import ClientSession, web
 
+from tests.bots.environment import SECRET, FakeProgram, text
 from tests.support.ports import free_port
 from tests.support.waiting import until
 from tests.support.wire import Client, Kind, LoginRefused
 from wukong.api.http.server import ApiServer
 from wukong.app.server import Server
+from wukong.client import AdminClient, verify_webhook
 from wukong.config import Config, load_config
 from wukong.errors import Unavailable
 from wukong.store.datadir import DataDir
@@ -288,3 +292,37 @@ async def test_a_second_server_without_a_configuration_starts_without_files(
         await until((tmp_path / "first-files/owner").exists)
     assert sum(message.startswith("files are off") for message in caplog.messages) == 1
     assert not (tmp_path / "second-files").exists()
+
+
+async def test_a_question_that_waits_during_a_start_is_signed_and_its_answer_is_checked(tmp_path: Path) -> None:
+    is_restarted = asyncio.Event()
+
+    async def answer_after_the_restart(request: web.Request, question: dict[str, Any]) -> dict[str, Any]:
+        await is_restarted.wait()
+        return text("answer")
+
+    async def allow(request: web.Request, message: dict[str, Any]) -> dict[str, Any]:
+        return {}
+
+    bot, hook = FakeProgram(answer_after_the_restart), FakeProgram(allow)
+    async with bot.server, hook.server:
+        hooks = json.dumps([{"url": hook.url, "from": "all"}])
+        config = config_of(tmp_path, WK_WUKONG_WEBHOOKSECRET=SECRET, WK_WUKONG_BEFORESEND=hooks, WK_MANAGERTOKEN=SECRET)
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback((server := Server(config)).stop)
+            async with AdminClient(f"http://127.0.0.1:{(await server.start()).http_port}", SECRET) as admin:
+                await admin.set_bot("helper", bot.url)
+                await admin.send_message("helper", 1, b"?", from_uid="alice")
+            await bot.asked(1)
+            await server.stop()
+
+            is_restarted.set()
+            stack.push_async_callback((server := Server(config)).stop)
+            # A slow disk delays the start, and gives the bots time to run too early.
+            with pytest.MonkeyPatch.context() as patched:
+                patched.setattr("wukong.app.services.signing_keys", lambda *_: time.sleep(0.3) or [b"key"])
+                await server.start()
+            await bot.asked(2)
+            assert verify_webhook(SECRET, bot.headers, bot.raw)["from_uid"] == "alice"
+            await hook.asked(2)
+            assert [message["from_uid"] for message in hook.questions] == ["alice", "helper"]
