@@ -7,7 +7,6 @@ import shutil
 from pathlib import Path
 
 SERVER = Path(__file__).parents[1] / "wukong"
-_NAME = re.compile(r"\bwukong(?=\.(?:\w|\{))")
 
 
 def modules_of(folder: Path) -> list[Path]:
@@ -28,16 +27,20 @@ def modules_of(folder: Path) -> list[Path]:
     return sorted(found)
 
 
-def renamed(source: str) -> str:
-    return re.sub(r"^from wukong import", "from wukong_client import", _NAME.sub("wukong_client", source), flags=re.M)
+def renamed(source: str, modules: list[Path]) -> str:
+    """Rename the package before its own modules. Configuration keys such as `wukong.userCalls` keep their names."""
+    names = "|".join({"_native", *(module.parts[0].removesuffix(".py") for module in modules)})
+    source = re.sub(rf"\bwukong(?=\.(?:(?:{names})\b|\{{))", "wukong_client", source)
+    return re.sub(r"^from wukong import", "from wukong_client import", source, flags=re.M)
 
 
 def make(package: Path) -> None:
     shutil.rmtree(package, ignore_errors=True)
-    for module in modules_of(SERVER):
+    modules = modules_of(SERVER)
+    for module in modules:
         target = package / module
         target.parent.mkdir(parents=True, exist_ok=True)
-        target.write_text(renamed((SERVER / module).read_text()))
+        target.write_text(renamed((SERVER / module).read_text(), modules))
     version = re.search(r"^__version__ = .*$", (SERVER / "__init__.py").read_text(), re.M)
     assert version is not None
     front = (package / "client/__init__.py").read_text()

@@ -8,6 +8,7 @@ import asyncio
 import base64
 import io
 import json
+import os
 import re
 import runpy
 import signal
@@ -25,6 +26,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from tests.support.server import ROOT, ServerProcess, free_ports
 from wukong.client import AdminClient, Client, SendRefused, connect, text_payload
+from wukong.config import config_keys
 from wukong.limits import MAX_EDIT_BYTES
 
 TIMEOUT_S = 60
@@ -59,6 +61,13 @@ def client_alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patched:
         patched.setenv("PYTHONPATH", str(folder))
         yield
+
+
+def test_the_package_renames_its_modules_but_no_configuration_key() -> None:
+    text = "".join(file.read_text() for file in Path(os.environ["PYTHONPATH"]).rglob("*.py"))
+    keys = {key.path.split(".")[1] for key in config_keys() if key.path.startswith("wukong.")}
+    assert not keys.intersection(re.findall(r"\bwukong_client\.(\w+)", text))
+    assert {"webhookSecret"} <= set(re.findall(r"\bwukong\.(\w+)", text)) <= keys
 
 
 def program(name: str, *options: str) -> list[str]:
