@@ -85,6 +85,12 @@ def test_erase_needs_confirmation(on_node: RunWukong, name: str) -> None:
     assert "3 messages" in on_node("erase", "ann", "--channel", name, "--yes").stdout
 
 
+def test_forget_without_confirmation_lists_its_effects_line_by_line(on_node: RunWukong) -> None:
+    lines = on_node("erase", "ann", "--forget").stderr.splitlines()
+    assert [line.split(": ")[1] for line in lines[:3]] == ["erases", "deletes", "keeps"]
+    assert lines[3:] == ["wukong: Forget ann, for good? Confirm with --yes"]
+
+
 def test_forget_erases_the_messages_and_then_the_memberships(on_node: RunWukong, name: str) -> None:
     uid = f"guest-{name}"
     on_node("channel", "add", name, uid)

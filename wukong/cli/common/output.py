@@ -297,7 +297,10 @@ def confirm(question: str, *, as_json: bool = False, allow_unattended: bool = Fa
     if as_json or not is_interactive():
         if allow_unattended:
             return
-        raise ValueError(f"{question} Confirm with --yes")
+        *details, last_line = question.split("\n")
+        for line in details:
+            warn(line)
+        raise ValueError(f"{last_line} Confirm with --yes")
     with interruptible():
         is_confirmed = typer.confirm(question, err=True)
     if not is_confirmed:
