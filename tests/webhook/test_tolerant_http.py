@@ -5,6 +5,7 @@ import gzip
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
+import aiohttp
 import pytest
 
 from wukong.bots.program_client import ProgramClient
@@ -52,9 +53,8 @@ WITHOUT_BODY = {
 
 
 @asynccontextmanager
-async def answering(response: bytes) -> AsyncIterator[str]:
-    """Start a back end that never closes a connection by itself, and yield its URL."""
-    writers: list[asyncio.StreamWriter] = []
+async def answering(response: bytes, writers: list[asyncio.StreamWriter]) -> AsyncIterator[str]:
+    """Start a back end that never closes a connection by itself, and yield its URL. writers: gets its connections."""
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writers.append(writer)
@@ -74,8 +74,10 @@ async def answering(response: bytes) -> AsyncIterator[str]:
 
 
 @asynccontextmanager
-async def posting_to(response: bytes) -> AsyncIterator[HttpTransport]:
-    async with answering(response) as url:
+async def posting_to(
+    response: bytes, writers: list[asyncio.StreamWriter] | None = None
+) -> AsyncIterator[HttpTransport]:
+    async with answering(response, [] if writers is None else writers) as url:
         client = HttpTransport(url, connections=1)
         try:
             yield client
@@ -86,7 +88,7 @@ async def posting_to(response: bytes) -> AsyncIterator[HttpTransport]:
 async def ask_bot(response: bytes) -> bytes | None:
     programs = ProgramClient(1_000)
     try:
-        async with answering(response) as url, programs.request(url, b"[]", {}) as answer:
+        async with answering(response, []) as url, programs.request(url, b"[]", {}) as answer:
             return await answer.payload()
     finally:
         await programs.close()
@@ -104,6 +106,40 @@ async def test_the_status_alone_decides_about_an_event(name: str, monkeypatch: p
     async with posting_to(response.replace(b" 200", b" 500", 1)) as client:
         with pytest.raises(DeliveryFailed, match="HTTP 500"):
             await client.post("msg.notify", b"[]", {})
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        pytest.param(OK + CHUNKED + b"1\r\nx\r\n" * 100_000, id="tiny chunks"),
+        pytest.param(OK + b"Content-Length: 600000\r\n\r\n" + b"x" * 600_000, id="long"),
+        pytest.param(OK + b"Content-Encoding: gzip\r\n\r\n" + gzip.compress(b"x" * 5_000_000), id="compressed"),
+    ],
+)
+async def test_the_unused_body_of_an_answer_to_an_event_causes_little_work(
+    response: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pieces: list[int] = []
+    feed_data = aiohttp.StreamReader.feed_data
+
+    def count(reader: aiohttp.StreamReader, data: bytes, size: int = 0) -> object:
+        pieces.append(len(data))
+        return feed_data(reader, data, size)
+
+    monkeypatch.setattr(aiohttp.StreamReader, "feed_data", count)
+    async with posting_to(response) as client:
+        await client.post("msg.notify", b"[]", {})
+    assert len(pieces) <= 256 and sum(pieces) <= 64 * 1024
+
+
+async def test_a_page_as_the_answer_to_events_keeps_the_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transport, "UNUSED_BODY_TIMEOUT_S", 3_600.0)
+    writers: list[asyncio.StreamWriter] = []
+    page = OK + CHUNKED + b"1000\r\n%s\r\n" % (b"x" * 4096) * 10 + b"0\r\n\r\n"
+    async with posting_to(page, writers) as client:
+        for _ in range(30):
+            await client.post("msg.notify", b"[]", {})
+    assert len(writers) == 1
 
 
 @pytest.mark.parametrize("name", COMPLETE)

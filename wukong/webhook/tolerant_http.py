@@ -13,10 +13,13 @@ import aiohttp
 from aiohttp.client_proto import ResponseHandler
 from aiohttp.http import HttpProcessingError
 
-from wukong.limits import MIB
+from wukong.limits import KIB, MIB
 
 HEADERS_LIMIT_BYTES: Final = MIB
 """Of a response with more, only the status is read."""
+# An unused body is read only to reuse the connection, on the loop that serves clients. Each chunk has two line ends.
+_UNUSED_LIMIT_BYTES: Final = 64 * KIB
+_UNUSED_LIMIT_LINES: Final = 256
 
 # Not anchored: on a reused connection, the rest of a miscounted body may come first.
 _STATUS = re.compile(rb"HTTP/([\d.]+) +(\d{3})\b")
@@ -32,18 +35,26 @@ class TolerantConnector(aiohttp.TCPConnector):
 
     def __init__(self, **options: Any) -> None:  # any: those of TCPConnector
         super().__init__(**options)
-        self._factory = partial(_TolerantHandler, loop=self._loop)  # type: ignore[assignment]
+        self._factory = partial(TolerantHandler, loop=self._loop)  # type: ignore[assignment]
 
 
-class _TolerantHandler(ResponseHandler):
+class TolerantHandler(ResponseHandler):
+    """The protocol of a TolerantConnector's connections."""
+
     # The start of the awaited response. None after its headers, and while no response is awaited.
     _head: bytes | None = None
     # Of the body, by its Content-Length.
     _missing_bytes = 0
     _non_ascii_bytes = 0
+    _is_body_unused = False
+    _unused_bytes = _unused_lines = 0
 
-    def set_response_params(self, **options: Any) -> None:  # any: those of ResponseHandler
+    def set_response_params(self, *, is_body_unused: bool = False, **options: Any) -> None:  # any: as ResponseHandler
+        """Prepare for the next response. An unused body isn't decompressed, and fails once it is costly to parse."""
         self._head, self._missing_bytes, self._non_ascii_bytes = b"", 0, 0
+        self._is_body_unused, self._unused_bytes, self._unused_lines = is_body_unused, 0, 0
+        if is_body_unused:
+            options["auto_decompress"] = False
         super().set_response_params(**options)
 
     def data_received(self, data: bytes) -> None:
@@ -51,6 +62,12 @@ class _TolerantHandler(ResponseHandler):
             data = self._read_head(self._head + data, searched_bytes=len(self._head))
         if self._head is not None:
             return
+        if self._is_body_unused and self._is_reading_body():
+            self._unused_bytes += len(data)
+            self._unused_lines += data.count(b"\r\n")
+            if self._unused_bytes > _UNUSED_LIMIT_BYTES or self._unused_lines > _UNUSED_LIMIT_LINES:
+                self._fail_body()
+                return
         super().data_received(self._correct_length(data) if self._missing_bytes else data)
         if isinstance(self.exception(), HttpProcessingError):
             # After an invalid chunk aiohttp closes the connection, but leaves the reader of the body waiting.
@@ -96,6 +113,9 @@ class _TolerantHandler(ResponseHandler):
             self._payload.feed_data(data[:excess_bytes])
             return data[excess_bytes:]
         return data
+
+    def _is_reading_body(self) -> bool:
+        return self._payload is not None and not self._payload.is_eof()
 
     def _fail_body(self) -> None:
         if self._payload is not None and not self._payload.is_eof():
