@@ -343,6 +343,17 @@ async def test_edits_arrive_in_a_chat_that_was_refused_before_the_user_rejoined(
     assert await scene.texts(1) == ["edited"]
 
 
+async def test_the_first_edit_of_an_old_message_does_not_search_the_history(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """In a busy group, a search for each edit used up the user's rate limit."""
+    client = await scene.connect()
+    own = await client.send(scene.group, GROUP, "mine")
+    await scene.write(*map(str, range(20)))
+    monkeypatch.delattr("wukong.client.catch_up.call_provider.CallProvider._find_older")
+    assert (await client.edit(scene.group, GROUP, own.message_id, "old")).version == 1
+
+
 async def test_the_user_edits_and_recalls_only_own_messages_however_old(scene: Scene) -> None:
     client = await scene.connect()
     await scene.write("1", "2")

@@ -105,7 +105,13 @@ class CallProvider:
             )
             version = expected_version
             if version is None:
-                version = await self._find_version(channel_id, channel_type, message_id, newest.messages)
+                # Most messages have version 0, so the search among older ones waits for a conflict.
+                has_conflicted = conflicts_left < CONFLICTS_LIMIT_COUNT
+                found = next((each for each in newest.messages if each.message_id == message_id), None)
+                if has_conflicted and newest.messages and message_id < newest.messages[0].message_id:
+                    found = await self._find_older(channel_id, channel_type, message_id, newest.messages[0])
+                # If the message is missing, the server refuses the edit with the reason.
+                version = 0 if found is None else found.version
             body = {**edit, "version": str(version), "epoch": newest.epoch, "request_id": uuid.uuid4().hex}
             try:
                 return (await self._caller.call(ChangedResponse, "edit", body)).data
@@ -114,16 +120,10 @@ class CallProvider:
                 if not conflicts_left or refusal.code not in ("version_conflict", "content_epoch_conflict"):
                     raise
 
-    async def _find_version(
-        self, channel_id: str, channel_type: int, message_id: int, newest: Sequence[Message]
-    ) -> int:
-        """Return a message's version. If the message is missing, the server refuses the edit with the reason."""
-        found = next((each for each in newest if each.message_id == message_id), None)
-        if newest and message_id < newest[0].message_id:
-            # No call reads a message by its id, but ids rise within a chat.
-            older = range(1, newest[0].message_seq)
-            found = await self.find_first(channel_id, channel_type, older, lambda each: each.message_id >= message_id)
-        return 0 if found is None else found.version
+    async def _find_older(self, channel_id: str, channel_type: int, message_id: int, later: Message) -> Message | None:
+        """Bisect the history before `later`: no call reads a message by its id, but ids rise within a chat."""
+        older = range(1, later.message_seq)
+        return await self.find_first(channel_id, channel_type, older, lambda each: each.message_id >= message_id)
 
     async def recall(self, channel_id: str, channel_type: int, message_id: int) -> Changed:
         body = _chat_body(channel_id, channel_type, message_id=str(message_id))
