@@ -140,7 +140,7 @@ async def test_a_user_chats_and_goes_back_to_the_list_and_then_out(
 async def test_the_page_asks_for_a_new_token_when_its_token_expires(node: ServerProcess, browser: Browser) -> None:
     async with open_app(node, browser) as app:
         await app.run("show")
-        await app.give_token(lifetime_s=3)
+        await app.give_token(lifetime_s=10)
         await app.give_token()
         await app.post("with the new token")
         await expect(chat(app.inbox, app.team)).to_contain_text("with the new token")
