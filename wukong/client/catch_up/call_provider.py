@@ -107,7 +107,7 @@ class CallProvider:
             if version is None:
                 # Most messages have version 0, so the search among older ones waits for a conflict.
                 has_conflicted = conflicts_left < CONFLICTS_LIMIT_COUNT
-                found = next((each for each in newest.messages if each.message_id == message_id), None)
+                found: Message | None = next((each for each in newest.messages if each.message_id == message_id), None)
                 if has_conflicted and newest.messages and message_id < newest.messages[0].message_id:
                     found = await self._find_older(channel_id, channel_type, message_id, newest.messages[0])
                 # If the message is missing, the server refuses the edit with the reason.
