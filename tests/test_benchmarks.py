@@ -73,9 +73,9 @@ def test_the_counts_find_their_modules_in_the_last_release() -> None:
 
 
 def test_every_documented_benchmark_is_run_here() -> None:
-    pages = [*(ROOT / "docs").rglob("*.md"), ROOT / "README.md"]
+    pages = [*(ROOT / "docs").rglob("*.md"), ROOT / "README.md", ROOT / "benchmarks/results.md"]
     named = {name for page in pages for name in re.findall(r"benchmarks[./](\w+)", page.read_text())}
-    assert named - {"README", "md"} <= SHORT_OPTIONS.keys()
+    assert named - {"README", "results", "md"} <= SHORT_OPTIONS.keys()
 
 
 @pytest.mark.slow
