@@ -87,7 +87,7 @@ def test_a_critical_alert_fires_without_a_majority_only(tmp_path: Path) -> None:
     below = firing(cluster("a", UP, DOWN, DOWN), minute=3, expected=["MajorityDown"], labels=CRITICAL)
     expected_annotations = {
         **ALERTS["MajorityDown"]["annotations"],
-        "summary": "nodes of a that answer: 1, no majority",
+        "summary": "a has no majority: only 1 of its nodes answer",
     }
     alert = {
         "exp_labels": {"cluster": "a", "job": "wukong", "severity": "critical"},
@@ -216,7 +216,7 @@ def test_every_alert_can_fire_and_has_units(tmp_path: Path) -> None:
         cases.append(firing(of_one_node, minute=LONG, expected=[name], labels=f',alertname="{name}"'))
     check(tmp_path, *cases)
     # A number of nodes needs no unit.
-    raw = re.compile(r"\{\{ \$value \}\}(?!, no majority)")
+    raw = re.compile(r"\{\{ \$value \}\}(?! of its nodes)")
     assert [name for name, rule in ALERTS.items() if raw.search(rule["annotations"]["summary"])] == []
 
 
