@@ -1,4 +1,4 @@
-"""What the parts of the generator share."""
+"""The repository root, the error and the Markdown tables of the reference generator."""
 
 from collections.abc import Iterable, Sequence
 from pathlib import Path
