@@ -38,6 +38,7 @@ def check_files(state: State, model: Model) -> None:
             file.seq,
             file.size_bytes,
             file.media_type,
+            file.digest,
         )
         for file_id, file in sorted(model.files.items())
     }
@@ -75,7 +76,8 @@ def audit_files(state: State, rows: dict[bytes, bytes]) -> None:
     for file_id, row in files:
         if row.state is FileState.LIVE:
             message = undeleted_message(state, row.part, row.seq)
-            assert message is not None and file_id in ids_in(message.payload), f"{file_id} has lost its message"
+            named = [] if message is None else ids_in(message.payload, state.settings.format)
+            assert file_id in named, f"{file_id} has lost its message"
             assert uploader_digest(message.from_uid) == row.uploader, f"{file_id} belongs to another user's message"
     counts = Counter(row.state.name.lower() for _, row in files)
     assert sum(key.startswith(row_keys.FILE_QUEUE) for key in rows) == len(files) - counts["live"]

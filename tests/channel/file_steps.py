@@ -65,8 +65,11 @@ class FileSteps:
         random = self._random
         file_id = random.choice([each for each in FILE_IDS if each not in self._model.files] or FILE_IDS)
         reserve = commands.ReserveFile(file_id, random.choice(_CHATS), random.choice(_SENDERS), 7, "image/png")
-        upload = reserve, commands.BeginUpload(file_id), commands.FinishUpload(file_id)
+        upload = reserve, commands.BeginUpload(file_id), self._finish(file_id)
         self._do(*upload[: random.choice((1, 2, 3, 3, 3, 3))])
+
+    def _finish(self, file_id: str) -> commands.FinishUpload:
+        return commands.FinishUpload(file_id, bytes([self._model.position % 256]) * 32)
 
     def _continue_upload(self, file_id: str, file: File) -> None:
         self._do(self._random.choice((commands.BeginUpload, commands.FinishUpload, commands.FinishUpload))(file_id))
@@ -75,7 +78,8 @@ class FileSteps:
         """Bring back a file that one of the newest messages names, while that message may change."""
         random, channel = self._random, self._model.channel(self._random.choice(_CHATS))
         messages = [stored.message for stored in channel.kept(False)[-6:]]
-        named = [(file_id, message.message_seq) for message in messages for file_id in ids_in(message.payload)]
+        log_format = self._model.settings.format
+        named = [(file_id, each.message_seq) for each in messages for file_id in ids_in(each.payload, log_format)]
         if not named:
             return
         file_id, seq = random.choice([each for each in named if each[0] not in self._model.files] or named)
@@ -84,7 +88,7 @@ class FileSteps:
         if (file := self._model.files.get(file_id)) and file.seq and random.random() < 0.5:
             random.choice((self._remove, self._erase))(file_id, file)
         if random.random() < 0.8:
-            self._do(commands.FinishUpload(file_id))
+            self._do(self._finish(file_id))
 
     # -- messages --
 

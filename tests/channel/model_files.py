@@ -33,8 +33,11 @@ NEXT_STATES = {
 _FILE_ID = re.compile("wkfile[0-9a-f]{36}")
 
 
-def ids_in(payload: bytes) -> list[str]:
-    return _FILE_ID.findall(payload.decode(errors="replace"))[: ids.MAX_FILES_PER_MESSAGE]
+def ids_in(payload: bytes, log_format: int) -> list[str]:
+    found = _FILE_ID.findall(payload.decode(errors="replace"))
+    if log_format >= 13:
+        found = sorted(set(found[: ids.MAX_FILE_URLS_PER_MESSAGE]), key=found.index)
+    return found[: ids.MAX_FILES_PER_MESSAGE]
 
 
 class Files(ModelState):
@@ -46,7 +49,7 @@ class Files(ModelState):
     def _sender_naming(self, file_id: str, channel: ChannelId, seq: int) -> str | None:
         """The sender of a message, if it exists and names the file."""
         found = (each.message for each in self.channel(channel).kept(False) if each.message.message_seq == seq)
-        return next((message.from_uid for message in found if file_id in ids_in(message.payload)), None)
+        return next((each.from_uid for each in found if file_id in ids_in(each.payload, self.settings.format)), None)
 
     def settle_files(self, command: commands.Command) -> None:
         """End the live files that their messages no longer name, and bind those of new payloads."""
@@ -57,7 +60,9 @@ class Files(ModelState):
         for channel, stored in self._rewritten:
             message = stored.message
             is_cmd = message.message_seq > len(channel.chat) or channel.chat[message.message_seq - 1] is not stored
-            for file in filter(None, map(self.files.get, [] if is_cmd else ids_in(message.payload))):
+            for file in filter(
+                None, map(self.files.get, [] if is_cmd else ids_in(message.payload, self.settings.format))
+            ):
                 may_return = file.state == "released" or (file.state == "erased" and is_restore)
                 is_free = file.state == "unsent" or (may_return and file.seq == message.message_seq)
                 if is_free and (file.channel, file.uid) == (channel.id, message.from_uid):
@@ -119,6 +124,7 @@ class Files(ModelState):
             return Reply(NOT_FOUND)
         if file.state != "receiving":
             return Reply(UPLOAD_USED)
+        file.digest = command.digest if self.settings.format >= 13 else b""
         if not file.seq:
             self._move(file, "unsent", keeps_time=True)
         else:

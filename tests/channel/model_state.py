@@ -358,6 +358,7 @@ class File:
     state: str
     since_ms: int
     seq: int = 0
+    digest: bytes = b""
 
 
 @dataclass

@@ -11,24 +11,32 @@ import msgspec
 import pytest
 
 from tests.channel.environment import ChannelEnvironment
-from tests.channel.steps import Step, random_steps
+from tests.channel.steps import Step, naming, random_steps
 from tests.released import apply
 from tests.support.released import COMMITS, FORMATS, NEWEST, files_of, released_program, text_of
 from tests.support.server import ROOT
 from wukong.channel.commands import (
+    BeginUpload,
     Command,
+    FinishUpload,
     Pack,
     PutSettings,
     RaiseFormat,
+    RecallMessage,
+    ReserveFile,
+    SendMessage,
     StartIncarnation,
     encode_command,
     encode_entry,
     encode_pack,
 )
+from wukong.channel.messages.files.rows import read_file
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
-from wukong.channel.schema.rows import decode_settings, encode
+from wukong.channel.schema.rows import Settings, decode_settings, encode
 
-NEWEST_TAG = {"0.1": 36, "0.2": 43, "0.3": 55, "0.4": 70, "0.5": 73, "0.6": 80, "0.7": 87}
+NEWEST_TAG = {"0.1": 36, "0.2": 43, "0.3": 55, "0.4": 70, "0.5": 73, "0.6": 80, "0.7": 87, "0.8": 100}
 NEWER_COMMANDS: dict[str, tuple[type[Command], ...]] = {
     version: tuple(each for each in Command.__subclasses__() if int(each.__struct_config__.tag or 0) > newest)
     for version, newest in NEWEST_TAG.items()
@@ -117,3 +125,21 @@ def test_both_versions_produce_the_same_rows_replies_and_pushes(version: str, se
         assert as_released(new, old, renamed) == old, f"entry {number}"
     assert len(set(renamed.values())) == len(renamed)
     assert new_rows == old_rows
+
+
+@pytest.mark.slow
+def test_an_album_with_doubled_urls_has_the_rows_of_0_8_and_a_recall_after_the_switch_releases_its_files() -> None:
+    env, chat = Recorder("0.8"), ChannelId(2, "albums")
+    env.run([Step("do", 1, 0, PutSettings(encode(Settings(format=FORMATS["0.8"])))), Step("deliver", number=-1)])
+    album = [f"wkfile0005{number:032x}" for number in range(40)]
+    for each in album:
+        for command in (ReserveFile(each, chat, "ann", 7, ""), BeginUpload(each), FinishUpload(each, b"d" * 32)):
+            env.propose(1, command)
+    sent = env.propose(1, SendMessage(chat, False, "ann", naming(*sorted(album * 2)), trusted=True))
+    assert outcome(ROOT, env.entries)[1] == outcome(released_program("0.8"), env.entries)[1]
+    assert [read_file(env.state, each).state.name for each in album] == ["LIVE"] * 32 + ["UNSENT"] * 8
+
+    env.run([Step("do", 1, 0, RaiseFormat(NEWEST_FORMAT)), Step("deliver", number=-1)])
+    assert env.state.settings.format == NEWEST_FORMAT
+    env.propose(1, RecallMessage(chat, sent.message_seq, sent.message_id, "ann"))
+    assert [read_file(env.state, each).state.name for each in album] == ["RELEASED"] * 32 + ["UNSENT"] * 8

@@ -1,7 +1,9 @@
 """The call `upload`, and the requests that bring a file's bytes."""
 
 import asyncio
+import hashlib
 import os
+import random
 
 import aiohttp
 import pytest
@@ -211,3 +213,11 @@ async def test_uploads_stop_while_the_disk_still_has_the_reserve_for_messages(si
     assert await site.download(url) == DATA
     await site.api.post("/file/delete", {"file": url})
     assert not site.stored()
+
+
+@pytest.mark.parametrize("size_bytes", [0, 10, 1_000_000])
+async def test_the_list_has_the_checksum_of_an_upload(site, size_bytes):
+    data = random.randbytes(size_bytes)
+    await site.send_file(data)
+    (listed,) = (await site.api.get("/file/list"))["files"]
+    assert listed["digest"] == hashlib.sha256(data).hexdigest()

@@ -14,12 +14,20 @@ from wukong.channel.permissions import SUCCESS, SYSTEM_ERROR
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.field_types import MAX_I63
-from wukong.channel.schema.formats import FILES_FORMAT
+from wukong.channel.schema.formats import FILES_FORMAT, NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import DAILY_LIMIT, NOT_FOUND, UPLOAD_EXPIRED, UPLOAD_USED
 from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import NO_PERSIST
-from wukong.limits import DAY_MS, FILES_PER_COMMAND, HOUR_MS, MAX_FILE_BYTES, MAX_FILES_PER_MESSAGE, UPLOAD_ADDRESS_MS
+from wukong.limits import (
+    DAY_MS,
+    FILES_PER_COMMAND,
+    HOUR_MS,
+    MAX_FILE_BYTES,
+    MAX_FILE_URLS_PER_MESSAGE,
+    MAX_FILES_PER_MESSAGE,
+    UPLOAD_ADDRESS_MS,
+)
 
 GROUP, OTHER = ChannelId(2, "g"), ChannelId(2, "other")
 A, B, C, D = FILE_IDS[:4]
@@ -27,7 +35,7 @@ A, B, C, D = FILE_IDS[:4]
 
 @pytest.fixture
 def slot() -> Slot:
-    return Slot(format=FILES_FORMAT)
+    return Slot(format=NEWEST_FORMAT)
 
 
 def upload(slot: Slot, file_id: str, uid: str = "ann", channel: ChannelId = GROUP) -> None:
@@ -159,12 +167,41 @@ def test_an_edit_releases_binds_and_takes_back_files(slot: Slot) -> None:
         assert states(slot, A, B) == expected
 
 
-def test_a_file_after_too_many_ids_is_a_link(slot: Slot) -> None:
+@pytest.mark.parametrize(
+    ("log_format", "too_many"),
+    [
+        (FILES_FORMAT, [B] * MAX_FILES_PER_MESSAGE),
+        (NEWEST_FORMAT, [B] * MAX_FILE_URLS_PER_MESSAGE),
+        (NEWEST_FORMAT, [f"wkfile0006{number:032x}" for number in range(MAX_FILES_PER_MESSAGE)]),
+    ],
+    ids=["repeats in format 12", "repeats", "files"],
+)
+def test_a_file_after_too_many_ids_is_a_link(log_format: int, too_many: list[str]) -> None:
+    slot = Slot(format=log_format)
     upload(slot, A)
-    send(slot, *[B] * (MAX_FILES_PER_MESSAGE - 1), A)
+    send(slot, *too_many[1:], A)
     assert states(slot, A) == "live"
-    edit(slot, 1, *[B] * MAX_FILES_PER_MESSAGE, A)
+    edit(slot, 1, *too_many, A)
     assert states(slot, A) == "released"
+
+
+def test_an_album_that_names_each_file_twice_keeps_all_of_them(slot: Slot) -> None:
+    album = [f"wkfile0005{number:032x}" for number in range(MAX_FILES_PER_MESSAGE)]
+    for file_id in album:
+        upload(slot, file_id)
+    send(slot, *album)
+    edit(slot, 1, *sorted(album * 2))
+    assert set(states(slot, *album).split()) == {"live"}
+
+
+@pytest.mark.parametrize(("log_format", "stored"), [(FILES_FORMAT, b""), (NEWEST_FORMAT, b"d" * 32)])
+def test_a_file_keeps_the_checksum_of_its_upload_from_format_13_on(log_format: int, stored: bytes) -> None:
+    slot = Slot(format=log_format)
+    slot.do(commands.ReserveFile(A, GROUP, "ann", 7, "image/png"))
+    slot.do(commands.BeginUpload(A))
+    slot.do(commands.FinishUpload(A, b"d" * 32))
+    recall(slot, send(slot, A))
+    assert read_file(slot.state, A).digest == stored
 
 
 def test_a_message_without_a_file_reads_no_row_of_files(slot: Slot, monkeypatch: pytest.MonkeyPatch) -> None:

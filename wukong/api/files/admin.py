@@ -63,6 +63,8 @@ class FileShape(msgspec.Struct):
     message_seq: Annotated[int, "The message that it belongs or belonged to; 0 if it was never sent"]
     size: Annotated[int, "In bytes"]
     type: Annotated[str, "Its media type"]
+    # Not `sha256`: the backups of version 0.8 would take that for the checksum of a copy that they have.
+    digest: Annotated[str, "The SHA-256 of its upload, in hex; empty if it has none, as before log format 13"]
 
 
 class FileListShape(msgspec.Struct):
@@ -208,7 +210,8 @@ def _check_cursor(cursor: str) -> str:
 
 def _shape(file_id: str, row: FileRow) -> FileShape:
     channel = channel_of_part(row.part)
-    return FileShape(file_id, row.state.name.lower(), channel.id, channel.type, row.seq, row.size_bytes, row.media_type)
+    state, digest = row.state.name.lower(), row.digest.hex()
+    return FileShape(file_id, state, channel.id, channel.type, row.seq, row.size_bytes, row.media_type, digest)
 
 
 @contextmanager

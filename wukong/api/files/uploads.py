@@ -1,6 +1,7 @@
 """Issues the addresses of a new file, and takes its bytes."""
 
 import asyncio
+import hashlib
 import secrets
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
@@ -30,6 +31,8 @@ UPLOAD_FOLDER: Final = "upload"
 _FORM_BYTES: Final = 64 * KIB
 """Room for what a form has beside the file."""
 _SLOWEST_BYTES_PER_S: Final = KIB
+_THREADED_HASH_BYTES: Final = 64 * KIB
+"""Smaller pieces are hashed in less time than a thread needs to take them."""
 _AGAIN: Final = "ask for a new address"
 _REFUSALS: Final = {
     NOT_FOUND: (404, "upload_not_found", f"no upload has this address; {_AGAIN}"),
@@ -129,7 +132,8 @@ async def store_upload(
         await files.ownership.check()
         _raise_problem(files)
         await execute(files, file_id, begin)
-        async with aclosing(_exact_pieces(files, request, read_piece, size_bytes)) as pieces:
+        checksum = hashlib.sha256()
+        async with aclosing(_exact_pieces(files, request, _hashing(read_piece, checksum.update), size_bytes)) as pieces:
             try:
                 await files.store.put(file_id, size_bytes, pieces)
             except StoreError:
@@ -139,11 +143,24 @@ async def store_upload(
                 raise
         # A move that began meanwhile may not have copied the file.
         await files.ownership.require_owner()
-        reason = (await files.slots.execute_in_slot(slot_of_file(file_id), FinishUpload(file_id))).reason
+        # A backup's copy may be of a file that was damaged before, so hashing it now would approve the damage.
+        finish = FinishUpload(file_id, checksum.digest() if isinstance(begin, BeginUpload) else b"")
+        reason = (await files.slots.execute_in_slot(slot_of_file(file_id), finish)).reason
         if reason == NOT_FOUND:
             await files.store.delete(file_id)
         if reason != SUCCESS:
             raise no_such_file()
+
+
+def _hashing(read_piece: ReadPiece, add_to_checksum: Callable[[bytes], None]) -> ReadPiece:
+    async def read_and_hash() -> bytes:
+        if len(piece := await read_piece()) < _THREADED_HASH_BYTES:
+            add_to_checksum(piece)
+        else:
+            await asyncio.to_thread(add_to_checksum, piece)
+        return piece
+
+    return read_and_hash
 
 
 async def _exact_pieces(

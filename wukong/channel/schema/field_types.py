@@ -61,6 +61,7 @@ Address = Annotated[str, max_utf8_bytes(1_024)]
 FileId = Annotated[str, max_utf8_bytes(64)]
 # A slot's totals add up the sizes, and must fit into 64 bits.
 FileSize = Annotated[int, between(0, MAX_FILE_BYTES)]
+FileDigest = Annotated[bytes, "len({0}) in (0, 32)"]
 MediaType = Annotated[str, max_utf8_bytes(MAX_MEDIA_TYPE_BYTES)]
 Reason = Annotated[str, max_length(MAX_REASON_CHARS)]
 EventData = Annotated[bytes, max_length(MAX_EVENT_PAYLOAD_BYTES)]

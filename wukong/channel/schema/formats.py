@@ -4,7 +4,7 @@ A rule applies in a slot if `state.settings.format` is at least its constant. Th
 """
 
 FIRST_FORMAT = 1
-NEWEST_FORMAT = 12
+NEWEST_FORMAT = 13
 """The newest format that this program supports. New clusters begin with it."""
 FINAL_FORMAT = 12
 """The newest format whose meaning no longer changes. Existing clusters switch to a later one only if an operator
@@ -210,3 +210,10 @@ CLOSED_COPIES_FORMAT = 12
 """Closing a slot's last report deletes its copy too, and erasure and retention find the copies that were left."""
 WEBHOOK_SENT_TIME_FORMAT = 12
 """A report that the back end has accepted a webhook request says when that request was sent."""
+
+# -- 13: version 0.9 --
+
+FILE_DIGEST_FORMAT = 13
+"""A file's row has the checksum of its upload."""
+DISTINCT_FILES_FORMAT = 13
+"""The limit of files in a message counts each file once, however often the payload names it."""

@@ -1,6 +1,7 @@
 """Binds files to the message that names them, and releases them when it no longer does.
 
-Older formats have no rows of files, so nothing here changes what they write.
+Formats before 12 have no rows of files, so nothing here changes what they write. Only binding depends on the format:
+a message has no live file beyond those that its format finds, so a release may always search as the newest one does.
 """
 
 from collections.abc import Iterable
@@ -23,7 +24,7 @@ def bind_files(state: State, part: bytes, message: Message, *, is_restored: bool
     that message is restored."""
     seq = message.message_seq
     returning = (FileState.RELEASED, FileState.ERASED) if is_restored else (FileState.RELEASED,)
-    for file_id in named_files(message.payload):
+    for file_id in named_files(message.payload, state.settings.format):
         row = read_file(state, file_id)
         if row is None or row.part != part or row.uploader != uploader_digest(message.from_uid):
             continue
@@ -39,7 +40,7 @@ def release_files(state: State, part: bytes, message: Message, *, is_erasure: bo
 
 def rebind_files(state: State, part: bytes, old: Message, new: Message) -> None:
     """Release and bind files when a message gets another payload."""
-    kept = named_files(new.payload)
+    kept = named_files(new.payload, state.settings.format)
     dropped = (file_id for file_id in named_files(old.payload) if file_id not in kept)
     _release(state, part, old.message_seq, dropped, FileState.RELEASED)
     bind_files(state, part, new)

@@ -9,7 +9,8 @@ from hashlib import blake2b
 from itertools import islice
 from typing import Final
 
-from wukong.limits import MAX_FILES_PER_MESSAGE
+from wukong.channel.schema.formats import DISTINCT_FILES_FORMAT, NEWEST_FORMAT
+from wukong.limits import MAX_FILE_URLS_PER_MESSAGE, MAX_FILES_PER_MESSAGE
 
 FILE_MARKER: Final = b"wkfile"
 SECRET_BYTES: Final = 16
@@ -39,6 +40,8 @@ def slot_of_file(file_id: str) -> int:
     return int(file_id[len(FILE_MARKER) :][:_SLOT_DIGITS], 16)
 
 
-def named_files(payload: bytes) -> list[str]:
-    """The different ids among the first that a payload or an address has."""
-    return list(dict.fromkeys(found[0].decode() for found in islice(_ID.finditer(payload), MAX_FILES_PER_MESSAGE)))
+def named_files(payload: bytes, log_format: int = NEWEST_FORMAT) -> list[str]:
+    """The first different ids that a payload or a URL has. The list of an older format is a prefix of today's."""
+    searched_count = MAX_FILE_URLS_PER_MESSAGE if log_format >= DISTINCT_FILES_FORMAT else MAX_FILES_PER_MESSAGE
+    different = dict.fromkeys(found[0] for found in islice(_ID.finditer(payload), searched_count))
+    return [file_id.decode() for file_id in islice(different, MAX_FILES_PER_MESSAGE)]

@@ -2,13 +2,14 @@
 
 from enum import IntEnum
 from hashlib import blake2b
-from typing import Final, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 import msgspec
 
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import Bound
 from wukong.channel.schema import row_keys
+from wukong.channel.schema.row_encoder import OptionalTail, build_row_encoder
 from wukong.channel.schema.row_keys import prefix_end, seq_part
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
@@ -43,6 +44,8 @@ _ERASABLE_STATES: Final = (FileState.RESERVED, FileState.RECEIVING, FileState.UN
 class FileRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """A file. It has no name: that is the user's text, and stays in the message."""
 
+    optional_tail: ClassVar[OptionalTail] = (("digest",),)
+
     state: FileState
     since_ms: int
     """When it entered its state. Until it is sent, when it was reserved."""
@@ -54,6 +57,8 @@ class FileRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Of the only message that it can belong to; 0 until it is sent."""
     size_bytes: int
     media_type: str
+    digest: bytes = b""
+    """The SHA-256 of the uploaded bytes. Empty before the upload has ended, and for uploads before format 13."""
 
 
 class Total(NamedTuple):
@@ -61,6 +66,7 @@ class Total(NamedTuple):
     size_bytes: int = 0
 
 
+_encode_file: Final = build_row_encoder(FileRow)
 _decode_file: Final = msgspec.msgpack.Decoder(FileRow).decode
 _decode_totals: Final = msgspec.msgpack.Decoder(list[Total]).decode
 
@@ -84,7 +90,7 @@ def write_file(state: State, file_id: str, old: FileRow | None, new: FileRow | N
     if new is None:
         state.delete(row_keys.FILE + raw_id)
     else:
-        state.put(row_keys.FILE + raw_id, encode(new))
+        state.put(row_keys.FILE + raw_id, _encode_file(new))
     state.put(row_keys.FILE_TOTALS, encode(totals))
 
 

@@ -11,6 +11,7 @@ from wukong.channel.rules.bounds import Bound
 from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import FILE_DIGEST_FORMAT
 from wukong.channel.schema.replies import DONE, NOT_FOUND, UPLOAD_EXPIRED, UPLOAD_USED, Reply
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
@@ -48,7 +49,7 @@ def revive_file(state: State, command: ReviveFile) -> Reply:
 def message_wanting_file(state: State, part: bytes, seq: int, file_id: str) -> Message | None:
     """The message with this seq, if it names a file that was not deleted on request."""
     message = undeleted_message(state, part, seq)
-    is_named = message is not None and file_id in named_files(message.payload)
+    is_named = message is not None and file_id in named_files(message.payload, state.settings.format)
     return message if is_named and state.get(row_keys.FILE_BARRED + file_id.encode()) is None else None
 
 
@@ -83,11 +84,12 @@ def finish_upload(state: State, command: FinishUpload) -> Reply:
         return Reply(NOT_FOUND)
     if row.state is not FileState.RECEIVING:
         return Reply(UPLOAD_USED)
-    new = replace(row, state=FileState.UNSENT)
+    digest = command.digest if state.settings.format >= FILE_DIGEST_FORMAT else b""
+    new = replace(row, state=FileState.UNSENT, digest=digest)
     if row.seq:
         # The message may have lost a revived file again during its upload.
         message = message_wanting_file(state, row.part, row.seq, command.id)
         is_named = message is not None and uploader_digest(message.from_uid) == row.uploader
-        new = replace(row, state=FileState.LIVE if is_named else FileState.RELEASED, since_ms=state.now_ms)
+        new = replace(new, state=FileState.LIVE if is_named else FileState.RELEASED, since_ms=state.now_ms)
     write_file(state, command.id, row, new)
     return DONE
