@@ -10,7 +10,7 @@ from tests.api.calls import GROUP
 from tests.api.files.site import DATA, DAY_S, id_of, pieces_of, running_site
 from tests.support.stack import Stack
 from tests.support.waiting import until
-from wukong.api.files import admin, ownership
+from wukong.api.files import inventory, ownership
 from wukong.api.files.ownership import Identity, Ownership
 from wukong.channel.commands import PutSettings, RaiseContentEpoch, SetInstallationId
 from wukong.channel.schema.rows import Settings, encode
@@ -136,7 +136,7 @@ async def check_all(site, **options):
 
 @pytest.mark.parametrize("page_count", [1, 3, 500])
 async def test_a_check_finds_missing_damaged_and_extra_files_across_its_pages(site, monkeypatch, page_count):
-    monkeypatch.setattr(admin, "PAGE_COUNT", page_count)
+    monkeypatch.setattr(inventory, "PAGE_COUNT", page_count)
     await site.reserve()
     known = [id_of((await site.send_file(channel_id=f"u{n}", channel_type=1))[0]) for n in range(8)]
     extra = {await add_extra_file(site, number) for number in range(5)}

@@ -11,7 +11,7 @@ from tests.cli.files.site import Site, contents_of, id_of, put_file
 from tests.support.files import download, file_settings
 from tests.support.released import released_program
 from tests.support.server import ServerProcess
-from wukong.api.files.admin import PAGE_COUNT
+from wukong.api.files.inventory import PAGE_COUNT
 from wukong.cli.common import output
 from wukong.cli.files import check
 
