@@ -3,7 +3,7 @@
     python -m benchmarks.files [--mib 25] [--times 1 10] [--transfers 20] [--stores directory bucket] [--workers 0]
 
 For each store and size, a fresh node takes all uploads at once, and then serves all downloads at once. The bucket is a
-SeaweedFS on this machine (scripts/install-seaweedfs). The defaults need 6 GB in TMPDIR, which should be on a disk.
+SeaweedFS on this machine (scripts/install-s3-stores). The defaults need 6 GB in TMPDIR, which should be on a disk.
 
 memory   the peak of the node's processes, less what they had before the first file. It includes the texts that
          were stored meanwhile. The target is at most 64 MiB
@@ -178,7 +178,7 @@ def main() -> None:
     )
     for store in options.stores:
         if store == "bucket" and find_weed() is None:
-            print("bucket: skipped; run scripts/install-seaweedfs")
+            print("bucket: skipped; run scripts/install-s3-stores")
             continue
         with tempfile.TemporaryDirectory(prefix="wukong-bench-") as folder, ExitStack() as stack:
             seaweed = stack.enter_context(running_seaweed(Path(folder))) if store == "bucket" else None

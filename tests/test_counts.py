@@ -69,7 +69,7 @@ def test_a_record_without_a_reason_and_a_partial_check_are_refused(options: list
 @pytest.mark.parametrize("status", [0, recorded.CHANGED_STATUS, recorded.NO_FIGURES_STATUS])
 def test_ci_passes_without_figures_only_for_a_chosen_python(tmp_path: Path, python: str, status: int) -> None:
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
-    passing = ("scripts/check", "scripts/test", "scripts/install-seaweedfs", "chromium-headless-shell")
+    passing = ("scripts/check", "scripts/test", "scripts/install-s3-stores", "chromium-headless-shell")
     programs = dict.fromkeys(passing, 0) | {".venv/bin/python": status}
     for name, exit_status in programs.items():
         (path := tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

@@ -28,7 +28,7 @@ jobs:
         with:
           python-version: ${{ matrix.python }}
       - run: sudo apt-get update && sudo apt-get install --yes --no-install-recommends webkit2gtk-driver xvfb xauth
-      - uses: mamba-org/setup-micromamba@v3 # .ci/run installs SeaweedFS with it
+      - uses: mamba-org/setup-micromamba@v3 # .ci/run installs SeaweedFS and MinIO with it
         with:
           init-shell: none
       - run: .ci/run

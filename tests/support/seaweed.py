@@ -1,4 +1,4 @@
-"""A real S3 store for tests: SeaweedFS, with keys, on loopback. `scripts/install-seaweedfs` installs it.
+"""A real S3 store for tests: SeaweedFS, with keys, on loopback. `scripts/install-s3-stores` installs it.
 
 Synchronous like `ServerProcess`: from a coroutine call the blocking methods through `asyncio.to_thread`.
 """
@@ -138,7 +138,7 @@ def running_seaweed(directory: Path) -> Iterator[Seaweed]:
     require_marker("slow")
     if (program := find_weed()) is None:
         end = pytest.fail if os.environ.get("WUKONG_S3_TESTS") == "required" else pytest.skip
-        end("no SeaweedFS: run scripts/install-seaweedfs, or name its program `weed` in WUKONG_WEED")
+        end("no SeaweedFS: run scripts/install-s3-stores, or name its program `weed` in WUKONG_WEED")
     seaweed = Seaweed(program, directory)
     try:
         seaweed.wait_ready()
