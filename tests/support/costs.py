@@ -1,7 +1,7 @@
 """The markers by which `scripts/test` and CI choose tests, and the check that keeps them true.
 
 slow     starts a server process or a browser, or computes for seconds. `scripts/test` leaves it out
-cluster  starts the processes of a cluster. It is slow too, and CI repeats it with lagging followers
+cluster  starts the processes of a cluster. It is slow too, and CI runs it with lagging followers
 smoke    is slow, but `scripts/test` runs it, because it shows the main job from end to end
 
 A fixture passes a marker on to its tests by requesting `starts_server` or `starts_cluster`.
@@ -15,6 +15,11 @@ present_markers: Set[str] | None = None
 """The markers of the running test. None outside pytest, as in a benchmark."""
 
 
+def is_marked(name: str) -> bool:
+    """Whether the running test has a marker. True outside pytest."""
+    return present_markers is None or name in present_markers
+
+
 def require_marker(name: str) -> None:
     """Fail the running test unless it has a marker."""
-    assert present_markers is None or name in present_markers, f"add @pytest.mark.{name}: see tests/support/costs.py"
+    assert is_marked(name), f"add @pytest.mark.{name}: see tests/support/costs.py"
