@@ -19,6 +19,14 @@ class MessageBody(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     payload: Annotated[bytes, "The content in base64: JSON with a `type`, 1 for a text"]
 
 
+class NewFile(msgspec.Struct, frozen=True, gc=False):
+    """An uploaded file that members can download once the message is stored."""
+
+    id: Annotated[str, "For `GET /file/download?file=`. Refuse the message if that fails: the file is unchecked"]
+    size: Annotated[int, "In bytes"]
+    type: Annotated[str, "Its media type, as the sender has named it"]
+
+
 # Named in the OpenAPI document.
 class QuestionBody(MessageBody, frozen=True, gc=False, kw_only=True):
     """The JSON body that the back end of a pre-send hook receives."""
@@ -28,6 +36,9 @@ class QuestionBody(MessageBody, frozen=True, gc=False, kw_only=True):
     edited: Annotated[bool | msgspec.UnsetType, "Only for the new payload of an edited message: true"] = msgspec.UNSET
     reaction: Annotated[
         bool | msgspec.UnsetType, "Only for a user's reaction that is no emoji, which `payload` has as a text: true"
+    ] = msgspec.UNSET
+    files: Annotated[
+        list[NewFile] | msgspec.UnsetType, "Only if the message would publish uploaded files: all of them"
     ] = msgspec.UNSET
 
 
@@ -40,6 +51,8 @@ class HookRequest(QuestionBody, frozen=True, gc=False, kw_only=True):
     """0 for messages from the HTTP API and from bots."""
     is_user_change: bool = False
     """An edit of a user's message, or a user's reaction. Hooks for clients check it although it uses the API."""
+    edited_seq: int = 0
+    """The seq of an edited message."""
     device_level: int = 0
     """1 for a master device."""
     client_seq: int = 0

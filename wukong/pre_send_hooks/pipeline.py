@@ -6,7 +6,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from wukong.channel.messages.files.ids import FILE_MARKER
 from wukong.channel.schema.ids import ChannelId
+from wukong.node.node import Node
+from wukong.pre_send_hooks.files import find_new_files
 from wukong.pre_send_hooks.hook import OUTCOMES, HookConfig, HookScope, PreSendHook
 from wukong.pre_send_hooks.messages import HookFailed, HookRequest
 from wukong.util.clock import Clock
@@ -59,6 +62,8 @@ class PreSendHooks:
         """In the order in which they run. Empty in a worker, so only `scopes` tells whether a node has hooks."""
         self.scopes: list[HookScope] = []
         """Of each hook."""
+        self.node: Node | None = None
+        """Has the rows of files. It is set once it exists, in the process that runs the hooks."""
         self.on_change: list[Callable[[], object]] = []
         self._configs: Mapping[str, HookConfig] = {}
         self.records: deque[HookRecord] = deque(maxlen=RECORDS_LIMIT_COUNT)
@@ -99,13 +104,17 @@ class PreSendHooks:
         """Run the hooks in order on a new or edited message before it is stored, and return their decision.
 
         Each gets the changes of the previous ones. A refusal ends the run, unless a later plugin may lift it. Raises
-        HookFailed if a hook failed that must approve each message.
+        HookFailed if a hook failed that must approve each message, or the cluster cannot say which files it has.
         """
         payload: bytes | None = None
         reason = message_id = 0
         for hook in [hook for hook in self.hooks if hook.scope.includes(request)]:
             if reason and not hook.can_lift_refusals:
                 break
+            # For each hook, because the previous one may have changed the payload.
+            if self.node is not None and FILE_MARKER in request.payload:
+                files = await find_new_files(self.node, request)
+                request = msgspec.structs.replace(request, files=files or msgspec.UNSET)
             started_at = self._clock.monotonic()
             outcome = await hook.call(request)
             took_ms = round((self._clock.monotonic() - started_at) * 1000)
@@ -135,7 +144,7 @@ class PreSendHooks:
                 break
             if result.payload is not None:
                 payload = result.payload
-                request = msgspec.structs.replace(request, payload=payload)
+                request = msgspec.structs.replace(request, payload=payload, files=msgspec.UNSET)
             request = msgspec.structs.replace(request, reason=reason)
         return Decision(payload, reason, message_id) if reason else Decision(payload)
 

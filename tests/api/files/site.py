@@ -80,9 +80,9 @@ class Site:
         response = await self.request("GET", url)
         return await response.read() if response.status == 200 else response.status
 
-    async def edit(self, message_id: str, version: int, *urls: str) -> None:
+    async def edit(self, message_id: str, version: int, *urls: str, uid: str = "a") -> None:
         fields = {"version": str(version), "epoch": "0", "request_id": f"edit-{version}", "payload": payload_of(*urls)}
-        await self.user().in_group("edit", message_id=message_id, **fields)
+        await self.user(uid).in_group("edit", message_id=message_id, **fields)
 
     async def recall(self, message_id: str, uid: str = "a") -> None:
         await self.user(uid).in_group("recall", message_id=message_id)

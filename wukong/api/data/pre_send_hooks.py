@@ -61,6 +61,7 @@ async def run_hooks_for_edit(
         sync_once=0,
         payload=payload,
         edited=True,
+        edited_seq=message.message_seq,
         channel=channel,
         is_user_change=not is_system(state, message.from_uid),
     )

@@ -9,12 +9,17 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from wukong.channel.messages.files.ids import FILE_MARKER, named_files
-from wukong.channel.messages.files.rows import FileState, change_bound, read_file, uploader_digest, write_file
+from wukong.channel.messages.files.rows import FileRow, FileState, change_bound, read_file, uploader_digest, write_file
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.state import State
+
+
+def is_upload_for(row: FileRow, part: bytes, uid: str) -> bool:
+    """Whether a file was uploaded for this chat and sender."""
+    return row.part == part and row.uploader == uploader_digest(uid)
 
 
 def bind_files(state: State, part: bytes, message: Message, *, is_restored: bool = False) -> None:
@@ -26,7 +31,7 @@ def bind_files(state: State, part: bytes, message: Message, *, is_restored: bool
     returning = (FileState.RELEASED, FileState.ERASED) if is_restored else (FileState.RELEASED,)
     for file_id in named_files(message.payload, state.settings.format):
         row = read_file(state, file_id)
-        if row is None or row.part != part or row.uploader != uploader_digest(message.from_uid):
+        if row is None or not is_upload_for(row, part, message.from_uid):
             continue
         if row.state is FileState.UNSENT or (row.state in returning and row.seq == seq):
             write_file(state, file_id, row, replace(row, state=FileState.LIVE, since_ms=state.now_ms, seq=seq))
