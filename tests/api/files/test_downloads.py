@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from urllib.parse import quote, unquote
+from urllib.parse import quote, unquote, urlencode
 
 import pytest
 
@@ -188,3 +188,22 @@ async def test_a_report_of_a_forwarded_link_opens_no_recalled_file(site):
     await site.recall(message_id)
     assert await read_by_routes(site, url) == {"export"}
     assert await site.download(url) == 404
+
+
+@pytest.mark.parametrize("is_edited_away", [False, True])
+async def test_a_moderator_sees_a_reported_forward_as_long_as_the_members_do(site, is_edited_away):
+    url, original_id = await site.send_file()
+    other_url, _ = await site.send_file()
+    forward_id = await site.send(url, uid="b")
+
+    async def status_of(url, seq=3):
+        query = urlencode({"file": url, **GROUP, "message_seq": seq})
+        return (await site.api.request("GET", f"/file/reported?{query}", None, {})).status
+
+    assert await status_of(url) == 404
+    await site.user().in_group("report", message_id=forward_id)
+    if is_edited_away:
+        await site.edit(forward_id, 0, uid="b")
+    assert [await status_of(url), await status_of(other_url), await status_of(url, seq=2)] == [200, 404, 404]
+    await site.recall(original_id)
+    assert await status_of(url) == 404

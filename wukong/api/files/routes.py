@@ -5,22 +5,31 @@ from typing import Annotated, Final
 import msgspec
 from aiohttp import web
 
-from wukong.api.data.channel_names import channel_for_user, check_channel_type
+from wukong.api.data.channel_names import channel_for_user, check_channel_type, parse_operator_channel
 from wukong.api.data.slots import check_new_id
 from wukong.api.files.downloads import send_file
 from wukong.api.files.files import Files, parse_file_id
 from wukong.api.files.media import BYTES_TYPE
 from wukong.api.files.uploads import UploadTarget, check_new_file, reserve_file
-from wukong.api.http.fields import CHANNEL_TYPE
+from wukong.api.http.body import Uint8, Uint64
+from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
 from wukong.api.http.request import CHANNEL_ID_MISSING, refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, Refusal, get, post
+from wukong.channel.messages.deletion.report_copies import copy_prefix
 from wukong.channel.messages.files.ids import slot_of_file
 from wukong.channel.messages.files.rows import FileRow, FileState
+from wukong.channel.messages.messages import undeleted_message
+from wukong.channel.schema.field_types import MAX_I63
 from wukong.channel.schema.ids import has_reserved_characters
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.state import State, scan_page
 from wukong.channel.users.report_rows import is_reported
+from wukong.constants import GROUP
 
 FILE: Final = "The file's address, or the id in it"
 BYTES_ANSWER: Final = {"answers": (bytes,), "content_type": BYTES_TYPE, "other": dict.fromkeys((403, 404), Refusal)}
+_SEARCHED_COPIES_COUNT: Final = 256
+"""A message has a copy for each of its versions that was reported."""
 
 
 class UploadBody(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
@@ -34,6 +43,12 @@ class UploadBody(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 class FileQuery(msgspec.Struct):
     file: Annotated[str, FILE]
+
+
+class ReportedFileQuery(FileQuery):
+    channel_id: Annotated[str, f"The reported message, if it only forwards or quotes the file. {STORED_ID}"] = ""
+    channel_type: Annotated[Uint8, "2 if absent"] = GROUP
+    message_seq: Annotated[Uint64, "With channel_id: the seq of that message"] = 0
 
 
 class FileRoutes:
@@ -66,12 +81,30 @@ class FileRoutes:
         return await send_file(self._files, request, parse_file_id(query.file), lambda row: row.state in states)
 
     @get("/file/reported", for_operators=True, for_moderators=True, in_console=True, **BYTES_ANSWER)
-    async def reported(self, query: FileQuery, request: web.Request) -> web.StreamResponse:
-        """The bytes of a file whose message has an open report, also after a recall or an edit."""
-        file_id = parse_file_id(query.file)
+    async def reported(self, query: ReportedFileQuery, request: web.Request) -> web.StreamResponse:
+        """The bytes of a file that a message with an open report has, also after a recall or an edit.
+
+        A file that the message only links to is served as long as members can download it."""
+        file_id, slots = parse_file_id(query.file), self._files.slots
+        is_linked = False
+        if query.channel_id:
+            channel = parse_operator_channel(query.channel_id, query.channel_type)
+            is_linked = _is_in_report(await slots.read(channel.id), channel_part(channel), query.message_seq, file_id)
 
         def may_read(row: FileRow) -> bool:
-            state = self._files.slots.local_slot_state(slot_of_file(file_id))
+            if is_linked and row.state is FileState.LIVE:
+                return True
+            state = slots.local_slot_state(slot_of_file(file_id))
             return row.state in (FileState.LIVE, FileState.RELEASED) and is_reported(state, row.part, row.seq)
 
         return await send_file(self._files, request, file_id, may_read)
+
+
+def _is_in_report(state: State, part: bytes, seq: int, file_id: str) -> bool:
+    """Whether a message has an open report, and names a file now or did so when it was reported."""
+    if not 0 < seq <= MAX_I63 or not is_reported(state, part, seq):
+        return False
+    copies, _ = scan_page(state, copy_prefix(part, seq), b"", _SEARCHED_COPIES_COUNT)
+    message = undeleted_message(state, part, seq)
+    contents = [copy for _, copy in copies] + ([] if message is None else [message.payload])
+    return any(file_id.encode() in content for content in contents)

@@ -51,7 +51,7 @@ function withQuery(path, query = {}) {
 
 export const get = (path, query) => call("GET", withQuery(path, query));
 /** URL of a reported message's file. It has only the id, so the browser never loads an address that a user wrote. */
-export const reportedFileUrl = (id) => `..${withQuery("/file/reported", { file: id })}`;
+export const reportedFileUrl = (id, messageKey) => `..${withQuery("/file/reported", { file: id, ...messageKey })}`;
 export const post = (path, body = {}) => call("POST", path, body);
 
 /** URL of a console page; query: what the page shows. */

@@ -77,8 +77,8 @@ export function readContent(base64) {
 
 /** The server's own files that a payload names in any field: [{id, isImage}]. isImage: apps show it as the message's picture. */
 export function findOwnFiles(base64, { file }) {
-  const ids = new Set(atob(base64 || "").match(FILE_ID)?.slice(0, FILE_IDS_PER_MESSAGE));
-  return [...ids].map((id) => ({ id, isImage: Boolean(file?.isImage && file.url.includes(id)) }));
+  const ids = new Set(atob(base64 || "").match(FILE_ID));
+  return [...ids].slice(0, FILE_IDS_PER_MESSAGE).map((id) => ({ id, isImage: Boolean(file?.isImage && file.url.includes(id)) }));
 }
 
 /** The address as a URL if the console may open it: an absolute one of the web, and none of the console's own. */

@@ -50,15 +50,16 @@ function Attachment({ file: { isImage, name, url, size }, limit }) {
 }
 
 /** A file that the server keeps for the report. A picture loads only on request: it may be shocking, or very large. */
-function OwnFile({ file: { id, isImage }, label }) {
+function OwnFile({ file: { id, isImage }, report, label }) {
+  const url = reportedFileUrl(id, messageKey(report));
   const [state, setState] = useState("hidden");
   return html`<div class="attachment">
     <div class="byline">
       ${isImage && html`<button class="small" onClick=${() => setState(state === "shown" ? "hidden" : "shown")}>${state === "shown" ? t("Hide picture") : t("Show picture")}</button>`}
-      <a href="${reportedFileUrl(id)}&download" download>${label}</a>
+      <a href="${url}&download" download>${label}</a>
     </div>
-    ${state === "shown" && html`<img src=${reportedFileUrl(id)} alt=${t("The reported picture")} onError=${() => setState("failed")} />`}
-    ${state === "failed" && html`<small role="status">${t("It cannot be shown: it is deleted, belongs to another message or is no picture, or the store is down.")}</small>`}
+    ${state === "shown" && html`<img src=${url} alt=${t("The reported picture")} onError=${() => setState("failed")} />`}
+    ${state === "failed" && html`<small role="status">${t("It cannot be shown: it is deleted or is no picture, or the file store is down.")}</small>`}
   </div>`;
 }
 
@@ -70,16 +71,16 @@ const Parts = ({ content: { text, file, quote, other, binaryBytes }, limit }) =>
   ${other && html`<${Words} text=${other} limit=${limit} kind="aside" />`}`;
 
 /** Both parts of a streamed message, because apps may show either. They are equal in a bot's complete answer.
- * hasFiles: the message has an open report, without which the server hands out none of its files. */
-function Bubble({ message: { payload, stream_data, revoke, revoker }, limit, isReported, hasFiles }) {
+ * report: the message's open report, without which the server hands out none of its files. */
+function Bubble({ message: { payload, stream_data, revoke, revoker }, limit, isReported, report }) {
   const contents = useMemo(() => {
     const [streamed, own] = [stream_data, payload].map(readContent);
     return streamed.text === own.text ? [own] : [streamed, own];
   }, [payload, stream_data]);
-  const files = useMemo(() => (hasFiles && !revoke ? findOwnFiles(payload, contents.at(-1)) : []), [contents, hasFiles, revoke]);
+  const files = useMemo(() => (report && !revoke ? findOwnFiles(payload, contents.at(-1)) : []), [contents, report, revoke]);
   return html`<div class=${isReported ? "bubble reported" : "bubble"}>
     ${revoke ? html`<p class="muted">${revoker ? t("(recalled)") : t("(erased)")}</p>` : contents.map((content) => html`<${Parts} content=${content} limit=${limit} />`)}
-    ${files.map((file, at) => html`<${OwnFile} key=${file.id} file=${file} label=${files.length > 1 ? t("Download file {n}", { n: at + 1 }) : t("Download")} />`)}
+    ${files.map((file, at) => html`<${OwnFile} key=${file.id} file=${file} report=${report} label=${files.length > 1 ? t("Download file {n}", { n: at + 1 }) : t("Download")} />`)}
   </div>`;
 }
 
@@ -98,11 +99,11 @@ function Reported({ row }) {
     <${Byline} message=${row}><${Badge} tone="bad">${t("reported")}<//><//>
     ${versions.map((version) => html`
       ${versions.length > 1 && html`<small>${t("As reported by {uids}", { uids: version.uids.join(", ") })}</small>`}
-      <${Bubble} message=${version} limit=${REPORTED_CHARS} isReported hasFiles />
+      <${Bubble} message=${version} limit=${REPORTED_CHARS} isReported report=${row} />
       ${version.is_excerpt && html`<small>${t("An excerpt: the message had more than 4 KiB.")}</small>`}`)}
     ${!isShown && html`
       ${versions.length > 0 && html`<small>${t("The message now")}</small>`}
-      <${Bubble} message=${row} limit=${versions.length ? BRIEF_CHARS : REPORTED_CHARS} isReported=${!versions.length} hasFiles />`}
+      <${Bubble} message=${row} limit=${versions.length ? BRIEF_CHARS : REPORTED_CHARS} isReported=${!versions.length} report=${row} />`}
     ${row.version && html`<div class="byline"><${LastChange} row=${row} /></div>`}
     ${!viewer.isModerator && html`<${Summary} row=${row} />`}
   </li>`;
