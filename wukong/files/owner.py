@@ -20,6 +20,8 @@ class Owner(msgspec.Struct, frozen=True):
     """A restored cluster wants the store. An owner that still runs clears this, and so keeps it."""
     move_id: str = ""
     """The same in both stores of a move, so that a repeated `wukong files move` completes only its own pair."""
+    awaits_nodes: bool = False
+    """After a move, the new store takes no uploads until all nodes use it."""
 
 
 async def read_owner(store: FileStore) -> Owner | None:

@@ -91,7 +91,7 @@ def test_delete_needs_confirmation_and_can_be_repeated(site: Site, on_site: RunW
 def test_adopt_says_what_follows_and_takes_only_what_it_may(site: Site, on_site: RunWukong) -> None:
     assert "already owns" in on_site("files", "adopt").stdout
     change_owner(site, state="moving")
-    assert "gives up the move" in on_site("files", "adopt", text="n\n").stderr
+    assert "ends the move" in on_site("files", "adopt", text="n\n").stderr
     assert on_site("files", "status").exit_code == 1
     assert "now owns" in on_site("files", "adopt", text="y\n").stdout
 
@@ -145,3 +145,11 @@ def test_a_user_sends_a_file_or_learns_why_not(wukong: RunWukong, tmp_path: Path
         assert cause in wukong("files", "status", *api).output
     finally:
         server.kill()
+
+
+def test_uploaders_shows_a_uid_as_text(site: Site, on_site: RunWukong) -> None:
+    assert "no user has uploaded" in on_site("files", "uploaders").stdout
+    body = {"channel_id": "ben", "channel_type": 1, "size": 3 << 20}
+    call = {"uid": "[red]ann", "grants": ["upload"], "call": "upload", "body": body}
+    site.call(lambda admin: admin.ask_object("POST", "/user/call", body=call))
+    assert on_site("files", "uploaders").stdout.split() == ["USER", "UPLOADED", "[red]ann", "3.0", "MiB"]

@@ -149,10 +149,10 @@ def test_ctrl_c_ends_the_pause_and_a_second_run_repairs_what_the_first_has_left(
 def test_a_move_that_was_given_up_meanwhile_stops(site, run_move, target, monkeypatch) -> None:
     compare = move.Move._compare_with_cluster
 
-    async def adopt_and_compare(self):
+    async def adopt_and_compare(self, damaged_ids):
         async with LocalAdminClient(site.http_url) as admin:
             await admin.change("/file/adopt", {})
-        return await compare(self)
+        return await compare(self, damaged_ids)
 
     monkeypatch.setattr(move.Move, "_compare_with_cluster", adopt_and_compare)
     assert "has changed" in run_move().stderr
@@ -180,9 +180,9 @@ def test_a_copy_with_other_bytes_is_repeated_and_never_accepted(
 def test_a_file_that_the_target_loses_stops_the_move(site, run_move, target, monkeypatch) -> None:
     file_id, compare = id_of(site.send(b"file")), move.Move._compare_with_cluster
 
-    async def lose_and_compare(self):
+    async def lose_and_compare(self, damaged_ids):
         next(target.rglob(file_id)).unlink()
-        return await compare(self)
+        return await compare(self, damaged_ids)
 
     monkeypatch.setattr(move.Move, "_compare_with_cluster", lose_and_compare)
     assert ("has lost a file" in run_move().stderr, state_of(site.store)) == (True, "active")
@@ -192,6 +192,24 @@ def test_a_file_that_was_already_missing_is_reported_but_stops_nothing(site, run
     site.path_of(site.send(b"lost")).unlink()
     result = run_move()
     assert (result.exit_code, "already lacked 1 file" in result.stdout, state_of(target)) == (1, True, "active")
+
+
+def test_a_damaged_file_is_reported_unless_it_is_repaired_or_deleted_meanwhile(
+    site, run_move, target, monkeypatch
+) -> None:
+    _, damaged, repaired, deleted = (site.send(b"right") for _ in range(4))
+    for url in (damaged, repaired, deleted):
+        site.path_of(url).write_bytes(b"wrong")
+
+    async def change() -> None:
+        site.path_of(repaired).write_bytes(b"right")
+        async with LocalAdminClient(site.http_url) as admin:
+            await admin.delete_file(deleted)
+
+    around_write(monkeypatch, "moving", before=change)
+    result = run_move()
+    assert (result.exit_code, "had 1 damaged file" in result.stdout, state_of(target)) == (1, True, "active")
+    assert contents_of(target) == contents_of(site.store)
 
 
 @pytest.mark.parametrize("difference", [{"installation": "other"}, {"epoch": 7}])

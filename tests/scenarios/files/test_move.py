@@ -71,6 +71,8 @@ async def move(traffic: Traffic, store: dict[str, Any], stored_names: Callable[[
     assert not traffic.deleted & {name.rpartition("/")[2] for name in await asyncio.to_thread(stored_names)}
 
     await asyncio.to_thread(cluster.restart_one_after_the_other)
+    async with traffic.flowing():
+        pass  # uploads have resumed
     assert (await wukong("files", "check", *api))["checked"] >= len(traffic.sent)
     base = cluster[2].settings["wukong"]["files"]["url"]
     for file_id, data in traffic.sent.items():

@@ -29,11 +29,12 @@ ProblemName = Literal[
 
 
 class StoreProblem(NamedTuple):
-    """Why uploads fail. All but `full` also stop deletions."""
+    """Why uploads fail."""
 
     name: ProblemName
     text: str
     """For operators: the cause, and what to do."""
+    allows_deletions: bool = False
 
 
 def judge_owner(owner: Owner | None, place: str, installation: str, epoch: int) -> StoreProblem | None:
@@ -76,7 +77,12 @@ class Ownership:
 
     @property
     def may_delete(self) -> bool:
-        return self.problem is None or self.problem.name == "full"
+        return self.problem is None or self.problem.allows_deletions
+
+    @property
+    def awaits_nodes(self) -> bool:
+        """Whether this is the new store of a move, which other nodes may not use yet."""
+        return self.problem is not None and self.problem.name == "moving" and self.problem.allows_deletions
 
     async def run(self) -> None:
         """Check the store at intervals, until cancelled."""
@@ -110,7 +116,7 @@ class Ownership:
 
     async def require_owner(self) -> None:
         """Raise StoreError unless this cluster may delete in the store at this moment."""
-        if (problem := await self.check()) is not None and problem.name != "full":
+        if (problem := await self.check()) is not None and not problem.allows_deletions:
             raise StoreError(problem.text)
 
     async def _find_problem(self) -> StoreProblem | None:
@@ -124,9 +130,15 @@ class Ownership:
         if owner is None and not was_claimed and (claim := self._claim()) is not None:
             advice = "if that node is gone for good, run `wukong files adopt --force`"
             return StoreProblem("unclaimed", f"node {claim.node} is about to claim the store; {advice}")
-        if (problem := self._judge(owner)) is None and not await self.store.has_room():
-            return StoreProblem("full", f"the disk of {self.store.location} is nearly full; make room there")
-        return problem
+        if (problem := self._judge(owner)) is not None:
+            return problem
+        if owner is not None and owner.awaits_nodes:
+            text = f"the files have moved to {self.store.location}; restart every node with it, and uploads resume"
+            return StoreProblem("moving", text, allows_deletions=True)
+        if not await self.store.has_room():
+            text = f"the disk of {self.store.location} is nearly full; make room there"
+            return StoreProblem("full", text, allows_deletions=True)
+        return None
 
     def _judge(self, owner: Owner | None) -> StoreProblem | None:
         state = self._slots.local_slot_state(0)
@@ -177,6 +189,7 @@ class Ownership:
         await self.check()
         owner, own = await read_owner(self.store), self._as_owner(self.identity)
         if (problem := self._judge(owner)) is None:
+            await self.stop_awaiting_nodes()
             return
         if problem.name == "foreign" or (not is_forced and (owner is None or owner.state in ("moved", "filling"))):
             raise RequestRefused(problem.text, status=409)
@@ -185,6 +198,12 @@ class Ownership:
         if owner is not None and owner.epoch != own.epoch:
             await self._contest(owner)
         await self._take(self.identity)
+        await self.check()
+
+    async def stop_awaiting_nodes(self) -> None:
+        """Let uploads resume after a move. Raises StoreError."""
+        if (owner := await read_owner(self.store)) is not None and owner.awaits_nodes and self._judge(owner) is None:
+            await write_owner(self.store, replace(owner, awaits_nodes=False))
         await self.check()
 
     async def _contest(self, owner: Owner) -> None:

@@ -11,6 +11,7 @@ from wukong.cli.common.output import EXIT_REFUSED, Result, confirm, format_count
 from wukong.cli.common.progress import progress
 from wukong.cli.files.check import check
 from wukong.cli.files.server import FILES_OFF, OWNED, read_status, require_files
+from wukong.cli.files.uploaders import uploaders
 from wukong.errors import WukongError
 from wukong.util.printable import printable
 
@@ -31,14 +32,14 @@ _AFTER_ADOPTION: Final = {
         "this cluster will delete files there by its own messages, and the cluster that owns the store will lose it. "
         "Never do this in a rehearsal"
     ),
-    "moving": "this gives up the move, and uploads and deletions resume in this store. Wipe the other one afterwards",
+    "moving": "this ends the move: uploads and deletions resume in this store. No node may use the other one: wipe it",
     "moved": "files that were uploaded to the new store will be missing. No node may use that store again: wipe it",
     "no_owner": "this gives up the cluster's former store: each file that is not in this one stays missing",
 }
 _AFTER_MOVE: Final = """\
 Next:
-1. Restart the nodes one by one with the new wukong.files. Each refuses uploads and deletes no files until then.
-2. Run `wukong files check`.
+1. Restart the nodes one by one with the new wukong.files. Uploads resume after the last one.
+2. Run `wukong files check --verify`.
 3. Wipe {source}. No erasure reaches it any more."""
 
 
@@ -68,6 +69,7 @@ async def status(admin: FailoverClient) -> Result:
 
 
 app.command()(check)
+app.command()(uploaders)
 
 
 @app.command()
@@ -150,13 +152,13 @@ async def move(
     """Move all files to another directory or bucket, while the cluster runs.
 
     It copies and verifies the files, pauses uploads and deletions, copies the rest, and hands the cluster's ownership
-    to the new store, which must be empty. Uploads resume as you restart the nodes with the new configuration. Nothing
-    is deleted in the old store. If it is interrupted, run it again.
+    to the new store, which must be empty. Uploads resume once you have restarted all nodes with the new
+    configuration. Nothing is deleted in the old store. If it is interrupted, run it again.
 
     Run it on a machine that has the directory, as the server's user. WK_ variables apply to both
     configurations, so name the new store in the file. Leave out --config for a server without a file.
 
-    Exit status 1 if the move is incomplete, or if the old store already lacked files.
+    Exit status 1 if the move is incomplete, or if the old store already lacked files or had damaged ones.
 
     Example: wukong files move --config wk.yaml --to wk-new.yaml
     """
@@ -179,8 +181,11 @@ async def move(
         lines = [f"the files have already been moved to {new}"]
     if outcome.missing:
         lines.append(f"the old store already lacked {format_count(outcome.missing, 'file')}; the check lists them")
+    if outcome.damaged:
+        damaged = format_count(outcome.damaged, "damaged file")
+        lines.append(f"the old store had {damaged}, copied unchanged; step 2 repairs them if you add --repair BACKUPS")
     lines.append(_AFTER_MOVE.format(source=old))
     if "://" in target.location:
         lines.append("Backups don't cover a bucket: protect it by other means.")
     value = {"from": source.location, "to": target.location, **outcome._asdict()}
-    return Result(value, "\n".join(lines), EXIT_REFUSED if outcome.missing else 0)
+    return Result(value, "\n".join(lines), EXIT_REFUSED if outcome.missing or outcome.damaged else 0)

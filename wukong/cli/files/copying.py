@@ -7,6 +7,7 @@ from contextlib import aclosing, suppress
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
+from wukong.cli.files.server import ListedFile
 from wukong.files.store import FileMissing, FileStore, StoredFile, StoreError
 from wukong.util.tasks import run_in_parallel
 
@@ -53,53 +54,73 @@ async def pair_up(wanted: AsyncIterator[StoredFile], found: AsyncIterator[Stored
 class Mirror:
     """Copies files, reads each copy back, and deletes from the target what the source lacks. It only reads the source.
 
-    check_target: raises if the target may no longer be changed."""
+    check_target: raises if the target may no longer be changed. list_uploads: the cluster's files, sorted by id."""
 
-    def __init__(self, source: FileStore, target: FileStore, check_target: Callable[[], Awaitable[None]]) -> None:
-        self._source, self._target, self._check_target = source, target, check_target
+    def __init__(
+        self,
+        source: FileStore,
+        target: FileStore,
+        check_target: Callable[[], Awaitable[None]],
+        list_uploads: Callable[[], AsyncIterator[ListedFile]],
+    ) -> None:
+        self._source, self._target, self._check_target, self._list_uploads = source, target, check_target, list_uploads
+        self.damaged_ids: set[str] = set()
+        """Files whose bytes in the source differ from the checksum of their upload."""
         self._is_verified = False
-        """Whether this object has compared the content of all that the target has. Files never change."""
+        """Whether this object has compared the content of all that the target has. Only damaged files change."""
 
     async def update(self, add_done: Callable[[int], None]) -> None:
         """Go through both stores once. Raises StoreError."""
-        batch: list[Pair] = []
+        batch: dict[Pair, str] = {}
+        uploads = self._list_uploads()
+        upload = await anext(uploads, None)
         async for pair in pair_up(stored_files(self._source), stored_files(self._target)):
-            if self._is_verified and pair.wanted_bytes == pair.found_bytes:
+            if self._is_verified and pair.wanted_bytes == pair.found_bytes and pair.id not in self.damaged_ids:
                 add_done(1)
                 continue
-            batch.append(pair)
+            while upload is not None and upload.id < pair.id:
+                upload = await anext(uploads, None)
+            batch[pair] = upload.digest if upload is not None and upload.id == pair.id else ""
             if len(batch) == PAGE_COUNT:
                 await self._update_batch(batch, add_done)
-                batch = []
+                batch = {}
         await self._update_batch(batch, add_done)
         self._is_verified = True
 
-    async def _update_batch(self, pairs: list[Pair], add_done: Callable[[int], None]) -> None:
+    async def _update_batch(self, upload_digests: dict[Pair, str], add_done: Callable[[int], None]) -> None:
         async def update(pair: Pair) -> None:
-            await _repeat(partial(self._update_file, pair))
+            digest = await _repeat(partial(self._update_file, pair))
+            if digest and upload_digests[pair] not in ("", digest.hex()):
+                self.damaged_ids.add(pair.id)
+            else:
+                self.damaged_ids.discard(pair.id)
             add_done(pair.wanted_bytes is not None)
 
         await self._check_target()
-        await run_in_parallel(update, pairs, _PARALLEL_COUNT)
+        await run_in_parallel(update, upload_digests, _PARALLEL_COUNT)
 
-    async def _update_file(self, pair: Pair) -> None:
+    async def _update_file(self, pair: Pair) -> bytes | None:
+        """Returns the file's digest; None if the source lacks it."""
         if pair.wanted_bytes is not None:
             with suppress(FileMissing):
-                await self._copy(pair.id, pair.wanted_bytes, may_exist=pair.found_bytes == pair.wanted_bytes)
-                return
+                return await self._copy(pair.id, pair.wanted_bytes, may_exist=pair.found_bytes == pair.wanted_bytes)
         # The source has deleted the file, and an erased one must not survive in the target.
         await self._check_target()
         await self._target.delete(pair.id)
+        return None
 
-    async def _copy(self, file_id: str, size_bytes: int, *, may_exist: bool) -> None:
-        """Raises FileMissing if the source no longer has the file."""
-        if may_exist and await _digest(self._source, file_id, size_bytes) == await self._copied(file_id, size_bytes):
-            return
+    async def _copy(self, file_id: str, size_bytes: int, *, may_exist: bool) -> bytes:
+        """Returns the file's digest. Raises FileMissing if the source no longer has the file."""
+        if may_exist:
+            known = await _digest(self._source, file_id, size_bytes)
+            if known == await self._copied(file_id, size_bytes):
+                return known
         digest = hashlib.sha256()
         async with aclosing(_read(self._source, file_id, size_bytes, digest.update)) as pieces:
             await self._target.put(file_id, size_bytes, pieces)
         if await self._copied(file_id, size_bytes) != digest.digest():
             raise StoreError(f"{self._target.location} returns other bytes than were written; check that store")
+        return digest.digest()
 
     async def _copied(self, file_id: str, size_bytes: int) -> bytes | None:
         """The digest of a file in the target; None if it is not there."""

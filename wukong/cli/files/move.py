@@ -6,13 +6,13 @@ The owners are written in this order. At no step are both stores active, and a s
     active   filling   the files are copied and verified
     moving   filling   nodes confirm no upload or deletion; the rest is copied
     moved    filling   the target is complete
-    moved    active
+    moved    active    it awaits the nodes, which end that once all of them use it (api/files/move_end.py)
 """
 
 import asyncio
 import secrets
 import shutil
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import suppress
 from functools import partial
 from typing import Final, NamedTuple
@@ -39,6 +39,8 @@ class Outcome(NamedTuple):
     size_bytes: int = 0
     missing: int = 0
     """Files of the cluster that the source lacked too."""
+    damaged: int = 0
+    """Files of the cluster that had other bytes in the source than were uploaded. They are copied as they are."""
     was_complete: bool = False
     """An earlier run has done everything."""
 
@@ -51,7 +53,7 @@ class Move:
 
     async def run(self, confirm: Callable[[], None]) -> Outcome:
         """Move the files. confirm: called before the first change. Raises WukongError."""
-        source, target = await self._read_source_owner(), await _read_uncontested(self._target)
+        source, target = await self._read_source_owner(), await _read_unmarked(self._target)
         if source.state == "moved":
             return await self._complete(source, target)
         await self._require_free_target(source, target)
@@ -69,7 +71,7 @@ class Move:
             outcome = await self._copy_and_pause(active, moving, filling)
             await _change_owner(self._source, moving, moved := replace(moving, state="moved"))
             await _require_owner(self._source, moved)
-            await _change_owner(self._target, filling, replace(filling, state="active"))
+            await _change_owner(self._target, filling, replace(filling, state="active", awaits_nodes=True))
         except BaseException:
             await self._end_pause(moving, active)
             raise
@@ -77,7 +79,7 @@ class Move:
 
     async def _read_source_owner(self) -> Owner:
         """Raises WukongError unless the cluster owns the source, so that a rehearsal cannot pause the real store."""
-        owner, status = await _read_uncontested(self._source), self._status
+        owner, status = await _read_unmarked(self._source), self._status
         problem = judge_owner(owner, self._source.location, status.installation, int(status.epoch))
         if owner is None or (problem is not None and problem.name not in ("moving", "moved")):
             raise WukongError(
@@ -108,7 +110,8 @@ class Move:
             # A killed run leaves parts of files, which may have been erased since.
             with suppress(FileNotFoundError):
                 await asyncio.to_thread(shutil.rmtree, self._target.path / INCOMING_FOLDER)
-        mirror = Mirror(self._source, self._target, partial(_require_owner, self._target, filling))
+        check_target = partial(_require_owner, self._target, filling)
+        mirror = Mirror(self._source, self._target, check_target, partial(list_files, self._admin))
         with counting_files("copying and verifying", self._status.files_count) as add:
             await mirror.update(add)
         await _change_owner(self._source, active, moving)
@@ -119,9 +122,9 @@ class Move:
             )
         with counting_files("uploads are paused; copying the rest", self._status.files_count) as add:
             await mirror.update(add)
-        return await self._compare_with_cluster()
+        return await self._compare_with_cluster(mirror.damaged_ids)
 
-    async def _compare_with_cluster(self) -> Outcome:
+    async def _compare_with_cluster(self, damaged_ids: Collection[str] = ()) -> Outcome:
         """Count the target's files. Raises WukongError if it lacks one that the cluster needs and the source has."""
 
         async def needed_files() -> AsyncIterator[StoredFile]:
@@ -129,7 +132,7 @@ class Move:
                 if file.state in _COMPLETE_STATES:
                     yield StoredFile(file.id, file.size)
 
-        files_count = size_bytes = missing_count = 0
+        files_count = size_bytes = missing_count = damaged_count = 0
         with counting_files("comparing with the cluster's files", self._status.files_count) as add:
             async for pair in pair_up(needed_files(), stored_files(self._target)):
                 files_count += pair.found_bytes is not None
@@ -141,8 +144,10 @@ class Move:
                             "one is marked as moved, `wukong files adopt --force` makes it usable again"
                         )
                     missing_count += 1
+                elif pair.wanted_bytes is not None and pair.id in damaged_ids:
+                    damaged_count += 1
                 add(1)
-        return Outcome(files_count, size_bytes, missing_count)
+        return Outcome(files_count, size_bytes, missing_count, damaged_count)
 
     async def _complete(self, source: Owner, target: Owner | None) -> Outcome:
         """Continue after a run that has marked the source as moved."""
@@ -155,14 +160,14 @@ class Move:
             )
         outcome = await self._compare_with_cluster()
         await _require_owner(self._source, source)
-        await _change_owner(self._target, filling, replace(filling, state="active"))
+        await _change_owner(self._target, filling, replace(filling, state="active", awaits_nodes=True))
         return outcome
 
     async def _end_pause(self, moving: Owner, active: Owner) -> None:
         """After a failure or Ctrl-C, let the cluster go on with the source, and say where the move stands."""
         state = "unknown"
         with suppress(StoreError):
-            if (owner := await _read_uncontested(self._source)) == moving:
+            if (owner := await _read_unmarked(self._source)) == moving:
                 await write_owner(self._source, owner := active)
             state = state if owner is None else owner.state
         if state == "active":
@@ -174,14 +179,14 @@ class Move:
             warn("the move is incomplete, and uploads may be paused; run the command again")
 
 
-async def _read_uncontested(store: FileStore) -> Owner | None:
-    """A store's owner without the mark that a rehearsed restore may set at any time."""
+async def _read_unmarked(store: FileStore) -> Owner | None:
+    """A store's owner without the marks that a rehearsed restore or a node may change at any time."""
     owner = await read_owner(store)
-    return owner and replace(owner, is_contested=False)
+    return owner and replace(owner, is_contested=False, awaits_nodes=False)
 
 
 async def _require_owner(store: FileStore, expected: Owner) -> None:
-    if await _read_uncontested(store) != expected:
+    if await _read_unmarked(store) != expected:
         raise WukongError(f"the owner of {store.location} has changed, as by `wukong files adopt` or another move")
 
 

@@ -43,6 +43,8 @@ class ListedFile(msgspec.Struct):
     channel_type: int
     message_seq: int
     size: int
+    digest: str = ""
+    """The SHA-256 of its upload, in hex; empty if it has none."""
 
 
 class _ListPage(msgspec.Struct):
