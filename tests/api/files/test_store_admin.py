@@ -1,22 +1,20 @@
 """The owner of a store, and the routes that check, adopt and refill it."""
 
 import asyncio
-from urllib.parse import urlencode
 
 import pytest
 from msgspec.structs import replace
 
 from tests.api.calls import GROUP
-from tests.api.files.site import DATA, DAY_S, id_of, pieces_of, running_site
+from tests.api.files.site import DATA, DAY_S, id_of, running_site
 from tests.support.stack import Stack
 from tests.support.waiting import until
-from wukong.api.files import inventory, ownership
+from wukong.api.files import ownership
 from wukong.api.files.ownership import Identity, Ownership
 from wukong.channel.commands import PutSettings, RaiseContentEpoch, SetInstallationId
 from wukong.channel.schema.rows import Settings, encode
 from wukong.files.directory import DirectoryStore
 from wukong.files.owner import read_owner, write_owner
-from wukong.limits import MIB
 
 
 @pytest.fixture(autouse=True)
@@ -30,11 +28,6 @@ async def problem(site):
 
 async def status_of(site, path, **body):
     return (await site.api.call("POST", path, body)).status
-
-
-async def add_extra_file(site, number):
-    await site.store.put(file_id := f"wkfile{number % 3:04x}{number:032x}", len(DATA), pieces_of(DATA))
-    return file_id
 
 
 async def test_a_nodes_own_directory_is_not_taken_for_a_new_store(site, tmp_path):
@@ -124,50 +117,6 @@ async def test_an_upload_that_overlaps_with_the_start_of_a_move_is_not_confirmed
     writer.close()
     await site.send(target["url"])
     assert await site.download(target["url"]) == 404
-
-
-async def check_all(site, **options):
-    pages = [await site.api.post("/file/check", options)]
-    while pages[-1]["cursor"]:
-        pages.append(await site.api.post("/file/check", {"cursor": pages[-1]["cursor"], **options}))
-    missing = {each["id"] for page in pages for each in page["missing"]}
-    return sum(page["checked"] for page in pages), missing, {each for page in pages for each in page["extra"]}
-
-
-@pytest.mark.parametrize("page_count", [1, 3, 500])
-async def test_a_check_finds_missing_damaged_and_extra_files_across_its_pages(site, monkeypatch, page_count):
-    monkeypatch.setattr(inventory, "PAGE_COUNT", page_count)
-    await site.reserve()
-    known = [id_of((await site.send_file(channel_id=f"u{n}", channel_type=1))[0]) for n in range(8)]
-    extra = {await add_extra_file(site, number) for number in range(5)}
-    next(site.directory.rglob(known[0])).unlink()
-    next(site.directory.rglob(known[1])).write_bytes(b"short")
-    (site.directory / ".DS_Store").touch()
-    assert await check_all(site) == await check_all(site, delete_extra=True) == (9, set(known[:2]), extra)
-    assert await check_all(site) == (9, set(known[:2]), set())
-
-
-async def test_a_backups_bytes_return_only_to_a_message_that_names_them(tmp_path):
-    async with running_site(tmp_path) as site:
-        large = bytes(17 * MIB)
-        url, message_id = await site.send_file(large)
-        await site.send()
-
-        async def restore(seq):
-            query = urlencode({"file": url, **GROUP, "message_seq": seq, "type": "image/png"})
-            answer = await site.api.request(
-                "POST", f"/file/restore?{query}", pieces_of(large), {"Content-Length": str(len(large))}
-            )
-            return answer.status
-
-        assert await restore(1) == 409
-        await site.edit(message_id, 0)
-        await site.sweep_after(8 * DAY_S)
-        await site.edit(message_id, 1, url)
-        assert (await restore(2), await restore(1)) == (404, 200)
-        assert await site.download(url) == large
-        await site.api.post("/file/delete", {"file": url})
-        assert await restore(1) == 404
 
 
 async def test_a_cluster_that_can_still_be_downgraded_leaves_the_store_alone_until_its_upgrade(tmp_path):

@@ -47,7 +47,9 @@ class CheckBody(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 class CheckShape(msgspec.Struct):
     checked: Annotated[int, "Number of the cluster's files that this request has compared"]
     missing: Annotated[list[FileShape], "Files whose bytes the store lacks, or has with another size"]
-    extra: Annotated[list[str], "Ids of the files in the store that the cluster does not know"]
+    extra: Annotated[
+        list[str], "Ids of the files in the store that the cluster does not know; `delete_extra` deleted them"
+    ]
     cursor: Annotated[str, _NEXT_CURSOR]
 
 
@@ -84,14 +86,22 @@ class FileInventory:
             sizes = {file_id: size for file_id, size in sizes.items() if file_id <= end}
             rows = {file_id: row for file_id, row in rows.items() if file_id <= end}
         # Files come and go meanwhile, so each difference is looked at again.
-        extra = [each for each in sizes if each not in rows and await store.size_of(each) is not None]
         suspects = [file_id for file_id, row in rows.items() if sizes.get(file_id) != row.size_bytes]
         missing = [_shape(each, rows[each]) for each in suspects if await self._is_missing(each, rows[each])]
-        for file_id in extra if deletes_extra else ():
-            await self._files.ownership.require_owner()
-            if await self._files.read_row(file_id) is None:
-                await store.delete(file_id)
+        unknown = sorted(each for each in sizes if each not in rows and each > cursor)
+        extra = [each for each in unknown if await self._is_extra(each, deletes_it=deletes_extra)]
         return CheckShape(len(rows), missing, extra, end)
+
+    async def _is_extra(self, file_id: str, *, deletes_it: bool) -> bool:
+        if await self._files.store.size_of(file_id) is None:
+            return False
+        if deletes_it:
+            await self._files.ownership.require_owner()
+        if await self._files.read_row(file_id) is not None:
+            return False
+        if deletes_it:
+            await self._files.store.delete(file_id)
+        return True
 
     async def _is_missing(self, file_id: str, row: FileRow) -> bool:
         if row.state not in COMPLETE_STATES or await self._files.store.size_of(file_id) == row.size_bytes:

@@ -125,31 +125,59 @@ async def receive_upload(files: Files, request: web.Request, token: str) -> None
 
 
 async def store_upload(
-    files: Files, request: web.Request, read_piece: ReadPiece, file_id: str, size_bytes: int, begin: Command
+    files: Files,
+    request: web.Request,
+    read_piece: ReadPiece,
+    file_id: str,
+    size_bytes: int,
+    begin: Command,
+    known_digest: bytes = b"",
 ) -> None:
-    """Have the log admit an upload with the command `begin`, store its bytes, and have the log confirm them."""
+    """Have the log admit an upload with the command `begin`, store its bytes, and have the log confirm them.
+
+    known_digest: of the first upload of a file that a backup revives."""
     async with files.transfer(UPLOAD):
-        await files.ownership.check()
-        _raise_problem(files)
+        await require_writable_store(files)
         await execute(files, file_id, begin)
-        checksum = hashlib.sha256()
-        async with aclosing(_exact_pieces(files, request, _hashing(read_piece, checksum.update), size_bytes)) as pieces:
-            try:
-                await files.store.put(file_id, size_bytes, pieces)
-            except StoreError:
-                # A directory fails an upload whose file is deleted meanwhile.
-                if (row := await files.read_row(file_id)) is None or row.state is FileState.DELETING:
-                    raise no_such_file() from None
-                raise
-        # A move that began meanwhile may not have copied the file.
-        await files.ownership.require_owner()
+        digest = await store_bytes(files, request, read_piece, file_id, size_bytes, known_digest)
         # A backup's copy may be of a file that was damaged before, so hashing it now would approve the damage.
-        finish = FinishUpload(file_id, checksum.digest() if isinstance(begin, BeginUpload) else b"")
+        finish = FinishUpload(file_id, digest if isinstance(begin, BeginUpload) else known_digest)
         reason = (await files.slots.execute_in_slot(slot_of_file(file_id), finish)).reason
         if reason == NOT_FOUND:
             await files.store.delete(file_id)
         if reason != SUCCESS:
             raise no_such_file()
+
+
+async def require_writable_store(files: Files) -> None:
+    """Raise StoreError unless this cluster may write to its file store at this moment."""
+    await files.ownership.check()
+    _raise_problem(files)
+
+
+async def store_bytes(
+    files: Files, request: web.Request, read_piece: ReadPiece, file_id: str, size_bytes: int, known_digest: bytes
+) -> bytes:
+    """Put a file into the store, and return its SHA-256. Nothing is stored if that differs from a known one."""
+    checksum = hashlib.sha256()
+    read_and_hash = _hashing(read_piece, checksum.update)
+
+    async def read_and_compare() -> bytes:
+        if not (piece := await read_and_hash()) and known_digest and checksum.digest() != known_digest:
+            raise RequestRefused("these bytes differ from those of the file's upload", error_code="wrong_digest")
+        return piece
+
+    async with aclosing(_exact_pieces(files, request, read_and_compare, size_bytes)) as pieces:
+        try:
+            await files.store.put(file_id, size_bytes, pieces)
+        except StoreError:
+            # A directory fails an upload whose file is deleted meanwhile.
+            if (row := await files.read_row(file_id)) is None or row.state is FileState.DELETING:
+                raise no_such_file() from None
+            raise
+    # A move that began meanwhile may not have copied the file.
+    await files.ownership.require_owner()
+    return checksum.digest()
 
 
 def _hashing(read_piece: ReadPiece, add_to_checksum: Callable[[bytes], None]) -> ReadPiece:
