@@ -12,8 +12,10 @@ from tempfile import mkdtemp
 import pytest
 import zstandard
 
-from tests.released.write import BACKUPS, DATA, SETTINGS
+from tests.released.installations import copied_server, restore_options, server_for
+from tests.released.write import BACKUPS, DATA, FILES, LOGGED, SETTINGS, content_of
 from tests.scenarios.backups import started
+from tests.support.files import stored_files
 from tests.support.forkserver import run_wukong
 from tests.support.http import open_api
 from tests.support.released import FORMATS, released_program
@@ -63,8 +65,7 @@ def rewrite_store(path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("version", FORMATS)
 async def test_a_downgrade_keeps_all_data_until_the_format_is_raised(tmp_path: Path, version: str) -> None:
-    shutil.copytree(DATA[version], tmp_path / "data")
-    today, released = ServerProcess(tmp_path, SETTINGS), ServerProcess(tmp_path, SETTINGS)
+    today, released = copied_server(tmp_path, version), server_for(tmp_path, version)
     released.program = released_program(version)
     sent = []
     for server in (today, released, today):
@@ -89,8 +90,7 @@ async def test_a_downgrade_keeps_all_data_until_the_format_is_raised(tmp_path: P
 @pytest.mark.slow
 @pytest.mark.parametrize("version", BACKUPS)
 def test_a_released_version_restores_backups_from_before_the_format_is_raised(tmp_path: Path, version: str) -> None:
-    shutil.copytree(DATA[version], tmp_path / "data")
-    today, released = ServerProcess(tmp_path, SETTINGS), ServerProcess(tmp_path, SETTINGS)
+    today, released = copied_server(tmp_path, version), server_for(tmp_path, version)
     released.program = released_program(version)
 
     def back_up(name: str, *options: str | Path) -> Path:
@@ -100,8 +100,11 @@ def test_a_released_version_restores_backups_from_before_the_format_is_raised(tm
 
     def restore(backups: Path) -> str:
         """Return the error, if any."""
-        command = [sys.executable, "-m", "wukong", "restore", str(backups), "--data-dir", mkdtemp(dir=tmp_path)]
+        target = Path(mkdtemp(dir=tmp_path))
+        command = [sys.executable, "-m", "wukong", "restore", str(backups), *restore_options(target, version)]
         done = subprocess.run(command, cwd=released.program, capture_output=True, text=True, check=False)
+        if version in FILES and not done.returncode:
+            assert content_of(LOGGED, "sent") in stored_files(target / "files")
         return done.stderr if done.returncode else ""
 
     with started(released):
@@ -109,12 +112,13 @@ def test_a_released_version_restores_backups_from_before_the_format_is_raised(tm
         back_up("of-released", "--api", released.http_url)
         assert restore(back_up("of-released", "--api", released.http_url)) == ""
         assert list(tmp_path.glob("of-released/*/*.log"))
-    assert restore(back_up("offline", "--data", today.data_dir)) == ""
+    offline = ["--data", today.data_dir, *(["--files-dir", tmp_path / "files"] if version in FILES else [])]
+    assert restore(back_up("offline", *offline)) == ""
     with started(today):
         assert restore(back_up("online", "--api", today.http_url)) == ""
         assert run_wukong("cluster", "upgrade", "--yes", "--api", today.http_url)[0] == 0
         assert "made by a newer program" in restore(back_up("online", "--api", today.http_url, "--incremental"))
-    assert "made by a newer program" in restore(back_up("offline", "--data", today.data_dir))
+    assert "made by a newer program" in restore(back_up("offline", *offline))
 
 
 @pytest.mark.slow

@@ -1,0 +1,49 @@
+"""Today's server on a copy of what a released version has written."""
+
+import shutil
+from datetime import datetime
+from pathlib import Path
+
+from tests.released.write import BACKUPS, DATA, FILES, SETTINGS
+from tests.support.cluster import merged
+from tests.support.files import file_settings
+from tests.support.forkserver import run_wukong
+from tests.support.server import ServerProcess
+
+
+def clock_of(version: str) -> str:
+    """Return code for ServerProcess.before that sets the clock to a minute after the data was written.
+
+    Otherwise a moderator's mute, which lasts 30 days at most, would have ended, and released files would be deleted."""
+    written = datetime.fromisoformat(max(BACKUPS[version].glob("*Z")).name)
+    return f"""
+import time
+time_ns, age_ns = time.time_ns, time.time_ns() - {int(written.timestamp()) + 60} * 10**9
+time.time_ns = lambda: time_ns() - age_ns
+"""
+
+
+def server_for(directory: Path, version: str) -> ServerProcess:
+    """Return a stopped server with the settings that a version's data needs."""
+    files = {"wukong": {"files": file_settings()}} if version in FILES else {}
+    return ServerProcess(directory, merged(SETTINGS, files))
+
+
+def copied_server(directory: Path, version: str) -> ServerProcess:
+    """Return a stopped server with a version's data directory and file store."""
+    shutil.copytree(DATA[version], directory / "data")
+    if version in FILES:
+        shutil.copytree(FILES[version], directory / "files")
+    return server_for(directory, version)
+
+
+def restore_options(directory: Path, version: str) -> list[str]:
+    """Return the options of `wukong restore` that fill the directories of a server."""
+    return [f"--data-dir={directory / 'data'}", *([f"--files-dir={directory / 'files'}"] if version in FILES else [])]
+
+
+def restored_server(directory: Path, version: str, *options: str) -> ServerProcess:
+    """Return a stopped server that today's command has restored from a version's backups."""
+    code, _, errors = run_wukong("restore", BACKUPS[version], *restore_options(directory, version), *options)
+    assert code == 0, errors
+    return server_for(directory, version)
