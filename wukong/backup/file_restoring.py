@@ -5,14 +5,14 @@ The owner is written first. It has no epoch, until the restored cluster takes th
 
 import asyncio
 import hashlib
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 from wukong.backup.branch import Branch
 from wukong.backup.manifest import Backup
-from wukong.backup.saved_files import FileProgress, SavedFile, read_file_list
+from wukong.backup.saved_files import FileProgress, SavedFile, find_copies
 from wukong.errors import DataError
 from wukong.files.directory import INCOMING_FOLDER, DirectoryStore
 from wukong.files.owner import Owner, read_owner, write_owner
@@ -103,7 +103,7 @@ class FileRestore:
             await self._skip_present(store, files, wanted)
             for backup in backups:
                 if wanted and not self.is_taken:
-                    await run_in_parallel(copy, _wanted_copies(backup, wanted), _PARALLEL_COUNT)
+                    await run_in_parallel(copy, find_copies(backup, wanted), _PARALLEL_COUNT)
         self.missing = [] if self.is_taken else [each for each in wanted.values() if each.is_required]
 
     async def _skip_present(
@@ -136,10 +136,6 @@ def _list_names(directory: Path) -> list[str]:
         return sorted(each.name for each in directory.iterdir() if each.name not in ("lost+found", INCOMING_FOLDER))
     except FileNotFoundError:
         return []
-
-
-def _wanted_copies(backup: Backup, wanted: dict[str, SavedFile]) -> Iterator[tuple[Path, SavedFile]]:
-    return ((each.path_in(backup.path), each) for each in read_file_list(backup) if each.sha256 and each.id in wanted)
 
 
 async def _checked_chunks(path: Path, sha256: str) -> AsyncGenerator[bytes, None]:

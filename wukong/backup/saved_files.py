@@ -8,7 +8,7 @@ never changes and its id is random, so a copy in any backup serves every restore
 """
 
 import hashlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Annotated, Final
@@ -43,20 +43,32 @@ class SavedFile(msgspec.Struct, frozen=True, gc=False):
     size: int = 0
     type: str = ""
     sha256: str = ""
-    """Empty if the backup should have the file, but lacks it."""
+    """Of the copy. Empty if the backup should have the file, but lacks it."""
+    digest: str = ""
+    """The SHA-256 of its upload. Empty if that was before log format 13, or if version 0.8 has written the list."""
 
     @classmethod
     def from_row(cls, file_id: str, row: FileRow) -> "SavedFile":
         channel = channel_of_part(row.part)
-        return cls(file_id, row.state.name.lower(), channel.id, channel.type, row.seq, row.size_bytes, row.media_type)
+        state, digest = row.state.name.lower(), row.digest.hex()
+        return cls(file_id, state, channel.id, channel.type, row.seq, row.size_bytes, row.media_type, digest=digest)
 
     @property
     def is_required(self) -> bool:
         """Whether the store must have its bytes: it is unsent, live or released."""
         return self.state in _COMPLETE_NAMES
 
+    def accepts(self, sha256: str) -> bool:
+        """Whether bytes with this checksum may be the file. Without a digest from its upload, any may."""
+        return bool(sha256) and self.digest in ("", sha256)
+
+    @property
+    def copy_name(self) -> str:
+        """The path of its copy within a backup."""
+        return f"{FILES_FOLDER}/{slot_of_file(self.id):03d}/{self.id}"
+
     def path_in(self, backup_folder: Path) -> Path:
-        return backup_folder / f"{FILES_FOLDER}/{slot_of_file(self.id):03d}/{self.id}"
+        return backup_folder / self.copy_name
 
 
 _decode_line: Final = msgspec.json.Decoder(SavedFile).decode
@@ -73,6 +85,14 @@ def read_file_list(backup: Backup) -> Iterator[SavedFile]:
                     yield _decode_line(line)
                 except (msgspec.MsgspecError, UnicodeDecodeError):
                     continue
+
+
+def find_copies(backup: Backup, wanted: Mapping[str, SavedFile]) -> Iterator[tuple[Path, SavedFile]]:
+    """Yield a backup's copies of the wanted files, except those that were made of damaged bytes. None is read."""
+    for saved in read_file_list(backup) if wanted else ():
+        # Version 0.8 compares no digests, so its copies may have the damage of the store.
+        if (file := wanted.get(saved.id)) and file.accepts(saved.sha256):
+            yield saved.path_in(backup.path), saved
 
 
 def files_of_slot(state: State) -> Iterator[SavedFile]:
@@ -92,10 +112,11 @@ def read_checksum(path: Path) -> str | None:
         return None
 
 
-def verify_files(backup: Backup, progress: FileProgress, *, skips_linked: bool = False) -> list[str]:
+def verify_files(backup: Backup, progress: FileProgress, *, is_new: bool = False) -> list[str]:
     """Read a backup's list and copies, and return one text per problem. Blocks.
 
-    skips_linked: leave out the copies that earlier backups share, which a new backup has just checked."""
+    is_new: skip the copies that earlier backups share, which the backup has just checked. Delete damaged ones, so that
+    the next backup fetches them again."""
     part = backup.manifest.files
     if part is None or not part.digest:
         return []
@@ -104,9 +125,11 @@ def verify_files(backup: Backup, progress: FileProgress, *, skips_linked: bool =
         problems.append(f"{backup.path / FILE_LIST} is missing or damaged. {DAMAGE_ADVICE}")
     for number, saved in enumerate((each for each in read_file_list(backup) if each.sha256), 1):
         path = saved.path_in(backup.path)
-        is_skipped = skips_linked and path.exists() and path.stat().st_nlink > 1
+        is_skipped = is_new and path.exists() and path.stat().st_nlink > 1
         if not is_skipped and read_checksum(path) != saved.sha256:
             damaged_count += 1
+            if is_new:
+                path.unlink(missing_ok=True)
             if damaged_count <= _NAMED_FAULTS_COUNT:
                 problems.append(f"{path} is missing or damaged. Take a full backup, which fetches it again")
         progress(number, part.count)

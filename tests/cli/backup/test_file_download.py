@@ -3,116 +3,21 @@
 import asyncio
 import errno
 import os
-import secrets
-from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from tests.cli.backup.test_download import CHAT, Server
-from tests.support.backups import write_logs
+from tests.cli.backup.file_site import Site, copy_of, faults, replace_copy
+from tests.cli.backup.test_download import CHAT
 from tests.support.files import stored_files
-from tests.support.stack import NODE_ID, Stack
-from wukong.api.files.ownership import Identity
-from wukong.backup.manifest import Backup, list_backups, verify
-from wukong.backup.saved_files import FILE_LIST, read_file_list, verify_files
-from wukong.channel.cluster.last_backup import last_backup_ms
+from wukong.backup.manifest import list_backups
+from wukong.backup.saved_files import FILE_LIST, read_file_list
 from wukong.channel.commands import (
-    BeginUpload,
-    Command,
     DeleteFile,
     EraseFiles,
-    FinishUpload,
-    ReserveFile,
-    SetInstallationId,
 )
-from wukong.channel.messages.files.ids import id_of_token, upload_token
-from wukong.channel.schema.ids import slot_of
-from wukong.cli.backup import file_download, job
-from wukong.cli.backup.take import take_backup
-from wukong.cli.common.api_clients import FailoverClient
-from wukong.config.keys import BucketConfig, FilesConfig
-from wukong.files.directory import DirectoryStore
+from wukong.cli.files import transfers
 from wukong.files.store import object_name
-
-SLOT_COUNT = 2
-SLOT = slot_of(CHAT.id, SLOT_COUNT)
-
-
-class Site(Server):
-    """A node with a directory of files. exported: the ids that backups have requested."""
-
-    def __init__(self, stack: Stack, folder: Path) -> None:
-        super().__init__(stack)
-        self.store, self.directory = folder / "store", folder / "backups"
-        self.exported: list[str] = []
-        self.before_export: Callable[[], Awaitable[object]] | None = None
-
-    async def execute(self, command: Command) -> None:
-        await self.stack.execute(CHAT.id, command)
-
-    async def upload(self, data: bytes, uid: str = "alice") -> str:
-        async def chunks() -> AsyncIterator[bytes]:
-            yield data
-
-        file_id = id_of_token(upload_token(SLOT, secrets.token_bytes(16)))
-        await self.execute(ReserveFile(file_id, CHAT, uid, len(data), "image/png"))
-        await self.execute(BeginUpload(file_id))
-        await self.stack.use_cases.files.store.put(file_id, len(data), chunks())
-        await self.execute(FinishUpload(file_id))
-        return file_id
-
-    def connect(self) -> FailoverClient:
-        write_logs(self.stack, self.logs)
-        self.stack.clock.ms += 1
-        self.exported.clear()
-        return FailoverClient([self.api.url("")], self.api.own_token)
-
-    async def back_up(self, *, is_incremental: bool = False, status: int = 0) -> Backup:
-        async with self.connect() as admin:
-            backup, self.result = await take_backup(admin, self.directory, is_incremental=is_incremental)
-        assert (self.result.exit_status, bool(backup.manifest.base)) == (status, is_incremental)
-        assert verify([backup]) == faults(backup) == []
-        return backup
-
-    @property
-    def last_backup_ms(self) -> int:
-        return last_backup_ms(self.stack.node.states[0])
-
-
-def faults(backup: Backup) -> list[str]:
-    return verify_files(backup, lambda done, total: None)
-
-
-def copy_of(backup: Backup, file_id: str) -> Path:
-    return next(backup.path.rglob(file_id))
-
-
-@pytest.fixture
-async def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> AsyncIterator[Site]:
-    store, download = DirectoryStore(tmp_path / "store"), file_download._download
-    config = FilesConfig(url="http://files.example", s3=BucketConfig(getattr(request, "param", "")))
-    stack = await Stack(slot_count=SLOT_COUNT, files_config=config, file_store=store).start()
-    await stack.use_cases.slots.execute_in_slot(0, SetInstallationId("site"))
-    await stack.use_cases.members.put_members(CHAT, ["alice"])
-    await stack.use_cases.slots.execute_in_slot(1, SetInstallationId("unused"))
-    stack.use_cases.files.ownership.identity = Identity(NODE_ID, "1")
-    assert await stack.use_cases.files.ownership.check() is None
-    site = Site(stack, tmp_path)
-
-    async def watched(node: Any, file: Any, folder: Path) -> str:
-        site.exported.append(file.id)
-        if site.before_export:
-            await site.before_export()
-        return await download(node, file, folder)
-
-    monkeypatch.setattr(file_download, "_download", watched)
-    monkeypatch.setattr(file_download, "RETRY_DELAYS_S", (0.0,))
-    async with site.api:
-        yield site
-    site.backups.stop()
-    await store.close()
 
 
 async def test_a_full_backup_links_earlier_copies_and_an_incremental_one_has_only_new_files(site: Site) -> None:
@@ -200,22 +105,15 @@ async def test_a_lost_file_fails_each_backup_until_it_is_deleted(
 
 
 async def test_the_job_keeps_a_backup_while_the_store_is_down_and_completes_it_later(site: Site) -> None:
-    contents = {b"%d" % number for number in range(3 * file_download.FAILURES_LIMIT_COUNT)}
+    contents = {b"%d" % number for number in range(3 * transfers.FAILURES_LIMIT_COUNT)}
     for data in contents:
         await site.upload(data)
-    site.directory.mkdir()
-
-    async def run_job() -> list[str]:
-        async with site.connect() as admin:
-            await (run := job.Job(admin, site.directory, -1)).run("7", "7d")
-        return run.failed
-
     away = site.store.rename(site.store.with_name("unmounted"))
-    assert await run_job() == ["the backup of the files"]
+    assert await site.run_job() == ["the backup of the files"]
     assert len(set(site.exported)) < len(contents), "it gives up"
     assert site.last_backup_ms == 0
     away.rename(site.store)
-    assert await run_job() == []
+    assert await site.run_job() == []
     full, incremental = (each.backup for each in list_backups(site.directory))
     assert (incremental.manifest.base, stored_files(incremental.path)) == (full.manifest.id, contents)
     assert site.last_backup_ms == incremental.manifest.at_ms
@@ -227,8 +125,42 @@ async def test_a_file_that_is_too_short_in_the_store_is_not_saved(site: Site) ->
     assert stored_files((await site.back_up(status=1)).path) == {b"whole"}
 
 
-@pytest.mark.parametrize("site", ["a-bucket"], indirect=True)
-async def test_the_files_of_a_bucket_are_not_copied(site: Site) -> None:
-    await site.upload(b"in the bucket")
-    assert stored_files((await site.back_up()).path) == set()
-    assert site.result.text.count("in a bucket") == 1
+async def test_a_file_that_the_store_has_damaged_is_lacking_until_it_is_intact_again(
+    site: Site, capsys: pytest.CaptureFixture[str]
+) -> None:
+    saved = await site.upload(b"saved")
+    await site.back_up()
+    damaged, _ = await site.upload(b"damaged"), await site.upload(b"intact")
+    for file_id, data in ((saved, b"s4ved"), (damaged, b"d4maged")):
+        site.path_of(file_id).write_bytes(data)
+    assert stored_files((await site.back_up(is_incremental=True, status=1)).path) == {b"intact"}
+    assert "the file store has damaged 1 file" in capsys.readouterr().err
+    backup = await site.back_up(status=1)
+    assert (stored_files(backup.path), site.last_backup_ms) == ({b"saved", b"intact"}, backup.manifest.at_ms)
+    assert [each.id for each in read_file_list(backup) if not each.sha256] == [damaged]
+    site.path_of(damaged).write_bytes(b"damaged")
+    assert stored_files((await site.back_up(is_incremental=True)).path) == {b"damaged"}
+
+
+@pytest.mark.parametrize("is_incremental", [False, True])
+async def test_a_copy_that_was_made_of_damaged_bytes_does_not_count(site: Site, is_incremental: bool) -> None:
+    file_id = await site.upload(b"intact")
+    first = await site.back_up()
+    replace_copy(first, file_id, b"d4m4ge")
+    assert stored_files((await site.back_up(is_incremental=is_incremental)).path) == {b"intact"}
+
+
+async def test_a_file_without_a_digest_keeps_its_earliest_copy(site: Site) -> None:
+    file_id = await site.upload(b"intact", has_digest=False)
+    await site.back_up()
+    site.path_of(file_id).write_bytes(b"d4m4ge")
+    await site.back_up(files=False)
+    backup = await site.back_up(is_incremental=True)
+    assert (stored_files(backup.path), [each.digest for each in read_file_list(backup)]) == ({b"intact"}, [""])
+
+
+async def test_many_short_files_do_not_keep_the_others_out_of_the_backup(site: Site) -> None:
+    file_ids = sorted([await site.upload(b"whole") for _ in range(2 * transfers.FAILURES_LIMIT_COUNT)])
+    for file_id in file_ids[:-1]:
+        os.truncate(site.path_of(file_id), 2)
+    assert stored_files((await site.back_up(status=1)).path) == {b"whole"}

@@ -18,6 +18,8 @@ from wukong.backup.prune import delete_backups, plan_pruning
 from wukong.backup.saved_files import verify_files
 from wukong.channel.schema.formats import BACKUP_COPY_FORMAT
 from wukong.cli.backup import restic
+from wukong.cli.backup.file_download import FileOptions
+from wukong.cli.backup.shared import read_files_variable
 from wukong.cli.backup.take import take_backup
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.output import (
@@ -34,16 +36,19 @@ from wukong.errors import DataError, WukongError
 FULL_DAY_FILE: Final = ".last-full-day"
 COPY_DAY_FILE: Final = ".last-copy-day"
 _DAY_BEGINS: Final = timedelta(hours=4)
+FILES_TIME_LIMIT_S: Final = 30 * 60.0
+"""A backup counts only once its files are done, and the next run cannot begin before."""
 _NO_COPIES: Final = "none"
 
 
 class Job:
-    """One run of the job. lock: the descriptor of the directory's lock."""
+    """One run of the job. lock: the descriptor of the directory's lock. copies_files: its option, if any."""
 
-    def __init__(self, admin: FailoverClient, directory: Path, lock: int) -> None:
+    def __init__(self, admin: FailoverClient, directory: Path, lock: int, copies_files: bool | None = None) -> None:
         self._admin = admin
         self._directory = directory
         self._lock = lock
+        self._copies_files = copies_files
         self._day = f"{datetime.now().astimezone() - _DAY_BEGINS:%Y-%m-%d}"
         self._taken: Backup | None = None
         self._has_daily_backup = False
@@ -55,6 +60,8 @@ class Job:
 
     async def run(self, keep: str, keep_snapshots: str) -> None:
         with self._step("the check of the settings"):
+            if self._copies_files is None:
+                self._copies_files = read_files_variable()
             _check_line_ends("WUKONG_")
         is_daily = self._is_due(FULL_DAY_FILE)
         if is_daily:
@@ -78,8 +85,9 @@ class Job:
             await self._copy(before, keep_snapshots)
 
     async def _back_up(self, *, is_incremental: bool) -> None:
-        backup, result = await take_backup(self._admin, self._directory, is_incremental=is_incremental)
-        if faults := verify([backup]) or verify_files(backup, lambda done, total: None, skips_linked=True):
+        files = FileOptions(self._copies_files, FILES_TIME_LIMIT_S)
+        backup, result = await take_backup(self._admin, self._directory, is_incremental=is_incremental, files=files)
+        if faults := verify([backup]):
             # Otherwise it would count as a backup to keep, and make a good one expire.
             delete_backups([backup.path])
             raise DataError(f"the new backup was damaged on the disk, and is deleted: {faults[0]}")
@@ -87,6 +95,8 @@ class Job:
         self.lines.append(result.text)
         # The backup counts nevertheless: it has the messages, and the next incremental one fetches what it lacks.
         with self._step("the backup of the files"):
+            if faults := verify_files(backup, lambda done, total: None, is_new=True):
+                raise DataError(f"the disk has damaged new copies: {faults[0]}")
             if result.exit_status:
                 raise DataError("some are lacking, as described above")
 
@@ -174,7 +184,9 @@ def _check_line_ends(prefix: str, advice: str = "") -> None:
         raise ValueError(f"a carriage return ends {', '.join(names)}. Save the settings with Unix line ends{advice}")
 
 
-async def run_job(admin: FailoverClient, directory: Path, keep: str, keep_snapshots: str) -> Result:
+async def run_job(
+    admin: FailoverClient, directory: Path, keep: str, keep_snapshots: str, copies_files: bool | None
+) -> Result:
     """Run the job unless another one uses the directory. keep, keep_snapshots: the settings as they were given."""
     if not os.path.isdir(directory):  # noqa: ASYNC240 - nothing else runs in this event loop
         raise DataError(f"there is no directory {directory}. Create it, or mount its disk")
@@ -187,7 +199,7 @@ async def run_job(admin: FailoverClient, directory: Path, keep: str, keep_snapsh
             raise WukongError(
                 f"another job still uses {directory}; if this repeats, check whether that job hangs"
             ) from None
-        job = Job(admin, directory, lock.fileno())
+        job = Job(admin, directory, lock.fileno(), copies_files)
         await job.run(keep, keep_snapshots)
     summary = [f"Failed: {', '.join(job.failed)}."] if job.failed else []
     return Result({"done": job.lines, "failed": job.failed}, "\n".join(job.lines + summary), job.exit_status)

@@ -1,5 +1,6 @@
 """Arguments, output and the progress line that `wukong backup` and `wukong restore` share."""
 
+import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,11 +19,32 @@ if TYPE_CHECKING:
     from wukong.backup.saved_files import SavedFile
 
 _EXAMPLES_COUNT: Final = 5
+_SWITCH_VALUES: Final[dict[str, bool | None]] = {
+    "": None,
+    **dict.fromkeys(("true", "yes", "on", "1"), True),
+    **dict.fromkeys(("false", "no", "off", "0"), False),
+}
 
 BackupPath = Annotated[
     Path,
     typer.Argument(metavar="DIR", help="A backup, or a directory of backups: uses the newest.", parser=options.path),
 ]
+CopiesFiles = Annotated[
+    bool | None,
+    typer.Option(
+        "--files/--without-files",
+        help="Copy the users' files, or leave them out. Default: BACKUP_FILES, or else copy them, unless version 0.8 "
+        "left their bucket out of DIR.",
+        show_default=False,
+    ),
+]
+
+
+def read_files_variable() -> bool | None:
+    """The value of BACKUP_FILES; None if it is not set. Raises ValueError."""
+    if (text := os.environ.get("BACKUP_FILES", "").strip().lower()) not in _SWITCH_VALUES:
+        raise ValueError(f'BACKUP_FILES is "{text}"; set it to true or false')
+    return _SWITCH_VALUES[text]
 
 
 def read_time(option: str, text: str) -> ParsedTime:
@@ -51,7 +73,14 @@ def backup_json(backup: "Backup") -> dict[str, Any]:
         "pairs": manifest.pairs,
         "bytes": manifest.bytes,
         "size_bytes": manifest.size_bytes,
-        "files": files and {"store": files.store, "count": files.count, "bytes": files.bytes, "lacking": files.lacking},
+        "files": files
+        and {
+            "store": files.store,
+            "count": files.count,
+            "bytes": files.bytes,
+            "lacking": files.lacking,
+            "left_out": files.was_left_out,
+        },
     }
 
 

@@ -7,15 +7,16 @@ from typing import Any, Final
 
 from rich.filesize import decimal
 
+from wukong.backup.file_saving import FileSource
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup
-from wukong.backup.saved_files import read_file_list
 from wukong.backup.times import format_time
 from wukong.cli.backup.download import BackupDownload
-from wukong.cli.backup.shared import backup_json, name_files, show_progress
+from wukong.cli.backup.file_download import FileOptions
+from wukong.cli.backup.file_report import LOST_IN_STORE, describe_files, warn_of_faults, warn_of_stopped_faults
+from wukong.cli.backup.shared import backup_json, show_progress
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.output import (
-    EXIT_REFUSED,
     Result,
     format_count,
     interruptible,
@@ -25,20 +26,19 @@ from wukong.cli.common.output import (
 )
 
 START_TIMEOUT_S: Final = 30.0
-_LOST: Final = (
-    "The store has lost them. `wukong files check` lists them, and `wukong files delete` gives up those that cannot "
-    "be put back"
-)
 
 
-async def take_backup(admin: FailoverClient, directory: Path, *, is_incremental: bool) -> tuple[Backup, Result]:
+async def take_backup(
+    admin: FailoverClient, directory: Path, *, is_incremental: bool, files: FileOptions | None = None
+) -> tuple[Backup, Result]:
     """Back up a running cluster. The result fails if files are lacking. Raises the errors of `BackupDownload.run`."""
     started = time.monotonic()
     admin.timeout_s = START_TIMEOUT_S
     with show_progress("backing up") as on_progress, os_errors_at(directory):
-        download = BackupDownload(admin, on_progress, on_progress.show_files)
+        download = BackupDownload(admin, on_progress, on_progress.show_files, files)
         backup = await download.run(directory, is_incremental=is_incremental)
     value, text = _summarize(backup, time.monotonic() - started)
+    text += describe_files(backup, download.files.store_bytes)
     value |= {"full_reason": download.full_reason, "gap_from_ms": download.gap_from_ms}
     if download.gap_from_ms:
         warn(
@@ -52,20 +52,19 @@ async def take_backup(admin: FailoverClient, directory: Path, *, is_incremental:
             f"\nThis cluster was restored from cluster {fork.cluster}, and its backups now continue those. If it is "
             f"only a rehearsal: wukong backup retire {shlex.quote(str(backup.path))}"
         )
-    files = download.files
-    advice = f"They could not be fetched: {files.problem}. The next backup tries again" if files.problem else _LOST
-    return backup, Result(value, text, _report_files(backup, files.damaged_count, advice))
+    return backup, Result(value, text, warn_of_faults(backup, download.files.faults, LOST_IN_STORE))
 
 
-def back_up_stopped_node(directory: Path, data: list[Path], files_dir: Path | None, *, has_bucket: bool) -> Result:
+def back_up_stopped_node(directory: Path, data: list[Path], files: FileSource) -> Result:
     """Back up data directories. Says so if an earlier backup has more than they do."""
     from wukong.backup import offline
 
     started = time.monotonic()
     with show_progress("reading") as on_progress, os_errors_at(directory), interruptible():
-        files = offline.FileSource(files_dir, has_bucket, on_progress.show_files)
-        backup, late, source_nodes, damaged_count = offline.back_up_directories(directory, data, on_progress, files)
+        files = files._replace(progress=on_progress.show_files)
+        backup, late, source_nodes, faults = offline.back_up_directories(directory, data, on_progress, files)
     value, text = _summarize(backup, time.monotonic() - started)
+    text += describe_files(backup)
     text += f"\nIncludes {format_count(late, 'change')} that may not have been committed"
     text += "; senders may have got an acknowledgement." if late else "."
     furthest = zip(Lineage(directory).branch_of(backup).furthest, backup.manifest.slots, strict=True)
@@ -76,22 +75,7 @@ def back_up_stopped_node(directory: Path, data: list[Path], files_dir: Path | No
             f"Restore {directory}, not this backup alone: each slot then comes from the backup that has most of it."
         )
     value |= {"late_entries": late, "slots_of": source_nodes, "slots_behind": len(ahead)}
-    advice = "Repeat the command with --files-dir and their directory, or with --bucket if they are in a bucket"
-    return Result(value, text, _report_files(backup, damaged_count, f"{files_dir} lacks them" if files_dir else advice))
-
-
-def _report_files(backup: Backup, damaged_count: int, advice: str) -> int:
-    """Warn of damaged earlier copies and of lacking files. Returns the exit status."""
-    if damaged_count:
-        warn(
-            f"earlier backups have damaged copies of {format_count(damaged_count, 'file')}, which this one doesn't "
-            "use. Check the disk of the backups"
-        )
-    if not (backup.manifest.files and backup.manifest.files.lacking):
-        return 0
-    lacking = [each for each in read_file_list(backup) if not each.sha256]
-    warn(f"the backup has all messages, but lacks {name_files(lacking)}. {advice}")
-    return EXIT_REFUSED
+    return Result(value, text, warn_of_stopped_faults(backup, faults, files.directory))
 
 
 def warn_of_other_histories(directory: Path) -> int:
@@ -108,14 +92,4 @@ def _summarize(backup: Backup, took_s: float) -> tuple[dict[str, Any], str]:
     return backup_json(backup) | {"seconds": round(took_s, 3)}, (
         f"{backup.path}: {'incremental' if manifest.base else 'full'}, {len(manifest.slots)} slots, {manifest.pairs:,} "
         f"rows and entries, {decimal(manifest.bytes)} in {decimal(manifest.size_bytes)}, {took_s:.1f} s"
-        + _describe_files(backup)
     )
-
-
-def _describe_files(backup: Backup) -> str:
-    if (files := backup.manifest.files) is None:
-        return ""
-    if files.store == "bucket":
-        return "\nThe users' files are in a bucket, which backups don't copy."
-    text = f"\n{format_count(files.count, 'further file' if backup.manifest.base else 'file')}, {decimal(files.bytes)}"
-    return text + (f"; {files.lacking:,} lacking." if files.lacking else ".")

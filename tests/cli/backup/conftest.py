@@ -1,0 +1,3 @@
+from tests.cli.backup.file_site import file_site
+
+__all__ = ["file_site"]

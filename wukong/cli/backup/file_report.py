@@ -1,0 +1,65 @@
+"""What `wukong backup` says about the users' files of a new backup."""
+
+from pathlib import Path
+from typing import Final
+
+from rich.filesize import decimal
+
+from wukong.backup.file_saving import FileFaults
+from wukong.backup.manifest import Backup
+from wukong.backup.saved_files import read_file_list
+from wukong.cli.backup.shared import name_files
+from wukong.cli.common.output import EXIT_REFUSED, format_count, warn
+
+LOST_IN_STORE: Final = (
+    "The store has lost them. `wukong files check --verify` lists them, `--repair` brings back those that other "
+    "backups have, and `wukong files delete` gives one up"
+)
+
+
+def describe_files(backup: Backup, store_bytes: int = 0) -> str:
+    """A further line for the summary of a backup. store_bytes: the size of the cluster's files, if that is known."""
+    if (files := backup.manifest.files) is None:
+        return ""
+    size = f" ({decimal(store_bytes)})" if store_bytes else ""
+    if files.skips_bucket:
+        return (
+            f"\nThe users' files{size} are left out, because version 0.8 left their bucket out of these backups. To "
+            "include them from now on, make room for them, and set BACKUP_FILES=true or give --files once."
+        )
+    if files.is_left_out:
+        return f"\nThe users' files{size} are left out, as --without-files or BACKUP_FILES says."
+    text = f"\n{format_count(files.count, 'further file' if backup.manifest.base else 'file')}, {decimal(files.bytes)}"
+    return text + (f"; {files.lacking:,} lacking." if files.lacking else ".")
+
+
+def warn_of_faults(backup: Backup, faults: FileFaults, advice: str) -> int:
+    """Warn of damaged and lacking files, and return the exit status. advice: for files that the store lacks."""
+    if faults.damaged_copies_count:
+        warn(
+            f"earlier backups have damaged copies of {format_count(faults.damaged_copies_count, 'file')}, which this "
+            "one doesn't use. Check the disk of the backups"
+        )
+    if not (backup.manifest.files and (count := backup.manifest.files.lacking)):
+        return 0
+    if faults.damaged_count:
+        warn(
+            f"the file store has damaged {format_count(faults.damaged_count, 'file')}: the checksum differs from that "
+            "of the upload, so the backup has no copy. Check the disk of the store"
+        )
+    if faults.problem:
+        advice = f"They could not be saved: {faults.problem}. The next backup goes on with them"
+    lacking = [each for each in read_file_list(backup) if not each.sha256]
+    names = name_files(lacking) if lacking else format_count(count, "file")
+    warn(f"the backup has all messages, but lacks {names}. {advice}")
+    return EXIT_REFUSED
+
+
+def warn_of_stopped_faults(backup: Backup, faults: FileFaults, files_dir: Path | None) -> int:
+    """Like `warn_of_faults`, for a backup of stopped nodes. Files that only their bucket has are no failure."""
+    if backup.manifest.files and backup.manifest.files.store == "bucket" and not faults.problem:
+        advice = "They stay in the bucket, which --data doesn't read. The next backup of a running node copies them"
+        warn_of_faults(backup, faults, advice)
+        return 0
+    advice = "Repeat the command with --files-dir and their directory, or with --bucket if they are in a bucket"
+    return warn_of_faults(backup, faults, f"{files_dir} has no intact copy of them" if files_dir else advice)
