@@ -22,7 +22,7 @@ from wukong.backup.times import format_time
 from wukong.channel.messages.deletion.retention import first_seq
 from wukong.channel.messages.messages import is_erased, last_seq
 from wukong.channel.schema.effects import Message
-from wukong.channel.schema.formats import UNDELETE_FORMAT
+from wukong.channel.schema.formats import FILES_FORMAT, UNDELETE_FORMAT
 from wukong.channel.schema.ids import ChannelId, slot_of
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import encode
@@ -40,7 +40,12 @@ _NAMED_SEQS_COUNT: Final = 20
 
 
 async def restore_channel(
-    admin: RestoreClient, path: Path, channel_id: str, kind: int, progress: ProgressCallback
+    admin: RestoreClient,
+    path: Path,
+    channel_id: str,
+    kind: int,
+    progress: ProgressCallback,
+    files_from: Path | None = None,
 ) -> Result:
     """Restore a channel's deleted and erased messages. Fails, and says where they are, if it cannot reach them."""
     channel, (lineage, named) = parse_operator_channel(channel_id, kind), Lineage.around(path)
@@ -53,7 +58,7 @@ async def restore_channel(
         channel_part(channel),
         named or history.branch.furthest[slot_of(channel.id, history.branch.slot_count)],
     )
-    run = Undeletion(admin, history, Selection(0, kind, channel.id), progress)
+    run = Undeletion(admin, history, Selection(0, kind, channel.id), progress, files_from=files_from)
     missing: list[str] = []
     with ExitStack() as stack:
         with interruptible():
@@ -78,6 +83,8 @@ async def restore_channel(
         await run.files.find_missing(
             each for each in sent if (each.channel_id, each.channel_type) == (channel.id, kind)
         )
+    if status.format >= FILES_FORMAT:
+        await run.files.include_channel(slot_of(channel.id, len(status.slots)), channel)
     await run.files.upload()
     present = max(count - overlap - from_backup - len(recalled_seqs), 0)
     problems = [*missing, *run.shortfalls.lines(), *run.faults, *erased, *_name_recalled(recalled_seqs)]

@@ -1,92 +1,107 @@
-"""Gives restored messages their deleted files back, from the copies in the backups.
+"""Gives restored messages their files back, from the copies in the backups.
 
-While a file has its row, its message binds it again by itself. Only the others are uploaded here.
+While a file has its row, its message binds it again by itself, and it is repaired if the store has lost or damaged it.
+The others are revived.
 """
 
-import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from wukong.api.admin.restoring import FILES_PER_REQUEST, MessageFile, MissingFilesBody, MissingFilesShape
-from wukong.backup.lineage import Lineage
-from wukong.backup.saved_files import SavedFile, read_checksum, read_file_list
+from wukong.backup.saved_files import SavedFile
+from wukong.channel.messages.files.ids import lowest_id_of_slot, slot_of_file
+from wukong.channel.schema.ids import ChannelId
 from wukong.cli.backup.restore_client import RestoreClient
 from wukong.cli.backup.shared import name_files
 from wukong.cli.common.output import format_count
 from wukong.cli.common.progress import ProgressCallback
-from wukong.client.errors import ApiError
+from wukong.cli.files.repair import FileRepair, read_backups
+from wukong.cli.files.transfers import list_pages
+from wukong.cli.files.verification import Verification
 
 _PROGRESS_INTERVAL_COUNT: Final = 100
 
 
 class FileRevival:
-    """One run that uploads files. directory: of the backups."""
+    """One run that checks and uploads files. directory: of the backups that have their copies."""
 
     def __init__(self, admin: RestoreClient, directory: Path, progress: ProgressCallback) -> None:
         self._admin = admin
-        self._directory = directory
         self._progress = progress
-        self._missing: dict[str, SavedFile] = {}
-        self._problem = ""
-        self._restored_count = 0
+        self._repair = FileRepair(admin, read_backups(directory))
+        self._verification = Verification(admin)
+        self._deleted: dict[str, SavedFile] = {}
+        self._live: dict[str, SavedFile] = {}
+        self._done_count = 0
 
     async def find_missing(self, files: Iterable[SavedFile]) -> None:
-        """Note those of the files that the cluster lacks, although their messages name them.
+        """Note those of one slot's files that their messages name, whether or not the cluster still has them.
 
         files: as the rows of a backup have them, so each has its own message and not one that has a mere link."""
-        remaining = iter(files)
+        remaining, other_ids = iter(files), set[str]()
         while page := {each.id: each for each in islice(remaining, FILES_PER_REQUEST)}:
             named = [
                 MessageFile(each.id, each.channel_id, each.channel_type, each.message_seq) for each in page.values()
             ]
             answer = await self._admin.post_with_retries(MissingFilesShape, "/restore/files", MissingFilesBody(named))
-            self._missing |= {file_id: page[file_id] for file_id in answer.missing}
+            self._deleted |= {file_id: page.pop(file_id) for file_id in answer.missing}
+            other_ids.update(page)
+        if other_ids:
+            await self._find_live(slot_of_file(min(other_ids)), lambda file: file.id in other_ids)
+
+    async def include_channel(self, slot: int, channel: ChannelId) -> None:
+        """Also check the files that a channel has got after the backup. Needs log format 12."""
+        await self._find_live(slot, lambda file: (file.channel_id, file.channel_type) == (channel.id, channel.type))
+
+    async def _find_live(self, slot: int, is_selected: Callable[[SavedFile], bool]) -> None:
+        async for page in list_pages(self._admin, lowest_id_of_slot(slot)):
+            self._live |= {each.id: each for each in page if each.state == "live" and is_selected(each)}
+            if page and slot_of_file(page[-1].id) > slot:
+                return
 
     async def upload(self) -> None:
-        """Upload the missing files. It ends at the first failure that is not about a single file."""
-        total = len(self._missing)
-        for backup in Lineage(self._directory).newest_first() if total else ():
-            for saved in read_file_list(backup) if self._missing else ():
-                if saved.id not in self._missing:
-                    continue
-                path = saved.path_in(backup.path)
-                if await asyncio.to_thread(read_checksum, path) != saved.sha256:
-                    continue
-                if not self._restored_count % _PROGRESS_INTERVAL_COUNT:
-                    self._progress(f"file {self._restored_count + 1:,} of {total:,}", self._restored_count, total)
-                try:
-                    await self._admin.restore_file(self._missing[saved.id], path)
-                except ApiError as error:
-                    if error.code == "upload_used":
-                        self._problem = "their deletion is still in progress"
-                        continue
-                    # With this code, the message was recalled or erased meanwhile.
-                    if error.code != "upload_not_found":
-                        self._problem = str(error)
-                        return
-                else:
-                    self._restored_count += 1
-                del self._missing[saved.id]
+        """Upload the files that are deleted, lost or damaged."""
+        for file_id in await self._repair.upload(self._deleted, self._count_files) | self._repair.gone_ids:
+            del self._deleted[file_id]
+        await self._verification.read(self._live.values(), self._count_files)
+        await self._repair.repair(self._verification, self._count_files)
+
+    def _count_files(self, count: int) -> None:
+        if not self._done_count % _PROGRESS_INTERVAL_COUNT:
+            total = len(self._deleted) + len(self._live) + len(self._verification.faults)
+            self._progress(f"file {self._done_count + 1:,} of {total:,}", self._done_count, total)
+        self._done_count += count
 
     @property
     def has_restored(self) -> bool:
-        return bool(self._restored_count)
+        return bool(self._repair.uploaded_count)
 
     @property
     def is_incomplete(self) -> bool:
-        return bool(self._missing)
+        return bool(self._deleted or self._verification.faults or self._verification.transfers.is_given_up)
 
     def to_json(self) -> dict[str, int]:
-        return {"restored": self._restored_count, "not_restored": len(self._missing)}
+        lacking_count = len(self._deleted) + len(self._verification.faults)
+        return {"restored": self._repair.uploaded_count, "not_restored": lacking_count}
 
     def lines(self) -> list[str]:
-        count = self._restored_count
-        lines = [f"Uploaded {format_count(count, 'deleted file')} from the backups."] if count else []
-        if self._missing:
-            reason = "they were deleted, and no backup has an intact copy. Backups have no files of a bucket"
-            if self._problem:
-                reason = f"{self._problem}. Repeat this command later"
-            lines.append(f"Not restored: {name_files(list(self._missing.values()))}, because {reason}.")
+        count, verification = self._repair.uploaded_count, self._verification
+        lines = [f"Uploaded {format_count(count, 'file')} from the backups."] if count else []
+        lost = [*verification.files_with("missing"), *verification.files_with("damaged")]
+        for files, cause in (
+            (list(self._deleted.values()), "they were deleted, and no backup has an intact copy"),
+            (lost, "the file store has lost or damaged them, and no backup has an intact copy"),
+        ):
+            if files:
+                reason = f"{self._repair.problem}. Repeat this command later" if self._repair.problem else cause
+                lines.append(f"Not restored: {name_files(files)}, because {reason}.")
+        if verification.files_with("unreadable") or verification.transfers.is_given_up:
+            lines.append(f"Not all files could be read: {verification.transfers.problem}. Repeat this command later.")
+        if differing := verification.files_with("differing"):
+            lines.append(
+                f"Left as they are: {name_files(differing)}, which differ from their copies in the backups and have no "
+                "checksum from their upload. `wukong files check --repair` lists them."
+            )
         return lines

@@ -1,6 +1,7 @@
 """The files of `wukong restore --data-dir`: fills their directory, or says how the new cluster gets them."""
 
 import asyncio
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -15,8 +16,9 @@ from wukong.cli.common.output import format_count
 from wukong.errors import DataError
 
 _ADOPT_ADVICE: Final = (
-    "Once the new cluster runs in place of the old one, `wukong files adopt` takes the store over. Then "
-    "`wukong files check` lists the files that were deleted or added since the restored time."
+    "Once the new cluster runs in place of the old one, `wukong files adopt` takes the store over; an empty one needs "
+    "--force. Repeat the erasures, and then run `wukong files check --repair {directory}`. It uploads the files that "
+    "the store lacks, and lists those that were added since the restored time."
 )
 _CHOICE: Final = (
     "the messages have files. Give --files-dir with an empty directory for them, or --without-files if the new cluster "
@@ -33,6 +35,7 @@ class NewStore:
         self, lineage: Lineage, point: RestorePoint, cluster: str, directory: Path | None, *, is_left_out: bool
     ) -> None:
         self._backups = lineage.newest_first()
+        self._quoted_path = shlex.quote(str(lineage.directory))
         self._is_left_out = is_left_out
         self._kind = files.store if (files := point.backup.manifest.files) else None
         used = {path.parent for source in point.sources for path, _ in (source.rows, *source.entries)}
@@ -56,7 +59,7 @@ class NewStore:
     def plan(self) -> str:
         """A line for the plan; empty for a cluster without files."""
         if self._kind == "bucket":
-            return "The files are in a bucket, which no backup has. The restore writes none.\n"
+            return "The files are in a bucket, which the new cluster adopts and repairs. The restore writes none.\n"
         if self._restore:
             return f"The files are restored into {self._restore.directory}.\n"
         return "The files are in a directory, which only --files-dir restores.\n" if self._kind else ""
@@ -85,7 +88,9 @@ class NewStore:
 
     def next_steps(self) -> list[str]:
         if (restore := self._restore) is None:
-            return [f"No files were restored. {_ADOPT_ADVICE}"] if self._kind else []
+            return (
+                [f"No files were restored. {_ADOPT_ADVICE.format(directory=self._quoted_path)}"] if self._kind else []
+            )
         if restore.is_taken:
             return [f"The new cluster already uses {restore.directory}, so nothing was written there."]
         lines = [

@@ -85,6 +85,14 @@ def restore(
             "--unverified", help="With --deleted-since: also messages whose last edits or erasures may be unknown."
         ),
     ] = False,
+    files_from: Annotated[
+        Path | None,
+        typer.Option(
+            "--files-from",
+            help="With --channel or --deleted-since: another directory of backups, which has the messages' files.",
+            parser=options.path,
+        ),
+    ] = None,
     api: options.Api = options.DEFAULT_API,
     token: options.Token = "",
 ) -> Result:
@@ -120,6 +128,8 @@ def restore(
         )
     if (files_dir and without_files) or (is_for_running_cluster and (files_dir or without_files)):
         raise typer.BadParameter("give either --files-dir or --without-files, and only with --data-dir")
+    if files_from and not is_for_running_cluster:
+        raise typer.BadParameter("--files-from needs --channel or --deleted-since")
     if not is_for_running_cluster:
         from wukong.cli.backup.new_cluster import restore_nodes
 
@@ -145,5 +155,5 @@ def restore(
         since = read_time("--deleted-since", deleted_since)
         work = partial(restore_deleted, since=since, is_dry_run=dry_run, with_unverified=unverified)
     with progress(is_verbose=deleted_since is not None) as update:
-        work = partial(work, path=path, channel_id=channel or "", kind=kind, progress=update)
+        work = partial(work, path=path, channel_id=channel or "", kind=kind, progress=update, files_from=files_from)
         return asyncio.run(run_restore(options.parse_api_urls(api), token, work))

@@ -3,25 +3,20 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 from typing import Final, TypeVar
 
-import aiohttp
 import msgspec
 
 from wukong.api.admin.restoring import DeletionsBody, DeletionsShape
 from wukong.api.monitoring.status import ClusterStatus
 from wukong.backup.channel_backup import TEMPORARY_PREFIX, temporary_root
 from wukong.backup.lineage import History, Lineage
-from wukong.backup.saved_files import SavedFile
 from wukong.channel.schema.ids import ChannelId
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.options import channel_name
 from wukong.cli.common.output import Result, warn
-from wukong.client.admin import HttpResponse
-from wukong.client.errors import ApiUnavailable, describe_error
+from wukong.client.errors import ApiUnavailable
 from wukong.errors import WukongError
-from wukong.tls import client_context
 
 RETRY_LIMIT_S: Final = 60.0
 _RETRY_DELAY_S: Final = 0.5
@@ -71,23 +66,6 @@ class RestoreClient(FailoverClient):
                     warn("the restore is incomplete; repeat the command when the cluster is available")
                     raise
                 await asyncio.sleep(_RETRY_DELAY_S)
-
-    async def restore_file(self, file: SavedFile, path: Path) -> None:
-        """Upload a backup's copy of a deleted file for its message, through the node that answered last."""
-        node, route = self.nodes[0], "/file/restore"
-        query = {"file": file.id, "channel_id": file.channel_id, "type": file.type}
-        query |= {"channel_type": str(file.channel_type), "message_seq": str(file.message_seq)}
-        timeout = aiohttp.ClientTimeout(sock_connect=self.timeout_s, sock_read=RETRY_LIMIT_S)
-        with await asyncio.to_thread(path.open, "rb") as data:
-            try:
-                async with (
-                    aiohttp.ClientSession(headers=node.request_headers(), timeout=timeout) as session,
-                    session.post(node.base_url + route, params=query, data=data, ssl=client_context()) as answer,
-                ):
-                    if answer.status != 200:
-                        raise node.refusal(route, HttpResponse(answer.status, "", await answer.read()))
-            except (aiohttp.ClientError, OSError) as error:
-                raise ApiUnavailable(node.base_url, route, describe_error(error)) from error
 
 
 async def run_restore(urls: list[str], token: str, restore: Callable[[RestoreClient], Awaitable[Result]]) -> Result:

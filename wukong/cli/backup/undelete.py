@@ -79,6 +79,7 @@ class Undeletion:
         *,
         is_dry_run: bool = False,
         with_unverified: bool = False,
+        files_from: Path | None = None,
     ) -> None:
         self._admin = admin
         self._history = history
@@ -94,7 +95,7 @@ class Undeletion:
         self._shown_at = time.monotonic()
         self.restored = self.empty = self.present = self.channels = 0
         self.shortfalls = Shortfalls(shlex.quote(str(history.branch.newest.path.parent)))
-        self.files = FileRevival(admin, history.branch.newest.path.parent, progress)
+        self.files = FileRevival(admin, files_from or history.branch.newest.path.parent, progress)
         """Has the files that the restored messages lack. The caller uploads them."""
         self.faults: list[str] = []
         """The problem of each slot whose backups cannot be read."""
@@ -230,6 +231,7 @@ async def restore_deleted(
     *,
     is_dry_run: bool,
     with_unverified: bool,
+    files_from: Path | None = None,
 ) -> Result:
     """Restore the messages that retention has deleted since a time. kind, channel_id: 0 and empty select all."""
     if since.ms > time.time() * SECOND_MS:
@@ -238,7 +240,15 @@ async def restore_deleted(
         channel_id = parse_operator_channel(channel_id, kind).id
         await admin.read_retention(ChannelId(kind, channel_id))
     history, selection = await _own_history(admin, path), Selection(since.ms, kind, channel_id)
-    run = Undeletion(admin, history, selection, progress, is_dry_run=is_dry_run, with_unverified=with_unverified)
+    run = Undeletion(
+        admin,
+        history,
+        selection,
+        progress,
+        is_dry_run=is_dry_run,
+        with_unverified=with_unverified,
+        files_from=files_from,
+    )
     progress(f"Looking for messages that were deleted since {since.description}")
     await run.run()
     await run.files.upload()

@@ -1,17 +1,23 @@
-"""`wukong files check`: compares the store with the cluster's files."""
+"""`wukong files check`: compares the file store with the cluster's files, and repairs it from backups."""
 
-from typing import Annotated, Final
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
 import typer
 
 from wukong.cli.common.command import FailoverClient, api_command
-from wukong.cli.common.options import Yes, channel_name
+from wukong.cli.common.options import Yes, path
 from wukong.cli.common.output import EXIT_REFUSED, Result, confirm, format_count, warn
 from wukong.cli.files.counting import counting_files
+from wukong.cli.files.findings import Findings, advise, describe_findings
 from wukong.cli.files.server import OWNED, ListedFile, require_files
 from wukong.errors import WukongError
 from wukong.util.printable import printable
+
+if TYPE_CHECKING:
+    from wukong.backup.manifest import Backup
 
 LISTED_LIMIT_COUNT: Final = 10_000
 """Of each kind. Further files are only counted."""
@@ -26,53 +32,68 @@ class _Page(msgspec.Struct):
     cursor: str
 
 
-class _Findings(msgspec.Struct):
-    checked: int = 0
-    missing_count: int = 0
-    extra_count: int = 0
-    deleted_count: int = 0
-    missing: list[ListedFile] = []
-    extra: list[str] = []
-
-
 @api_command
 async def check(
     admin: FailoverClient,
     as_json: bool,
+    verify: Annotated[
+        bool, typer.Option("--verify", help="Also read every file, and compare it with the checksum of its upload.")
+    ] = False,
+    repair: Annotated[
+        Path | None,
+        typer.Option(
+            "--repair",
+            help="Verify, and replace missing and damaged files with the copies in this directory of backups.",
+            parser=path,
+            metavar="DIR",
+        ),
+    ] = None,
     delete_extra: Annotated[
         bool, typer.Option("--delete-extra", help="Delete the files that the cluster does not know.")
     ] = False,
     yes: Yes = False,
 ) -> Result:
-    """List the files that the store lacks, and those that no message or upload accounts for.
+    """List the files that the store lacks or has damaged, and those that no message or upload accounts for.
 
-    Missing files are listed with their chat and seq. Each list has at most 10,000 files. Exit status 1 while there are
-    files of either kind.
+    Faulty files are listed with their chat and seq. Each list has at most 10,000 files. Exit status 1 while any file is
+    listed.
 
     Example: wukong files check
 
+    Bring lost and damaged files back: wukong files check --repair /backups
+
     After a restore: wukong files check --delete-extra
     """
+    backups = None
+    if repair is not None:
+        from wukong.cli.files.repair import read_backups
+
+        backups = read_backups(repair)
     status = await require_files(admin)
     is_owned = status.problem in OWNED
     if not is_owned:
-        if delete_extra:
-            raise WukongError(f"nothing was deleted: {status.detail}")
+        if delete_extra or repair:
+            raise WukongError(f"nothing was {'repaired' if repair else 'deleted'}: {status.detail}")
         warn(status.detail)
     admin.timeout_s = _PAGE_TIMEOUT_S
-    findings = await _compare(admin, status.files_count, deletes_extra=False)
+    findings, missing_ids = await _compare(admin, status.files_count, deletes_extra=False)
     if delete_extra and findings.extra_count:
         if not yes:
             warn("a restore to a later time, or another cluster that has used this store, may still need them")
             extra = format_count(findings.extra_count, "extra file")
             confirm(f"Delete {extra} from {printable(status.location)}, for good?", as_json=as_json)
-        findings = await _compare(admin, status.files_count, deletes_extra=True)
-    is_whole = not findings.missing_count and not findings.extra_count
-    return Result(findings, _describe(findings, is_owned=is_owned), 0 if is_whole else EXIT_REFUSED)
+        findings, missing_ids = await _compare(admin, status.files_count, deletes_extra=True)
+    if verify or repair:
+        await _verify(admin, findings, missing_ids, backups)
+    lines = describe_findings(findings, is_verified=bool(verify or repair))
+    lines += advise(findings, is_repaired=bool(repair)) if is_owned else []
+    has_failed = findings.faults_count or findings.extra_count or findings.problems
+    return Result(findings, "\n".join(lines), EXIT_REFUSED if has_failed else 0)
 
 
-async def _compare(admin: FailoverClient, expected_count: int, *, deletes_extra: bool) -> _Findings:
-    findings, cursor = _Findings(), ""
+async def _compare(admin: FailoverClient, expected_count: int, *, deletes_extra: bool) -> tuple[Findings, set[str]]:
+    """Compare the store's listing with the cluster's files. Also returns the ids of all missing ones."""
+    findings, cursor, missing_ids = Findings(), "", set[str]()
     with counting_files("deleting extra files" if deletes_extra else "checking", expected_count) as add:
         while True:
             body = {"cursor": cursor, "delete_extra": deletes_extra}
@@ -80,6 +101,7 @@ async def _compare(admin: FailoverClient, expected_count: int, *, deletes_extra:
             findings.checked += page.checked
             findings.missing_count += len(page.missing)
             findings.missing += page.missing[: LISTED_LIMIT_COUNT - len(findings.missing)]
+            missing_ids.update(each.id for each in page.missing)
             if deletes_extra:
                 findings.deleted_count += len(page.extra)
             else:
@@ -87,25 +109,39 @@ async def _compare(admin: FailoverClient, expected_count: int, *, deletes_extra:
                 findings.extra += page.extra[: LISTED_LIMIT_COUNT - len(findings.extra)]
             add(page.checked)
             if not (cursor := page.cursor):
-                return findings
+                return findings, missing_ids
 
 
-def _describe(findings: _Findings, *, is_owned: bool) -> str:
-    lines = [f"missing  {file.id}  {_message_of(file)}" for file in findings.missing]
-    lines += [f"extra    {file_id}" for file_id in findings.extra]
-    if unlisted_count := findings.missing_count + findings.extra_count - len(lines):
-        lines.append(f"and {unlisted_count:,} more")
-    counts = f"{findings.missing_count:,} missing, {findings.extra_count:,} extra"
-    deleted = f"; {format_count(findings.deleted_count, 'extra file')} deleted" if findings.deleted_count else ""
-    lines.append(f"{format_count(findings.checked, 'file')} checked: {counts}{deleted}")
-    if findings.missing_count and is_owned:
-        lines.append("copy missing files back into the store, or give each one up with `wukong files delete ID`")
-    if findings.extra_count and is_owned:
-        lines.append("no erasure reaches extra files; `wukong files check --delete-extra` deletes them")
-    return "\n".join(lines)
+async def _verify(
+    admin: FailoverClient, findings: Findings, missing_ids: set[str], backups: Sequence["Backup"] | None
+) -> None:
+    """Read all files, repair them if there are backups, and put the faults that remain into the findings."""
+    from wukong.cli.files.repair import FileRepair
+    from wukong.cli.files.transfers import list_pages
+    from wukong.cli.files.verification import FaultKind, Verification
 
+    verification = Verification(admin)
+    with counting_files("verifying", findings.checked) as add:
+        async for page in list_pages(admin):
+            await verification.read((each for each in page if each.is_required), add, missing_ids)
+    if backups is None:
+        await verification.forget_deleted()
+    else:
+        repair = FileRepair(admin, backups)
+        with counting_files("repairing", len(verification.faults)) as add:
+            await repair.repair(verification, add)
+        findings.repaired_count = repair.uploaded_count
+        if repair.problem and verification.faults:
+            findings.problems.append(f"not all files were repaired: {repair.problem}")
+    if verification.transfers.is_given_up or verification.files_with("unreadable"):
+        findings.problems.append(f"not all files were read: {verification.transfers.problem}")
 
-def _message_of(file: ListedFile) -> str:
-    message = f"message {file.message_seq}" if file.message_seq else "not sent"
-    note = ", which no longer names it" if file.state == "released" else ""
-    return f"{channel_name(file.channel_type, file.channel_id)}, {message}{note}"
+    def list_faults(kind: FaultKind) -> tuple[list[ListedFile], int]:
+        files = verification.files_with(kind)
+        return msgspec.convert(files[:LISTED_LIMIT_COUNT], list[ListedFile], from_attributes=True), len(files)
+
+    findings.verified_count, findings.unverifiable_count = verification.verified_count, len(verification.unverifiable)
+    findings.missing, findings.missing_count = list_faults("missing")
+    findings.damaged, findings.damaged_count = list_faults("damaged")
+    findings.unreadable, findings.unreadable_count = list_faults("unreadable")
+    findings.differing, findings.differing_count = list_faults("differing")

@@ -185,7 +185,5 @@ async def move(
         damaged = format_count(outcome.damaged, "damaged file")
         lines.append(f"the old store had {damaged}, copied unchanged; step 2 repairs them if you add --repair BACKUPS")
     lines.append(_AFTER_MOVE.format(source=old))
-    if "://" in target.location:
-        lines.append("Backups don't cover a bucket: protect it by other means.")
     value = {"from": source.location, "to": target.location, **outcome._asdict()}
     return Result(value, "\n".join(lines), EXIT_REFUSED if outcome.missing or outcome.damaged else 0)

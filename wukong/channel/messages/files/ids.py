@@ -40,6 +40,11 @@ def slot_of_file(file_id: str) -> int:
     return int(file_id[len(FILE_MARKER) :][:_SLOT_DIGITS], 16)
 
 
+def lowest_id_of_slot(slot: int) -> str:
+    """A cursor that precedes the slot's files."""
+    return f"{FILE_MARKER.decode()}{upload_token(slot, bytes(SECRET_BYTES))}"
+
+
 def named_files(payload: bytes, log_format: int = NEWEST_FORMAT) -> list[str]:
     """The first different ids that a payload or a URL has. The list of an older format is a prefix of today's."""
     searched_count = MAX_FILE_URLS_PER_MESSAGE if log_format >= DISTINCT_FILES_FORMAT else MAX_FILES_PER_MESSAGE
