@@ -12,6 +12,7 @@ from tests.cli.backup.test_download import CHAT, Server
 from tests.support.backups import write_logs
 from tests.support.stack import NODE_ID, Stack
 from wukong.api.files.ownership import Identity
+from wukong.api.http.connections import HTTP_CONNECTIONS, HttpConnections
 from wukong.backup.manifest import Backup, list_backups, verify
 from wukong.backup.saved_files import FILE_LIST, verify_files
 from wukong.channel.cluster.last_backup import last_backup_ms
@@ -124,6 +125,7 @@ async def file_site(
     stack.use_cases.files.ownership.identity = Identity(NODE_ID, "1")
     assert await stack.use_cases.files.ownership.check() is None
     site = Site(stack, tmp_path)
+    site.api.app[HTTP_CONNECTIONS] = HttpConnections()
 
     async def watched(node: Any, file: Any, folder: Path) -> str:
         site.exported.append(file.id)
