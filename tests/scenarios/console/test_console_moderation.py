@@ -202,8 +202,8 @@ async def test_a_moderator_sees_a_reported_picture_on_request_also_after_its_rec
         linked = page.get_by_role("article", name="Message 1 in linked")
         await linked.get_by_role("button", name="Show picture").click()
         await expect(linked.get_by_alt_text("The reported picture")).to_have_js_property("naturalWidth", 1280)
-        await linked.get_by_role("button", name="Hide picture").click()
         await api.post("/file/delete", {"file": unreported})
+        await page.reload()
         await linked.get_by_role("button", name="Show picture").click()
         await expect(page.get_by_text("It cannot be shown")).to_be_visible()
         assert [url for url in requests if not url.startswith(f"http://127.0.0.1:{port}/")] == []
