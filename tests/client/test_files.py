@@ -140,7 +140,8 @@ async def stand_in(handler) -> AsyncIterator[AdminClient]:
         (0, "", ApiUnavailable, "upload_failed"),
     ],
 )
-async def test_a_failed_upload_has_a_code_and_reveals_no_secret(status: int, body: str, kind: type, code: str) -> None:
+async def test_a_failed_upload_has_a_code_and_reveals_no_secret(monkeypatch, status, body, kind, code) -> None:
+    monkeypatch.setattr(files, "REPEAT_DELAYS_S", (0, 0))
     tokens = []
 
     async def answer(request: web.BaseRequest) -> web.Response:
@@ -152,8 +153,30 @@ async def test_a_failed_upload_has_a_code_and_reveals_no_secret(status: int, bod
     async with stand_in(answer) as admin:
         with pytest.raises(ApiError) as failed:
             await admin.upload_file("ben", PERSON, bytes(MIB), name="x")
-    assert (type(failed.value), failed.value.code, set(tokens)) == (kind, code, {None})
+    assert (type(failed.value), failed.value.code, tokens) == (kind, code, [None] * (3 if status in (0, 410) else 1))
     assert SECRET not in "".join(traceback.format_exception(failed.value))
+
+
+@pytest.mark.parametrize("status", [0, 408, 409, 502, 503])
+async def test_an_upload_is_repeated_with_a_new_url_after_a_failure_that_may_pass(monkeypatch, status: int) -> None:
+    monkeypatch.setattr(files, "REPEAT_DELAYS_S", (0, 0))
+    data, received, numbers = os.urandom(600_000), {}, iter(range(2))
+
+    async def fail_once(request: web.BaseRequest) -> web.Response:
+        received[request.path] = await request.read()
+        if request.path == "/upload/1":
+            return web.json_response({"status": 200})
+        if not status:
+            request.transport.abort()
+        return web.Response(status=status or 200)
+
+    async def reserve(fields) -> files.UploadTarget:
+        number = next(numbers)
+        return files.UploadTarget(f"{admin.base_url}/upload/{number}", f"/file/{number}")
+
+    async with stand_in(fail_once) as admin:
+        assert (await files.upload(data, "x", "", reserve))["url"] == "/file/1"
+    assert received == {"/upload/0": data, "/upload/1": data}
 
 
 async def test_an_upload_waits_while_the_user_has_too_many(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,7 +13,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 import msgspec
 
-from wukong.client.errors import UPLOAD_FAILED, ApiRefused, ApiUnavailable, describe_error
+from wukong.client.errors import UPLOAD_FAILED, ApiError, ApiRefused, ApiUnavailable, describe_error
 from wukong.client.message import FILE_TYPE, IMAGE_TYPE
 from wukong.client.models import Confirmation, Status
 from wukong.client.requests import Json
@@ -24,6 +24,9 @@ from wukong.tls import client_context
 SILENCE_S: Final = 90.0
 """An upload fails if it makes no progress for this long, or waits this long for the user's other uploads."""
 RETRY_DELAY_S: Final = 1.0
+REPEAT_DELAYS_S: Final = (0.25, 1.0)
+"""Before each further attempt. Each counts against a user's daily limit."""
+_PASSING_STATUSES: Final = (408, 409, 410, 502, 503, 504)
 _PIECE_BYTES: Final = 256 * KIB
 _ANSWER_LIMIT_BYTES: Final = 4 * KIB
 # The formats that all browsers draw, unlike HEIC and TIFF. An SVG file can contain scripts.
@@ -39,6 +42,13 @@ class UploadTarget(msgspec.Struct, frozen=True):
 
     upload_url: str = msgspec.field(name="uploadUrl")
     url: str
+
+
+class _MayPass(Exception):
+    """A failure of an upload that another attempt may not have."""
+
+    def __init__(self, error: ApiError) -> None:
+        self.error = error
 
 
 class _OpenFile(NamedTuple):
@@ -63,13 +73,27 @@ async def upload(file: File, name: str, media_type: str, reserve: Callable[[Json
     """Upload a file, and return the payload of its message. reserve: gets the addresses for a name, type and size."""
     source = await asyncio.to_thread(_open, file, name, media_type)
     with source.content:
-        with requiring_files():
-            target = await reserve({"name": source.name, "type": source.media_type, "size": source.size_bytes})
-        await _put_in_turn(target.upload_url, source)
+        target = await _store(source, reserve)
     payload = {"type": IMAGE_TYPE, "url": target.url, "name": source.name, "size": source.size_bytes}
     if _PICTURE_TYPE.fullmatch(source.media_type.partition(";")[0].strip()):
         return payload
     return payload | {"type": FILE_TYPE} | ({"media_type": source.media_type} if source.media_type else {})
+
+
+async def _store(source: _OpenFile, reserve: Callable[[Json], Awaitable[UploadTarget]]) -> UploadTarget:
+    """Upload a file. After a failure that may pass, repeat that with a new URL, because each URL works once."""
+    delays_s = iter(REPEAT_DELAYS_S)
+    while True:
+        with requiring_files():
+            target = await reserve({"name": source.name, "type": source.media_type, "size": source.size_bytes})
+        try:
+            await _put_in_turn(target.upload_url, source)
+        except _MayPass as failure:
+            if (delay_s := next(delays_s, None)) is None:
+                raise failure.error from None
+        else:
+            return target
+        await asyncio.sleep(delay_s)
 
 
 @contextmanager
@@ -149,7 +173,8 @@ async def _put(url: str, source: _OpenFile) -> None:
             raise read_errors[0] from None
         failure = ApiUnavailable(folder, "", f"{describe_error(fault).replace(secret, '')}; {_ADDRESS_ADVICE}")
         failure.code = UPLOAD_FAILED
-        raise failure from None
+        is_broken = not isinstance(fault, aiohttp.ClientConnectorError | TimeoutError)
+        raise (_MayPass(failure) if is_broken else failure) from None
     _check_answer(folder, answer.status, content)
 
 
@@ -172,4 +197,4 @@ def _check_answer(folder: str, http_status: int, content: bytes) -> None:
         else ApiUnavailable(folder, "", f"{http_status} {text}")
     )
     error.code = code
-    raise error
+    raise _MayPass(error) if http_status in _PASSING_STATUSES else error

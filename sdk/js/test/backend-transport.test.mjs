@@ -37,6 +37,23 @@ test("a file whose upload fails is not sent, and neither its address nor the tok
   }
 });
 
+test("an upload is repeated twice with a new URL after a failure that may pass", async (context) => {
+  const server = serve(context);
+  context.mock.method(globalThis, "setTimeout", (run, ms) => (ms <= 1_000 ? queueMicrotask(run) : undefined));
+  const interrupted = () => refuse(409, { code: "upload_interrupted", msg: "ask for a new URL" });
+  const send = (...failures) => {
+    let count = 0;
+    server.answer = ({ method }) => {
+      const url = `http://files.test/${method === "PUT" ? count : ++count}`;
+      return method === "PUT" ? (failures.shift()?.() ?? OK) : { uploadUrl: url, url, status: 200, data: {} };
+    };
+    return server.api.sendFile(new File(["bytes"], "a.txt"), { channel_id: "team", channel_type: 2 });
+  };
+  assert.equal((await send(interrupted, loseAnswer)).url, "http://files.test/3");
+  assert.equal((await send(() => refuse(503, {}))).url, "http://files.test/2");
+  await assert.rejects(send(interrupted, interrupted, interrupted), { status: 409, code: "upload_interrupted" });
+});
+
 test("a request that was not sent goes to the next node, which also gets the later ones", async (context) => {
   const server = serve(context, undefined, CLUSTER);
   const causes = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"].map((code) => ({ code }));

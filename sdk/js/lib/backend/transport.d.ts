@@ -19,6 +19,11 @@ export declare class Transport {
      * not sent, and repeats a request with an unknown outcome if that is safe.
      */
     send(request: HttpRequest): Promise<HttpAnswer>;
-    /** Sends a file to the address of its upload, which needs no token. Rejects with ApiError. */
-    put(uploadUrl: string, file: Blob, signal: AbortSignal | undefined): Promise<void>;
+    /**
+     * Sends a file to the URL that `reserve` returns. After a failure that may pass, it repeats both steps, because each
+     * URL works once. Rejects with ApiError.
+     */
+    upload<Target extends {
+        uploadUrl: string;
+    }>(file: Blob, reserve: () => Promise<Target>, signal: AbortSignal | undefined): Promise<Target>;
 }

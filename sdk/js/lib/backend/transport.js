@@ -3,6 +3,10 @@
 import { ApiError } from "./errors.js";
 const STORE_FULL = 507;
 const RETRY_DELAYS_MS = [250, 500, 1_000, 2_000];
+const UPLOAD_DELAYS_MS = [250, 1_000];
+/** After these responses and errors, an upload with a new URL may succeed. */
+const PASSING_STATUSES = [408, 409, 410, 502, 503, 504];
+const BROKEN_CODES = ["ECONNRESET", "EPIPE", "UND_ERR_SOCKET"];
 const SLOWEST_UPLOAD_BYTES_PER_MS = 16;
 /** With these errors the request was never sent, so another node may get it. */
 const NOT_SENT_CODES = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
@@ -52,21 +56,48 @@ export class Transport {
             await new Promise((resolve) => setTimeout(resolve, delayMs));
         }
     }
-    /** Sends a file to the address of its upload, which needs no token. Rejects with ApiError. */
-    async put(uploadUrl, file, signal) {
-        const limitMs = this.#timeoutMs + Math.ceil(file.size / SLOWEST_UPLOAD_BYTES_PER_MS);
-        // The rest of the address is a secret, and errors get into logs.
-        const place = `the upload to ${new URL(uploadUrl).origin}`;
-        const answer = await this.#fetch(uploadUrl, { method: "PUT", body: file }, limitMs, signal).catch((error) => {
-            signal?.throwIfAborted();
-            const text = `no answer to ${place}: ${(error.cause ?? error).message}; can this program reach wukong.files.url?`;
-            throw new ApiError(text, { code: "upload_failed", cause: error });
-        });
-        const { ok, status } = answer.response;
-        if (!ok) {
-            const { msg = `HTTP ${status}`, code = "upload_failed" } = parseRefusal(answer.text);
-            throw new ApiError(`${place} has failed: ${msg}`, { status, code });
+    /**
+     * Sends a file to the URL that `reserve` returns. After a failure that may pass, it repeats both steps, because each
+     * URL works once. Rejects with ApiError.
+     */
+    async upload(file, reserve, signal) {
+        for (let attempt = 0;; attempt++) {
+            const target = await reserve();
+            const failure = await this.#put(target.uploadUrl, file, signal);
+            if (!failure) {
+                return target;
+            }
+            const delayMs = UPLOAD_DELAYS_MS[attempt];
+            if (!failure.mayPass || !delayMs) {
+                throw failure.error;
+            }
+            await new Promise((resolve) => setTimeout(resolve, delayMs));
         }
+    }
+    /** The URL of an upload needs no token. */
+    async #put(uploadUrl, file, signal) {
+        const limitMs = this.#timeoutMs + Math.ceil(file.size / SLOWEST_UPLOAD_BYTES_PER_MS);
+        // The rest of the URL is a secret, and errors get into logs.
+        const place = `the upload to ${new URL(uploadUrl).origin}`;
+        let answer;
+        try {
+            answer = await this.#fetch(uploadUrl, { method: "PUT", body: file }, limitMs, signal);
+        }
+        catch (thrown) {
+            signal?.throwIfAborted();
+            const cause = thrown;
+            const reason = (cause.cause ?? cause);
+            const text = `no answer to ${place}: ${reason.message}; can this program reach wukong.files.url?`;
+            const mayPass = BROKEN_CODES.includes(reason.code ?? "");
+            return { error: new ApiError(text, { code: "upload_failed", cause }), mayPass };
+        }
+        const { ok, status } = answer.response;
+        if (ok) {
+            return undefined;
+        }
+        const { msg = `HTTP ${status}`, code = "upload_failed" } = parseRefusal(answer.text);
+        const error = new ApiError(`${place} has failed: ${msg}`, { status, code });
+        return { error, mayPass: PASSING_STATUSES.includes(status) };
     }
     async #attempt(url, request) {
         try {
