@@ -57,8 +57,8 @@ class FilesConfig:
     """How long the store keeps a file after its message is deleted or no longer names it, so that a restore can
     bring it back. Erased files are deleted by the erasure's deadline."""
     transfers: int = declare_key("transfers", values.number(1, 100_000), 512)
-    """How many uploads, and how many downloads, each process runs at once. Further ones wait for up to 10 s, and then
-    get 503."""
+    """How many uploads, and how many downloads, use the file store at once in each process. The API has as many of its
+    own. Further ones wait for up to 10 s, and then get 503. Slow clients [give way](files.md#limits)."""
 
     @property
     def on(self) -> bool:
@@ -92,7 +92,7 @@ class WukongConfig:
     """Requests with a larger body get 413."""
     http_connections: int = declare_key("httpConnections", values.number(), limits.DEFAULT_HTTP_CONNECTIONS)
     """Maximum number of HTTP connections. The server never uses more than a third of its limit on open files for them.
-    At the maximum, it closes the connection that has been idle longest."""
+    At the maximum, it closes the connection that has been idle longest, or else the slowest transfer of a file."""
     http_timeout_ms: int = declare_key(
         "httpTimeout", values.duration(SECOND_MS, HOUR_MS), limits.DEFAULT_HTTP_TIMEOUT_MS
     )
@@ -106,7 +106,8 @@ class WukongConfig:
         "httpUnreadBytes", values.size(MIB, 64 * GIB), limits.DEFAULT_HTTP_UNREAD_BYTES
     )
     """Limit on the total size of HTTP responses that clients haven't read yet. Above the limit, the server delays large
-    responses, and disconnects clients that read nothing for a second."""
+    responses, and disconnects clients that read nothing for a second. On the files' port, it closes the slowest
+    downloads."""
     members_per_command: int = declare_key("membersPerCommand", values.number(1, 10_000), 1_000)
     """Maximum number of members in one log entry. An entry that adds or removes members, instead of replacing the whole
     list, has at most 250. The server splits a larger request into several entries, and responds after the last one."""

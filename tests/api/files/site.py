@@ -34,7 +34,7 @@ DATA = b"0123456789"
 
 
 class Site:
-    def __init__(self, directory: Path, timeout_ms: int, **keys: Any) -> None:
+    def __init__(self, directory: Path, connections: HttpConnections, **keys: Any) -> None:
         (self.port,) = free_ports(1)
         self.directory, self.store = directory, DirectoryStore(directory)
         config = FilesConfig(url=f"http://127.0.0.1:{self.port}", dir=directory, **keys)
@@ -44,7 +44,8 @@ class Site:
         self.sweeper = FileSweeper(self.files, 12 * HOUR_MS)
         self.api = Api(self.stack, sweeper=self.sweeper)
         self.api.app[HTTP_CONNECTIONS] = HttpConnections()
-        self.server = ApiServer(build_files_app(self.files), HttpConnections(timeout_ms=timeout_ms))
+        self.connections = connections
+        self.server = ApiServer(build_files_app(self.files), connections)
         self.session = aiohttp.ClientSession()
 
     def user(self, uid: str = "a") -> User:
@@ -104,10 +105,16 @@ class Site:
 
 @asynccontextmanager
 async def running_site(
-    directory: Path, *, timeout_ms: int = 30_000, installation: str = "", log_format: int = NEWEST_FORMAT, **keys: Any
+    directory: Path,
+    *,
+    timeout_ms: int = 30_000,
+    limits: dict[str, int] | None = None,
+    installation: str = "",
+    log_format: int = NEWEST_FORMAT,
+    **keys: Any,
 ) -> AsyncIterator[Site]:
-    """keys: fields of FilesConfig. The users a and b are in GROUP."""
-    site = Site(directory, timeout_ms, **keys)
+    """limits: of the port's HttpConnections. keys: fields of FilesConfig. The users a and b are in GROUP."""
+    site = Site(directory, HttpConnections(timeout_ms=timeout_ms, **limits or {}), **keys)
     await site.stack.start(Settings(format=log_format))
     await site.stack.execute(0, SetInstallationId(installation or f"installation-{site.port}"))
     await site.server.start("127.0.0.1", site.port)

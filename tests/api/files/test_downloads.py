@@ -8,8 +8,6 @@ import pytest
 
 from tests.api.calls import GROUP
 from tests.api.files.site import DATA, id_of, running_site
-from tests.support.waiting import until
-from wukong.api.files import files
 from wukong.api.files.media import encode_name
 from wukong.limits import KIB, MIB
 
@@ -118,15 +116,6 @@ async def test_a_slow_download_breaks_off_when_its_file_ends(site, ending):
     writer.close()
 
 
-async def test_a_client_that_reads_nothing_gives_its_place_to_the_next(tmp_path, idle_time):
-    async with running_site(tmp_path, timeout_ms=300, transfers=1) as site:
-        (large, _), (small, _) = await site.send_file(LARGE), await site.send_file()
-        reader, writer = await site.begin_request("GET", large)
-        await reader.readline()
-        assert await site.download(small) == DATA
-        writer.close()
-
-
 async def test_a_client_that_reads_slowly_but_steadily_gets_the_whole_file(tmp_path, idle_time):
     async with running_site(tmp_path, timeout_ms=300) as site:
         url, _ = await site.send_file(LARGE)
@@ -139,18 +128,6 @@ async def test_a_client_that_reads_slowly_but_steadily_gets_the_whole_file(tmp_p
             await asyncio.sleep(0.03)
         assert len(await reader.read()) == len(LARGE) - 30 * 48 * KIB
         writer.close()
-
-
-async def test_a_download_that_finds_no_place_in_time_gets_503(tmp_path, monkeypatch):
-    async with running_site(tmp_path, transfers=1) as site:
-        url, _ = await site.send_file(LARGE)
-        reader, writer = await site.begin_request("GET", url)
-        await reader.readline()
-        monkeypatch.setattr(files, "_QUEUE_TIMEOUT_S", 0.01)
-        assert await site.download(url) == 503
-        assert site.files.failures["busy"] == 1
-        writer.close()
-        await until(lambda: not any(site.files.metrics()[0].read().values()))
 
 
 async def test_lost_bytes_give_404_but_a_missing_mount_503(site, tmp_path):

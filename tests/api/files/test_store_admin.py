@@ -113,7 +113,7 @@ async def test_an_upload_that_overlaps_with_the_start_of_a_move_is_not_confirmed
     await until(site.stored)
     await write_owner(site.store, replace(await read_owner(site.store), state="moving"))
     writer.write(DATA)
-    assert b" 503 " in await reader.readline()
+    assert b" 409 " in await reader.readline()
     writer.close()
     await site.send(target["url"])
     assert await site.download(target["url"]) == 404

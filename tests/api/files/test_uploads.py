@@ -14,7 +14,9 @@ from tests.api.user_calls.users import User, code_of
 from tests.support.waiting import until
 from wukong.api.files import uploads
 from wukong.constants import ALL_GRANTS
+from wukong.errors import NotProposed, Unavailable
 from wukong.files import directory
+from wukong.files.store import StoreError, StoreFull
 from wukong.limits import GIB, KIB, MIB
 from wukong.store.disk_usage import DiskUsage
 
@@ -193,6 +195,43 @@ async def test_a_file_that_is_deleted_during_its_upload_leaves_no_bytes(site):
     assert b" 404 " in await reader.readline()
     writer.close()
     assert not site.stored()
+
+
+@pytest.mark.parametrize(
+    ("step", "error", "refusal", "is_used"),
+    [
+        ("BeginUpload", NotProposed("overload"), (503, "unavailable"), False),
+        ("BeginUpload", Unavailable("no leader"), (409, "upload_interrupted"), True),
+        ("put", StoreError("SlowDown"), (409, "upload_interrupted"), True),
+        ("put", StoreFull("full"), (507, "store_full"), True),
+        ("require_owner", StoreError("moving"), (409, "upload_interrupted"), True),
+        ("FinishUpload", NotProposed("overload"), (409, "upload_interrupted"), True),
+        ("FinishUpload", Unavailable("no leader"), (409, "upload_interrupted"), True),
+    ],
+)
+async def test_a_failure_says_to_try_again_only_if_the_url_still_works(
+    site, monkeypatch, step, error, refusal, is_used
+):
+    url, execute = (await site.reserve())["uploadUrl"], site.files.slots.execute_in_slot
+
+    async def fail(*_):
+        raise error
+
+    async def execute_and_fail(slot, command):
+        is_failing = type(command).__name__ == step
+        reply = await (fail() if is_failing and isinstance(error, NotProposed) else execute(slot, command))
+        return await fail() if is_failing else reply
+
+    with monkeypatch.context() as patch:
+        patch.setattr(site.files.slots, "execute_in_slot", execute_and_fail)
+        for owner in (site.store, site.files.ownership):
+            if hasattr(owner, step):
+                patch.setattr(owner, step, fail)
+        response = await site.request("PUT", url, data=DATA)
+    body = await response.json()
+    assert (response.status, body["code"]) == refusal
+    assert ("new URL" in body["msg"], "try again" in body["msg"]) == (is_used, not is_used)
+    assert await site.code("PUT", url, data=DATA) == ((409, "upload_used") if is_used else (200, ""))
 
 
 async def test_one_user_cannot_take_all_transfers(site, monkeypatch):

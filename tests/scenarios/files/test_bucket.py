@@ -190,7 +190,7 @@ async def test_while_the_store_hangs_files_get_503_and_texts_flow(site: Site, ap
                 await api.send("a", "g", text)
                 await reader.until(lambda text=text: any(each.payload == text for each in reader.received))
                 await asyncio.wait(transfers, timeout=0.2, return_when=asyncio.FIRST_COMPLETED)
-            assert [status for status, _ in await asyncio.gather(*transfers)] == [503] * 3
+            assert [status for status, _ in await asyncio.gather(*transfers)] == [409, 503, 503]
         assert texts_count > 2
     finally:
         site.seaweed.resume()

@@ -9,10 +9,10 @@ from aiohttp import web
 from wukong.api.data.channel_names import parse_operator_channel
 from wukong.api.files.admin import REFUSALS, explaining
 from wukong.api.files.downloads import send_file
-from wukong.api.files.files import UPLOAD, Files, no_such_file, parse_file_id
+from wukong.api.files.files import Files, no_such_file, parse_file_id
 from wukong.api.files.media import media_type_of
 from wukong.api.files.routes import BYTES_ANSWER, FILE, FileQuery
-from wukong.api.files.uploads import require_writable_store, store_bytes, store_upload
+from wukong.api.files.uploads import require_writable_store, store_bytes, store_upload, upload_permit
 from wukong.api.http.body import Uint8, Uint64
 from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
 from wukong.api.http.request import refuse_if
@@ -75,7 +75,7 @@ class FileCopies:
         files = self._files
         if request.content_length != row.size_bytes:
             raise RequestRefused(f"this file has {row.size_bytes} bytes", error_code="wrong_size")
-        async with files.transfer(UPLOAD):
+        async with upload_permit(files, request):
             await require_writable_store(files)
             if not row.digest and await files.store.size_of(file_id) == row.size_bytes:
                 text = "the file store has this file, and no checksum from its upload shows which bytes are right"

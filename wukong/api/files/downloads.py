@@ -1,15 +1,22 @@
 """Streams a file from the store, with the headers that keep a user's file from acting as a page."""
 
+import asyncio
 from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing, suppress
-from typing import Final
+from contextlib import aclosing
+from functools import partial
+from typing import Final, cast
 
 from aiohttp import web
+from aiohttp.http import StreamWriter
 
 from wukong.api.files.files import DOWNLOAD, Files, no_such_file
 from wukong.api.files.media import BYTES_TYPE, INLINE_TYPES, encode_name
+from wukong.api.files.permits import Busy
+from wukong.api.http.connections import HTTP_CONNECTIONS, pace_of
+from wukong.api.http.pace import FAST_BYTES_PER_S
 from wukong.channel.messages.files.rows import FileRow
-from wukong.files.store import FileMissing, StoreError
+from wukong.files.store import CHUNK_BYTES, FileMissing, StoreError
+from wukong.limits import KIB, MIB
 
 SAFE_HEADERS: Final = {
     "X-Content-Type-Options": "nosniff",
@@ -18,6 +25,12 @@ SAFE_HEADERS: Final = {
     # A cache has to ask each time, or it would outlive a recall.
     "Cache-Control": "private, no-cache",
 }
+_PIECE_BYTES: Final = 16 * KIB
+"""What a download holds while it waits for its client. Fast clients get whole chunks, if there are few."""
+_PROVEN_BYTES: Final = MIB
+"""Until a client has taken this much, buffers may hide that it is slow."""
+_FIRST_RANGE_BYTES: Final = 128 * KIB
+_SMALLEST_RANGE_BYTES: Final = 64 * KIB
 
 MayRead = Callable[[FileRow], bool]
 
@@ -48,50 +61,101 @@ async def send_file(
     def is_still_served() -> bool:
         return (present := files.local_row(file_id)) is not None and may_read(present)
 
-    is_head = request.method == "HEAD"
-    chunks = store.read(file_id, wanted.start, wanted.start + 1 if is_head else wanted.stop)
-    async with files.transfer(DOWNLOAD), aclosing(chunks):
-        if is_head:
-            await _first_chunk(files, chunks, is_still_served)
-        elif not await _stream(files, request, response, chunks, is_still_served):
-            # The status has been sent, so only a broken connection tells the client that bytes are missing.
-            response.force_close()
+    async with files.transfer(DOWNLOAD):
+        download = _Download(files, request, response, partial(store.read, file_id), wanted, is_still_served)
+        try:
+            await (download.check() if request.method == "HEAD" else download.send())
+        except FileMissing:
+            # In a store that is not ours, such as a missing mount, that says nothing about the file.
+            await files.ownership.require_owner()
+            files.failures["missing"] += is_still_served()
+            raise no_such_file() from None
     return response
 
 
-async def _first_chunk(files: Files, chunks: AsyncGenerator[bytes, None], is_served: Callable[[], bool]) -> bytes:
-    try:
-        return await anext(chunks)
-    except FileMissing:
-        # In a store that is not ours, such as a missing mount, that says nothing about the file.
-        await files.ownership.require_owner()
-        files.failures["missing"] += is_served()
-        raise no_such_file() from None
+class _Download:
+    """Sends a range of a file. It reads the store in turns, and between them waits for its client with one piece."""
 
+    def __init__(
+        self,
+        files: Files,
+        request: web.Request,
+        response: web.StreamResponse,
+        read: Callable[[int, int], AsyncGenerator[bytes, None]],
+        wanted: range,
+        is_served: Callable[[], bool],
+    ) -> None:
+        self._files, self._request, self._response = files, request, response
+        self._read, self._wanted, self._is_served = read, wanted, is_served
+        self._permits, self._pace = files.permits_for(request).downloads, pace_of(request)
+        self._sent_bytes = 0
+        self._draining: asyncio.Task[None] | None = None
 
-async def _stream(
-    files: Files,
-    request: web.Request,
-    response: web.StreamResponse,
-    chunks: AsyncGenerator[bytes, None],
-    is_served: Callable[[], bool],
-) -> bool:
-    """Returns whether all bytes were sent."""
-    chunk = await _first_chunk(files, chunks, is_served)
-    with suppress(ConnectionError, FileMissing):
-        await response.prepare(request)
-        while chunk and is_served():
-            await response.write(chunk)
-            files.transferred_bytes[DOWNLOAD] += len(chunk)
-            # Otherwise each download would hold two chunks while the next one arrives.
-            del chunk
-            try:
+    async def check(self) -> None:
+        """Raise as `send` would at its start."""
+        start = self._wanted.start
+        async with self._permits.take_turn(1, 0), aclosing(self._read(start, start + 1)) as chunks:
+            await anext(chunks)
+
+    async def send(self) -> None:
+        try:
+            await self._send_in_turns()
+        except (ConnectionError, FileMissing, StoreError, Busy) as error:
+            if not self._response.prepared and not isinstance(error, ConnectionError):
+                raise
+            if isinstance(error, StoreError):
+                self._files.record_store_failure(error)
+            # The status has been sent, so only a broken connection tells the client that bytes are missing.
+            self._response.force_close()
+
+    async def _send_in_turns(self) -> None:
+        size_bytes = len(self._wanted)
+        # A bucket charges for each request, but also for the bytes of a response that is dropped.
+        range_bytes = _FIRST_RANGE_BYTES if self._permits.is_scarce else size_bytes
+        while (before_bytes := self._sent_bytes) < size_bytes:
+            await self._send_range(self._wanted[before_bytes : before_bytes + range_bytes])
+            taken_bytes = self._sent_bytes - before_bytes
+            range_bytes = 2 * range_bytes if taken_bytes == range_bytes else max(taken_bytes, _SMALLEST_RANGE_BYTES)
+            self._request.app[HTTP_CONNECTIONS].limit_unread_bytes()
+            await self._wait_for_client()
+
+    async def _send_range(self, part: range) -> None:
+        """Send as much of a range as the client takes in one turn."""
+        async with (
+            self._permits.take_turn(len(part), self._sent_bytes) as start_turn,
+            aclosing(self._read(part.start, part.stop)) as chunks,
+        ):
+            chunk = await anext(chunks)
+            await self._response.prepare(self._request)
+            start_turn()
+            while chunk:
+                await self._send_chunk(chunk)
+                # Otherwise each download would hold two chunks while the next one arrives.
+                del chunk
                 chunk = await anext(chunks, b"")
-            except StoreError as error:
-                files.record_store_failure(error)
-                return False
-        return not chunk
-    return False
+
+    async def _send_chunk(self, chunk: bytes) -> None:
+        writer = cast(StreamWriter, self._request.writer)
+        is_fast = self._sent_bytes >= _PROVEN_BYTES and self._pace.bytes_per_s >= FAST_BYTES_PER_S
+        piece_bytes = CHUNK_BYTES if is_fast and not self._files.is_crowded(DOWNLOAD) else _PIECE_BYTES
+        for start in range(0, len(chunk), piece_bytes):
+            has_waited = await self._wait_for_client()
+            if (has_waited or not start) and not self._is_served():
+                raise FileMissing
+            await writer.write(piece := chunk[start : start + piece_bytes], drain=False)
+            self._sent_bytes += len(piece)
+            self._pace.add(len(piece))
+            self._files.transferred_bytes[DOWNLOAD] += len(piece)
+
+    async def _wait_for_client(self) -> bool:
+        """Wait until the connection has room, or is closed. Returns whether that took a wait."""
+        if not self._request.protocol.writing_paused:
+            return False
+        if self._draining is None or self._draining.done():
+            self._draining = asyncio.create_task(self._request.writer.drain())
+        # aiohttp's wait cannot be repeated after it was cancelled, as at the end of a turn.
+        await asyncio.shield(self._draining)
+        return True
 
 
 def _requested_range(request: web.Request, size_bytes: int) -> range | None:

@@ -1,18 +1,20 @@
 """A process's configuration, store, limits and counters for files."""
 
-import asyncio
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
+from aiohttp import web
+
 from wukong.api.data.slots import Slots
 from wukong.api.files.ownership import Ownership
+from wukong.api.files.permits import PERMITS, Busy, Permits
 from wukong.channel.messages.files.ids import is_file_id, named_files, slot_of_file
 from wukong.channel.messages.files.rows import FileRow, read_file
 from wukong.config.keys import FilesConfig
-from wukong.errors import RequestRefused, Unavailable
+from wukong.errors import RequestRefused
 from wukong.files.store import FileStore, StoreError, StoreFull
 from wukong.util.clock import SystemClock
 from wukong.util.log_throttle import LogThrottle
@@ -23,7 +25,7 @@ log = logging.getLogger(__name__)
 PATH: Final = "/wukong-files"
 """Sites already use /files for their own."""
 UPLOAD, DOWNLOAD = "upload", "download"
-_QUEUE_TIMEOUT_S: Final = 10.0
+_UNCROWDED_COUNT: Final = 24
 _LOG_INTERVAL_S: Final = 60.0
 
 
@@ -36,7 +38,7 @@ class Files:
         self.url = f"{self.config.url.rstrip('/')}{PATH}/"
         """The beginning of every address."""
         self._ownership = None if store is None else Ownership(slots, store)
-        self._permits = {direction: asyncio.Semaphore(self.config.transfers) for direction in (UPLOAD, DOWNLOAD)}
+        self._api_permits = Permits(self.config.transfers)
         self._transfers = Counter({UPLOAD: 0, DOWNLOAD: 0})
         self._may_log = LogThrottle(SystemClock(), _LOG_INTERVAL_S)
         self.uploads_by_user: Counter[bytes] = Counter()
@@ -76,21 +78,24 @@ class Files:
 
     @asynccontextmanager
     async def transfer(self, direction: str) -> AsyncIterator[None]:
-        """Wait for room for an upload or a download. Turns the store's errors into answers that any user may see."""
-        try:
-            async with asyncio.timeout(_QUEUE_TIMEOUT_S):
-                await self._permits[direction].acquire()
-        except TimeoutError:
-            self.failures["busy"] += 1
-            raise Unavailable("too many files are being transferred; try again") from None
+        """Count an upload or a download. Turns the store's errors into responses that any user may see."""
         self._transfers[direction] += 1
         try:
             yield
+        except Busy:
+            self.failures["busy"] += 1
+            raise
         except StoreError as error:
             raise self.record_store_failure(error) from None
         finally:
             self._transfers[direction] -= 1
-            self._permits[direction].release()
+
+    def permits_for(self, request: web.Request) -> Permits:
+        return request.app.get(PERMITS, self._api_permits)
+
+    def is_crowded(self, direction: str) -> bool:
+        """Whether there are too many transfers for each to keep a whole chunk while it waits for its client."""
+        return self._transfers[direction] > _UNCROWDED_COUNT
 
     def record_store_failure(self, error: StoreError) -> RequestRefused:
         """Count and log a failure of the store. Returns the answer for users, which doesn't name the store."""
@@ -105,7 +110,7 @@ class Files:
         return [
             gauge(
                 "wukong_file_transfers",
-                "Uploads and downloads in progress.",
+                "Uploads and downloads in progress, also those that wait for their turn or their client.",
                 lambda: with_single_label(self._transfers),
                 "direction",
             ),
@@ -118,7 +123,7 @@ class Files:
             counter(
                 "wukong_file_failures",
                 "Failures by cause: store (it failed), missing (it lacks a file), busy (too many transfers), "
-                "broken (an upload broke off).",
+                "broken (an upload broke off or was too slow).",
                 lambda: with_single_label(self.failures),
                 "why",
             ),

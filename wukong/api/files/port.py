@@ -6,9 +6,12 @@ from aiohttp import web
 
 from wukong.api.files.downloads import SAFE_HEADERS, send_file
 from wukong.api.files.files import PATH, Files, no_such_file
+from wukong.api.files.permits import PERMITS, Permits
 from wukong.api.files.uploads import UPLOAD_FOLDER, receive_upload
 from wukong.api.http import responses
 from wukong.api.http.log import log_internal_error
+from wukong.api.http.parser import CONNECTION_CLASS
+from wukong.api.http.public import PublicConnection
 from wukong.api.http.request import Handler
 from wukong.api.http.route import OK
 from wukong.channel.messages.files.ids import ID_PATTERN, TOKEN_PATTERN
@@ -35,11 +38,14 @@ def build_files_app(files: Files) -> web.Application:
         return responses.json_response(OK)
 
     async def download(request: web.Request) -> web.StreamResponse:
+        if request.body_exists:
+            raise RequestRefused("request a download without a body")
         file_id, name = request.match_info["id"], request.match_info.get("name", "")
         return await send_file(files, request, file_id, lambda row: row.state is FileState.LIVE, name)
 
     upload_path, file_path = f"/{UPLOAD_FOLDER}/{{token:{TOKEN_PATTERN}}}", f"/{{id:{ID_PATTERN}}}"
     app = web.Application(middlewares=[_answer])
+    app[CONNECTION_CLASS], app[PERMITS] = PublicConnection, Permits(files.config.transfers)
     app.add_routes(
         [
             web.put(PATH + upload_path, upload, expect_handler=_answer_later),

@@ -2,18 +2,21 @@
 
 import asyncio
 import hashlib
+import math
 import secrets
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from contextlib import aclosing, asynccontextmanager
 from typing import Annotated, Final
 
 import msgspec
-from aiohttp import BodyPartReader, web
+from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from wukong.api.files.files import UPLOAD, Files, no_such_file
+from wukong.api.files.form import FormReader, ReadPiece, encoded_body
 from wukong.api.files.media import encode_name, media_type_of
-from wukong.api.http.connections import HTTP_CONNECTIONS
+from wukong.api.http.connections import HTTP_CONNECTIONS, pace_of
+from wukong.api.http.public import DISCARD_BYTES, BadChunks
 from wukong.channel.commands import BeginUpload, Command, FinishUpload, ReserveFile
 from wukong.channel.messages.files.ids import SECRET_BYTES, id_of_token, slot_of_file, upload_token
 from wukong.channel.messages.files.rows import FileState
@@ -22,26 +25,28 @@ from wukong.channel.permissions import SUCCESS
 from wukong.channel.schema.formats import FILES_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import NOT_FOUND, UPLOAD_EXPIRED, UPLOAD_USED, Reply
-from wukong.errors import RequestRefused
-from wukong.files.store import CHUNK_BYTES, StoreError, StoreFull
-from wukong.limits import KIB, MAX_UPLOADS_PER_USER, MIN_UNSENT_FILE_MS, SECOND_MS
+from wukong.errors import NotProposed, RequestRefused, Unavailable
+from wukong.files.store import StoreError, StoreFull
+from wukong.limits import KIB, MAX_FORM_BYTES, MAX_UPLOADS_PER_USER, MIN_UNSENT_FILE_MS, SECOND_MS
 from wukong.util.metrics import format_bytes
 
 UPLOAD_FOLDER: Final = "upload"
-_FORM_BYTES: Final = 64 * KIB
-"""Room for what a form has beside the file."""
+_HAS_BEGUN: Final = web.RequestKey("has_begun", bool)
+"""Whether the log may have the command that uses up the request's URL."""
+_FREE_FORM_BYTES: Final = 4 * KIB
+"""A form that is refused within these first bytes doesn't use up the URL."""
+_DRIP_BYTES: Final = 4 * KIB
+_GATHERING_S: Final = 0.02
+_TAIL_BYTES: Final = 16 * KIB
 _SLOWEST_BYTES_PER_S: Final = KIB
 _THREADED_HASH_BYTES: Final = 64 * KIB
 """Smaller pieces are hashed in less time than a thread needs to take them."""
-_AGAIN: Final = "ask for a new address"
+_AGAIN: Final = "ask for a new URL"
 _REFUSALS: Final = {
-    NOT_FOUND: (404, "upload_not_found", f"no upload has this address; {_AGAIN}"),
-    UPLOAD_USED: (409, "upload_used", f"this address has been used; {_AGAIN}"),
-    UPLOAD_EXPIRED: (410, "upload_expired", f"this address has expired; {_AGAIN}"),
+    NOT_FOUND: (404, "upload_not_found", f"no upload has this URL; {_AGAIN}"),
+    UPLOAD_USED: (409, "upload_used", f"this URL has been used; {_AGAIN}"),
+    UPLOAD_EXPIRED: (410, "upload_expired", f"this URL has expired; {_AGAIN}"),
 }
-
-ReadPiece = Callable[[], Awaitable[bytes]]
-"""Returns the next bytes of a file, and none at its end."""
 
 
 class UploadTarget(msgspec.Struct):
@@ -100,14 +105,13 @@ def _refusal(reason: int) -> RequestRefused:
 
 
 async def receive_upload(files: Files, request: web.Request, token: str) -> None:
-    """Store the file that a PUT or a form has. What is refused before its bytes are read doesn't use up the address."""
-    file_id, is_form = id_of_token(token), request.method == "POST"
-    row = check_upload(await files.read_row(file_id), files.slots.now_ms)
-    if isinstance(row, Reply):
+    """Store the file that a PUT or a form has. A refusal says whether the client needs a new URL."""
+    file_id = id_of_token(token)
+    if (known := await files.read_row(file_id)) is not None:
+        request[DISCARD_BYTES] = max(known.size_bytes, files.config.max_bytes) + MAX_FORM_BYTES
+    if isinstance(row := check_upload(known, files.slots.now_ms), Reply):
         raise _refusal(row.reason)
-    length = request.content_length
-    if length is not None and not 0 <= length - row.size_bytes <= is_form * _FORM_BYTES:
-        raise _wrong_size(row.size_bytes, length)
+    _check_headers(request, row.size_bytes)
     running = files.uploads_by_user
     if running[row.uploader] >= MAX_UPLOADS_PER_USER:
         text = f"a user can upload {MAX_UPLOADS_PER_USER} files at once; wait"
@@ -116,12 +120,86 @@ async def receive_upload(files: Files, request: web.Request, token: str) -> None
     try:
         if request.headers.get("Expect", "").lower() == "100-continue" and request.transport is not None:
             request.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        read_piece = await _open_form(request) if is_form else request.content.readany
+        read_piece = _body_reader(request)
+        if request.method == "POST":
+            read_piece = await _open_form(files, request, read_piece, file_id)
         await store_upload(files, request, read_piece, file_id, row.size_bytes, BeginUpload(file_id))
+    except (RequestRefused, Unavailable, ConnectionError) as error:
+        if not request.get(_HAS_BEGUN):
+            raise
+        raise _needing_new_url(error) from None
     finally:
         running[row.uploader] -= 1
         if not running[row.uploader]:
             del running[row.uploader]
+
+
+def _check_headers(request: web.Request, size_bytes: int) -> None:
+    for header, plain in (("Content-Encoding", "identity"), ("Transfer-Encoding", "chunked")):
+        if request.headers.get(header, "").lower() not in ("", plain):
+            raise encoded_body(f"this {header}")
+    if (length := request.content_length) is None:
+        return
+    if request.method == "POST" and length > size_bytes + MAX_FORM_BYTES:
+        text = f"this URL takes a file of {size_bytes} bytes, in a form with up to {MAX_FORM_BYTES} bytes beside it"
+        raise RequestRefused(text, status=413, error_code="too_large")
+    if length < size_bytes or (length > size_bytes and request.method != "POST"):
+        raise _wrong_size(size_bytes, length)
+
+
+def _needing_new_url(error: Exception) -> RequestRefused:
+    """The response to a failure after the URL may have been used up."""
+    if not isinstance(error, RequestRefused) or error.status == 503:
+        # After 503, clients repeat the request. After 409, also released ones ask for a new URL.
+        text = f"the server could not store the file this time; {_AGAIN}"
+        return RequestRefused(text, status=409, error_code="upload_interrupted")
+    text = error.text if _AGAIN in error.text else f"{error.text}; this URL has been used, so {_AGAIN}"
+    return RequestRefused(text, status=error.status, error_code=error.error_code)
+
+
+def _body_reader(request: web.Request) -> ReadPiece:
+    is_dripping = False
+
+    async def read() -> bytes:
+        nonlocal is_dripping
+        if is_dripping and not request.content.is_eof():
+            # Each piece costs a write to the store, so small ones get time to gather.
+            await asyncio.sleep(_GATHERING_S)
+        piece = await request.content.readany()
+        is_dripping = len(piece) < _DRIP_BYTES
+        return piece
+
+    return read
+
+
+async def _open_form(files: Files, request: web.Request, read_body: ReadPiece, file_id: str) -> ReadPiece:
+    """Skip to the first file of a form."""
+    form = FormReader(request.headers.get("Content-Type", ""), read_body)
+    try:
+        async with _waiting_for_client(files, request):
+            await form.open_file()
+    except RequestRefused:
+        # So a client that repeats a costly form pays with its daily limit.
+        if request.content.exception() is not None or form.skipped_bytes > _FREE_FORM_BYTES:
+            await _begin(files, request, file_id, BeginUpload(file_id))
+        raise
+    return form.read_piece
+
+
+async def _begin(files: Files, request: web.Request, file_id: str, command: Command) -> None:
+    request[_HAS_BEGUN] = True
+    try:
+        await execute(files, file_id, command)
+    except NotProposed:
+        request[_HAS_BEGUN] = False
+        raise
+
+
+@asynccontextmanager
+async def upload_permit(files: Files, request: web.Request) -> AsyncIterator[None]:
+    """Wait for room for an upload. Turns the store's errors into responses that any user may see."""
+    async with files.transfer(UPLOAD), files.permits_for(request).uploads.hold(request.content, pace_of(request)):
+        yield
 
 
 async def store_upload(
@@ -136,9 +214,9 @@ async def store_upload(
     """Have the log admit an upload with the command `begin`, store its bytes, and have the log confirm them.
 
     known_digest: of the first upload of a file that a backup revives."""
-    async with files.transfer(UPLOAD):
+    async with upload_permit(files, request):
         await require_writable_store(files)
-        await execute(files, file_id, begin)
+        await _begin(files, request, file_id, begin)
         digest = await store_bytes(files, request, read_piece, file_id, size_bytes, known_digest)
         # A backup's copy may be of a file that was damaged before, so hashing it now would approve the damage.
         finish = FinishUpload(file_id, digest if isinstance(begin, BeginUpload) else known_digest)
@@ -160,14 +238,14 @@ async def store_bytes(
 ) -> bytes:
     """Put a file into the store, and return its SHA-256. Nothing is stored if that differs from a known one."""
     checksum = hashlib.sha256()
-    read_and_hash = _hashing(read_piece, checksum.update)
+    read_and_hash = _hashing(_timed(files, request, read_piece, size_bytes), checksum.update)
 
     async def read_and_compare() -> bytes:
         if not (piece := await read_and_hash()) and known_digest and checksum.digest() != known_digest:
             raise RequestRefused("these bytes differ from those of the file's upload", error_code="wrong_digest")
         return piece
 
-    async with aclosing(_exact_pieces(files, request, read_and_compare, size_bytes)) as pieces:
+    async with aclosing(_exact_pieces(files, read_and_compare, size_bytes)) as pieces:
         try:
             await files.store.put(file_id, size_bytes, pieces)
         except StoreError:
@@ -191,24 +269,45 @@ def _hashing(read_piece: ReadPiece, add_to_checksum: Callable[[bytes], None]) ->
     return read_and_hash
 
 
-async def _exact_pieces(
-    files: Files, request: web.Request, read_piece: ReadPiece, size_bytes: int
-) -> AsyncGenerator[bytes, None]:
-    """Yield a file's bytes as they arrive. The last ones wait for the body's end, so that no longer file is stored."""
-    loop, idle_s = asyncio.get_running_loop(), request.app[HTTP_CONNECTIONS].timeout_s
-    deadline = loop.time() + min(2 * idle_s + size_bytes / _SLOWEST_BYTES_PER_S, MIN_UNSENT_FILE_MS / SECOND_MS / 2)
+@asynccontextmanager
+async def _waiting_for_client(files: Files, request: web.Request, deadline: float = math.inf) -> AsyncIterator[None]:
+    """Limit and measure the time of a read of the request's body, and turn its errors into refusals."""
+    idle_deadline = asyncio.get_running_loop().time() + request.app[HTTP_CONNECTIONS].timeout_s
+    try:
+        async with asyncio.timeout_at(min(deadline, idle_deadline)):
+            with pace_of(request).waiting():
+                yield
+    except BadChunks as error:
+        raise RequestRefused(str(error)) from None
+    # aiohttp raises RuntimeError if the connection was closed between two reads.
+    except (TimeoutError, ConnectionError, RuntimeError, HttpProcessingError, web.RequestPayloadError):
+        files.failures["broken"] += 1
+        text = f"the upload has broken off or is too slow; {_AGAIN}"
+        raise RequestRefused(text, status=408, error_code="upload_broken") from None
+
+
+def _timed(files: Files, request: web.Request, read_piece: ReadPiece, size_bytes: int) -> ReadPiece:
+    idle_s = request.app[HTTP_CONNECTIONS].timeout_s
+    limit_s = min(2 * idle_s + size_bytes / _SLOWEST_BYTES_PER_S, MIN_UNSENT_FILE_MS / SECOND_MS / 2)
+    deadline = asyncio.get_running_loop().time() + limit_s
 
     async def read() -> bytes:
-        try:
-            async with asyncio.timeout_at(min(deadline, loop.time() + idle_s)):
-                return await read_piece()
-        except (TimeoutError, ConnectionError, ValueError, HttpProcessingError, web.RequestPayloadError):
-            files.failures["broken"] += 1
-            text = f"the upload has broken off or is too slow; {_AGAIN}"
-            raise RequestRefused(text, status=408, error_code="upload_broken") from None
+        async with _waiting_for_client(files, request, deadline):
+            piece = await read_piece()
+        pace_of(request).add(len(piece))
+        return piece
 
+    return read
+
+
+async def _exact_pieces(files: Files, read: ReadPiece, size_bytes: int) -> AsyncGenerator[bytes, None]:
+    """Yield a file's bytes as they arrive. The last ones wait for the body's end, so that no longer file is stored."""
     received_bytes, piece = 0, b""
     while received_bytes < size_bytes:
+        if len(piece) > _TAIL_BYTES and files.is_crowded(UPLOAD):
+            # A store keeps its last piece in memory until the next one comes, which may take long.
+            yield piece[:-_TAIL_BYTES]
+            piece = piece[-_TAIL_BYTES:]
         if piece:
             yield piece
         if not (piece := await read()):
@@ -223,29 +322,6 @@ async def _exact_pieces(
 
 
 def _wrong_size(expected_bytes: int, found_bytes: int) -> RequestRefused:
-    text = f"this address takes a file of exactly {expected_bytes} bytes; ask for one with the file's true size"
+    text = f"this URL takes a file of exactly {expected_bytes} bytes; {_AGAIN} with the file's true size"
     status, error_code = (413, "too_large") if found_bytes > expected_bytes else (400, "wrong_size")
     return RequestRefused(text, status=status, error_code=error_code)
-
-
-async def _open_form(request: web.Request) -> ReadPiece:
-    """Skip to the first file of a form."""
-    try:
-        async with asyncio.timeout(request.app[HTTP_CONNECTIONS].timeout_s):
-            parts = await request.multipart() if request.content_type == "multipart/form-data" else None
-            while parts is not None and isinstance(part := await parts.next(), BodyPartReader):
-                if part.filename is not None or part.name == "file":
-                    return _reader_of(part)
-    except (TimeoutError, ValueError, AssertionError, RuntimeError, HttpProcessingError, web.RequestPayloadError):
-        pass  # aiohttp has no single error for a malformed form
-    raise RequestRefused("send the bytes with PUT, or POST a form (multipart/form-data) with the field `file`")
-
-
-def _reader_of(part: BodyPartReader) -> ReadPiece:
-    async def read_piece() -> bytes:
-        while not part.at_eof():
-            if piece := await part.read_chunk(CHUNK_BYTES):
-                return piece
-        return b""
-
-    return read_piece

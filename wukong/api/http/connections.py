@@ -1,11 +1,13 @@
 """Limits for HTTP connections: their number, idle time, and memory for responses that clients do not read."""
 
 import asyncio
+import time
 from collections import Counter
-from typing import Final, Protocol
+from typing import Final, Protocol, cast
 
 from aiohttp import web
 
+from wukong.api.http.pace import MEASURED_S, Pace, SlowestClients
 from wukong.errors import Unavailable
 from wukong.limits import (
     DEFAULT_HTTP_CONNECTIONS,
@@ -17,7 +19,7 @@ from wukong.limits import (
 from wukong.util import process
 from wukong.util.metrics import MetricSpec, counter, gauge
 
-REJECTED, TIMEOUT, UNREAD = "rejected", "timeout", "unread"
+REJECTED, SLOW, TIMEOUT, UNREAD = "rejected", "slow", "timeout", "unread"
 CHECK_INTERVAL_S: Final = 0.1
 STALLED_TIMEOUT_S: Final = 1.0
 """A connection whose client reads nothing for this long is closed if other responses wait for memory."""
@@ -41,7 +43,7 @@ class HttpPeer(Protocol):
 class HttpConnections:
     """Tracks the connections to all HTTP ports of this process, and closes them at their limits.
 
-    connections_limit: beyond it, the connection that has been idle the longest is closed.
+    connections_limit: beyond it, the connection that has been idle the longest is closed, or else the slowest transfer.
     timeout_ms: for receiving the head of a request, and for a client that reads nothing of its response.
     idle_timeout_ms: from a response to the next request.
     unread_bytes: memory for unread responses of all connections; beyond it long responses pause.
@@ -64,29 +66,52 @@ class HttpConnections:
         self.unread_bytes = 0
         self._updated_at = 0.0
         self._free_chunks = 0  # parts of responses for which there is memory, until the next update
-        self.closed: Counter[tuple[str, ...]] = Counter({(REJECTED,): 0, (TIMEOUT,): 0, (UNREAD,): 0})
+        self.closed: Counter[tuple[str, ...]] = Counter({(REJECTED,): 0, (SLOW,): 0, (TIMEOUT,): 0, (UNREAD,): 0})
         """Number of connections that this node closed, by reason."""
         self._open: set[HttpPeer] = set()
-        # Idle connections, the one with the longest idle time first.
-        self._idle: dict[HttpPeer, None] = {}
+        # Idle connections -> since when, the one with the longest idle time first.
+        self._idle: dict[HttpPeer, float] = {}
+        self._paces: dict[HttpPeer, Pace] = {}
+        self._slowest = SlowestClients(self._open, self._paces)
 
     @property
     def count(self) -> int:
         return len(self._open)
 
     def add(self, peer: HttpPeer, file_number: int) -> None:
-        """Register a new connection. At the limit, the longest idle connection is closed, which may be this one."""
+        """Register a new connection. At the limit, one is closed, which may be this one."""
         self._open.add(peer)
-        self._idle[peer] = None
+        self._idle[peer] = now = time.monotonic()
         has_descriptors = process.can_accept_http(file_number)
         if not has_descriptors or len(self._open) > min(
             self._connections_limit, process.max_unauthenticated_connections()
         ):
-            self.close(next(iter(self._idle)), REJECTED)
+            oldest, idle_since = next(iter(self._idle.items()))
+            # A connection that has just opened is about to send its request.
+            if now - idle_since >= MEASURED_S or not self._close_slowest():
+                self.close(oldest, REJECTED)
         if not has_descriptors and peer in self._open:
             # The new connection uses a file descriptor of the reserve, so it is closed as well. The next connection
             # gets the descriptor that was released.
             self.close(peer, REJECTED)
+
+    def pace_of(self, peer: HttpPeer) -> Pace:
+        """The speed of a connection's present request. From now on, it can be closed for being the slowest."""
+        if (pace := self._paces.get(peer)) is None:
+            pace = Pace()
+            if peer in self._open:
+                self._paces[peer] = pace
+        return pace
+
+    def limit_unread_bytes(self) -> None:
+        """Close the slowest transfer if the unread responses of all clients exceed their limit."""
+        if self.unread_bytes > self._unread_limit_bytes:
+            self._close_slowest()
+
+    def _close_slowest(self) -> bool:
+        if (peer := self._slowest.choose()) is not None:
+            self.close(peer, SLOW)
+        return peer is not None
 
     def close(self, peer: HttpPeer, reason: str) -> None:
         self.closed[reason,] += 1
@@ -96,6 +121,7 @@ class HttpConnections:
     def remove(self, peer: HttpPeer) -> None:
         self._open.discard(peer)
         self._idle.pop(peer, None)
+        self._paces.pop(peer, None)
         self.write_resumed(peer)
 
     def request_started(self, peer: HttpPeer) -> None:
@@ -104,8 +130,9 @@ class HttpConnections:
 
     def request_finished(self, peer: HttpPeer) -> None:
         """Record that the response is complete: the connection is idle."""
+        self._paces.pop(peer, None)
         if peer in self._open:
-            self._idle[peer] = None
+            self._idle[peer] = time.monotonic()
 
     def write_paused(self, peer: HttpPeer) -> None:
         """Count the unread response of a connection whose socket buffer is full."""
@@ -160,7 +187,8 @@ class HttpConnections:
             gauge("wukong_http_connections", "Connections to the HTTP ports.", lambda: len(self._open)),
             counter(
                 "wukong_http_connections_ended",
-                "HTTP connections closed by this node: rejected (at a limit), timeout, unread (responses).",
+                "HTTP connections closed by this node: rejected (at a limit), slow (the slowest transfer of a file, "
+                "at a limit), timeout, unread (responses).",
                 lambda: self.closed,
                 "why",
             ),
@@ -169,3 +197,7 @@ class HttpConnections:
 
 HTTP_CONNECTIONS: Final[web.AppKey[HttpConnections]] = web.AppKey("callers")
 """The HttpConnections of an application's listener."""
+
+
+def pace_of(request: web.Request) -> Pace:
+    return request.app[HTTP_CONNECTIONS].pace_of(cast(HttpPeer, request.protocol))
