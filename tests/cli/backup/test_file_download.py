@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import os
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,9 @@ from wukong.channel.commands import (
     DeleteFile,
     EraseFiles,
 )
+from wukong.cli.backup import file_download
 from wukong.cli.files import transfers
+from wukong.client.errors import ApiUnavailable
 from wukong.files.store import object_name
 
 
@@ -164,3 +167,16 @@ async def test_many_short_files_do_not_keep_the_others_out_of_the_backup(site: S
     for file_id in file_ids[:-1]:
         os.truncate(site.path_of(file_id), 2)
     assert stored_files((await site.back_up(status=1)).path) == {b"whole"}
+
+
+async def test_an_incremental_backup_without_a_list_of_files_lacks_the_new_ones(site: Site, monkeypatch) -> None:
+    async def refuse(admin: object) -> AsyncIterator[None]:
+        raise ApiUnavailable("node", "/file/list", "it has stopped")
+        yield
+
+    await site.upload(b"old")
+    first = await site.back_up()
+    new = await site.upload(b"new")
+    monkeypatch.setattr(file_download, "list_pages", refuse)
+    backup = await site.back_up(is_incremental=True, status=1)
+    assert ([each.id for each in read_file_list(backup)], site.last_backup_ms) == ([new], first.manifest.at_ms)
