@@ -21,6 +21,7 @@ SHORT_OPTIONS = {
     "edits": "--edits 200 --repeat 1",
     "elements": "--messages 100 --rounds 1",
     "failover": "--kills 1 --freezes 0 --stops 0 --flaps 0 --slots 2",
+    "file_backups": "--files 50 --new-files 2",
     "files": "--mib 0.1 --transfers 2 --idle-s 0.2",
     "growth": "--messages 2000 --members 100 --repeat 1",
     "in_turns": "--rounds 1 --only logins",
