@@ -192,7 +192,7 @@ metadata:
 spec:
   accessModes: [ReadWriteOnce]
   resources:
-    # Seven full backups of a node's volume, the one being written, and the incremental ones.
+    # Seven full backups of a node's volume, the one being written, the incremental ones, and one copy of the users' files.
     requests: {storage: 100Gi}
 ---
 # docs/backup-jobs.md

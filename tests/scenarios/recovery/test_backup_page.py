@@ -178,6 +178,13 @@ def test_a_lost_machine_returns_from_restic_although_the_job_has_saved_an_empty_
     assert "another installation" not in site.shell("wukong backup job /backups")
 
 
+def test_lost_files_return(site: Site) -> None:
+    site.shell("wukong backup job /backups")
+    site.shell('rm -r "$FILES"/* && wukong files adopt --force --yes')
+    site.follow("I have lost files")
+    assert site.payloads() == site.before
+
+
 def test_messages_return_after_retention(site: Site) -> None:
     site.post("/retention/set", CHATS[0] | {"count": 1})
     site.post("/retention/run", CHATS[0])
