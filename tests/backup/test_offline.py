@@ -46,7 +46,7 @@ def data_of(tmp_path: Path, node: int, *, messages: int, term: int = 4) -> Path:
         log.add(NO_OP_COMMAND, 10, term)
         for number in range(1, messages + 1):
             said = encode_command(SendMessage(LUNCH, False, "alice", b"%d of term %d" % (number, term), trusted=True))
-            pack = encode_pack(node, 5, number, 0, 1_700_000_000_000, [said])
+            pack = encode_pack(term, 5, number, 0, 1_700_000_000_000, [said])
             log.add(bytes((REGULAR,)) + encode_entry([pack]), 10 + number, term)
         wal.append(log.pop_records())
         batch = wal.next_batch()

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 from wukong.backup.dating import NEVER_MS, Dates, correct_dates
 from wukong.backup.identity import Identity, read_epoch, read_identity
 from wukong.backup.manifest import Backup, Fork, SlotSource
+from wukong.backup.sides import Side, divide_into_sides
 from wukong.errors import DataError
 
 RETIRED: Final = "retired"
@@ -41,10 +42,16 @@ class Stretch(NamedTuple):
 
 
 class Branch:
-    """The backups of one cluster, in the order of their log positions. Files of the wrong size count as gaps."""
+    """The backups of one life of a cluster, in the order of their log positions. Damaged files count as gaps.
 
-    def __init__(self, backups: list[Backup]) -> None:
-        self.backups = sorted(backups, key=lambda each: (each.manifest.progress, each.manifest.at_ms))
+    rivals: the other sides of a fork that was found only by comparing backups."""
+
+    def __init__(self, side: Side, rivals: Sequence[Side] = ()) -> None:
+        self.is_continued_by = side.is_continued_by
+        self.backups = backups = side.backups
+        self.has_rivals = bool(rivals)
+        self.own_backups = [each for each in backups if not any(each.manifest.id in other.ids for other in rivals)]
+        """Without those from before such a fork, which several branches share."""
         self.newest = self.backups[-1]
         newest = self.newest.manifest
         self.cluster, self.slot_count, self.rollback = newest.cluster, newest.slot_count, newest.rollback
@@ -63,6 +70,12 @@ class Branch:
         epochs tell them apart.
         """
         return self.cluster == cluster and (not self.epoch or not epoch or self.epoch == epoch)
+
+    def likeness(self, positions: Positions) -> tuple[bool, int]:
+        """A sort key that is highest for the side of a fork from which these positions were restored."""
+        is_saved = any([part.position for part in each.manifest.slots] == positions for each in self.backups)
+        reached = zip(positions, self.end, strict=True)
+        return is_saved, sum(index <= last and term <= last_term for (index, term), (last, last_term) in reached)
 
     def fork_at(self, positions: Positions) -> Fork:
         """Describe this branch as the parent of a cluster that is restored to these positions."""
@@ -224,7 +237,7 @@ def _intersect(some: list[Span], others: list[Span]) -> list[Span]:
 
 
 def group_by_branch(backups: list[Backup]) -> list[Branch]:
-    """Divide backups into the branches to which they belong."""
+    """Divide backups into the branches to which they belong. One from before a fork may belong to several."""
     # A backup without an epoch is from before version 0.7, so it belongs to the first cluster that had its id.
     first_epochs: dict[str, str] = {}
     for _, manifest in backups:
@@ -237,4 +250,8 @@ def group_by_branch(backups: list[Backup]) -> list[Branch]:
         manifest = backup.manifest
         epoch = manifest.epoch or first_epochs.get(manifest.cluster, "")
         groups.setdefault((manifest.cluster, manifest.slot_count, epoch, manifest.rollback), []).append(backup)
-    return [Branch(each) for each in groups.values()]
+    return [
+        Branch(side, [each for each in sides if each is not side])
+        for sides in map(divide_into_sides, groups.values())
+        for side in sides
+    ]

@@ -6,6 +6,7 @@ two form one history. Otherwise both went on, and only the operator knows which 
 
 import shlex
 from collections.abc import Iterator
+from operator import methodcaller
 from pathlib import Path
 from typing import NamedTuple
 
@@ -76,24 +77,39 @@ class Lineage:
 
     def newest_first(self) -> list[Backup]:
         """All backups, in the order in which they are searched for the copy of a file."""
-        return [backup for branch in reversed(self.branches) for backup in reversed(branch.backups)]
+        return list({each.path: each for branch in self.branches for each in branch.backups}.values())[::-1]
+
+    def branches_with(self, backup: Backup) -> list[Branch]:
+        """The branch of a backup. One from before a fork is on each side that is not retired."""
+        return _without_retired([branch for branch in self.branches if backup in branch])
 
     def branch_of(self, backup: Backup) -> Branch:
-        return next(branch for branch in self.branches if backup in branch)
+        return self.branches_with(backup)[-1]
 
     def branches_of(self, cluster: str, epoch: str) -> list[Branch]:
         """The branches of a cluster, the last one first. It has several if it has run on an old copy of its data."""
         return [branch for branch in reversed(self.branches) if branch.is_of(cluster, epoch)]
 
+    def history_of_cluster(self, cluster: str, epoch: str, named: Backup | None) -> History | None:
+        """The history of a running cluster, if there is one. Raises DataError if only the operator knows which."""
+        branches = self.branches_of(cluster, epoch)
+        chosen = _without_retired([each for each in branches if named and named in each] or branches)
+        if len(chosen) > 1:
+            raise self.choice_error([self.history_of(each) for each in reversed(chosen)])
+        return self.history_of(chosen[0]) if chosen else None
+
     def history_of(self, branch: Branch) -> History:
         segments = [Segment(branch, branch.end)]
         while fork := segments[-1].branch.identity.parent:
             known = [each.branch for each in segments]
-            candidates = reversed(self.branches_of(fork.cluster, fork.epoch))
-            parent = next((each for each in candidates if each.rollback == fork.rollback and each not in known), None)
-            if parent is None or parent.slot_count != branch.slot_count:
+            candidates = [
+                each
+                for each in reversed(self.branches_of(fork.cluster, fork.epoch))
+                if (each.rollback, each.slot_count) == (fork.rollback, branch.slot_count) and each not in known
+            ]
+            if not candidates:
                 break
-            segments.append(Segment(parent, fork.positions))
+            segments.append(Segment(max(candidates, key=methodcaller("likeness", fork.positions)), fork.positions))
         return History(segments[::-1])
 
     def installation_of(self, branch: Branch) -> str:
@@ -173,16 +189,19 @@ class Lineage:
     def describe(self, branch: Branch) -> str:
         """Say in one line what an operator needs to recognise a branch."""
         origin = "never restored"
-        if branch.rollback:
+        if branch.has_rivals:
+            origin = "one side of a fork, because it was started from an old copy of its data"
+        elif branch.rollback:
             origin = "started from an old copy of its data"
         elif fork := branch.identity.parent:
             origin = f"restored from cluster {fork.cluster}"
         elif branch.restored_ms:
             origin = f"restored on {format_time(branch.restored_ms // 1000 * 1000)}"
-        first, last = (format_time(each.manifest.at_ms // 1000 * 1000) for each in (branch.backups[0], branch.newest))
-        backups = (
-            f"{len(branch.backups):,} backups from {first} to {last}" if branch.backups[1:] else f"1 backup of {last}"
-        )
+        own = branch.own_backups
+        first, last = (format_time(each.manifest.at_ms // 1000 * 1000) for each in (own[0], own[-1]))
+        backups = f"{len(own):,} backups from {first} to {last}" if own[1:] else f"1 backup of {last}"
+        if shared_count := len(branch.backups) - len(own):
+            backups += f", and {shared_count:,} from before the fork"
         full = next((each for _, each in reversed(branch.backups) if not each.base), None)
         size = f"; the last full one has {sum(part.pairs for part in full.slots):,} rows" if full else ""
         installation = branch.identity.installation or "unknown"
@@ -201,6 +220,11 @@ def has_replaced(later: History, earlier: History) -> bool:
         and last.identity.installation in ("", root.identity.installation)
         and max(last.restored_ms, *(each.manifest.began_ms for each in last.backups)) < root.restored_ms
     )
+
+
+def _without_retired(branches: list[Branch]) -> list[Branch]:
+    """The branches that are not retired, or all if there are none."""
+    return [each for each in branches if not each.is_retired] or branches
 
 
 def _is_unused(branch: Branch, branches: list[Branch]) -> bool:

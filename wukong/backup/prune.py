@@ -10,7 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from wukong.backup.branch import Branch
+from msgspec.structs import replace
+
+from wukong.backup.branch import Branch, group_by_branch
 from wukong.backup.lineage import History, Lineage, has_replaced
 from wukong.backup.manifest import UNFINISHED, Backup
 from wukong.limits import HOUR_MS
@@ -66,7 +68,10 @@ def plan_pruning(lineage: Lineage, keep: int, *, across_clusters: bool = False) 
             ids = {each.manifest.id for each in members}
             if number >= first or ids & furthest:
                 kept_ids |= ids
-    backups = [backup for branch in lineage.branches for backup in branch.backups]
+    backups = lineage.newest_first()[::-1]
+    sides = [each.branch for each in histories if each.branch.has_rivals]
+    if len(sides) > 1 and not _stay_apart(sides, [each for each in backups if each.manifest.id in kept_ids]):
+        kept_ids |= {each.manifest.id for side in sides for each in side.backups}
     kept = [each for each in backups if each.manifest.id in kept_ids]
     obsolete = [each for each in backups if each.manifest.id not in kept_ids]
     unreadable = list(lineage.unreadable().values())
@@ -82,6 +87,16 @@ def plan_pruning(lineage: Lineage, keep: int, *, across_clusters: bool = False) 
     ]
     unfinished = [lineage.directory / each.name for each in lineage.folders if each.name.endswith(UNFINISHED)]
     return PrunePlan(kept, obsolete, list(filter(_is_interrupted, unfinished)), unreadable, unused_logs, histories)
+
+
+def _stay_apart(sides: list[Branch], kept: list[Backup]) -> bool:
+    """Whether the sides of a fork can still be told apart from the backups and logs that pruning leaves."""
+    ids = {each.manifest.id for each in kept}
+    left = [
+        Backup(path, manifest if manifest.previous in ids else replace(manifest, history={})) for path, manifest in kept
+    ]
+    found = [{each.path for each in branch.own_backups} for branch in group_by_branch(left)]
+    return all({each.path for each in side.own_backups if each.manifest.id in ids} in found for side in sides)
 
 
 def _divide_into_sets(branch: Branch) -> list[list[Backup]]:

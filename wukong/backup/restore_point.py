@@ -99,16 +99,18 @@ def _point_at_time(lineage: Lineage, named: Backup | None, time: ParsedTime) -> 
         lineage.only_history()
         histories = lineage.open_histories()
     else:
-        histories = [lineage.history_of(lineage.branch_of(named))]
+        histories = [lineage.history_of(each) for each in lineage.branches_with(named)]
     segments = [segment for history in histories for segment in history.segments]
     points = [point for segment in segments if (point := _find_point(segment, time.ms))]
     if not points:
         raise DataError(f"cannot restore to {time.description}: {_why_unreachable(lineage, segments, time.ms)}")
-    if len(points) > 1 and named is None:
+    if len({each.identity for each in points}) > 1 and named is None:
         choices = ", ".join(f"{each.backup.path} for cluster {each.branch.cluster}" for each in points)
         raise DataError(
             f"the backups of several clusters reach {time.description}. Instead of {lineage.directory}, give {choices}"
         )
+    if len({each.identity for each in points}) > 1 and len(histories) > 1:
+        raise lineage.choice_error(histories)
     return points[-1]
 
 

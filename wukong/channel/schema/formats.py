@@ -217,3 +217,5 @@ FILE_DIGEST_FORMAT = 13
 """A file's row has the checksum of its upload."""
 DISTINCT_FILES_FORMAT = 13
 """The limit of files in a message counts each file once, however often the payload names it."""
+PAST_INCARNATIONS_FORMAT = 13
+"""A slot keeps the last counters of past incarnations, by which backups notice a start from an old copy of the data."""

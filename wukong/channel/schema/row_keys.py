@@ -104,6 +104,7 @@ PLUGIN_RECORD = b"F"  # id: stored message that plugins have not received; witho
 
 SLOT = b"z"  # last message id, the log's time, counters
 ORIGIN = b"S"  # node: its incarnation and last applied command, to detect repeats and gaps
+PAST_INCARNATIONS = b"CI"  # the last applied commands of earlier incarnations; only backups read it
 RECENT_CHANGES = b"Cr"  # number: in formats 8 and 9, newest changes of the subjects whose hashes have this number
 CHANGE_RECORD = b"Cc"  # number: hashes of what a guarded command has set; without number: the expired records
 OUTBOX = b"x"  # id: copy that still has to be sent

@@ -50,7 +50,7 @@ async def restore_channel(
     """Restore a channel's deleted and erased messages. Fails, and says where they are, if it cannot reach them."""
     channel, (lineage, named) = parse_operator_channel(channel_id, kind), Lineage.around(path)
     before, status = await admin.read_retention(channel), await admin.read_status()
-    own = await admin.find_history(lineage, status) if status.format >= UNDELETE_FORMAT else None
+    own = await admin.find_history(lineage, status, named) if status.format >= UNDELETE_FORMAT else None
     if named and own and not any(named in segment.branch for segment in own.segments):
         own = None
     history = own or (lineage.history_of(lineage.branch_of(named)) if named else lineage.only_history())

@@ -11,6 +11,7 @@ from wukong.api.admin.restoring import DeletionsBody, DeletionsShape
 from wukong.api.monitoring.status import ClusterStatus
 from wukong.backup.channel_backup import TEMPORARY_PREFIX, temporary_root
 from wukong.backup.lineage import History, Lineage
+from wukong.backup.manifest import Backup
 from wukong.channel.schema.ids import ChannelId
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.options import channel_name
@@ -39,10 +40,10 @@ class RestoreClient(FailoverClient):
     async def read_status(self) -> ClusterStatus:
         return await self.ask(ClusterStatus, "GET", "/cluster/status")
 
-    async def find_history(self, lineage: Lineage, status: ClusterStatus) -> History | None:
+    async def find_history(self, lineage: Lineage, status: ClusterStatus, named: Backup | None) -> History | None:
         """Return the history of the running cluster, if the directory has a backup of it. Needs log format 11."""
         page = await self.post_with_retries(DeletionsShape, "/restore/deletions", DeletionsBody(0))
-        return next(map(lineage.history_of, lineage.branches_of(status.cluster, page.epoch)), None)
+        return lineage.history_of_cluster(status.cluster, page.epoch, named)
 
     async def read_retention(self, channel: ChannelId) -> RetentionState:
         """Read a channel's policy and range of seqs. Raises WukongError if it has never had a message."""

@@ -14,7 +14,7 @@ from wukong.backup.times import format_time
 from wukong.cli.backup.download import BackupDownload
 from wukong.cli.backup.file_download import FileOptions
 from wukong.cli.backup.file_report import LOST_IN_STORE, describe_files, warn_of_faults, warn_of_stopped_faults
-from wukong.cli.backup.shared import backup_json, show_progress
+from wukong.cli.backup.shared import OLD_COPY_WARNING, backup_json, show_progress
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.output import (
     Result,
@@ -67,7 +67,10 @@ def back_up_stopped_node(directory: Path, data: list[Path], files: FileSource) -
     text += describe_files(backup)
     text += f"\nIncludes {format_count(late, 'change')} that may not have been committed"
     text += "; senders may have got an acknowledgement." if late else "."
-    furthest = zip(Lineage(directory).branch_of(backup).furthest, backup.manifest.slots, strict=True)
+    branch = Lineage(directory).branch_of(backup)
+    if branch.rollback and branch.backups == [backup]:
+        warn(OLD_COPY_WARNING)
+    furthest = zip(branch.furthest, backup.manifest.slots, strict=True)
     ahead = [each.path.name for each, part in furthest if each.manifest.slots[part.slot].progress > part.progress]
     if ahead:
         text += (

@@ -286,8 +286,8 @@ async def _own_history(admin: RestoreClient, path: Path) -> History:
             f"the cluster has log format {status.format}, and this needs {UNDELETE_FORMAT}. Take a backup now, and run "
             "`wukong cluster upgrade` once every node has the new version. Until then, use --channel without a time"
         )
-    lineage, _ = Lineage.around(path)
-    if history := await admin.find_history(lineage, status):
+    lineage, named = Lineage.around(path)
+    if history := await admin.find_history(lineage, status, named):
         return history
     raise WukongError(
         f"{lineage.directory} has no backup of cluster {status.cluster}, which runs at {admin.base_url}. Check the "

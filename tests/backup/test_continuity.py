@@ -1,0 +1,136 @@
+"""Whether backups are of one history, on generated logs with rollbacks, lagging disks, gaps and wrong clocks."""
+
+import random
+import shutil
+from itertools import combinations
+from pathlib import Path
+
+import pytest
+
+from tests.backup.backup_files import point_of
+from tests.backup.histories import SLOTS, Cluster, Saved
+from wukong.backup.branch import RETIRED
+from wukong.backup.continuity import Log, continues
+from wukong.backup.lineage import Lineage
+from wukong.backup.manifest import Mark
+from wukong.backup.prune import plan_pruning
+from wukong.errors import DataError
+
+SEEDS = [*range(8), 9, 80, 148]
+
+
+def ends(saved: Saved) -> list[tuple[int, int]]:
+    return [(len(log), log[-1].term) for log in saved.logs]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("release", [7, 8, 9])
+def test_one_history_is_never_taken_for_a_fork(tmp_path: Path, release: int, seed: int) -> None:
+    rng = random.Random(seed)
+    cluster = Cluster(tmp_path, rng, release)
+    saved = cluster.live(15)
+    cluster.release = rng.randint(release, 9)
+    saved += cluster.live(10)
+    for each in rng.sample(saved[:-1], (len(saved) - 1) // 3):
+        shutil.rmtree(each.backup.path)
+    (branch,) = Lineage(tmp_path).branches
+    assert branch.end == ends(saved[-1])
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("evidence", ["incarnations", "logs", "logs without a restart"])
+def test_backups_that_contradict_each_other_are_never_of_one_branch(tmp_path: Path, evidence: str, seed: int) -> None:
+    rng, is_new = random.Random(seed), evidence == "incarnations"
+    options = {"has_gaps": is_new, "has_disks": is_new}
+    old = Cluster(tmp_path, rng, 9 if is_new else 8)
+    trunk = old.live(rng.randrange(6), **options)
+    new = old.snapshot()
+    if evidence != "logs without a restart":
+        new.restart()
+    sides = [each.live(rng.randrange(12), **options) for each in (old, new)]
+
+    def check() -> None:
+        lineage = Lineage(tmp_path)
+        for branch in lineage.branches:
+            members = [each for each in (*trunk, *sides[0], *sides[1]) if each.backup in branch]
+            assert not any(one.contradicts(other) for one, other in combinations(members, 2))
+        with pytest.raises(DataError, match="branches that have each gone on"):
+            point_of(tmp_path)
+        for side in sides:
+            assert lineage.branch_of(side[-1].backup).end == ends(side[-1]) == point_of(side[-1].backup.path).positions
+
+    check()
+    for _ in range(2):
+        plan_pruning(Lineage(tmp_path), 1).execute()
+        check()
+    chosen = rng.choice(sides)[-1]
+    lineage = Lineage(tmp_path)
+    assert len(lineage.branches) == 2
+    (next(each for each in lineage.branches if chosen.backup not in each).newest.path / RETIRED).touch()
+    plan_pruning(Lineage(tmp_path), 1).execute()
+    assert point_of(tmp_path).positions == ends(chosen)
+
+
+def test_pruning_keeps_the_logs_that_alone_show_a_fork(tmp_path: Path) -> None:
+    old = Cluster(tmp_path, random.Random(1), 8)
+    old.back_up()
+    new = old.snapshot()
+    old.back_up()
+    new.restart()
+    for _ in range(3):
+        new.back_up(is_full=True)
+    assert plan_pruning(Lineage(tmp_path), 1).obsolete == []
+
+
+def test_pruning_keeps_as_many_sets_of_each_side_if_their_manifests_show_the_fork(tmp_path: Path) -> None:
+    old = Cluster(tmp_path, random.Random(1))
+    old.back_up()
+    new = old.snapshot()
+    new.restart()
+    last = [[each.back_up(is_full=True) for _ in range(3)][-1].backup for each in (old, new)]
+    assert sorted(plan_pruning(Lineage(tmp_path), 1).kept) == sorted(last)
+
+
+def log(*ends: Mark, confirmed: Mark | None = None, known: Mark | None = None, is_running: bool = False) -> Log:
+    return Log(
+        ends,
+        lambda slot, index: known if known and known.index == index else Mark(index),
+        confirmed and (lambda slot: confirmed),
+        is_running,
+    )
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "is_one_history"),
+    [
+        pytest.param(log(Mark(9, 2)), log(Mark(5, 3)), False, id="a higher term with a lower index"),
+        pytest.param(log(Mark(9, 2, 7)), log(Mark(9, 2, 8)), False, id="another entry at the same position"),
+        pytest.param(log(Mark(9, 2, 0, 7)), log(Mark(9, 2, 0, 8)), False, id="another time at the same position"),
+        pytest.param(log(Mark(9, 2, 7)), log(Mark(9, 2)), True, id="an entry that is gone"),
+        pytest.param(log(Mark(9, 2)), log(Mark(20, 3), known=Mark(9, 3)), False, id="passed in another term"),
+        pytest.param(log(Mark(9, 2)), log(Mark(20, 3)), True, id="passed after a gap"),
+        pytest.param(log(Mark(9, 2), confirmed=Mark(4, 2)), log(Mark(5, 3)), True, id="a replaced tail"),
+        pytest.param(log(Mark(9, 2), confirmed=Mark(6, 2)), log(Mark(5, 3)), False, id="more than the tail"),
+        pytest.param(
+            log(Mark(9, 2, 7), confirmed=Mark(4, 2)),
+            log(Mark(20, 3), known=Mark(9, 2, 8)),
+            False,
+            id="a tail that its own term has replaced",
+        ),
+        pytest.param(
+            log(Mark(9, 2, incarnations=[(5, 1, 3)]), confirmed=Mark(4, 2)),
+            log(Mark(20, 2, incarnations=[(4, 1, 8), (6, 1, 9)])),
+            False,
+            id="a skipped incarnation in the same term",
+        ),
+        pytest.param(log(Mark(9, 2), Mark(3, 1)), log(Mark(5, 2), Mark(8, 2)), True, id="each leads in a slot"),
+    ],
+)
+def test_saved_logs_are_compared_alike_in_both_orders(one: Log, other: Log, is_one_history: bool) -> None:
+    assert continues(one, other) == continues(other, one) == is_one_history
+
+
+def test_a_running_cluster_may_not_lag() -> None:
+    saved = log(*[Mark(9, 2)] * SLOTS)
+    assert continues(log(Mark(9, 2), Mark(10, 2), Mark(9, 2), is_running=True), saved)
+    assert not continues(log(Mark(9, 2), Mark(10, 2), Mark(8, 2), is_running=True), saved)

@@ -1,0 +1,139 @@
+"""Divides the backups of one cluster into the sides of its forks, from their manifests and saved log entries."""
+
+import zlib
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from functools import partial
+from itertools import takewhile
+from pathlib import Path
+
+from wukong.backup.continuity import Log, continues
+from wukong.backup.framing import read_entry
+from wukong.backup.manifest import Backup, Mark, SlotPart, read_part
+from wukong.channel.schema import row_keys
+from wukong.errors import DataError
+
+
+class Side:
+    """Backups that continue each other, including those from before the fork."""
+
+    def __init__(self, members: Iterable[tuple[Backup, Log]] = ()) -> None:
+        self.members: list[tuple[Backup, Log]] = []
+        self.ids: set[str] = set()
+        self.at_ms = 0
+        """The time of the last member."""
+        self.front: list[Log] = []
+        """The logs that no later one stands for. Normally that is the last one."""
+        for backup, log in members:
+            self.add(backup, log)
+
+    @property
+    def backups(self) -> list[Backup]:
+        """In the order of their log positions."""
+        return sorted((backup for backup, _ in self.members), key=_order)
+
+    def add(self, backup: Backup, log: Log) -> None:
+        self.members.append((backup, log))
+        self.ids.add(backup.manifest.id)
+        self.at_ms = backup.manifest.at_ms
+        # A disk's unconfirmed entries may be replaced later, so they stand for no confirmed ones.
+        self.front = [
+            each for each in self.front if not log.reaches(each) or (log.find_confirmed and not each.find_confirmed)
+        ]
+        self.front.append(log)
+
+    def is_continued_by(self, log: Log) -> bool:
+        return all(continues(log, each) for each in self.front)
+
+    def fork(self, backup: Backup, log: Log) -> "Side":
+        """Begin another side with the members that a backup continues."""
+        members = sorted(self.members, key=lambda member: _order(member[0]))
+        # Up to the backup's parent, one comparison does for all.
+        count = next((count for count, (each, _) in enumerate(members, 1) if each.manifest.id == _parent(backup)), 0)
+        common = []
+        if count and continues(log, parent := members[count - 1][1]):
+            common, members = [each for each in members[:count] if parent.reaches(each[1])], members[count:]
+        later = takewhile(lambda member: continues(log, member[1]), members)
+        return Side([*common, *(each for each in later if log.reaches(each[1]))])
+
+
+def divide_into_sides(backups: list[Backup]) -> list[Side]:
+    """Return the sides, that with the latest backup last. The result does not depend on the order of `backups`."""
+    by_id = {each.manifest.id: each for each in backups}
+    bases = {each.manifest.base for each in backups}
+    sides, lagging = [Side()], []
+    for backup in sorted(backups, key=_order):
+        log = _saved_log(backup, by_id)
+        is_lagging = log.find_confirmed and not any(all(map(log.reaches, each.front)) for each in sides)
+        if is_lagging and backup.manifest.id not in bases:
+            lagging.append((backup, log))
+            continue
+        # After a gap, a backup can fit several sides. It is then more likely to be of the one that went on last.
+        likely = sorted(sides, key=lambda each: (_parent(backup) not in each.ids, -each.at_ms))
+        with_base = [each for each in likely if backup.manifest.base in each.ids]
+        _find_side(with_base or likely, backup, log, sides).add(backup, log)
+    # A disk that lags in the slots in which the sides differ fits each. It belongs to the one that has the rest of it.
+    for backup, log in lagging:
+        likely = sorted(sides, key=lambda each: (not any(own.reaches(log) for own in each.front), -each.at_ms))
+        _find_side(likely, backup, log, sides).add(backup, log)
+    return sorted(sides, key=lambda each: each.backups[-1].manifest.at_ms)
+
+
+def _find_side(likely: list[Side], backup: Backup, log: Log, sides: list[Side]) -> Side:
+    """Return the first likely side that a backup continues, or else a new one, which is added to `sides`."""
+    if side := next((each for each in likely if each.is_continued_by(log)), None):
+        return side
+    sides.append(max((each.fork(backup, log) for each in likely), key=lambda each: len(each.members)))
+    return sides[-1]
+
+
+def _parent(backup: Backup) -> str:
+    return backup.manifest.base or backup.manifest.previous
+
+
+def _order(backup: Backup) -> tuple[tuple[int, int], int, Path]:
+    return backup.manifest.progress, backup.manifest.at_ms, backup.path
+
+
+def _saved_log(backup: Backup, by_id: Mapping[str, Backup]) -> Log:
+    find_confirmed = None if backup.manifest.is_confirmed else partial(_find_confirmed, backup)
+    return Log([part.end for part in backup.manifest.slots], partial(_find_entry, backup, by_id), find_confirmed)
+
+
+def _find_entry(backup: Backup, by_id: Mapping[str, Backup], slot: int, index: int) -> Mark:
+    """Look for an entry in the log of a backup, and in the logs that lead to it."""
+    for _ in by_id:
+        manifest = backup.manifest
+        if index == manifest.slots[slot].index:
+            return manifest.slots[slot].end
+        if (part := manifest.entries_of(slot)) is None:
+            break
+        if index > part.from_index:
+            return read_mark(backup.path / part.file, part, index)
+        parent = by_id.get(_parent(backup))
+        if parent is None or parent.manifest.slots[slot].position != (part.from_index, part.from_term):
+            return Mark(index, part.from_term if index == part.from_index else 0)
+        backup = parent
+    return Mark(index)
+
+
+def read_mark(path: Path, part: SlotPart, index: int) -> Mark:
+    """Describe an entry within a file of entries. If the file is damaged, only the manifest may know its term."""
+    with suppress(DataError, OSError):
+        for pairs in read_part(path, part):
+            for found, term, command in map(read_entry, pairs):
+                if found == index:
+                    return Mark(index, term, zlib.crc32(command))
+    return Mark(index, part.term if part.term == part.from_term else 0)
+
+
+def _find_confirmed(backup: Backup, slot: int) -> Mark:
+    part = backup.manifest.slots[slot]
+    if part.confirmed is not None:
+        return part.confirmed
+    # Versions before 0.9 did not record it. But a node that has always been alone commits all that it writes.
+    with suppress(DataError, OSError):
+        keys = (key for rows in read_part(backup.path / part.file, part) for key, _ in rows)
+        if sum(key.startswith(row_keys.ORIGIN) for key in keys) == 1:
+            return part.end
+    return Mark(0)
