@@ -1,4 +1,4 @@
-"""The contract of `FileStore`, for a directory and a real bucket, and the cases that only a bucket has."""
+"""The contract of `FileStore`, for a directory and real buckets, and the cases that only a bucket has."""
 
 import asyncio
 import random
@@ -17,14 +17,29 @@ from yarl import URL
 
 from tests.files.stores import chunks_of, errors_of_all_methods, new_id, put, read
 from tests.support.files import request
-from tests.support.seaweed import ACCESS_KEY, BUCKET, SECRET_KEY, Seaweed
+from tests.support.s3 import ACCESS_KEY, SECRET_KEY, Bucket
 from tests.support.waiting import until
 from wukong.errors import RequestRefused
 from wukong.files.bucket import BucketStore
 from wukong.files.bucket_access import create_client
 from wukong.files.directory import DirectoryStore
+from wukong.files.probe import Probe
 from wukong.files.store import CHUNK_BYTES, FileMissing, FileStore, StoredFile, StoreError, object_name
 from wukong.limits import MIB
+
+BUCKETS = [pytest.param(name, marks=pytest.mark.slow) for name in ("seaweed", "minio", "minio with versions")]
+
+
+def open_bucket(request: pytest.FixtureRequest) -> Bucket:
+    if request.param == "seaweed":
+        return request.getfixturevalue("seaweed")
+    minio = request.getfixturevalue("minio")
+    return minio.plain if request.param == "minio" else minio.versioned
+
+
+@pytest.fixture(params=BUCKETS)
+def bucket(request: pytest.FixtureRequest) -> Bucket:
+    return open_bucket(request)
 
 
 class Place(NamedTuple):
@@ -35,7 +50,7 @@ class Place(NamedTuple):
     add_object: Callable[[str], object]
 
 
-@pytest.fixture(params=["directory", pytest.param("bucket", marks=pytest.mark.slow)])
+@pytest.fixture(params=["directory", *BUCKETS])
 async def place(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Place]:
     def add_file(name: str) -> None:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -47,10 +62,10 @@ async def place(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator
     if request.param == "directory":
         made = Place(DirectoryStore(tmp_path, MIB), list_directory, add_file)
     else:
-        seaweed, prefix = request.getfixturevalue("seaweed"), f"聊天 files/{secrets.token_hex(8)}"
-        client = seaweed.client(prefix)
-        store = BucketStore(seaweed.config(f"/{prefix}/"))
-        made = Place(store, lambda: set(seaweed.objects(prefix)), lambda name: client.put(name, b"x"))
+        bucket, prefix = open_bucket(request), f"聊天 files/{secrets.token_hex(8)}"
+        client = bucket.client(prefix)
+        store = BucketStore(bucket.config(f"/{prefix}/"))
+        made = Place(store, lambda: set(bucket.objects(prefix)), lambda name: client.put(name, b"x"))
     yield made
     await made.store.close()
 
@@ -158,6 +173,16 @@ async def test_files_are_listed_in_the_order_of_their_ids_without_other_objects(
         assert await store.list_files(after, 3) == [each for each in stored if each.id > after][:3]
 
 
+async def test_probes_of_several_nodes_pass_at_once_and_leave_nothing(place: Place) -> None:
+    await put(place.store, b"left by a crash", "node-1")
+    assert await place.store.list_files("", 1) == []
+    probes = [Probe(place.store, node) for node in (1, 2, 11)]
+    await asyncio.gather(*(probe.run() for probe in probes))
+    versions = "kept" if "chat-versions" in place.store.location else ""
+    assert [(probe.failures, probe.versions) for probe in probes] == [({}, versions)] * 3
+    assert place.names() == set()
+
+
 @pytest.mark.parametrize(
     ("change", "advice"),
     [
@@ -167,21 +192,21 @@ async def test_files_are_listed_in_the_order_of_their_ids_without_other_objects(
     ],
 )
 async def test_a_wrong_setting_is_explained_and_never_taken_for_an_empty_bucket(
-    seaweed: Seaweed, change: dict[str, str], advice: str
+    bucket: Bucket, change: dict[str, str], advice: str
 ) -> None:
-    store = BucketStore(replace(seaweed.config("wrong"), **change))
+    store = BucketStore(replace(bucket.config("wrong"), **change))
     for text in await errors_of_all_methods(store):
         assert re.search(advice, text)
         assert not re.search(f"{ACCESS_KEY}|{SECRET_KEY}|unknown-key|wrong-secret", text)
 
 
-async def test_a_bucket_in_the_host_name_reaches_the_same_objects(seaweed: Seaweed) -> None:
+async def test_a_bucket_in_the_host_name_reaches_the_same_objects(bucket: Bucket) -> None:
     client = create_client(
-        replace(seaweed.config("hosted"), endpoint=f"http://localhost:{seaweed.port}", virtual_hosted=True)
+        replace(bucket.config("hosted"), endpoint=f"http://localhost:{bucket.port}", virtual_hosted=True)
     )
     url = URL(obstore.sign(client, "PUT", "a", timedelta(minutes=5)), encoded=True)
-    assert url.host == f"{BUCKET}.localhost"
+    assert url.host == f"{bucket.name}.localhost"
     # Not every machine resolves such a name by itself.
-    local = URL(seaweed.endpoint + url.raw_path_qs, encoded=True)
+    local = URL(bucket.endpoint + url.raw_path_qs, encoded=True)
     assert await request("PUT", local, data=b"abc", headers={"Host": url.authority}) == (200, b"")
-    assert seaweed.objects("hosted") == {"a": 3}
+    assert bucket.objects("hosted") == {"a": 3}

@@ -5,45 +5,35 @@ Synchronous like `ServerProcess`: from a coroutine call the blocking methods thr
 
 import contextlib
 import json
-import os
-import shutil
 import signal
 import subprocess
 import time
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
-import pytest
 from obstore.exceptions import BaseError
-from obstore.store import S3Store
 
-from tests.support.costs import require_marker
-from tests.support.server import READY_TIMEOUT_S, ROOT, ServerFailed, free_ports
-from wukong.config.keys import BucketConfig
-from wukong.files.bucket_access import create_client
+from tests.support.s3 import ACCESS_KEY, BUCKET, SECRET_KEY, Bucket, find_program, require_program
+from tests.support.server import READY_TIMEOUT_S, ServerFailed, free_ports
 from wukong.util.process import die_with_parent
 
-BUCKET = "chat-files"
-ACCESS_KEY, SECRET_KEY = "test-access-key", "test-secret-key"
 _SERVICES = ("master", "volume", "filer", "s3")
 
 
 def find_weed() -> str | None:
-    return shutil.which(os.environ.get("WUKONG_WEED") or "weed") or shutil.which(ROOT / "build/seaweedfs/bin/weed")
+    return find_program("seaweedfs", "weed")
 
 
-class Seaweed:
-    """One process with one bucket. Tests share it by using different prefixes."""
+class Seaweed(Bucket):
+    """One process with one bucket."""
 
     def __init__(self, program: str, directory: Path) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self._log_path = directory / "weed.log"
         names = [f"{service}.{kind}" for service in _SERVICES for kind in ("port", "port.grpc")]
         self._ports = dict(zip(names, free_ports(len(names)), strict=True))
-        self.port = self._ports["s3.port"]
-        self.endpoint = f"http://127.0.0.1:{self.port}"
+        super().__init__(self._ports["s3.port"])
         # Without the action Admin, with which an upload would create a missing bucket.
         keys = [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}]
         identity = {"name": "wukong", "credentials": keys, "actions": ["Read", "Write", "List"]}
@@ -75,24 +65,6 @@ class Seaweed:
                 stderr=subprocess.STDOUT,
                 preexec_fn=die_with_parent,  # noqa: PLW1509 (it only calls prctl)
             )
-
-    def s3_settings(self, prefix: str = "") -> dict[str, Any]:
-        """The section `wukong.files.s3` for a store of this name, which is empty at first."""
-        keys = {"accessKeyId": ACCESS_KEY, "secretAccessKey": SECRET_KEY}
-        return {"bucket": BUCKET, "endpoint": self.endpoint, **keys, **({"prefix": prefix} if prefix else {})}
-
-    def config(self, prefix: str = "") -> BucketConfig:
-        """The same for a `BucketStore`."""
-        return BucketConfig(
-            BUCKET, self.endpoint, prefix=prefix, access_key_id=ACCESS_KEY, secret_access_key=SECRET_KEY
-        )
-
-    def client(self, prefix: str = "") -> S3Store:
-        return create_client(self.config(prefix))
-
-    def objects(self, prefix: str = "") -> dict[str, int]:
-        """The sizes of all objects under a prefix, by the rest of their names."""
-        return {each["path"]: each["size"] for each in self.client(prefix).list().collect()}
 
     def pause(self) -> None:
         """Freeze the process. Its port still accepts connections."""
@@ -135,11 +107,7 @@ def running_seaweed(directory: Path) -> Iterator[Seaweed]:
     """Start the store, and kill it at the end. Skips the test if SeaweedFS is not installed.
 
     A start takes 17 s, so prefer the fixture `seaweed`, which all tests of a process share."""
-    require_marker("slow")
-    if (program := find_weed()) is None:
-        end = pytest.fail if os.environ.get("WUKONG_S3_TESTS") == "required" else pytest.skip
-        end("no SeaweedFS: run scripts/install-s3-stores, or name its program `weed` in WUKONG_WEED")
-    seaweed = Seaweed(program, directory)
+    seaweed = Seaweed(require_program("seaweedfs", "weed"), directory)
     try:
         seaweed.wait_ready()
         yield seaweed

@@ -19,11 +19,13 @@ class FilePort:
             app[HANDOVER] = handover
         self.server = ApiServer(app, connections)
         self.connections = connections
-        self._ownership = files.ownership
+        self._ownership, self._health = files.ownership, files.health
         self._tasks = TaskSet()
 
     def watch_store(self) -> None:
         self._tasks.start(self._ownership.run())
+        if self._ownership.identity is not None:
+            self._tasks.start(self._health.run())
 
     async def stop(self, timeout_s: float) -> None:
         await cancel_and_wait(self._tasks)

@@ -16,7 +16,7 @@ from wukong.backup.saved_files import FileProgress, SavedFile, find_copies
 from wukong.errors import DataError
 from wukong.files.directory import INCOMING_FOLDER, DirectoryStore
 from wukong.files.owner import Owner, read_owner, write_owner
-from wukong.files.store import CHUNK_BYTES
+from wukong.files.store import CHUNK_BYTES, PROBES_FOLDER
 from wukong.util.tasks import run_in_parallel
 
 _PARALLEL_COUNT: Final = 8
@@ -133,7 +133,7 @@ async def _open_store(directory: Path) -> AsyncIterator[DirectoryStore]:
 
 def _list_names(directory: Path) -> list[str]:
     try:
-        return sorted(each.name for each in directory.iterdir() if each.name not in ("lost+found", INCOMING_FOLDER))
+        return sorted({each.name for each in directory.iterdir()} - {"lost+found", INCOMING_FOLDER, PROBES_FOLDER})
     except FileNotFoundError:
         return []
 

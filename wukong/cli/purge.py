@@ -38,6 +38,8 @@ async def purge(
 
     This deletes the log, so no restore can reach a time between the last backup and the next one.
 
+    Exit status 1 if a node is not purged, or if the bucket keeps old versions of the files.
+
     Example: wukong purge
     """
     _warn_of_consequences(await admin.ask_object("GET", "/purge/status", "nodes", "last_backup_ms"))
@@ -86,4 +88,5 @@ async def _wait_for_nodes(admin: FailoverClient, started: list[dict[str, Any]]) 
 
 
 def _describe(node: dict[str, Any]) -> str:
-    return printable(f"node {node['node_id']}: " + _STATES.get(node["state"], "{state}").format_map(node))
+    text = "its disk is purged, but {detail}" if node.get("versions") else _STATES.get(node["state"], "{state}")
+    return printable(f"node {node['node_id']}: {text.format_map(node)}")

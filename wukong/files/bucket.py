@@ -1,14 +1,15 @@
 """Files in an S3-compatible bucket.
 
-obstore sends all requests but the uploads, which it only signs: its streamed `put` leaves hidden parts when it is
-cancelled. aiohttp sends each as one PUT, of which a store keeps nothing unless all bytes arrive.
+obstore only signs uploads and deletions: its streamed `put` leaves hidden parts when it is cancelled, and its `delete`
+hides whether the store has kept a version. aiohttp sends each upload as one PUT, of which a store keeps nothing unless
+all bytes arrive.
 """
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from datetime import timedelta
-from typing import Final
+from typing import TYPE_CHECKING, Final, Literal
 
 import aiohttp
 import obstore
@@ -16,22 +17,27 @@ from obstore.exceptions import BaseError
 from obstore.store import S3Store
 from yarl import URL
 
-from wukong.channel.messages.files.ids import is_file_id
 from wukong.config.keys import BucketConfig
 from wukong.files.bucket_access import CONNECT_TIMEOUT_S, create_client, endpoint_of
-from wukong.files.bucket_errors import explain, is_full, is_missing_object
+from wukong.files.bucket_errors import explain, is_full, is_missing_object, is_wrong_range
+from wukong.files.bucket_listing import BucketListing
 from wukong.files.store import (
     CHUNK_BYTES,
     OWNER_NAME,
+    PROBES_FOLDER,
     STEP_TIMEOUT_S,
     FileMissing,
     StoredFile,
     StoreError,
     StoreFull,
+    Versions,
     object_name,
 )
 from wukong.limits import KIB
 from wukong.tls import client_context
+
+if TYPE_CHECKING:
+    from obstore import BytesStream, ObjectMeta
 
 _SIGNATURE_LIFETIME: Final = timedelta(minutes=15)
 """A store checks it when a request begins, so an upload may take longer."""
@@ -39,12 +45,17 @@ _KEEP_ALIVE_S: Final = 4.0
 """Less than the stores' own idle times, because an upload cannot be repeated on another connection."""
 _ANSWER_BYTES: Final = 8 * KIB
 _LISTED_COUNT: Final = 250
-_AFTER_ALL_FILES: Final = "g"
-"""The names of files begin with a hexadecimal digit."""
+_DELETE_RETRY_DELAYS_S: Final = (0.1, 0.4)
+_VERSION_HEADER: Final = "x-amz-version-id"
+_NO_VERSION: Final = "null"
 
 
-class _UploadRefused(Exception):
-    """The store's answer to a PUT, in the words that obstore has for other requests."""
+class _Refused(Exception):
+    """The store's response to a request of aiohttp, in the words that obstore has for its own."""
+
+    def __init__(self, status: int, text: str = "") -> None:
+        super().__init__(f"status code: {status} {text}")
+        self.status = status
 
 
 class BucketStore:
@@ -55,6 +66,7 @@ class BucketStore:
         self._tls = client_context()
         self._session: aiohttp.ClientSession | None = None
         self._client: S3Store | None = None
+        self._listing = BucketListing(self.location, self._read_pages)
         try:
             self._client, self._endpoint = create_client(config), endpoint_of(config)
         except StoreError as error:
@@ -68,7 +80,7 @@ class BucketStore:
         try:
             async with asyncio.timeout(STEP_TIMEOUT_S):
                 yield self._client
-        except (BaseError, OSError, aiohttp.ClientError, _UploadRefused) as error:
+        except (BaseError, OSError, aiohttp.ClientError, _Refused) as error:
             text = f"{type(error).__name__}: {error}"
             if may_be_missing and is_missing_object(text):
                 raise FileMissing from None
@@ -90,7 +102,7 @@ class BucketStore:
     async def has_room(self) -> bool:
         return True
 
-    async def put(self, file_id: str, size_bytes: int, chunks: AsyncIterable[bytes]) -> None:
+    async def put(self, file_id: str, size_bytes: int, chunks: AsyncIterable[bytes]) -> Versions:
         # This task reads the chunks, and another one sends them. So neither the errors of a slow or broken client
         # nor the time that it takes pass through aiohttp or a step.
         body = _Body()
@@ -101,7 +113,7 @@ class BucketStore:
             async with self._step():
                 await body.add(chunk)
                 if request.done():
-                    raise request.exception() or _UploadRefused("status code: 200")
+                    raise request.exception() or _Refused(200)
 
         try:
             missing_bytes, last = size_bytes, b""
@@ -114,36 +126,62 @@ class BucketStore:
                     last += chunk
             async with self._step():
                 body.finish(last)
-                await request
+                response = await request
+            return "" if response.headers.get(_VERSION_HEADER, _NO_VERSION) == _NO_VERSION else "possible"
         finally:
             request.cancel()
             await asyncio.gather(request, return_exceptions=True)
 
-    async def _send(self, file_id: str, size_bytes: int, body: "_Body") -> None:
+    async def _send(self, file_id: str, size_bytes: int, body: "_Body") -> aiohttp.ClientResponse:
         # An empty file is complete with the request's head.
         await body.has_begun.wait()
+        # aiohttp never repeats a request once it has begun to read such a body.
+        return await self._request("PUT", file_id, body, {"Content-Length": str(size_bytes)})
+
+    async def _request(
+        self,
+        method: Literal["PUT", "DELETE"],
+        file_id: str,
+        body: "_Body | None" = None,
+        headers: dict[str, str] | None = None,
+    ) -> aiohttp.ClientResponse:
+        """Send a signed request, and return its closed response. Call it within a step, or await it in one."""
         async with self._step() as client:
-            url = await obstore.sign_async(client, "PUT", object_name(file_id), _SIGNATURE_LIFETIME)
+            url = URL(await obstore.sign_async(client, method, object_name(file_id), _SIGNATURE_LIFETIME), encoded=True)
         if self._session is None:
             # `wukong.files.transfers` limits the connections. A limit here would make uploads wait for slow users.
             connector = aiohttp.TCPConnector(limit=0, ssl=self._tls, keepalive_timeout=_KEEP_ALIVE_S)
             timeout = aiohttp.ClientTimeout(connect=CONNECT_TIMEOUT_S)
             self._session = aiohttp.ClientSession(connector=connector, timeout=timeout)
-        # aiohttp never repeats a request once it has begun to read such a body.
-        async with self._session.put(
-            URL(url, encoded=True), data=body, headers={"Content-Length": str(size_bytes)}, allow_redirects=False
-        ) as response:
-            if response.status != 200:
+        async with self._session.request(method, url, data=body, headers=headers, allow_redirects=False) as response:
+            if response.status not in ((200,) if method == "PUT" else (200, 202, 204)):
                 try:
                     answer = await response.content.readexactly(_ANSWER_BYTES)
                 except asyncio.IncompleteReadError as end:
                     answer = end.partial
-                raise _UploadRefused(f"status code: {response.status} {answer.decode(errors='replace')}")
+                raise _Refused(response.status, answer.decode(errors="replace"))
+            return response
 
-    async def delete(self, file_id: str) -> None:
+    async def delete(self, file_id: str) -> Versions:
         with suppress(FileMissing):
-            async with self._step(may_be_missing=True) as client:
-                await client.delete_async(object_name(file_id))
+            async with self._step(may_be_missing=True):
+                headers = (await self._send_deletion(file_id)).headers
+            version, has_marker = headers.get(_VERSION_HEADER), headers.get("x-amz-delete-marker") == "true"
+            if version == _NO_VERSION:
+                # Versioning is suspended, so only files from before that keep their versions.
+                return "possible" if has_marker else ""
+            return "kept" if version or has_marker else ""
+        return ""
+
+    async def _send_deletion(self, file_id: str) -> aiohttp.ClientResponse:
+        for delay_s in _DELETE_RETRY_DELAYS_S:
+            try:
+                return await self._request("DELETE", file_id)
+            except _Refused as refusal:
+                if refusal.status < 500 and refusal.status != 429:
+                    raise
+            await asyncio.sleep(delay_s)
+        return await self._request("DELETE", file_id)
 
     # -- reading --
 
@@ -157,17 +195,42 @@ class BucketStore:
     async def read(self, file_id: str, start: int, end: int) -> AsyncGenerator[bytes, None]:
         # A store closes the connection of a user who reads slowly, so a broken answer is continued if it had any bytes.
         while start < end:
-            async with self._step(may_be_missing=True) as client:
+            stream, offset, stream_end = await self._open_range(file_id, start, end)
+            may_break = False
+            while start < end and (chunk := await self._next_chunk(stream, may_break=may_break)):
+                offset += len(chunk)
+                # The last bytes wait for the response's end, so that a wrong range never completes a download.
+                if offset > stream_end or (offset == stream_end and await self._next_chunk(stream, may_break=True)):
+                    raise StoreError(f"{self.location} sends more bytes than its response names; use another store")
+                if chunk := chunk[max(0, len(chunk) - offset + start) : len(chunk) - offset + end]:
+                    start, may_break = start + len(chunk), True
+                    yield chunk
+                del chunk
+
+    async def _open_range(self, file_id: str, start: int, end: int) -> tuple["BytesStream", int, int]:
+        """Request a range. Returns a stream that includes it, with the offsets of the stream's beginning and end."""
+        async with self._step(may_be_missing=True) as client:
+            try:
                 answer = await client.get_async(object_name(file_id), options={"range": (start, end)})
-                stream = answer.stream(CHUNK_BYTES)
-                chunk = bytes(await anext(stream))
-            while chunk:
-                start += len(chunk)
-                yield chunk
-                chunk = b""
-                async with self._step():
-                    with suppress(BaseError):
-                        chunk = bytes(await anext(stream, b""))
+            except BaseError as error:
+                if not is_wrong_range(str(error)):
+                    raise
+                # `rclone serve s3` sends the range with status 200. Other stores mean the whole file by that.
+                answer = await client.get_async(object_name(file_id))
+            if answer.meta["size"] < end:
+                raise _Refused(416, "<Code>InvalidRange<")
+            stream_start, stream_end = answer.range
+            return answer.stream(CHUNK_BYTES), stream_start, stream_end
+
+    async def _next_chunk(self, stream: "BytesStream", *, may_break: bool) -> bytes:
+        """may_break: return no bytes if the response has ended or broken, instead of raising StoreError."""
+        async with self._step():
+            with suppress(BaseError):
+                if chunk := bytes(await anext(stream, b"")):
+                    return chunk
+            if not may_break:
+                raise ConnectionResetError
+        return b""
 
     async def size_of(self, file_id: str) -> int | None:
         with suppress(FileMissing):
@@ -179,20 +242,23 @@ class BucketStore:
         return None
 
     async def list_files(self, after: str, limit: int) -> list[StoredFile]:
-        found: list[StoredFile] = []
+        return await self._listing.list_files(after, limit)
+
+    async def list_probes(self) -> list[str]:
+        async with aclosing(self._read_pages(None, PROBES_FOLDER)) as pages:
+            return [each["path"].removeprefix(f"{PROBES_FOLDER}/") for each in await anext(pages, [])]
+
+    async def _read_pages(
+        self, after: str | None, folder: str | None = None
+    ) -> AsyncGenerator[list["ObjectMeta"], None]:
         async with self._step() as client:
-            pages = client.list(offset=object_name(after) if after else None, chunk_size=min(limit, _LISTED_COUNT))
-        while len(found) < limit:
+            pages = client.list(folder, offset=after, chunk_size=_LISTED_COUNT)
+        while True:
             async with self._step():
                 page = await anext(pages, None)
-            if page is None or page[0]["path"] >= _AFTER_ALL_FILES:
-                break
-            for each in page:
-                file_id = each["path"].rpartition("/")[2]
-                # A longer path belongs to a store with another prefix.
-                if is_file_id(file_id) and each["path"] == object_name(file_id):
-                    found.append(StoredFile(file_id, each["size"]))
-        return found[:limit]
+            if not page:
+                return
+            yield list(page)
 
 
 class _Body:

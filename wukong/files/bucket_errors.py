@@ -57,6 +57,11 @@ def is_missing_object(text: str) -> bool:
     return "<Code>NoSuchKey<" in text
 
 
+def is_wrong_range(text: str) -> bool:
+    """Whether the library has refused a response, because it does not have the status and header of the range."""
+    return re.search("NotPartial|UnexpectedRange|(No|Invalid|Parse)ContentRange", text) is not None
+
+
 def is_full(text: str) -> bool:
     return re.search(_FULL, text) is not None
 

@@ -21,11 +21,13 @@ from wukong.errors import file_error_advice
 from wukong.files.store import (
     CHUNK_BYTES,
     OWNER_NAME,
+    PROBES_FOLDER,
     STEP_TIMEOUT_S,
     FileMissing,
     StoredFile,
     StoreError,
     StoreFull,
+    Versions,
     object_name,
 )
 from wukong.limits import MIB
@@ -63,6 +65,8 @@ class DirectoryStore:
         except OSError as error:
             # Without the error's own text, whose path has the id.
             text = "; ".join(filter(None, (f"{self.location}: {error.strerror}", file_error_advice(error.errno))))
+            if error.errno == errno.EROFS:
+                text += f", or under systemd add ReadWritePaths=-{self.location} to the service's unit"
             raise (StoreFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else StoreError)(text) from None
 
     async def close(self) -> None:
@@ -88,7 +92,7 @@ class DirectoryStore:
         needed_bytes = _RESERVES_COUNT * reserve_bytes_for(usage.total_bytes, self._reserve_bytes)
         return not usage.total_bytes or usage.free_bytes >= needed_bytes
 
-    async def put(self, file_id: str, size_bytes: int, chunks: AsyncIterable[bytes]) -> None:
+    async def put(self, file_id: str, size_bytes: int, chunks: AsyncIterable[bytes]) -> Versions:
         part = await self._run(lambda: self._create(file_id))
         try:
             async for chunk in chunks:
@@ -96,6 +100,7 @@ class DirectoryStore:
             await self._run(lambda: self._publish(part, object_name(file_id)))
         finally:
             self._threads.submit(_discard, part)
+        return ""
 
     def _create(self, name: str) -> BinaryIO:
         path = self._make_folders(f"{INCOMING_FOLDER}/{name}.{secrets.token_hex(8)}")
@@ -124,7 +129,7 @@ class DirectoryStore:
         os.replace(part.name, path)
         fsync_directory(path.parent)
 
-    async def delete(self, file_id: str) -> None:
+    async def delete(self, file_id: str) -> Versions:
         def delete() -> None:
             # The parts go first, so that an upload that is still running cannot bring the file back.
             for path in (*(self.path / INCOMING_FOLDER).glob(f"{file_id}.*"), self.path / object_name(file_id)):
@@ -133,6 +138,7 @@ class DirectoryStore:
                     fsync_directory(path.parent)
 
         await self._run(delete)
+        return ""
 
     # -- reading --
 
@@ -158,6 +164,9 @@ class DirectoryStore:
 
     async def list_files(self, after: str, limit: int) -> list[StoredFile]:
         return await self._run(lambda: list(islice(self._walk(Path(), object_name(after) if after else ""), limit)))
+
+    async def list_probes(self) -> list[str]:
+        return await self._run(lambda: _unless_missing(lambda: os.listdir(self.path / PROBES_FOLDER)) or [])
 
     def _walk(self, folder: Path, after_name: str) -> Iterator[StoredFile]:
         depth = len(folder.parts)

@@ -1,7 +1,7 @@
 """The interface of a store of files. It knows nothing of messages: the log says which files it should have."""
 
 from collections.abc import AsyncGenerator, AsyncIterable
-from typing import Final, NamedTuple, Protocol
+from typing import Final, Literal, NamedTuple, Protocol
 
 from wukong.channel.messages.files.ids import FILE_MARKER
 from wukong.errors import WukongError
@@ -12,6 +12,12 @@ CHUNK_BYTES: Final = 256 * KIB
 STEP_TIMEOUT_S: Final = 30.0
 """A store that makes no progress for this long has failed."""
 OWNER_NAME: Final = "owner"
+PROBES_FOLDER: Final = "probes"
+
+Versions = Literal["", "possible", "kept"]
+"""What a store's response says about the old versions of deleted files.
+
+possible: versioning is suspended, or a write got a version id, which some stores give without keeping versions."""
 
 
 class StoreError(WukongError):
@@ -32,7 +38,11 @@ class StoredFile(NamedTuple):
 
 
 def object_name(file_id: str) -> str:
-    """The path of a file in any store. Folders by slot and hash keep directories small, and the order of the ids."""
+    """The path of a file in any store. Folders by slot and hash keep directories small, and the order of the ids.
+
+    Any other id is that of a probe. No version of Wukong takes an object in its folder for a file."""
+    if not file_id.startswith(FILE_MARKER.decode()):
+        return f"{PROBES_FOLDER}/{file_id}"
     digits = file_id[len(FILE_MARKER) :]
     return f"{digits[:4]}/{digits[4:6]}/{file_id}"
 
@@ -55,7 +65,7 @@ class FileStore(Protocol):
         """Whether the store accepts further files, as far as it can tell."""
         ...
 
-    async def put(self, file_id: str, size_bytes: int, chunks: AsyncIterable[bytes]) -> None:
+    async def put(self, file_id: str, size_bytes: int, chunks: AsyncIterable[bytes]) -> Versions:
         """Store a file durably, whole or not at all. chunks: exactly size_bytes; their errors pass through."""
         ...
 
@@ -67,12 +77,16 @@ class FileStore(Protocol):
         """None if the store has no such file."""
         ...
 
-    async def delete(self, file_id: str) -> None:
+    async def delete(self, file_id: str) -> Versions:
         """Delete a file durably, with what a broken upload has left of it. It need not exist."""
         ...
 
     async def list_files(self, after: str, limit: int) -> list[StoredFile]:
         """The next files in the order of their ids; fewer than `limit` only at the end. Other objects are ignored."""
+        ...
+
+    async def list_probes(self) -> list[str]:
+        """The ids of the probes that the store has."""
         ...
 
     async def close(self) -> None: ...

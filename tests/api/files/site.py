@@ -25,6 +25,7 @@ from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.rows import Settings
 from wukong.config.keys import FilesConfig
 from wukong.constants import ALL_GRANTS
+from wukong.files.bucket import BucketStore
 from wukong.files.directory import DirectoryStore
 from wukong.limits import HOUR_MS
 
@@ -36,8 +37,9 @@ DATA = b"0123456789"
 class Site:
     def __init__(self, directory: Path, connections: HttpConnections, **keys: Any) -> None:
         (self.port,) = free_ports(1)
-        self.directory, self.store = directory, DirectoryStore(directory)
         config = FilesConfig(url=f"http://127.0.0.1:{self.port}", dir=directory, **keys)
+        self.directory = directory
+        self.store = BucketStore(config.s3) if config.s3.bucket else DirectoryStore(directory)
         self.stack = Stack(slot_count=2, files_config=config, file_store=self.store)
         self.files = self.stack.use_cases.files
         self.files.ownership.identity = Identity(self.stack.node.node_id, "c1")

@@ -196,6 +196,14 @@ NODE_CASES = {
         NodeMetrics(file_store_problem="moved", file_store_detail="the files have left"),
         ["warning node 7 cannot store files: the files have left"],
     ),
+    "keys that may not write": (
+        NodeMetrics(file_store_problem="unreachable", file_store_detail="denied", file_store_failed_step="write"),
+        ["error node 7 cannot store files: denied"],
+    ),
+    "keys that may not delete": (
+        NodeMetrics(file_store_problem="unreachable", file_store_detail="denied", file_store_failed_step="delete"),
+        ["warning the file store of node 7 fails: denied"],
+    ),
     "files that wait for the upgrade": (NodeMetrics(file_store_problem="upgrade", uptime_s=999), []),
     "a store that a starting node has not claimed yet": (NodeMetrics(file_store_problem="unclaimed", uptime_s=59), []),
     "a store that stays unclaimed": (

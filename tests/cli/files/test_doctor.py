@@ -19,9 +19,9 @@ from tests.support.waiting import until
 from wukong.cli.common.output import run
 from wukong.cli.doctor import file_nodes, file_store, ports
 from wukong.cli.doctor.cluster import NodeReport
-from wukong.cli.files.server import FileStatus, Total
+from wukong.cli.files.server import FileStatus, ProbeStatus, Total
 
-HEALTHY = FileStatus("directory", "/files", "", "", "", "id", "0", {"live": Total(1, 1)}, 0)
+HEALTHY = FileStatus("directory", "/files", "", "", "", "id", "0", {"live": Total(1, 1)}, 0, ProbeStatus("", "", ""))
 
 
 def findings(wukong: RunWukong, config: Path, *options: object) -> list[str]:
@@ -33,6 +33,7 @@ def test_a_running_node_reports_its_store_once(site: Site, wukong: RunWukong) ->
     url = site.settings["wukong"]["files"]["url"]
     assert findings(wukong, site.config) == [
         f"ok: {site.store} belongs to this cluster",
+        "ok: the node has written, read, listed and deleted a probe",
         f"ok: {url}/wukong-files/ leads to a port for files",
     ]
     (site.store / "owner").unlink()
@@ -71,7 +72,9 @@ def test_a_wrong_address_a_missing_file_and_each_wrong_store_of_a_stopped_node(w
         assert "does not lead to the port for files: another server answers" in findings(wukong, site.config)[-1]
         site.stop()
 
-    assert findings(wukong, site.config) == [f"ok: {site.store} belongs to this cluster"]
+    owned, writing = findings(wukong, site.config)
+    assert owned == f"ok: {site.store} belongs to this cluster"
+    assert writing.startswith("note: not checked: whether this node can write")
     assert "neither serves nor erases" in findings(wukong, site.config_with(tmp_path / "off.yaml", url=""))[0]
     owner = json.loads((site.store / "owner").read_text())
     for change, text in (
@@ -120,8 +123,10 @@ def test_a_taken_port_is_an_error_only_if_the_operator_has_turned_files_on(tmp_p
 @pytest.mark.parametrize(
     ("change", "level", "text"),
     [
-        ({"problem": "no_owner"}, "error", "/files is not the store that the other nodes use"),
+        ({"problem": "no_owner", "probe": None}, "error", "/files is not the store that the other nodes use"),
         ({"store": "off"}, "warning", "off, but the cluster uses files"),
+        ({"probe": None}, "note", "not checked: whether the node can write"),
+        ({"probe": ProbeStatus("", "possible", "may keep")}, "note", "may keep"),
     ],
 )
 def test_a_node_that_differs_from_the_others_is_named(change: dict, level: str, text: str) -> None:

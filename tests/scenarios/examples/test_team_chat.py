@@ -29,7 +29,8 @@ from tests.scenarios.examples.team_chat import (
 )
 from tests.support.browser import AWAY, PHONE, TIMEOUT_S, Visit, visiting
 from tests.support.files import download
-from tests.support.seaweed import BUCKET, running_seaweed
+from tests.support.s3 import BUCKET
+from tests.support.seaweed import running_seaweed
 from tests.support.server import ROOT
 from wukong.client import AdminClient, ChannelType, text_payload
 from wukong.constants import SYSTEM_UID

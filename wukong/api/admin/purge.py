@@ -6,8 +6,8 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from wukong.api.data.node_rpc import UNKNOWN_CALL, NodeRpc
-from wukong.api.data.slots import Slots
 from wukong.api.files.deletion import FileSweeper
+from wukong.api.files.files import Files
 from wukong.api.http.route import get, operator_post
 from wukong.channel.cluster.last_backup import last_backup_ms
 from wukong.cluster.control_channel import Body
@@ -31,6 +31,10 @@ class NodePurgeShape(msgspec.Struct, frozen=True):
         "Of the last requested purge. idle: none since the node's start; unsupported: the node has an older version",
     ]
     detail: Annotated[str, "The present step or the error, for people"] = ""
+    versions: Annotated[
+        Literal["possible", "kept"] | msgspec.UnsetType,
+        "The node is purged, but its bucket may keep old versions of erased files. With kept, the state is failed",
+    ] = msgspec.UNSET
 
 
 class PurgeShape(msgspec.Struct, frozen=True):
@@ -41,8 +45,9 @@ class PurgeShape(msgspec.Struct, frozen=True):
 class PurgeRoutes:
     """Starts a purge on every node, and reports its progress. purger: None for a server without a disk."""
 
-    def __init__(self, slots: Slots, nodes: NodeRpc, purger: Purger | None, sweeper: FileSweeper) -> None:
-        self._slots, self._nodes, self._purger, self._sweeper = slots, nodes, purger, sweeper
+    def __init__(self, files: Files, nodes: NodeRpc, purger: Purger | None, sweeper: FileSweeper) -> None:
+        self._files, self._slots = files, files.slots
+        self._nodes, self._purger, self._sweeper = nodes, purger, sweeper
         nodes.register(_CALL, self._answer)
 
     @operator_post("/purge", example={"all": False})
@@ -80,8 +85,21 @@ class PurgeRoutes:
         if args.get("start"):
             await self._sweeper.request_purge(of_released=bool(args.get("all")))
             self._purger.request(of_all_rows=bool(args.get("all")))
+            if self._files.is_on:
+                self._files.health.request_probe()
         state, detail = self._purger.status()
-        if state == "done" and self._sweeper.is_purging:
-            obstacle = self._sweeper.obstacle
-            state, detail = ("failed", obstacle) if obstacle else ("running", "deleting uploaded files")
-        return msgspec.json.encode(NodePurgeShape(self._nodes.node_id, state, detail))
+        shape = NodePurgeShape(self._nodes.node_id, state, detail)
+        return msgspec.json.encode(self._with_files(shape) if state == "done" else shape)
+
+    def _with_files(self, done: NodePurgeShape) -> NodePurgeShape:
+        """The state of a node that has purged its own disk."""
+        node, health = done.node_id, self._files.health
+        if self._sweeper.is_purging:
+            if (obstacle := self._sweeper.obstacle) and not health.is_probing:
+                return NodePurgeShape(node, "failed", obstacle)
+            return NodePurgeShape(node, "running", "deleting uploaded files")
+        if health.is_probing:
+            return NodePurgeShape(node, "running", "testing the file store")
+        if versions := health.versions:
+            return NodePurgeShape(node, "failed" if versions == "kept" else "done", health.versions_warning, versions)
+        return done

@@ -1,5 +1,6 @@
 """The routes with which operators see the state of the file store, adopt it, and delete a file."""
 
+import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Annotated, Final, Literal
@@ -10,12 +11,14 @@ from wukong.api.files.deletion import FileSweeper, totals_of_cluster
 from wukong.api.files.files import Files, no_such_file, parse_file_id
 from wukong.api.files.ownership import ProblemName
 from wukong.api.files.routes import FILE
+from wukong.api.files.store_health import StoreHealth
+from wukong.api.http.body import Uint8
 from wukong.api.http.route import OK, Ok, Refusal, get, operator_post
 from wukong.channel.commands import DeleteFile
 from wukong.channel.messages.files.ids import slot_of_file
 from wukong.channel.schema.formats import FILES_FORMAT
 from wukong.errors import Unavailable
-from wukong.files.store import StoreError
+from wukong.files.store import StoreError, Versions
 
 REFUSALS: Final = dict.fromkeys((403, 404, 409), Refusal)
 
@@ -25,16 +28,32 @@ class TotalShape(msgspec.Struct):
     bytes: Annotated[int, "Their size"]
 
 
+class FileStatusQuery(msgspec.Struct):
+    probe: Annotated[Uint8, "1: write a new probe, and wait for it. A bucket with versioning keeps each one"] = 0
+
+
+class ProbeShape(msgspec.Struct):
+    failed_step: Annotated[str, "write, read, range, list or delete; upload if only uploads fail; empty if none"]
+    versions: Annotated[Versions, "Whether the bucket keeps old versions of deleted files; empty if it does not"]
+    warning: Annotated[str, "What to do about those versions, for people"]
+
+
 class FileStatusShape(msgspec.Struct):
     store: Annotated[Literal["off", "directory", "bucket"], "The kind of this node's store"]
     location: Annotated[str, "The directory's path or the bucket's address"]
     url: Annotated[str, "The beginning of the files' addresses"]
-    problem: Annotated[ProblemName | Literal[""], "Why this node takes no uploads; empty if it does"]
+    problem: Annotated[
+        ProblemName | Literal[""],
+        "Why this node's store does not work; empty if it does. unreachable: also if a probe or the uploads fail",
+    ]
     detail: Annotated[str, "The problem and what to do, for people"]
     installation: Annotated[str, "The cluster's installation id, which the store's owner must have"]
     epoch: Annotated[str, "The cluster's content epoch, which the store's owner must have"]
     totals: Annotated[dict[str, TotalShape], "The cluster's files by their state"]
     overdue_s: Annotated[int, "How long a deletion has been due"]
+    probe: Annotated[
+        ProbeShape | msgspec.UnsetType, "The node's last test of its store; absent unless the cluster may write there"
+    ] = msgspec.UNSET
 
 
 class DeleteBody(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
@@ -50,10 +69,12 @@ class FileAdmin:
         self._files, self._slots, self._sweeper = files, files.slots, sweeper
 
     @get("/file/status", for_operators=True)
-    async def status(self) -> FileStatusShape:
+    async def status(self, query: FileStatusQuery) -> FileStatusShape:
         """Check this node's store of files, and count the cluster's files."""
         files = self._files
-        problem = await files.ownership.check() if files.is_on else None
+        if files.is_on and await files.ownership.check() is None:
+            await (asyncio.wait([files.health.request_probe()]) if query.probe else files.health.refresh())
+        problem = files.health.problem if files.is_on else None
         slot_0 = (await self._slots.read_all())[0]
         return FileStatusShape(
             store="off" if not files.is_on else "bucket" if files.config.s3.bucket else "directory",
@@ -65,6 +86,7 @@ class FileAdmin:
             epoch=str(slot_0.content_epoch),
             totals={name: TotalShape(*total) for name, total in totals_of_cluster(self._slots).items()},
             overdue_s=self._sweeper.overdue_s,
+            probe=_describe_probe(files.health) if files.is_on and files.ownership.problem is None else msgspec.UNSET,
         )
 
     @operator_post("/file/delete", other=REFUSALS, for_back_ends=True, coded_errors=(503,))
@@ -85,6 +107,12 @@ class FileAdmin:
         with explaining():
             await self._files.ownership.adopt(is_forced=body.force)
         return OK
+
+
+def _describe_probe(health: StoreHealth) -> ProbeShape | msgspec.UnsetType:
+    if health.probe is None:
+        return msgspec.UNSET
+    return ProbeShape(fault.step if (fault := health.fault) else "", health.versions, health.versions_warning)
 
 
 @contextmanager

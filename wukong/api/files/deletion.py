@@ -211,8 +211,10 @@ class FileSweeper:
         """Why this node deletes no files; empty if it does."""
         if not self._files.is_on:
             return "files are off on this node; set wukong.files.url"
-        problem = self._files.ownership.problem
-        return "" if problem is None or self._files.ownership.may_delete else problem.text
+        problem, probe = self._files.ownership.problem, self._files.health.probe
+        if problem is not None:
+            return "" if self._files.ownership.may_delete else problem.text
+        return probe.describe_failures() if probe is not None and "delete" in probe.failures else ""
 
     def metrics(self) -> list[MetricSpec]:
         def by_state(field: str) -> dict[tuple[str, ...], float]:
@@ -220,7 +222,7 @@ class FileSweeper:
             return dict(with_single_label({name: getattr(total, field) for name, total in totals.items()}))
 
         def is_failing() -> bool:
-            return self._files.is_on and self._files.ownership.problem is not None
+            return self._files.is_on and self._files.health.problem is not None
 
         return [
             gauge("wukong_files", "Files of the whole cluster.", lambda: by_state("files"), "state"),

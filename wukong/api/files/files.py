@@ -11,6 +11,7 @@ from aiohttp import web
 from wukong.api.data.slots import Slots
 from wukong.api.files.ownership import Ownership
 from wukong.api.files.permits import PERMITS, Busy, Permits
+from wukong.api.files.store_health import StoreHealth
 from wukong.channel.messages.files.ids import is_file_id, named_files, slot_of_file
 from wukong.channel.messages.files.rows import FileRow, read_file
 from wukong.config.keys import FilesConfig
@@ -39,6 +40,7 @@ class Files:
         """The beginning of every address."""
         self._ownership = None if store is None else Ownership(slots, store)
         self._api_permits = Permits(self.config.transfers)
+        self.health = StoreHealth(lambda: self.ownership)
         self._transfers = Counter({UPLOAD: 0, DOWNLOAD: 0})
         self._may_log = LogThrottle(SystemClock(), _LOG_INTERVAL_S)
         self.uploads_by_user: Counter[bytes] = Counter()

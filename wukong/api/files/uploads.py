@@ -247,7 +247,7 @@ async def store_bytes(
 
     async with aclosing(_exact_pieces(files, read_and_compare, size_bytes)) as pieces:
         try:
-            await files.store.put(file_id, size_bytes, pieces)
+            await files.health.uploads.put(files.store, file_id, size_bytes, pieces)
         except StoreError:
             # A directory fails an upload whose file is deleted meanwhile.
             if (row := await files.read_row(file_id)) is None or row.state is FileState.DELETING:

@@ -11,10 +11,10 @@ from typing import Final
 
 from wukong.channel.messages.files.ids import FILE_MARKER, ID_CHARS
 from wukong.cli.common.output import format_count
-from wukong.cli.doctor.check_result import ERROR, OK, WARNING, CheckResult, not_checked
+from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult, not_checked
 from wukong.cli.doctor.cluster import TIMEOUT_S, NodeReport
 from wukong.cli.doctor.file_store import CHECK, level_of
-from wukong.cli.files.server import OWNED, FileStatus
+from wukong.cli.files.server import NOT_PROBED, OWNED, FileStatus
 from wukong.client import AdminClient, ApiError
 from wukong.config.values import is_loopback_url
 
@@ -40,7 +40,7 @@ def evaluate_nodes(reports: Sequence[NodeReport]) -> list[CheckResult]:
 
 def _evaluate_node(status: FileStatus, statuses: Sequence[FileStatus], metrics: bytes) -> list[CheckResult]:
     results = []
-    is_owned_elsewhere = any(each.store != "off" and each.problem in OWNED for each in statuses)
+    is_owned_elsewhere = any(each.store != "off" and each.owner_problem in OWNED for each in statuses)
     if status.store == "off":
         if status.files_count or any(each.store != "off" for each in statuses):
             text = "off, but the cluster uses files: this node neither serves nor erases them"
@@ -52,6 +52,10 @@ def _evaluate_node(status: FileStatus, statuses: Sequence[FileStatus], metrics: 
         results.append(CheckResult(CHECK, level_of(status.problem), status.detail))
     else:
         results.append(CheckResult(CHECK, OK, f"{status.location} belongs to this cluster"))
+        tested = CheckResult(CHECK, OK, "the node has written, read, listed and deleted a probe")
+        results.append(tested if status.probe else not_checked(CHECK, NOT_PROBED))
+    if status.probe and status.probe.warning:
+        results.append(CheckResult(CHECK, WARNING if status.probe.versions == "kept" else NOTE, status.probe.warning))
     if missing_count := sum(round(float(count)) for count in _MISSING.findall(metrics)):
         text = (
             f"{format_count(missing_count, 'download')} failed since the node's start, because its store lacks a file"

@@ -59,8 +59,13 @@ async def check_store(config: Config, pid: int, statuses: Sequence[FileStatus]) 
     finally:
         await store.close()
     if owner is None and not (ids is not None and ids.has_store):
-        return [_evaluate_new_store(config, store.location, has_files=has_files)]
-    return [_evaluate_owner(config, store.location, owner, ids)]
+        result = _evaluate_new_store(config, store.location, has_files=has_files)
+    else:
+        result = _evaluate_owner(config, store.location, owner, ids)
+    if result.level == ERROR or (pid and any(each.location == store.location for each in statuses)):
+        return [result]
+    reason = f"whether this node can write into {store.location}; that needs the running node, and an operator's token"
+    return [result, not_checked(CHECK, reason)]
 
 
 def check_directory(directory: Path) -> list[CheckResult]:
@@ -111,7 +116,7 @@ def _ids_of_nodes(statuses: Sequence[FileStatus]) -> ClusterIds | None:
     if not statuses or not statuses[0].installation:
         return None
     has_store = any(
-        each.files_count or (each.store != "off" and each.problem not in ("upgrade", "unclaimed", "unreachable"))
+        each.files_count or (each.store != "off" and each.owner_problem not in ("upgrade", "unclaimed", "unreachable"))
         for each in statuses
     )
     return ClusterIds(statuses[0].installation, int(statuses[0].epoch), has_store)

@@ -10,7 +10,7 @@ from wukong.cli.common.options import Yes, path
 from wukong.cli.common.output import EXIT_REFUSED, Result, confirm, format_count, warn
 from wukong.cli.common.progress import progress
 from wukong.cli.files.check import check
-from wukong.cli.files.server import FILES_OFF, OWNED, read_status, require_files
+from wukong.cli.files.server import FILES_OFF, NOT_PROBED, OWNED, read_status, require_files
 from wukong.cli.files.uploaders import uploaders
 from wukong.errors import WukongError
 from wukong.util.printable import printable
@@ -46,16 +46,19 @@ Next:
 @app.command()
 @api_command
 async def status(admin: FailoverClient) -> Result:
-    """Show the store of files, its problem if it has one, and the number of files.
+    """Test the file store, and show its problem if it has one, and the number of files.
 
-    Exit status 1 if the store takes no uploads.
+    The node writes, reads, lists and deletes a small probe, if its cluster owns the store. Exit status 1 if that
+    fails, or if the store takes no uploads.
 
     Example: wukong files status
     """
     from wukong.api.monitoring.problem import format_duration
     from wukong.util.metrics import format_bytes
 
-    found = await read_status(admin)
+    with progress() as report:
+        report("testing the file store")
+        found = await read_status(admin, with_new_probe=True)
     lines = [FILES_OFF] if found.store == "off" else [f"{found.store}: {found.location}", f"addresses: {found.url}"]
     for state, note in _STATE_NOTES.items():
         if (total := found.totals.get(state)) and (total.files or (state == "live" and found.store != "off")):
@@ -64,7 +67,11 @@ async def status(admin: FailoverClient) -> Result:
     if found.overdue_s:
         lines.append(f"overdue: a deletion has been due for {format_duration(found.overdue_s)}")
     if found.problem:
-        lines.append(f"no uploads: {found.detail}")
+        lines.append(f"{'no uploads' if found.owner_problem else 'failing'}: {found.detail}")
+    elif found.store != "off":
+        lines.append("probe: written, read, listed and deleted" if found.probe else f"not checked: {NOT_PROBED}")
+    if found.probe and found.probe.warning:
+        lines.append(f"versions: {found.probe.warning}")
     return Result(found, "\n".join(map(printable, lines)), EXIT_REFUSED if found.problem else 0)
 
 
@@ -82,11 +89,13 @@ async def delete(
 ) -> Result:
     """Delete one file at once, also a reported one. Its message stays, with an address that gives 404.
 
+    Exit status 1 if the bucket keeps the file as an old version.
+
     Example: wukong files delete https://chat.example.com/wukong-files/ID/menu.png
     """
     from wukong.client import ApiRefused
 
-    await require_files(admin)
+    probe = (await require_files(admin)).probe
     if not yes:
         confirm("Delete this file, for good?", as_json=as_json)
     try:
@@ -95,7 +104,10 @@ async def delete(
         if error.code != "file_not_found":
             raise
         return Result({"deleted": False}, "this cluster has no such file: it is already deleted, or the id is wrong")
-    return Result({"deleted": True}, "file deleted; existing backups keep it")
+    if probe is None or not probe.versions:
+        return Result({"deleted": True}, "file deleted; existing backups keep it")
+    text = f"the file is no longer served, but {printable(probe.warning)}. Existing backups keep it too"
+    return Result({"deleted": True, "versions": probe.versions}, text, EXIT_REFUSED if probe.versions == "kept" else 0)
 
 
 @app.command()

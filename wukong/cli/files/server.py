@@ -11,11 +11,20 @@ from wukong.errors import WukongError
 FILES_OFF: Final = "files are off on this server; set wukong.files.url to turn them on (docs/files.md)"
 OWNED: Final = ("", "full")
 """With these problems, the cluster owns its store."""
+PROBE_TIMEOUT_S: Final = 75.0
+"""A node waits 10 s for each step of a probe, and for each look at the store's owner."""
+NOT_PROBED: Final = "whether the node can write, read, list and delete files, because its version cannot test that"
 
 
 class Total(msgspec.Struct):
     files: int
     bytes: int
+
+
+class ProbeStatus(msgspec.Struct):
+    failed_step: str
+    versions: str
+    warning: str
 
 
 class FileStatus(msgspec.Struct):
@@ -30,6 +39,13 @@ class FileStatus(msgspec.Struct):
     epoch: str
     totals: dict[str, Total]
     overdue_s: int
+    probe: ProbeStatus | None = None
+    """None if the node may not write into its store, or has version 0.8."""
+
+    @property
+    def owner_problem(self) -> str:
+        """The problem, unless it is a fault of a store that the cluster owns."""
+        return self.problem if self.probe is None else ""
 
     @property
     def files_count(self) -> int:
@@ -52,18 +68,22 @@ class _ListPage(msgspec.Struct):
     cursor: str
 
 
-async def read_status(admin: FailoverClient) -> FileStatus:
+async def read_status(admin: FailoverClient, *, with_new_probe: bool = False) -> FileStatus:
     from wukong.client.files import requiring_files
 
+    if with_new_probe:
+        admin.timeout_s = max(admin.timeout_s, PROBE_TIMEOUT_S)
     with requiring_files():
-        return await admin.ask(FileStatus, "GET", "/file/status")
+        return await admin.ask(FileStatus, "GET", "/file/status", query={"probe": int(with_new_probe)})
 
 
 async def require_files(admin: FailoverClient) -> FileStatus:
-    """Read the status. Raises WukongError if files are off."""
+    """Read the status for a command that works on the store. Raises WukongError if files are off.
+
+    A failed probe is left out, because an operator may need the command to repair or leave that store."""
     if (status := await read_status(admin)).store == "off":
         raise WukongError(FILES_OFF)
-    return status
+    return status if status.owner_problem else msgspec.structs.replace(status, problem="", detail="")
 
 
 async def list_files(admin: FailoverClient) -> AsyncIterator[ListedFile]:
