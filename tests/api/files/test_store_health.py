@@ -138,7 +138,7 @@ async def test_the_pause_between_failing_probes_grows_if_they_leave_versions(buc
 
 async def test_uploads_that_keep_failing_are_a_problem_although_the_probe_passes(bucket, on_bucket, monkeypatch):
     bucket.denied = "PUT .*wkfile"
-    assert await try_uploads(on_bucket, 2) == {503}
+    assert await try_uploads(on_bucket, 2) == {409}
     assert (await status(on_bucket))["problem"] == ""
     await try_uploads(on_bucket, 1)
     found = await status(on_bucket)
@@ -176,5 +176,5 @@ async def test_a_client_that_breaks_or_delays_its_uploads_causes_no_problem(buck
     assert await try_uploads(on_bucket, 4, too_short) == {400}
     monkeypatch.setattr(upload_history, "SLOW_CLIENT_S", 0.02)
     bucket.denied = "PUT .*wkfile"
-    assert await try_uploads(on_bucket, 4, slow) == {503}
+    assert await try_uploads(on_bucket, 4, slow) == {409}
     assert (await status(on_bucket))["problem"] == ""

@@ -58,7 +58,7 @@ async def test_uploads_that_fail_in_workers_are_a_problem_until_one_succeeds(own
             await upload(api, "a", "g", b"x")
             bucket.denied = "PUT .*wkfile"
             for _ in range(3):
-                assert (await request("PUT", (await reserve(api, "a", "g", 1))["uploadUrl"], data=b"x"))[0] == 503
+                assert (await request("PUT", (await reserve(api, "a", "g", 1))["uploadUrl"], data=b"x"))[0] == 409
             (text,) = await until_problems(api, "file_store")
             assert "cannot store files: the last 3 uploads have failed" in text
             code, out = await run(server, "files", "status")
