@@ -56,9 +56,7 @@ async def status(admin: FailoverClient) -> Result:
     from wukong.api.monitoring.problem import format_duration
     from wukong.util.metrics import format_bytes
 
-    with progress() as report:
-        report("testing the file store")
-        found = await read_status(admin, with_new_probe=True)
+    found = await read_status(admin, with_new_probe=True)
     lines = [FILES_OFF] if found.store == "off" else [f"{found.store}: {found.location}", f"addresses: {found.url}"]
     for state, note in _STATE_NOTES.items():
         if (total := found.totals.get(state)) and (total.files or (state == "live" and found.store != "off")):
