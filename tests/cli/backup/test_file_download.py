@@ -100,7 +100,7 @@ async def test_a_lost_file_fails_each_backup_until_it_is_deleted(
         (site.store / object_name(file_id)).unlink()
     backup = await site.back_up(status=1)
     errors = capsys.readouterr().err
-    assert "lacks 1 file (" in errors and "seq 1). The store has lost" in errors and lost not in errors
+    assert "lacks 1 file (" in errors and "seq 1). The file store has lost" in errors and lost not in errors
     assert (stored_files(backup.path), site.last_backup_ms) == ({b"saved before"}, backup.manifest.at_ms)
     await site.back_up(is_incremental=True, status=1)
     await site.execute(DeleteFile(lost))

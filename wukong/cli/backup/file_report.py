@@ -12,8 +12,8 @@ from wukong.cli.backup.shared import name_files
 from wukong.cli.common.output import EXIT_REFUSED, format_count, warn
 
 LOST_IN_STORE: Final = (
-    "The store has lost them. `wukong files check --verify` lists them, `--repair` brings back those that other "
-    "backups have, and `wukong files delete` gives one up"
+    "The file store has lost or damaged them. `wukong files check --verify` lists them, `--repair` brings back those "
+    "that other backups have, and `wukong files delete` gives one up"
 )
 
 
