@@ -70,10 +70,10 @@ async def check(
 
         backups = read_backups(repair)
     status = await require_files(admin)
-    is_owned = status.problem in OWNED
-    if not is_owned:
-        if delete_extra or repair:
-            raise WukongError(f"nothing was {'repaired' if repair else 'deleted'}: {status.detail}")
+    is_owned = status.owner_problem in OWNED
+    if not is_owned and (delete_extra or repair):
+        raise WukongError(f"nothing was {'repaired' if repair else 'deleted'}: {status.detail}")
+    if status.problem not in OWNED:
         warn(status.detail)
     admin.timeout_s = _PAGE_TIMEOUT_S
     findings, missing_ids = await _compare(admin, status.files_count, deletes_extra=False)
