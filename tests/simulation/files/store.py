@@ -6,6 +6,7 @@ from random import Random
 from typing import TypeVar
 
 from tests.simulation.loop import Scheduler
+from wukong.channel.messages.files.ids import is_file_id
 from wukong.files.store import FileMissing, StoredFile, StoreError
 
 T = TypeVar("T")
@@ -17,6 +18,7 @@ class SharedStore:
     def __init__(self, scheduler: Scheduler, random: Random) -> None:
         self.scheduler, self.random = scheduler, random
         self.files: dict[str, bytes] = {}
+        self.probes: dict[str, bytes] = {}
         self.owner: bytes | None = None
         self.fault = ""
         self.failure_count = 0
@@ -27,6 +29,11 @@ class SharedStore:
     @property
     def visible_files(self) -> dict[str, bytes]:
         return {} if self.fault == "unmounted" else self.files
+
+    def folder_of(self, file_id: str) -> dict[str, bytes]:
+        if is_file_id(file_id):
+            return self.visible_files
+        return {} if self.fault == "unmounted" else self.probes
 
     def draw_delay_s(self) -> float:
         return self.random.uniform(0.001, 3.0 if self.fault == "slow" else 0.02)
@@ -79,24 +86,25 @@ class StoreClient:
         data = b"".join([chunk async for chunk in chunks])
 
         def put() -> None:
-            self._store.visible_files[file_id] = data
-            self._store.on_put(file_id)
+            self._store.folder_of(file_id)[file_id] = data
+            if is_file_id(file_id):
+                self._store.on_put(file_id)
             self._on_step()
 
         await self._request(put, is_change=True)
 
     async def read(self, file_id: str, start: int, end: int) -> AsyncGenerator[bytes, None]:
-        if (data := await self._request(lambda: self._store.visible_files.get(file_id))) is None:
+        if (data := await self._request(lambda: self._store.folder_of(file_id).get(file_id))) is None:
             raise FileMissing
         yield data[start:end]
 
     async def size_of(self, file_id: str) -> int | None:
-        data = await self._request(lambda: self._store.visible_files.get(file_id))
+        data = await self._request(lambda: self._store.folder_of(file_id).get(file_id))
         return None if data is None else len(data)
 
     async def delete(self, file_id: str) -> None:
         def delete() -> None:
-            if self._store.visible_files.pop(file_id, None) is not None:
+            if self._store.folder_of(file_id).pop(file_id, None) is not None and is_file_id(file_id):
                 self._store.on_delete(file_id)
             self._on_step()
 
@@ -105,6 +113,9 @@ class StoreClient:
     async def list_files(self, after: str, limit: int) -> list[StoredFile]:
         files = await self._request(lambda: sorted(self._store.visible_files.items()))
         return [StoredFile(file_id, len(data)) for file_id, data in files if file_id > after][:limit]
+
+    async def list_probes(self) -> list[str]:
+        return await self._request(lambda: list(self._store.probes))
 
     async def close(self) -> None:
         pass
