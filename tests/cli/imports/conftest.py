@@ -32,6 +32,14 @@ def fresh(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iter
     yield from serve(tmp_path_factory.mktemp("fresh"))
 
 
+def doubts_of(report: Any) -> dict[str, dict[str, int]]:
+    """Return the counts of each cause by chat, or under "" if it names no chats."""
+    return {
+        each["cause"]: {chat["channel_id"]: chat["count"] for chat in each["chats"]} or {"": each["count"]}
+        for each in report["doubts"]
+    }
+
+
 class Target:
     """A server, and runs of the command that share a state directory."""
 
@@ -44,10 +52,16 @@ class Target:
         assert "sample-" not in result.output, "tokens are never printed"
         return result
 
-    async def report(self, *options: str, status: int = 0) -> Any:
+    async def report(self, *options: str, differs: bool = False) -> Any:
+        """Return the JSON of a run. Its status and its verdict must follow from its differences and doubts."""
         result = await self.run(*options, "--json")
-        assert result.exit_code == status, result.output
-        return json.loads(result.stdout)
+        assert result.exit_code in (0, 1) and "doubts" in result.stdout, result.output
+        report = json.loads(result.stdout)
+        faults = [each for each in report.get("channels", ()) if each["fault"]]
+        assert bool(report["differences"] or faults) == differs, result.output
+        assert result.exit_code == (differs or bool(report["doubts"])), result.output
+        assert "--dry-run" in options or report["equal"] == (not result.exit_code)
+        return report
 
     async def refusal(self, *options: str) -> str:
         result = await self.run(*options)

@@ -79,7 +79,8 @@ def test_difference_exits_with_1_and_advice(on_node: RunWukong, users: Path, tmp
         assert "members unknown" in result.stdout and "What to do:" in result.stdout
         listed.write_text(json.dumps({"channel_id": group, "channel_type": 2, "subscribers": data.members[2, group]}))
         result = on_node("import", "--from", url, "--channels", str(listed))
-        assert result.exit_code == 0, result.output
+        assert result.exit_code == 1 and "0 differences, but data may be missing" in result.stdout
+        assert f"does not list: 1\n- group {group}\n" in result.stdout
 
 
 def test_import_is_resumed(on_node: RunWukong, users: Path, tmp_path: Path) -> None:

@@ -239,7 +239,7 @@ async def test_members_from_the_channels_file(sides: Sides, data: OldData) -> No
             for each in unknown
         ]
         report = await sides.run(old, given=given)
-    assert report.is_equal, report
+    assert not report.has_differences, report
 
 
 async def test_lists_flags_and_system_accounts_are_copied(sides: Sides, data: OldData) -> None:
@@ -394,7 +394,7 @@ async def test_unusual_uids_are_copied_but_stray_conversations_are_not(sides: Si
         data.append(key, "sales/ann", b"hello", number="n", second=1_800_000_000, message_id=1 << 60)
     data.talks["sales/ann"] = {chat: Talk(0), slip: Talk(0)}
     report = await sides.run_once(data)
-    assert report.is_equal, report.differences
+    assert not report.has_differences and [each.channel for each in report.doubts] == [ChannelId(1, "sales/ann")]
     assert [
         each["channel_id"] for each in await sides.api.post("/conversation/sync", {"uid": "sales/ann", "msg_count": 1})
     ] == ["bob"]
@@ -539,6 +539,11 @@ async def test_what_the_old_server_does_not_list_is_counted(sides: Sides) -> Non
     async with OldServer(one_group(), cluster=False) as old:
         report = await sides.run(old, given=[ChannelOverrides("g", 2, subscribers=["a"])])
     assert [report.skipped[what] for what in report.skipped if "denylist" in what or "command" in what] == [1, 1, 1]
+    assert not report.is_equal and {(each.cause, each.channel) for each in report.doubts} == {
+        ("lists", ChannelId(2, "g")),
+        ("lists", ChannelId(1, "a")),
+        ("commands", None),
+    }
 
 
 async def test_the_limit_of_conversations_includes_those_that_are_not_copied(

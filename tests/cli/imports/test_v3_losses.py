@@ -1,12 +1,13 @@
 """`wukong import --export` succeeds only if it has lost nothing, and its dry run announces what will differ."""
 
 from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from tests.cli.imports.conftest import Target
+from tests.cli.imports.conftest import Target, doubts_of
 from tests.compat.v3_export import (
     LUNCH,
     MEMBERSHIPS,
@@ -83,6 +84,92 @@ async def test_messages_whose_text_the_history_omits_are_kept_and_counted(target
         report = await target.report(*write_export(tmp_path / "export", rows), "--from", url)
     assert (await target.seqs("alice"), await streamed_seqs(target)) == ([1, 2, 3, 4, 5], [2, 4])
     assert (report["may_lack_streams"], report["has_v3_lists"], await next_seq(target)) == (7, False, 6)
+    in_lunch_by_cause = {cause: chats.get("lunch") for cause, chats in doubts_of(report).items()}
+    assert in_lunch_by_cause == {"newest_message": 1, "unreadable": 1, "broken_stream": 1}
+
+
+class Cluster:
+    """A v3 before beta.10 with one chat, `lunch`. Its history omits the newest message, and its lists have it."""
+
+    def __init__(self) -> None:
+        self.rows = sample_rows()
+        for kind in ("message.channels", MESSAGES):
+            self.rows[kind] = [each for each in self.rows[kind] if each["channel_key"] == "2:lunch"]
+        for kind in ("floors", MEMBERSHIPS):
+            self.rows[kind] = [each for each in self.rows[kind] if each.get("channel_id") == "lunch"]
+        self.rows["meta.user_cmd_channel_memberships"] = self.rows["meta.person_directory_tasks"] = []
+        self.messages = lunch_of(self.rows)
+
+    def serving(self) -> AbstractAsyncContextManager[str]:
+        def lists(uid: str) -> list[Any]:
+            return [listed(self.messages[-1])] if uid == "alice" else []
+
+        return serving_history(in_lunch(lambda: self.messages[:-1]), lists)
+
+    def send(self, body: Any) -> Any:
+        """Store the message of a request to /message/send, and return its row in a later export."""
+        assert LUNCH.items() <= body.items()
+        fields = {"from_uid": body["from_uid"], "client_msg_no": body["client_msg_no"], "payload_b64": body["payload"]}
+        self.messages.append(self.rows[MESSAGES][-1] | fields | {"message_seq": 6, "message_id": 6})
+        return self.messages[-1]
+
+
+@pytest.mark.parametrize("exports_again", [False, True])
+async def test_a_chat_whose_newest_message_v3_omits_is_named_and_its_remedy_brings_the_text(
+    target: Target, tmp_path: Path, exports_again: bool
+) -> None:
+    v3 = Cluster()
+    async with v3.serving() as url:
+        options = *write_export(tmp_path / "export", v3.rows), "--from", url
+        result = await target.run(*options, "--dry-run")
+        text = " ".join(result.stdout.split())
+        assert result.exit_code == 1 and "All checks passed" not in text
+        assert "group lunch: 1, by a sender who has streamed" in text and "after one more message" in text
+        [doubt] = (await target.report(*options, "--dry-run"))["doubts"]
+        extra = v3.send(doubt["chats"][0]["extra_message"])
+        if exports_again:
+            v3.rows[MESSAGES].append(extra)
+            options = *write_export(tmp_path / "again", v3.rows), "--from", url
+        assert "All checks passed" in (await target.run(*options, "--dry-run")).stdout
+        result = await target.run(*options)
+    assert result.exit_code == 0 and "both sides are equal" in result.stdout
+    assert (await streamed_seqs(target), await next_seq(target)) == ([1, 2, 3, 4, 5], 7 if exports_again else 6)
+
+
+async def test_a_later_run_does_not_call_a_message_equal_that_was_copied_without_its_text(
+    target: Target, tmp_path: Path
+) -> None:
+    v3 = Cluster()
+    async with v3.serving() as url:
+        options = *write_export(tmp_path / "export", v3.rows), "--from", url
+        result = await target.run(*options)
+        assert result.exit_code == 1 and "are equal" not in result.stdout and "may be missing" in result.stdout
+        report = await target.report(*options)
+        assert [each["equal"] for each in report["channels"] if each["channel_id"] == "lunch"] == [False]
+        v3.send(report["doubts"][0]["chats"][0]["extra_message"])
+        assert doubts_of(await target.report(*options)) == {"copied_earlier": {"lunch": 0}}
+    assert await streamed_seqs(target) == [1, 2, 3, 4]
+
+
+async def test_the_extra_message_for_a_chat_of_two_goes_from_one_user_to_the_other(
+    empty: Target, tmp_path: Path
+) -> None:
+    async with serving_history(lambda body: []) as url:
+        report = await empty.report(*write_export(tmp_path / "export", sample_rows()), "--from", url, "--dry-run")
+    [chat] = (each for each in report["doubts"][0]["chats"] if each["channel_id"] == "bob@alice")
+    assert {chat["extra_message"]["from_uid"], chat["extra_message"]["channel_id"]} == {"alice", "bob"}
+    assert not chat["sender_streams"]
+
+
+async def test_a_log_that_begins_after_its_floor_and_unknown_values_of_messages_are_doubts(
+    empty: Target, tmp_path: Path
+) -> None:
+    rows = Cluster().rows
+    del rows[MESSAGES][:2]
+    rows[MESSAGES][0]["stream_text"] = "hi"
+    rows["meta.users"][0]["colour"] = "red"
+    report = await empty.report(*write_export(tmp_path / "export", rows), "--dry-run")
+    assert doubts_of(report) == {"without_from": {"": 3}, "missing_beginning": {"lunch": 2}, "unknown_data": {"": 1}}
 
 
 async def test_streams_after_a_page_with_internal_records_are_copied(
@@ -134,7 +221,7 @@ async def test_a_history_that_contradicts_the_export_fails(empty: Target, tmp_pa
         assert "message 1 in group lunch" in await empty.refusal(*options)
         del history[0]
         history[1]["version"] = "2"
-        (difference,) = (await empty.report(*options, "--dry-run", status=1))["differences"]
+        (difference,) = (await empty.report(*options, "--dry-run", differs=True))["differences"]
         assert difference["what"] == "lost: the latest edit of message 3"
         history[0]["message_id"] += 1
         assert "message 2 in group lunch" in await empty.refusal(*options)
@@ -159,11 +246,11 @@ async def test_lists_may_gain_chats_and_messages_but_must_not_differ_otherwise(t
     rows = sample_rows()
     history, options = lunch_of(rows), write_export(tmp_path / "export", rows)
 
-    async def compare(chat: Any, status: int) -> Any:
+    async def compare(chat: Any, *, differs: bool) -> Any:
         async with serving_history(in_lunch(lambda: history), of_alice(chat)) as url:
-            return await target.report(*options, "--from", url, status=status)
+            return await target.report(*options, "--from", url, differs=differs)
 
-    report = await compare(listed(history[-2]), 0)
+    report = await compare(listed(history[-2]), differs=False)
     assert report["changes"]["conversations that show a later message than in v3"] == 1
     assert report["changes"]["conversations that v3 does not list"] == report["conversations"] - 1
     for chat, words in (
@@ -171,7 +258,7 @@ async def test_lists_may_gain_chats_and_messages_but_must_not_differ_otherwise(t
         (listed(history[-1] | {"message_id": 7}), "has another last message"),
         (listed(rows[MESSAGES][-1] | {"message_seq": 1}, channel_id="bob", channel_type=1), "does not list"),
     ):
-        (difference,) = (await compare(chat, 1))["differences"]
+        (difference,) = (await compare(chat, differs=True))["differences"]
         assert difference["uid"] == "alice" and words in difference["what"]
 
 
@@ -238,7 +325,8 @@ async def test_a_missing_channel_without_a_sign_of_messages_is_not_called_equal(
     rows["floors"].append(rows["floors"][0] | {"channel_id": "unread"})
     add_member(rows, 2, "unread")
     options = *write_export(tmp_path / "export", rows), "--allow-missing"
-    assert "0 differences, and 1 missing channel that may have had messages" in (await target.run(*options)).stdout
+    assert "may have had messages: 1\n- group unread\n" in (await target.run(*options)).stdout
+    assert doubts_of(await target.report(*options, "--dry-run"))["missing_log"] == {"unread": 0}
     report = await target.report(*options)
     assert not report["equal"] and report["unverified"] == [{**LUNCH, "channel_id": "unread"}]
 
@@ -250,8 +338,8 @@ async def test_a_running_v3_proves_that_a_missing_chat_had_messages(target: Targ
     options = *write_export(tmp_path / "export", rows), "--allow-missing"
     await target.report(*options, "--dry-run")
     async with serving_history(in_lunch(lambda: history)) as url:
-        report = await target.report(*options, "--from", url, status=1)
-    assert [each["channel_id"] for each in report["channels"] if not each["equal"]] == ["lunch"]
+        report = await target.report(*options, "--from", url, differs=True)
+    assert [each["channel_id"] for each in report["channels"] if each["fault"]] == ["lunch"]
     assert await next_seq(target) == 6
 
 
@@ -265,7 +353,7 @@ async def test_the_dry_run_names_a_channel_whose_id_the_routes_refuse(
     rows = sample_rows()
     add_log(rows, kind, name)
     options = *write_export(tmp_path / "export", rows), "--dry-run"
-    (difference,) = (await empty.report(*options, status=1))["differences"]
+    (difference,) = (await empty.report(*options, differs=True))["differences"]
     assert sorted(difference["channel_id"]) == sorted(name)
     assert "\x1b" not in (await empty.run(*options)).stdout
 
@@ -277,7 +365,7 @@ async def test_a_group_with_a_refused_id_is_named_and_its_members_can_be_removed
     add_log(rows, 2, "R&D")
     for uid in ("bob", "ann@example.com"):
         add_member(rows, 2, "R&D", uid)
-    report = await target.report(*write_export(tmp_path / "export", rows), status=1)
+    report = await target.report(*write_export(tmp_path / "export", rows), differs=True)
     assert [each["uid"] or each["channel_id"] for each in report["differences"]] == ["R&D", "ann@example.com"]
     assert await target.seqs("bob", "R&D") == [1]
     body = {**LUNCH, "channel_id": "R&D"}

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.cli.imports.conftest import Target
+from tests.cli.imports.conftest import Target, doubts_of
 from tests.compat.v3_export import SAMPLE, b64, read_lines, serving_history
 
 RECORDINGS = SAMPLE.with_name("v3_recordings")
@@ -54,7 +54,9 @@ async def test_every_message_arrives_that_a_user_of_the_cluster_saw(
     async with serving_history(history, lambda uid: running.get(uid, {"list": []})["list"]) as url:
         forecast = await target.report(*options(site), "--from", url, "--dry-run")
         report = await target.report(*options(site), "--from", url)
-    assert report["equal"] and report["has_v3_lists"]
+    assert report["has_v3_lists"] and report["doubts"] == forecast["doubts"]
+    doubts = doubts_of(report)
+    assert doubts["newest_message"]["g-stream"] == 1
     assert forecast["changes"].items() <= report["changes"].items()
     only_in_lists, unlisted = set(), []
     for uid, seen in saw.items():
@@ -82,6 +84,8 @@ async def test_every_message_arrives_that_a_user_of_the_cluster_saw(
                 unlisted.append(row)
         assert {each["message_id"] for each in seen["cmd"]} <= {each["message_id"] for each in await api.commands(uid)}
     assert len(only_in_lists) == 83
+    # The recording lacks the histories of a few chats, so the stand-in refuses those.
+    assert len(doubts["newest_message"] | doubts["unreadable"]) >= 83
     assert len(unlisted) <= sum(count for what, count in forecast["changes"].items() if "leave the list" in what)
     body = {"from_uid": "u01", "channel_id": "g-stream", "channel_type": 2, "payload": b64("next")}
     assert (await api.post("/message/send", body))["message_seq"] == 10
@@ -91,7 +95,7 @@ async def test_an_export_that_skips_chats_is_refused_or_names_them_as_lost(empty
     site = recordings / "many-chats"
     refusal = await empty.refusal(*options(site))
     assert "lacks 545 of the channels" in refusal and "--page-size 1000000" in refusal
-    forecast = await empty.report(*options(site), "--allow-missing", "--dry-run", status=1)
+    forecast = await empty.report(*options(site), "--allow-missing", "--dry-run", differs=True)
     short, whole = (
         {frozenset(row["channel_id"].split("@")) for row in read_lines(site / name / "message/channels.jsonl")}
         for name in ("export", "export-in-one-page")
@@ -103,7 +107,7 @@ async def test_an_export_that_skips_chats_is_refused_or_names_them_as_lost(empty
 async def test_an_export_of_many_chats_in_one_page_arrives_whole(target: Target, recordings: Path) -> None:
     site = recordings / "many-chats"
     report = await target.report(*options(site, "export-in-one-page"))
-    assert report["equal"] and report["conversations"] == 5_200
+    assert doubts_of(report) == {"without_from": {"": 2_600}} and report["conversations"] == 5_200
     rows, arrived = read_lines(site / "export-in-one-page/message/messages-000001.jsonl"), set()
     for uid in {row["from_uid"] for row in rows}:
         page = await target.api.post("/conversation/list", {"uid": uid, "limit": 200})

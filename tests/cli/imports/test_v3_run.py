@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl
 import pytest
 
 from tests.cli.conftest import RunWukong
-from tests.cli.imports.conftest import Target
+from tests.cli.imports.conftest import Target, doubts_of
 from tests.compat.v3_export import (
     LUNCH,
     MEMBERSHIPS,
@@ -112,7 +112,8 @@ async def test_users_log_in_with_their_tokens(fresh: ServerProcess, target: Targ
 
 async def test_only_the_same_export_continues_an_import(target: Target, tmp_path: Path) -> None:
     first = await target.run(*OPTIONS)
-    assert "9 messages may lack streamed text" in first.stdout and "both sides are equal" in first.stdout
+    assert first.exit_code == 1 and "0 differences, but data may be missing" in " ".join(first.stdout.split())
+    assert "only a running v3 has those: 9" in " ".join(first.stdout.split())
     assert (await target.run(*OPTIONS)).stdout == first.stdout
     rows = sample_rows()
     rows["floors"][-1]["retention_through_seq"] = 1
@@ -138,13 +139,14 @@ async def test_unusual_rows_are_copied_or_reported(target: Target, tmp_path: Pat
         add_log(rows, kind, name)
         bindings.append(bindings[0] | {"uid": "erin", "channel_type": kind, "command_channel_id": name})
     rows = json.loads(json.dumps(rows).replace("____cmd", "!c"))
-    report = await target.report(*write_export(tmp_path / "export", rows), "--command-suffix", "!c", status=1)
+    report = await target.report(*write_export(tmp_path / "export", rows), "--command-suffix", "!c", differs=True)
     assert [each["fault"] for each in report["channels"] if each["fault"]] == []
     assert [each["what"][:26] for each in report["differences"]] == [
         "message 1: copied without ",
         "not copied: no channel can",
     ]
     assert report["skipped"]["rows of the unknown kind meta.future"] == 2
+    assert doubts_of(report)["unknown_data"] == {"": 2}
     assert report["skipped"]["values of the unknown field colour in meta.users"] == 1
     assert (await api.history("alice", "lunch"))[0]["payload"] == b64("m1")
     assert (await target.seqs("no membership"), await target.seqs("erin", "____system", 1)) == ([], [1])
@@ -238,7 +240,7 @@ async def test_hidden_messages_and_skipped_seqs_are_explained(target: Target, tm
 
 
 async def test_gaps_beyond_the_limit_are_expected_to_count_as_unread(target: Target, tmp_path: Path) -> None:
-    assert (await target.report(*write_export(tmp_path / "export", with_gaps(MAX_GAPS + 3))))["equal"]
+    await target.report(*write_export(tmp_path / "export", with_gaps(MAX_GAPS + 3)), differs=False)
 
 
 async def test_of_several_exports_the_leader_has_the_messages(target: Target, tmp_path: Path) -> None:

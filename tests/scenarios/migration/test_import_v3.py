@@ -74,6 +74,10 @@ async def finish(process: asyncio.subprocess.Process) -> Any:
     return json.loads(output.result()[0] or "{}")
 
 
+def faults_of(report: Any) -> list[Any]:
+    return [*report.get("differences", ["an error"]), *(each for each in report.get("channels", ()) if each["fault"])]
+
+
 async def call(api: Api, uid: str, name: str, **body: Any) -> Any:
     return (await api.call("POST", "/user/call", {"uid": uid, "call": name, "body": body})).body
 
@@ -141,10 +145,13 @@ async def test_an_export_arrives_whole_and_reveals_nothing_despite_kills(
             process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, env=environ, stdout=PIPE, stderr=PIPE)
             report = await finish(process)
             statuses.append(process.returncode)
-            if report.get("equal"):
+            if not faults_of(report):
                 break
     assert statuses[0] == -signal.SIGKILL and not cluster[1].is_running
-    assert report.get("equal"), report
+    assert faults_of(report) == [], report
+    doubted = {each["channel_id"] for doubt in report["doubts"] for each in doubt["chats"]}
+    with_messages = [each for each in GROUPS if each.floor_seq < each.last_seq]
+    assert doubted == {each.name for each in with_messages if each.omits_newest or each.is_disbanded}
     copied = sum(each["new"]["messages"] for each in report["channels"])
     print(f"imported {copied:,} messages in {time.monotonic() - started:.1f} s, without {report['skipped']}")
     assert copied == total_count

@@ -1,13 +1,14 @@
 """Formats the comparison at the end of an import, as a table with advice or as JSON."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from rich.console import Group
 from rich.text import Text
 
 from wukong.cli.common.options import channel_name
-from wukong.cli.common.output import EXIT_REFUSED, Result, format_count, make_table
+from wukong.cli.common.output import EXIT_REFUSED, Result, make_table
+from wukong.cli.imports.doubts import Doubt, describe_doubts, doubts_to_json
 from wukong.cli.imports.transfer import Difference, Report, channel_fields
 from wukong.util.printable import printable
 
@@ -20,7 +21,13 @@ def to_result(comparison: Report, other_advice: str = "") -> Result:
     """Return the command's output and exit status. other_advice: for differences without a known cause."""
     status = 0 if comparison.is_equal else EXIT_REFUSED
     result = Result(_json(comparison), render_report(comparison, other_advice), status)
-    return with_counts(result, "skipped", "Left out:", comparison.skipped)
+    return with_counts(with_doubts(result, comparison.doubts), "skipped", "Left out:", comparison.skipped)
+
+
+def with_doubts(result: Result, doubts: Sequence[Doubt]) -> Result:
+    """Add what may be missing to a result, which then fails."""
+    result = extend(result, {"doubts": doubts_to_json(doubts)}, describe_doubts(doubts))
+    return result._replace(exit_status=EXIT_REFUSED) if doubts else result
 
 
 def with_counts(result: Result, field: str, title: str, counts: Mapping[str, int]) -> Result:
@@ -45,12 +52,14 @@ def extend(result: Result, fields: dict[str, Any], lines: list[str]) -> Result:
 
 
 def _json(comparison: Report) -> dict[str, Any]:
+    doubted = {each.channel for each in comparison.doubts}
+    missing = [each.channel for each in comparison.doubts if each.cause == "missing_log" and each.channel]
     return {
-        "equal": comparison.is_equal and not comparison.unverified,
+        "equal": comparison.is_equal,
         "channels": [
             {
                 **channel_fields(item.channel),
-                "equal": item.is_equal,
+                "equal": item.is_equal and item.channel not in doubted,
                 "old": item.old._asdict(),
                 "new": item.new._asdict(),
                 "fault": item.fault,
@@ -61,7 +70,7 @@ def _json(comparison: Report) -> dict[str, Any]:
         "conversations": comparison.conversations,
         "tokens": comparison.tokens,
         "differences": list(map(_difference_json, comparison.differences)),
-        "unverified": list(map(channel_fields, comparison.unverified)),
+        "unverified": list(map(channel_fields, missing)),
     }
 
 
@@ -80,7 +89,8 @@ def _mention_hidden(count: int) -> list[str]:
 
 def render_report(comparison: Report, other_advice: str = "") -> Group:
     different = [channel for channel in comparison.channels if not channel.is_equal]
-    equal = [channel for channel in comparison.channels if channel.is_equal]
+    doubted = {each.channel for each in comparison.doubts}
+    equal = [each for each in comparison.channels if each.is_equal and each.channel not in doubted]
     rows = make_table("channel", "type", "old messages", "new", "old checksum", "new", "old members", "new", "")
     for channel in [*different[:MOST_ROWS], *equal[:EQUAL_ROWS]]:
         rows.add_row(
@@ -104,16 +114,15 @@ def render_report(comparison: Report, other_advice: str = "") -> Group:
     tokens = f", {comparison.tokens:,} device tokens" if comparison.tokens else ""
     differences_count = len(unnamed) + len(comparison.differences)
     verdict = f"{differences_count:,} differences"
-    if comparison.unverified:
-        unknown = format_count(len(comparison.unverified), "missing channel")
-        verdict += f", and {unknown} that may have had messages (--json names them)"
+    if comparison.doubts:
+        verdict += ", and data may be missing" if differences_count else ", but data may be missing"
     elif comparison.is_equal:
         verdict = "both sides are equal"
     lines.append(
         f"{len(comparison.channels):,} channels, {messages:,} messages, {comparison.users:,} users, "
         f"{comparison.conversations:,} conversations{tokens} compared: {verdict}"
     )
-    if not comparison.is_equal:
+    if comparison.has_differences:
         faults = [each.fault for each in different] + [each.what for each in comparison.differences]
         lines += _advice(faults, other_advice or _ADVICE_ELSE)
     return Group(rows, Text("\n".join(lines)))

@@ -26,7 +26,7 @@ BATCH = 256
 
 # What a pass has set on the new server, so that a later pass can clear it if the old server has cleared it meanwhile:
 # `ban` or `disband`, a user's denylist or allowlist, or a system account. A user is named by their own record.
-Mark = Literal["flags", "lists", "system"]
+Mark = Literal["flags", "lists", "system", "unknown_lists", "unknown_commands", "newest_message", "unreadable"]
 
 _TABLES = """
 CREATE TABLE IF NOT EXISTS facts (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID;
@@ -179,6 +179,9 @@ class ImportState:
     def unmark(self, kind: Mark, channels: Iterable[ChannelId]) -> None:
         rows = [(kind, *_key(each)) for each in channels]
         self._execute_many("DELETE FROM marks WHERE kind = ? AND type = ? AND id = ?", rows)
+
+    def set_mark(self, kind: Mark, channel: ChannelId, *, is_on: bool) -> None:
+        (self.mark if is_on else self.unmark)(kind, [channel])
 
     def marked(self, kind: Mark) -> set[ChannelId]:
         return {ChannelId(*row) for row in self._db.execute("SELECT type, id FROM marks WHERE kind = ?", (kind,))}

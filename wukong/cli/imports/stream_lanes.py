@@ -40,6 +40,10 @@ class Lanes(msgspec.Struct, frozen=True):
     def has_ended(self) -> bool:
         return self.completed or all(lane.status in _ENDS for lane in self.events or [Lane()])
 
+    @property
+    def has_content(self) -> bool:
+        return any(lane.snapshot is not None for lane in self.events or ())
+
     def to_events(self) -> Iterator[dict[str, Any]]:
         """Yield the events that recreate the message stream, in their original order."""
         for lane in sorted(self.events or (), key=lambda lane: lane.last_msg_event_seq):

@@ -13,6 +13,7 @@ import msgspec
 from wukong.channel.messages.imports import log_digest
 from wukong.channel.schema.ids import ChannelId, has_reserved_characters, split_pair
 from wukong.cli.common.progress import ProgressCallback
+from wukong.cli.imports.doubts import Doubt
 from wukong.cli.imports.old_server import (
     MessageRow,
     OldServerError,
@@ -117,12 +118,16 @@ class Report(NamedTuple):
     differences: list[Difference]
     skipped: Mapping[str, int] = {}
     """The number of items that the old server does not return, by their description."""
-    unverified: Sequence[ChannelId] = ()
-    """The logs that the source lacks, and that the operator has accepted as empty."""
+    doubts: Sequence[Doubt] = ()
+
+    @property
+    def has_differences(self) -> bool:
+        return bool(self.differences) or not all(each.is_equal for each in self.channels)
 
     @property
     def is_equal(self) -> bool:
-        return not self.differences and all(each.is_equal for each in self.channels)
+        """Whether nothing differs, and nothing may be missing."""
+        return not self.has_differences and not self.doubts
 
 
 class LogSummary(msgspec.Struct):

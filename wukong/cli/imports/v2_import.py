@@ -4,12 +4,12 @@ Users lead to conversations and thus to channels, and channels lead to members a
 there are no new ones. Every write may be repeated, so the import can be interrupted and resumed at any point.
 """
 
-from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
 from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.cli.imports.doubts import Doubt
 from wukong.cli.imports.old_server import (
     MAX_CONVERSATIONS,
     ConversationRow,
@@ -61,7 +61,6 @@ class Importer(Transfer):
     def __post_init__(self) -> None:
         self._lists_tokens = True
         self._flags: dict[ChannelId, dict[str, bool]] = {}
-        self._skipped = Counter[str]()
         self._had_lists = self.state.marked("lists")
 
     async def run(self) -> Report:
@@ -87,10 +86,7 @@ class Importer(Transfer):
         await self._copy_conversations()
         has_tokens = self.only_channels is None
         tokens, differences = await self._copy_tokens(are_listed=self._lists_tokens) if has_tokens else (0, [])
-        if not (self.old.has_cluster_routes and self.old.lists_command_cursors):
-            self._skipped["users whose command messages the old server does not list"] = self.state.count("users")
-        report = await self._finish_pass(tokens, [*differences, *self._unknown_users()])
-        return report._replace(skipped=self._skipped)
+        return self._with_doubts(await self._finish_pass(tokens, [*differences, *self._unknown_users()]))
 
     # -- beginning --
 
@@ -176,7 +172,7 @@ class Importer(Transfer):
         members = [] if channel.type in WITHOUT_MEMBERS else await self._uids(channel, "subscribers")
         members = None if members is None else sorted({uid for uid in members if uid.strip()}, key=str.encode)
         denied, allowed = await self._uids(channel, "denylist"), await self._uids(channel, "allowlist")
-        self._skipped["channels whose denylist or allowlist the old server does not list"] += None in (denied, allowed)
+        self.state.set_mark("unknown_lists", channel, is_on=None in (denied, allowed))
         flags = self._flags_of(channel)
         await self._put("/import/channel", **channel_fields(channel), flags=flags, denied=denied, allowed=allowed)
         await self._add_members(channel, members or [])
@@ -201,12 +197,14 @@ class Importer(Transfer):
             denied = await self.old.channel_uids(record, "denylist")
             allowed = await self.old.channel_uids(record, "allowlist")
             flags = self._flags_of(record)
-            self._skipped["users whose denylist and allowlist the old server does not list"] += denied is None
+            self.state.set_mark("unknown_lists", record, is_on=denied is None)
         if denied or allowed:
             self.state.mark("lists", [record])
         if denied or allowed or flags or record in self._had_lists:
             await self._put("/import/channel", **channel_fields(record), flags=flags, denied=denied, allowed=allowed)
         cursors = [cursor for cursor in await self.old.command_cursors(uid) if self._is_selected(cursor.channel)]
+        lists_commands = self.old.has_cluster_routes and self.old.lists_command_cursors
+        self.state.set_mark("unknown_commands", record, is_on=not lists_commands)
         if conversations or cursors or denied or allowed or flags:
             self.state.mark_user_found(uid)
         self.state.add_command_cursors(uid, cursors)
@@ -234,6 +232,19 @@ class Importer(Transfer):
         if report.is_equal and seq > old.seq:
             return report._replace(fault=f"a conversation has message {seq}, but the history ended with {old.seq}")
         return report
+
+    def _with_doubts(self, report: Report) -> Report:
+        """Add what the old server has not listed, also in an interrupted run."""
+        lists, commands_count = self.state.marked("unknown_lists"), len(self.state.marked("unknown_commands"))
+        users_count = sum(map(is_stray_channel, lists))
+        skipped = {
+            "channels whose denylist or allowlist the old server does not list": len(lists) - users_count,
+            "users whose denylist and allowlist the old server does not list": users_count,
+            "users whose command messages the old server does not list": commands_count,
+        }
+        doubts = [Doubt("lists", each) for each in lists]
+        doubts += [Doubt("commands", None, commands_count)] if commands_count else []
+        return report._replace(skipped=skipped, doubts=doubts)
 
     def _unknown_users(self) -> list[Difference]:
         """For the report, return a difference for each user in the --users file who is unknown to the old server."""

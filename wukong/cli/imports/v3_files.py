@@ -209,6 +209,8 @@ class Export:
                 f"{path} has the format {manifest.format!r}, version {manifest.version}. "
                 "The import reads only wkdb-import-bundle, version 1"
             )
+        self.unknown_count = 0
+        """The rows of unknown kinds and the unknown values of messages, which may have text."""
         self.hash_slot_count = manifest.hash_slot_count
         self.files = sorted(manifest.files, key=lambda file: file.path)
 
@@ -250,6 +252,7 @@ class Export:
         for file in self.files:
             if file.kind not in KINDS:
                 skipped[f"rows of the unknown kind {file.kind}"] += file.rows
+                self.unknown_count += file.rows
         for kind, row_type in KINDS.items():
             for file in self.files:
                 if file.kind == kind and row_type is not None:
@@ -269,6 +272,7 @@ class Export:
                     raise ValueError(f"{path}, line {number}: {error}. The import cannot read this export") from None
                 for name in fields.keys() - known:
                     skipped[f"values of the unknown field {name} in {file.kind}"] += 1
+                    self.unknown_count += row_type in (Record, Update)
                 yield Line(row, str(fields.get("hash_slot", "")), path, offset)
                 offset += len(line)
 

@@ -6,18 +6,20 @@ from typing import Final
 from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
 from wukong.channel.permissions import WITHOUT_CHANNEL_FLAGS
 from wukong.channel.schema.ids import ChannelId, has_reserved_characters, implicit_members
+from wukong.cli.imports.doubts import Doubt
 from wukong.cli.imports.old_server import is_stray_channel
 from wukong.cli.imports.transfer import WITHOUT_MEMBERS, Difference
 from wukong.cli.imports.v3_index import ExportIndex
+from wukong.cli.imports.v3_server import V3Server
 from wukong.constants import GROUP, PERSON, SYSTEM_UID
 
 _UNUSABLE_UID: Final = "copied, but logins or calls refuse a uid with @, #, & or a control character"
 
 
 class Forecast:
-    """The differences between v3 and the new server that follow from the export."""
+    """The differences between v3 and the new server that follow from the export and the running v3."""
 
-    def __init__(self, index: ExportIndex) -> None:
+    def __init__(self, index: ExportIndex, old: V3Server | None) -> None:
         self._index = index
         self.changes = Counter[str]()
         """The number of differences that lose no message and fail nothing, by their description."""
@@ -27,8 +29,13 @@ class Forecast:
             *(Difference(text, log, "") for log, text in index.lost.items()),
             *(Difference("not copied: no channel can have this id", each, "") for each in index.unusable),
             *(Difference(_UNUSABLE_UID, None, uid) for uid in index.uids() if has_reserved_characters(uid)),
+            *sorted(old.differences if old else ()),
         ]
         """The differences that fail the import."""
+        messages_count = sum(index.log(channel).message_count for channel in index.channels())
+        without_from = [Doubt("without_from", None, messages_count)] if messages_count else []
+        self.stream_doubts = old.doubts() if old else without_from
+        self.doubts = self.stream_doubts + index.doubts()
         for channel in index.channels():
             if channel not in index.lost:
                 self._add_conversations(channel)

@@ -4,6 +4,7 @@ import time
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -14,6 +15,7 @@ from wukong.channel.messages.imports import MAX_MESSAGE_ID
 from wukong.channel.schema.formats import IMPORTED_HISTORY_FORMAT
 from wukong.channel.schema.ids import ChannelId, implicit_members
 from wukong.cli.common.options import channel_name
+from wukong.cli.imports.doubts import Doubt
 from wukong.cli.imports.old_server import Header, MessageRow, is_stray_channel
 from wukong.cli.imports.placeholders import empty_message
 from wukong.cli.imports.servers import RetryingClient
@@ -40,6 +42,9 @@ from wukong.cli.imports.v3_lists import ListedChat, fetch_list
 from wukong.cli.imports.v3_server import V3Server
 from wukong.constants import CMD_SUFFIX, GROUP, PERSON, SYSTEM_UID
 from wukong.limits import MAX_GAPS
+
+_PASSING_CAUSES: Final = ("newest_message", "unreadable")
+"""The doubts that the state remembers, because a later run may get that text from v3, but cannot add it."""
 
 
 class _ExportedMessage(MessageRow, frozen=True, kw_only=True):
@@ -107,7 +112,11 @@ class ExportImporter(Transfer):
         report = await self._finish_pass(tokens, [*differences, *self.forecast.differences])
         unverified = index.unverified_logs()
         channels = [each for each in report.channels if each.fault or each.channel not in unverified]
-        return report._replace(channels=channels, unverified=sorted(unverified))
+        too_early: set[ChannelId] = set()
+        for cause in _PASSING_CAUSES:
+            too_early |= {log for log in state.marked(cause) if self.old and not self.old.has_doubt(cause, log)}
+        doubts = [*self.forecast.doubts, *(Doubt("copied_earlier", log) for log in too_early)]
+        return report._replace(channels=channels, doubts=doubts)
 
     async def _copy_channel(self, channel: ChannelId) -> None:
         index = self.index
@@ -156,6 +165,9 @@ class ExportImporter(Transfer):
         seq, (floor_seq, last_seq, count, *_) = await self._resume_seq(log), self.index.log(log)
         if seq >= last_seq:
             return
+        for cause in _PASSING_CAUSES:
+            if (has_doubt := bool(self.old and self.old.has_doubt(cause, log))) or not seq:
+                self.state.set_mark(cause, log, is_on=has_doubt)
         if not count:
             # Devices know the deleted seqs, so new messages must not get them again.
             body = {**log_fields(log), "messages": [], "deleted_seq": floor_seq}
@@ -230,7 +242,7 @@ class ExportImporter(Transfer):
     ) -> list[Difference]:
         """Compare a conversation in v3's list with the new server's, and count a difference that loses nothing."""
         changes = self.forecast.changes
-        if old == new or (new is None and (channel, uid) in self.forecast.leaving):
+        if old == new or old.ends_with_extra or (new is None and (channel, uid) in self.forecast.leaving):
             return []
         if new is not None and old.last_seq < new.last_seq:
             changes["conversations that show a later message than in v3"] += 1

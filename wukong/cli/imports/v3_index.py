@@ -23,6 +23,7 @@ from wukong.channel.schema.ids import ChannelId, implicit_members, person_id, sp
 from wukong.channel.users.presence import hash_token
 from wukong.cli.common.options import channel_name
 from wukong.cli.imports import v3_files as files
+from wukong.cli.imports.doubts import Doubt
 from wukong.cli.imports.old_server import Device
 from wukong.cli.imports.placeholders import empty_message
 from wukong.cli.imports.transfer import ImportProgress, without_suffix
@@ -93,6 +94,7 @@ class ExportIndex:
         self._suffix = command_suffix
         self._db = sqlite3.connect("", isolation_level=None)
         self._db.executescript(_TABLES)
+        self._doubts: list[Doubt] = []
         self.skipped = Counter[str]()
         """The number of items that are not imported, by their description."""
         self.unusable: list[ChannelId] = []
@@ -133,6 +135,8 @@ class ExportIndex:
                         f"nodes {other_node} and {node} have different users or members in hash slot {hash_slot}, so "
                         "one was behind. Let v3 run without clients until all nodes have caught up, and export again"
                     )
+        if unknown_count := sum(export.unknown_count for export in exports.values()):
+            self._doubts.append(Doubt("unknown_data", None, unknown_count))
         self._check_complete(allow_missing=allow_missing)
         self._find_unusable_channels()
         hasher = blake2b(repr([self._suffix, *(file.sha256.lower() for file in all_files)]).encode(), digest_size=8)
@@ -275,8 +279,9 @@ class ExportIndex:
                 continue
             if (end_seq and seq != end_seq + 1) or seq > MAX_IMPORTED_SEQ:
                 raise ValueError(f"{path}: in {channel_name(*key)}, seq {seq} follows {end_seq}. Export again")
-            if not end_seq:
-                self.skipped["seqs before a log's first record that are not marked as deleted"] += seq - floor_seq - 1
+            if not end_seq and (missing_count := seq - floor_seq - 1):
+                self.skipped["seqs before a log's first record that are not marked as deleted"] += missing_count
+                self._doubts.append(Doubt("missing_beginning", ChannelId(*key), missing_count))
             place, end_seq = place or (seq, bytes(path), offset), seq
             if record.is_internal:
                 internal_count += 1
@@ -384,6 +389,10 @@ class ExportIndex:
         """Return the logs that the export lacks, and of which it is unknown whether they had messages."""
         query = "SELECT type, id FROM logs WHERE NOT is_found"
         return {ChannelId(*row) for row in self._db.execute(query)} - self.lost.keys()
+
+    def doubts(self) -> list[Doubt]:
+        """Return what the export may lack, or what the import cannot read in it."""
+        return self._doubts + [Doubt("missing_log", log) for log in self.unverified_logs()]
 
     def is_chat(self, channel: ChannelId) -> bool:
         """Whether an entry of a user's list in v3 is an ordinary channel with an id that this server accepts."""

@@ -8,7 +8,7 @@ from pathlib import Path
 from rich.text import Text
 
 from wukong.cli.common.output import Result, format_count, warn
-from wukong.cli.imports.report import extend, to_result, with_counts, with_differences
+from wukong.cli.imports.report import extend, to_result, with_counts, with_differences, with_doubts
 from wukong.cli.imports.servers import RetryingClient, SourceClient
 from wukong.cli.imports.state import FILE, ImportState
 from wukong.cli.imports.transfer import ImportProgress, Report, find_refused_ids
@@ -19,6 +19,7 @@ from wukong.cli.imports.v3_index import ExportIndex
 from wukong.cli.imports.v3_server import V3Server
 
 _ADVICE = "A server did not respond, or the new one was changed. Run the same command again."
+_WITHOUT_LISTS = "Users' lists were not compared with v3's: --from has no /conversation/list."
 
 
 @dataclass(kw_only=True)
@@ -59,7 +60,11 @@ class ExportRun:
             else:
                 result = to_result(await self._copy(index, forecast, old, new, progress), _ADVICE)
             result = with_counts(result, "skipped", "Left out:", index.skipped)
-            return _with_caveats(with_counts(result, "changes", "Different from v3:", forecast.changes), index, old)
+            result = with_counts(result, "changes", "Different from v3:", forecast.changes)
+            lacking_count = sum(each.item_count for each in forecast.stream_doubts)
+            has_lists = bool(old and old.has_lists)
+            lines = [_WITHOUT_LISTS] if old and not has_lists else []
+            return extend(result, {"may_lack_streams": lacking_count, "has_v3_lists": has_lists}, lines)
 
     async def _check(
         self, index: ExportIndex, old: V3Server | None, new: RetryingClient, progress: ImportProgress
@@ -71,9 +76,7 @@ class ExportRun:
         if old:
             await old.read(progress)
         index.settle_ends(allow_missing=self.allow_missing)
-        forecast = Forecast(index)
-        forecast.differences += sorted(old.differences) if old else ()
-        return forecast
+        return Forecast(index, old)
 
     async def _copy(
         self,
@@ -108,17 +111,9 @@ def _describe(index: ExportIndex, forecast: Forecast) -> Result:
     differences = forecast.differences + find_refused_ids(logs)
     if differences:
         text = f"Nothing was written. The import would copy {listed}, and end with these differences:"
+    elif forecast.doubts:
+        text = f"Nothing was written. The import would copy {listed}, but data may be missing."
     else:
         text = f"All checks passed, and nothing was written. The import would copy {listed}."
     fields = {"dry_run": True, **{f"{noun}_count": count for noun, count in counts.items()}}
-    return with_differences(Result(fields, Text(text)), differences)
-
-
-def _with_caveats(result: Result, index: ExportIndex, old: V3Server | None) -> Result:
-    """Add to a result what the import could not read from a running v3."""
-    lacking = sum(index.log(channel).message_count for channel in index.channels()) - (old.readable_count if old else 0)
-    cause = "v3's history does not return those" if old else "only a running v3 (--from) has those"
-    lines = [f"{format_count(lacking, 'message')} may lack streamed text and flags: {cause}."] if lacking else []
-    if old and not old.has_lists:
-        lines.append("Users' lists were not compared with v3's: --from has no /conversation/list.")
-    return extend(result, {"may_lack_streams": lacking, "has_v3_lists": bool(old and old.has_lists)}, lines)
+    return with_doubts(with_differences(Result(fields, Text(text)), differences), forecast.doubts)

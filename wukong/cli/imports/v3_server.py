@@ -2,21 +2,26 @@
 
 All of v3 is read before the import writes, because a message that is copied without its stream cannot get it later.
 v3's answers never shorten the export: before beta.10, a cluster omits the newest message of each chat from its history.
+The operator gets around that with an extra message in v3, which the export may lack.
 """
 
 import asyncio
+import base64
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import Final, TypeVar
+from itertools import islice
+from typing import Any, Final, TypeVar
 
 import msgspec
 
-from wukong.channel.schema.ids import ChannelId, has_reserved_characters, peer_of
+from wukong.channel.schema.ids import ChannelId, has_reserved_characters, implicit_members, peer_of
 from wukong.cli.common.options import channel_name
 from wukong.cli.imports import servers
+from wukong.cli.imports.doubts import EXTRA_MESSAGE_NO, Cause, Doubt
 from wukong.cli.imports.old_server import PAGE_MESSAGES, MessageRow
 from wukong.cli.imports.transfer import Difference, ImportProgress, process_concurrently
+from wukong.cli.imports.v3_files import Record
 from wukong.cli.imports.v3_index import EXPORT_AGAIN, ExportIndex
 from wukong.cli.imports.v3_lists import ListedChat, UnresolvedChats, fetch_list
 from wukong.client.errors import AnswerTooLarge, ApiRefused, ApiUnavailable
@@ -60,8 +65,10 @@ class V3Server:
         self._db.executescript(_TABLES)
         self._refusal: ApiRefused | None = None
         self._has_read_history = False
-        self.readable_count = 0
-        """The messages of the export whose streams and flags v3 has returned."""
+        self._doubts: dict[tuple[Cause, ChannelId], Doubt] = {}
+        self._streamers: set[str] = set()
+        self._newest_senders: dict[ChannelId, set[str]] = {}
+        """Of the messages at the end of a chat that v3 has not returned."""
         self.has_lists = True
         """False if the server lacks the route for users' lists."""
         self.differences: set[Difference] = set()
@@ -89,6 +96,14 @@ class V3Server:
         query = "SELECT row FROM details WHERE type = ? AND id = ? AND seq = ?"
         found = self._db.execute(query, (log.type, log.id, row.message_seq)).fetchone()
         return _with_details(row, msgspec.json.decode(found[0], type=MessageRow)) if found else row
+
+    def has_doubt(self, cause: Cause, channel: ChannelId) -> bool:
+        return (cause, channel) in self._doubts
+
+    def doubts(self) -> list[Doubt]:
+        """Return the messages of the export whose streams and flags v3 has not returned."""
+        likely = {("newest_message", chat) for chat, uids in self._newest_senders.items() if uids & self._streamers}
+        return [doubt._replace(is_likely=key in likely) for key, doubt in self._doubts.items()]
 
     def list_of(self, uid: str) -> dict[ChannelId, ListedChat] | None:
         """Return a user's list in v3, or None if it was not read."""
@@ -118,7 +133,7 @@ class V3Server:
             compare = partial(self._compare_history, channel, uid, hidden_seq)
             try:
                 # v3 also has only an internal error for a channel to which nobody has ever sent.
-                count = await (self._retry(compare) if self._index.is_in_query(channel) else compare())
+                await (self._retry(compare) if self._index.is_in_query(channel) else compare())
             except ApiRefused as refusal:
                 if refusal.http_status != 400:
                     raise
@@ -126,18 +141,23 @@ class V3Server:
                     self._refusal = refusal
                 continue
             self._has_read_history = True
-            self.readable_count += count
             return
+        self._add_doubt("unreadable", channel, self._index.log(channel).message_count)
 
-    async def _compare_history(self, channel: ChannelId, uid: str, hidden_seq: int) -> int:
-        """Compare a member's history with the export, and keep its details. Returns the number of whole messages."""
+    def _add_doubt(self, cause: Cause, channel: ChannelId, count: int, extra: dict[str, Any] | None = None) -> None:
+        if count:
+            self._doubts[cause, channel] = Doubt(cause, channel, count, extra_message=extra)
+
+    async def _compare_history(self, channel: ChannelId, uid: str, hidden_seq: int) -> None:
+        """Compare a member's history with the export, keep its details, and note the messages that it lacks."""
         index, name = self._index, channel_name(channel.type, channel.id)
-        log, count = index.log(channel), 0
+        log, returned_count, broken_count = index.log(channel), 0, 0
         records = (record for record in index.messages(channel) if record.message_seq > hidden_seq)
         async for row in self._history(channel, uid, max(hidden_seq, log.floor_seq) + 1):
             seq = row.message_seq
             if seq > log.end_seq:
-                index.add_proof(channel, seq)
+                if row.client_msg_no != EXTRA_MESSAGE_NO:
+                    index.add_proof(channel, seq)
                 continue
             record = next((each for each in records if each.message_seq >= seq), None)
             if record is None or (record.message_seq, record.message_id) != (seq, row.message_id):
@@ -149,14 +169,21 @@ class V3Server:
             if (details := _with_details(MessageRow(), row)) != MessageRow():
                 values = channel.type, channel.id, seq, msgspec.json.encode(details)
                 self._db.execute("INSERT OR REPLACE INTO details VALUES (?, ?, ?, ?)", values)
-            # v3 forgets the content of a stream that is open when it stops.
-            count += not (row.setting & SETTING_STREAM and row.event_meta is None)
-        if (omitted_count := sum(1 for _ in records)) >= MAX_OMITTED_MESSAGES:
+            if row.setting & SETTING_STREAM or row.event_meta:
+                self._streamers.add(record.from_uid)
+            returned_count += 1
+            broken_count += row.is_open_stream and not (row.event_meta and row.event_meta.has_content)
+        omitted = list(islice(records, MAX_OMITTED_MESSAGES))
+        if (omitted_count := len(omitted) + sum(1 for _ in records)) >= MAX_OMITTED_MESSAGES:
             raise ValueError(
                 f"v3 lacks the last {omitted_count:,} exported messages of {name}. Check that --from is the server "
                 "that was exported, and wait until all its nodes have caught up"
             )
-        return count
+        self._add_doubt("unreadable", channel, log.message_count - returned_count - omitted_count)
+        self._add_doubt("broken_stream", channel, broken_count)
+        if omitted := [each for each in omitted if each.client_msg_no != EXTRA_MESSAGE_NO]:
+            self._add_doubt("newest_message", channel, len(omitted), _extra_message(channel, omitted[-1], uid))
+            self._newest_senders[channel] = {each.from_uid for each in omitted}
 
     async def _history(self, channel: ChannelId, uid: str, seq: int) -> AsyncIterator[_ShownMessage]:
         """Yield a member's messages from `seq` to the end."""
@@ -195,6 +222,8 @@ class V3Server:
             return
         chats = [(channel, chat) for channel, chat in listed.items() if self._index.is_chat(channel)]
         for channel, chat in chats:
+            if chat.ends_with_extra:
+                continue
             if not self._index.has_membership(channel, uid):
                 raise ValueError(
                     f"v3 lists {channel_name(channel.type, channel.id)} for the user {printable(uid)}, but the export "
@@ -206,6 +235,15 @@ class V3Server:
 
 def _is_final(refusal: ApiRefused) -> bool:
     return any(text in refusal.msg for text in _FINAL_REFUSALS)
+
+
+def _extra_message(channel: ChannelId, newest: Record, member: str) -> dict[str, Any]:
+    """Return the body of /message/send for a further message. The last sender is the likeliest to be allowed one."""
+    is_direct = channel.type == PERSON
+    uid = member if is_direct and newest.from_uid not in implicit_members(channel) else newest.from_uid
+    name = peer_of(channel.id, uid) if is_direct else channel.id
+    payload = base64.b64encode(b'{"type":1,"content":"."}').decode()
+    return channel_body(name, channel.type, from_uid=uid, client_msg_no=EXTRA_MESSAGE_NO, payload=payload)
 
 
 def _with_details(row: MessageRow, shown: MessageRow) -> MessageRow:
