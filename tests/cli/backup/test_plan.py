@@ -103,6 +103,37 @@ def test_the_plan_names_what_the_operator_has_to_repeat(site: Site, tmp_path: Pa
     assert site.do("restore", site.backups, "--dry-run")["plan"]["later_changes"] == []
 
 
+def test_the_plan_names_who_gets_access_back_and_what_becomes_readable(site: Site) -> None:
+    lunch = {"channel_id": "lunch", "channel_type": 2}
+    ids = [each["message_idstr"] for each in site.do("history", "lunch")]
+    site.post("/channel/subscriber_remove", **lunch, subscribers=["dan"])
+    site.post("/channel/blacklist_add", **lunch, uids=["troll"])
+    site.post("/user/call", uid="ann", call="block", grants=["block"], body={"uid": "cat"})
+    site.post("/message/revoke", **lunch, login_uid="ann", message_id=ids[0])
+    site.post("/channel", channel_id="old", channel_type=2, subscribers=["ann"])
+    site.post("/channel/delete", channel_id="old", channel_type=2)
+    site.post("/channel/subscriber_add", channel_id="new", channel_type=2, subscribers=["ann"], reset=1)
+    for number in range(5):
+        site.post("/user/token", uid=f"user-{number}", token="new", device_flag=1, device_level=1)
+    site.back_up()
+
+    text = site.run("restore", site.first["path"], "--dry-run")[1]
+    print(text)
+    assert [line.rpartition("  ")[2] for line in text.splitlines() if line.startswith("  ")][:-1] == [
+        "disbanded or deleted group old",
+        "removed user dan from the members of group lunch",
+        "replaced or removed all members of group new",
+        "blocked user troll with the denylist of group lunch",
+        "blocked user cat with the denylist of person ann",
+        *(f"set or replaced the token of user user-{number}, with device_flag 1" for number in range(3)),
+        'and 2 more of the kind "token", which --dry-run --json lists',
+        "recalled message 1 in group lunch, as user ann",
+    ]
+    changes = site.do("restore", site.first["path"], "--dry-run")["plan"]["later_changes"]
+    assert [each["device_flag"] for each in changes if each["kind"] == "token"] == [1] * 5
+    assert [each["message_seq"] for each in changes if each["kind"] == "recall"] == [1]
+
+
 def test_the_plan_names_gaps_and_reads_on_in_a_restored_cluster(site: Site) -> None:
     site.post("/user/ban", uid="in-the-gap")
     site.do("purge", "--yes")

@@ -62,7 +62,7 @@ def restore_nodes(
     store = NewStore(lineage, point, f"{cluster:x}", files_dir, is_left_out=is_without_files)
     if not is_dry_run:
         store.check_choice()
-    plan = make_plan(lineage, point)
+    plan = make_plan(lineage, point, lists_all=is_dry_run and as_json)
     text = (f"--until was read as {time.description}.\n" if time else "") + plan.text + store.plan()
     value = {
         "from": str(point.backup.path),
