@@ -58,7 +58,7 @@ class FilesConfig:
     bring it back. Erased files are deleted by the erasure's deadline."""
     transfers: int = declare_key("transfers", values.number(1, 100_000), 512)
     """How many uploads, and how many downloads, use the file store at once in each process. The API has as many of its
-    own. Further ones wait for up to 10 s, and then get 503. Slow clients [give way](files.md#limits)."""
+    own. Further ones wait, and get 503 after 10 s without room. Slow clients [give way](files.md#limits)."""
 
     @property
     def on(self) -> bool:

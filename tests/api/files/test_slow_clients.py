@@ -105,7 +105,7 @@ async def test_stalled_downloads_hold_little_and_stop_no_other_one(start, monkey
     assert await site.download(picture) == DATA
     assert await site.download(video) == VIDEO
     assert max(reads) <= most_reads
-    assert site.connections.unread_bytes <= len(stalled) * 16 * KIB
+    assert site.connections.unread_bytes <= len(stalled) * 8 * KIB
     for connection in site.server._runner.server.connections:
         assert process.unacknowledged_bytes(connection.transport.get_extra_info("socket").fileno()) < 128 * KIB
     # Nothing was scarce that only closing them would have freed.

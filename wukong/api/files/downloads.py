@@ -25,7 +25,7 @@ SAFE_HEADERS: Final = {
     # A cache has to ask each time, or it would outlive a recall.
     "Cache-Control": "private, no-cache",
 }
-_PIECE_BYTES: Final = 16 * KIB
+_PIECE_BYTES: Final = 8 * KIB
 """What a download holds while it waits for its client. Fast clients get whole chunks, if there are few."""
 _PROVEN_BYTES: Final = MIB
 """Until a client has taken this much, buffers may hide that it is slow."""

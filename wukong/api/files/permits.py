@@ -19,7 +19,7 @@ QUEUE_TIMEOUT_S: Final = 10.0
 _CHECK_INTERVAL_S: Final = 0.1
 _TURN_S: Final = 0.05
 """A download keeps its permit for at least this long after the store's first bytes."""
-_READING_BYTES: Final = 18 * MIB
+_READING_BYTES: Final = 9 * MIB
 """Memory for the downloads that have a permit."""
 _COPIES_COUNT: Final = 3
 """A bucket's open response holds about this many copies of a chunk."""
@@ -38,6 +38,7 @@ class DownloadPermits:
         # Bytes sent so far, order of arrival, cost in bytes. So a picture never waits behind the middle of a video.
         self._queue: list[tuple[int, int, int, asyncio.Future[None]]] = []
         self._arrivals = itertools.count()
+        self._grants_count = 0
         # The turns that can be ended, the oldest first, each with its earliest end.
         self._turns: dict[asyncio.Timeout, float] = {}
 
@@ -47,7 +48,7 @@ class DownloadPermits:
 
     @asynccontextmanager
     async def take_turn(self, size_bytes: int, sent_bytes: int) -> AsyncIterator[Callable[[], None]]:
-        """Hold a permit to read a range of this size. Raises Busy if a download's first turn does not come in time.
+        """Hold a permit to read a range of this size. Raises Busy if the queue stands still before a first turn.
 
         Yields a function to call at the store's first bytes. From then on, the block ends early, at any await, if
         another download needs the permit."""
@@ -63,22 +64,26 @@ class DownloadPermits:
             self._grant()
 
         try:
-            async with asyncio.timeout(None if sent_bytes else QUEUE_TIMEOUT_S):
-                await granted
+            await self._wait(granted, may_refuse=not sent_bytes)
             async with asyncio.timeout(None) as turn:
                 yield start
         except TimeoutError:
-            if turn is None:
-                raise Busy from None
-            if not turn.expired():
+            if turn is None or not turn.expired():
                 raise
         finally:
             if turn is not None:
                 self._turns.pop(turn, None)
-            if not granted.cancelled():
+            if not granted.cancel():
                 self._free_count += 1
                 self._free_bytes += cost_bytes
             self._grant()
+
+    async def _wait(self, granted: asyncio.Future[None], *, may_refuse: bool) -> None:
+        while not granted.done():
+            grants_count = self._grants_count
+            await asyncio.wait([granted], timeout=QUEUE_TIMEOUT_S)
+            if may_refuse and grants_count == self._grants_count:
+                raise Busy
 
     def _grant(self) -> None:
         """Give the free permits to the queue. If they are not enough, end the oldest turn."""
@@ -89,6 +94,7 @@ class DownloadPermits:
                     break
                 self._free_count -= 1
                 self._free_bytes -= cost_bytes
+                self._grants_count += 1
                 granted.set_result(None)
             heapq.heappop(self._queue)
         if self._queue and self._turns:

@@ -5,7 +5,7 @@ import hashlib
 import math
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Annotated, Final
 
 import msgspec
@@ -35,9 +35,10 @@ _HAS_BEGUN: Final = web.RequestKey("has_begun", bool)
 """Whether the log may have the command that uses up the request's URL."""
 _FREE_FORM_BYTES: Final = 4 * KIB
 """A form that is refused within these first bytes doesn't use up the URL."""
-_DRIP_BYTES: Final = 4 * KIB
-_GATHERING_S: Final = 0.02
-_TAIL_BYTES: Final = 16 * KIB
+_GATHERED_BYTES: Final = 8 * KIB
+_SHORTEST_GATHERING_S: Final = 0.005
+_LONGEST_GATHERING_S: Final = 5.0
+_TAIL_BYTES: Final = KIB
 _SLOWEST_BYTES_PER_S: Final = KIB
 _THREADED_HASH_BYTES: Final = 64 * KIB
 """Smaller pieces are hashed in less time than a thread needs to take them."""
@@ -158,15 +159,19 @@ def _needing_new_url(error: Exception) -> RequestRefused:
 
 
 def _body_reader(request: web.Request) -> ReadPiece:
-    is_dripping = False
+    """Reads a body. Each piece costs a write to the file store, so the bytes of a slow client get time to gather."""
+    body, pause_s = request.content, 0.0
+    longest_s = min(_LONGEST_GATHERING_S, request.app[HTTP_CONNECTIONS].timeout_s / 4)
 
     async def read() -> bytes:
-        nonlocal is_dripping
-        if is_dripping and not request.content.is_eof():
-            # Each piece costs a write to the store, so small ones get time to gather.
-            await asyncio.sleep(_GATHERING_S)
-        piece = await request.content.readany()
-        is_dripping = len(piece) < _DRIP_BYTES
+        nonlocal pause_s
+        if pause_s and body.exception() is None:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(body.wait_eof(), pause_s)
+        piece = await body.readany()
+        pause_s = min(4 * pause_s or _SHORTEST_GATHERING_S, longest_s) if len(piece) < _GATHERED_BYTES else pause_s / 2
+        if len(piece) >= 2 * _GATHERED_BYTES:
+            pause_s = 0.0
         return piece
 
     return read
@@ -304,7 +309,7 @@ async def _exact_pieces(files: Files, read: ReadPiece, size_bytes: int) -> Async
     """Yield a file's bytes as they arrive. The last ones wait for the body's end, so that no longer file is stored."""
     received_bytes, piece = 0, b""
     while received_bytes < size_bytes:
-        if len(piece) > _TAIL_BYTES and files.is_crowded(UPLOAD):
+        if len(piece) > 2 * _GATHERED_BYTES and files.is_crowded(UPLOAD):
             # A store keeps its last piece in memory until the next one comes, which may take long.
             yield piece[:-_TAIL_BYTES]
             piece = piece[-_TAIL_BYTES:]
