@@ -4,7 +4,6 @@ import asyncio
 import json
 import re
 import shutil
-import ssl
 import subprocess
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -14,10 +13,9 @@ import aiohttp
 import pytest
 import yaml
 
-from tests.support.certificates import write_certificate
-from tests.support.debian import program, unpacked
 from tests.support.files import reserve
 from tests.support.http import Api
+from tests.support.nginx import NGINX, running_nginx, unchecked_tls
 from tests.support.pages import blocks_of
 from tests.support.server import ROOT, ServerProcess, free_ports
 from wukong.cli.config import _BackendSecrets, _Choices, _first_configuration
@@ -28,8 +26,6 @@ from wukong.constants import OPEN_CHANNEL_TYPES, ChannelType
 from wukong.limits import MIB
 
 TOKEN = "an-operator-s-token"
-NGINX = (ROOT / "deploy/nginx.conf").read_text()
-MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 
 # A program may have to be downloaded.
 pytestmark = pytest.mark.timeout(400)
@@ -188,48 +184,18 @@ def own_settings(https: int, tcp: int, files: int) -> dict[str, object]:
 @pytest.fixture
 def proxied(starts_server: None, tmp_path: Path) -> Iterator[Proxied]:
     """A node behind nginx, with ports and files of this test."""
-    nginx = program("nginx", "nginx")
-    module = MODULE if MODULE.exists() else unpacked("**/ngx_stream_module.so", "libnginx-mod-stream")
     https, tcp, manager, files = free_ports(4)
     settings = own_settings(https, tcp, files)
     settings["manager"] = {**settings["manager"], "on": True, "addr": f"127.0.0.1:{manager}"}  # type: ignore[dict-item]
     node = ServerProcess(tmp_path / "node", {**settings, "managerToken": TOKEN})
     node.start()
-    chain, key = write_certificate(tmp_path)
-    folders = "".join(f"{of}_temp_path {tmp_path}/{of};" for of in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    text = NGINX
-    for original, replacement in {
-        "include /etc/nginx/modules-enabled/*.conf;": f"load_module {module};",
-        "http {": f"http {{ access_log {tmp_path}/access.log; error_log {tmp_path}/error.log info; {folders}",
-        "/etc/nginx/im.example.com.pem": str(chain),
-        "/etc/nginx/im.example.com.key": str(key),
-        "listen 443": f"listen 127.0.0.1:{https}",
-        "listen 5100": f"listen 127.0.0.1:{tcp}",
-        "127.0.0.1:5001/": f"127.0.0.1:{node.http_port}/",
-        "127.0.0.1:5200/": f"127.0.0.1:{node.ws_port}/",
-        "127.0.0.1:5300/": f"127.0.0.1:{manager}/",
-        "127.0.0.1:5400;": f"127.0.0.1:{files};",
-        "proxy_pass 127.0.0.1:15100": f"proxy_pass 127.0.0.1:{node.tcp_port}",
-    }.items():
-        assert original in text
-        text = text.replace(original, replacement)
-    (tmp_path / "nginx.conf").write_text(text)
-    command = [nginx, "-p", tmp_path, "-e", "stderr", "-c", "nginx.conf", "-g", f"pid {tmp_path}/pid; daemon off;"]
-    tested = subprocess.run([*command, "-t"], capture_output=True, text=True, timeout=60, check=False)
-    assert "test is successful" in tested.stderr, tested.stderr
-    with subprocess.Popen(command) as running:
-        try:
+    upstreams = {5001: node.http_port, 5200: node.ws_port, 5300: manager, 5400: files, 15100: node.tcp_port}
+    try:
+        with running_nginx(tmp_path, https, tcp, upstreams):
             yield Proxied(https, tcp)
-        finally:
-            running.terminate()
-            node.kill()
+    finally:
+        node.kill()
     assert node.complaints() == []
-
-
-def unchecked_tls() -> ssl.SSLContext:
-    tls = ssl.create_default_context()
-    tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
-    return tls
 
 
 async def until_served(session: aiohttp.ClientSession, url: str) -> None:
