@@ -14,9 +14,13 @@ from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup, Fork
 from wukong.backup.prune import plan_pruning
 from wukong.backup.restore_point import choose_point
+from wukong.channel.commands import Guarded, SetSendBan, encode_command, encode_entry, encode_pack
 from wukong.channel.schema import row_keys
+from wukong.channel.schema.ids import ChannelId
 from wukong.cli.backup.plan import make_plan
+from wukong.constants import GROUP
 from wukong.errors import DataError
+from wukong.raft.log import REGULAR
 
 
 class Cluster:
@@ -160,3 +164,28 @@ def test_ten_times_as_many_backups_cost_ten_times_as_many_calls(tmp_path: Path, 
 
     count_calls(2)
     assert count_calls(300) < 11 * count_calls(30)
+
+
+def test_a_parent_that_went_on_in_one_slot_is_a_branch_of_its_own(tmp_path: Path) -> None:
+    parent = Cluster(tmp_path, "a")
+    parent.full(10, 11)
+    parent.restored("b", 10, epoch=25).full(30)
+    with pytest.raises(DataError, match="2 branches"):
+        newest(tmp_path)
+
+
+def test_a_restored_cluster_continues_the_side_of_a_fork_from_which_it_was_restored(tmp_path: Path) -> None:
+    for name, index, term in (("long", 20, 1), ("restarted", 12, 2)):
+        base = make(tmp_path / f"{name}-full", [("rows", index - 1, term, [applied(index - 1, term)])] * 2, cluster="a")
+        make(tmp_path / name, [("entries", index, term, [entry_pair(index, term, b"\1")])] * 2, base, cluster="a")
+    Cluster(tmp_path, "a").restored("b", 20, epoch=25).full(30)
+    assert [each.branch.newest.path.name for each in Lineage(tmp_path).current_histories()] == ["restarted", "b30"]
+
+
+def test_the_plan_has_a_later_change_that_was_guarded(tmp_path: Path) -> None:
+    first = Cluster(tmp_path, "a").full(10)
+    pack = encode_pack(1, 1, 1, 0, 11, [encode_command(Guarded(SetSendBan(ChannelId(GROUP, "lunch"), True), 0, 0, 0))])
+    entries = [entry_pair(11, 1, bytes((REGULAR,)) + encode_entry([pack]))]
+    make(tmp_path / "a11", [("entries", 11, 1, entries)] * 2, first, cluster="a", epoch="0", installation="i1")
+    changes = make_plan(*choose_point(first.path)).value["later_changes"]
+    assert [(each["kind"], each["channel_id"]) for each in changes] == [("send_ban", "lunch")]

@@ -4,15 +4,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.backup.backup_files import applied, make, select_backup
+from tests.backup.backup_files import applied, make, point_of, select_backup
 from wukong.backup.framing import entry_pair
 from wukong.backup.manifest import (
     MANIFEST,
+    MANIFEST_COPY,
     Backup,
     backup_chain,
     list_backups,
     read_backup,
-    slot_sources,
 )
 from wukong.errors import DataError
 
@@ -33,6 +33,7 @@ def later(path: Path, base: Backup, kind: str = "entries", **options: str) -> Ba
 
 def test_every_changed_byte_and_truncation_of_a_manifest_is_detected(tmp_path: Path) -> None:
     path = full(tmp_path / "b").path / MANIFEST
+    path.with_name(MANIFEST_COPY).unlink()
     whole = path.read_bytes()
     for at in range(len(whole)):
         for damaged in (whole[:at] + bytes((whole[at] ^ 1,)) + whole[at + 1 :], whole[:at]):
@@ -66,7 +67,8 @@ def test_renamed_backups_and_foreign_folders_are_not_selected_as_newest(tmp_path
 
 def test_a_damaged_newest_backup_is_an_error(tmp_path: Path) -> None:
     full(tmp_path / "1")
-    (full(tmp_path / "2").path / MANIFEST).write_text("{}")
+    for path in full(tmp_path / "2").path.glob("manifest.*"):
+        path.write_text("{}")
     with pytest.raises(DataError, match="newest"):
         select_backup(tmp_path)
 
@@ -76,7 +78,7 @@ def test_a_chain_begins_with_the_full_one(tmp_path: Path) -> None:
     second = later(tmp_path / "2", first)
     third = later(tmp_path / "3", second, "rows")
     assert backup_chain(third) == [first, second, third]
-    found = slot_sources(backup_chain(third))
+    found = point_of(third.path).sources
     # The second slot needs nothing older, because it was backed up in full.
     assert [[path.parent.name for path, _ in (each.rows, *each.entries)] for each in found] == [["1", "2", "3"], ["3"]]
     assert found[0].last.index == 7
@@ -85,7 +87,8 @@ def test_a_chain_begins_with_the_full_one(tmp_path: Path) -> None:
 def test_a_missing_base_is_reported(tmp_path: Path) -> None:
     first = full(tmp_path / "1")
     second = later(tmp_path / "2", first)
-    (first.path / MANIFEST).unlink()
+    for path in first.path.glob("manifest.*"):
+        path.unlink()
     with pytest.raises(DataError, match="builds on backup 1"):
         backup_chain(second)
 
@@ -109,6 +112,7 @@ def test_a_cycle_of_bases_is_an_error(tmp_path: Path) -> None:
     first = full(tmp_path / "1")
     second = later(tmp_path / "2", first, number="x")
     make(tmp_path / "3", [("rows", 5, 2, ROW), ("rows", 5, 2, ROW)], second, number="1")
-    (first.path / MANIFEST).unlink()
+    for path in first.path.glob("manifest.*"):
+        path.unlink()
     with pytest.raises(DataError):
         backup_chain(second)

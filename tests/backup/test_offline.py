@@ -6,11 +6,13 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.backup.backup_files import applied, make, point_of, select_backup
 from tests.released.write import DATA
 from wukong.backup import offline
-from wukong.backup.manifest import backup_chain, verify
+from wukong.backup.lineage import Lineage
+from wukong.backup.manifest import backup_chain, verify, write_manifest
 from wukong.backup.restore import Target, restore, restored_formation
 from wukong.backup.restore_point import choose_point
 from wukong.backup.times import parse_time
@@ -35,7 +37,7 @@ FORMATION = restored_formation(77, [1, 2, 3])
 SLOTS = 2
 
 
-def data_of(tmp_path: Path, node: int, *, messages: int, term: int = 4) -> Path:
+def data_of(tmp_path: Path, node: int, *, messages: int, term: int = 4, sender: str = "alice") -> Path:
     """Data directory of a node whose log has messages in slot 1, in entries of this term, that its store lacks."""
     contents = [("rows", 9, 2, [applied(9, 2)])] * SLOTS
     backup = make(tmp_path / f"made-{node}", contents, number="1")
@@ -45,7 +47,7 @@ def data_of(tmp_path: Path, node: int, *, messages: int, term: int = 4) -> Path:
         log = wal.logs[1]
         log.add(NO_OP_COMMAND, 10, term)
         for number in range(1, messages + 1):
-            said = encode_command(SendMessage(LUNCH, False, "alice", b"%d of term %d" % (number, term), trusted=True))
+            said = encode_command(SendMessage(LUNCH, False, sender, b"%d of term %d" % (number, term), trusted=True))
             pack = encode_pack(term, 5, number, 0, 1_700_000_000_000, [said])
             log.add(bytes((REGULAR,)) + encode_entry([pack]), 10 + number, term)
         wal.append(log.pop_records())
@@ -188,3 +190,45 @@ def test_entries_are_also_read_from_the_archive_which_is_left_unchanged(tmp_path
     assert everything_of(directory) == before
     assert {slot: part.pairs for slot, part in manifest.history.items()} == ({} if is_damaged else {1: 9})
     assert len(list(path.glob("*.log"))) == len(manifest.history)
+
+
+def online_backup(folder: Path, index: int, term: int) -> None:
+    """A backup of the running cluster of `data_of`, with a confirmed entry in slot 1."""
+    path, manifest = make(folder, [("rows", 9, 2, [applied(9, 2)])] * SLOTS, cluster=f"{FORMATION.cluster:x}")
+    slots = [manifest.slots[0], replace(manifest.slots[1], index=index, term=term, checksum=7)]
+    write_manifest(path, replace(manifest, slots=slots))
+
+
+@pytest.mark.parametrize(
+    ("index", "term", "rollback"),
+    [
+        pytest.param(30, 2, 1, id="a higher term with a lower index"),
+        pytest.param(12, 2, 1, id="passed in another term"),
+        pytest.param(12, 4, 1, id="passed in the same term"),
+        pytest.param(30, 4, 0, id="a follower that lagged"),
+        pytest.param(11, 5, 0, id="a tail that a later leader has replaced"),
+    ],
+)
+def test_a_disk_that_lacks_confirmed_entries_begins_a_branch(
+    tmp_path: Path, index: int, term: int, rollback: int
+) -> None:
+    online_backup(tmp_path / "backups" / "1", index, term)
+    taken = offline.back_up_directories(tmp_path / "backups", [data_of(tmp_path, 1, messages=5)])
+    assert taken.backup.manifest.rollback == rollback
+    assert len(Lineage(tmp_path / "backups").current_histories()) == 1 + rollback
+
+
+@pytest.mark.parametrize(("nodes", "confirmed"), [((1,), 9), ((1, 2), 15)])
+def test_entries_on_most_disks_count_as_confirmed(tmp_path: Path, nodes: tuple[int, ...], confirmed: int) -> None:
+    disks = [data_of(tmp_path, node, messages=5) for node in nodes]
+    manifest = offline.back_up_directories(tmp_path / "backups", disks).backup.manifest
+    part = manifest.slots[1]
+    assert part.confirmed and part.confirmed.index == confirmed and part.incarnations == [(5, 4, 5)]
+    assert manifest.is_confirmed == bool(part.checksum) == (confirmed == 15)
+
+
+def test_disks_of_two_histories_are_refused(tmp_path: Path) -> None:
+    disks = [data_of(tmp_path, node, messages=5, sender=f"user{node}") for node in (1, 2)]
+    with pytest.raises(DataError, match="different histories"):
+        offline.back_up_directories(tmp_path / "backups", disks)
+    assert not (tmp_path / "backups").exists()

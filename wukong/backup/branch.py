@@ -6,15 +6,16 @@ entries are only complete up to `began_ms`. So a replay covers the times from th
 `began_ms`.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property, reduce
 from typing import Final, NamedTuple
 
+from wukong.backup.damage import Damage, ReadProgress
 from wukong.backup.dating import NEVER_MS, Dates, correct_dates
 from wukong.backup.identity import Identity, read_epoch, read_identity
 from wukong.backup.manifest import Backup, Fork, SlotSource
-from wukong.backup.sides import Side, divide_into_sides
+from wukong.backup.sides import Side, divide_into_sides, read_mark
 from wukong.errors import DataError
 
 RETIRED: Final = "retired"
@@ -57,6 +58,7 @@ class Branch:
         self.cluster, self.slot_count, self.rollback = newest.cluster, newest.slot_count, newest.rollback
         self.epoch = max(each.manifest.epoch for each in backups)
         """Empty if all backups are from before version 0.7."""
+        self.damage = Damage()
         self._ranks = {each.manifest.id: rank for rank, each in enumerate(self.backups)}
         self._dates = correct_dates([each.manifest for each in self.backups])
 
@@ -114,10 +116,14 @@ class Branch:
 
     @cached_property
     def complete(self) -> dict[str, Backup]:
-        """By id, oldest first, the backups that have all their files and those of their bases, judged by sizes."""
+        """By id, oldest first, the backups that can be restored, judged by the sizes of files."""
         found: dict[str, Backup] = {}
         for backup in self.backups:
-            if (not backup.manifest.base or backup.manifest.base in found) and backup.is_complete():
+            base = backup.manifest.base
+            if base in self._ranks and base not in found:
+                continue
+            is_whole = (not base or base in found) and backup.is_complete()
+            if is_whole or all(self.stretch_to(backup, slot, NEVER_MS) for slot in range(self.slot_count)):
                 found[backup.manifest.id] = backup
         return found
 
@@ -148,10 +154,11 @@ class Branch:
                 continue
             if found and (self._dates[rank].at_ms < since_ms or found[-1].span.from_ms <= since_ms):
                 break
-            visited.update(each.manifest.id for each in self._linked(backup, slot))
+            visited.update(each.manifest.id for each, _ in self._walk_back(backup, slot, []))
             if stretch := self.stretch_to(backup, slot, since_ms, end):
                 found.append(stretch)
-                next_rank = self._ranks[stretch.backups[0].manifest.id]
+                visited.add(first_id := stretch.backups[0].manifest.id)
+                next_rank = self._ranks[first_id]
         return found[::-1]
 
     def stretch_to(self, last: Backup, slot: int, since_ms: int, end: tuple[int, int] | None = None) -> Stretch | None:
@@ -159,24 +166,38 @@ class Branch:
 
         None if no rows lead to that backup.
         """
-        linked: list[Backup] = []
-        count = 0
-        for backup in self._linked(last, slot):
-            linked.append(backup)
-            part = backup.manifest.slots[slot]
-            if part.kind == "rows" and backup.has_file(part) and (end is None or part.index <= end[0]):
-                count = len(linked)
-                if self.dates(backup).at_ms <= since_ms:
-                    break
-        if not count:
+
+        def choose_rows(starts: Iterable[tuple[Backup, int]]) -> tuple[Backup, int] | None:
+            chosen = None
+            for backup, count in starts:
+                part = backup.manifest.slots[slot]
+                if part.kind == "rows" and (not end or part.index <= end[0]) and self.damage.is_usable(backup, part):
+                    chosen = backup, count
+                    if self.dates(backup).at_ms <= since_ms:
+                        break
+            return chosen
+
+        logs: list[Backup] = []
+        target = last.manifest.slots[slot].position
+        start = choose_rows(self._walk_back(last, slot, logs)) or choose_rows(self._rows_within(target, slot, logs))
+        if start is None:
             return None
-        first, *later = backups = linked[:count][::-1]
+        first, later = start[0], logs[: start[1]][::-1]
         rows = first.manifest.slots[slot]
         entries = [(each.path / log.file, log) for each in later if (log := each.manifest.entries_of(slot))]
-        cut = end if end is not None and end[0] < last.manifest.slots[slot].index else None
-        from_ms = self.dates(first).at_ms
-        span = Span(from_ms, max(from_ms, *(self.dates(each).began_ms for each in backups)))
-        return Stretch(SlotSource((first.path / rows.file, rows), entries, cut), backups, span)
+        source = SlotSource((first.path / rows.file, rows), entries)
+        cut = end if end is not None and end[0] < target[0] else target
+        from_ms, rank = self.dates(first).at_ms, self._ranks[last.manifest.id]
+        began_ms = max(self.dates(each).began_ms for each in (last, *later) if self._ranks[each.manifest.id] <= rank)
+        span = Span(from_ms, max(from_ms, began_ms))
+        return Stretch(source if cut == source.end else source._replace(cut=cut), [first, *later], span)
+
+    def intact_stretch_to(self, last: Backup, slot: int, progress: ReadProgress) -> Stretch | None:
+        """Return the shortest history that leads to a backup's slot and whose files have been read without a fault."""
+        while stretch := self.stretch_to(last, slot, NEVER_MS):
+            if self.damage.check(stretch.source.files, progress):
+                break
+        return stretch
 
     def spans(self) -> list[Span]:
         """Return the periods to which all slots can be restored, oldest first."""
@@ -192,17 +213,60 @@ class Branch:
                 common.append(Span(at_ms, at_ms))
         return sorted(span for span in common if span.from_ms < NEVER_MS)
 
-    def _linked(self, backup: Backup, slot: int) -> Iterator[Backup]:
-        """Yield a backup, and the earlier ones from which a slot's entries lead to it, newest first."""
-        for _ in self.backups:
-            yield backup
-            rank = self._ranks.get(backup.manifest.base or backup.manifest.previous)
-            part = backup.manifest.entries_of(slot)
-            if rank is None or part is None or not backup.has_file(part):
+    def _walk_back(self, last: Backup, slot: int, logs: list[Backup]) -> Iterator[tuple[Backup, int]]:
+        """Yield a backup, and the earlier ones from which a slot's entries lead to it, newest first.
+
+        logs: gets the backups with those entries. With each result comes how many of them it needs."""
+        backup: Backup | None = last
+        position = last.manifest.slots[slot].position
+        for _ in range(len(self.backups) + 1):
+            owner = None
+            if backup is not None:
+                yield backup, len(logs)
+                log = backup.manifest.entries_of(slot)
+                if log is None and self.damage.is_usable(backup, backup.manifest.slots[slot]):
+                    return
+                # Pruning deletes a full backup's entries together with the previous backup, which is no damage.
+                previous = backup.manifest.previous
+                is_pruned = log and previous and previous not in self._ranks and not backup.has_file(log)
+                owner = backup if log and not is_pruned and self.damage.is_usable(backup, log) else None
+            owner = owner or self._find_other_log(position, slot)
+            if owner is None or (log := owner.manifest.entries_of(slot)) is None:
                 return
-            backup = self.backups[rank]
-            if backup.manifest.slots[slot].position != (part.from_index, part.from_term):
-                return
+            logs.append(owner)
+            position = log.from_index, log.from_term
+            rank = self._ranks.get(owner.manifest.base or owner.manifest.previous)
+            parent = None if rank is None else self.backups[rank]
+            backup = parent if parent and parent.manifest.slots[slot].position == position else None
+
+    def _find_other_log(self, position: tuple[int, int], slot: int) -> Backup | None:
+        """Return a backup whose log has the entries up to a position, as when two backups continue the same one."""
+        for backup in self.backups:
+            log = backup.manifest.entries_of(slot)
+            is_there = log and log.from_index < position[0] <= log.index and backup.has_file(log)
+            if log and is_there and self.damage.is_usable(backup, log) and _passes(backup, slot, position):
+                return backup
+        return None
+
+    def _rows_within(self, target: tuple[int, int], slot: int, logs: list[Backup]) -> Iterator[tuple[Backup, int]]:
+        """Like `_walk_back`, for the rows of any backup at a position that its logs pass."""
+        for backup in reversed(self.backups):
+            part = backup.manifest.slots[slot]
+            if part.position == target:
+                yield backup, 0
+            elif part.kind == "rows" and part.index < target[0]:
+                starts = (log.from_index for each in logs if (log := each.manifest.entries_of(slot)))
+                count = next((count for count, index in enumerate(starts, 1) if index <= part.index), 0)
+                if count and _passes(logs[count - 1], slot, part.position):
+                    yield backup, count
+
+
+def _passes(backup: Backup, slot: int, position: tuple[int, int]) -> bool:
+    """Whether a backup's entries of a slot begin after a position or include it. A disk's may have been replaced."""
+    log, (index, term) = backup.manifest.entries_of(slot), position
+    if log is None or not log.from_index < index < log.index:
+        return log is not None and position in (log.position, (log.from_index, log.from_term))
+    return read_mark(backup.path / log.file, log, index).term == term
 
 
 def _is_needed(backup: Backup, slot: int, end: tuple[int, int] | None) -> bool:

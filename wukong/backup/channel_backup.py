@@ -7,8 +7,10 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from wukong.backup.manifest import Backup, backup_chain, check_format, slot_sources
+from wukong.backup.branch import Branch
+from wukong.backup.manifest import Backup
 from wukong.backup.replay import SlotReplay
+from wukong.backup.restore_point import find_sources
 from wukong.channel.commands import RestoredLane, RestoreEvents
 from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND
 from wukong.channel.messages.messages import message_size_bytes, messages_up_to_size
@@ -117,16 +119,16 @@ def temporary_store() -> Iterator[Overlay]:
 
 
 @contextmanager
-def open_channel(backup: Backup, channel: ChannelId, progress: Callable[[int], None]) -> Iterator[State]:
+def open_channel(
+    branch: Branch, backup: Backup, channel: ChannelId, progress: Callable[[int], None]
+) -> Iterator[State]:
     """Extract one channel from a backup into a temporary store; the block gets the state of its slot.
 
     channel: by its stored id. Rows of other channels are only included for an incremental backup, whose log entries may
     need them. Raises DataError or OSError.
     """
-    check_format(backup)
-    backups = backup_chain(backup)
     slot = slot_of(channel.id, backup.manifest.slot_count)
-    source = slot_sources(backups)[slot]
+    (source,) = find_sources(branch, {slot: backup}, progress)
     part = channel_part(channel)
 
     def include_key(key: bytes) -> bool:

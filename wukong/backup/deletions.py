@@ -218,9 +218,10 @@ def open_deletions(
     """Replay a slot's history, and give the block its deleted messages. Blocks; raises DataError or OSError."""
     # If the time lies in a gap, the messages are in the backup before it.
     times_ms = (at_ms for _, at_ms in history.dated_backups())
-    stretches = history.stretches(slot, max((each for each in times_ms if each <= selection.since_ms), default=0))
+    since_ms = max((each for each in times_ms if each <= selection.since_ms), default=0)
+    stretches = history.stretches(slot, since_ms, progress)
     if not stretches:
-        raise DataError(f"no backup has the rows of slot {slot}. Put the full backup back into the same directory")
+        raise DataError(f"no backup has intact rows of slot {slot}. Put the full backup back into the same directory")
     with temporary_store() as overlay, ExitStack() as newest_store:
         deletions = SlotDeletions(overlay, selection)
         for stretch in stretches:

@@ -8,12 +8,16 @@ import shlex
 from collections.abc import Iterator
 from operator import methodcaller
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from wukong.backup.branch import Branch, Positions, Stretch, group_by_branch
-from wukong.backup.manifest import MANIFEST, UNFINISHED, Backup, list_backups, read_backup
+from wukong.backup.damage import ReadProgress
+from wukong.backup.manifest import UNFINISHED, Backup, has_manifest, list_backups, read_backup
+from wukong.backup.slot_file import DAMAGE_ADVICE
 from wukong.backup.times import format_time
 from wukong.errors import DataError
+
+_NAMED_FAULTS_COUNT: Final = 10
 
 
 class Segment(NamedTuple):
@@ -43,11 +47,17 @@ class History(NamedTuple):
                 if segment.includes([part.position for part in backup.manifest.slots]):
                     yield backup, segment.branch.dates(backup).at_ms
 
-    def stretches(self, slot: int, since_ms: int) -> list[Stretch]:
-        """Like `Branch.stretches`, across restores. A gap lies between each fork and the next backup."""
+    def branch_of(self, backup: Backup) -> Branch:
+        return next(each.branch for each in self.segments if backup in each.branch)
+
+    def stretches(self, slot: int, since_ms: int, progress: ReadProgress) -> list[Stretch]:
+        """Like `Branch.stretches`, across restores and with intact files only. A gap follows each fork."""
         found: list[Stretch] = []
         for branch, end in reversed(self.segments):
-            found = branch.stretches(slot, since_ms, end[slot]) + found
+            own = branch.stretches(slot, since_ms, end[slot])
+            while not all(branch.damage.check(each.source.files, progress) for each in own):
+                own = branch.stretches(slot, since_ms, end[slot])
+            found = own + found
             if found and found[0].span.from_ms <= since_ms:
                 break
         return found
@@ -67,7 +77,7 @@ class Lineage:
     @classmethod
     def around(cls, path: Path) -> tuple["Lineage", Backup | None]:
         """Read the directory at an operator's path. If the path is a backup, read its directory, and return it too."""
-        if not (path / MANIFEST).exists():
+        if not has_manifest(path):
             return cls(path), None
         backup = read_backup(path)
         lineage = cls(path.resolve().parent)
@@ -158,13 +168,31 @@ class Lineage:
         """For each folder whose manifest cannot be read, the reason. Interrupted backups are left out."""
         return {name: problem for name, backup, problem in self.folders if not backup and not name.endswith(UNFINISHED)}
 
+    def faults(self) -> list[str]:
+        """The damage that was found so far in backups that can be read, with advice."""
+        found = [problem for _, backup, problem in self.folders if backup and problem]
+        return list(dict.fromkeys(found + [text for each in self.branches for text in each.damage.faults.values()]))
+
+    def describe_detours(self) -> list[str]:
+        """Tell the operator of the damaged files that a restore has gone around."""
+        faults = [each.removesuffix(f". {DAMAGE_ADVICE}") for each in self.faults()]
+        lines = [f"Not used: {each}." for each in faults[:_NAMED_FAULTS_COUNT]]
+        if more := faults[_NAMED_FAULTS_COUNT:]:
+            lines.append(f"Not used: {len(more):,} more damaged files.")
+        advice = "Other files of the backups stand in, as far as they can. Check their disk, and take a full backup."
+        return [*lines, advice] if faults else []
+
     def _check_newest_is_readable(self, newest: Backup | None) -> None:
         """Raise DataError if a folder without a manifest may be the newest backup. Only its name can tell."""
         names = [each.name for each in self.folders]
         later = names[names.index(newest.path.name) :] if newest else names
         unreadable = self.unreadable()
         if problem := next((unreadable[name] for name in reversed(later) if name in unreadable), ""):
-            advice = f". The newest readable one is {newest.path}" if newest else ""
+            advice = (
+                f". The newest readable one is restored by: wukong restore {shlex.quote(str(newest.path))}"
+                if newest
+                else ""
+            )
             raise DataError(f"the newest backup cannot be used: {problem}{advice}")
 
     def choice_error(self, histories: list[History]) -> DataError:

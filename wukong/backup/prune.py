@@ -7,12 +7,14 @@ newest sets, by lineage and log position. Folders that cannot be read are never 
 import shutil
 import time
 from collections.abc import Sequence
+from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from wukong.backup.branch import Branch, group_by_branch
+from wukong.backup.damage import ReadProgress, ignore_progress
 from wukong.backup.lineage import History, Lineage, has_replaced
 from wukong.backup.manifest import UNFINISHED, Backup
 from wukong.limits import HOUR_MS
@@ -30,7 +32,7 @@ class PrunePlan(NamedTuple):
     interrupted: list[Path]
     """Folders of backups that were interrupted."""
     unreadable: list[str]
-    """For each folder that is neither counted nor deleted, the reason."""
+    """For each folder that is not counted, the reason."""
     unused_logs: list[Path]
     """Entries in kept full backups that continue an obsolete one. They are useless, and may have erased text."""
     histories: list[History]
@@ -44,9 +46,12 @@ class PrunePlan(NamedTuple):
         delete_backups([*self.interrupted, *(each.path for each in reversed(self.obsolete))])
 
 
-def plan_pruning(lineage: Lineage, keep: int, *, across_clusters: bool = False) -> PrunePlan:
+def plan_pruning(
+    lineage: Lineage, keep: int, *, across_clusters: bool = False, progress: ReadProgress = ignore_progress
+) -> PrunePlan:
     """Decide which backups to delete: all but each history's newest `keep` full ones and their incremental ones.
 
+    It reads the sets that take the place of others, and counts only intact ones.
     across_clusters: a history also includes those that it seems to have replaced in a restore before version 0.8.
     """
     found = lineage.open_histories()
@@ -55,19 +60,23 @@ def plan_pruning(lineage: Lineage, keep: int, *, across_clusters: bool = False) 
     open_branches = [segment.branch for history in found for segment in history.segments]
     retired = [branch for branch in lineage.branches if branch not in open_branches]
     kept_ids = set() if histories else {each.manifest.id for branch in retired for each in branch.backups}
+    needed: set[Path] = set()
     for history in histories:
         earlier = [each for each in replaced if has_replaced(history, each)]
         branches = dict.fromkeys(segment.branch for each in (*earlier, history) for segment in each.segments)
         # Retired sets count as the oldest, so that they never take the place of another one.
-        sets = [members for branch in (*retired, *branches) for members in _divide_into_sets(branch)]
-        complete = [number for number, members in enumerate(sets) if _is_complete(members)]
+        sets = [(branch, members) for branch in (*retired, *branches) for members in _divide_into_sets(branch)]
+        intact = (number for number in reversed(range(len(sets))) if _is_intact(*sets[number], progress))
         # If there are fewer sets, nothing is deleted.
-        first = complete[-keep] if len(complete) >= keep else 0
-        furthest = {each.manifest.id for each in history.branch.furthest}
-        for number, members in enumerate(sets):
-            ids = {each.manifest.id for each in members}
-            if number >= first or ids & furthest:
-                kept_ids |= ids
+        first = next(islice(intact, keep - 1, None), 0) if len(sets) > keep else 0
+        folders = {each.path for each in history.branch.furthest}
+        for slot, backup in enumerate(history.branch.furthest if first else ()):
+            if stretch := history.branch.intact_stretch_to(backup, slot, progress):
+                needed.update(path for path, _ in stretch.source.files)
+                folders.update(each.path for each in stretch.backups)
+        for number, (_, members) in enumerate(sets):
+            if number >= first or any(each.path in folders for each in members):
+                kept_ids.update(each.manifest.id for each in members)
     backups = lineage.newest_first()[::-1]
     sides = [each.branch for each in histories if each.branch.has_rivals]
     if len(sides) > 1 and not _stay_apart(sides, [each for each in backups if each.manifest.id in kept_ids]):
@@ -75,15 +84,16 @@ def plan_pruning(lineage: Lineage, keep: int, *, across_clusters: bool = False) 
     kept = [each for each in backups if each.manifest.id in kept_ids]
     obsolete = [each for each in backups if each.manifest.id not in kept_ids]
     unreadable = list(lineage.unreadable().values())
-    unreadable += [
-        f"{each.path} has missing or incomplete files: it is not counted" for each in kept if not each.is_complete()
-    ]
+    incomplete = [each.path for each in kept if not each.is_complete()]
+    unreadable += [f"{path} has missing or incomplete files: it is not counted" for path in incomplete]
+    unreadable += [each for each in lineage.faults() if not any(each.startswith(str(path)) for path in incomplete)]
     obsolete_ids = {each.manifest.id for each in obsolete}
     unused_logs = [
         path / part.file
         for path, manifest in kept
         if manifest.previous in obsolete_ids
         for part in manifest.history.values()
+        if path / part.file not in needed
     ]
     unfinished = [lineage.directory / each.name for each in lineage.folders if each.name.endswith(UNFINISHED)]
     return PrunePlan(kept, obsolete, list(filter(_is_interrupted, unfinished)), unreadable, unused_logs, histories)
@@ -112,8 +122,9 @@ def _divide_into_sets(branch: Branch) -> list[list[Backup]]:
     return sorted(sets, key=lambda members: max(ranks[each.manifest.id] for each in members))
 
 
-def _is_complete(members: list[Backup]) -> bool:
-    return not members[0].manifest.base and all(each.is_complete() for each in members)
+def _is_intact(branch: Branch, members: list[Backup], progress: ReadProgress) -> bool:
+    files = ((path / part.file, part) for path, manifest in members for part in manifest.slots)
+    return not members[0].manifest.base and branch.damage.check(files, progress)
 
 
 def _is_interrupted(folder: Path) -> bool:

@@ -37,7 +37,7 @@ def decode_packs(command: bytes) -> list[Pack]:
 def read_entries(path: Path, part: SlotPart) -> Iterator[Entry]:
     """Yield the log entries of a backup file. Raises DataError if one is missing or unreadable."""
     position = part.from_index, part.from_term
-    for pairs in read_part(path, part):
+    for pairs in () if part.is_empty_log else read_part(path, part):
         for pair in pairs:
             index, term, command = read_entry(pair)
             if index != position[0] + 1 or not command:
@@ -108,9 +108,14 @@ class SlotReplay:
         self._progress(read_bytes)
 
     def _entries(self) -> Iterator[Entry]:
-        cut = self._source.cut
-        for path, part in self._source.entries:
+        (_, rows), files, cut = self._source
+        reached = rows.index
+        for number, (path, part) in enumerate(files, 1):
+            # Where two files overlap, the later one counts: the earlier one may be of a disk, and end uncommitted.
+            last = files[number][1].from_index if number < len(files) else part.index
             for entry in read_entries(path, part):
-                if cut is not None and entry.position > cut:
+                if cut is not None and entry.position[0] > cut[0]:
                     return
-                yield entry
+                if reached < entry.position[0] <= last:
+                    reached = entry.position[0]
+                    yield entry

@@ -7,15 +7,20 @@ precedes an entry that was acknowledged by then. Both hold as far as the clocks 
 An entry whose time lies outside its backup's period is from a wrong clock. It is included if an included one follows.
 """
 
+import shlex
+from collections import Counter
+from collections.abc import Mapping
+from itertools import takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from wukong.backup.branch import Branch, Positions, Stretch
+from wukong.backup.damage import ReadProgress, ignore_progress
 from wukong.backup.identity import find_rows
 from wukong.backup.lineage import Lineage, Segment
-from wukong.backup.manifest import Backup, SlotSource, backup_chain, check_format, slot_sources
+from wukong.backup.manifest import Backup, SlotSource, backup_chain, check_format, file_name
 from wukong.backup.replay import read_entries
-from wukong.backup.slot_file import DAMAGE_ADVICE
+from wukong.backup.slot_file import ENTRIES, ROWS
 from wukong.backup.times import ParsedTime, format_time
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.rows import decode_slot
@@ -54,45 +59,65 @@ class RestorePoint(NamedTuple):
         return max(map(_newest_entry_ms, self.sources))
 
 
-def choose_point(path: Path, time: ParsedTime | None = None) -> tuple[Lineage, RestorePoint]:
+def choose_point(
+    path: Path, time: ParsedTime | None = None, progress: ReadProgress = ignore_progress
+) -> tuple[Lineage, RestorePoint]:
     """Find the point for an operator's path, a backup or a directory of them, and perhaps a time. Writes nothing.
 
-    Raises DataError if the directory has several histories, or the backups do not reach the point.
+    It reads the files of the point, and takes others for damaged ones. Raises DataError if the directory has several
+    histories, or no intact files reach the point.
     """
     lineage, named = Lineage.around(path)
     if time is not None:
-        return lineage, _point_at_time(lineage, named, time)
+        return lineage, _point_at_time(lineage, named, time, progress)
     if named is not None:
-        return lineage, _point_of(lineage.branch_of(named), named, "the command names it")
+        return lineage, _point_of(lineage.branch_of(named), named, "the command names it", progress)
     branch = lineage.only_history().branch
-    point = _point_of(branch, branch.newest, "it has the furthest log positions of the directory's history")
-    for other in {each.path: each for each in branch.furthest if each is not branch.newest}.values():
-        sources = _point_of(branch, other, "").sources
-        slots = [slot for slot, each in enumerate(branch.furthest) if each is other]
-        for slot in slots:
-            point.sources[slot] = sources[slot]
-        point = point._replace(reason=f"{point.reason}, but {other.path.name} has more of {len(slots)} of the slots")
-    return lineage, point
+    sources = find_sources(branch, dict(enumerate(branch.furthest)), progress)
+    reason = "it has the furthest log positions of the directory's history"
+    for name, count in Counter(each.path.name for each in branch.furthest if each is not branch.newest).items():
+        reason += f", but {name} has more of {count} of the slots"
+    return lineage, RestorePoint(branch, branch.newest, sources, branch.newest.manifest.at_ms, reason)
 
 
-def _point_of(branch: Branch, backup: Backup, reason: str) -> RestorePoint:
-    """Return the point that has all of a backup. Raises DataError if a file that it needs is missing."""
-    check_format(backup)
-    try:
-        sources = slot_sources(backup_chain(backup))
-        for path, part in (each for source in sources for each in (source.rows, *source.entries)):
-            if not path.exists():
-                raise DataError(f"{path} is missing. {DAMAGE_ADVICE}")
-            if (size := path.stat().st_size) != part.size_bytes:
-                raise DataError(f"{path}: byte {size}: the file should have {part.size_bytes} bytes. {DAMAGE_ADVICE}")
-    except DataError as error:
-        if branch.complete:
-            error.add_note(f"  The newest backup with all its files is {[*branch.complete.values()][-1].path}")
-        raise
+def _point_of(branch: Branch, backup: Backup, reason: str, progress: ReadProgress) -> RestorePoint:
+    sources = find_sources(branch, dict.fromkeys(range(branch.slot_count), backup), progress)
     return RestorePoint(branch, backup, sources, backup.manifest.at_ms, reason)
 
 
-def _point_at_time(lineage: Lineage, named: Backup | None, time: ParsedTime) -> RestorePoint:
+def find_sources(branch: Branch, targets: Mapping[int, Backup], progress: ReadProgress) -> list[SlotSource]:
+    """Return intact files that restore each given slot as a backup has it.
+
+    Raises DataError, which names the cause and the nearest backup that can be restored."""
+    sources = []
+    for slot, backup in targets.items():
+        check_format(backup)
+        if (stretch := branch.intact_stretch_to(backup, slot, progress)) is None:
+            raise _explain_damage(branch, backup, [slot, *targets], progress)
+        sources.append(stretch.source)
+    return sources
+
+
+def _explain_damage(branch: Branch, backup: Backup, slots: list[int], progress: ReadProgress) -> DataError:
+    """Return the error for a backup to which no intact files lead in the first of the slots."""
+    names = {file_name(slots[0], kind) for kind in (ROWS, ENTRIES)}
+    causes = [fault for path, fault in branch.damage.faults.items() if path.name in names]
+    try:
+        backup_chain(backup)
+    except DataError as problem:
+        causes.append(str(problem))
+    error = DataError(causes[0] if causes else f"no backup leads to slot {slots[0]} of {backup.path}")
+    rank = [each.manifest.id for each in branch.backups].index(backup.manifest.id)
+    for other in (*reversed(branch.backups[:rank]), *branch.backups[rank + 1 :]):
+        if all(branch.intact_stretch_to(other, slot, progress) for slot in slots):
+            error.add_note(f"  The nearest intact backup has the changes up to {format_time(other.manifest.began_ms)}.")
+            error.add_note(f"  To use it, give the same options to: wukong restore {shlex.quote(str(other.path))}")
+            return error
+    error.add_note("  No other backup of this cluster can be restored. `wukong backup list` shows those of others")
+    return error
+
+
+def _point_at_time(lineage: Lineage, named: Backup | None, time: ParsedTime, progress: ReadProgress) -> RestorePoint:
     """Find the point for a time in the directory's history, or in that of a named backup."""
     if named is None:
         # The other open histories are those that a restore before version 0.8 has replaced.
@@ -101,9 +126,16 @@ def _point_at_time(lineage: Lineage, named: Backup | None, time: ParsedTime) -> 
     else:
         histories = [lineage.history_of(each) for each in lineage.branches_with(named)]
     segments = [segment for history in histories for segment in history.segments]
-    points = [point for segment in segments if (point := _find_point(segment, time.ms))]
+    points = [point for segment in segments if (point := _find_point(segment, time.ms, progress))]
     if not points:
-        raise DataError(f"cannot restore to {time.description}: {_why_unreachable(lineage, segments, time.ms)}")
+        error = DataError(f"cannot restore to {time.description}: {_why_unreachable(lineage, segments, time.ms)}")
+        for fault in (faults := lineage.faults()):
+            error.add_note(f"  {fault}")
+        earlier = [span.to_ms for each in segments for span in each.branch.spans() if span.to_ms < time.ms]
+        if faults and earlier:
+            path = shlex.quote(str(named.path if named else lineage.directory))
+            error.add_note(f'  The latest time before it: wukong restore {path} --until "{format_time(max(earlier))}"')
+        raise error
     if len({each.identity for each in points}) > 1 and named is None:
         choices = ", ".join(f"{each.backup.path} for cluster {each.branch.cluster}" for each in points)
         raise DataError(
@@ -114,25 +146,39 @@ def _point_at_time(lineage: Lineage, named: Backup | None, time: ParsedTime) -> 
     return points[-1]
 
 
-def _find_point(segment: Segment, at_ms: int) -> RestorePoint | None:
+def _find_point(segment: Segment, at_ms: int, progress: ReadProgress) -> RestorePoint | None:
     branch = segment.branch
-    stretches = [
-        stretch
-        for slot in range(branch.slot_count)
-        for stretch in branch.stretches(slot, at_ms)[:1]
-        if stretch.span.from_ms <= at_ms <= stretch.span.to_ms
-    ]
-    if len(stretches) == branch.slot_count:
-        sources, counts = zip(*(_cut(branch, stretch, at_ms) for stretch in stretches), strict=True)
+    slots = (_cut_intact(branch, slot, at_ms, progress) for slot in range(branch.slot_count))
+    if len(found := list(filter(None, takewhile(bool, slots)))) == branch.slot_count:
+        stretches, sources, counts = zip(*found, strict=True)
         needed = [stretch.backups[len(source.entries)] for stretch, source in zip(stretches, sources, strict=True)]
         backup = max(needed, key=lambda each: each.manifest.progress)
         point = RestorePoint(branch, backup, list(sources), at_ms, "its log reaches that time", sum(counts))
     # The time in the name of the last backup is a moment after the end of its span, and means all of it.
     elif named := [each for each in branch.backups if each.manifest.at_ms == at_ms]:
-        point = _point_of(branch, named[-1], "it was taken at that time")
+        point = _point_of(branch, named[-1], "it was taken at that time", progress)
     else:
         return None
     return point if segment.includes(point.positions) else None
+
+
+def _cut_intact(
+    branch: Branch, slot: int, at_ms: int, progress: ReadProgress
+) -> tuple[Stretch, SlotSource, int] | None:
+    """Return the intact history of a slot that reaches a time, with the result of `_cut`. None if there is none."""
+    while True:
+        stretch = next(iter(branch.stretches(slot, at_ms)), None)
+        if stretch is None or not stretch.span.from_ms <= at_ms <= stretch.span.to_ms:
+            return None
+        try:
+            source, misdated_count = _cut(branch, stretch, at_ms)
+        except (DataError, OSError):
+            if branch.damage.check(stretch.source.entries, progress):
+                raise
+            continue
+        # The last file has just been read as far as it is needed. Damage after that does no harm.
+        if branch.damage.check(source.files[:-1] if source.cut else source.files, progress):
+            return stretch, source, misdated_count
 
 
 def _cut(branch: Branch, stretch: Stretch, at_ms: int) -> tuple[SlotSource, int]:

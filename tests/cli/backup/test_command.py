@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.backup.backup_files import applied, make
+from tests.backup.histories import Cluster
 from tests.cli.conftest import RunWukong, json_output
 from tests.support.http import open_api
 from tests.support.server import ServerProcess
@@ -62,10 +63,7 @@ def test_verify_names_each_damaged_file(wukong: RunWukong, tmp_path: Path) -> No
         path.write_bytes(whole[:at] + bytes((whole[at] ^ 4,)) + whole[at + 1 :])
         result = wukong("backup", "verify", tmp_path)
         assert result.exit_code == 1
-        if path == first.path / "manifest.json":
-            assert f"{tmp_path / '2'} builds on backup 1" in result.stderr
-        else:
-            assert f"{path}: byte " in result.stdout + result.stderr
+        assert f"{path}: byte " in result.stdout + result.stderr
         path.write_bytes(whole)
     assert wukong("backup", "verify", tmp_path).exit_code == 0
 
@@ -75,7 +73,7 @@ def test_after_a_missing_file_the_last_usable_backup_is_named(wukong: RunWukong,
     for index in (6, 7, 8):
         backup = make(tmp_path / str(index), [("entries", index, 1, [entry_pair(index, 1, b"\1")])], backup)
     (tmp_path / "7" / "slot-000.log").unlink()
-    assert f"with all its files is {tmp_path / '6'}" in wukong("restore", tmp_path, "--dry-run").stderr
+    assert f"wukong restore {tmp_path / '6'}" in wukong("restore", tmp_path, "--dry-run").stderr
     lines = wukong("backup", "list", tmp_path).stdout.splitlines()
     assert ["cannot be restored" in line for line in lines[:4]] == [False, False, True, True]
 
@@ -177,3 +175,37 @@ def test_an_unreachable_time_or_a_used_cluster_id_is_refused_before_anything_is_
     assert "Choose a new --cluster-id" in wukong("restore", tmp_path / "1", *target, "--cluster-id", "c1").stderr
     assert not (tmp_path / "data").exists()
     assert wukong("restore", tmp_path, *target, "--cluster-id", "c1").exit_code == 0
+
+
+@pytest.mark.parametrize("line", ["status", "verfy", "Prune --keep 3", "frobnicate backups", "--json list"])
+def test_a_guessed_command_is_no_directory(
+    wukong: RunWukong, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    result = wukong("backup", *line.split(), "--data", "missing")
+    assert result.exit_code == 2 and "verify" in result.stderr and "./" in result.stderr
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize("line", ["backups", "nightly", "./status", "take status", "--token list old", "logs"])
+def test_other_words_are_directories(
+    wukong: RunWukong, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "logs").mkdir()
+    assert "missing: No such file" in wukong("backup", *line.split(), "--data", "missing").stderr
+
+
+def test_the_sides_of_a_fork_are_listed_and_one_can_be_retired(wukong: RunWukong, tmp_path: Path) -> None:
+    old = Cluster(tmp_path, random.Random(1))
+    shared = old.back_up().backup.path
+    new = old.snapshot()
+    new.restart()
+    paths = [each.back_up().backup.path for each in (old, new)]
+    refusal = wukong("restore", tmp_path, "--dry-run").stderr
+    assert all(f"wukong backup retire {path}\n" in refusal for path in paths) and "old copy of its data" in refusal
+    assert "from before a fork" in wukong("backup", "retire", shared).stderr
+    assert wukong("backup", "retire", paths[1]).exit_code == 0
+    states = {row["path"]: row["branch"] for row in json_output(wukong("backup", "list", tmp_path, "--json"))}
+    assert states == {str(shared): "current", str(paths[0]): "current", str(paths[1]): "retired"}
+    assert json_output(wukong("restore", tmp_path, "--dry-run", "--json"))["from"] == str(paths[0])

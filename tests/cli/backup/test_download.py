@@ -9,10 +9,11 @@ import pytest
 from tests.api.calls import Api
 from tests.backup.backup_files import applied, make
 from tests.support.backups import backups_of, write_logs
+from tests.support.memory_store import MemoryStore
 from tests.support.stack import Stack
-from wukong.backup.manifest import Backup, backup_chain, list_backups, read_part, verify
+from wukong.backup.manifest import Backup, Manifest, backup_chain, list_backups, read_part, verify
 from wukong.channel.schema.ids import ChannelId
-from wukong.cli.backup import download
+from wukong.cli.backup import download, job
 from wukong.cli.backup.download import BackupDownload
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.client.errors import ApiRefused, ApiUnavailable
@@ -175,7 +176,7 @@ async def test_a_slot_with_a_truncated_log_makes_the_backup_a_full_one(server: S
     server.check(second)
     assert (second.manifest.base, second.manifest.history.keys()) == ("", {0, 1, 2} - {slot})
     names = sorted(path.name for path in second.path.iterdir())
-    assert names == sorted(["manifest.json", *(part.file for part in second.manifest.parts)])
+    assert names == sorted(["manifest.json", "manifest.copy", *(part.file for part in second.manifest.parts)])
     assert verify(backup_chain(second)) == []
     assert server.download.gap_from_ms == first.manifest.at_ms
 
@@ -222,8 +223,8 @@ async def test_incremental_backup_without_a_usable_base_is_a_full_one(
     await server.send(1)
     damaged = {
         "incomplete files": [first.path / "slot-001.rows"],
-        "missing or damaged": [first.path / "manifest.json"],
-        "no usable backup": [first.path / "manifest.json", second.path / "manifest.json"],
+        "missing or damaged": first.path.glob("manifest.*"),
+        "no usable backup": [*first.path.glob("manifest.*"), *second.path.glob("manifest.*")],
     }
     for path in damaged.get(reason, []):
         path.write_bytes(b"")
@@ -233,3 +234,43 @@ async def test_incremental_backup_without_a_usable_base_is_a_full_one(
     assert reason in server.download.full_reason
     assert backup_chain(third) == [third]
     server.check(third)
+
+
+@pytest.mark.parametrize("is_freed", [True, False])
+async def test_the_job_waits_for_a_limited_time_while_another_backup_runs(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_freed: bool
+) -> None:
+    other = await server.backups.begin()
+    monkeypatch.setattr(job, "BUSY_RETRY_DELAY_S", 0.0)
+    monkeypatch.setattr(job, "BUSY_WAIT_S", 600.0 if is_freed else 0.05)
+    monkeypatch.setattr(job, "warn", lambda text: is_freed and server.backups.end(other.id))
+    async with FailoverClient([server.api.url("")], server.api.own_token) as admin:
+        run = job.Job(admin, tmp_path, lock=-1)
+        await run.run("7", "7d")
+    assert (run.failed, len(list_backups(tmp_path))) == (
+        ([], 1) if is_freed else (["the full backup", "the incremental backup"], 0)
+    )
+
+
+async def test_a_node_that_lacks_commands_of_a_past_incarnation_begins_a_branch(tmp_path: Path) -> None:
+    async def back_up(stack: Stack, count: int) -> Manifest:
+        """The node's log has none of the entries that earlier backups end with."""
+        server = Server(stack)
+        for _ in range(count):
+            await stack.client_sends(CHAT, "alice", b"text")
+        stack.clock.ms += 1_000 * len(list_backups(tmp_path))
+        async with server.api:
+            backup = await server.take(tmp_path)
+        await stack.node.wait_until_written()
+        return backup.manifest
+
+    async def restart(store: MemoryStore) -> Stack:
+        return await Stack(slot_count=1, store=store).start()
+
+    stack = await Stack(slot_count=1).start()
+    await stack.use_cases.members.put_members(CHAT, ["alice"])
+    await back_up(stack, 1)
+    snapshot = MemoryStore(dict(stack.store.scan(b"", b"\xff")))
+    await back_up(stack, 3)
+    assert (await back_up(await restart(stack.store.reopen()), 1)).rollback == 0
+    assert (await back_up(await restart(snapshot), 30)).rollback == 1

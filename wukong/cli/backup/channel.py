@@ -62,7 +62,7 @@ async def restore_channel(
     missing: list[str] = []
     with ExitStack() as stack:
         with interruptible():
-            state = stack.enter_context(open_channel(backup, channel, run.show_progress))
+            state = stack.enter_context(open_channel(history.branch_of(backup), backup, channel, run.show_progress))
         first, last = first_seq(state.peek_head(part)), min(last_seq(state, channel), before.last_seq)
         if own:
             await run.run(handled_seqs=range(first, last + 1))
@@ -114,12 +114,14 @@ async def restore_channel(
         "recalled_seqs": recalled_seqs,
         "policy": before.policy,
         "problems": problems,
+        "damaged": lineage.faults(),
         "files": run.files.to_json(),
     }
     # Most channels have messages that were removed on purpose. Those are a failure only if nothing else was found.
     is_incomplete = missing or run.faults or run.shortfalls.by_reason.keys() - {Reason.POLICY, Reason.BEFORE_BACKUPS}
     has_failed = is_incomplete or run.files.is_incomplete or (problems and not (restored or run.files.has_restored))
-    return Result(value, "\n".join(lines + problems + run.files.lines()), EXIT_REFUSED if has_failed else 0)
+    lines += [*problems, *run.files.lines(), *lineage.describe_detours()]
+    return Result(value, "\n".join(lines), EXIT_REFUSED if has_failed else 0)
 
 
 async def _send(
@@ -161,7 +163,7 @@ def _locate_missing(history: History, channel: ChannelId, saved_seqs: range, sto
 
     def lacks_them(backup: Backup) -> bool:
         try:
-            with open_channel(backup, channel, lambda size: None) as state:
+            with open_channel(history.branch_of(backup), backup, channel, lambda size: None) as state:
                 return first_seq(state.peek_head(channel_part(channel))) >= oldest_seq
         except DataError:
             return False

@@ -3,8 +3,10 @@
 Each step runs if it is safe, whatever happened to the others. The job fails if any of them has.
 """
 
+import asyncio
 import fcntl
 import os
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime, timedelta
@@ -28,8 +30,10 @@ from wukong.cli.common.output import (
     format_count,
     interruptible,
     os_errors_at,
+    warn,
     warn_of_error,
 )
+from wukong.client.errors import ApiRefused
 from wukong.errors import DataError, WukongError
 
 # Each file has the day on which its daily steps last succeeded. So the next run makes up for a failed or missed one.
@@ -38,6 +42,9 @@ COPY_DAY_FILE: Final = ".last-copy-day"
 _DAY_BEGINS: Final = timedelta(hours=4)
 FILES_TIME_LIMIT_S: Final = 30 * 60.0
 """A backup counts only once its files are done, and the next run cannot begin before."""
+BUSY_WAIT_S: Final = 20 * 60.0
+"""How long a run waits in all while the node serves another backup."""
+BUSY_RETRY_DELAY_S: Final = 2.0
 _NO_COPIES: Final = "none"
 
 
@@ -52,6 +59,7 @@ class Job:
         self._day = f"{datetime.now().astimezone() - _DAY_BEGINS:%Y-%m-%d}"
         self._taken: Backup | None = None
         self._has_daily_backup = False
+        self._busy_deadline: float | None = None
         self.lines: list[str] = []
         self.failed: list[str] = []
         """Names of the steps that have failed."""
@@ -84,9 +92,25 @@ class Job:
         with self._step("the copy"):
             await self._copy(before, keep_snapshots)
 
-    async def _back_up(self, *, is_incremental: bool) -> None:
+    async def _take_when_free(self, *, is_incremental: bool) -> tuple[Backup, Result]:
+        """Take a backup. A node serves one at a time, and the job of another machine starts at the same minute."""
         files = FileOptions(self._copies_files, FILES_TIME_LIMIT_S)
-        backup, result = await take_backup(self._admin, self._directory, is_incremental=is_incremental, files=files)
+        while True:
+            try:
+                return await take_backup(self._admin, self._directory, is_incremental=is_incremental, files=files)
+            except ApiRefused as refusal:
+                # Other refusals have the same status.
+                if "another backup of this node" not in str(refusal):
+                    raise
+                if self._busy_deadline is None:
+                    self._busy_deadline = time.monotonic() + BUSY_WAIT_S
+                    warn(f"another backup of this node is running; waiting up to {BUSY_WAIT_S / 60:.0f} minutes")
+                if time.monotonic() >= self._busy_deadline:
+                    raise
+            await asyncio.sleep(BUSY_RETRY_DELAY_S)
+
+    async def _back_up(self, *, is_incremental: bool) -> None:
+        backup, result = await self._take_when_free(is_incremental=is_incremental)
         if faults := verify([backup]):
             # Otherwise it would count as a backup to keep, and make a good one expire.
             delete_backups([backup.path])

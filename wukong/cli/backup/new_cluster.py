@@ -18,6 +18,7 @@ from wukong.cli.backup.shared import read_time, show_progress
 from wukong.cli.common.output import EXIT_REFUSED, Result, os_errors_at, print_result
 from wukong.errors import DataError
 from wukong.store.datadir import random_id
+from wukong.util.printable import printable
 
 
 def restore_nodes(
@@ -56,7 +57,8 @@ def restore_nodes(
         check_empty(directory)
         if files_dir and files_dir.resolve().is_relative_to(directory.resolve()):
             raise typer.BadParameter("--files-dir is within --data-dir; choose a directory beside it")
-    lineage, point = choose_point(path, time)
+    with show_progress("checking the backups") as on_progress:
+        lineage, point = choose_point(path, time, partial(on_progress, 0))
     if cluster_id:
         _check_cluster_id(lineage, cluster, point)
     store = NewStore(lineage, point, f"{cluster:x}", files_dir, is_left_out=is_without_files)
@@ -64,11 +66,13 @@ def restore_nodes(
         store.check_choice()
     plan = make_plan(lineage, point, lists_all=is_dry_run and as_json)
     text = (f"--until was read as {time.description}.\n" if time else "") + plan.text + store.plan()
+    text += "".join(f"{printable(line)}\n" for line in lineage.describe_detours())
     value = {
         "from": str(point.backup.path),
         "at_ms": point.at_ms,
         "slot_count": len(point.sources),
         "plan": plan.value,
+        "damaged": lineage.faults(),
         "dry_run": is_dry_run,
     }
     if is_dry_run:

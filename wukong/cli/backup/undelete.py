@@ -239,7 +239,8 @@ async def restore_deleted(
     if channel_id:
         channel_id = parse_operator_channel(channel_id, kind).id
         await admin.read_retention(ChannelId(kind, channel_id))
-    history, selection = await _own_history(admin, path), Selection(since.ms, kind, channel_id)
+    lineage, history = await _own_history(admin, path)
+    selection = Selection(since.ms, kind, channel_id)
     run = Undeletion(
         admin,
         history,
@@ -272,13 +273,14 @@ async def restore_deleted(
         "channels": run.channels,
         "not_restored": run.shortfalls.to_json(),
         "faults": run.faults,
+        "damaged": lineage.faults(),
         "files": run.files.to_json(),
     }
-    text = "\n".join(lines + problems + run.files.lines())
+    text = "\n".join(lines + problems + run.files.lines() + lineage.describe_detours())
     return Result(value, text, EXIT_REFUSED if problems or run.files.is_incomplete else 0)
 
 
-async def _own_history(admin: RestoreClient, path: Path) -> History:
+async def _own_history(admin: RestoreClient, path: Path) -> tuple[Lineage, History]:
     """Read the history of the running cluster. Raises WukongError if there is none, or its format is too old."""
     status = await admin.read_status()
     if status.format < UNDELETE_FORMAT:
@@ -288,7 +290,7 @@ async def _own_history(admin: RestoreClient, path: Path) -> History:
         )
     lineage, named = Lineage.around(path)
     if history := await admin.find_history(lineage, status, named):
-        return history
+        return lineage, history
     raise WukongError(
         f"{lineage.directory} has no backup of cluster {status.cluster}, which runs at {admin.base_url}. Check the "
         "directory and --api. If the cluster was just restored, take a backup of it into this directory first"
