@@ -7,13 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from tests.backup.backup_files import point_of
+from tests.backup.backup_files import applied, make, point_of
 from tests.backup.histories import SLOTS, Cluster, Saved
 from wukong.backup.branch import RETIRED
 from wukong.backup.continuity import Log, continues
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Mark
 from wukong.backup.prune import plan_pruning
+from wukong.backup.restore_point import choose_point
+from wukong.backup.times import ParsedTime
+from wukong.channel.schema import row_keys
 from wukong.errors import DataError
 
 SEEDS = [*range(8), 9, 80, 148]
@@ -134,3 +137,33 @@ def test_a_running_cluster_may_not_lag() -> None:
     saved = log(*[Mark(9, 2)] * SLOTS)
     assert continues(log(Mark(9, 2), Mark(10, 2), Mark(9, 2), is_running=True), saved)
     assert not continues(log(Mark(9, 2), Mark(10, 2), Mark(8, 2), is_running=True), saved)
+
+
+def test_only_the_operator_chooses_the_side_for_a_running_cluster_or_a_time(tmp_path: Path) -> None:
+    old = Cluster(tmp_path, random.Random(1))
+    shared = old.back_up().backup
+    new = old.snapshot()
+    new.now_ms = old.now_ms
+    new.restart()
+    old.write(1, 30)
+    sides = [each.back_up().backup for each in (old, new)]
+    lineage = Lineage(tmp_path)
+    for named in (None, shared):
+        with pytest.raises(DataError, match="2 branches"):
+            lineage.history_of_cluster("c1", "", named)
+    assert [lineage.history_of_cluster("c1", "", each).branch.newest for each in sides] == sides
+    with pytest.raises(DataError, match="2 branches"):
+        choose_point(shared.path, ParsedTime(min(each.manifest.began_ms for each in sides), True, "then"))
+    assert choose_point(shared.path, ParsedTime(shared.manifest.at_ms, True, "then"))[1].backup == shared
+    (sides[1].path / RETIRED).touch()
+    assert lineage.history_of_cluster("c1", "", None).branch.newest == sides[0]
+
+
+@pytest.mark.parametrize(("node_count", "branch_count"), [(1, 2), (3, 1)])
+def test_an_old_backup_from_the_disk_of_a_single_node_is_confirmed(
+    tmp_path: Path, node_count: int, branch_count: int
+) -> None:
+    origins = [(row_keys.ORIGIN + bytes((0, node)), b"") for node in range(node_count)]
+    make(tmp_path / "1", [("rows", 30, 1, [applied(30, 1), *origins])])
+    make(tmp_path / "2", [("rows", 12, 2, [applied(12, 2)])])
+    assert len(Lineage(tmp_path).branches) == branch_count

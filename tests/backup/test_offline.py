@@ -37,7 +37,9 @@ FORMATION = restored_formation(77, [1, 2, 3])
 SLOTS = 2
 
 
-def data_of(tmp_path: Path, node: int, *, messages: int, term: int = 4, sender: str = "alice") -> Path:
+def data_of(
+    tmp_path: Path, node: int, *, messages: int, term: int = 4, sender: str = "alice", has_replies: bool = False
+) -> Path:
     """Data directory of a node whose log has messages in slot 1, in entries of this term, that its store lacks."""
     contents = [("rows", 9, 2, [applied(9, 2)])] * SLOTS
     backup = make(tmp_path / f"made-{node}", contents, number="1")
@@ -48,7 +50,7 @@ def data_of(tmp_path: Path, node: int, *, messages: int, term: int = 4, sender: 
         log.add(NO_OP_COMMAND, 10, term)
         for number in range(1, messages + 1):
             said = encode_command(SendMessage(LUNCH, False, sender, b"%d of term %d" % (number, term), trusted=True))
-            pack = encode_pack(term, 5, number, 0, 1_700_000_000_000, [said])
+            pack = encode_pack(term, 5, number, number - 1 if has_replies else 0, 1_700_000_000_000, [said])
             log.add(bytes((REGULAR,)) + encode_entry([pack]), 10 + number, term)
         wal.append(log.pop_records())
         batch = wal.next_batch()
@@ -232,3 +234,9 @@ def test_disks_of_two_histories_are_refused(tmp_path: Path) -> None:
     with pytest.raises(DataError, match="different histories"):
         offline.back_up_directories(tmp_path / "backups", disks)
     assert not (tmp_path / "backups").exists()
+
+
+def test_commands_whose_replies_have_arrived_count_as_confirmed(tmp_path: Path) -> None:
+    disk = data_of(tmp_path, 1, messages=5, has_replies=True)
+    confirmed = offline.back_up_directories(tmp_path / "backups", [disk]).backup.manifest.slots[1].confirmed
+    assert confirmed and (confirmed.index, confirmed.incarnations) == (9, [(5, 4, 4)])
