@@ -5,6 +5,7 @@ import gzip
 import random
 from collections.abc import Iterator
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
@@ -106,6 +107,15 @@ async def test_random_forms_give_their_file_or_are_refused_at_the_limits():
         assert body.read_bytes - body.last_bytes - len(parsed) <= MAX_FORM_BYTES + 8 * KIB
         outcomes.add(refusal and refusal.status)
     assert outcomes == {None, 400, 413}
+
+
+async def test_a_form_gives_its_file_wherever_it_is_cut():
+    data = FIELD + FILE + FIELD + END
+    for at in range(1, len(data)):
+        pieces = iter((data[:at], data[at:]))
+        body = SimpleNamespace(read=lambda pieces=pieces: asyncio.sleep(0, next(pieces, b"")))
+        form, file, refusal = await parse("multipart/form-data; boundary=b", body)
+        assert (file, refusal, form.parts_count) == (DATA, None, 3)
 
 
 def chunked(body: bytes, size_bytes: int = 64 * KIB) -> bytes:

@@ -72,7 +72,8 @@ def transfers_count(site: Site, direction: str) -> int:
 async def stall_downloads(site: Site, url: str, count: int) -> list[Client]:
     clients = [site.connect("GET", url) for _ in range(count)]
     for client in clients:
-        client.received = await asyncio.get_running_loop().sock_recv(client.socket, 1)
+        client.received = await asyncio.get_running_loop().sock_recv(client.socket, 12)
+        assert client.received == b"HTTP/1.1 200"
     return clients
 
 
