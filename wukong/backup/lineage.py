@@ -218,7 +218,7 @@ class Lineage:
         """Say in one line what an operator needs to recognise a branch."""
         origin = "never restored"
         if branch.has_rivals:
-            origin = "one side of a fork, because it was started from an old copy of its data"
+            origin = "one of its histories since a start from an old copy of its data"
         elif branch.rollback:
             origin = "started from an old copy of its data"
         elif fork := branch.identity.parent:
