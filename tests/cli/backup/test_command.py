@@ -177,7 +177,7 @@ def test_an_unreachable_time_or_a_used_cluster_id_is_refused_before_anything_is_
     assert wukong("restore", tmp_path, *target, "--cluster-id", "c1").exit_code == 0
 
 
-@pytest.mark.parametrize("line", ["status", "lits", "Prune --keep 3", "frobnicate backups", "--json list"])
+@pytest.mark.parametrize("line", ["status", "verrify", "Prune --keep 3", "frobnicate backups", "--json list"])
 def test_a_guessed_command_is_no_directory(
     wukong: RunWukong, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: str
 ) -> None:
