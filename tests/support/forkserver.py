@@ -59,10 +59,10 @@ class Forked:
 
 
 class ForkServer:
-    def __init__(self, program: Path) -> None:
+    def __init__(self, program: Path, *modules: str) -> None:
         self._lock = threading.Lock()
         self._process = subprocess.Popen(
-            [sys.executable, "-m", "tests.support.forkserver"],
+            [sys.executable, "-m", "tests.support.forkserver", *modules],
             cwd=program,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
@@ -88,9 +88,9 @@ class ForkServer:
 
 
 @cache
-def forkserver(program: Path) -> ForkServer:
-    """program: the folder with the package `wukong` to run."""
-    return ForkServer(program)
+def forkserver(program: Path, *modules: str) -> ForkServer:
+    """program: the folder with the package `wukong` to run. modules: to import beforehand, in place of a server's."""
+    return ForkServer(program, *modules)
 
 
 def run_wukong(*arguments: object, timeout_s: float = 90.0) -> tuple[int, str, str]:
@@ -133,7 +133,7 @@ def serve_requests() -> list[str]:
 
 
 if __name__ == "__main__":
-    for name in PRELOADED:
+    for name in sys.argv[1:] or PRELOADED:
         # Release 0.1 has `run` in the module `wukong.app`.
         import_module("wukong.app" if name == "wukong.app.run" and Path("wukong/app.py").exists() else name)
     sys.argv[1:] = serve_requests()

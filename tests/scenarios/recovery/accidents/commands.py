@@ -1,0 +1,112 @@
+"""The commands of an operator's shell: `wukong` of any version, and restic."""
+
+import base64
+import hashlib
+import itertools
+import json
+import os
+import subprocess
+import time
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from tests.support.debian import program
+from tests.support.forkserver import Forked, forkserver
+from tests.support.released import released_program
+
+TOKEN = "an-operator-s-token"
+KEEP_COUNT = 2
+_PRELOADED = (
+    "wukong.cli.main",
+    *(f"wukong.cli.backup.{name}" for name in ("command", "job", "new_cluster", "restore")),
+)
+
+# An empty repository with the password "secret". `restic init` makes a key that is slow to open, for each command.
+_RESTIC_CONFIG = (
+    "kBpkIew3h9TyIU9qgMhGCTkcFyCxTlT6HJAZyNv/TiZAlHscC6cckDCiSDie3sYBCyc6kyIM7R1xQ+KM9LQSR2RoscLwPSbxBXoZZRnK50v0"
+    "NMvFCNNX+KBYrWQwxuGMGijDnR4tfMjIL5ZIRbjPL3+TqeYimMMPmmptPRfYNmmt1AURoAPusxTTzumchPCo4/DGgERLGzolTu4="
+)
+_RESTIC_KEY = {
+    "kdf": "scrypt",
+    "N": 128,
+    "r": 1,
+    "p": 1,
+    "salt": "R5hw6RbDrm0g85gXYPsftr8XcZAKGwHag+VzPpltdS+odfed/pOyaFJD1GosXTACmT3FmRcyLtWv5FsC3I96wQ==",
+    "data": (
+        "xvN6Uvq649u4BP1gjQIkTsaVf+ZRWgABAqMbVLR/IO9TXSsOmrJiJjXOAtPXZwd+HDOCCP5jvzBSH0B9A0ku7xQwU2ohHS0Sp2Sy"
+        "r2qOj83DQchmrbvOKKy2POPznpvFGLzkGu5D/ec9H34KIVAr309Bj4Fsm0DoZu4G3PCcqk+ixYKj/SmybLmg0CBujR8PhKO3boBK"
+        "KcjDWO9pAEMI/A=="
+    ),
+}
+
+
+class Done(NamedTuple):
+    """A command that has ended. output: stdout and stderr."""
+
+    status: int
+    stdout: str
+    output: str
+
+    @property
+    def json(self) -> Any:
+        return json.loads(self.stdout)
+
+    @property
+    def lists_histories(self) -> bool:
+        return bool(self.status) and "wukong backup retire" in self.output
+
+
+class Shell:
+    """Runs commands with the job's settings. day: the number of days that have passed for restic."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder, self._numbers = folder, itertools.count(1)
+        self.day = 0
+        self.variables = {
+            "PATH": f"{folder}:{os.defpath}",
+            "HOME": str(folder),
+            # The job's day does not change by itself during a test.
+            "TZ": f"TEST{time.gmtime().tm_hour - 16}",
+            "COLUMNS": "1000",
+            "RESTIC_REPOSITORY": str(folder / "repository"),
+            "RESTIC_PASSWORD": "secret",
+            "KEEP_FULL_BACKUPS": str(KEEP_COUNT),
+            "KEEP_SNAPSHOTS": "1h",
+            "WUKONG_TOKEN": TOKEN,
+        }
+        script = 'ulimit -f unlimited; [ $1 = backup ] && set -- "$@" --time "$NOW"'
+        (folder / "restic").write_text(f'#!/bin/sh\n{script}\nexec {program("restic", "restic")} "$@"\n')
+        (folder / "restic").chmod(0o755)
+        key = json.dumps(_RESTIC_KEY).encode()
+        (folder / "repository/keys").mkdir(parents=True)
+        (folder / "repository/keys" / hashlib.sha256(key).hexdigest()).write_bytes(key)
+        (folder / "repository/config").write_bytes(base64.b64decode(_RESTIC_CONFIG))
+
+    def new_path(self, name: str) -> Path:
+        return self._folder / f"{name}-{next(self._numbers)}"
+
+    def start(self, version: Path, arguments: tuple[object, ...], log: Path, limit_bytes: int = -1) -> Forked:
+        """Start `wukong`. limit_bytes: the largest file that it can write, which stands in for a full disk."""
+        now = time.gmtime(1_600_000_000 + self.day * 86_400 + next(self._numbers))
+        variables = self.variables | {"NOW": time.strftime("%Y-%m-%d %H:%M:%S", now)}
+        before = (
+            f"import os, resource, time; os.environ.update({variables!r}); time.tzset()\n"
+            f"resource.setrlimit(resource.RLIMIT_FSIZE, ({limit_bytes}, -1))"
+        )
+        modules = () if version == released_program("0.7") else _PRELOADED
+        return forkserver(version, *modules).start(
+            list(map(str, arguments)), log, before, errors=log.with_suffix(".errors")
+        )
+
+    def wukong(self, version: Path, *arguments: object, limit_bytes: int = -1) -> Done:
+        log = self.new_path("command")
+        status = self.start(version, arguments, log, limit_bytes).wait(180)
+        stdout = log.read_text()
+        line = " ".join(map(str, arguments)).replace(f"{self._folder}/", "")
+        print(f"    wukong {line} -> {status}")
+        return Done(status, stdout, log.with_suffix(".errors").read_text() + stdout)
+
+    def restic(self, *arguments: object) -> Done:
+        command = ["restic", *map(str, arguments)]
+        done = subprocess.run(command, env=self.variables, capture_output=True, text=True, check=False)
+        return Done(done.returncode, done.stdout, done.stdout + done.stderr)

@@ -1,0 +1,292 @@
+"""The steps of a seed. Each round has an event, a backup of some kind, and a restore that is checked."""
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+from tests.scenarios.recovery.accidents.cluster import wait_until
+from tests.scenarios.recovery.accidents.commands import KEEP_COUNT
+from tests.scenarios.recovery.accidents.history import continues
+from tests.scenarios.recovery.accidents.record import Saved
+from tests.scenarios.recovery.accidents.site import FILE_SIZES_BYTES, FIRST_MESSAGE_BYTES, Site, Snapshot
+from tests.scenarios.recovery.accidents.stores import Bucket, Directory
+from tests.support.released import released_program
+from wukong.limits import DAY_MS, HOUR_MS
+
+Step = Callable[[Site], None]
+
+
+# -- backups
+
+
+def hourly_job(site: Site) -> None:
+    site.job(is_daily=False)
+
+
+def daily_job(site: Site) -> None:
+    site.job(is_daily=True)
+
+
+def backup_by_an_old_version(site: Site) -> None:
+    version = released_program(site.rng.choice(("0.7", "0.8")))
+    site.back_up_by_hand(version, *site.rng.choice(([], ["--incremental"])))
+
+
+def backup_of_stopped_disks(site: Site) -> None:
+    cluster = site.cluster
+    cluster.settle()
+    site.rng.choice((cluster.stop, cluster.kill))()
+    nodes = site.rng.sample(cluster.nodes, site.rng.randint(1, len(cluster.nodes)))
+    site.back_up_disks([node.data_dir for node in nodes], cluster.mark(), cluster.store)
+    cluster.start()
+
+
+BACKUPS = (hourly_job, daily_job, backup_by_an_old_version, backup_of_stopped_disks)
+
+
+# -- snapshots of machines
+
+
+def _take_snapshot(site: Site) -> None:
+    cluster, folder = site.cluster, site.shell.new_path("snapshot")
+    disks = cluster.copy_disks(folder)
+    shutil.copytree(site.backups, folder / "backups")
+    if len(disks) == 1 and isinstance(cluster.store, Directory) and cluster.store.path.exists():
+        shutil.copytree(cluster.store.path, folder / "files")
+    site.snapshot = Snapshot(cluster, cluster.mark(), folder, disks, frozenset(site.record.retired))
+
+
+def _last_snapshot(site: Site) -> Snapshot:
+    """Return the cluster's last snapshot. If it has none, one is taken, and an hour passes."""
+    if site.snapshot is None or site.snapshot.cluster is not site.cluster:
+        _take_snapshot(site)
+        site.chat()
+        _back_up(site)
+        site.chat()
+    return site.snapshot
+
+
+def _replace(path: Path, source: Path) -> None:
+    shutil.rmtree(path)
+    shutil.copytree(source, path)
+
+
+def _boot_from(site: Site, snapshot: Snapshot) -> None:
+    cluster = site.cluster
+    cluster.kill()
+    for node, disk in zip(cluster.nodes, snapshot.disks, strict=True):
+        _replace(node.data_dir, disk)
+    if (snapshot.folder / "files").exists():
+        _replace(cluster.store.path, snapshot.folder / "files")
+    cluster.history = snapshot.history
+    cluster.start()
+
+
+def boot_from_a_snapshot(site: Site) -> None:
+    _boot_from(site, _last_snapshot(site))
+
+
+def boot_from_a_snapshot_with_the_backups(site: Site) -> None:
+    """The operator may fetch the later backups from restic, after the job has run again."""
+    snapshot, copy = _last_snapshot(site), site.copy_elsewhere()
+    _replace(site.backups, snapshot.folder / "backups")
+    site.record.retired = set(snapshot.retired)
+    _boot_from(site, snapshot)
+    site.try_restore()
+    if site.rng.random() < 0.7:
+        site.chat()
+        hourly_job(site)
+        site.fetch(copy)
+
+
+def backup_of_a_stale_disk(site: Site) -> None:
+    snapshot = _last_snapshot(site)
+    site.back_up_disks([site.rng.choice(snapshot.disks)], snapshot.history, site.cluster.store)
+
+
+# -- machines
+
+
+def power_cut(site: Site) -> None:
+    """All processes die, perhaps in the middle of a backup."""
+    cluster = site.cluster
+    command = site.shell.start(site.program, ("backup", site.backups, *cluster.api), site.shell.new_path("command"))
+    before = set(site.backups.iterdir())
+    wait_until(lambda: command.poll() is not None or set(site.backups.iterdir()) - before, "the backup")
+    command.kill()
+    cluster.kill()
+    command.wait()
+    site.record.add_new(cluster.mark())
+    cluster.start()
+
+
+def wrong_clock(site: Site) -> None:
+    site.cluster.stop()
+    site.cluster.start(site.rng.choice((8 * HOUR_MS, -8 * HOUR_MS, 400 * DAY_MS)))
+    site.chat()
+    site.job(is_daily=site.rng.random() < 0.5)
+    site.cluster.stop()
+    site.cluster.start()
+
+
+def emptied_volumes(site: Site) -> None:
+    """All nodes start without their data, and the job goes on."""
+    store = site.cluster.store
+    site.cluster.kill()
+    site.cluster = site.new_cluster()
+    if isinstance(store, Bucket):
+        site.cluster.store, site.cluster.owns_store = store, False
+    site.cluster.start()
+    for _ in range(site.rng.randint(1, KEEP_COUNT)):
+        daily_job(site)
+
+
+def emptied_volume_of_one_node(site: Site) -> None:
+    cluster = site.cluster
+    if len(cluster.nodes) == 1:
+        emptied_volumes(site)
+        return
+    node = site.rng.choice(cluster.nodes)
+    node.kill()
+    shutil.rmtree(node.data_dir)
+    cluster.start()
+    wait_until(lambda: site.wukong("cluster", "status", "--check", *cluster.api).status == 0, "the new disk")
+
+
+def lost_machine(site: Site) -> None:
+    copy = site.copy_elsewhere()
+    shutil.rmtree(site.backups)
+    site.backups.mkdir()
+    emptied_volumes(site)
+    site.fetch(copy)
+
+
+# -- disks
+
+
+def full_backup_disk(site: Site) -> None:
+    """The disk has room for an hour's messages, but not for a large file, and perhaps not for all messages."""
+    hourly_job(site)
+    site.chat()
+    limit_bytes = site.rng.choice((FIRST_MESSAGE_BYTES, max(FILE_SIZES_BYTES))) // 2
+    is_daily = site.rng.random() < 0.5
+    done = site.job(is_daily=is_daily, limit_bytes=limit_bytes)
+    assert done.status or not is_daily or limit_bytes > FIRST_MESSAGE_BYTES, done.output
+
+
+def _flip_byte(site: Site, data: bytes) -> bytes:
+    position = int(site.rng.random() * len(data))
+    return data[:position] + bytes([data[position] ^ 0x55]) + data[position + 1 :]
+
+
+def damaged_backup(site: Site) -> None:
+    """A byte changes in one of the last backups, or a file there loses its end."""
+    backup = site.rng.choice(site.record.current()[-3:])
+    kinds = [sorted(backup.path.glob(each)) for each in ("*.rows", "*.log", "*.json*", "files/*/*")]
+    path = site.rng.choice(site.rng.choice([each for each in kinds if each]))
+    data = path.read_bytes()
+    print(f"  damages {path.relative_to(site.backups)}")
+    path.write_bytes(_flip_byte(site, data) if site.rng.random() < 0.75 else data[: len(data) // 2])
+
+
+def damaged_file_store(site: Site) -> None:
+    """Files are lost or damaged. The operator repairs them, perhaps only after the next backup."""
+    store, files = site.cluster.store, site.cluster.unharmed_files()
+    for file in site.rng.sample(files, min(len(files), 3)):
+        if site.rng.random() < 0.4:
+            store.lose(file)
+        else:
+            # Without a checksum, only a wrong size shows damage.
+            store.overwrite(file, _flip_byte(site, file.data) if file.has_checksum else file.data[:-1])
+    if site.rng.random() < 0.5:
+        _back_up(site)
+        site.try_restore()
+    site.repair_files()
+
+
+# -- the operator
+
+
+def purge(site: Site) -> None:
+    site.must("purge", "--yes", *site.cluster.api)
+
+
+def rehearsal(site: Site) -> None:
+    """A restore is tried out on spare machines, whose job writes into the same directory by mistake."""
+    real = site.cluster
+    site.start_restored(max(_restorable_backups(site), key=lambda each: len(each.history)))
+    site.chat()
+    for _ in range(site.rng.randint(1, KEEP_COUNT)):
+        daily_job(site)
+    site.cluster.kill()
+    site.cluster = real
+
+
+def restore_of_an_earlier_backup(site: Site) -> None:
+    site.recover(site.rng.choice(_restorable_backups(site)))
+
+
+def _restorable_backups(site: Site) -> list[Saved]:
+    own = [each for each in site.record.present() if continues(site.cluster.history, each.history)]
+    return [each for each in own if each.has_intact_way]
+
+
+EVENTS = (
+    *(boot_from_a_snapshot, boot_from_a_snapshot_with_the_backups, backup_of_a_stale_disk),
+    *(power_cut, wrong_clock, emptied_volumes, emptied_volume_of_one_node, lost_machine),
+    *(full_backup_disk, damaged_backup, damaged_file_store, purge, rehearsal, restore_of_an_earlier_backup),
+)
+
+
+# -- rounds
+
+
+def _back_up(site: Site) -> None:
+    step = site.rng.choice(BACKUPS)
+    print(f"  {step.__name__}")
+    step(site)
+
+
+def begin(site: Site, first_version: Path) -> None:
+    """Take the first backups, and upgrade a site that has an old version, perhaps after a restore by that version."""
+    site.cluster.program = first_version
+    site.cluster.start()
+    site.chat()
+    site.back_up_by_hand(first_version)
+    if first_version == released_program("0.7") and site.rng.random() < 0.5:
+        (backup,) = site.record.present()
+        site.cluster.kill()
+        for node in site.cluster.nodes:
+            shutil.rmtree(node.data_dir)
+        nodes = [
+            part for node in site.cluster.nodes for part in ("--data-dir", node.data_dir, "--node-id", node.node_id)
+        ]
+        assert site.shell.wukong(first_version, "restore", backup.path, *nodes).status == 0
+        site.cluster.start()
+        site.back_up_by_hand(first_version)
+    if first_version != site.program:
+        site.cluster.stop()
+        site.cluster.program = site.program
+        site.cluster.start()
+    daily_job(site)
+
+
+def play_round(site: Site, event: Step) -> None:
+    rng = site.rng
+    if rng.random() < 0.5:
+        # Until then, a site that began with an old version keeps that log format.
+        site.cluster.call("/cluster/upgrade", {})
+        site.cluster.settle()
+    site.chat()
+    event(site)
+    site.try_restore()
+    if rng.random() < 0.8:
+        site.chat()
+    _back_up(site)
+    done = site.try_restore()
+    if site.replace_damaged_backup():
+        done = site.try_restore()
+    if done.lists_histories:
+        site.choose_history(done)
+    if len(site.record.ends()) == 1 and rng.random() < 0.3:
+        _take_snapshot(site)
