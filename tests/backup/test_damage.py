@@ -113,6 +113,23 @@ def test_a_damaged_set_takes_the_place_of_no_intact_one(tmp_path: Path, days: li
     assert (plan.obsolete, plan.unused_logs) == ([], []) and str(path) in plan.unreadable[0]
 
 
+def test_pruning_keeps_a_log_that_a_restore_needs_although_its_previous_backup_goes(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, random.Random(1))
+    oldest, saved = cluster.back_up(), []
+    for _ in range(2):
+        cluster.previous = oldest
+        cluster.write(1, 3)
+        saved.append(cluster.back_up(is_full=True))
+    newest = saved[-1]
+    # Only the rows of the middle backup and the log of the newest one now lead to the end of slot 1.
+    for each in (oldest, newest):
+        damage(each.backup.path / "slot-001.rows")
+    plan_pruning(Lineage(tmp_path), 1).execute()
+    assert not oldest.backup.path.exists()
+    check_replay(point_of(tmp_path).sources[1], newest, 1)
+    assert list(tmp_path.glob("*/*.log")) == [newest.backup.path / "slot-001.log"]
+
+
 def test_a_missing_base_is_named(tmp_path: Path, days: list[Saved]) -> None:
     shutil.rmtree(days[2].backup.path)
     with pytest.raises(DataError, match="builds on backup"):
