@@ -9,11 +9,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from tests.backup.backup_files import applied, write_file
-from wukong.backup.framing import entry_pair
+from wukong.backup.framing import Pair, entry_pair
 from wukong.backup.manifest import Backup, Mark, SlotPart, file_name, new_manifest, write_manifest
 from wukong.backup.slot_file import ENTRIES, ROWS
 from wukong.channel.cluster.incarnations import Incarnation
-from wukong.channel.commands import encode_entry, encode_pack
+from wukong.channel.commands import StartIncarnation, encode_command, encode_entry, encode_pack
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.rows import OriginRow, SlotRow, encode
 from wukong.raft.log import REGULAR
 
 SLOTS = 3
@@ -28,7 +30,9 @@ class Entry(NamedTuple):
 
     @property
     def command(self) -> bytes:
-        pack = encode_pack(self.node, self.incarnation, self.counter, 0, self.time_ms, [])
+        pack = encode_pack(
+            self.node, self.incarnation, self.counter, 0, self.time_ms, [encode_command(StartIncarnation())]
+        )
         return bytes((REGULAR,)) + encode_entry([pack])
 
 
@@ -39,6 +43,19 @@ Logs = list[list[Entry]]
 def incarnations_in(log: list[Entry]) -> list[Incarnation]:
     counters = {(each.incarnation, each.node): each.counter for each in log}
     return sorted((*key, counter) for key, counter in counters.items())
+
+
+def rows_after(log: list[Entry], log_format: int) -> list[Pair]:
+    """The rows of a slot that tell histories apart."""
+    incarnations = incarnations_in(log)
+    present = {each[1]: each for each in incarnations}
+    past = [each for each in incarnations if each not in present.values()]
+    rows = [applied(len(log), log[-1].term), (row_keys.SLOT, encode(SlotRow(time_ms=log[-1].time_ms)))]
+    for number, node, counter in present.values():
+        rows.append((row_keys.ORIGIN + node.to_bytes(2, "big"), encode(OriginRow(number, counter))))
+        ends = [(each[0], (0, 0)) for each in past if each[1] == node]
+        rows.append((row_keys.INCARNATION_ENDS + node.to_bytes(2, "big"), encode(ends)))
+    return sorted([*rows, (row_keys.PAST_INCARNATIONS, encode(past))] if log_format >= 13 else rows)
 
 
 def is_prefix(short: list[Entry], long: list[Entry]) -> bool:
@@ -60,8 +77,9 @@ class Saved(NamedTuple):
 class Cluster:
     """The committed entries of a cluster. release: 7, 8 or 9, which decides what its manifests have."""
 
-    def __init__(self, directory: Path, rng: random.Random, release: int = 9) -> None:
+    def __init__(self, directory: Path, rng: random.Random, release: int = 9, log_format: int = 13) -> None:
         self.directory, self.rng, self.release = directory, rng, release
+        self.log_format = log_format
         self.logs: Logs = [[] for _ in range(SLOTS)]
         self.term = 0
         self.now_ms = 1_000_000_000
@@ -141,7 +159,7 @@ class Cluster:
         return self.previous
 
     def _save_rows(self, folder: Path, slot: int, log: list[Entry], confirmed: list[int] | None) -> SlotPart:
-        rows = write_file(folder / file_name(slot, ROWS), slot, ROWS, [applied(len(log), log[-1].term)])
+        rows = write_file(folder / file_name(slot, ROWS), slot, ROWS, rows_after(log, self.log_format))
         part = self._describe(rows, log)
         if confirmed is None:
             return part
@@ -155,7 +173,11 @@ class Cluster:
         part = replace(part, index=len(log), term=log[-1].term)
         if self.release >= 8:
             part = replace(part, time_ms=log[-1].time_ms, checksum=zlib.crc32(log[-1].command))
-        return replace(part, incarnations=incarnations_in(log)) if self.release >= 9 else part
+        if self.release < 9:
+            return part
+        incarnations = incarnations_in(log)
+        present = sorted({each[1]: each for each in incarnations}.values())
+        return replace(part, incarnations=incarnations if self.log_format >= 13 else present)
 
     def live(self, steps: int, *, has_gaps: bool = True, has_disks: bool = True) -> list[Saved]:
         """Write, restart, set the clock wrong and take backups at random. Ends with a backup of the running cluster."""

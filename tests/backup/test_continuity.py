@@ -17,6 +17,7 @@ from wukong.backup.prune import plan_pruning
 from wukong.backup.restore_point import choose_point
 from wukong.backup.times import ParsedTime
 from wukong.channel.schema import row_keys
+from wukong.channel.schema.rows import OriginRow, encode
 from wukong.errors import DataError
 
 SEEDS = [*range(8), 9, 80, 148]
@@ -28,9 +29,10 @@ def ends(saved: Saved) -> list[tuple[int, int]]:
 
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("release", [7, 8, 9])
-def test_one_history_is_never_taken_for_a_fork(tmp_path: Path, release: int, seed: int) -> None:
+@pytest.mark.parametrize("log_format", [12, 13])
+def test_one_history_is_never_taken_for_a_fork(tmp_path: Path, log_format: int, release: int, seed: int) -> None:
     rng = random.Random(seed)
-    cluster = Cluster(tmp_path, rng, release)
+    cluster = Cluster(tmp_path, rng, release, log_format)
     saved = cluster.live(15)
     cluster.release = rng.randint(release, 9)
     saved += cluster.live(10)
@@ -74,8 +76,66 @@ def test_backups_that_contradict_each_other_are_never_of_one_branch(tmp_path: Pa
     assert point_of(tmp_path).positions == ends(chosen)
 
 
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("evidence", ["counters in format 13", "skipped incarnations in format 12"])
+def test_a_fork_is_found_whichever_release_took_the_backups(tmp_path: Path, evidence: str, seed: int) -> None:
+    rng, log_format = random.Random(seed), int(evidence[-2:])
+    old = Cluster(tmp_path, rng, rng.randint(7, 9), log_format)
+    old.live(rng.randrange(6), has_disks=False)
+    new = old.snapshot()
+    new.restart()
+    if log_format == 12:
+        old.restart()
+    sides = []
+    for each in (old, new):
+        each.release = rng.randint(7, 8)
+        sides.append(each.live(rng.randrange(12), has_disks=False))
+    for _ in range(2):
+        with pytest.raises(DataError, match="2 branches that have each gone on"):
+            point_of(tmp_path)
+        for side in sides:
+            assert point_of(side[-1].backup.path).positions == ends(side[-1])
+        plan_pruning(Lineage(tmp_path), 1).execute()
+
+
+def test_the_saved_entries_show_a_fork_without_a_start_in_backups_without_checksums(tmp_path: Path) -> None:
+    old = Cluster(tmp_path, random.Random(1), 7, 12)
+    old.back_up()
+    new = old.snapshot()
+    old.back_up()
+    new.write(0, 30)
+    new.back_up()
+    assert len(Lineage(tmp_path).branches) == 2
+
+
+def test_a_full_backup_of_running_nodes_is_confirmed_although_its_manifest_does_not_say_so(tmp_path: Path) -> None:
+    old = Cluster(tmp_path, random.Random(1), 7, 12)
+    new = old.snapshot()
+    old.write(1, 30)
+    old.back_up()
+    new.restart()
+    new.back_up()
+    assert len(Lineage(tmp_path).branches) == 2
+
+
+@pytest.mark.parametrize(
+    ("release", "has_gap", "most_reads"), [(7, False, 0), (8, False, 0), (9, True, 0), (8, True, 20)]
+)
+def test_files_are_read_only_where_the_manifests_cannot_decide(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, release: int, has_gap: bool, most_reads: int
+) -> None:
+    cluster = Cluster(tmp_path, random.Random(1), release, 12)
+    for number in range(20):
+        cluster.write(number % SLOTS)
+        cluster.back_up(is_full=release > 7 and number % 5 == 0, has_gap=has_gap)
+    opened, open_path = [], Path.open
+    monkeypatch.setattr(Path, "open", lambda path, *more: opened.append(path) or open_path(path, *more))
+    assert len(Lineage(tmp_path).branches) == 1
+    assert sum(path.name.startswith("slot-") for path in opened) <= most_reads
+
+
 def test_pruning_keeps_the_logs_that_alone_show_a_fork(tmp_path: Path) -> None:
-    old = Cluster(tmp_path, random.Random(1), 8)
+    old = Cluster(tmp_path, random.Random(1), 8, 12)
     old.back_up()
     new = old.snapshot()
     old.back_up()
@@ -163,7 +223,7 @@ def test_only_the_operator_chooses_the_side_for_a_running_cluster_or_a_time(tmp_
 def test_an_old_backup_from_the_disk_of_a_single_node_is_confirmed(
     tmp_path: Path, node_count: int, branch_count: int
 ) -> None:
-    origins = [(row_keys.ORIGIN + bytes((0, node)), b"") for node in range(node_count)]
+    origins = [(row_keys.ORIGIN + bytes((0, node)), encode(OriginRow())) for node in range(node_count)]
     make(tmp_path / "1", [("rows", 30, 1, [applied(30, 1), *origins])])
     make(tmp_path / "2", [("rows", 12, 2, [applied(12, 2)])])
     assert len(Lineage(tmp_path).branches) == branch_count

@@ -8,7 +8,7 @@ import pytest
 
 from tests.backup.backup_files import CHUNK, write_file
 from wukong.backup.framing import Pair, encode_pairs
-from wukong.backup.slot_file import ENTRIES, ROWS, SlotWriter, read_slot
+from wukong.backup.slot_file import ENTRIES, ROWS, SlotWriter, read_slot, search_rows
 from wukong.errors import DataError
 
 ROWS_OF_IT = [(b"key %03d" % number, bytes((number,)) * 9) for number in range(3 * CHUNK - 5)]
@@ -100,3 +100,9 @@ def test_a_complete_file_that_differs_from_the_manifest_is_reported(path: Path) 
     other = write_file(path.with_name("other"), 3, ROWS, ROWS_OF_IT[:-1])
     with pytest.raises(DataError, match="not the file that the manifest describes"):
         list(read_slot(path, 3, ROWS, other.summary))
+
+
+@pytest.mark.parametrize("prefix", [b"a", b"key", b"key 000", b"key 01", b"key 020", b"key 03", b"key 054", b"z"])
+def test_a_search_finds_all_rows_with_a_prefix(path: Path, prefix: bytes) -> None:
+    expected = {key: value for key, value in ROWS_OF_IT if key.startswith(prefix)}
+    assert search_rows(path, path.stat().st_size, [prefix]) == expected

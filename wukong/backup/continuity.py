@@ -17,10 +17,18 @@ class Log(NamedTuple):
     ends: Sequence[Mark]
     """The last entry of each slot."""
     find_entry: Callable[[int, int], Mark]
-    """Describes the entry of a slot at an index before its end, as far as it is known. May read files."""
+    """Describes the entry of a slot at an index up to its end, as far as it is known. May read files."""
     find_confirmed: Callable[[int], Mark] | None = None
     """Returns how much of a slot is known to be committed. None if all of every slot is."""
     is_running: bool = False
+    find_incarnations: Callable[[int], Sequence[Incarnation]] | None = None
+    """Reads the incarnations at the end of a slot from files. None if `ends` has all that are known."""
+    id: str = ""
+    base: str = ""
+    """The ids of a backup, and of the one on which it builds."""
+
+    def incarnations(self, slot: int) -> Sequence[Incarnation]:
+        return (self.find_incarnations and self.find_incarnations(slot)) or self.ends[slot].incarnations
 
     def reaches(self, other: "Log") -> bool:
         """Whether no slot is behind the other log, by Raft's order."""
@@ -43,12 +51,15 @@ def continues(later: Log, earlier: Log) -> bool:
 def _contains(upper: Log, lower: Log, slot: int) -> bool:
     """Whether the log that is further in a slot has all that Raft guarantees it to have of the other one."""
     end = lower.ends[slot]
-    if not _lacks(upper, slot, end):
+    if not _lacks(upper, slot, end) and not _files_show_loss(upper, lower, slot):
         return True
     # Only a leader of a later term replaces entries, and only uncommitted ones.
     if lower.find_confirmed is None or end.term in (upper.ends[slot].term, _entry_at(upper, slot, end.index).term):
         return False
-    return not _lacks(upper, slot, lower.find_confirmed(slot))
+    confirmed = lower.find_confirmed(slot)
+    if confirmed == end or _lacks(upper, slot, confirmed):
+        return False
+    return not any(_lacks_commands(upper.incarnations(slot), each) for each in confirmed.incarnations)
 
 
 def _lacks(log: Log, slot: int, mark: Mark) -> bool:
@@ -61,11 +72,45 @@ def _lacks(log: Log, slot: int, mark: Mark) -> bool:
     return any(own and other and own != other for own, other in facts)
 
 
+def _files_show_loss(upper: Log, lower: Log, slot: int) -> bool:
+    """Whether facts that the manifests lack show that a slot's log does not contain the other one.
+
+    It reads no files if the manifests already show that it does."""
+    end = lower.ends[slot]
+    if upper.base and upper.base == lower.id:
+        return False
+    if end.incarnations and all(_find_latest(upper.ends[slot].incarnations, each) for each in end.incarnations):
+        return False
+    found = _entry_at(upper, slot, end.index)
+    if found.time_ms and end.time_ms:
+        return False
+    if found.checksum and (checksum := end.checksum or lower.find_entry(slot, end.index).checksum):
+        return found.checksum != checksum
+    if (slot and not _has_start_between(upper, lower)) or not (known := upper.incarnations(slot)):
+        return False
+    return any(_lacks_commands(known, each) for each in _present(end.incarnations or lower.incarnations(slot)))
+
+
+def _has_start_between(one: Log, other: Log) -> bool:
+    """Whether a node may have started between two logs. Slot 0 shows that, which saves reading the other slots."""
+    own, others = ([each[:2] for each in _present(log.incarnations(0))] for log in (one, other))
+    return not own or own != others
+
+
+def _present(incarnations: Sequence[Incarnation]) -> list[Incarnation]:
+    """The last incarnation of each node."""
+    return sorted({each[1]: each for each in incarnations}.values())
+
+
 def _lacks_commands(known: Sequence[Incarnation], wanted: Incarnation) -> bool:
     """Whether a log has skipped an incarnation, or has fewer of its commands."""
+    return (_find_latest(known, wanted) or wanted) < wanted
+
+
+def _find_latest(known: Sequence[Incarnation], wanted: Incarnation) -> Incarnation | None:
+    """The wanted incarnation, or else the one before it. None if the list does not reach back so far."""
     number, node, _ = wanted
-    latest = max((each for each in known if each[1] == node and each[0] <= number), default=wanted)
-    return latest < wanted
+    return max((each for each in known if each[1] == node and each[0] <= number), default=None)
 
 
 def _entry_at(log: Log, slot: int, index: int) -> Mark:

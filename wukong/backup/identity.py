@@ -3,13 +3,12 @@
 New manifests repeat these facts. Those of earlier versions lack them, so they are read from the rows of slot 0.
 """
 
-from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
-from wukong.backup.manifest import Fork, SlotPart, read_part
+from wukong.backup.manifest import Fork, SlotPart, find_rows
 from wukong.channel.schema import row_keys
 from wukong.channel.state import State
 
@@ -46,13 +45,3 @@ def read_epoch(folder: Path, rows: SlotPart) -> int:
     """Read the content epoch from a backup's rows of slot 0. Raises DataError."""
     found = find_rows(folder / rows.file, rows, (row_keys.CONTENT_EPOCH,))
     return int.from_bytes(found.get(row_keys.CONTENT_EPOCH, b""), "big")
-
-
-def find_rows(path: Path, part: SlotPart, keys: Collection[bytes]) -> dict[bytes, bytes]:
-    """Return those of the keys that a file of rows has. Reads only up to the highest one. Raises DataError."""
-    found: dict[bytes, bytes] = {}
-    for rows in read_part(path, part):
-        found |= {key: value for key, value in rows if key in keys}
-        if rows and rows[-1][0] >= max(keys):
-            break
-    return found

@@ -16,9 +16,8 @@ from typing import Final, NamedTuple
 
 from wukong.backup.branch import Branch, Positions, Stretch
 from wukong.backup.damage import ReadProgress, ignore_progress
-from wukong.backup.identity import find_rows
 from wukong.backup.lineage import Lineage, Segment
-from wukong.backup.manifest import Backup, SlotSource, backup_chain, check_format, file_name
+from wukong.backup.manifest import Backup, SlotSource, backup_chain, check_format, file_name, find_rows
 from wukong.backup.replay import read_entries
 from wukong.backup.slot_file import ENTRIES, ROWS
 from wukong.backup.times import ParsedTime, format_time

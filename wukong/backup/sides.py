@@ -1,16 +1,19 @@
-"""Divides the backups of one cluster into the sides of its forks, from their manifests and saved log entries."""
+"""Divides the backups of one cluster into the sides of its forks, from their manifests, log entries and rows."""
 
 import zlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from itertools import takewhile
 from pathlib import Path
 
 from wukong.backup.continuity import Log, continues
 from wukong.backup.framing import read_entry
-from wukong.backup.manifest import Backup, Mark, SlotPart, read_part
+from wukong.backup.manifest import Backup, Mark, SlotPart, find_rows, read_part
+from wukong.backup.origins import OriginReader, read_origins
+from wukong.channel.cluster.incarnations import list_answered
 from wukong.channel.schema import row_keys
+from wukong.channel.schema.rows import decode_slot
 from wukong.errors import DataError
 
 
@@ -61,9 +64,10 @@ def divide_into_sides(backups: list[Backup]) -> list[Side]:
     """Return the sides, that with the latest backup last. The result does not depend on the order of `backups`."""
     by_id = {each.manifest.id: each for each in backups}
     bases = {each.manifest.base for each in backups}
+    origins = OriginReader(by_id)
     sides, lagging = [Side()], []
     for backup in sorted(backups, key=_order):
-        log = _saved_log(backup, by_id)
+        log = _saved_log(backup, by_id, origins)
         is_lagging = log.find_confirmed and not any(all(map(log.reaches, each.front)) for each in sides)
         if is_lagging and backup.manifest.id not in bases:
             lagging.append((backup, log))
@@ -95,13 +99,24 @@ def _order(backup: Backup) -> tuple[tuple[int, int], int, Path]:
     return backup.manifest.progress, backup.manifest.at_ms, backup.path
 
 
-def _saved_log(backup: Backup, by_id: Mapping[str, Backup]) -> Log:
-    find_confirmed = None if backup.manifest.is_confirmed else partial(_find_confirmed, backup)
-    return Log([part.end for part in backup.manifest.slots], partial(_find_entry, backup, by_id), find_confirmed)
+def _saved_log(backup: Backup, by_id: Mapping[str, Backup], origins: OriginReader) -> Log:
+    manifest = backup.manifest
+    was_running = cache(partial(_was_running, backup))
+    return Log(
+        [part.end for part in manifest.slots],
+        cache(partial(_find_entry, backup, by_id)),
+        None if manifest.is_confirmed else partial(_find_confirmed, backup, was_running),
+        find_incarnations=partial(origins.list_incarnations, backup),
+        id=manifest.id,
+        base=manifest.base,
+    )
 
 
 def _find_entry(backup: Backup, by_id: Mapping[str, Backup], slot: int, index: int) -> Mark:
     """Look for an entry in the log of a backup, and in the logs that lead to it."""
+    own = backup.manifest.entries_of(slot)
+    if own and own.from_index < index == own.index:
+        return read_mark(backup.path / own.file, own, index)
     for _ in by_id:
         manifest = backup.manifest
         if index == manifest.slots[slot].index:
@@ -127,13 +142,25 @@ def read_mark(path: Path, part: SlotPart, index: int) -> Mark:
     return Mark(index, part.term if part.term == part.from_term else 0)
 
 
-def _find_confirmed(backup: Backup, slot: int) -> Mark:
+def _find_confirmed(backup: Backup, was_running: Callable[[], bool], slot: int) -> Mark:
     part = backup.manifest.slots[slot]
     if part.confirmed is not None:
         return part.confirmed
     # Versions before 0.9 did not record it. But a node that has always been alone commits all that it writes.
-    with suppress(DataError, OSError):
-        keys = (key for rows in read_part(backup.path / part.file, part) for key, _ in rows)
-        if sum(key.startswith(row_keys.ORIGIN) for key in keys) == 1:
-            return part.end
-    return Mark(0)
+    origins = read_origins(backup, slot)
+    present = origins.present if origins else {}
+    if len(present) == 1 or was_running():
+        return part.end
+    return Mark(0, incarnations=list_answered(present))
+
+
+def _was_running(backup: Backup) -> bool:
+    """Whether a full backup from before version 0.8, whose manifest has no times of slots, is of a running node."""
+    manifest = backup.manifest
+    # One from disks began when it ended, or in version 0.7 with its newest entry.
+    if manifest.began_ms < manifest.at_ms and not any(part.time_ms for part in manifest.slots):
+        with suppress(DataError, OSError):
+            rows = (find_rows(backup.path / part.file, part, (row_keys.SLOT,)) for part in manifest.slots)
+            times = [decode_slot(each[row_keys.SLOT]).time_ms for each in rows if row_keys.SLOT in each]
+            return 0 < max(times, default=0) != manifest.began_ms
+    return False

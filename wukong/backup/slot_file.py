@@ -8,9 +8,12 @@ changed, missing, repeated or exchanged, and whether the file was truncated. Num
     tail    the same with magic `TAIL` and no codec; data: pairs and bytes of the whole file (two u64)
 """
 
+import os
 import struct
 import zlib
-from collections.abc import Iterator
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator
+from functools import cache
 from hashlib import blake2b
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
@@ -161,3 +164,58 @@ def read_slot(path: Path, slot: int, kind: int, expected: FileSummary | None = N
         written = FileSummary(total_pairs, total_bytes, offset, file_digest.hexdigest())
         if expected is not None and written != expected:
             raise DataError(f"{path} is complete, but not the file that the manifest describes. {DAMAGE_ADVICE}")
+
+
+def search_rows(path: Path, size_bytes: int, prefixes: Iterable[bytes]) -> dict[bytes, bytes]:
+    """Return the rows whose keys have one of the prefixes, by a binary search over a file's chunks.
+
+    It reads and checks only a few chunks, however large the file is. Raises DataError.
+    """
+    if not path.exists():
+        raise DataError(f"{path} is missing. {DAMAGE_ADVICE}")
+    damaged = DataError(f"{path} is damaged. {DAMAGE_ADVICE}")
+    with path.open("rb") as file:
+        if os.fstat(file.fileno()).st_size != size_bytes or (chunks := _list_chunks(file)) is None:
+            raise damaged
+
+        @cache
+        def read_chunk(chunk: _Chunk) -> list[Pair]:
+            _, stored_bytes, _, _, codec = _PART.unpack(chunk.head)
+            stored = os.pread(file.fileno(), stored_bytes, chunk.offset)
+            if _digest(chunk.previous_digest, chunk.head, stored) != chunk.digest:
+                raise damaged
+            return decode_pairs(zlib.decompress(stored) if codec == _ZLIB else stored)
+
+        found: dict[bytes, bytes] = {}
+        for prefix in prefixes:
+            for chunk in chunks[bisect_left(chunks, prefix, key=lambda each: read_chunk(each)[-1][0]) :]:
+                rows = read_chunk(chunk)
+                found |= {key: value for key, value in rows if key.startswith(prefix)}
+                if not rows[-1][0].startswith(prefix):
+                    break
+        return found
+
+
+class _Chunk(NamedTuple):
+    previous_digest: bytes
+    head: bytes
+    digest: bytes
+    offset: int
+    """Of the stored bytes."""
+
+
+def _list_chunks(file: BinaryIO) -> list[_Chunk] | None:
+    """Read the headers of a file's chunks that have pairs. None if they do not lead to its trailer."""
+    chunks: list[_Chunk] = []
+    file.seek(_HEAD.size)
+    previous_digest = file.read(_DIGEST_BYTES)
+    while len(head := file.read(_PART.size)) == _PART.size:
+        magic, stored_bytes, _, pairs, _ = _PART.unpack(head)
+        if magic != _CHUNK:
+            return chunks if magic == _TAIL else None
+        digest = file.read(_DIGEST_BYTES)
+        if pairs:
+            chunks.append(_Chunk(previous_digest, head, digest, file.tell()))
+        previous_digest = digest
+        file.seek(stored_bytes, os.SEEK_CUR)
+    return None

@@ -33,3 +33,8 @@ def list_incarnations(origins: Mapping[int, OriginRow], past_row: bytes | None) 
     """Return the newest of the present and past incarnations, oldest first. Those of one node have no gap."""
     present = [(origin.incarnation, node, origin.last) for node, origin in origins.items()]
     return sorted(present + (_decode(past_row) if past_row else []))[-INCARNATIONS_LIMIT_COUNT:]
+
+
+def list_answered(origins: Mapping[int, OriginRow]) -> list[Incarnation]:
+    """Return the commands whose replies their nodes have received. They are committed, even if the rows are not."""
+    return [(each.incarnation, node, each.acked) for node, each in origins.items() if each.acked and not each.ended]

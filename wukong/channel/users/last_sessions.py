@@ -66,4 +66,8 @@ def record_incarnation_end(state: State, node: int, incarnation: int, seen_ms: i
 def incarnation_ends(state: State, node: int) -> dict[int, SessionEnd]:
     """The ends of a node's recent incarnations by their numbers, oldest first."""
     row = state.get(_node_key(node))
-    return {} if row is None else dict(_decode_incarnations(row))
+    return {} if row is None else decode_incarnation_ends(row)
+
+
+def decode_incarnation_ends(row: bytes) -> dict[int, SessionEnd]:
+    return dict(_decode_incarnations(row))
