@@ -51,9 +51,14 @@ def rows_after(log: list[Entry], log_format: int) -> list[Pair]:
     present = {each[1]: each for each in incarnations}
     past = [each for each in incarnations if each not in present.values()]
     rows = [applied(len(log), log[-1].term), (row_keys.SLOT, encode(SlotRow(time_ms=log[-1].time_ms)))]
+    stopped_ms, running = {}, {}
+    for index, each in enumerate(log):
+        if (number := running.get(each.node, each.incarnation)) != each.incarnation:
+            stopped_ms[number, each.node] = log[index - 1].time_ms
+        running[each.node] = each.incarnation
     for number, node, counter in present.values():
         rows.append((row_keys.ORIGIN + node.to_bytes(2, "big"), encode(OriginRow(number, counter))))
-        ends = [(each[0], (0, 0)) for each in past if each[1] == node]
+        ends = [(each[0], (stopped_ms[each[:2]], 0)) for each in past if each[1] == node]
         rows.append((row_keys.INCARNATION_ENDS + node.to_bytes(2, "big"), encode(ends)))
     return sorted([*rows, (row_keys.PAST_INCARNATIONS, encode(past))] if log_format >= 13 else rows)
 

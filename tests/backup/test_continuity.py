@@ -98,6 +98,29 @@ def test_a_fork_is_found_whichever_release_took_the_backups(tmp_path: Path, evid
         plan_pruning(Lineage(tmp_path), 1).execute()
 
 
+@pytest.mark.parametrize("release", [7, 8, 9])
+@pytest.mark.parametrize("is_fork", [True, False])
+def test_the_entry_after_which_a_node_stopped_shows_a_fork_in_format_12_but_a_corrected_clock_does_not(
+    tmp_path: Path, release: int, is_fork: bool
+) -> None:
+    old = Cluster(tmp_path, random.Random(1), release, 12)
+    old.back_up()
+    old.write(1, 3)
+    new = old.snapshot()
+    old.now_ms += 10**7
+    old.write(1, 5)
+    old.back_up()
+    if not is_fork:
+        new = old
+        new.now_ms -= 10**7
+        new.write(1)
+    new.restart()
+    for slot in range(SLOTS):
+        new.write(slot, 30)
+    new.back_up(has_gap=True)
+    assert len(Lineage(tmp_path).branches) == 1 + is_fork
+
+
 def test_the_saved_entries_show_a_fork_without_a_start_in_backups_without_checksums(tmp_path: Path) -> None:
     old = Cluster(tmp_path, random.Random(1), 7, 12)
     old.back_up()
@@ -139,7 +162,7 @@ def test_pruning_keeps_the_logs_that_alone_show_a_fork(tmp_path: Path) -> None:
     old.back_up()
     new = old.snapshot()
     old.back_up()
-    new.restart()
+    new.write(0)
     for _ in range(3):
         new.back_up(is_full=True)
     assert plan_pruning(Lineage(tmp_path), 1).obsolete == []

@@ -23,6 +23,10 @@ class Log(NamedTuple):
     is_running: bool = False
     find_incarnations: Callable[[int], Sequence[Incarnation]] | None = None
     """Reads the incarnations at the end of a slot from files. None if `ends` has all that are known."""
+    find_stop: Callable[[int, Incarnation], int] = lambda slot, incarnation: 0
+    """Reads a slot's time just before an incarnation ended. 0 if that is unknown."""
+    outlives: Callable[[int, Incarnation, int], bool] = lambda slot, incarnation, time_ms: False
+    """Whether a slot has an entry of exactly this time, and later ones while the incarnation still ran."""
     id: str = ""
     base: str = ""
     """The ids of a backup, and of the one on which it builds."""
@@ -88,7 +92,11 @@ def _files_show_loss(upper: Log, lower: Log, slot: int) -> bool:
         return found.checksum != checksum
     if (slot and not _has_start_between(upper, lower)) or not (known := upper.incarnations(slot)):
         return False
-    return any(_lacks_commands(known, each) for each in _present(end.incarnations or lower.incarnations(slot)))
+    present = _present(end.incarnations or lower.incarnations(slot))
+    if any(_lacks_commands(known, each) for each in present):
+        return True
+    # The time identifies an entry, as a checksum would. A mere earlier time may be due to a corrected clock.
+    return any((time_ms := upper.find_stop(slot, each)) and lower.outlives(slot, each, time_ms) for each in present)
 
 
 def _has_start_between(one: Log, other: Log) -> bool:

@@ -107,6 +107,8 @@ def _saved_log(backup: Backup, by_id: Mapping[str, Backup], origins: OriginReade
         cache(partial(_find_entry, backup, by_id)),
         None if manifest.is_confirmed else partial(_find_confirmed, backup, was_running),
         find_incarnations=partial(origins.list_incarnations, backup),
+        find_stop=partial(origins.find_stop, backup),
+        outlives=partial(origins.outlives, backup),
         id=manifest.id,
         base=manifest.base,
     )
