@@ -65,6 +65,7 @@ OTHER_READERS = {
     "data/": "routes call it with the reader or for operators",
     "admin/": "for operators",
     "explain/": "for operators",
+    "files/routes.py": "for moderators: looks for a file in a reported message, and returns none",
     "messages/messages.py": "checks the lock of a repeated message, and returns none",
     "messages/search.py": "for operators",
     "v2_console/stored_data.py": "for operators",
