@@ -20,7 +20,8 @@ log = logging.getLogger(__name__)
 CHECK_INTERVAL_S: Final = 5.0
 CONTEST_CHECKS_COUNT: Final = 4
 """An owner that still runs has this many intervals to keep its store."""
-_CLAIM_INTERVAL_S: Final = 0.5
+_SHORT_INTERVALS_S: Final = {"unclaimed": 0.5, "unreachable": 1.0}
+"""These problems end by themselves, and uploads are refused until a check has noticed that."""
 _CHECK_TIMEOUT_S: Final = 10.0
 
 ProblemName = Literal[
@@ -88,7 +89,7 @@ class Ownership:
         """Check the store at intervals, until cancelled."""
         while True:
             problem = await self.check()
-            await asyncio.sleep(_CLAIM_INTERVAL_S if problem and problem.name == "unclaimed" else CHECK_INTERVAL_S)
+            await asyncio.sleep(_SHORT_INTERVALS_S.get(problem.name if problem else "", CHECK_INTERVAL_S))
 
     async def check(self) -> StoreProblem | None:
         """Read the store's owner now, and return the problem."""
