@@ -6,13 +6,14 @@ from itertools import combinations
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.backup.backup_files import applied, make, point_of
 from tests.backup.histories import SLOTS, Cluster, Saved
 from wukong.backup.branch import RETIRED
 from wukong.backup.continuity import Log, continues
 from wukong.backup.lineage import Lineage
-from wukong.backup.manifest import Mark
+from wukong.backup.manifest import Mark, write_manifest
 from wukong.backup.prune import plan_pruning
 from wukong.backup.restore_point import choose_point
 from wukong.backup.times import ParsedTime
@@ -119,6 +120,21 @@ def test_the_entry_after_which_a_node_stopped_shows_a_fork_in_format_12_but_a_co
         new.write(slot, 30)
     new.back_up(has_gap=True)
     assert len(Lineage(tmp_path).branches) == 1 + is_fork
+
+
+def test_a_command_that_counts_no_rollbacks_continues_the_branch_after_one(tmp_path: Path) -> None:
+    old = Cluster(tmp_path, random.Random(1))
+    new = old.snapshot()
+    old.back_up()
+    new.restart()
+    path, manifest = new.back_up().backup
+    write_manifest(path, replace(manifest, rollback=1))
+    new.release = old.release = 7
+    old.now_ms = new.now_ms
+    old.restart()
+    old.write(1, 9)
+    last = [each.back_up(has_gap=True).backup for each in (old, new)]
+    assert [(each.rollback, each.newest) for each in Lineage(tmp_path).branches] == list(enumerate(last))
 
 
 def test_the_saved_entries_show_a_fork_without_a_start_in_backups_without_checksums(tmp_path: Path) -> None:

@@ -55,7 +55,8 @@ class Branch:
         """Without those from before such a fork, which several branches share."""
         self.newest = self.backups[-1]
         newest = self.newest.manifest
-        self.cluster, self.slot_count, self.rollback = newest.cluster, newest.slot_count, newest.rollback
+        self.cluster, self.slot_count = newest.cluster, newest.slot_count
+        self.rollback = max(each.manifest.rollback for each in backups)
         self.epoch = max(each.manifest.epoch for each in backups)
         """Empty if all backups are from before version 0.7."""
         self.damage = Damage()
@@ -314,8 +315,30 @@ def group_by_branch(backups: list[Backup]) -> list[Branch]:
         manifest = backup.manifest
         epoch = manifest.epoch or first_epochs.get(manifest.cluster, "")
         groups.setdefault((manifest.cluster, manifest.slot_count, epoch, manifest.rollback), []).append(backup)
+    for key in sorted(groups, reverse=True):
+        if key[-1]:
+            _adopt_unnumbered(groups[key], groups.get((*key[:-1], 0), []))
     return [
         Branch(side, [each for each in sides if each is not side])
-        for sides in map(divide_into_sides, groups.values())
+        for sides in map(divide_into_sides, filter(None, groups.values()))
         for side in sides
     ]
+
+
+def _adopt_unnumbered(group: list[Backup], first_group: list[Backup]) -> None:
+    """Move the backups that continue a group after a rollback into it, if their command knew no `rollback`.
+
+    Those are from before version 0.8. Their times can only keep them apart, which leaves the choice to the operator.
+    """
+    first = min((each.manifest for each in group), key=lambda each: each.progress)
+    candidates = [
+        each
+        for each in first_group
+        if each.manifest.at_ms > first.at_ms
+        and all(not own.time_ms and own.progress >= first.slots[own.slot].progress for own in each.manifest.slots)
+    ]
+    sides = divide_into_sides([*group, *candidates]) if candidates else []
+    for each in candidates:
+        if any({each.manifest.id, first.id} <= side.ids for side in sides):
+            first_group.remove(each)
+            group.append(each)
