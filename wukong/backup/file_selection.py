@@ -9,7 +9,7 @@ import msgspec
 
 from wukong.backup.manifest import Backup, FilesPart, Manifest, SlotPart, StoreKind, read_part
 from wukong.backup.replay import read_entries
-from wukong.backup.saved_files import SavedFile, read_file_list
+from wukong.backup.saved_files import FILE_LIST, SavedFile, read_checksum, read_file_list
 from wukong.channel.commands import FinishUpload, Guarded
 from wukong.channel.messages.files.rows import FileRow
 from wukong.channel.schema import row_keys
@@ -56,6 +56,17 @@ def survey_chain(chain: Sequence[Backup]) -> tuple[set[str], dict[str, str]]:
                 if saved.sha256 and os.stat(f"{backup.path}/{saved.copy_name}").st_size == saved.size:
                     checksums[saved.id] = saved.sha256
     return listed, checksums
+
+
+def files_without_copy(backups: Sequence[Backup]) -> set[str]:
+    """The ids that backups need, and of which none has a copy. One that leaves its files out needs none."""
+    needed, checksums = survey_chain(backups)
+    for path, manifest in backups:
+        digest = manifest.files.digest if manifest.files and not manifest.base else ""
+        if digest and read_checksum(path / FILE_LIST) != digest:
+            with suppress(DataError, OSError):
+                needed.update(required_files(path, manifest.slots))
+    return needed - checksums.keys()
 
 
 def last_store_kind(earlier: Sequence[Backup]) -> StoreKind | None:

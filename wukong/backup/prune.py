@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from wukong.backup.branch import Branch, group_by_branch
 from wukong.backup.damage import ReadProgress, ignore_progress
+from wukong.backup.file_selection import files_without_copy, survey_chain
 from wukong.backup.lineage import History, Lineage, has_replaced
 from wukong.backup.manifest import UNFINISHED, Backup
 from wukong.limits import HOUR_MS
@@ -32,7 +33,7 @@ class PrunePlan(NamedTuple):
     interrupted: list[Path]
     """Folders of backups that were interrupted."""
     unreadable: list[str]
-    """For each folder that is not counted, the reason."""
+    """For each folder that is not counted, or is kept beyond the count, the reason."""
     unused_logs: list[Path]
     """Entries in kept full backups that continue an obsolete one. They are useless, and may have erased text."""
     histories: list[History]
@@ -81,12 +82,21 @@ def plan_pruning(
     sides = [each.branch for each in histories if each.branch.has_rivals]
     if len(sides) > 1 and not _stay_apart(sides, [each for each in backups if each.manifest.id in kept_ids]):
         kept_ids |= {each.manifest.id for side in sides for each in side.backups}
+    last_copies = _sets_with_last_copies(lineage, kept_ids)
+    kept_ids.update(each.manifest.id for members in last_copies for each in members)
     kept = [each for each in backups if each.manifest.id in kept_ids]
     obsolete = [each for each in backups if each.manifest.id not in kept_ids]
     unreadable = list(lineage.unreadable().values())
     incomplete = [each.path for each in kept if not each.is_complete()]
     unreadable += [f"{path} has missing or incomplete files: it is not counted" for path in incomplete]
     unreadable += [each for each in lineage.faults() if not any(each.startswith(str(path)) for path in incomplete)]
+    unreadable += [
+        f"{members[0].path} is kept, because newer backups lack copies of files that it has. Take a full backup"
+        for members in last_copies
+    ]
+    has_copies = any(each.manifest.files and each.manifest.files.count for each in obsolete)
+    if has_copies and all(each.manifest.files and each.manifest.files.was_left_out for each in kept):
+        unreadable.append("the kept backups leave the users' files out, so no copy of those remains")
     obsolete_ids = {each.manifest.id for each in obsolete}
     unused_logs = [
         path / part.file
@@ -97,6 +107,19 @@ def plan_pruning(
     ]
     unfinished = [lineage.directory / each.name for each in lineage.folders if each.name.endswith(UNFINISHED)]
     return PrunePlan(kept, obsolete, list(filter(_is_interrupted, unfinished)), unreadable, unused_logs, histories)
+
+
+def _sets_with_last_copies(lineage: Lineage, kept_ids: set[str]) -> list[list[Backup]]:
+    """The obsolete sets that have copies of files which the kept backups need and lack, judged by their sizes."""
+    sets = [members for branch in lineage.branches for members in _divide_into_sets(branch)]
+    if not (obsolete := [members for members in sets if members[0].manifest.id not in kept_ids]):
+        return []
+    lacking, found = files_without_copy([each for each in lineage.newest_first() if each.manifest.id in kept_ids]), []
+    for members in reversed(obsolete):
+        if lacking and (copied := lacking & survey_chain(members)[1].keys()):
+            lacking -= copied
+            found.append(members)
+    return found
 
 
 def _stay_apart(sides: list[Branch], kept: list[Backup]) -> bool:

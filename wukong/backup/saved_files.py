@@ -8,6 +8,7 @@ never changes and its id is random, so a copy in any backup serves every restore
 """
 
 import hashlib
+import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -89,10 +90,18 @@ def read_file_list(backup: Backup) -> Iterator[SavedFile]:
 
 def find_copies(backup: Backup, wanted: Mapping[str, SavedFile]) -> Iterator[tuple[Path, SavedFile]]:
     """Yield a backup's copies of the wanted files, except those that were made of damaged bytes. None is read."""
-    for saved in read_file_list(backup) if wanted else ():
+    if not wanted or not (part := backup.manifest.files) or not part.digest:
+        return
+    unlisted = {} if read_checksum(backup.path / FILE_LIST) == part.digest else dict(wanted)
+    for saved in read_file_list(backup):
         # Version 0.8 compares no digests, so its copies may have the damage of the store.
         if (file := wanted.get(saved.id)) and file.accepts(saved.sha256):
+            unlisted.pop(saved.id, None)
             yield saved.path_in(backup.path), saved
+    # A damaged list costs no file that has the checksum of its upload.
+    for file in unlisted.values():
+        if file.digest and file.id in wanted and os.path.exists(path := file.path_in(backup.path)):
+            yield path, msgspec.structs.replace(file, sha256=file.digest)
 
 
 def files_of_slot(state: State) -> Iterator[SavedFile]:

@@ -4,6 +4,9 @@ import pytest
 
 from tests.cli.backup.file_site import Site, copy_of, replace_copy
 from tests.support.files import stored_files
+from wukong.backup.lineage import Lineage
+from wukong.backup.prune import plan_pruning
+from wukong.backup.saved_files import FILE_LIST
 from wukong.channel.commands import DeleteFile
 from wukong.cli.files import transfers
 from wukong.cli.files.repair import FileRepair, read_backups
@@ -91,3 +94,30 @@ async def test_a_verification_gives_up_while_the_store_is_down(site: Site) -> No
 async def test_a_directory_without_backups_is_refused(site: Site, name: str) -> None:
     with pytest.raises(WukongError, match=r"no directory|contains no backups"):
         read_backups(site.store.with_name(name))
+
+
+@pytest.mark.parametrize("is_gone", [False, True])
+async def test_a_damaged_list_costs_no_copy_of_a_file_with_a_digest(site: Site, is_gone: bool) -> None:
+    file_id = await site.upload(b"listed")
+    lines = (await site.back_up()).path / FILE_LIST
+    lines.write_bytes(lines.read_bytes().replace(b'"sha256":"', b'"sha256":"0'))
+    if is_gone:
+        lines.unlink()
+    site.path_of(file_id).unlink()
+    assert (await verify(site, repairs=True))[0] == {}
+    assert stored_files(site.store) == {b"listed"}
+
+
+@pytest.mark.parametrize("loses_list", [False, True])
+async def test_pruning_keeps_the_last_copy_of_a_file_until_the_next_full_backup(site: Site, loses_list: bool) -> None:
+    file_id = await site.upload(b"once")
+    oldest, older, newest = [await site.back_up() for _ in range(3)]
+    copy_of(newest, file_id).unlink()
+    if loses_list:
+        (newest.path / FILE_LIST).unlink()
+    plan = plan_pruning(Lineage(site.directory), 1)
+    assert (plan.obsolete, f"{older.path} is kept" in plan.unreadable[-1]) == ([oldest], True)
+    latest = await site.back_up()
+    assert plan_pruning(Lineage(site.directory), 1).kept == [latest]
+    await site.back_up(files=False)
+    assert "no copy of those remains" in plan_pruning(Lineage(site.directory), 1).unreadable[-1]
