@@ -48,7 +48,7 @@ class Branch:
     rivals: the other sides of a fork that was found only by comparing backups."""
 
     def __init__(self, side: Side, rivals: Sequence[Side] = ()) -> None:
-        self.is_continued_by = side.is_continued_by
+        self.side, self.is_continued_by = side, side.is_continued_by
         self.backups = backups = side.backups
         self.has_rivals = bool(rivals)
         self.own_backups = [each for each in backups if not any(each.manifest.id in other.ids for other in rivals)]

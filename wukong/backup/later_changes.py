@@ -21,7 +21,7 @@ class Period(NamedTuple):
 
 
 class LaterChanges:
-    """Reads all logs that follow a restore point, also those of clusters that were restored later. Blocks.
+    """Reads all logs that follow a restore point, also those of later restores and of a fork's other side. Blocks.
 
     progress: gets the bytes read since its previous call. limit_count: the changes of each kind that are kept.
     """
@@ -35,10 +35,13 @@ class LaterChanges:
         self.uncovered: list[Period] = []
         """Oldest first. The last one has no end."""
         self._read_branch(point.branch, point.positions)
-        installation = point.branch.identity.installation
-        for branch in lineage.branches[lineage.branches.index(point.branch) + 1 :]:
-            is_related = installation in ("", branch.identity.installation) and (branch.restored_ms or branch.rollback)
-            if is_related and not branch.is_retired:
+        own, installation = point.branch, point.branch.identity.installation
+        others = [each for each in lineage.branches_of(own.cluster, own.epoch) if each is not own]
+        self.other_sides = [each for each in others if self._read_other_side(own, each)]
+        """The branches with changes that this one lacks, because the cluster was started from an old copy."""
+        for branch in lineage.branches[lineage.branches.index(own) + 1 :]:
+            is_related = installation in ("", branch.identity.installation) and branch.restored_ms
+            if is_related and not branch.is_retired and branch not in others:
                 self._read_branch(branch, [(0, 0)] * branch.slot_count)
         self._add_gap(None)
 
@@ -55,6 +58,14 @@ class LaterChanges:
             if not all(has_all):
                 self._add_gap(min(at_ms, backup.manifest.at_ms))
             self._covered_ms = began_ms
+
+    def _read_other_side(self, own: Branch, other: Branch) -> bool:
+        """Also a retired side counts, because its users have erased and banned for real. False if it has no more."""
+        lacking = own.side.lacks(other.side) if own.slot_count == other.slot_count else []
+        for backup in lacking:
+            for slot in range(other.slot_count):
+                self._read_log(backup, slot, 0)
+        return bool(lacking)
 
     def _add_gap(self, to_ms: int | None) -> None:
         from_ms = self._covered_ms

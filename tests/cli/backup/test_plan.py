@@ -199,3 +199,27 @@ def test_a_node_that_runs_on_an_old_copy_of_its_data_begins_a_branch(site: Site,
     site.send(*["bob"] * 5)
     assert site.back_up()["base"] == first["id"]
     assert "started from an old copy" in site.run("restore", site.backups, "--dry-run")[2]
+
+
+def test_the_erasures_that_an_old_copy_has_undone_are_in_the_plan_and_stop_a_repair(site: Site, tmp_path: Path) -> None:
+    site.do("erase", "dan", "--yes")
+    site.back_up()
+    site.node.stop()
+    shutil.copytree(site.node.data_dir, tmp_path / "copy")
+    site.node.start()
+    site.back_up()
+    site.do("erase", "ann", "--yes")
+    original = site.back_up()
+    site.node.stop()
+    shutil.rmtree(site.node.data_dir)
+    shutil.move(tmp_path / "copy", site.node.data_dir)
+    site.node.start()
+    site.send(*["bob"] * 9)
+    for _ in range(2):
+        assert "runs on an old copy" in site.run("files", "check", "--repair", site.backups)[2]
+        site.back_up()
+    assert run_wukong("backup", "retire", original["path"])[0] == 0
+    assert "old copy" not in site.run("files", "check", "--repair", site.backups)[2]
+    plan = site.do("restore", site.backups, "--dry-run")["plan"]
+    assert [(each["kind"], each["uid"]) for each in plan["later_changes"]] == [("erasure", "ann")]
+    assert original["path"] in plan["warnings"][0]

@@ -61,6 +61,11 @@ def _list_warnings(lineage: Lineage, point: RestorePoint, later: LaterChanges) -
     warnings = [f"Not considered: {problem}" for problem in lineage.unreadable().values()]
     if point.positions != point.branch.end and not point.branch.is_retired:
         warnings.append(f"The cluster went on after this point. Its newest backup is {point.branch.newest.path}.")
+    warnings += [
+        f"The cluster was started from an old copy of its data. The list includes the other side's changes up to "
+        f"{each.newest.path}, as far as its backups have logs. Look for its other changes in your own records."
+        for each in later.other_sides
+    ]
     if unnamed_count := later.found.unnamed_erasures:
         warnings.append(
             f"The logs don't name the users of {format_count(unnamed_count, 'further erasure')}, which found "

@@ -66,9 +66,10 @@ async def check(
     """
     backups = None
     if repair is not None:
-        from wukong.cli.files.repair import read_backups
+        from wukong.cli.files.repair import read_backups, refuse_after_rollback
 
         backups = read_backups(repair)
+        await refuse_after_rollback(admin, repair)
     status = await require_files(admin)
     is_owned = status.owner_problem in OWNED
     if not is_owned and (delete_extra or repair):

@@ -12,6 +12,7 @@ from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup
 from wukong.backup.saved_files import SavedFile, find_copies, read_checksum
 from wukong.cli.common.api_clients import FailoverClient
+from wukong.cli.common.backup_session import begin_after, continues_branch, release
 from wukong.cli.files.transfers import NOT_FOUND, Transfers
 from wukong.cli.files.verification import Verification
 from wukong.client.admin import AdminClient, HttpResponse
@@ -33,6 +34,19 @@ def read_backups(directory: Path) -> list[Backup]:
     if not (backups := Lineage.around(directory)[0].newest_first()):
         raise WukongError(f"{directory} contains no backups. Name the directory that `wukong backup` writes to")
     return backups
+
+
+async def refuse_after_rollback(admin: FailoverClient, directory: Path) -> None:
+    """Raise WukongError if the backups have changes that the cluster has lost. They may have erased its files."""
+    for branch in Lineage.around(directory)[0].branches:
+        if not branch.is_retired and (backup := await begin_after(admin, branch)) is not None:
+            await release(admin, backup)
+            if not await continues_branch(backup, branch):
+                raise WukongError(
+                    f"nothing was changed: this cluster runs on an old copy of its data, and lacks changes that "
+                    f"{branch.newest.path} has. A repair could bring back files that those have erased. See "
+                    '"I have booted an old snapshot" in docs/restoring.md'
+                )
 
 
 class FileRepair:
