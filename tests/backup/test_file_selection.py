@@ -11,14 +11,15 @@ from msgspec.structs import replace
 from tests.backup.backup_files import CHUNK, applied, make
 from tests.support.files import stored_files
 from tests.support.memory_store import MemoryStore
-from wukong.backup import file_restoring, file_saving, saved_files
 from wukong.backup.branch import group_by_branch
-from wukong.backup.file_restoring import FileRestore
-from wukong.backup.file_saving import FileFaults, FileSaver, FileSource, save_stopped_files
-from wukong.backup.file_selection import plan_files, required_files, survey_chain, uploaded_ids
+from wukong.backup.files import restoring, saving
+from wukong.backup.files import saved as saved_files
+from wukong.backup.files.restoring import FileRestore
+from wukong.backup.files.saved import files_of_slot, read_file_list, verify_files
+from wukong.backup.files.saving import FileFaults, FileSaver, FileSource, save_stopped_files
+from wukong.backup.files.selection import plan_files, required_files, survey_chain, uploaded_ids
 from wukong.backup.framing import entry_pair
 from wukong.backup.manifest import Backup, FilesPart
-from wukong.backup.saved_files import files_of_slot, read_file_list, verify_files
 from wukong.channel.commands import FinishUpload, encode_command, encode_entry, encode_pack
 from wukong.channel.messages.files.rows import FileRow, FileState
 from wukong.channel.schema import row_keys
@@ -144,7 +145,7 @@ async def test_a_restore_writes_an_erased_file_but_does_not_need_it(disks: Disks
 
 
 async def test_a_restore_completes_its_own_directory_and_refuses_all_others(disks: Disks, monkeypatch) -> None:
-    monkeypatch.setattr(file_restoring, "_PAGE_COUNT", 1)
+    monkeypatch.setattr(restoring, "_PAGE_COUNT", 1)
     disks.back_up(directory=disks.store)
     directory = (await disks.restore()).directory
     next(directory.rglob(id_of(0))).write_bytes(b"short")
@@ -224,7 +225,7 @@ def test_copies_leave_room_for_two_full_backups(disks: Disks, monkeypatch) -> No
     saver = FileSaver(Backup(path, replace(manifest, base="1")), [full], wanted, lambda done, total: None)
     # Before and after each copy. Another writer fills the disk during the second one.
     free_bytes = iter([2 * GIB, *[2 * GIB + 5 * MIB] * 3, 2 * GIB])
-    monkeypatch.setattr(file_saving, "read_disk_usage", lambda path: DiskUsage(next(free_bytes), 9 * GIB))
+    monkeypatch.setattr(saving, "read_disk_usage", lambda path: DiskUsage(next(free_bytes), 9 * GIB))
     saver.copy_from(disks.store)
     assert (stored_files(path), list(wanted)) == ({data_of(1)}, [id_of(0), id_of(2)])
 

@@ -6,8 +6,8 @@ from typing import Any, get_args
 import pytest
 from msgspec import inspect
 
-from wukong.backup.change_list import Change, Details, Kind
-from wukong.backup.restrictions import HARMLESS_COMMANDS, Restrictions
+from wukong.backup.changes.change_list import Change, Details, Kind
+from wukong.backup.changes.restrictions import HARMLESS_COMMANDS, Restrictions
 from wukong.channel import commands as c
 from wukong.channel.schema.ids import ChannelId
 from wukong.cli.backup.plan_changes import changes_to_json, describe_changes

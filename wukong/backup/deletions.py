@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 import msgspec
 
 from wukong.backup.channel_backup import SavedMessage, newest_messages, temporary_store, with_stream
+from wukong.backup.files.saved import SavedFile
 from wukong.backup.lineage import History
 from wukong.backup.replay import SlotReplay
-from wukong.backup.saved_files import SavedFile
 from wukong.channel.commands import RestoreEvents
 from wukong.channel.messages.changes import last_change
 from wukong.channel.messages.deletion.retention import first_seq, may_have_trims_since, trims_of

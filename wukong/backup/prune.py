@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from wukong.backup.branch import Branch, group_by_branch
 from wukong.backup.damage import ReadProgress, ignore_progress
-from wukong.backup.file_selection import files_without_copy, survey_chain
+from wukong.backup.files.selection import files_without_copy, survey_chain
 from wukong.backup.lineage import History, Lineage, has_replaced
 from wukong.backup.manifest import UNFINISHED, Backup
 from wukong.limits import HOUR_MS

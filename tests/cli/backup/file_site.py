@@ -13,8 +13,8 @@ from tests.support.backups import write_logs
 from tests.support.stack import NODE_ID, Stack
 from wukong.api.files.ownership import Identity
 from wukong.api.http.connections import HTTP_CONNECTIONS, HttpConnections
+from wukong.backup.files.saved import FILE_LIST, verify_files
 from wukong.backup.manifest import Backup, list_backups, verify
-from wukong.backup.saved_files import FILE_LIST, verify_files
 from wukong.channel.cluster.last_backup import last_backup_ms
 from wukong.channel.commands import (
     BeginUpload,

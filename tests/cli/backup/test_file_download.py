@@ -11,8 +11,8 @@ import pytest
 from tests.cli.backup.file_site import Site, copy_of, faults, replace_copy
 from tests.cli.backup.test_download import CHAT
 from tests.support.files import stored_files
+from wukong.backup.files.saved import FILE_LIST, read_file_list
 from wukong.backup.manifest import list_backups
-from wukong.backup.saved_files import FILE_LIST, read_file_list
 from wukong.channel.commands import (
     DeleteFile,
     EraseFiles,

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from tests.cli.backup.file_site import Site, copy_of
 from tests.support.files import stored_files
-from wukong.backup import file_saving
-from wukong.backup.file_saving import CopyWriter
+from wukong.backup.files import saving
+from wukong.backup.files.saved import FILE_LIST
+from wukong.backup.files.saving import CopyWriter
 from wukong.backup.manifest import MANIFEST, FilesPart, list_backups, write_manifest
-from wukong.backup.saved_files import FILE_LIST
 from wukong.cli.backup import job
 from wukong.limits import GIB, MIB
 from wukong.store.disk_usage import DiskUsage
@@ -43,7 +43,7 @@ async def test_files_leave_room_for_messages_and_follow_once_there_is_more(site:
     def read_usage(path: Path) -> DiskUsage:
         return DiskUsage(disk_bytes - sum(map(len, stored_files(site.directory))), GIB)
 
-    monkeypatch.setattr(file_saving, "read_disk_usage", read_usage)
+    monkeypatch.setattr(saving, "read_disk_usage", read_usage)
     monkeypatch.setattr("wukong.cli.files.transfers.PARALLEL_COUNT", 1)
     for data in (*large, b"small"):
         await site.upload(data)

@@ -4,9 +4,9 @@ import pytest
 
 from tests.cli.backup.file_site import Site, copy_of, replace_copy
 from tests.support.files import stored_files
+from wukong.backup.files.saved import FILE_LIST
 from wukong.backup.lineage import Lineage
 from wukong.backup.prune import plan_pruning
-from wukong.backup.saved_files import FILE_LIST
 from wukong.channel.commands import DeleteFile
 from wukong.cli.files import transfers
 from wukong.cli.files.repair import FileRepair, read_backups

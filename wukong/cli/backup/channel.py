@@ -15,9 +15,9 @@ from wukong.api.admin.restoring import RestoreBody, RestoredShape
 from wukong.api.data.channel_names import parse_operator_channel
 from wukong.backup.channel_backup import message_batches, newest_messages, open_channel, with_stream
 from wukong.backup.deletions import Selection
+from wukong.backup.files.saved import files_of_slot
 from wukong.backup.lineage import History, Lineage
 from wukong.backup.manifest import Backup
-from wukong.backup.saved_files import files_of_slot
 from wukong.backup.times import format_time
 from wukong.channel.messages.deletion.retention import first_seq
 from wukong.channel.messages.messages import is_erased, last_seq

@@ -15,10 +15,10 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from wukong.backup import file_selection
-from wukong.backup.file_saving import CopyWriter, FileFaults, FileSaver
+from wukong.backup.files import selection
+from wukong.backup.files.saved import FileProgress, SavedFile
+from wukong.backup.files.saving import CopyWriter, FileFaults, FileSaver
 from wukong.backup.manifest import Backup, FilesPart, Manifest, backup_chain
-from wukong.backup.saved_files import FileProgress, SavedFile
 from wukong.channel.schema.formats import FILES_FORMAT
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.files.server import Total
@@ -64,14 +64,14 @@ class FileDownload:
             return None
         status = await self._read_status()
         self.store_bytes = sum(total.bytes for total in status.totals.values())
-        store = file_selection.last_store_kind(earlier) if status.store == "off" else status.store
-        part = file_selection.plan_files(store, self._options.are_wanted, earlier)
+        store = selection.last_store_kind(earlier) if status.store == "off" else status.store
+        part = selection.plan_files(store, self._options.are_wanted, earlier)
         if part.is_left_out:
             return part if store else None
         if manifest.base:
             wanted = await self._find_lacking(folder, manifest)
         else:
-            wanted = await asyncio.to_thread(file_selection.required_files, folder, manifest.slots)
+            wanted = await asyncio.to_thread(selection.required_files, folder, manifest.slots)
         if not wanted and not store:
             return None
         saver = FileSaver(Backup(folder, manifest), earlier, wanted, self._progress)
@@ -96,8 +96,8 @@ class FileDownload:
     async def _find_lacking(self, folder: Path, manifest: Manifest) -> dict[str, SavedFile]:
         """Return the files that an incremental backup needs, and of which its chain has no intact copy."""
         chain = await asyncio.to_thread(backup_chain, Backup(folder, manifest))
-        named, checksums = await asyncio.to_thread(file_selection.survey_chain, chain[:-1])
-        await asyncio.to_thread(named.update, file_selection.uploaded_ids(folder, manifest))
+        named, checksums = await asyncio.to_thread(selection.survey_chain, chain[:-1])
+        await asyncio.to_thread(named.update, selection.uploaded_ids(folder, manifest))
         try:
             # A file that was erased before the chain's full backup is needed at none of its times.
             return {

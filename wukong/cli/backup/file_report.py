@@ -5,9 +5,9 @@ from typing import Final
 
 from rich.filesize import decimal
 
-from wukong.backup.file_saving import FileFaults
+from wukong.backup.files.saved import read_file_list
+from wukong.backup.files.saving import FileFaults
 from wukong.backup.manifest import Backup
-from wukong.backup.saved_files import read_file_list
 from wukong.cli.backup.shared import name_files
 from wukong.cli.common.output import EXIT_REFUSED, format_count, warn
 

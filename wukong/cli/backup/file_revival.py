@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from wukong.api.admin.restoring import FILES_PER_REQUEST, MessageFile, MissingFilesBody, MissingFilesShape
-from wukong.backup.saved_files import SavedFile
+from wukong.backup.files.saved import SavedFile
 from wukong.channel.messages.files.ids import lowest_id_of_slot, slot_of_file
 from wukong.channel.schema.ids import ChannelId
 from wukong.cli.backup.restore_client import RestoreClient

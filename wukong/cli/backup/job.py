@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Final
 
 from wukong.api.monitoring.status import ClusterStatus
+from wukong.backup.files.saved import verify_files
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup, verify
 from wukong.backup.prune import delete_backups, plan_pruning
-from wukong.backup.saved_files import verify_files
 from wukong.channel.schema.formats import BACKUP_COPY_FORMAT
 from wukong.cli.backup import restic
 from wukong.cli.backup.file_download import FileOptions

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from wukong.backup.file_restoring import FileRestore
+from wukong.backup.files.restoring import FileRestore
+from wukong.backup.files.saved import FileProgress, files_of_slot
 from wukong.backup.lineage import Lineage
 from wukong.backup.restore_point import RestorePoint
-from wukong.backup.saved_files import FileProgress, files_of_slot
 from wukong.channel.state import State
 from wukong.cli.backup.shared import name_files
 from wukong.cli.common.output import format_count

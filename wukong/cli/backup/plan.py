@@ -4,7 +4,7 @@ import sys
 import time
 from typing import Final
 
-from wukong.backup.later_changes import LaterChanges
+from wukong.backup.changes.later_changes import LaterChanges
 from wukong.backup.lineage import Lineage
 from wukong.backup.restore_point import RestorePoint
 from wukong.backup.times import format_time

@@ -2,8 +2,8 @@
 
 from typing import Any, Final
 
-from wukong.backup.change_list import Change, Details, Kind
-from wukong.backup.restrictions import Restrictions
+from wukong.backup.changes.change_list import Change, Details, Kind
+from wukong.backup.changes.restrictions import Restrictions
 from wukong.backup.times import format_time
 from wukong.cli.common.options import channel_name
 from wukong.constants import PERSON

@@ -15,8 +15,8 @@ from wukong.cli.common.output import format_count
 from wukong.cli.common.progress import ProgressCallback, progress
 
 if TYPE_CHECKING:
+    from wukong.backup.files.saved import SavedFile
     from wukong.backup.manifest import Backup
-    from wukong.backup.saved_files import SavedFile
 
 _EXAMPLES_COUNT: Final = 5
 _SWITCH_VALUES: Final[dict[str, bool | None]] = {

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from rich.filesize import decimal
 
-from wukong.backup.file_saving import FileSource
+from wukong.backup.files.saving import FileSource
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup
 from wukong.backup.times import format_time

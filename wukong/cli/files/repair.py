@@ -8,9 +8,9 @@ from typing import Final
 
 import aiohttp
 
+from wukong.backup.files.saved import SavedFile, find_copies, read_checksum
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup
-from wukong.backup.saved_files import SavedFile, find_copies, read_checksum
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.backup_session import begin_after, continues_branch, release
 from wukong.cli.files.transfers import NOT_FOUND, Transfers

@@ -7,7 +7,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from wukong.backup.saved_files import SavedFile
+from wukong.backup.files.saved import SavedFile
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.client.admin import AdminClient, HttpResponse
 from wukong.client.errors import ApiError, ApiUnavailable

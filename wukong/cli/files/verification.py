@@ -7,8 +7,8 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from wukong.backup.files.saved import SavedFile, find_copies
 from wukong.backup.manifest import Backup
-from wukong.backup.saved_files import SavedFile, find_copies
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.files.transfers import NOT_FOUND, Transfers, find_unneeded, read_chunks
 from wukong.client.admin import AdminClient

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Final
 
 from wukong.backup.branch import Branch
+from wukong.backup.files.saved import FileProgress, SavedFile, find_copies
 from wukong.backup.manifest import Backup
-from wukong.backup.saved_files import FileProgress, SavedFile, find_copies
 from wukong.errors import DataError
 from wukong.files.directory import INCOMING_FOLDER, DirectoryStore
 from wukong.files.owner import Owner, read_owner, write_owner

@@ -5,7 +5,7 @@ Commands are only read, not applied. So a change is also found if the cluster ha
 
 from typing import Final
 
-from wukong.backup.change_list import Change, ChangeList, Details, Kind
+from wukong.backup.changes.change_list import Change, ChangeList, Details, Kind
 from wukong.channel import commands
 from wukong.channel.commands import OP_ADD, OP_CLEAR, OP_REMOVE, OP_SET
 from wukong.channel.messages.deletion.erasure_records import erasure_digest

@@ -4,11 +4,11 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from wukong.backup.branch import Branch, Positions
+from wukong.backup.changes.restrictions import Restrictions
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup
 from wukong.backup.replay import read_entries
 from wukong.backup.restore_point import RestorePoint
-from wukong.backup.restrictions import Restrictions
 from wukong.errors import DataError
 
 

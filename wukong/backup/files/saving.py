@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from wukong.backup.file_selection import last_store_kind, plan_files, required_files
+from wukong.backup.files.saved import FILE_LIST, FILES_FOLDER, FileProgress, SavedFile, find_copies, read_checksum
+from wukong.backup.files.selection import last_store_kind, plan_files, required_files
 from wukong.backup.manifest import Backup, FilesPart
-from wukong.backup.saved_files import FILE_LIST, FILES_FOLDER, FileProgress, SavedFile, find_copies, read_checksum
 from wukong.files.store import CHUNK_BYTES, object_name
 from wukong.limits import MIB
 from wukong.store.disk_usage import read_disk_usage

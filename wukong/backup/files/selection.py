@@ -7,9 +7,9 @@ from pathlib import Path
 
 import msgspec
 
+from wukong.backup.files.saved import FILE_LIST, SavedFile, read_checksum, read_file_list
 from wukong.backup.manifest import Backup, FilesPart, Manifest, SlotPart, StoreKind, read_part
 from wukong.backup.replay import read_entries
-from wukong.backup.saved_files import FILE_LIST, SavedFile, read_checksum, read_file_list
 from wukong.channel.commands import FinishUpload, Guarded
 from wukong.channel.messages.files.rows import FileRow
 from wukong.channel.schema import row_keys

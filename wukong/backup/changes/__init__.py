@@ -1,0 +1,1 @@
+"""The changes after a restore point, which the plan of a restore lists."""
