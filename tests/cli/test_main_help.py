@@ -12,7 +12,7 @@ import pytest
 from typer.main import get_command
 
 from tests.cli.conftest import RunWukong
-from tests.released.write import DATA
+from tests.released.write import DATA, FILES
 from tests.support.fake_server import FOREIGN_BODIES, FakeServer, in_thread
 from tests.support.files import file_settings
 from tests.support.server import ServerProcess
@@ -179,6 +179,7 @@ def test_examples_work_with_a_server(
     shutil.copy(new_server.directory / "wk.yaml", "wk.yaml")
     shutil.copy(new_server.log_path, "server.log")
     shutil.copytree(DATA[max(DATA)], "stopped")
+    shutil.copytree(FILES[max(DATA)], "stopped-files")
     Path("menu.png").write_bytes(b"a picture")
     by_name = {verb.name: verb for verb in ALL_COMMANDS}
     failures: dict[str, str] = {}
@@ -190,7 +191,7 @@ def test_examples_work_with_a_server(
                 r"http://node1:5001,http://node2:5001|http://(127\.0\.0\.1|node1):5001", new_server.http_url, example
             )
             # That directory is of another installation.
-            line = line.replace("/backups --data /data", "of-stopped --data stopped")
+            line = line.replace("/backups --data /data", "of-stopped --data stopped --files-dir stopped-files")
             result = wukong(*split_arguments(line.replace("/backups", str(tmp_path / "backups"))), text="a line\n")
             if result.exit_code != 0:
                 failures[example] = result.output
