@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.scenarios.conftest import Clients, open_clients
+from tests.support.files import file_settings, upload
 from tests.support.hook_endpoint import (
     HookEndpoint,
     HookRequest,
@@ -242,3 +243,15 @@ async def test_all_messages_arrive_once_and_in_order_however_the_hook_fails(
             uid, n, *_ = payload_of(message).decode().split()
             stored[uid].append(int(n))
         assert stored == {uid: list(range(count // PEOPLE)) for uid in people}
+
+
+async def test_a_hook_is_told_the_file_in_a_text_that_a_worker_has_received(
+    own_server: Servers, back_end: HookEndpoint
+) -> None:
+    server = await started(own_server, {"url": back_end.url}, workers=1, files=file_settings())
+    async with open_api(server.http_url) as api, open_clients(server) as clients:
+        await api.create(room := unique("g"), ["ann"])
+        url = await upload(api, "ann", room, b"picture")
+        await (await clients.connect("ann")).send(room, f"look: {url}".encode())
+    (request,) = back_end.requests
+    assert request.body["files"] == [{"id": url.split("/")[4], "size": 7, "type": "image/png"}]
