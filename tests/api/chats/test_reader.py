@@ -71,13 +71,13 @@ OTHER_READERS = {
     "v2_console/stored_data.py": "for operators",
     "plugins/calls.py": "operators install plugins",
     "users/report_lists.py": "for operators",
-    "user_calls/mutes.py": "checks the membership of others, and returns no message",
+    "user_calls/people/mutes.py": "checks the membership of others, and returns no message",
     "users/reports.py": "reports and erasures return no message to a user",
     "users/conversation_list.py": "reads only what the user's list has",
     "users/conversation_sync.py": "reads only what the user's list has",
-    "user_calls/conversations.py": "reads only what the user's list has",
-    "user_calls/list_pass.py": "reads only what the user's list has",
-    "user_calls/entries.py": "reads only what the user's list has",
+    "user_calls/lists/conversations.py": "reads only what the user's list has",
+    "user_calls/lists/list_pass.py": "reads only what the user's list has",
+    "user_calls/lists/entries.py": "reads only what the user's list has",
 }
 
 

@@ -9,7 +9,7 @@ from tests.api.calls import GROUP, OK, Api, create_group, send
 from tests.api.user_calls.users import User
 from tests.support.stack import Stack
 from wukong.api.data.app_commands import AppCommands
-from wukong.api.user_calls import blocks
+from wukong.api.user_calls.people import blocks
 from wukong.channel.commands import SendMessage
 from wukong.channel.permissions import IN_DENYLIST, SUCCESS
 from wukong.channel.schema import row_keys

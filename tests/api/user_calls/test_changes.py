@@ -4,7 +4,7 @@ import pytest
 
 from tests.api.calls import GROUP, Api, create_group, seqs
 from tests.api.user_calls.users import User, send_many
-from wukong.api.user_calls import changes
+from wukong.api.user_calls.messages import changes
 from wukong.channel.commands import RaiseContentEpoch
 from wukong.channel.schema.effects import ExtraChanged
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.api.calls import GROUP, Api
 from tests.api.user_calls.users import User, code_of
-from wukong.api.user_calls import mutes
+from wukong.api.user_calls.people import mutes
 from wukong.constants import ALL_GRANTS
 
 

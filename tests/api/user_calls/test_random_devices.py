@@ -10,7 +10,8 @@ from tests.api.calls import Api
 from tests.support.chat_life import GROUPS, ChatLife
 from tests.support.devices import Chat
 from tests.support.stack import Stack
-from wukong.api.user_calls import changes, chat_list
+from wukong.api.user_calls.lists import chat_list
+from wukong.api.user_calls.messages import changes
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.node import chat_lists

@@ -8,7 +8,7 @@ import pytest
 from tests.api.calls import GROUP, OK, Api, create_group, send
 from tests.api.user_calls.users import User, send_many
 from tests.support.stack import Stack
-from wukong.api.user_calls import reports as report_call
+from wukong.api.user_calls.people import reports as report_call
 from wukong.channel.commands import RemoveMembers
 from wukong.channel.legacy import shared_limits
 from wukong.channel.schema.formats import BLOCKS_FORMAT

@@ -7,9 +7,9 @@ from typing import Annotated
 import msgspec
 
 from scripts.js_calls import declare_calls, find_history_calls
-from wukong.api.user_calls import entries
-from wukong.api.user_calls.chat_writes import SetChatFields
 from wukong.api.user_calls.fields import ChatFields, ReadFields, Switch
+from wukong.api.user_calls.lists import entries
+from wukong.api.user_calls.lists.chat_writes import SetChatFields
 from wukong.api.user_calls.table import CALLS, CallKind
 
 

@@ -4,7 +4,7 @@ from wukong.api.http.request import refuse_if
 from wukong.api.http.route import OK, Ok
 from wukong.api.user_calls.answers import shape_for_user
 from wukong.api.user_calls.context import Call
-from wukong.api.user_calls.message_writes import MessageFields, target_of
+from wukong.api.user_calls.messages.message_writes import MessageFields, target_of
 from wukong.channel.shapes import MessageShape
 from wukong.limits import MAX_STRING_BYTES
 

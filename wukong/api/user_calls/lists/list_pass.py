@@ -6,7 +6,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from wukong.api.user_calls.entries import PREFIX_BYTES, TAG_BYTES, Entries, TaggedRows
+from wukong.api.user_calls.lists.entries import PREFIX_BYTES, TAG_BYTES, Entries, TaggedRows
 from wukong.channel.schema.ids import ChannelId
 from wukong.constants import PERSON
 from wukong.node.chat_lists import Chat

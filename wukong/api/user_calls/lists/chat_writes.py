@@ -6,7 +6,7 @@ from wukong.api.http.route import OK, Ok
 from wukong.api.messages.changed_message import read_decimal
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ChatFields, Number, Switch
-from wukong.api.user_calls.read_counts import SMALL_CHAT_COUNT
+from wukong.api.user_calls.messages.read_counts import SMALL_CHAT_COUNT
 from wukong.channel.commands import MARK_UNREAD
 from wukong.channel.users.chat_switches import CHAT_SWITCHES, requested_switches, with_switches
 

@@ -10,7 +10,7 @@ from wukong.api.data.slots import check_format
 from wukong.api.http.route import OK, Ok
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.daily_limits import refuse_at_daily_limit
-from wukong.api.user_calls.message_writes import MessageFields, target_of
+from wukong.api.user_calls.messages.message_writes import MessageFields, target_of
 from wukong.api.users.reports import copy_content
 from wukong.channel.commands import CountReport, ReportMessage
 from wukong.channel.messages.views.access import Action

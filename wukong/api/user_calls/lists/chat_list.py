@@ -9,10 +9,10 @@ from wukong.api.chats.actor import refuse_if_banned
 from wukong.api.http.request import refuse_if
 from wukong.api.user_calls.answers import EPOCH, AnswerList, encode, page_limit_bytes
 from wukong.api.user_calls.context import Call
-from wukong.api.user_calls.entries import TAG_BYTES, Entries, Entry
 from wukong.api.user_calls.fields import ChatFields, Number, OptionalChatFields, PageBytes, Switch
-from wukong.api.user_calls.list_pass import LIST_LIMIT_COUNT, Listed, ListPass, Selection
-from wukong.api.user_calls.uploads import FilesShape, describe_files
+from wukong.api.user_calls.files.uploads import FilesShape, describe_files
+from wukong.api.user_calls.lists.entries import TAG_BYTES, Entries, Entry
+from wukong.api.user_calls.lists.list_pass import LIST_LIMIT_COUNT, Listed, ListPass, Selection
 from wukong.channel.schema.ids import ChannelId, shown_id, stored_channel
 from wukong.limits import KIB
 from wukong.util.work_queue import TimeSlice

@@ -18,10 +18,10 @@ from wukong.api.user_calls.answers import (
     with_text_ids,
 )
 from wukong.api.user_calls.context import Call
-from wukong.api.user_calls.cursors import Cursor, end_cursor, parse_cursor
 from wukong.api.user_calls.fields import PreviewFields, Switch
+from wukong.api.user_calls.messages.cursors import Cursor, end_cursor, parse_cursor
+from wukong.api.user_calls.messages.read_counts import read_count_steps
 from wukong.api.user_calls.previews import CUT, Previews
-from wukong.api.user_calls.read_counts import read_count_steps
 from wukong.channel.messages.changes import NUMBERS_PER_SCAN
 from wukong.channel.messages.reactions import last_dropped_reaction
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id

@@ -22,8 +22,8 @@ from wukong.api.user_calls.answers import (
     with_text_ids,
 )
 from wukong.api.user_calls.context import Call
-from wukong.api.user_calls.cursors import end_cursor
 from wukong.api.user_calls.fields import Number, PreviewFields, ReadFields, Switch
+from wukong.api.user_calls.messages.cursors import end_cursor
 from wukong.api.user_calls.previews import CUT, Previews
 from wukong.channel.messages.views.access import Action
 from wukong.channel.schema.effects import Message

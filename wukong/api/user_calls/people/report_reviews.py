@@ -14,7 +14,7 @@ from wukong.api.http.route import OK, Ok
 from wukong.api.user_calls.answers import MESSAGES_LIMIT_COUNT, AnswerList, page_limit_bytes, shape_for_user
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ChatFields, Number, PageBytes
-from wukong.api.user_calls.message_writes import MessageFields, target_of
+from wukong.api.user_calls.messages.message_writes import MessageFields, target_of
 from wukong.channel.commands import DismissReports
 from wukong.channel.permissions import is_moderator
 from wukong.channel.shapes import MessageShape

@@ -1,0 +1,1 @@
+"""The calls about a user's list of chats."""

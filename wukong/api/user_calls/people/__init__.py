@@ -1,0 +1,1 @@
+"""The calls about other users: members, presence, blocks and moderation."""
