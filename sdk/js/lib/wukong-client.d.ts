@@ -14,7 +14,7 @@ export { type ErrorCode, errorCode } from "./client/error-code.js";
 export { ActionFailed, BackendError, REASONS, Refused } from "./client/errors.js";
 export type { Events, State } from "./client/events.js";
 export type { Message } from "./client/message.js";
-export type { SendOptions, Sent } from "./client/outbox/sending.js";
+export type { FileOptions, SendOptions, Sent } from "./client/outbox/sending.js";
 export { decode, encode } from "./client/payload.js";
 export type { PickedFile } from "./client/picked-file.js";
 export type { UploadTarget } from "./client/platform/host.js";

@@ -5,6 +5,11 @@ export declare const REASONS: Record<number, string>;
 export declare class Refused extends Error {
     /** A key of REASONS; 0 if the client has given the message up, for example because it has stopped. */
     readonly code: number;
+    /** Of a file that is too large for the server: its size after any preparation, and the server's limit. */
+    readonly sizes?: {
+        readonly fileBytes: number;
+        readonly limitBytes: number;
+    } | undefined;
     constructor(code: number, text?: string);
 }
 /** A failed call or upload. Without a status or with 5xx, a change may still have been made. */

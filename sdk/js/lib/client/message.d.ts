@@ -12,6 +12,8 @@ export interface Message extends CheckedContent {
     readonly error: Error | undefined;
     /** From 0 to 1 while its file is being uploaded. */
     readonly progress: number | undefined;
+    /** Set while the upload of an earlier message of its chat holds it up. */
+    readonly waitsFor?: "upload" | undefined;
     /** Empty until the message is stored. */
     readonly messageId: string;
     /** Position in its channel; 0 until the message is stored. */

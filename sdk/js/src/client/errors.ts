@@ -22,6 +22,8 @@ export const REASONS: Record<number, string> = {
 export class Refused extends Error {
   /** A key of REASONS; 0 if the client has given the message up, for example because it has stopped. */
   readonly code: number;
+  /** Of a file that is too large for the server: its size after any preparation, and the server's limit. */
+  declare readonly sizes?: { readonly fileBytes: number; readonly limitBytes: number } | undefined;
 
   constructor(code: number, text?: string) {
     super(text || REASONS[code] || `reason ${code}`);

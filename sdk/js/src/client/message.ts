@@ -13,6 +13,8 @@ export interface Message extends CheckedContent {
   readonly error: Error | undefined;
   /** From 0 to 1 while its file is being uploaded. */
   readonly progress: number | undefined;
+  /** Set while the upload of an earlier message of its chat holds it up. */
+  readonly waitsFor?: "upload" | undefined;
   /** Empty until the message is stored. */
   readonly messageId: string;
   /** Position in its channel; 0 until the message is stored. */
@@ -60,6 +62,8 @@ export interface Message extends CheckedContent {
   readonly streamed?: string | undefined;
   /** @internal The local address of a file that is being uploaded. */
   readonly localUrl?: string | undefined;
+  /** @internal A local URL of what the bubble of an own picture or video shows. It also lasts for a while after sending. */
+  readonly localCover?: string | undefined;
   /** @internal The content epoch of the answer that had the message. */
   readonly epoch?: string | undefined;
   /** @internal Another tab sends it. */

@@ -66,7 +66,8 @@ export class ServerFiles {
       return withCode(new TypeError(text), "not_granted");
     }
     if (settings && sizeBytes > settings.max_bytes) {
-      return giveUp("too_large", `a file can have up to ${settings.max_bytes} bytes`);
+      const sizes = { fileBytes: sizeBytes, limitBytes: settings.max_bytes };
+      return Object.assign(giveUp("too_large", `a file can have up to ${settings.max_bytes} bytes`), { sizes });
     }
     return undefined;
   }

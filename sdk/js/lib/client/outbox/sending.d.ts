@@ -11,3 +11,12 @@ export interface SendOptions {
     /** Send a command, which is for the app and not shown. */
     syncOnce?: boolean | undefined;
 }
+export interface FileOptions {
+    /**
+     * Removes the position from a photo or video, and adds a cover. "small" also shrinks a photo. It needs a File in a
+     * browser. Default: the bytes stay as they are
+     */
+    media?: "small" | "full" | undefined;
+    /** The length of a recording or video, in seconds. */
+    second?: number | undefined;
+}

@@ -175,6 +175,9 @@ export class ActionRegistry {
 
   #advanceQueue(queue: Queue): void {
     this.#advance(queue);
+    for (const item of queue.markWaiting()) {
+      this.show(item);
+    }
     if (queue.items.length === 0 && !queue.pause.isRunning && this.#queues.get(queue.key) === queue) {
       this.#queues.delete(queue.key);
     }
@@ -369,9 +372,9 @@ export function settle(item: Item, { sent, error }: Outcome): void {
 }
 
 export function fromFailure(failure: Failure): Error {
-  const { code, status, text } = failure;
+  const { code, status, text, sizes } = failure;
   const error = typeof code === "number" ? new Refused(code, text) : new BackendError(text, status, code);
-  return withCode(error, failure.errorCode ?? errorCode(error));
+  return withCode(Object.assign(error, sizes && { sizes }), failure.errorCode ?? errorCode(error));
 }
 
 function toFailure(error: Error): Failure {
@@ -379,7 +382,7 @@ function toFailure(error: Error): Failure {
   if (error instanceof BackendError) {
     return { code: error.code, status: error.status, ...common };
   }
-  return { code: error instanceof Refused ? error.code : 0, ...common };
+  return error instanceof Refused ? { code: error.code, sizes: error.sizes, ...common } : { code: 0, ...common };
 }
 
 function isNextEdit(first: Action, next: Action): boolean {

@@ -1,5 +1,6 @@
 /** What a user does, as JSON that the outbox stores and that tabs exchange. */
 import type { ChatSwitches } from "../answers.js";
+import type { Refused } from "../errors.js";
 import type { PickedFile } from "../picked-file.js";
 
 export const CHANGE_NAMES = ["read", "unread", "set_chat", "edit", "recall", "react", "pin", "unpin"] as const;
@@ -56,6 +57,7 @@ export interface Failure {
   status?: number | undefined;
   /** The result of `errorCode`. Version 0.6 stored none. */
   errorCode?: string | undefined;
+  sizes?: Refused["sizes"];
   text: string;
 }
 

@@ -65,6 +65,7 @@ export class Item {
   hasUnsavedFile = false;
   localUrl: string | undefined;
   progress: number | undefined;
+  waitsFor: Message["waitsFor"];
   serverUpload: ServerUpload | undefined;
   #state: ItemState = { name: "waiting" };
   #hasWaited: boolean;
@@ -268,7 +269,7 @@ export class Item {
 
   /** sent: the server has stored the message. */
   toMessage(this: MessageItem, { uid, now }: Connection, sent?: Sent): Message {
-    const { action, error, progress, isOfOtherTab } = this;
+    const { action, error, progress, waitsFor, isOfOtherTab } = this;
     const { clientMsgNo, channelId, channelType } = action;
     const content = decode(action.payload);
     // The server answers 404 until it has the message, and a page would not load the picture again.
@@ -280,6 +281,7 @@ export class Item {
       timestamp: now - Math.round((Date.now() - action.createdAtMs) / 1000),
       error,
       progress,
+      ...(waitsFor && { waitsFor }),
       localUrl,
       seen: { seq: action.seenSeq, timestamp: action.seen?.timestamp },
     } as const;

@@ -28,6 +28,7 @@ export class Queue {
   #passedCount = 0;
   /** Messages that wait for the seq of the one that they quote. */
   #replies = new Set<MessageItem>();
+  #mayHaveUploads = false;
   /** The last messages of this queue that the server has stored without another between them. */
   #ownSeqs = { after: 0, last: 0 };
 
@@ -82,6 +83,7 @@ export class Queue {
     const index = findLastIndex(this.#items, isEarlier) + 1;
     this.#items.splice(index, 0, item);
     this.#passedCount = Math.min(this.#passedCount, index);
+    this.#mayHaveUploads ||= item.needsUpload;
     if (item.isChange()) {
       this.#changes.splice(findLastIndex(this.#changes, isEarlier) + 1, 0, item);
     } else if (item.isMessage()) {
@@ -114,6 +116,23 @@ export class Queue {
   /** The connection has closed, so no message is on it. */
   rewind(): void {
     this.#passedCount = 0;
+  }
+
+  /** Updates `waitsFor` of the messages, and returns those for which it has changed. */
+  markWaiting(): Item[] {
+    const changed: Item[] = [];
+    let hasUpload = false;
+    for (const item of this.#mayHaveUploads ? this.#items : []) {
+      const isUnsent = item.isMessage() && !item.error && !item.found && !item.isTransmitted;
+      const waitsFor = hasUpload && isUnsent ? "upload" : undefined;
+      if (item.waitsFor !== waitsFor) {
+        item.waitsFor = waitsFor;
+        changed.push(item);
+      }
+      hasUpload ||= isUnsent && item.needsUpload;
+    }
+    this.#mayHaveUploads = hasUpload;
+    return changed;
   }
 
   /** Yields the items whose turn it is. A message that the caller transmits at once no longer holds up the next. */

@@ -15,8 +15,18 @@ export interface SendOptions {
   syncOnce?: boolean | undefined;
 }
 
+export interface FileOptions {
+  /**
+   * Removes the position from a photo or video, and adds a cover. "small" also shrinks a photo. It needs a File in a
+   * browser. Default: the bytes stay as they are
+   */
+  media?: "small" | "full" | undefined;
+  /** The length of a recording or video, in seconds. */
+  second?: number | undefined;
+}
+
 /** @internal What a message waits for. */
-export interface Prerequisites {
+export interface Prerequisites extends Pick<FileOptions, "media"> {
   /** It is uploaded first, and its address added to the content. */
   file?: File | PickedFile | undefined;
   /** The `clientMsgNo` of the quoted message if that has no seq yet. */
