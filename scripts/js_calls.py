@@ -17,8 +17,9 @@ _OLDEST_FIELDS = {
     "HistoryAnswer": "messages more",
     "ChangesAnswer": "updates next_update_cursor more reset_required",
     "PinsAnswer": "messages",
+    "FilesShape": "url max_bytes can_upload",
 }
-"""The fields that the client also has with a back end of version 0.4. All others, also new ones, are optional."""
+"""The fields that the client also has with the oldest server or back end. All others, also new ones, are optional."""
 
 
 def declare_calls(calls: Mapping[str, CallKind]) -> str:

@@ -7,6 +7,7 @@ import msgspec
 from tests.channel.model import Model
 from tests.channel.model_files import STATES, ids_in
 from tests.channel.steps import UIDS
+from wukong.channel.cluster.file_access import file_secret
 from wukong.channel.cluster.file_store import file_store_claim
 from wukong.channel.commands import EraseFiles
 from wukong.channel.messages.deletion.files import erasable_files
@@ -57,6 +58,7 @@ def check_files(state: State, model: Model) -> None:
         _check_quota(state, model, uid)
     barred = state.scan(row_keys.FILE_BARRED, row_keys.prefix_end(row_keys.FILE_BARRED))
     assert {key.removeprefix(row_keys.FILE_BARRED).decode() for key, _ in barred} == model.barred_files
+    assert file_secret(state) == model.file_secret
     assert file_store_claim(state) == model.file_store_claim
 
 

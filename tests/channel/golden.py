@@ -15,17 +15,14 @@ from wukong.channel import commands
 from wukong.channel.commands import (
     Command,
     Pack,
-    PutCopy,
     decode_entry,
     encode_command,
     encode_entry,
     encode_pack,
 )
-from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import ChatChanged, ContentErased
-from wukong.channel.schema.ids import ChannelId
-from wukong.channel.schema.rows import Settings, encode
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
 
@@ -77,27 +74,14 @@ CHAPTERS = (
     "golden_v12_files.json",
     "golden_v12_webhooks.json",
     "golden_v13_files.json",
+    "golden_v13_access.json",
 )
 
 
-def _settings(version: int, log_format: int) -> PutCopy:
-    return PutCopy(COPY_SETTINGS, (1 << 59) + version, [], encode(Settings(format=log_format)))
-
-
-def _album(first_number: int) -> list[Command]:
-    """Two files, of which one has a checksum, in a message that names the first one 64 times."""
-    one, two = (f"wkfile0003{number:032x}" for number in (first_number, first_number + 1))
-    chat = ChannelId(2, "albums")
-    return [
-        *(commands.ReserveFile(each, chat, "ann", 7, "image/png") for each in (one, two)),
-        *(commands.BeginUpload(each) for each in (one, two)),
-        commands.FinishUpload(one, bytes(range(32))),
-        commands.FinishUpload(two),
-        commands.SendMessage(chat, False, "ann", " ".join([one] * 64 + [two]).encode(), trusted=True),
-    ]
-
-
-NEW: list[list[Command]] = [_album(1300), [_settings(26, 13), *_album(1302)]]
+NEW: list[list[Command]] = [
+    [commands.SetFileAccess(b"a" * 32), commands.SetFileAccess(b"")],
+    [commands.SetFileAccess(bytes(range(32))), commands.SetFileAccess(b"b" * 32)],
+]
 
 
 def path(chapter: str) -> Path:

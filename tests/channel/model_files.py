@@ -132,6 +132,10 @@ class Files(ModelState):
             self._move(file, "live" if is_named else "released")
         return Reply()
 
+    def _on_SetFileAccess(self, command: commands.SetFileAccess) -> Reply:
+        self.file_secret = (self.file_secret or command.secret) if command.secret else None
+        return Reply()
+
     def _on_ClaimFileStore(self, command: commands.ClaimFileStore) -> Reply:
         if self.file_store_claim is None or command.is_complete:
             self.file_store_claim = command.node, command.is_complete

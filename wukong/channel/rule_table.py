@@ -8,7 +8,7 @@ from typing import Final
 # Importing a module declares its rules.
 # ruff: noqa: F401
 from wukong.channel import access_lists, copies, list_slices
-from wukong.channel.cluster import file_store, installation, last_backup, nodes
+from wukong.channel.cluster import file_access, file_store, installation, last_backup, nodes
 from wukong.channel.commands import Command, Guarded
 from wukong.channel.guards import records
 from wukong.channel.guards.subjects import Subject

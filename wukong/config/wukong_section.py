@@ -49,6 +49,10 @@ class FilesConfig:
     """Directory of the files, outside `dataDir`. By default, `files` in `rootDir`. With another data directory, also by
     `--data`, its path followed by `-files`."""
     s3: BucketConfig = declare_section("s3", BucketConfig)
+    access: str = declare_key("access", values.choice("link", "members"), "link")
+    """[Who can download](files.md#who-can-download) a file. `link`: anybody with its URL. `members`: only users who may
+    read its message. One node with `members` makes the whole cluster's files private, and only `wukong files access
+    link` opens them again."""
     max_bytes: int = declare_key("maxBytes", values.size(KIB, limits.MAX_FILE_BYTES), 25 * MIB)
     """Size of the largest file. Raise your proxy's limit with it."""
     daily_bytes: int = declare_key("dailyBytes", values.size(limits.MIN_COUNTED_UPLOAD_BYTES, 1024 * GIB), GIB)

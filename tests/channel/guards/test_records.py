@@ -39,6 +39,7 @@ def data_rows(slot):
 OPPOSITES = [
     (ADD, REMOVE),
     (ADD, RESET),
+    (commands.SetFileAccess(bytes(32)), commands.SetFileAccess(b"")),
     (ADD, RemoveAllMembers(TEAM)),
     (commands.ImportMembers(TEAM, ["bob"]), REMOVE),
     (commands.AddTemporaryMembers(ROOM, ["bob"]), RemoveMembers(ROOM, ["bob"])),

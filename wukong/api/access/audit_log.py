@@ -42,7 +42,7 @@ RECORDED_FIELDS: Final = (
     *("channel_id", "channel_type", "uid", "uids", "subscribers", "reset", "device_flag", "conn_id"),
     *("large", "ban", "disband", "send_ban", "allow_stranger"),
     *("node", "by", "node_id", "slot", "addr", "days", "count", "bytes", "ids", "event", "all", "seconds"),
-    *("plugin_no", "whole", "message_seq", "expected_version", "reactions", "dry_run", "force"),
+    *("plugin_no", "whole", "message_seq", "expected_version", "reactions", "dry_run", "force", "access"),
 )
 """Fields of request bodies that an entry contains."""
 _MERGE_WINDOW: Final = 50

@@ -1,4 +1,4 @@
-"""The routes with which operators see the state of the file store, adopt it, and delete a file."""
+"""The routes with which operators see the state of the file store, adopt it, delete a file, and open the files."""
 
 import asyncio
 from collections.abc import Iterator
@@ -7,6 +7,8 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from wukong.api.data.node_rpc import NodeRpc
+from wukong.api.files.access import UNPROTECTED, Mode
 from wukong.api.files.deletion import FileSweeper, totals_of_cluster
 from wukong.api.files.files import Files, no_such_file, parse_file_id
 from wukong.api.files.ownership import ProblemName
@@ -16,11 +18,14 @@ from wukong.api.http.body import Uint8
 from wukong.api.http.route import OK, Ok, Refusal, get, operator_post
 from wukong.channel.commands import DeleteFile
 from wukong.channel.messages.files.ids import slot_of_file
-from wukong.channel.schema.formats import FILES_FORMAT
-from wukong.errors import Unavailable
+from wukong.channel.schema.formats import FILES_FORMAT, PRIVATE_FILES_FORMAT
+from wukong.cluster.control_channel import Body
+from wukong.errors import RequestRefused, Unavailable
 from wukong.files.store import StoreError, Versions
 
 REFUSALS: Final = dict.fromkeys((403, 404, 409), Refusal)
+_REQUIRES_MEMBERS: Final = "requires private files"
+_CALL_TIMEOUT_S: Final = 3.0
 
 
 class TotalShape(msgspec.Struct):
@@ -51,6 +56,10 @@ class FileStatusShape(msgspec.Struct):
     epoch: Annotated[str, "The cluster's content epoch, which the store's owner must have"]
     totals: Annotated[dict[str, TotalShape], "The cluster's files by their state"]
     overdue_s: Annotated[int, "How long a deletion has been due"]
+    access: Annotated[Mode | msgspec.UnsetType, "Who can download a file now, on all nodes"] = msgspec.UNSET
+    access_warning: Annotated[
+        str | msgspec.UnsetType, "For people: why the files are not private, although this node's configuration says so"
+    ] = msgspec.UNSET
     probe: Annotated[
         ProbeShape | msgspec.UnsetType, "The node's last test of its store; absent unless the cluster may write there"
     ] = msgspec.UNSET
@@ -64,9 +73,21 @@ class AdoptBody(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     force: Annotated[bool, "true: also take a store that has no owner, or that a move has left"] = False
 
 
+class AccessBody(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    access: Annotated[Mode, "link: anybody with a file's URL can download it. members: only readers of its message"]
+
+
+class AccessAnswer(msgspec.Struct):
+    silent_nodes: Annotated[
+        list[int],
+        "Nodes that have not responded. If one's configuration has members, it closes the files again",
+    ]
+
+
 class FileAdmin:
-    def __init__(self, files: Files, sweeper: FileSweeper) -> None:
-        self._files, self._slots, self._sweeper = files, files.slots, sweeper
+    def __init__(self, files: Files, sweeper: FileSweeper, nodes: NodeRpc) -> None:
+        self._files, self._slots, self._sweeper, self._nodes = files, files.slots, sweeper, nodes
+        nodes.register(_REQUIRES_MEMBERS, self._answer_requirement)
 
     @get("/file/status", for_operators=True)
     async def status(self, query: FileStatusQuery) -> FileStatusShape:
@@ -86,6 +107,8 @@ class FileAdmin:
             epoch=str(slot_0.content_epoch),
             totals={name: TotalShape(*total) for name, total in totals_of_cluster(self._slots).items()},
             overdue_s=self._sweeper.overdue_s,
+            access=files.access.mode,
+            access_warning=UNPROTECTED if files.access.is_unprotected else "",
             probe=_describe_probe(files.health) if files.is_on and files.ownership.problem is None else msgspec.UNSET,
         )
 
@@ -107,6 +130,22 @@ class FileAdmin:
         with explaining():
             await self._files.ownership.adopt(is_forced=body.force)
         return OK
+
+    @operator_post("/file/access", example={"access": "link"}, other={409: Refusal}, coded_errors=(503,))
+    async def set_access(self, body: AccessBody) -> AccessAnswer:
+        """Make the cluster's files private, or open them. Opening is refused if a node's configuration has members."""
+        await self._slots.read_all_in_format(PRIVATE_FILES_FORMAT)
+        answers = (
+            await self._nodes.call_all(_REQUIRES_MEMBERS, {}, bool, _CALL_TIMEOUT_S) if body.access == "link" else {}
+        )
+        if closing := ", ".join(f"node {node}" for node in sorted(answers) if answers[node]):
+            text = f"the files stay private: remove wukong.files.access from the configuration, and restart {closing}"
+            raise RequestRefused(text, status=409)
+        await self._files.access.set_mode(body.access)
+        return AccessAnswer([node for node in sorted(answers) if answers[node] is None])
+
+    async def _answer_requirement(self, args: Body) -> bytes:
+        return msgspec.json.encode(self._files.access.is_required)
 
 
 def _describe_probe(health: StoreHealth) -> ProbeShape | msgspec.UnsetType:

@@ -50,6 +50,7 @@ class FileCopies:
                 if await self._files.store.size_of(file_id) not in (None, row.size_bytes):
                     text = "the file store has this file with another size"
                     raise RequestRefused(text, status=404, error_code="file_not_found")
+        await self._files.catch_up(file_id)
         return await send_file(self._files, request, file_id, lambda row: row.state in _EXPORTED_STATES)
 
     @operator_post("/file/restore", other=REFUSALS, streams_body=True, audit_batch="/file/restore")

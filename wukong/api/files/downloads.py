@@ -9,12 +9,14 @@ from typing import Final, cast
 from aiohttp import web
 from aiohttp.http import StreamWriter
 
+from wukong.api.files.access import MayRead
 from wukong.api.files.files import DOWNLOAD, Files, no_such_file
 from wukong.api.files.media import BYTES_TYPE, INLINE_TYPES, encode_name
 from wukong.api.files.permits import Busy
 from wukong.api.http.connections import HTTP_CONNECTIONS, pace_of
 from wukong.api.http.pace import FAST_BYTES_PER_S
 from wukong.channel.messages.files.rows import FileRow
+from wukong.errors import RequestRefused
 from wukong.files.store import CHUNK_BYTES, FileMissing, StoreError
 from wukong.limits import KIB, MIB
 
@@ -26,20 +28,20 @@ SAFE_HEADERS: Final = {
     "Cache-Control": "private, no-cache",
 }
 _PIECE_BYTES: Final = 8 * KIB
-"""What a download holds while it waits for its client. Fast clients get whole chunks, if there are few."""
+"""A download holds this much while it waits for its client. Fast clients get whole chunks, if there are few."""
 _PROVEN_BYTES: Final = MIB
 """Until a client has taken this much, buffers may hide that it is slow."""
 _FIRST_RANGE_BYTES: Final = 128 * KIB
 _SMALLEST_RANGE_BYTES: Final = 64 * KIB
 
-MayRead = Callable[[FileRow], bool]
-
 
 async def send_file(
     files: Files, request: web.Request, file_id: str, may_read: MayRead, name: str = ""
 ) -> web.StreamResponse:
-    """Answer a GET or HEAD with a file, or with a range of it. The query `download` makes a browser save it."""
-    store, row = files.store, await files.read_row(file_id)
+    """Answer a GET or HEAD with a file, or with a range of it. Catch up with the file first.
+
+    The query `download` makes a browser save it."""
+    store, row = files.store, files.local_row(file_id)
     if row is None or not may_read(row):
         raise no_such_file()
     headers = {**SAFE_HEADERS, "ETag": f'"{file_id}"', "Accept-Ranges": "bytes"}
@@ -100,7 +102,7 @@ class _Download:
     async def send(self) -> None:
         try:
             await self._send_in_turns()
-        except (ConnectionError, FileMissing, StoreError, Busy) as error:
+        except (ConnectionError, FileMissing, StoreError, Busy, RequestRefused) as error:
             if not self._response.prepared and not isinstance(error, ConnectionError):
                 raise
             if isinstance(error, StoreError):

@@ -9,6 +9,7 @@ from typing import Final
 from aiohttp import web
 
 from wukong.api.data.slots import Slots
+from wukong.api.files.access import FileAccess
 from wukong.api.files.ownership import Ownership
 from wukong.api.files.permits import PERMITS, Busy, Permits
 from wukong.api.files.store_health import StoreHealth
@@ -38,6 +39,7 @@ class Files:
         self.config = config or FilesConfig()
         self.url = f"{self.config.url.rstrip('/')}{PATH}/"
         """The beginning of every address."""
+        self.access = FileAccess(slots, is_required=self.config.access == "members")
         self._ownership = None if store is None else Ownership(slots, store)
         self._api_permits = Permits(self.config.transfers)
         self.health = StoreHealth(lambda: self.ownership)
@@ -55,12 +57,17 @@ class Files:
         """For a node that starts without the port of the files."""
         self._ownership = None
 
+    def require_on(self) -> None:
+        """Raise RequestRefused if files are off."""
+        if not self.is_on:
+            text = "this server stores no files; its operator has to set wukong.files.url"
+            raise RequestRefused(text, status=403, error_code="files_off")
+
     @property
     def ownership(self) -> Ownership:
         """Raises RequestRefused if files are off."""
-        if self._ownership is None:
-            text = "this server stores no files; its operator has to set wukong.files.url"
-            raise RequestRefused(text, status=403, error_code="files_off")
+        self.require_on()
+        assert self._ownership is not None
         return self._ownership
 
     @property
@@ -72,10 +79,14 @@ class Files:
         slot = slot_of_file(file_id)
         return read_file(self.slots.local_slot_state(slot), file_id) if slot < self.slots.slot_count else None
 
+    async def catch_up(self, file_id: str, *other_slots: int) -> None:
+        """Wait for every change of a file that any node has confirmed. Raises Unavailable."""
+        slots = {slot_of_file(file_id), *other_slots}
+        await self.slots.catch_up_slot(*(slot for slot in slots if slot < self.slots.slot_count))
+
     async def read_row(self, file_id: str) -> FileRow | None:
         """A file's row, with every change that any node has confirmed. Raises Unavailable."""
-        if (slot := slot_of_file(file_id)) < self.slots.slot_count:
-            await self.slots.catch_up_slot(slot)
+        await self.catch_up(file_id)
         return self.local_row(file_id)
 
     @asynccontextmanager

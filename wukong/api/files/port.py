@@ -19,7 +19,7 @@ from wukong.channel.messages.files.rows import FileState
 from wukong.errors import RequestRefused, Unavailable
 from wukong.util.work_queue import TaskAdmissionQueue
 
-# An address is all that a request needs, so any page may make it.
+# A URL is all that a request needs, so any page may make it.
 _CORS_HEADERS: Final = {
     "Access-Control-Allow-Origin": "*",
     "Access-Control-Expose-Headers": "*",
@@ -41,7 +41,11 @@ def build_files_app(files: Files) -> web.Application:
         if request.body_exists:
             raise RequestRefused("request a download without a body")
         file_id, name = request.match_info["id"], request.match_info.get("name", "")
-        return await send_file(files, request, file_id, lambda row: row.state is FileState.LIVE, name)
+        await files.catch_up(file_id, 0)
+        if (row := files.local_row(file_id)) is None or row.state is not FileState.LIVE:
+            raise no_such_file()
+        may_read = await files.access.check_download(file_id, request.query.get("key", ""))
+        return await send_file(files, request, file_id, may_read, name)
 
     upload_path, file_path = f"/{UPLOAD_FOLDER}/{{token:{TOKEN_PATTERN}}}", f"/{{id:{ID_PATTERN}}}"
     app = web.Application(middlewares=[_answer])

@@ -77,8 +77,9 @@ class FileRoutes:
     @get("/file/download", has_cors=False, **BYTES_ANSWER)
     async def download(self, query: FileQuery, request: web.Request) -> web.StreamResponse:
         """The bytes of a file, also before it is sent: so a pre-send hook can scan them."""
-        states = (FileState.UNSENT, FileState.LIVE)
-        return await send_file(self._files, request, parse_file_id(query.file), lambda row: row.state in states)
+        file_id, states = parse_file_id(query.file), (FileState.UNSENT, FileState.LIVE)
+        await self._files.catch_up(file_id)
+        return await send_file(self._files, request, file_id, lambda row: row.state in states)
 
     @get("/file/reported", for_operators=True, for_moderators=True, in_console=True, **BYTES_ANSWER)
     async def reported(self, query: ReportedFileQuery, request: web.Request) -> web.StreamResponse:
@@ -97,6 +98,7 @@ class FileRoutes:
             state = slots.local_slot_state(slot_of_file(file_id))
             return row.state in (FileState.LIVE, FileState.RELEASED) and is_reported(state, row.part, row.seq)
 
+        await self._files.catch_up(file_id)
         return await send_file(self._files, request, file_id, may_read)
 
 

@@ -240,6 +240,8 @@ class Restrictions:
                 self._switch(Change("slow_mode", "", channel), seconds > 0)
             case commands.PutRetention(channel):
                 self._switch(Change("retention_policy", "", channel))
+            case commands.SetFileAccess(secret):
+                self._switch(Change("private_files"), bool(secret))
             case commands.BindBot(uid):
                 self._switch(Change("bot", uid))
             case commands.PutPlugin(node, name):

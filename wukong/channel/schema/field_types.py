@@ -14,6 +14,7 @@ import msgspec
 from wukong.constants import LOCKED
 from wukong.limits import (
     DAY_MS,
+    FILE_SECRET_BYTES,
     MAX_EVENT_PAYLOAD_BYTES,
     MAX_FILE_BYTES,
     MAX_MEDIA_TYPE_BYTES,
@@ -62,6 +63,7 @@ FileId = Annotated[str, max_utf8_bytes(64)]
 # A slot's totals add up the sizes, and must fit into 64 bits.
 FileSize = Annotated[int, between(0, MAX_FILE_BYTES)]
 FileDigest = Annotated[bytes, "len({0}) in (0, 32)"]
+FileSecret = Annotated[bytes, f"len({{0}}) in (0, {FILE_SECRET_BYTES})"]
 MediaType = Annotated[str, max_utf8_bytes(MAX_MEDIA_TYPE_BYTES)]
 Reason = Annotated[str, max_length(MAX_REASON_CHARS)]
 EventData = Annotated[bytes, max_length(MAX_EVENT_PAYLOAD_BYTES)]

@@ -219,3 +219,5 @@ DISTINCT_FILES_FORMAT = 13
 """The limit of files in a message counts each file once, however often the payload names it."""
 PAST_INCARNATIONS_FORMAT = 13
 """A slot keeps the last counters of past incarnations, by which backups notice a start from an old copy of the data."""
+PRIVATE_FILES_FORMAT = 13
+"""Slot 0 says whether a download needs a key. Command 101."""

@@ -123,6 +123,7 @@ CONTENT_EPOCH = b"Z"
 RESTORED_MARK = b"Zr"  # a backup was restored, and the epoch has to rise
 INSTALLATION_ID = b"Ci"
 FILE_STORE_CLAIM = b"CFo"  # the node that may mark a store of files as the cluster's, and whether it has
+FILE_SECRET = b"CFs"  # the secret of the keys of private files
 LAST_BACKUP = b"Cb"  # time of the last complete backup
 LAST_BACKUP_COPY = b"Ck"  # time of the last backup that was copied to another machine
 LINEAGE = b"Cl"  # the cluster from which this one was restored; only a restore writes it, and only backups read it

@@ -9,6 +9,7 @@ from wukong.cli.common.command import FailoverClient, api_command
 from wukong.cli.common.options import Yes, path
 from wukong.cli.common.output import EXIT_REFUSED, Result, confirm, format_count, warn
 from wukong.cli.common.progress import progress
+from wukong.cli.files.access import access, describe_access
 from wukong.cli.files.check import check
 from wukong.cli.files.server import FILES_OFF, NOT_PROBED, OWNED, read_status, require_files
 from wukong.cli.files.uploaders import uploaders
@@ -49,7 +50,7 @@ async def status(admin: FailoverClient) -> Result:
     """Test the file store, and show its problem if it has one, and the number of files.
 
     The node writes, reads, lists and deletes a small probe, if its cluster owns the store. Exit status 1 if that
-    fails, or if the store takes no uploads.
+    fails, if the store takes no uploads, or if files that should be private are not.
 
     Example: wukong files status
     """
@@ -62,6 +63,10 @@ async def status(admin: FailoverClient) -> Result:
         if (total := found.totals.get(state)) and (total.files or (state == "live" and found.store != "off")):
             amount = f"{format_count(total.files, 'file')}, {format_bytes(total.bytes)}"
             lines.append(f"{state}: {amount} ({note})" if note else f"{state}: {amount}")
+    if found.access_warning:
+        lines.append(f"unprotected: {found.access_warning}")
+    elif found.store != "off":
+        lines.append(describe_access(found.access))
     if found.overdue_s:
         lines.append(f"overdue: a deletion has been due for {format_duration(found.overdue_s)}")
     if found.problem:
@@ -70,9 +75,10 @@ async def status(admin: FailoverClient) -> Result:
         lines.append("probe: written, read, listed and deleted" if found.probe else f"not checked: {NOT_PROBED}")
     if found.probe and found.probe.warning:
         lines.append(f"versions: {found.probe.warning}")
-    return Result(found, "\n".join(map(printable, lines)), EXIT_REFUSED if found.problem else 0)
+    return Result(found, "\n".join(map(printable, lines)), EXIT_REFUSED if found.problem or found.access_warning else 0)
 
 
+app.command()(access)
 app.command()(check)
 app.command()(uploaders)
 

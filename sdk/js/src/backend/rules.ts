@@ -12,10 +12,11 @@ const PARALLEL_ROWS_COUNT = 16;
 export interface Access {
   uid: string;
   /**
-   * `sync` comes as "conversations". `messages`, and each chat in a list, in commands and in hits, come as "history".
-   * Other calls that return a chat's messages, such as `pins`, and `upload` need both their own name and "history".
+   * `sync` comes as "conversations". `messages`, `file_urls`, and each chat in a list, in commands and in hits, come
+   * as "history". Other calls that return a chat's messages, such as `pins`, and `upload` need both their own name and
+   * "history".
    */
-  call: "session" | "logout" | Exclude<UserCallName, "sync" | "messages">;
+  call: "session" | "logout" | Exclude<UserCallName, "sync" | "messages" | "file_urls">;
   /** Absent for session, logout, conversations, commands, block, unblock, blocked, and a search in all chats. */
   channelId?: string;
   channelType?: number;

@@ -4,6 +4,7 @@ from typing import Annotated
 
 import msgspec
 
+from wukong.api.files.access import Mode
 from wukong.api.files.uploads import UploadTarget, check_new_file, reserve_file
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.daily_limits import refuse_at_daily_limit
@@ -26,6 +27,7 @@ class FilesShape(msgspec.Struct):
     url: Annotated[str, "The present beginning of the files' addresses, which a file's id follows"]
     max_bytes: Annotated[int, "The largest file"]
     can_upload: Annotated[bool, "Whether this user has the call `upload`"]
+    access: Annotated[Mode, "members: a download needs a key from the call `file_urls`"]
 
 
 def describe_files(call: Call) -> FilesShape | msgspec.UnsetType:
@@ -33,7 +35,7 @@ def describe_files(call: Call) -> FilesShape | msgspec.UnsetType:
     if not files.is_on:
         return msgspec.UNSET
     can_upload = "upload" in call.grants and call.slots.settings.format >= FILES_FORMAT
-    return FilesShape(files.url, files.config.max_bytes, can_upload)
+    return FilesShape(files.url, files.config.max_bytes, can_upload, files.access.mode)
 
 
 async def upload(call: Call, fields: UploadFields) -> UploadTarget:

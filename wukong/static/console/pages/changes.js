@@ -43,6 +43,7 @@ const CHANGE_NAMES = {
   "/purge": "Erased content purged from the files",
   "/file/delete": "File deleted",
   "/file/restore": "Files restored",
+  "/file/access": "Access to files changed",
   "/file/adopt": "Store of files adopted",
   "/file/check": "Store of files checked",
   "/user/forget": "User forgotten",

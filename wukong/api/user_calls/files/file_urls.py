@@ -1,0 +1,64 @@
+"""The call `file_urls`, which gives a reader the keys of a chat's files."""
+
+import re
+from typing import Annotated, Final
+from urllib.parse import unquote
+
+import msgspec
+
+from wukong.api.chats.reader import ChatReader
+from wukong.api.files.keys import FORWARDED, OVER_CONNECTION, Claims, period_end_s
+from wukong.api.files.media import encode_name
+from wukong.api.user_calls.context import Call
+from wukong.api.user_calls.fields import ReadFields
+from wukong.channel.messages.files.ids import ID_PATTERN
+from wukong.channel.messages.files.rows import read_file
+from wukong.channel.messages.views.dialects import HistoryStart
+from wukong.limits import KIB, SECOND_MS
+from wukong.util.work_queue import TimeSlice
+
+URLS_LIMIT_COUNT: Final = 100
+_ID_AND_NAME: Final = re.compile(f"({ID_PATTERN})(?:/([^?#]*))?")
+
+
+class FileUrlsFields(ReadFields, kw_only=True):
+    urls: Annotated[list[Annotated[str, msgspec.Meta(max_length=4 * KIB)]], msgspec.Meta(max_length=URLS_LIMIT_COUNT)]
+
+
+class FileUrlsAnswer(msgspec.Struct):
+    urls: Annotated[list[str | None], "In the order of the request; null for a file that this chat does not show"]
+    expires_at: Annotated[int, "When the keys stop working, in unix seconds; 0 if files need no key"]
+    renew_in_s: Annotated[int, "After this many seconds, the call returns other keys; 0 if files need no key"]
+
+
+async def file_urls(call: Call, fields: FileUrlsFields) -> FileUrlsAnswer:
+    """The URLs from which the user can download files of a chat."""
+    files, slots = call.chats.files, call.slots
+    files.require_on()
+    await slots.catch_up_slot(0)
+    cipher = await files.access.find_cipher()
+    chat = await call.open_chat(fields)
+    now_s, lifetime = slots.now_ms // SECOND_MS, OVER_CONNECTION if call.actor.is_over_connection else FORWARDED
+    renew_s = period_end_s(call.uid, lifetime, now_s)
+    # A subscriber needs nobody to vouch for them, so their removal applies at once.
+    is_vouched = not chat.access.is_stored_member
+    has_whole_history = chat.access.dialect.history_start is HistoryStart.OLDEST
+    claims = Claims(renew_s + lifetime.grace_s, is_vouched, has_whole_history, call.uid)
+    urls: list[str | None] = []
+    time_slice = TimeSlice()
+    for given in fields.urls:
+        if (found := _ID_AND_NAME.search(given)) and _is_of_visible_message(chat, found[1]):
+            query = "" if cipher is None else f"?key={cipher.make_key(found[1], claims)}"
+            urls.append(f"{files.url}{found[1]}/{encode_name(unquote(found[2] or ''))}{query}")
+        else:
+            urls.append(None)
+        await time_slice.yield_if_expired()
+    if cipher is None:
+        return FileUrlsAnswer(urls, 0, 0)
+    return FileUrlsAnswer(urls, claims.expires_s, renew_s - now_s)
+
+
+def _is_of_visible_message(chat: ChatReader, file_id: str) -> bool:
+    """Also true after a recall, so that the download can say that the file is gone. An unsent file has the seq 0."""
+    row = read_file(chat.state, file_id)
+    return row is not None and row.part == chat.part and row.seq >= chat.first_seq

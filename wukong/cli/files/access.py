@@ -1,0 +1,71 @@
+"""The command `wukong files access`, which makes a cluster's files private or opens them."""
+
+from enum import StrEnum
+from typing import Annotated, Final
+
+import msgspec
+import typer
+
+from wukong.cli.common.command import FailoverClient, api_command
+from wukong.cli.common.options import Yes
+from wukong.cli.common.output import Result, confirm
+from wukong.cli.files.server import read_status
+from wukong.errors import WukongError
+
+_READERS: Final = {
+    "link": "anybody with a file's URL can download it",
+    "members": "only the users who may read a file's message can download it",
+}
+_QUESTIONS: Final = {
+    "link": "Open all files, also the existing ones, to anybody who has their URL?",
+    "members": "Make all files private? Apps with a client before version 0.9 then show none.",
+}
+
+
+class Mode(StrEnum):
+    LINK = "link"
+    MEMBERS = "members"
+
+
+class _Answer(msgspec.Struct):
+    silent_nodes: list[int]
+
+
+def describe_access(mode: str) -> str:
+    return f"access: {mode} ({_READERS[mode]})"
+
+
+@api_command
+async def access(
+    admin: FailoverClient,
+    as_json: bool,
+    mode: Annotated[Mode, typer.Argument(help="link or members.", metavar="MODE")],
+    yes: Yes = False,
+) -> Result:
+    """Set who can download the cluster's files: anybody with a file's URL (link), or readers of its message (members).
+
+    A node with `wukong.files.access: members` makes the files private by itself, and only this command opens them
+    again. Remove that key from all nodes first, and restart them.
+
+    Example: wukong files access link
+    """
+    from wukong.client import ApiRefused
+
+    found, answer = await read_status(admin), _Answer([])
+    if found.access != mode:
+        if not yes:
+            confirm(_QUESTIONS[mode], as_json=as_json)
+        try:
+            answer = await admin.ask(_Answer, "POST", "/file/access", body={"access": mode.value})
+        except ApiRefused as error:
+            if error.http_status != 404:
+                raise
+            raise WukongError("private files need Wukong 0.9 or newer on all nodes") from None
+    lines = [describe_access(mode)]
+    lines += [
+        f"node {node} has not responded; if its configuration has `access: members`, it closes the files again"
+        for node in answer.silent_nodes
+    ]
+    if mode is Mode.MEMBERS:
+        lines.append("also set `wukong.files.access: members`, so that a restore of an earlier time keeps them private")
+    return Result({"access": mode.value, "silent_nodes": answer.silent_nodes}, "\n".join(lines))
