@@ -37,8 +37,10 @@ test("a content has only the parts of its type, and wrong fields are empty", () 
       { type: 2, content: "caption", ...IMAGE },
       { text: "caption", image: IMAGE },
     ],
-    [{ type: 8, ...IMAGE }, { file: FILE }],
-    [{ type: 8, ...FILE }, { file: { ...FILE, url: "blob:a" } }, "blob:a"],
+    [{ type: 8, ...IMAGE, cover: "/c", second: 2.6 }, { file: { ...IMAGE, cover: "/c", second: 3 } }],
+    [{ type: 8, ...FILE, cover: "javascript:a", second: "3", width: -1 }, { file: FILE }],
+    [{ type: 2, ...IMAGE, cover: "/c" }, { image: { ...IMAGE, cover: "/c" } }],
+    [{ type: 8, ...FILE, cover: "/c" }, { file: { ...FILE, url: "blob:a" } }, "blob:a"],
     [{ type: 2, url: "blob:a" }, {}],
     [
       { type: 2, url: "a", name: 1, size: -1, width: 1.5, height: "2" },
@@ -46,6 +48,30 @@ test("a content has only the parts of its type, and wrong fields are empty", () 
     ],
   ]) {
     assert.deepEqual(checkContent(content, localUrl), { ...EMPTY, ...parts });
+  }
+});
+
+test("GIFs, voice and video of WuKongIM's SDKs are pictures and files, also after an edit", () => {
+  const bare = { url: "file/preview/a", name: "", size: 0 };
+  const shape = { width: 4, height: 5 };
+  const video = { ...shape, cover: "file/preview/c", second: 7, size: 9 };
+  for (const [fields, parts] of [
+    [{ type: 3, ...shape, category: "" }, { image: { ...bare, ...shape, mediaType: "image/gif" } }],
+    [{ type: 4, timeTrad: 6, waveform: "AAAA" }, { file: { ...bare, mediaType: "audio/*", second: 6 } }],
+    [{ type: 5, ...video }, { file: { ...bare, ...video, mediaType: "video/*" } }],
+  ]) {
+    const content = { url: bare.url, ...fields };
+    assert.deepEqual(checkContent(content), { ...EMPTY, ...parts });
+    assert.deepEqual(checkContent(toEditedContent(content, "new")), { ...EMPTY, ...parts, text: "new" });
+  }
+  assert.equal(checkContent({ type: 5, url: "/a" }).file.mediaType, "video/*");
+});
+
+test("an app's own payload with one of those types is no file", () => {
+  for (const type of [3, 4, 5]) {
+    assert.deepEqual(checkContent({ type, url: "/orders/42", content: "Order" }), { ...EMPTY, text: "Order" });
+    assert.deepEqual(checkContent({ type, url: "/orders/42", order: 42 }), EMPTY);
+    assert.deepEqual(checkContent({ type, width: 1, timeTrad: 1, second: 1 }), EMPTY);
   }
 });
 

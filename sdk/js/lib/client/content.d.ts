@@ -18,8 +18,19 @@ export interface FileContent {
     readonly size: number;
     /** `url` leads to this server's own files, whichever host the sender has named. With `?download`, browsers save it. */
     readonly isStored?: true;
-    /** Of a file that is no picture, such as "video/mp4". Its sender has chosen it. */
+    /** Set while a private file of the server has no key. `url` is empty meanwhile. */
+    readonly keyState?: "loading" | "refused";
+    /** Such as "video/mp4", or "audio/*" if the format is unknown. Its sender has chosen it. Most pictures have none. */
     readonly mediaType?: string;
+    /** The URL of a small preview of a picture or video. It may lead to another site than `url`. */
+    readonly cover?: string;
+    /** As `isStored`, for `cover`. */
+    readonly isCoverStored?: true;
+    /** Of a video, in pixels. */
+    readonly width?: number;
+    readonly height?: number;
+    /** The length of audio or video, in whole seconds. */
+    readonly second?: number;
 }
 export interface ImageContent extends FileContent {
     /** In pixels; 0 if unknown. */

@@ -9,6 +9,14 @@ export const COMMAND = 99;
 /** For each text in the copy of a quoted message, whose sender would otherwise choose the size of the reply. */
 const COPY_LIMIT_CHARS = 4_000;
 
+/** The types of WuKongIM's SDKs for GIFs, voice and video, each with a number that those SDKs always write. */
+const SDK_TYPES = [
+  { type: 3, readAs: IMAGE, mediaType: "image/gif", numberField: "width" },
+  { type: 4, readAs: FILE, mediaType: "audio/*", numberField: "timeTrad" },
+  { type: 5, readAs: FILE, mediaType: "video/*", numberField: "second" },
+];
+const PLAIN_FILE_FIELDS = ["type", "url", "name", "size", "media_type", "cover", "second", "reply"];
+
 /** A text, which is sent as `{ type: 1, content: text }`, or any JSON object. */
 export type Content = string | object;
 
@@ -26,8 +34,19 @@ export interface FileContent {
   readonly size: number;
   /** `url` leads to this server's own files, whichever host the sender has named. With `?download`, browsers save it. */
   readonly isStored?: true;
-  /** Of a file that is no picture, such as "video/mp4". Its sender has chosen it. */
+  /** Set while a private file of the server has no key. `url` is empty meanwhile. */
+  readonly keyState?: "loading" | "refused";
+  /** Such as "video/mp4", or "audio/*" if the format is unknown. Its sender has chosen it. Most pictures have none. */
   readonly mediaType?: string;
+  /** The URL of a small preview of a picture or video. It may lead to another site than `url`. */
+  readonly cover?: string;
+  /** As `isStored`, for `cover`. */
+  readonly isCoverStored?: true;
+  /** Of a video, in pixels. */
+  readonly width?: number;
+  readonly height?: number;
+  /** The length of audio or video, in whole seconds. */
+  readonly second?: number;
 }
 
 export interface ImageContent extends FileContent {
@@ -77,15 +96,41 @@ export function toSafeUrl(value: unknown): string {
 
 /** localUrl: replaces the address of a file whose message is not stored. */
 export function checkContent(content: RawContent | undefined, localUrl?: string): CheckedContent {
-  const { type, name, size, width, height } = content ?? {};
-  const url = localUrl ?? (type === IMAGE || type === FILE ? toSafeUrl(content?.url) : "");
-  const mediaType = toText(content?.media_type);
-  const file = url ? { url, name: toText(name), size: toCount(size) } : undefined;
-  return {
-    text: toText(content?.content ?? content),
-    image: file && type === IMAGE ? { ...file, width: toCount(width), height: toCount(height) } : undefined,
-    file: file && type === FILE ? { ...file, ...(mediaType && { mediaType }) } : undefined,
-  };
+  const sdkType = content && findSdkType(content);
+  const type = sdkType?.readAs ?? content?.type;
+  const checked = { text: toText(content?.content ?? content), image: undefined, file: undefined };
+  const url = type === IMAGE || type === FILE ? (localUrl ?? toSafeUrl(content?.url)) : "";
+  if (!content || !url) {
+    return checked;
+  }
+  const shared = { url, name: toText(content.name), size: toCount(content.size) };
+  // The server gives out a cover only once its message is stored.
+  const cover = localUrl === undefined && toSafeUrl(content.cover);
+  const shape = { width: toCount(content.width), height: toCount(content.height) };
+  if (type === IMAGE) {
+    return { ...checked, image: { ...shared, ...shape, ...omitEmpty({ cover, mediaType: sdkType?.mediaType }) } };
+  }
+  const mediaType = toText(content.media_type) || sdkType?.mediaType;
+  const second = toSeconds(content.timeTrad ?? content.second);
+  return { ...checked, file: { ...shared, ...omitEmpty({ mediaType, cover, ...shape, second }) } };
+}
+
+/** Apps also use these types for payloads of their own. Those have other fields, and lack the SDKs' number. */
+function findSdkType(content: RawContent): (typeof SDK_TYPES)[number] | undefined {
+  return SDK_TYPES.find(
+    ({ type, numberField }) =>
+      content.type === type &&
+      (typeof content[numberField] === "number" ||
+        Object.keys(content).every((name) => PLAIN_FILE_FIELDS.includes(name))),
+  );
+}
+
+function toSeconds(value: unknown): number {
+  return typeof value === "number" && value > 0 ? toCount(Math.max(Math.round(value), 1)) : 0;
+}
+
+function omitEmpty(fields: object): object {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value));
 }
 
 /** Returns which message a content answers, without the sender's copy of it. */
@@ -150,6 +195,7 @@ export function toQuote(message: Omit<Reply, "state">, senderName: string | unde
     name: cutText(shown.name),
     size: shown.size,
     ...(image && { width: image.width, height: image.height }),
+    ...(file && omitEmpty({ media_type: cutText(file.mediaType ?? ""), second: file.second })),
   };
   const copy = senderName !== undefined && {
     from_uid: message.fromUid,

@@ -74,6 +74,8 @@ export declare class Chat {
     jumpTo({ messageSeq }: Pick<Message, "messageSeq">): Promise<void>;
     /** Reads the messages with up to 100 seqs. Leaves out those that no longer exist. */
     fetchMessages(seqs: readonly number[]): Promise<Message[]>;
+    /** After a download has got 403, asks once for a new key of this URL. Resolves to whether the messages now have one. */
+    renewFileUrl(_url: string): Promise<boolean>;
     /** Returns to the newest messages. Sending does that too. */
     jumpToEnd(): void;
     /** As `send` of the client, but a string is sent as a text. */
