@@ -2,11 +2,14 @@
 
 import pytest
 
-from tests.api.calls import GROUP, Api, create_group, seqs
+from tests.api.calls import GROUP, Api, create_group, send, seqs
 from tests.api.user_calls.users import User, send_many
 from wukong.api.user_calls.messages import changes
 from wukong.channel.commands import RaiseContentEpoch
 from wukong.channel.schema.effects import ExtraChanged
+
+# A node in memory runs no bots, so it never requests this URL.
+BOT = {"uid": "helper", "url": "http://bot.invalid/answer"}
 
 
 async def test_without_extras_it_continues_the_cursor_and_the_form_of_the_released_route(api: Api) -> None:
@@ -81,3 +84,25 @@ async def test_read_counts_and_their_hints_exist_up_to_100_members(api: Api) -> 
     await User(api).in_group("read")
     assert (await User(api, "a").in_group("changes", counts=1))["read_counts"] is None
     assert [effect.message.message_seq for effect in api.stack.effects_of(ExtraChanged)] == [2]
+
+
+async def test_the_calls_count_only_people_as_readers_while_the_routes_count_all_members(api: Api) -> None:
+    await api.post("/bot", BOT)
+    await api.post("/user/systemuids_add", {"uids": ["notices"]})
+    await create_group(api, "a", "b", "c", "helper", "notices")
+    await send(api)
+    for reader in ("b", "helper"):
+        await User(api, reader).in_group("read")
+    assert (await User(api, "a").in_group("changes", counts=1))["read_counts"] == [[1, 1, 1]]
+    of_call = await User(api, "a").in_group("history")
+    of_route = await api.post("/channel/messagesync", {**GROUP, "login_uid": "a", "extras": 1})
+    extras = [page["messages"][0]["message_extra"] for page in (of_call, of_route)]
+    assert [(each["readed_count"], each["unread_count"]) for each in extras] == [(1, 1), (2, 2)]
+
+
+async def test_a_bot_counts_as_the_reader_in_a_chat_of_two(api: Api) -> None:
+    await api.post("/bot", BOT)
+    await send(api, channel_id="helper", channel_type=1)
+    await User(api, "helper").call("read", channel_id="a", channel_type=1)
+    page = await User(api, "a").call("changes", channel_id="helper", channel_type=1, counts=1)
+    assert page["read_counts"][0] == [1, 1, 0]

@@ -89,7 +89,7 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     nearest = _read_nearest(chat, fields, limit)
     extras = MessageExtras(call.slots, chat.channel, fields.channel_id)
     if nearest and (fields.counts is None or fields.counts):
-        await extras.count_readers(call.uid, may_count=may_count)
+        await extras.count_readers(call.uid, may_count=may_count, counts_only_people=True)
     page = AnswerList[MessageShape](limit, page_limit_bytes(fields.page_bytes))
     if extras.need_reads(nearest):
         for message in nearest:

@@ -4,7 +4,7 @@ from typing import Final
 
 from wukong.api.user_calls.context import Call
 from wukong.channel.messages.views.access import Access, Action
-from wukong.channel.messages.views.receipts import ReadCounter, as_one_reader
+from wukong.channel.messages.views.receipts import ReadCounter, as_one_reader, only_people
 from wukong.channel.queries import user_page
 from wukong.channel.schema.ids import implicit_members
 from wukong.channel.schema.rows import UserRow
@@ -25,7 +25,7 @@ def read_count_steps(call: Call, access: Access) -> list[tuple[int, int, int]] |
     implicit, counter = implicit_members(access.channel), ReadCounter()
     # A count changes only where a user has joined, or a range that they have read begins or ends.
     borders: set[int] = set()
-    for uid, row in (dict.fromkeys(implicit, UserRow()) | dict(rows)).items():
+    for uid, row in (dict.fromkeys(implicit, UserRow()) | dict(only_people(access.state, rows, implicit))).items():
         counter.add(uid, row, is_implicit=uid in implicit)
         borders.update(interval.from_seq for interval in row.intervals[-1:])
         borders.update(seq for ends in (row.marks.read if row.marks is not None else ()) for seq in ends)

@@ -6,10 +6,11 @@ has the ranges of seqs that the user has marked as read.
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import chain
 
 from wukong.channel.schema.rows import Marks, UserRow
+from wukong.channel.state import State
 from wukong.limits import MAX_READ_RANGES
 
 
@@ -35,6 +36,18 @@ def record_read(row: UserRow, upto: int) -> bool:
 def has_read(row: UserRow, seq: int) -> bool:
     """Whether the user was a member when the message with this seq was stored, and has read it since."""
     return row.marks is not None and any(after < seq <= upto for after, upto in row.marks.read)
+
+
+def only_people(state: State, users: list[tuple[str, UserRow]], implicit: Collection[str]) -> list[tuple[str, UserRow]]:
+    """The users whom the read counts of the calls include: no bots and no system accounts.
+
+    implicit: the members by the channel's id. They always count, so that a chat with a bot can show as read."""
+    bots, system_uids, built_in = state.bots, state.system_uids, state.settings.system_uid
+    return [
+        (uid, row)
+        for uid, row in users
+        if uid in implicit or not (uid in bots or uid in system_uids or uid == built_in)
+    ]
 
 
 class ReadCounter:
