@@ -144,6 +144,19 @@ async def measure(replica: Replica, messages: int, repeat: int) -> None:
     median, late = took[len(took) // 2], took[len(took) * 95 // 100]
     print(f"a question over {THEIRS} chats: {median:.1f} ms, 95 % below {late:.1f} ms")
     await cancel_and_wait([coming, life])
+    await measure_rebuild(bench)
+
+
+async def measure_rebuild(bench: Bench) -> None:
+    """Build the index from nothing, as after an upgrade that changes its format."""
+    bench.feed = Indexer(bench.replica.node, bench.folder.with_name("rebuilt"), SystemClock())
+    bench.texts_of = TextSearch(Slots(bench.replica.node), bench.feed)
+    began_s, began_cpu_s = time.perf_counter(), time.process_time()
+    life = asyncio.ensure_future(bench.feed.run())
+    await bench.until_complete()
+    took_s, used_s = time.perf_counter() - began_s, time.process_time() - began_cpu_s + cpu_s(bench.search_pid)
+    print(f"a rebuild: {bench.replica.sent / took_s:,.0f} messages a second, {used_s:.1f} s of CPU in all")
+    await cancel_and_wait([life])
 
 
 async def main() -> None:

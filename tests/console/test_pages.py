@@ -574,3 +574,14 @@ async def test_time_formatters_are_created_once(api: Api, visit: Visit) -> None:
     await expect(page.get_by_role("region", name="Messages").get_by_role("row")).to_have_count(2)
     await open_page(page, "overview")
     assert await page.evaluate("window.made") == 0
+
+
+async def test_a_hit_shows_the_name_of_its_file_with_the_words_marked(page: Page, api: Api) -> None:
+    await api.post("/channel", {"channel_id": "bills", "channel_type": 2, "subscribers": ["ann"]})
+    payload = {"type": 8, "name": "<b>Re\u0301sume\u0301_1041.pdf", "content": "see " * 100}
+    await api.send("ann", "bills", json.dumps(payload).encode())
+    while (await api.call("GET", "/message/search?text=resume")).status == 503:
+        pass
+    await open_page(page, "messages?text=resume+1041")
+    await expect(page.locator("mark")).to_have_text(["Re\u0301sume\u0301", "1041"])
+    await expect(page.locator(".clip")).to_contain_text(re.compile(r"^….{30,40}<b>Re.*_1041\.pdf"))

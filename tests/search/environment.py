@@ -31,9 +31,9 @@ class SearchEnvironment:
         self.texts = TextSearch(self.stack.use_cases.slots, self.feed)
         self.life = asyncio.ensure_future(self.feed.run())
 
-    async def send(self, channel: ChannelId, sender: str, text: str) -> int:
+    async def send(self, channel: ChannelId, sender: str, text: str, **fields: object) -> int:
         self.stack.clock.ms += 3
-        reply = await self.stack.client_sends(channel, sender, json.dumps({"content": text}).encode())
+        reply = await self.stack.client_sends(channel, sender, json.dumps({"content": text, **fields}).encode())
         return reply.message_seq
 
     async def change(self, channel: ChannelId, seq: int, text: str | None) -> None:

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+import tantivy
 
 from tests.search.environment import SearchEnvironment
 from tests.support.waiting import until
@@ -234,3 +235,27 @@ async def test_searches_find_all_messages_while_the_index_is_replaced(env: Searc
         assert len(await env.find("noon")) == count
     await replacing
     assert len(await env.find("noon")) == count
+
+
+@pytest.mark.slow
+async def test_a_name_leaves_the_index_with_an_edit_a_recall_an_erasure_and_retention(
+    env: SearchEnvironment, tmp_path: Path
+) -> None:
+    group, names = GROUPS[0], ["trimmed", "edited", "recalled", "erased", "kept"]
+    await env.stack.execute("g0", PutChannel(group, None, ["u0", "u1"]))
+    await env.until_complete()
+    for name in names:
+        await env.send(group, "u1" if name == "erased" else "u0", "", type=8, name=f"invoice {name}.pdf")
+    await env.commit()
+    assert len(await env.feed.search(SearchQuery("invoice"))) == len(names)
+    await env.change(group, 2, "no file")
+    await env.change(group, 3, None)
+    await env.stack.execute("g0", EraseMessages(group, False, "u1", [4]))
+    await env.stack.execute("g0", TrimMessages(group, False, 1))
+    await env.commit()
+    assert [hit.seq for hit in await env.feed.search(SearchQuery("invoice"))] == [5]
+
+    await env.feed.replace_index(60)
+    assert await env.find("invoice") == [("g0", 5)]
+    segments = tantivy.Index.open(str(tmp_path / "search")).searcher()
+    assert [name for name in names if segments.doc_freq("term", name)] == ["kept"]

@@ -21,7 +21,7 @@ from tantivy import DocAddress, Document, FieldType, Occur, Query
 from wukong.search.messages import LAST, Hit, IndexedMessage, SearchQuery
 from wukong.search.tokenizer import ParsedQuery, index_terms, parse_query
 
-FORMAT: Final = 5
+FORMAT: Final = 6
 """An index of another format is rebuilt."""
 HEAP_BYTES: Final = 30_000_000
 """Memory for documents that are not written yet."""

@@ -13,8 +13,8 @@ from typing import Final, NoReturn
 from wukong.limits import MIB
 from wukong.search import messages
 from wukong.search.index import Index, discard_if_damaged
+from wukong.search.message_text import searchable_text
 from wukong.search.messages import IndexedMessage, ToSearch
-from wukong.search.tokenizer import searchable_text
 from wukong.util.child import Parent
 
 log = logging.getLogger("wukong.search")

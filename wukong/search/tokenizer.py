@@ -11,8 +11,6 @@ from collections.abc import Iterator
 from operator import add
 from typing import Final, NamedTuple
 
-import msgspec
-
 TEXT_LIMIT_CHARS: Final = 32_768
 """Only this much of a longer text can be found."""
 WORD_LIMIT_CHARS: Final = 100
@@ -103,24 +101,3 @@ def index_terms(text: str) -> str:
 
 def _pairs(run: str) -> Iterator[str]:
     return map(add, run, run[1:])
-
-
-class _Payload(msgspec.Struct):
-    content: str = ""
-
-
-_decode = msgspec.json.Decoder(_Payload).decode
-
-
-def payload_text(payload: bytes) -> str:
-    """Extract the searchable text of a message: the `content` of its JSON payload, or "" if it has none."""
-    try:
-        return _decode(payload).content if payload[:1] == b"{" else ""
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return ""
-
-
-def searchable_text(payload: bytes, stream_text: bytes) -> str:
-    """The text by which a message is found: that of its payload, and what was streamed into it."""
-    text = payload_text(payload)
-    return f"{stream_text.decode(errors='ignore')}\n{text}" if stream_text else text

@@ -79,3 +79,10 @@ async def test_without_a_uid_all_messages_are_searched_and_matches_highlighted(a
 )
 def test_only_the_searched_words_are_highlighted(text: str, words: str, marked: str) -> None:
     assert highlight(text, words) == marked
+
+
+async def test_the_plugin_searches_only_the_content_while_the_route_also_finds_names(api: Api) -> None:
+    payload = base64.b64encode(b'{"type": 8, "name": "Invoice 1041.pdf"}').decode()
+    await send(api, channel_id="lunch", from_uid="alice", payload=payload)
+    assert len((await api.get("/message/search?text=invoice"))["messages"]) == 1
+    assert (await api.post("/plugins/wk.plugin.search/search", {"payload": {"content": "invoice"}}))["total"] == 0

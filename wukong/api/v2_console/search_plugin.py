@@ -82,8 +82,10 @@ class SearchPlugin:
             channel = stored_channel(body.channel_id, body.channel_type, uid)
         elif body.channel_id:
             channel = channel_from_stored_id(body.channel_id, body.channel_type)
+        since, until = body.start_time, body.end_time
+        # The request names the field `content`, so its caller expects that field in each hit.
         query = TextQuery(
-            words, uid, channel, from_uid=body.from_uid, since=body.start_time, until=body.end_time, limit=_MAX_FOUND
+            words, uid, channel, from_uid=body.from_uid, since=since, until=until, limit=_MAX_FOUND, finds_names=False
         )
         hits = [hit for hit in (await self._text_search.find(query))[0] if self._matches_filters(hit, body)]
         is_marked = _HIGHLIGHT in body.highlights

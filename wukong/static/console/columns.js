@@ -5,6 +5,7 @@ import { Summary } from "./extras.js";
 import { clock, payload, TYPES, typeName } from "./format.js";
 import { locale, t } from "./i18n.js";
 import { ChannelLink, UserLink, UserNames } from "./links.js";
+import { Matches } from "./matches.js";
 import { Badge, Card, Field } from "./ui.js";
 
 export const TypeField = ({ any, types = TYPES, value = any ? "" : 2 }) => html`
@@ -16,11 +17,11 @@ const CONTENT_CHARS = 1000;
 const textOf = (row) => [...new Set([row.stream_data, row.payload].filter(Boolean).map(payload))].join("\n");
 
 /** A message's content, last change, pin and reactions. Only the beginning of the payload: megabytes would block the browser. */
-function Content({ row }) {
+function Content({ row, query }) {
   const text = useMemo(() => textOf(row).slice(0, CONTENT_CHARS), [row.payload, row.stream_data, locale()]);
   const shown = row.revoker ? t("(recalled)") : text;
   return html`
-    <span class="clip" title=${shown}>${shown}</span>
+    <span class="clip" title=${shown}>${query ? html`<${Matches} text=${shown} query=${query} />` : shown}</span>
     ${row.version && html`<${LastChange} row=${row} />`}
     <${Summary} row=${row} />`;
 }
@@ -43,7 +44,7 @@ export const columns = {
   uid: () => ({ label: "uid", cell: (row) => html`<${UserLink} uid=${row.uid} />` }),
   from: () => ({ label: t("From"), cell: (row) => html`<${UserLink} uid=${row.from_uid} />` }),
   time: () => ({ label: t("Time"), kind: "time", cell: (row) => clock(row.timestamp * 1000) }),
-  content: () => ({ label: t("Content"), kind: "wide", cell: (row) => html`<${Content} row=${row} />` }),
+  content: (query) => ({ label: t("Content"), kind: "wide", cell: (row) => html`<${Content} row=${row} query=${query} />` }),
   explain: (uid) => actions((row) => html`<a class="button small" href=${pageUrl("explain", { id: row.channel_id, type: row.channel_type, seq: row.message_seq, uid })}>${t("Explain")}</a>`),
 };
 

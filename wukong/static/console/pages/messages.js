@@ -73,7 +73,7 @@ function Found({ query, isAdmin, changed }) {
             columns=${[
               columns.time(),
               { label: t("Channel"), cell: (row) => html`<${ChannelLink} id=${row.channel_id} type=${row.channel_type} /><small class="below">${typeName(row.channel_type)} · ${t("no. {n}", { n: row.message_seq })}</small>` },
-              columns.from(), columns.content(), explainOrDelete({ isAdmin, changed }),
+              columns.from(), columns.content(query.text), explainOrDelete({ isAdmin, changed }),
             ]}
           />
           ${(cursor || note) && html`<div class="pager">
