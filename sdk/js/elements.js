@@ -546,7 +546,7 @@ dialog a.round {
 `;
 
 // src/elements/styles/composer.css
-var composer_default = '/* The message field, and what stands above it. */\n.composer {\n  position: relative;\n  display: grid;\n  grid-template-columns: minmax(0, 1fr);\n  gap: 8px;\n  padding: 2px 14px 14px;\n}\n.closed:not(:empty) {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: center;\n  padding: 16px;\n  border-top: 1px solid var(--_line);\n  color: var(--_muted);\n  overflow-wrap: anywhere;\n}\n.entry {\n  display: flex;\n  align-items: end;\n  gap: 8px;\n}\n.entry .round {\n  --_icon-size: 20px;\n  width: 40px;\n  height: 40px;\n}\n.attach {\n  margin-inline: -6px -4px;\n}\n.primary {\n  background: var(--_accent);\n  color: var(--_accent-text);\n  outline-offset: 2px;\n}\n.primary[aria-disabled="true"] {\n  background: var(--_bubble);\n  color: var(--_muted);\n}\n.field {\n  display: grid;\n  flex: 1;\n  grid-template-columns: minmax(0, 1fr);\n}\ntextarea,\n.field::after {\n  grid-area: 1 / 1;\n  box-sizing: border-box;\n  max-height: 150px;\n  padding: 8px 16px;\n  border: 1px solid var(--_line);\n  font: inherit;\n  line-height: 22px;\n  white-space: pre-wrap;\n  overflow-wrap: anywhere;\n}\n.field::after {\n  content: attr(data-text) " ";\n  overflow: hidden;\n  visibility: hidden;\n}\ntextarea {\n  border-radius: calc(var(--_radius) * 1.25);\n  background: var(--_raised);\n  color: inherit;\n  resize: none;\n}\ntextarea:focus-visible {\n  outline-width: 1.5px;\n  outline-offset: -1px;\n}\n::placeholder {\n  color: var(--_muted);\n}\n.subject,\n.files li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.subject {\n  padding-block: 6px;\n  background: var(--_accent-bg);\n  color: var(--_accent);\n}\n.files {\n  display: flex;\n  gap: 6px;\n  overflow-x: auto;\n}\n.files li {\n  flex: none;\n  gap: 6px;\n  max-width: 220px;\n  background: var(--_bubble);\n}\n\n/* Safari zooms in on fields with smaller letters. */\n@media (pointer: coarse) {\n  .field {\n    font-size: 16px;\n  }\n}\n';
+var composer_default = '/* The message field, and what stands above it. */\n.composer {\n  position: relative;\n  display: grid;\n  grid-template-columns: minmax(0, 1fr);\n  gap: 8px;\n  padding: 2px 14px 14px;\n}\n.closed:not(:empty) {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: center;\n  padding: 16px;\n  border-top: 1px solid var(--_line);\n  color: var(--_muted);\n  overflow-wrap: anywhere;\n}\n.entry {\n  display: flex;\n  align-items: end;\n  gap: 8px;\n}\n.entry .round {\n  --_icon-size: 20px;\n  width: 40px;\n  height: 40px;\n}\n.attach {\n  margin-inline: -6px -4px;\n}\n.record {\n  margin-inline: -4px;\n}\n.record:disabled {\n  opacity: 0.4;\n}\n.primary {\n  background: var(--_accent);\n  color: var(--_accent-text);\n  outline-offset: 2px;\n}\n.primary[aria-disabled="true"] {\n  background: var(--_bubble);\n  color: var(--_muted);\n}\n.field {\n  display: grid;\n  flex: 1;\n  grid-template-columns: minmax(0, 1fr);\n}\ntextarea,\n.field::after {\n  grid-area: 1 / 1;\n  box-sizing: border-box;\n  max-height: 150px;\n  padding: 8px 16px;\n  border: 1px solid var(--_line);\n  font: inherit;\n  line-height: 22px;\n  white-space: pre-wrap;\n  overflow-wrap: anywhere;\n}\n.field::after {\n  content: attr(data-text) " ";\n  overflow: hidden;\n  visibility: hidden;\n}\ntextarea {\n  border-radius: calc(var(--_radius) * 1.25);\n  background: var(--_raised);\n  color: inherit;\n  resize: none;\n}\ntextarea:focus-visible {\n  outline-width: 1.5px;\n  outline-offset: -1px;\n}\n::placeholder {\n  color: var(--_muted);\n}\n.subject,\n.files li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.subject {\n  padding-block: 6px;\n  background: var(--_accent-bg);\n  color: var(--_accent);\n}\n.files {\n  display: flex;\n  gap: 6px;\n  overflow-x: auto;\n}\n.files li {\n  flex: none;\n  gap: 6px;\n  max-width: 220px;\n  background: var(--_bubble);\n}\n.composer .problem {\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  overflow-wrap: anywhere;\n}\n\n.recorder {\n  --_icon-size: 20px;\n  display: flex;\n  align-items: center;\n  gap: 8px;\n  padding: 4px;\n  padding-inline-start: 12px;\n  border-radius: calc(var(--_radius) * 1.5);\n  background: var(--_bubble);\n  font-variant-numeric: tabular-nums;\n}\n.recorder .state {\n  flex: 1;\n  min-width: 0;\n  color: var(--_muted);\n  font-size: 13px;\n  line-height: 1.25;\n}\n.recorder.running {\n  background: var(--_danger-bg);\n}\n.recorder.running > :is(.icon, strong) {\n  color: var(--_danger);\n}\n@keyframes pulse {\n  to {\n    opacity: 0.3;\n  }\n}\n@media (prefers-reduced-motion: no-preference) {\n  .recorder.running > .icon {\n    animation: pulse 0.8s alternate infinite;\n  }\n}\n\n/* Safari zooms in on fields with smaller letters. */\n@media (pointer: coarse) {\n  .field {\n    font-size: 16px;\n  }\n}\n';
 
 // src/elements/styles/frame.css
 var frame_default = `/* The banners, the list of chats and the header. The element's own width decides whether the panes stand side by side. */
@@ -1348,6 +1348,7 @@ var ICONS = {
   file: "M5 2.5h6.5l4 4v11H5zM11 2.5V7h4.5",
   group: "M8.25 3l-2 14M13.75 3l-2 14M3.75 7.25H17M3 12.75h13.25",
   members: `${circle(7.5, 6.5, 3)}M2.5 16.5a5 4.5 0 0 1 10 0M13 3.75a3 3 0 0 1 0 5.5M15 12.5a4.5 4.5 0 0 1 2.5 4`,
+  microphone: "M7.5 5a2.5 2.5 0 0 1 5 0v4.5a2.5 2.5 0 0 1-5 0zM4.75 9.5a5.25 5.25 0 0 0 10.5 0M10 14.75v2.75",
   more: `${circle(4.5, 10, 0.7)}${circle(10, 10, 0.7)}${circle(15.5, 10, 0.7)}`,
   muted: "M4 14h12l-1.5-2.5V8a4.5 4.5 0 0 0-9 0v3.5zM8.5 17h3M3 3l14 14",
   next: "M4 10h12M11 5l5 5-5 5",
@@ -2562,10 +2563,24 @@ function findExcerpt(context, message, query) {
   return parts;
 }
 
-// src/elements/panels/features.ts
+// src/elements/context.ts
 function hasFeature({ host }, name) {
   return host.features.split(/[\s,]+/).includes(name);
 }
+function mayChange({ client, notices }, call) {
+  const isUnknown = client.state !== "connected" && !client.supports("history");
+  return !notices.isBanned && (client.supports(call) || isUnknown);
+}
+function callApp(call) {
+  try {
+    return call();
+  } catch (error) {
+    reportError(error);
+    return void 0;
+  }
+}
+
+// src/elements/panels/features.ts
 function mayCall({ client, notices }, call, chat) {
   return client.supports(call) && client.state !== "stopped" && !notices.isBanned && !chat?.error;
 }
@@ -3321,20 +3336,6 @@ function drawLine(context, chat, answer, index) {
   );
 }
 
-// src/elements/context.ts
-function mayChange({ client, notices }, call) {
-  const isUnknown = client.state !== "connected" && !client.supports("history");
-  return !notices.isBanned && (client.supports(call) || isUnknown);
-}
-function callApp(call) {
-  try {
-    return call();
-  } catch (error) {
-    reportError(error);
-    return void 0;
-  }
-}
-
 // src/elements/action-rules.ts
 var DEFAULT_REACTIONS = ["\u{1F44D}", "\u2764\uFE0F", "\u{1F602}", "\u{1F62E}", "\u{1F622}", "\u{1F389}"];
 var REACTIONS_LIMIT_COUNT = 48;
@@ -3485,7 +3486,11 @@ function isChanged({ original, writing }) {
 }
 var Draft = class {
   files = [];
+  recording;
   replyTo;
+  /** Describes why the last file or recording was not added. */
+  problem;
+  #listeners = /* @__PURE__ */ new Set();
   #newWriting = BLANK;
   #editing;
   /** Corrections that a reply or another edit has interrupted, the latest last. */
@@ -3506,6 +3511,20 @@ var Draft = class {
   }
   get isEmpty() {
     return !this.writing.text.trim() && (Boolean(this.#editing) || this.files.length === 0);
+  }
+  /** Calls the listener after each change that no action of the user causes. Returns a function that ends this. */
+  subscribe(listener) {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
+  }
+  notify = () => {
+    for (const listener of this.#listeners) {
+      listener();
+    }
+  };
+  discardRecording() {
+    this.recording?.stop();
+    this.recording = void 0;
   }
   beginReply(message) {
     this.#interruptEdit();
@@ -3538,6 +3557,7 @@ var Draft = class {
   takeMessage() {
     const taken = { writing: this.#newWriting, files: this.files, replyTo: this.replyTo };
     this.#newWriting = BLANK;
+    this.problem = this.files.length > 0 ? this.problem : void 0;
     this.files = [];
     this.replyTo = void 0;
     this.#resumeEdit();
@@ -3561,7 +3581,9 @@ var Draft = class {
   clear() {
     this.#editing = void 0;
     this.#waitingEdits = [];
+    this.discardRecording();
     this.takeMessage();
+    this.problem = void 0;
   }
   /** Follows the quoted and the edited messages, so that no recalled or erased words are shown or sent again. */
   follow(chat) {
@@ -3691,9 +3713,132 @@ function decideKey(press, field) {
   return key === "ArrowUp" && !field.hasText ? "editLast" : void 0;
 }
 
+// src/elements/windows.ts
+function findWindow(element) {
+  return element.ownerDocument.defaultView ?? window;
+}
+function findClipboard(element) {
+  return findWindow(element).navigator.clipboard;
+}
+
+// src/elements/composer/recording.ts
+var LIMIT_S = 300;
+var TICK_MS = 250;
+var BITS_PER_SECOND = 32e3;
+var FORMATS = ["audio/ogg;codecs=opus", "audio/webm;codecs=opus", "audio/mp4"];
+var FAILURES_BY_ERROR = {
+  NotAllowedError: "microphoneDenied",
+  SecurityError: "microphoneDenied",
+  NotFoundError: "microphoneMissing",
+  NotSupportedError: "recordingUnsupported"
+};
+var Recording = class {
+  /** "starting" lasts while the browser asks for the permission. */
+  state = "starting";
+  /** The length by the clock, because browsers misread that of a recorded file. */
+  second = 0;
+  /** Resolves after the end: to the sound, or to a failure, or to nothing if it was stopped at once. */
+  result;
+  #resolve = () => {
+  };
+  #window;
+  #onChange;
+  #stream;
+  #recorder;
+  #startMs = 0;
+  #timer;
+  constructor(ownWindow, onChange) {
+    this.#window = ownWindow;
+    this.#onChange = onChange;
+    this.result = new Promise((resolve) => {
+      this.#resolve = resolve;
+    });
+    this.#start().catch((error) => this.#fail(FAILURES_BY_ERROR[error.name] ?? "microphoneFailed"));
+  }
+  get isAtLimit() {
+    return this.second >= LIMIT_S;
+  }
+  stop = () => {
+    if (this.state === "stopped") {
+      return;
+    }
+    if (this.state === "running") {
+      this.second = this.#readClock();
+      this.#recorder?.stop();
+    }
+    if (this.second === 0) {
+      this.#resolve(void 0);
+    }
+    this.state = "stopped";
+    clearInterval(this.#timer);
+    this.#window.document.removeEventListener("visibilitychange", this.stop);
+    this.#release();
+    this.#onChange();
+  };
+  async #start() {
+    const { document: document2, isSecureContext, MediaRecorder, navigator: navigator2 } = this.#window;
+    const mimeType = FORMATS.find((each) => MediaRecorder?.isTypeSupported(each));
+    if (!navigator2.mediaDevices || !mimeType) {
+      this.#fail(isSecureContext ? "recordingUnsupported" : "recordingInsecure");
+      return;
+    }
+    this.#stream = await navigator2.mediaDevices.getUserMedia({ audio: { channelCount: 1 } });
+    if (this.state === "stopped" || document2.visibilityState === "hidden") {
+      this.#release();
+      this.stop();
+      return;
+    }
+    this.#record(new MediaRecorder(this.#stream, { mimeType, audioBitsPerSecond: BITS_PER_SECOND }), mimeType);
+    document2.addEventListener("visibilitychange", this.stop);
+    for (const track of this.#stream.getTracks()) {
+      track.addEventListener("ended", this.stop);
+      track.addEventListener("mute", this.stop);
+    }
+    this.#onChange();
+  }
+  #record(recorder, mimeType) {
+    const parts = [];
+    recorder.addEventListener("dataavailable", ({ data }) => parts.push(data));
+    recorder.addEventListener("stop", () => {
+      this.stop();
+      const sound = new Blob(parts, { type: mimeType.replace(/;.*/, "") });
+      this.#resolve(sound.size > 0 ? sound : "microphoneFailed");
+    });
+    recorder.start();
+    this.#recorder = recorder;
+    this.state = "running";
+    this.#startMs = performance.now();
+    this.#timer = setInterval(this.#tick, TICK_MS);
+  }
+  #tick = () => {
+    const before = this.second;
+    this.second = this.#readClock();
+    if (this.isAtLimit) {
+      this.stop();
+    } else if (this.second !== before) {
+      this.#onChange();
+    }
+  };
+  #readClock() {
+    return Math.min(Math.round((performance.now() - this.#startMs) / 1e3), LIMIT_S);
+  }
+  #fail(failure) {
+    this.#resolve(failure);
+    this.stop();
+  }
+  #release() {
+    for (const track of this.#stream?.getTracks() ?? []) {
+      track.stop();
+    }
+  }
+};
+
 // src/elements/composer/submit.ts
 function findNames2({ words }, { text }, uids) {
   return indexNames(text.includes("@") ? uids : [], (uid) => words.nameMentioned(uid));
+}
+function isLost(chat, error) {
+  return !["discarded", "stopped"].includes(errorCode(error)) && !chat.messages.some((each) => each.error === error);
 }
 function sendDraft(context, chat, candidates) {
   const draft = getDraft(context.client, chat);
@@ -3701,8 +3846,7 @@ function sendDraft(context, chat, candidates) {
   const { writing, files, replyTo } = draft.takeMessage();
   const content = toContent(writing, findNames2(context, writing, candidates));
   const onFailure = (error, lost) => {
-    const isWanted = !["discarded", "stopped"].includes(errorCode(error));
-    if (isWanted && !chat.messages.some((each) => each.error === error)) {
+    if (isLost(chat, error)) {
       draft.restoreMessage(lost, replyTo);
       context.notices.showError(error);
     }
@@ -3714,6 +3858,29 @@ function sendDraft(context, chat, candidates) {
   if (content.content) {
     chat.send(content, { replyTo }).catch((error) => onFailure(error, writing));
   }
+}
+function sendRecording(context, chat, recording, sound) {
+  const draft = getDraft(context.client, chat);
+  draft.follow(chat);
+  const { replyTo } = draft;
+  draft.recording = void 0;
+  if (draft.isEmpty) {
+    draft.takeMessage();
+  }
+  const { type } = sound;
+  const suffix = type === "audio/mp4" ? "m4a" : type.replace("audio/", "");
+  const file = new File([sound], `${context.words.get("voiceMessage")}.${suffix}`, { type });
+  context.notices.clear();
+  chat.sendFile(file, { replyTo, second: recording.second }).catch((error) => {
+    if (isLost(chat, error)) {
+      if (draft.recording) {
+        draft.files.push(file);
+      }
+      draft.recording ??= recording;
+      draft.restoreMessage(BLANK, replyTo);
+      context.notices.showError(error);
+    }
+  });
 }
 async function saveEdit(context, chat, candidates) {
   const draft = getDraft(context.client, chat);
@@ -3732,6 +3899,107 @@ async function saveEdit(context, chat, candidates) {
   }
   context.redraw();
 }
+
+// src/elements/composer/recorder.ts
+function describeState({ state, isAtLimit }) {
+  if (state === "stopped") {
+    return isAtLimit ? "recordingAtLimit" : "recordingStopped";
+  }
+  return state === "running" ? "recording" : "recordingStarts";
+}
+var Recorder = class {
+  #context;
+  #chat;
+  #draft;
+  #onSent;
+  /** The latest one that was started here. Another element may show the same draft. */
+  #started;
+  constructor(context, chat, onSent) {
+    this.#context = context;
+    this.#chat = chat;
+    this.#draft = getDraft(context.client, chat);
+    this.#onSent = onSent;
+  }
+  get #isEnabled() {
+    return hasFeature(this.#context, "voice") && this.#context.client.canSendFiles && !this.#draft.editing;
+  }
+  /** Stops the recording, which stays in its chat's draft. */
+  interrupt() {
+    this.#started?.stop();
+  }
+  /** The microphone is on only while the user can see the recorder. */
+  onDrawn() {
+    const isLive = this.#started && this.#started.state !== "stopped";
+    if (isLive && !(this.#isEnabled && this.#context.host.shadowRoot?.querySelector(".recorder")?.checkVisibility())) {
+      this.interrupt();
+    }
+  }
+  drawButton() {
+    const label = this.#context.words.get("record");
+    const props = { class: "record", disabled: Boolean(this.#draft.recording), onclick: this.#start };
+    return this.#isEnabled && drawIconButton("microphone", label, props);
+  }
+  drawBar() {
+    const { words } = this.#context;
+    const { recording, editing } = this.#draft;
+    if (!recording || editing) {
+      return void 0;
+    }
+    const { second, state } = recording;
+    const onkeydown = (event) => {
+      if (event.key === "Escape") {
+        event.stopPropagation();
+        this.#discard();
+      }
+    };
+    return h(
+      `div.recorder.${state}`,
+      { role: "group", "aria-label": words.get("voiceMessage"), onkeydown },
+      drawIcon("microphone"),
+      h("strong", { role: "timer" }, `${Math.floor(second / 60)}:${`${second % 60}`.padStart(2, "0")}`),
+      h("span.state", { role: "status" }, words.get(describeState(recording))),
+      drawIconButton("recall", words.get("discardRecording"), { onclick: this.#discard }),
+      drawIconButton("send", words.get("sendRecording"), {
+        class: "primary",
+        "aria-disabled": second === 0,
+        onclick: () => second > 0 && this.#send(recording)
+      })
+    );
+  }
+  #start = async () => {
+    const draft = this.#draft;
+    const recording = new Recording(findWindow(this.#context.host), draft.notify);
+    this.#started = draft.recording = recording;
+    draft.problem = void 0;
+    this.#context.focus(".recorder .primary");
+    const result = await recording.result;
+    if (typeof result !== "object" && draft.recording === recording) {
+      draft.recording = void 0;
+      draft.problem = result && ((words) => words.get(result));
+      this.#moveFocusOut(".record");
+      draft.notify();
+    }
+  };
+  #discard = () => {
+    this.#draft.discardRecording();
+    this.#context.focusChat();
+  };
+  async #send(recording) {
+    recording.stop();
+    const sound = await recording.result;
+    if (typeof sound === "object" && this.#draft.recording === recording) {
+      sendRecording(this.#context, this.#chat, recording, sound);
+      this.#onSent();
+      this.#context.focusChat();
+    }
+  }
+  /** Keeps the focus in the composer when the bar goes, unless the user has moved on. */
+  #moveFocusOut(selector) {
+    if (this.#context.host.shadowRoot?.activeElement?.closest(".recorder")) {
+      this.#context.focus(selector);
+    }
+  }
+};
 
 // src/elements/composer/suggestions.ts
 var SHOWN_LIMIT_COUNT = 5;
@@ -3862,7 +4130,9 @@ var Composer = class {
   #chat;
   #draft;
   #suggestions;
+  #recorder;
   #onSent;
+  #unsubscribe;
   #field;
   constructor(context, chat, onSent) {
     this.files = new FilePicker(context, chat);
@@ -3870,7 +4140,13 @@ var Composer = class {
     this.#chat = chat;
     this.#draft = getDraft(context.client, chat);
     this.#suggestions = new Suggestions(context, chat);
+    this.#recorder = new Recorder(context, chat, onSent);
     this.#onSent = onSent;
+    this.#unsubscribe = this.#draft.subscribe(() => context.redraw());
+  }
+  close() {
+    this.#unsubscribe();
+    this.#recorder.interrupt();
   }
   get mayWrite() {
     const { client, notices } = this.#context;
@@ -3914,7 +4190,16 @@ var Composer = class {
       this.#suggestions.draw(),
       this.#drawSubject(),
       this.files.drawFiles(),
-      h("div.entry", {}, this.files.drawButton(), h("div.field", KEEPS_KEYS, this.#drawField()), send)
+      this.#drawProblem(),
+      this.#recorder.drawBar(),
+      h(
+        "div.entry",
+        {},
+        this.files.drawButton(),
+        h("div.field", KEEPS_KEYS, this.#drawField()),
+        this.#recorder.drawButton(),
+        send
+      )
     );
   }
   onDrawn() {
@@ -3925,6 +4210,7 @@ var Composer = class {
     const direction = text.startsWith("@") && findDirection(parsePlain(text, picks));
     this.#field?.setAttribute("dir", direction || "auto");
     this.#field?.parentElement?.setAttribute("data-text", text);
+    this.#recorder.onDrawn();
   }
   #drawField() {
     const { words } = this.#context;
@@ -3966,6 +4252,20 @@ var Composer = class {
         h("span.clipped.muted", { dir: "auto" }, words.summarize(message))
       ),
       drawIconButton("close", words.get("cancel"), { onclick: () => this.#cancel() })
+    );
+  }
+  #drawProblem() {
+    const { words } = this.#context;
+    const { problem } = this.#draft;
+    const onclick = () => {
+      this.#draft.problem = void 0;
+      this.#context.focusChat();
+    };
+    return problem && h(
+      "div.problem",
+      {},
+      h("p", { role: "alert" }, problem(words)),
+      drawIconButton("close", words.get("close"), { onclick })
     );
   }
   /** Says why the user cannot write. */
@@ -4178,14 +4478,6 @@ function listItems(context, chat, anchor) {
   return listChatActions(context, chat).map((name) => items[name]);
 }
 
-// src/elements/windows.ts
-function findWindow(element) {
-  return element.ownerDocument.defaultView ?? window;
-}
-function findClipboard(element) {
-  return findWindow(element).navigator.clipboard;
-}
-
 // src/elements/messages/actions.ts
 var LAST_ACTIONS = ["discard", "report", "recall", "block", "unblock"];
 var REPORT_REASONS = { spam: "reportSpam", abuse: "reportAbuse", other: "reportOther" };
@@ -4240,7 +4532,7 @@ var MessageActions = class {
       })
     );
   }
-  drawFailure(message) {
+  drawFailure(message, mayRetry2) {
     const { words } = this.#context;
     const retry = () => this.#chat.retry(message).catch(() => {
     });
@@ -4248,7 +4540,7 @@ var MessageActions = class {
       "p.outcome.bad",
       {},
       h("span", { role: "alert" }, words.get("notSentBecause", { reason: words.describeError(message.error) })),
-      h("button.pill", { onclick: retry }, words.get("retry")),
+      mayRetry2 && h("button.pill", { onclick: retry }, words.get("retry")),
       isAllowedOn(this.#context, "discard", this.#chat, message) && h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard"))
     );
   }
@@ -5203,6 +5495,25 @@ function drawReactions({ words, notices }, message, actions) {
   return shown.length > 0 && h("div.reactions", {}, ...shown.map(drawReaction));
 }
 
+// src/elements/messages/retries.ts
+var FINAL_CODES = ["too_large", "too_many_mentions", "file_lost", "disbanded"];
+var firstShownMs = /* @__PURE__ */ new WeakMap();
+function mayRetry(client, { error }) {
+  if (!error) {
+    return false;
+  }
+  const code = errorCode(error);
+  if (code === "files_off" || code === "not_granted") {
+    return client.canSendFiles;
+  }
+  if (code === "daily_limit") {
+    const sinceMs = firstShownMs.get(error) ?? Date.now();
+    firstShownMs.set(error, sinceMs);
+    return Date.now() - sinceMs >= (error.retryAfterMs ?? 0);
+  }
+  return !FINAL_CODES.includes(code);
+}
+
 // src/elements/texts/en.ts
 var ENGLISH = {
   // The list of chats
@@ -5305,6 +5616,28 @@ var ENGLISH = {
   everybody: "all",
   readOnly: "You cannot write in this chat.",
   mutedUntil: "You are muted until {time}.",
+  fullSize: "Full size",
+  checkingFiles: "Checking the files\u2026",
+  fileTooLarge: "{name} is too large.",
+  withFileLimit: "{reason} A file can have up to {size}.",
+  confirmPosition: "{names} may reveal where it was taken.",
+  confirmPositions: "{names} may reveal where they were taken.",
+  sendAnyway: "Send anyway",
+  leaveOut: "Remove",
+  // The recorder
+  voiceMessage: "Voice message",
+  record: "Record a voice message",
+  recordingStarts: "Waiting for the microphone\u2026",
+  recording: "Recording\u2026",
+  recordingStopped: "Recording stopped",
+  recordingAtLimit: "Stopped after 5 minutes",
+  sendRecording: "Send the voice message",
+  discardRecording: "Discard the recording",
+  microphoneDenied: "The microphone is blocked. Allow it in the settings of your browser or app.",
+  microphoneMissing: "No microphone was found.",
+  microphoneFailed: "The microphone does not work. Another app may be using it.",
+  recordingInsecure: "Recording works only on pages with https.",
+  recordingUnsupported: "This browser cannot record.",
   // Search
   search: "Search",
   searchMessages: "Search messages",
@@ -5473,6 +5806,28 @@ var CHINESE = {
   everybody: "\u6240\u6709\u4EBA",
   readOnly: "\u4F60\u4E0D\u80FD\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u4E2D\u53D1\u8A00\u3002",
   mutedUntil: "\u4F60\u5DF2\u88AB\u7981\u8A00\uFF0C{time} \u89E3\u9664\u3002",
+  fullSize: "\u539F\u56FE",
+  checkingFiles: "\u6B63\u5728\u68C0\u67E5\u6587\u4EF6\u2026",
+  fileTooLarge: "{name} \u592A\u5927\u3002",
+  withFileLimit: "{reason}\u5355\u4E2A\u6587\u4EF6\u4E0D\u80FD\u8D85\u8FC7 {size}\u3002",
+  confirmPosition: "{names} \u53EF\u80FD\u4F1A\u6CC4\u9732\u62CD\u6444\u5730\u70B9\u3002",
+  confirmPositions: "{names} \u53EF\u80FD\u4F1A\u6CC4\u9732\u62CD\u6444\u5730\u70B9\u3002",
+  sendAnyway: "\u4ECD\u7136\u53D1\u9001",
+  leaveOut: "\u79FB\u9664",
+  // The recorder
+  voiceMessage: "\u8BED\u97F3\u6D88\u606F",
+  record: "\u5F55\u5236\u8BED\u97F3",
+  recordingStarts: "\u6B63\u5728\u7B49\u5F85\u9EA6\u514B\u98CE\u2026",
+  recording: "\u6B63\u5728\u5F55\u97F3\u2026",
+  recordingStopped: "\u5F55\u97F3\u5DF2\u505C\u6B62",
+  recordingAtLimit: "\u5DF2\u5F55\u6EE1 5 \u5206\u949F",
+  sendRecording: "\u53D1\u9001\u8BED\u97F3",
+  discardRecording: "\u5220\u9664\u5F55\u97F3",
+  microphoneDenied: "\u6CA1\u6709\u9EA6\u514B\u98CE\u6743\u9650\uFF0C\u8BF7\u5728\u6D4F\u89C8\u5668\u6216\u5E94\u7528\u7684\u8BBE\u7F6E\u4E2D\u5F00\u542F\u3002",
+  microphoneMissing: "\u6CA1\u6709\u627E\u5230\u9EA6\u514B\u98CE\u3002",
+  microphoneFailed: "\u9EA6\u514B\u98CE\u65E0\u6CD5\u4F7F\u7528\uFF0C\u53EF\u80FD\u6B63\u88AB\u5176\u4ED6\u5E94\u7528\u5360\u7528\u3002",
+  recordingInsecure: "\u53EA\u6709 https \u9875\u9762\u624D\u80FD\u5F55\u97F3\u3002",
+  recordingUnsupported: "\u5F53\u524D\u6D4F\u89C8\u5668\u4E0D\u652F\u6301\u5F55\u97F3\u3002",
   // Search
   search: "\u641C\u7D22",
   searchMessages: "\u641C\u7D22\u6D88\u606F",
@@ -5542,6 +5897,7 @@ var CHINESE = {
 // src/elements/texts/words.ts
 var DAY_MS = 864e5;
 var HALF_YEAR_MS = 182 * DAY_MS;
+var SIZE_UNITS2 = ["B", "kB", "MB", "GB"];
 function findLanguage(element) {
   const { host } = element.getRootNode();
   return element.closest("[lang]")?.getAttribute("lang") || (host ? findLanguage(host) : navigator.language);
@@ -5559,6 +5915,11 @@ function createFormat(language, options) {
   } catch {
     return new Intl.DateTimeFormat(void 0, options);
   }
+}
+function formatLimit(bytes) {
+  const base = bytes % 1024 === 0 && bytes % 1e6 !== 0 ? 1024 : 1e3;
+  const power = SIZE_UNITS2.findLastIndex((_, index) => bytes >= base ** index);
+  return `${Math.floor(bytes * 10 / base ** power) / 10} ${SIZE_UNITS2[power]}`;
 }
 var Words = class _Words {
   language;
@@ -5622,8 +5983,12 @@ var Words = class _Words {
     return line || ("isStreaming" in message && message.isStreaming ? "\u2026" : this.get("message"));
   }
   describeError(error) {
-    const exactCode = error?.code;
-    return this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
+    const { code: exactCode, sizes } = Object(error);
+    const reason = this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
+    return sizes ? this.addFileLimit(reason, sizes.limitBytes) : reason;
+  }
+  addFileLimit(reason, limitBytes) {
+    return this.get("withFileLimit", { reason, size: formatLimit(limitBytes) });
   }
   formatTime(timestamp) {
     return this.#timeFormat.format(timestamp * 1e3);
@@ -5705,6 +6070,7 @@ var Rows = class {
       const place = {
         ...layout,
         isTarget: message.messageSeq === this.targetSeq,
+        mayRetry: mayRetry(client, message),
         loadFailure: this.#attachments.failures.find(message),
         isExpanded: message.key === this.#expandedKey,
         slot: this.#contents.findSlot(message)
@@ -5758,7 +6124,7 @@ var Rows = class {
       h(place.showsName ? "strong.sender.clipped" : "strong.hidden", {}, name),
       h("div.body", {}, bubble, !isRemoved && actions.drawToolbar(message, place.isTabStop)),
       drawReactions(context, message, actions),
-      message.error && actions.drawFailure(message),
+      message.error && actions.drawFailure(message, place.mayRetry),
       place.showsOutcome && h("p.outcome", { "aria-hidden": true }, describeProgress(context, message).label)
     );
   }
@@ -6366,6 +6732,7 @@ var Conversation = class {
   }
   close() {
     this.#unsubscribe();
+    this.#composer.close();
     this.messages.close();
     this.panel.close();
   }
@@ -6858,7 +7225,7 @@ var WukongChatElement = class extends Base {
   set markdown(scope) {
     this.setAttribute("markdown", scope ?? "");
   }
-  /** The optional parts to show, as far as the user's grants allow: any of "search members online". By default none. */
+  /** The optional parts, as far as the user's grants allow: any of "search members online media voice". By default none. */
   get features() {
     return this.getAttribute("features") ?? "";
   }

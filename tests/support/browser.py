@@ -34,6 +34,8 @@ CHROMIUM_OPTIONS = [
     *("--no-sandbox", "--disable-dev-shm-usage", "--disable-gpu"),
     # These save CPU time: fewer processes, and no optimizing compilers for pages that live for seconds.
     *("--in-process-gpu", "--enable-features=NetworkServiceInProcess2", "--js-flags=--no-turbofan --no-maglev"),
+    # A microphone that plays a beep. The headless shell has no other way to give the permission.
+    *("--use-fake-device-for-media-stream", "--use-fake-ui-for-media-stream"),
 ]
 
 

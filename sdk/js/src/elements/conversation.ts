@@ -37,6 +37,7 @@ export class Conversation {
 
   close(): void {
     this.#unsubscribe();
+    this.#composer.close();
     this.messages.close();
     this.panel.close();
   }

@@ -12,6 +12,7 @@ import { findDirection } from "../text-model/parts.js";
 import { type Draft, getDraft } from "./draft.js";
 import { FilePicker } from "./file-picker.js";
 import { decideKey, type KeyAction } from "./keys.js";
+import { Recorder } from "./recorder.js";
 import { saveEdit, sendDraft } from "./submit.js";
 import { Suggestions } from "./suggestions.js";
 import { followInput } from "./writing.js";
@@ -25,7 +26,9 @@ export class Composer {
   #chat: Chat;
   #draft: Draft;
   #suggestions: Suggestions;
+  #recorder: Recorder;
   #onSent: () => void;
+  #unsubscribe: () => void;
   #field: HTMLTextAreaElement | undefined;
 
   constructor(context: Context, chat: Chat, onSent: () => void) {
@@ -34,7 +37,14 @@ export class Composer {
     this.#chat = chat;
     this.#draft = getDraft(context.client, chat);
     this.#suggestions = new Suggestions(context, chat);
+    this.#recorder = new Recorder(context, chat, onSent);
     this.#onSent = onSent;
+    this.#unsubscribe = this.#draft.subscribe(() => context.redraw());
+  }
+
+  close(): void {
+    this.#unsubscribe();
+    this.#recorder.interrupt();
   }
 
   get mayWrite(): boolean {
@@ -83,7 +93,16 @@ export class Composer {
       this.#suggestions.draw(),
       this.#drawSubject(),
       this.files.drawFiles(),
-      h("div.entry", {}, this.files.drawButton(), h("div.field", KEEPS_KEYS, this.#drawField()), send),
+      this.#drawProblem(),
+      this.#recorder.drawBar(),
+      h(
+        "div.entry",
+        {},
+        this.files.drawButton(),
+        h("div.field", KEEPS_KEYS, this.#drawField()),
+        this.#recorder.drawButton(),
+        send,
+      ),
     );
   }
 
@@ -98,6 +117,7 @@ export class Composer {
     this.#field?.setAttribute("dir", direction || "auto");
     // An invisible copy of the text gives the field its height, because not all browsers have `field-sizing`.
     this.#field?.parentElement?.setAttribute("data-text", text);
+    this.#recorder.onDrawn();
   }
 
   #drawField(): VNode {
@@ -141,6 +161,24 @@ export class Composer {
         h("span.clipped.muted", { dir: "auto" }, words.summarize(message)),
       ),
       drawIconButton("close", words.get("cancel"), { onclick: () => this.#cancel() }),
+    );
+  }
+
+  #drawProblem(): Child {
+    const { words } = this.#context;
+    const { problem } = this.#draft;
+    const onclick = () => {
+      this.#draft.problem = undefined;
+      this.#context.focusChat();
+    };
+    return (
+      problem &&
+      h(
+        "div.problem",
+        {},
+        h("p", { role: "alert" }, problem(words)),
+        drawIconButton("close", words.get("close"), { onclick }),
+      )
     );
   }
 

@@ -1,5 +1,7 @@
-/** The draft: a chat's unsent text and files. It outlives the element, and ends when the client stops. */
+/** The draft: a chat's unsent text, files and recording. It outlives the element, and ends when the client stops. */
 import type { Chat, Message, WukongClient } from "../../wukong-client.js";
+import type { Words } from "../texts/words.js";
+import type { Recording } from "./recording.js";
 import { BLANK, joinWritings, type Writing } from "./writing.js";
 
 /** Of one chat's unfinished edits. The oldest is dropped. */
@@ -43,7 +45,11 @@ export function isChanged({ original, writing }: Edit): boolean {
 /** The field shows the new message or one edit. The others wait, and return when that one ends. */
 export class Draft {
   files: File[] = [];
+  recording: Recording | undefined;
   replyTo: Message | undefined;
+  /** Describes why the last file or recording was not added. */
+  problem: ((words: Words) => string) | undefined;
+  #listeners = new Set<() => void>();
   #newWriting = BLANK;
   #editing: Edit | undefined;
   /** Corrections that a reply or another edit has interrupted, the latest last. */
@@ -68,6 +74,23 @@ export class Draft {
 
   get isEmpty(): boolean {
     return !this.writing.text.trim() && (Boolean(this.#editing) || this.files.length === 0);
+  }
+
+  /** Calls the listener after each change that no action of the user causes. Returns a function that ends this. */
+  subscribe(listener: () => void): () => void {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
+  }
+
+  readonly notify = (): void => {
+    for (const listener of this.#listeners) {
+      listener();
+    }
+  };
+
+  discardRecording(): void {
+    this.recording?.stop();
+    this.recording = undefined;
   }
 
   beginReply(message: Message): void {
@@ -105,6 +128,8 @@ export class Draft {
   takeMessage(): { writing: Writing; files: File[]; replyTo: Message | undefined } {
     const taken = { writing: this.#newWriting, files: this.files, replyTo: this.replyTo };
     this.#newWriting = BLANK;
+    // The user may not yet have seen that one of these files is missing.
+    this.problem = this.files.length > 0 ? this.problem : undefined;
     this.files = [];
     this.replyTo = undefined;
     this.#resumeEdit();
@@ -131,7 +156,9 @@ export class Draft {
   clear(): void {
     this.#editing = undefined;
     this.#waitingEdits = [];
+    this.discardRecording();
     this.takeMessage();
+    this.problem = undefined;
   }
 
   /** Follows the quoted and the edited messages, so that no recalled or erased words are shown or sent again. */

@@ -4,10 +4,16 @@ import type { Chat } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { indexNames, listMentioned, type Names } from "../text-model/mentions.js";
 import { findCurrent, getDraft, isChanged } from "./draft.js";
+import type { Recording } from "./recording.js";
 import { BLANK, toContent, type Writing } from "./writing.js";
 
 function findNames({ words }: Context, { text }: Writing, uids: string[]): Names {
   return indexNames(text.includes("@") ? uids : [], (uid) => words.nameMentioned(uid));
+}
+
+/** Whether a failed message has vanished against the user's will. With the option `keepFailed`, it shows its error. */
+function isLost(chat: Chat, error: unknown): boolean {
+  return !["discarded", "stopped"].includes(errorCode(error)) && !chat.messages.some((each) => each.error === error);
 }
 
 /** Sends the files and the text of a chat's draft. candidates: the uids that the text can mention. */
@@ -17,9 +23,7 @@ export function sendDraft(context: Context, chat: Chat, candidates: string[]): v
   const { writing, files, replyTo } = draft.takeMessage();
   const content = toContent(writing, findNames(context, writing, candidates));
   const onFailure = (error: unknown, lost: Writing) => {
-    const isWanted = !["discarded", "stopped"].includes(errorCode(error));
-    // With the option `keepFailed`, the message itself shows its error.
-    if (isWanted && !chat.messages.some((each) => each.error === error)) {
+    if (isLost(chat, error)) {
       draft.restoreMessage(lost, replyTo);
       context.notices.showError(error);
     }
@@ -31,6 +35,32 @@ export function sendDraft(context: Context, chat: Chat, candidates: string[]): v
   if (content.content) {
     chat.send(content, { replyTo }).catch((error) => onFailure(error, writing));
   }
+}
+
+/** Sends the recording of a chat's draft. A typed text stays, and so does its quote. */
+export function sendRecording(context: Context, chat: Chat, recording: Recording, sound: Blob): void {
+  const draft = getDraft(context.client, chat);
+  draft.follow(chat);
+  const { replyTo } = draft;
+  draft.recording = undefined;
+  if (draft.isEmpty) {
+    draft.takeMessage();
+  }
+  const { type } = sound;
+  const suffix = type === "audio/mp4" ? "m4a" : type.replace("audio/", "");
+  const file = new File([sound], `${context.words.get("voiceMessage")}.${suffix}`, { type });
+  context.notices.clear();
+  chat.sendFile(file, { replyTo, second: recording.second }).catch((error) => {
+    if (isLost(chat, error)) {
+      // Unlike a file, a recording cannot be picked again.
+      if (draft.recording) {
+        draft.files.push(file);
+      }
+      draft.recording ??= recording;
+      draft.restoreMessage(BLANK, replyTo);
+      context.notices.showError(error);
+    }
+  });
 }
 
 /** Saves the edit in a chat's draft. */

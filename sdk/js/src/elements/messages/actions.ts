@@ -72,7 +72,7 @@ export class MessageActions {
     );
   }
 
-  drawFailure(message: Message): VNode {
+  drawFailure(message: Message, mayRetry: boolean): VNode {
     const { words } = this.#context;
     // A message that fails again shows its new error.
     const retry = () => this.#chat.retry(message).catch(() => {});
@@ -80,7 +80,7 @@ export class MessageActions {
       "p.outcome.bad",
       {},
       h("span", { role: "alert" }, words.get("notSentBecause", { reason: words.describeError(message.error) })),
-      h("button.pill", { onclick: retry }, words.get("retry")),
+      mayRetry && h("button.pill", { onclick: retry }, words.get("retry")),
       isAllowedOn(this.#context, "discard", this.#chat, message) &&
         h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard")),
     );

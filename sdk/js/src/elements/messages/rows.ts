@@ -10,11 +10,13 @@ import type { Attachments } from "./attachment.js";
 import type { LoadFailure } from "./attachment-model.js";
 import { describeProgress, drawBubble } from "./bubble.js";
 import { drawReactions, NAMED_REACTIONS_COUNT } from "./reactions.js";
+import { mayRetry } from "./retries.js";
 import { layOutRows, type RowLayout } from "./row-layout.js";
 
 /** All that a row shows apart from its message and the profiles. */
 interface Place extends RowLayout {
   isTarget: boolean;
+  mayRetry: boolean;
   loadFailure: LoadFailure | undefined;
   isExpanded: boolean;
   slot: string | undefined;
@@ -58,6 +60,7 @@ export class Rows {
       const place: Place = {
         ...layout,
         isTarget: message.messageSeq === this.targetSeq,
+        mayRetry: mayRetry(client, message),
         loadFailure: this.#attachments.failures.find(message),
         isExpanded: message.key === this.#expandedKey,
         slot: this.#contents.findSlot(message),
@@ -115,7 +118,7 @@ export class Rows {
       h(place.showsName ? "strong.sender.clipped" : "strong.hidden", {}, name),
       h("div.body", {}, bubble, !isRemoved && actions.drawToolbar(message, place.isTabStop)),
       drawReactions(context, message, actions),
-      message.error && actions.drawFailure(message),
+      message.error && actions.drawFailure(message, place.mayRetry),
       place.showsOutcome && h("p.outcome", { "aria-hidden": true }, describeProgress(context, message).label),
     );
   }

@@ -1,11 +1,7 @@
 /** The rules for where search, members and presence are offered. Each needs the app's attribute and the user's grant. */
 import { AGENT, GROUP, LIVE_TYPES, PERSON } from "../../client/channel.js";
 import type { Chat } from "../../wukong-client.js";
-import type { Context } from "../context.js";
-
-function hasFeature({ host }: Context, name: "search" | "members" | "online"): boolean {
-  return host.features.split(/[\s,]+/).includes(name);
-}
+import { type Context, hasFeature } from "../context.js";
 
 function mayCall({ client, notices }: Context, call: string, chat?: Chat): boolean {
   return client.supports(call) && client.state !== "stopped" && !notices.isBanned && !chat?.error;

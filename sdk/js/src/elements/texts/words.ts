@@ -11,6 +11,7 @@ import { CHINESE } from "./zh.js";
 
 const DAY_MS = 86_400_000;
 const HALF_YEAR_MS = 182 * DAY_MS;
+const SIZE_UNITS = ["B", "kB", "MB", "GB"];
 
 /** Returns the language of the nearest element that has one, or else the browser's. */
 export function findLanguage(element: Element): string {
@@ -37,6 +38,13 @@ function createFormat(language: string, options: Intl.DateTimeFormatOptions): In
     // Pages also have invalid tags, such as "zh_CN".
     return new Intl.DateTimeFormat(undefined, options);
   }
+}
+
+/** Returns the number that the operator has set, such as "25 MB" for 25 MiB, and never more than the limit. */
+function formatLimit(bytes: number): string {
+  const base = bytes % 1024 === 0 && bytes % 1e6 !== 0 ? 1024 : 1000;
+  const power = SIZE_UNITS.findLastIndex((_, index) => bytes >= base ** index);
+  return `${Math.floor((bytes * 10) / base ** power) / 10} ${SIZE_UNITS[power]}`;
 }
 
 export class Words {
@@ -110,8 +118,14 @@ export class Words {
 
   describeError(error: unknown): string {
     // The number of an app's pre-send hook is more exact than the client's code for it.
-    const exactCode = (error as { code?: unknown } | null)?.code;
-    return this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
+    const { code: exactCode, sizes } = Object(error);
+    const reason =
+      this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
+    return sizes ? this.addFileLimit(reason, sizes.limitBytes) : reason;
+  }
+
+  addFileLimit(reason: string, limitBytes: number): string {
+    return this.get("withFileLimit", { reason, size: formatLimit(limitBytes) });
   }
 
   formatTime(timestamp: number): string {
