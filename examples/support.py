@@ -56,7 +56,7 @@ NOT_YOUR_CHAT, NOT_A_TEXT, TOO_BUSY = 100, 101, 102  # reason codes of the pre-s
 CALLS = ("sync", "conversations", "history", "changes", "pins", "read")  # of those that the grant `read` allows
 
 HERE = Path(__file__).parent
-# Copy the package's two files here with the support files and ai_bot.py.
+# Copy the package's three files here with the support files and ai_bot.py.
 PACKAGE = HERE if (HERE / "elements.js").exists() else HERE.parent / "sdk/js"
 FILES = {
     "/": HERE / "support.html",
@@ -65,6 +65,7 @@ FILES = {
     "/support_zh.js": HERE / "support_zh.js",
     "/wukong-client.js": PACKAGE / "wukong-client.js",
     "/elements.js": PACKAGE / "elements.js",
+    "/wukong-media.js": PACKAGE / "wukong-media.js",
 }
 log = logging.getLogger(__name__)
 

@@ -26,11 +26,11 @@ const folder = mkdtempSync(join(tmpdir(), "wukong-js-test-"));
 process.on("exit", () => rmSync(folder, { recursive: true }));
 const output = { outdir: folder, outExtension: { ".js": ".mjs" }, sourcemap: "inline" };
 const entryPoints = names.map((name) => join(TESTS, name));
-/** The handler imports this module, which only the build writes. */
+/** The handler imports these modules, which only the build writes. */
 const clientSource = {
   name: "client-source",
   setup: ({ onResolve }) =>
-    onResolve({ filter: /client-source/ }, () => ({ path: join(TESTS, "../lib/client-source.js") })),
+    onResolve({ filter: /(client|media)-source/ }, ({ path }) => ({ path: join(TESTS, "../lib", path) })),
 };
 /** Node loads happy-dom several times faster as one file, which the tests share and which has no source map. */
 let domBuild;

@@ -17,5 +17,5 @@ export interface Handler<R> {
     /** For frameworks with the Request and Response of fetch. With Koa's context, it sets the answer there. */
     (request: R): Promise<Response>;
 }
-/** Serves the calls of WukongClient below any path, and the client itself as wukong-client.js. */
+/** Serves the calls of WukongClient below any path, and the client itself as wukong-client.js and wukong-media.js. */
 export declare function createHandler<R = any>(api: WukongApi, options: HandlerOptions<R>): Handler<R>;

@@ -3,10 +3,15 @@ import { checkOptions, createBackend } from "./backend/calls.js";
 import { ApiError, CallRefused, invalidRequest } from "./backend/errors.js";
 import { readContentType, readJson, writeAnswer, } from "./backend/frameworks.js";
 import { CLIENT_SOURCE } from "./client-source.js";
+import { MEDIA_SOURCE } from "./media-source.js";
+const SCRIPTS = new Map([
+    ["wukong-client.js", CLIENT_SOURCE],
+    ["wukong-media.js", MEDIA_SOURCE],
+]);
 /** With these statuses the server refuses the user's call; with 507 a file. The others are faults of the back end or the server. */
 const REFUSAL_STATUSES = [400, 403, 404, 409, 413, 422, 429, 507];
 const UNAVAILABLE = "the chat is not available now; the back end's log says why";
-/** Serves the calls of WukongClient below any path, and the client itself as wukong-client.js. */
+/** Serves the calls of WukongClient below any path, and the client itself as wukong-client.js and wukong-media.js. */
 // biome-ignore lint/suspicious/noExplicitAny: an `authenticate` without a declared type works with every framework
 export function createHandler(api, options) {
     if (typeof options?.authenticate !== "function") {
@@ -16,8 +21,9 @@ export function createHandler(api, options) {
     checkOptions(backendOptions);
     async function serve(request) {
         const name = request.url.replace(/\?.*/s, "").split("/").pop() ?? "";
-        if (request.method === "GET" && name === "wukong-client.js") {
-            return createAnswer(200, CLIENT_SOURCE, "text/javascript");
+        const script = request.method === "GET" && SCRIPTS.get(name);
+        if (script) {
+            return createAnswer(200, script, "text/javascript");
         }
         // Forms of other sites cannot send this type, and their scripts need permission by CORS.
         if (request.method !== "POST" || !/^application\/json\s*(;|$)/i.test(readContentType(request))) {

@@ -61,7 +61,7 @@ pages.set(
   "/plain",
   readFileSync("inbox.html", "utf8").replace("ws://127.0.0.1:5200", url).replace("'any'", `'${token}'`),
 );
-for (const name of ["elements.js", "wukong-client.js"]) {
+for (const name of ["elements.js", "wukong-client.js", "wukong-media.js"]) {
   pages.set(`/${name}`, readFileSync(`node_modules/wukong-im-client/${name}`));
 }
 

@@ -1,0 +1,23 @@
+/** Waiting for an event, with a time limit. */
+
+/** Rejects after the event `error`, after the time limit, or when aborted. */
+export function waitForEvent<Type extends Event>(
+  target: EventTarget,
+  name: string,
+  timeoutMs: number,
+  signal: AbortSignal | undefined,
+): Promise<Type> {
+  const listeners = new AbortController();
+  const options = { signal: listeners.signal };
+  let timer: ReturnType<typeof setTimeout>;
+  return new Promise<Type>((resolve, reject) => {
+    signal?.throwIfAborted();
+    timer = setTimeout(() => reject(new Error(`no event ${name} in time`)), timeoutMs);
+    target.addEventListener(name, (event) => resolve(event as Type), options);
+    target.addEventListener("error", () => reject(new Error(`an error instead of the event ${name}`)), options);
+    signal?.addEventListener("abort", () => reject(signal.reason), options);
+  }).finally(() => {
+    clearTimeout(timer);
+    listeners.abort();
+  });
+}

@@ -1,0 +1,63 @@
+/** The length of a sound or video, and a video's size and cover, as the browser's player finds them. */
+
+import { createContext, drawCover, release } from "./drawing.js";
+import { waitForEvent } from "./events.js";
+import { scaleSize } from "./plan.js";
+import type { PreparedMedia, PrepareOptions } from "./types.js";
+
+const STEP_TIMEOUT_MS = 5_000;
+/** First frames are often black. */
+const COVER_TIME_S = 1;
+const FRAME_LIMIT_PX = 2048;
+
+type Facts = Pick<PreparedMedia, "cover" | "width" | "height" | "second">;
+
+/** Leaves out what the browser cannot tell in time. */
+export async function measureRecording(file: Blob, { wantsCover, signal }: PrepareOptions): Promise<Facts> {
+  if (typeof document === "undefined") {
+    return {};
+  }
+  const facts: Facts = {};
+  const video = Object.assign(document.createElement("video"), { muted: true, playsInline: true, preload: "auto" });
+  const waitFor = (name: string) => waitForEvent(video, name, STEP_TIMEOUT_MS, signal);
+  const seek = (timeS: number) => {
+    video.currentTime = timeS;
+    return waitFor("seeked");
+  };
+  const url = URL.createObjectURL(file);
+  try {
+    video.src = url;
+    await waitFor("loadedmetadata");
+    // Without a decoder for the frames, Chromium reports no size and no error.
+    if (video.videoWidth > 0) {
+      Object.assign(facts, { width: video.videoWidth, height: video.videoHeight });
+    }
+    if (video.duration === Infinity) {
+      // A live recording states no length, so the player has to find its end.
+      await seek(Number.MAX_SAFE_INTEGER);
+    }
+    if (Number.isFinite(video.duration) && video.duration > 0) {
+      facts.second = Math.max(1, Math.round(video.duration));
+    }
+    if (wantsCover && facts.width) {
+      await seek(video.duration > COVER_TIME_S ? COVER_TIME_S : video.duration / 2);
+      const cover = await drawFrame(video);
+      Object.assign(facts, cover && { cover });
+    }
+  } catch {
+    // The recipients' browsers may still play it.
+  } finally {
+    video.removeAttribute("src");
+    video.load();
+    URL.revokeObjectURL(url);
+  }
+  return facts;
+}
+
+/** A frame that the browser has failed to draw is transparent, and so gives no cover. */
+function drawFrame(video: HTMLVideoElement): Promise<Blob | undefined> {
+  const { videoWidth: width, videoHeight: height } = video;
+  const frame = createContext(scaleSize({ width, height }, Math.min(1, FRAME_LIMIT_PX / Math.max(width, height))));
+  frame.drawImage(video, 0, 0, frame.canvas.width, frame.canvas.height);
+  return drawCover(frame.canvas).finally(() => release(frame.canvas));
+}

@@ -1,0 +1,31 @@
+/** The interface of wukong-media.js. */
+
+/** "small" shrinks photos. "full" keeps all pixels. Both remove the metadata. */
+export type MediaMode = "small" | "full";
+
+export interface PrepareOptions {
+  wantsCover: boolean;
+  signal?: AbortSignal | undefined;
+}
+
+export interface PreparedMedia {
+  /** Its media type agrees with its bytes. A picture that has become a JPEG has that extension. */
+  file: File;
+  /** "picture": all browsers draw this format. */
+  kind: "picture" | "file";
+  /** A small JPEG of a picture or video. */
+  cover?: Blob;
+  /** Of a picture or video as it is shown, in pixels. */
+  width?: number;
+  height?: number;
+  /** The length of a video or sound, in whole seconds. */
+  second?: number;
+  mayHavePosition: boolean;
+}
+
+export interface Media {
+  /** Rejects only if aborted. Works on one file at a time, in the order of the calls. */
+  prepareMedia(file: File, mode: MediaMode, options: PrepareOptions): Promise<PreparedMedia>;
+  /** Tells without decoding whether a position may remain after the preparation. Never rejects. */
+  checkMedia(file: File): Promise<{ mayKeepPosition: boolean }>;
+}

@@ -1,0 +1,1 @@
+../../../sdk/js/wukong-media.js
