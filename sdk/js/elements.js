@@ -5248,11 +5248,19 @@ function hasSameContent(one, other) {
   const isSameJson = one.content === other.content || JSON.stringify(one.content) === JSON.stringify(other.content);
   return isSameJson && fields.every((name) => one[name] === other[name]);
 }
+function hasUsableKeys({ keys, wrapper }, present) {
+  const isInUse = (player) => (!player.paused || player.currentTime > 0) && !player.ended && !player.error;
+  return keys.all === present.all || keys.firsts === present.firsts && [...wrapper?.querySelectorAll("audio, video") ?? []].some(isInUse);
+}
 var AppContents = class {
   #host;
+  #chat;
+  #redraw;
   #contents = /* @__PURE__ */ new Map();
-  constructor(host) {
-    this.#host = host;
+  constructor(context, chat) {
+    this.#host = context.host;
+    this.#chat = chat;
+    this.#redraw = () => context.redraw();
   }
   /** Returns the name of the slot for a message's content, if the app has drawn one. */
   findSlot({ key }) {
@@ -5265,12 +5273,13 @@ var AppContents = class {
     this.#contents = /* @__PURE__ */ new Map();
     for (const message of renderer ? messages : []) {
       const old = before.get(message.key);
-      const isKept = old && old.renderer === renderer && hasSameContent(old.message, message);
+      const keys = this.#chat.keyed.describeKeys(message);
+      const isKept = old && old.renderer === renderer && hasSameContent(old.message, message) && hasUsableKeys(old, keys);
       const wrapper = isKept ? old.wrapper : this.#render(message, old?.wrapper);
       if (wrapper) {
         before.delete(message.key);
       }
-      this.#contents.set(message.key, { message, renderer, wrapper });
+      this.#contents.set(message.key, { message, renderer, keys: isKept ? old.keys : keys, wrapper });
     }
     for (const { wrapper } of before.values()) {
       wrapper?.remove();
@@ -5285,6 +5294,8 @@ var AppContents = class {
     }
     const wrapper = old?.parentNode === this.#host ? old : this.#host.appendChild(document.createElement("div"));
     wrapper.slot = `message-${message.key}`;
+    wrapper.addEventListener("ended", this.#redraw, true);
+    wrapper.addEventListener("error", this.#redraw, true);
     callApp(() => {
       if (content !== wrapper.firstChild) {
         wrapper.replaceChildren();
@@ -5301,8 +5312,9 @@ var INLINE_TAGS = { emphasis: "em", strong: "strong", struck: "s" };
 var BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };
 var FIRST_HEADING_LEVEL = 3;
 var LAST_HEADING_LEVEL = 6;
-function drawParts(context, parts, isFolded) {
-  return new TextDrawing(context, isFolded ? findLastGroup(parts) : void 0).drawAll(parts);
+function drawParts(context, parts, isFolded, message) {
+  const toTarget = (href) => message ? context.client.chat(message.channelId, message.channelType).keyed.toLink(message, href) : href;
+  return new TextDrawing(context, isFolded ? findLastGroup(parts) : void 0, toTarget).drawAll(parts);
 }
 function findLastGroup(parts) {
   const last = parts.at(-1);
@@ -5314,9 +5326,11 @@ var TextDrawing = class {
   #cutGroup;
   /** The written levels of the headings above the present place. The drawn levels skip none, for screen readers. */
   #outline = [];
-  constructor(context, cutGroup) {
+  #toTarget;
+  constructor(context, cutGroup, toTarget) {
     this.#context = context;
     this.#cutGroup = cutGroup;
+    this.#toTarget = toTarget;
   }
   drawAll(parts) {
     return parts.map((part) => typeof part === "string" ? part : this.#draw(part));
@@ -5359,7 +5373,7 @@ var TextDrawing = class {
     const link = checkLink(address, text.trim() ? text : address);
     return h(
       "a",
-      link ? { href: link.href, ...EXTERNAL_LINK } : {},
+      link ? { href: this.#toTarget(link.href), ...EXTERNAL_LINK } : {},
       h("bdi", {}, ...label),
       link?.host && h("bdi.host", { dir: "ltr" }, ` (${link.host})`)
     );
@@ -5452,7 +5466,7 @@ function drawText(context, message, { isExpanded, expand }) {
   return h(
     isMarkdown2 ? "div.words.markdown" : "span.words",
     { class: isStreaming && "streaming", dir: findDirection(parts) ?? "auto" },
-    ...drawParts(context, parts, isFolded),
+    ...drawParts(context, parts, isFolded, message),
     isFolded && h("button.pager", { key: "more", onclick: expand }, words.get("showAll"))
   );
 }
@@ -6052,7 +6066,7 @@ var Rows = class {
     this.#chat = chat;
     this.#actions = actions;
     this.#attachments = attachments;
-    this.#contents = new AppContents(context.host);
+    this.#contents = new AppContents(context, chat);
   }
   close() {
     this.#contents.update([]);

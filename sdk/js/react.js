@@ -114,6 +114,7 @@ function readChat(client, chat) {
     ...readRow(chat),
     ...copyFields(chat, OPEN_FIELDS),
     profileOf: (uid) => client.profile(uid),
+    fileUrl: (url) => chat.fileUrl(url),
     mayEdit: (message) => chat.mayEdit(message),
     mayRecall: (message) => chat.mayRecall(message)
   }));
@@ -127,6 +128,7 @@ function createServerChat(chat) {
     switches: Object.fromEntries(CHAT_SWITCHES.map((name) => [name, false])),
     profile: { name: chat.id },
     profileOf: SERVER_LIST.profileOf,
+    fileUrl: () => "",
     mayEdit: () => false,
     mayRecall: () => false
   };

@@ -50,7 +50,7 @@ export interface ChatRow extends Pick<Chat, "id" | "type" | "profile" | keyof ty
     readonly chat: Chat;
     readonly switches: ChatSwitches;
 }
-export interface ChatSnapshot extends ChatRow, Pick<Chat, "mayEdit" | "mayRecall" | keyof typeof OPEN_FIELDS> {
+export interface ChatSnapshot extends ChatRow, Pick<Chat, "fileUrl" | "mayEdit" | "mayRecall" | keyof typeof OPEN_FIELDS> {
     /** Returns a user's name and avatar. */
     profileOf(uid: string): Profile;
 }

@@ -67,7 +67,9 @@ export interface ChatRow extends Pick<Chat, "id" | "type" | "profile" | keyof ty
   readonly switches: ChatSwitches;
 }
 
-export interface ChatSnapshot extends ChatRow, Pick<Chat, "mayEdit" | "mayRecall" | keyof typeof OPEN_FIELDS> {
+export interface ChatSnapshot
+  extends ChatRow,
+    Pick<Chat, "fileUrl" | "mayEdit" | "mayRecall" | keyof typeof OPEN_FIELDS> {
   /** Returns a user's name and avatar. */
   profileOf(uid: string): Profile;
 }
@@ -129,6 +131,7 @@ function readChat(client: WukongClient, chat: Chat): ChatSnapshot {
     ...readRow(chat),
     ...copyFields(chat, OPEN_FIELDS),
     profileOf: (uid) => client.profile(uid),
+    fileUrl: (url) => chat.fileUrl(url),
     mayEdit: (message) => chat.mayEdit(message),
     mayRecall: (message) => chat.mayRecall(message),
   }));
@@ -144,6 +147,7 @@ function createServerChat(chat: Chat): ChatSnapshot {
     switches: Object.fromEntries(CHAT_SWITCHES.map((name) => [name, false])) as Record<keyof ChatSwitches, boolean>,
     profile: { name: chat.id },
     profileOf: SERVER_LIST.profileOf,
+    fileUrl: () => "",
     mayEdit: () => false,
     mayRecall: () => false,
   };

@@ -10,7 +10,12 @@ const largeSizes = new WeakMap<object, number>();
 
 /** Returns a JSON value as a payload in base64. */
 export function encode(content: unknown): string {
-  return encodeBase64(encodeUtf8(JSON.stringify(content) ?? ""));
+  return encodeText(JSON.stringify(content) ?? "");
+}
+
+/** @internal */
+export function encodeText(text: string): string {
+  return encodeBase64(encodeUtf8(text));
 }
 
 /** Returns the JSON value of a payload in base64, or its text if it is not JSON. Values below 100 levels become null. */

@@ -1,16 +1,19 @@
-/** What the client knows about the files that the server stores, and the addresses from which it loads them. */
-import type { FilesShape, SyncAnswer } from "./answers.js";
+/** What the client knows about the files that the server stores, and the URLs from which it loads them. */
+import type { FilesShape, FileUrlsAnswer, FileUrlsFields, SyncAnswer } from "./answers.js";
+import type { Background } from "./background.js";
+import type { Calls } from "./calls.js";
 import type { CheckedContent, FileContent } from "./content.js";
-import { withCode } from "./error-code.js";
-import { giveUp } from "./errors.js";
+import { errorCode, withCode } from "./error-code.js";
+import { BackendError, giveUp, hasStatus, toError } from "./errors.js";
+import { findFileId, toPresentUrl } from "./files/urls.js";
 import type { Message } from "./message.js";
 
-const ADDRESS = /^[^?#]*\/wukong-files\/(wkfile[0-9a-f]{36})(?:\/([^?#]*)|[?#]|$)/;
-/** A sender chooses the name. With dots or slashes, also encoded ones, it could lead to another path of our host. */
-const SAFE_NAME = /^(?!(\.|%2e)*$)(?!.*%(2f|5c))[\w.~%!*'()-]+$/i;
+const NOT_FORWARDED =
+  "the server's files are private, but the back end does not forward the call file_urls: " +
+  "upgrade its wukong-im-client to 0.9 or later, or forward that call as it does history";
 
 export function isFileAddress(url: unknown): boolean {
-  return typeof url === "string" && ADDRESS.test(url);
+  return findFileId(url) !== undefined;
 }
 
 export class ServerFiles {
@@ -20,6 +23,7 @@ export class ServerFiles {
   #settings: FilesShape | null | undefined;
   /** A message stays the same object while the settings do, so that pages need not draw it again. */
   #shown = new WeakMap<Message, Message>();
+  #hasReportedBackend = false;
   #onChange: () => void;
   #onCurrent: () => void;
 
@@ -30,6 +34,11 @@ export class ServerFiles {
 
   get settings(): FilesShape | undefined {
     return this.#settings ?? undefined;
+  }
+
+  /** Whether a download needs a key of the user. */
+  get needsKeys(): boolean {
+    return this.#settings?.access === "members";
   }
 
   /** Takes the settings of a sync or of the stored copy. */
@@ -72,12 +81,12 @@ export class ServerFiles {
     return undefined;
   }
 
-  /** Returns the message with the present addresses of its file and of the one that it quotes. */
+  /** Returns the message with the present URLs of its file and of the one that it quotes, without keys. */
   readonly show = (message: Message): Message => {
     let shown = this.#shown.get(message);
     if (!shown) {
-      const reply = message.reply && this.#withAddress(message.reply);
-      shown = this.#withAddress(reply === message.reply ? message : { ...message, reply });
+      const reply = message.reply && this.#withUrls(message.reply);
+      shown = this.#withUrls(reply === message.reply ? message : { ...message, reply });
       if (shown !== message) {
         this.#shown.set(message, shown);
       }
@@ -85,15 +94,45 @@ export class ServerFiles {
     return shown;
   };
 
-  /** Only the id counts: the server's address may have changed, and a sender may name any host. */
-  #withAddress<Content extends CheckedContent>(content: Content): Content {
-    const attachment = content.image ?? content.file;
-    const [, id, name = ""] = (attachment && ADDRESS.exec(attachment.url)) ?? [];
-    if (!attachment || !id || !this.#settings) {
+  /** Returns the present URL of a stored file, without a key. Returns nothing for other URLs. */
+  findUrl(url: string | undefined): string | undefined {
+    return url && this.#settings ? toPresentUrl(url, this.#settings.url) : undefined;
+  }
+
+  #withUrls<Content extends CheckedContent>(content: Content): Content {
+    const { cover: namedCover, ...attachment } = content.image ?? content.file ?? ({} as FileContent);
+    const [url, cover] = [this.findUrl(attachment.url), this.findUrl(namedCover)];
+    if (!url && !cover) {
       return content;
     }
-    const url = `${this.#settings.url}${id}/${SAFE_NAME.test(name) ? name : "file"}`;
-    const stored: FileContent = { ...attachment, url, isStored: true };
+    // Pages load a stored file unasked, so its cover must not lead to another site.
+    const stored: FileContent = { ...attachment, ...(url && { url, isStored: true }), ...(cover && { cover }) };
     return { ...content, [content.image ? "image" : "file"]: stored };
+  }
+
+  /** Makes the call for keys. If the back end lacks it, that is reported once, and counts as a refusal. */
+  async readUrls(
+    { background, calls }: { background: Background; calls: Calls },
+    body: FileUrlsFields,
+  ): Promise<FileUrlsAnswer> {
+    try {
+      const answer = await background.read("file_urls", body, true);
+      if (answer.urls?.length !== body.urls.length) {
+        throw new BackendError("the answer of file_urls lacks its URLs", 501);
+      }
+      return answer;
+    } catch (error) {
+      const isRefusedByName =
+        hasStatus(error, 400, 403) && !calls.supports("file_urls") && errorCode(error) !== "channel_not_accessible";
+      if (!hasStatus(error, 404, 405, 501) && !isRefusedByName) {
+        throw error;
+      }
+      const explained = new BackendError(`${NOT_FORWARDED} (${toError(error).message})`, 400, "unknown_call");
+      if (!this.#hasReportedBackend) {
+        this.#hasReportedBackend = true;
+        background.report(explained);
+      }
+      throw explained;
+    }
   }
 }

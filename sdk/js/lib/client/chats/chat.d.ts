@@ -55,7 +55,7 @@ export declare class Chat {
     readonly type: number;
     /** Oldest first and without gaps, then those that are not stored yet. A new array after every change of the chat. */
     get messages(): readonly Message[];
-    /** The message that was written last. It may be an own one that waits or has failed. */
+    /** The message that was written last. It may be an own one that waits or has failed. A closed chat asks for no keys. */
     get lastMessage(): Message | undefined;
     /** The pinned messages, oldest first. */
     get pins(): readonly Message[];
@@ -74,8 +74,13 @@ export declare class Chat {
     jumpTo({ messageSeq }: Pick<Message, "messageSeq">): Promise<void>;
     /** Reads the messages with up to 100 seqs. Leaves out those that no longer exist. */
     fetchMessages(seqs: readonly number[]): Promise<Message[]>;
-    /** After a download has got 403, asks once for a new key of this URL. Resolves to whether the messages now have one. */
-    renewFileUrl(_url: string): Promise<boolean>;
+    /**
+     * Returns a working URL for a stored file that a message of this chat names in its text or payload, and any other URL
+     * as it is. A private file gives "" while it has no key; its message is replaced when the key arrives.
+     */
+    fileUrl(url: string): string;
+    /** Call it if a file's URL gives 403. Asks once for a new key, and resolves to whether the messages have one now. */
+    renewFileUrl(url: string): Promise<boolean>;
     /** Returns to the newest messages. Sending does that too. */
     jumpToEnd(): void;
     /** As `send` of the client, but a string is sent as a text. */

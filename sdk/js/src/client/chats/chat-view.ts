@@ -1,10 +1,11 @@
 /**
  * The messages of a chat as programs get them: with the user's own changes, the growing texts of streams and the
- * originals of their quotes, with the present addresses of their files, and without what blocked users have written.
+ * originals of their quotes, with the present URLs of their files, and without what blocked users have written.
  */
 
 import { findLast } from "../arrays.js";
 import type { Context } from "../context.js";
+import type { KeyedMessages } from "../files/keyed-messages.js";
 import type { Message } from "../message.js";
 import { countLargeBytes } from "../payload.js";
 import type { ChatEntry } from "./chat-entry.js";
@@ -29,15 +30,17 @@ interface ViewedChat {
   readonly entry: ChatEntry;
   readonly changes: OwnChanges;
   readonly streams: StreamTexts;
+  readonly keyed: KeyedMessages;
 }
 
-type ViewContext = Pick<Context, "connection" | "files">;
+type ViewContext = Pick<Context, "connection">;
 
 export class ChatView {
   #store: MessageStore;
   #changes: OwnChanges;
   #entry: ChatEntry;
   #streams: StreamTexts;
+  #keyed: KeyedMessages;
   #context: ViewContext;
   #isHidden: (uid: string) => boolean;
   #withoutHiddenReactions = new WeakMap<Message, Message>();
@@ -45,7 +48,7 @@ export class ChatView {
   #replies = new WeakMap<Message, { original: Original; shown: Message }>();
 
   constructor(
-    { store, entry, changes, streams }: ViewedChat,
+    { store, entry, changes, streams, keyed }: ViewedChat,
     context: ViewContext,
     isHidden: (uid: string) => boolean,
   ) {
@@ -53,6 +56,7 @@ export class ChatView {
     this.#changes = changes;
     this.#entry = entry;
     this.#streams = streams;
+    this.#keyed = keyed;
     this.#context = context;
     this.#isHidden = isHidden;
   }
@@ -124,7 +128,7 @@ export class ChatView {
   }
 
   readonly show = (stored: Message): Message =>
-    this.#context.files.show(this.#withQuote(this.#hideReactions(this.#withGuesses(stored))));
+    this.#keyed.show(this.#withQuote(this.#hideReactions(this.#withGuesses(stored))));
 
   #withQuote(message: Message): Message {
     if (!message.reply) {

@@ -265,19 +265,23 @@ export class ActionRegistry {
     this.messagesCount -= item.isMessage() && this.has(item) ? 1 : 0;
     this.#byId.delete(item.action.id);
     queue.remove(item);
-    item.release();
+    const { sent } = outcome;
+    const stored = sent && item.localUrl && item.isMessage() && item.toMessage(this.#context.connection, sent);
+    const keyArrival = stored ? item.chat?.keyed.bridge(stored, item.localUrl as string) : undefined;
+    item.release(keyArrival);
     if (item.isChange()) {
       if (outcome.error && this.#context.connection.state !== "stopped") {
         queue.pause.start(REFUSED_PAUSE_MS, () => this.#advanceQueue(queue));
       }
       void this.#endChange(item, outcome);
     } else if (item.isMessage()) {
-      this.#endMessage(item, outcome);
+      this.#endMessage(item, outcome, keyArrival);
     }
     this.#advanceQueue(queue);
   }
 
-  #endMessage(item: MessageItem, outcome: Outcome): void {
+  /** keyArrival: of a private file. The program may read the message's URL as soon as its promise resolves. */
+  #endMessage(item: MessageItem, outcome: Outcome, keyArrival: Promise<void> | undefined): void {
     const { connection, commands } = this.#context;
     const { sent } = outcome;
     if (sent && item.action.syncOnce) {
@@ -288,7 +292,11 @@ export class ActionRegistry {
     } else if (!sent) {
       item.chat?.store.hideOutgoing(item.action.clientMsgNo);
     }
-    settle(item, outcome);
+    if (keyArrival) {
+      void keyArrival.then(() => settle(item, outcome));
+    } else {
+      settle(item, outcome);
+    }
   }
 
   async #endChange(item: ChangeItem, outcome: Outcome): Promise<void> {

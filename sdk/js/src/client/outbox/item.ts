@@ -227,13 +227,14 @@ export class Item {
     }
   }
 
-  /** Frees all that the item holds, when it leaves the outbox. */
-  release(): void {
+  /** Frees all that the item holds, when it leaves the outbox. shown: the chat needs the local URL until then. */
+  release(shown?: Promise<void>): void {
     if (this.state === "running" || this.state === "delayed") {
       this.#enter({ name: "waiting" });
     }
     if (this.localUrl && this.file && !("uri" in this.file)) {
-      revokeLocalUrl(this.localUrl);
+      const revoke = revokeLocalUrl.bind(undefined, this.localUrl);
+      void (shown ? shown.then(revoke) : revoke());
     }
     this.localUrl = undefined;
   }

@@ -3,6 +3,7 @@
 import { findLast, lastOf } from "../arrays.js";
 import type { Chat } from "../chats/chat.js";
 import { BackendError, giveUp } from "../errors.js";
+import { toPayload } from "../files/key-stripping.js";
 import type { Message } from "../message.js";
 import { computeCrc32, encode } from "../payload.js";
 import { createRandomId, ignore } from "../util.js";
@@ -49,7 +50,7 @@ export class Outbox {
       const sending: Sending = {
         name: "send",
         clientMsgNo,
-        payload: encode(content),
+        payload: toPayload(content),
         file: file && ("uri" in file ? { ...file } : { name: file.name, type: file.type }),
         quotedNo,
         ...(noPersist && { noPersist }),

@@ -3,8 +3,9 @@ import type { Chat } from "../chats/chat.js";
 import { decodeBase64 } from "../encodings.js";
 import { errorCode, withCode } from "../error-code.js";
 import { giveUp, Refused, toError } from "../errors.js";
+import { toPayload } from "../files/key-stripping.js";
 import { FAILING_LIMIT_MS } from "../offline-filter.js";
-import { decode, encode } from "../payload.js";
+import { decode } from "../payload.js";
 import { isNetworkError } from "../platform/failures.js";
 import { isUnreadable } from "../platform/web-extras.js";
 import { Cancellation, Limiter } from "../util.js";
@@ -248,5 +249,5 @@ export class Sender {
 }
 
 function addFields({ action }: MessageItem, fields: object | undefined): void {
-  action.payload = encode({ ...decode(action.payload), ...fields });
+  action.payload = toPayload({ ...decode(action.payload), ...fields });
 }

@@ -1,12 +1,16 @@
 /** The contents that the app's `renderMessage` returns. They are children of the element, so the page's CSS applies. */
-import type { Message } from "../../wukong-client.js";
+import type { Chat, Message } from "../../wukong-client.js";
 import type { Host } from "../base-context.js";
-import { callApp } from "../context.js";
+import { type Context, callApp } from "../context.js";
 import { saveSelection } from "./selection.js";
+
+type Keys = ReturnType<Chat["keyed"]["describeKeys"]>;
 
 interface Content {
   message: Message;
   renderer: Host["renderMessage"];
+  /** The keys of the message's files when the app has drawn it. */
+  keys: Keys;
   /** Undefined if the app has left the message to the element. */
   wrapper: HTMLElement | undefined;
 }
@@ -18,12 +22,27 @@ function hasSameContent(one: Message, other: Message): boolean {
   return isSameJson && fields.every((name) => one[name] === other[name]);
 }
 
+/** Whether a content has working keys. A renewal waits for a player that has started, because its old key lasts a while. */
+function hasUsableKeys({ keys, wrapper }: Content, present: Keys): boolean {
+  const isInUse = (player: HTMLMediaElement) =>
+    (!player.paused || player.currentTime > 0) && !player.ended && !player.error;
+  return (
+    keys.all === present.all ||
+    (keys.firsts === present.firsts &&
+      [...(wrapper?.querySelectorAll<HTMLMediaElement>("audio, video") ?? [])].some(isInUse))
+  );
+}
+
 export class AppContents {
   #host: Host;
+  #chat: Chat;
+  #redraw: () => void;
   #contents = new Map<string, Content>();
 
-  constructor(host: Host) {
-    this.#host = host;
+  constructor(context: Context, chat: Chat) {
+    this.#host = context.host;
+    this.#chat = chat;
+    this.#redraw = () => context.redraw();
   }
 
   /** Returns the name of the slot for a message's content, if the app has drawn one. */
@@ -38,12 +57,14 @@ export class AppContents {
     this.#contents = new Map();
     for (const message of renderer ? messages : []) {
       const old = before.get(message.key);
-      const isKept = old && old.renderer === renderer && hasSameContent(old.message, message);
+      const keys = this.#chat.keyed.describeKeys(message);
+      const isKept =
+        old && old.renderer === renderer && hasSameContent(old.message, message) && hasUsableKeys(old, keys);
       const wrapper = isKept ? old.wrapper : this.#render(message, old?.wrapper);
       if (wrapper) {
         before.delete(message.key);
       }
-      this.#contents.set(message.key, { message, renderer, wrapper });
+      this.#contents.set(message.key, { message, renderer, keys: isKept ? old.keys : keys, wrapper });
     }
     for (const { wrapper } of before.values()) {
       wrapper?.remove();
@@ -60,6 +81,9 @@ export class AppContents {
     }
     const wrapper = old?.parentNode === this.#host ? old : this.#host.appendChild(document.createElement("div"));
     wrapper.slot = `message-${message.key}`;
+    // A player that stops can take a renewed key. These events don't bubble.
+    wrapper.addEventListener("ended", this.#redraw, true);
+    wrapper.addEventListener("error", this.#redraw, true);
     // The app may have returned a field of the sender's JSON that cannot become a string, or its node of last time.
     callApp(() => {
       if (content !== wrapper.firstChild) {

@@ -83,7 +83,7 @@ function drawText(context: Context, message: Message, { isExpanded, expand }: Bu
   return h(
     isMarkdown ? "div.words.markdown" : "span.words",
     { class: isStreaming && "streaming", dir: findDirection(parts) ?? "auto" },
-    ...drawParts(context, parts, isFolded),
+    ...drawParts(context, parts, isFolded, message),
     isFolded && h("button.pager", { key: "more", onclick: expand }, words.get("showAll")),
   );
 }

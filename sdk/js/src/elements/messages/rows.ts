@@ -40,7 +40,7 @@ export class Rows {
     this.#chat = chat;
     this.#actions = actions;
     this.#attachments = attachments;
-    this.#contents = new AppContents(context.host);
+    this.#contents = new AppContents(context, chat);
   }
 
   close(): void {

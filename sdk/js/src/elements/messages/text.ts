@@ -1,4 +1,5 @@
 /** The DOM for the parts of a text. Other users write them, so they only ever become text and links with safe schemes. */
+import type { Message } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { drawIconButton } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
@@ -14,9 +15,11 @@ const BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };
 const FIRST_HEADING_LEVEL = 3;
 const LAST_HEADING_LEVEL = 6;
 
-/** isFolded: the text goes on after the last part. */
-export function drawParts(context: Context, parts: readonly Part[], isFolded: boolean): Child[] {
-  return new TextDrawing(context, isFolded ? findLastGroup(parts) : undefined).drawAll(parts);
+/** isFolded: the text goes on after the last part. message: its links to private files get their keys. */
+export function drawParts(context: Context, parts: readonly Part[], isFolded: boolean, message?: Message): Child[] {
+  const toTarget = (href: string) =>
+    message ? context.client.chat(message.channelId, message.channelType).keyed.toLink(message, href) : href;
+  return new TextDrawing(context, isFolded ? findLastGroup(parts) : undefined, toTarget).drawAll(parts);
 }
 
 /** Returns the innermost group at the end of a text. */
@@ -31,10 +34,12 @@ class TextDrawing {
   #cutGroup: Group | undefined;
   /** The written levels of the headings above the present place. The drawn levels skip none, for screen readers. */
   #outline: number[] = [];
+  #toTarget: (href: string) => string;
 
-  constructor(context: Context, cutGroup: Group | undefined) {
+  constructor(context: Context, cutGroup: Group | undefined, toTarget: (href: string) => string) {
     this.#context = context;
     this.#cutGroup = cutGroup;
+    this.#toTarget = toTarget;
   }
 
   drawAll(parts: readonly Part[]): Child[] {
@@ -81,7 +86,7 @@ class TextDrawing {
     // A link that is still being written has the same element, so that a selection in it stays.
     return h(
       "a",
-      link ? { href: link.href, ...EXTERNAL_LINK } : {},
+      link ? { href: this.#toTarget(link.href), ...EXTERNAL_LINK } : {},
       h("bdi", {}, ...label),
       link?.host && h("bdi.host", { dir: "ltr" }, ` (${link.host})`),
     );
