@@ -2313,6 +2313,33 @@ function fillBlocks(blocks, shared, openBlock) {
 // src/file-content.ts
 var IMAGE = 2;
 var FILE = 8;
+var TYPES_BY_SUFFIX = new Map(
+  Object.entries({
+    apng: "image/apng",
+    avif: "image/avif",
+    bmp: "image/bmp",
+    gif: "image/gif",
+    ico: "image/x-icon",
+    jpeg: "image/jpeg",
+    jpg: "image/jpeg",
+    png: "image/png",
+    webp: "image/webp",
+    aac: "audio/aac",
+    flac: "audio/flac",
+    m4a: "audio/mp4",
+    mp3: "audio/mpeg",
+    oga: "audio/ogg",
+    ogg: "audio/ogg",
+    opus: "audio/ogg",
+    wav: "audio/wav",
+    weba: "audio/webm",
+    m4v: "video/mp4",
+    mov: "video/quicktime",
+    mp4: "video/mp4",
+    ogv: "video/ogg",
+    webm: "video/webm"
+  })
+);
 
 // src/client/content.ts
 var TEXT = 1;
@@ -4544,6 +4571,19 @@ var MessageActions = class {
       isAllowedOn(this.#context, "discard", this.#chat, message) && h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard"))
     );
   }
+  /** Draws what a message waits for, and a way to end an upload, which holds up the later messages. */
+  drawWaiting(message) {
+    const { words } = this.#context;
+    const { content, waitsFor } = message;
+    const isUpload = [FILE, IMAGE].includes(content.type) && !content.url;
+    const mayCancel = isUpload && isAllowedOn(this.#context, "discard", this.#chat, message);
+    return (waitsFor || mayCancel) && h(
+      "p.outcome.waiting",
+      {},
+      waitsFor && h("span", {}, words.get("waitingForUpload")),
+      mayCancel && h("button.pill", { key: "cancel", onclick: () => this.#chat.discard(message) }, words.get("cancel"))
+    );
+  }
   #listActions(message) {
     return listMessageActions(this.#context, this.#chat, message, {
       mayWrite: this.#composer.mayWrite,
@@ -5581,6 +5621,7 @@ var ENGLISH = {
   edited: "edited",
   incomplete: "incomplete",
   uploading: "Uploading\u2026",
+  waitingForUpload: "Waiting for the upload",
   sending: "Sending\u2026",
   sent: "Sent",
   read: "Read",
@@ -5771,6 +5812,7 @@ var CHINESE = {
   edited: "\u5DF2\u7F16\u8F91",
   incomplete: "\u4E0D\u5B8C\u6574",
   uploading: "\u4E0A\u4F20\u4E2D\u2026",
+  waitingForUpload: "\u7B49\u5F85\u4E0A\u4F20\u5B8C\u6210",
   sending: "\u53D1\u9001\u4E2D\u2026",
   sent: "\u5DF2\u53D1\u9001",
   read: "\u5DF2\u8BFB",
@@ -6139,6 +6181,7 @@ var Rows = class {
       h("div.body", {}, bubble, !isRemoved && actions.drawToolbar(message, place.isTabStop)),
       drawReactions(context, message, actions),
       message.error && actions.drawFailure(message, place.mayRetry),
+      message.isSending && actions.drawWaiting(message),
       place.showsOutcome && h("p.outcome", { "aria-hidden": true }, describeProgress(context, message).label)
     );
   }

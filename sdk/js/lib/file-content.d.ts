@@ -2,10 +2,18 @@
 /** The content of a message with a file, as pages and back ends write it. */
 export declare const IMAGE = 2;
 export declare const FILE = 8;
-export declare function isPicture(mediaType: string): boolean;
-/** Returns the content without the file's address. */
-export declare function describeFile({ name, size, type }: {
+interface Described {
     name: string;
     size?: number | undefined;
     type: string;
-}): object;
+}
+export declare function isPicture(mediaType: string): boolean;
+/** Whether a media type names no format, as with many pickers. */
+export declare function isVague(mediaType: string): boolean;
+/** Returns the file's media type. If that names no format, the suffix of its name decides. */
+export declare function findMediaType({ name, type }: Described): string;
+/** Returns the content without the file's address. */
+export declare function describeFile(file: Described, showsAsPicture?: boolean): object;
+/** Returns a length as WuKongIM's SDKs have it, in whole seconds. Recorders give Infinity if they don't know it. */
+export declare function toSeconds(lengthS?: number): number | undefined;
+export {};

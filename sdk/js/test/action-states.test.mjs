@@ -80,10 +80,7 @@ const QUEUES = {
     [file(), text({}, false), text({ noPersist: true }, false)],
     [0, 2],
   ],
-  "three files are uploaded at once": [
-    [file(), file(), file(), file()],
-    [0, 1, 2],
-  ],
+  "one file is uploaded at a time": [[file(), file(), file(), file()], [0]],
   "failed and found messages hold up nothing": [[after("onFound", text()), after("fail", file()), change()], [2]],
   "a reply waits for its original, and holds up the next": [[text(), text({ quotedNo: "0" }), text()], [0]],
 };

@@ -236,7 +236,7 @@ class World {
 
   /** Starts a client. `chat` is its group "team". With `listens`, `heard` and `updated` get the texts of its events. */
   async start({ isOpen = false, listens = false, ...options } = {}) {
-    const client = new WukongClient({ url: "ws://test", uid: "ann", WebSocket: this.#socketClass, ...options });
+    const client = new WukongClient({ url: "ws://test", uid: "ann", WebSocket: this.socketClass, ...options });
     const device = { client, chat: client.chat("team", GROUP), heard: [], updated: [] };
     this.clients.push(client);
     client.on("error", (error) => this.errors.push(error.message));
@@ -319,7 +319,7 @@ class World {
     this.notify("event", { type, data: JSON.stringify(data) });
   }
 
-  get #socketClass() {
+  get socketClass() {
     const world = this;
     return class {
       readyState = 1;

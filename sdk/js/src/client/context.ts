@@ -10,6 +10,7 @@ import type { Calls } from "./calls.js";
 import type { FindRefresh } from "./chats/reads.js";
 import type { Connection } from "./connection.js";
 import type { Emit, Renderer } from "./events.js";
+import type { LocalCovers } from "./local-covers.js";
 import type { Options } from "./options.js";
 import type { Platform } from "./platform/platform.js";
 import type { Profiles } from "./profiles.js";
@@ -28,4 +29,5 @@ export interface Context extends Platform {
   blocks: Blocks;
   profiles: Profiles;
   files: ServerFiles;
+  covers: LocalCovers;
 }

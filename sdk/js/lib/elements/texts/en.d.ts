@@ -49,6 +49,7 @@ export declare const ENGLISH: {
     edited: string;
     incomplete: string;
     uploading: string;
+    waitingForUpload: string;
     sending: string;
     sent: string;
     read: string;

@@ -33,7 +33,7 @@ interface ViewedChat {
   readonly keyed: KeyedMessages;
 }
 
-type ViewContext = Pick<Context, "connection">;
+type ViewContext = Pick<Context, "connection" | "covers">;
 
 export class ChatView {
   #store: MessageStore;
@@ -128,7 +128,7 @@ export class ChatView {
   }
 
   readonly show = (stored: Message): Message =>
-    this.#keyed.show(this.#withQuote(this.#hideReactions(this.#withGuesses(stored))));
+    this.#keyed.show(this.#withQuote(this.#hideReactions(this.#withLocalCover(this.#withGuesses(stored)))));
 
   #withQuote(message: Message): Message {
     if (!message.reply) {
@@ -142,6 +142,10 @@ export class ChatView {
       this.#replies.set(message, cached);
     }
     return cached.shown;
+  }
+
+  #withLocalCover(message: Message): Message {
+    return this.#context.covers.show(message, this.#context.connection.uid);
   }
 
   #withGuesses(message: Message): Message {

@@ -268,6 +268,10 @@ export class ActionRegistry {
     const { sent } = outcome;
     const stored = sent && item.localUrl && item.isMessage() && item.toMessage(this.#context.connection, sent);
     const keyArrival = stored ? item.chat?.keyed.bridge(stored, item.localUrl as string) : undefined;
+    const cover = stored && item.takeCover();
+    if (stored && cover) {
+      this.#context.covers.keep(stored, cover);
+    }
     item.release(keyArrival);
     if (item.isChange()) {
       if (outcome.error && this.#context.connection.state !== "stopped") {

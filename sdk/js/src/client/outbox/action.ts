@@ -5,6 +5,9 @@ import type { PickedFile } from "../picked-file.js";
 
 export const CHANGE_NAMES = ["read", "unread", "set_chat", "edit", "recall", "react", "pin", "unpin"] as const;
 
+/** The name and type with which a cover is uploaded. */
+export const COVER = { name: "cover.jpg", type: "image/jpeg" };
+
 /** A call that changes a chat or one of its messages. */
 export interface Change {
   name: (typeof CHANGE_NAMES)[number];
@@ -43,6 +46,11 @@ export interface Sending {
   syncOnce?: boolean;
   /** Set until the file is uploaded. Without `uri`, its bytes have a key of their own in the storage. */
   file?: PickedFile | { name: string; type: string } | undefined;
+  /**
+   * With `file`: the option `media`, until the prepared file has replaced the original. Version 0.8 ignores it, so the
+   * original is stored under a key that its tabs never read.
+   */
+  preparation?: "small" | "full" | "done" | undefined;
   /** With `file`: its sender had no option `upload`. Other files must not get into the server's store, which has no logins. */
   isForServer?: boolean | undefined;
   /** Set if the payload names a file that was uploaded to the server's store. */

@@ -1,8 +1,10 @@
 /** An action in the outbox, with what this tab knows about its progress. */
+import { IMAGE } from "../../file-content.js";
 import type { Chat } from "../chats/chat.js";
 import type { Connection } from "../connection.js";
 import type { ClientErrorCode } from "../error-code.js";
 import { BackendError, giveUp } from "../errors.js";
+import type { LocalCover } from "../local-covers.js";
 import { createMessage, type Message } from "../message.js";
 import { computeCrc32, decode } from "../payload.js";
 import type { PickedFile } from "../picked-file.js";
@@ -20,9 +22,9 @@ const AGE_LIMIT_H = 24;
 /** The time that a message may need to reach the server, which must still have its file then. */
 const EXPIRY_MARGIN_S = 600;
 
-/** An upload, the transmission of a message, or the call of a change. */
+/** The preparation or upload of a file, the transmission of a message, or the call of a change. */
 export interface Attempt {
-  kind: "upload" | "transmit" | "call";
+  kind: "prepare" | "upload" | "transmit" | "call";
   /** Set once the request is on its way. It ends the request, or the wait for its answer. */
   cancel?: () => void;
 }
@@ -60,10 +62,14 @@ export class Item {
   saving: Promise<boolean> | undefined;
   /** This tab does not take the action over before this time. */
   notBeforeMs = 0;
+  /** A file that is still to be prepared. It may have a position, so it is never uploaded. */
+  original: File | undefined;
   file: File | PickedFile | undefined;
+  cover: File | undefined;
   /** Only this tab has the bytes of the file. */
   hasUnsavedFile = false;
   localUrl: string | undefined;
+  #coverUrl: string | undefined;
   progress: number | undefined;
   waitsFor: Message["waitsFor"];
   serverUpload: ServerUpload | undefined;
@@ -125,6 +131,10 @@ export class Item {
     return this.isMessage() && this.action.file !== undefined;
   }
 
+  get needsPreparation(): boolean {
+    return this.needsUpload && this.isMessage() && (this.action.preparation ?? "done") !== "done";
+  }
+
   isMessage(): this is MessageItem {
     return this.action.name === "send";
   }
@@ -133,16 +143,45 @@ export class Item {
     return this.action.name !== "send";
   }
 
-  setFile(file: File | PickedFile): void {
+  setFile(file: File | PickedFile, cover?: File): void {
+    this.#revokeUrls();
+    this.original = undefined;
     this.file = file;
+    this.cover = cover;
     this.localUrl = "uri" in file ? file.uri : createLocalUrl(file);
+    this.#coverUrl = cover && createLocalUrl(cover);
+  }
+
+  /** What the bubble of a prepared picture or video shows. A picture without a cover is its own. */
+  get #localCover(): LocalCover | undefined {
+    const isPicture = this.isMessage() && this.action.preparation && decode(this.action.payload).type === IMAGE;
+    const url = this.#coverUrl ?? (isPicture ? this.localUrl : undefined);
+    return url ? { url, sizeBytes: (this.cover ?? this.file)?.size ?? 0 } : undefined;
+  }
+
+  /** Hands the cover to the caller, so that `release` leaves its URL alone. */
+  takeCover(): LocalCover | undefined {
+    const cover = this.#localCover;
+    this.localUrl = this.localUrl === cover?.url ? undefined : this.localUrl;
+    this.#coverUrl = undefined;
+    return cover;
+  }
+
+  #revokeUrls(shown?: Promise<void>): void {
+    for (const url of [this.localUrl, this.#coverUrl]) {
+      if (url && this.file && !("uri" in this.file)) {
+        void (shown ? shown.then(() => revokeLocalUrl(url)) : revokeLocalUrl(url));
+      }
+    }
+    this.localUrl = this.#coverUrl = undefined;
   }
 
   // -- transitions
 
   /** From waiting to running. */
   begin(): Attempt {
-    const attempt: Attempt = { kind: this.action.name !== "send" ? "call" : this.needsUpload ? "upload" : "transmit" };
+    const step = this.needsPreparation ? "prepare" : this.needsUpload ? "upload" : "transmit";
+    const attempt: Attempt = { kind: this.isMessage() ? step : "call" };
     this.#enter({ name: "running", attempt });
     return attempt;
   }
@@ -157,11 +196,23 @@ export class Item {
     });
   }
 
-  /** From running to delayed after a temporary failure. Each delay is longer than the one before. */
-  backOff(onDue: () => void): void {
+  /** From running to delayed after a temporary failure. Each delay is longer than the one before, up to the limit. */
+  backOff(onDue: () => void, limitMs = Infinity): void {
     this.#failingSinceMs ??= Date.now();
     this.#hasWaited = true;
-    this.delay(this.#backoff.nextDelayMs(), onDue);
+    this.delay(Math.min(this.#backoff.nextDelayMs(), limitMs), onDue);
+  }
+
+  /** The next failure counts as the first. */
+  forgetFailures(): void {
+    this.#backoff.reset();
+    this.#failingSinceMs = undefined;
+  }
+
+  /** From running to waiting: the file is ready for its upload. */
+  onPrepared(): void {
+    this.#enter({ name: "waiting" });
+    this.forgetFailures();
   }
 
   /** From running to waiting: the file has its address, and the message is still to be sent. */
@@ -174,8 +225,7 @@ export class Item {
 
   /** From delayed to waiting, because earlier failures say nothing about a new connection. */
   onLogin(): void {
-    this.#backoff.reset();
-    this.#failingSinceMs = undefined;
+    this.forgetFailures();
     if (this.state === "delayed") {
       this.#enter({ name: "waiting" });
     }
@@ -184,6 +234,7 @@ export class Item {
   /** A message on the connection waits again. Calls and uploads notice the loss themselves, or need no connection. */
   onClosed(): void {
     this.#hasWaited = true;
+    this.serverUpload?.onClosed();
     if (this.attempt?.kind === "transmit") {
       this.#wasCutOff = true;
       this.#enter({ name: "waiting" });
@@ -199,8 +250,7 @@ export class Item {
   retry(origin: Origin, hasWaited: boolean): void {
     this.#enter({ name: "waiting" });
     this.action = { ...this.action, ...origin, failure: undefined };
-    this.#backoff.reset();
-    this.#failingSinceMs = undefined;
+    this.forgetFailures();
     this.#hasWaited = hasWaited;
     this.serverUpload = undefined;
   }
@@ -214,6 +264,7 @@ export class Item {
     this.#enter(this.found ? { name: "found", sent: this.found, error: undefined } : { name: "waiting" });
     this.action = action;
     this.progress = undefined;
+    this.original = this.needsPreparation ? this.original : undefined;
   }
 
   /** Leaving a state ends its request or its timer. */
@@ -232,11 +283,7 @@ export class Item {
     if (this.state === "running" || this.state === "delayed") {
       this.#enter({ name: "waiting" });
     }
-    if (this.localUrl && this.file && !("uri" in this.file)) {
-      const revoke = revokeLocalUrl.bind(undefined, this.localUrl);
-      void (shown ? shown.then(revoke) : revoke());
-    }
-    this.localUrl = undefined;
+    this.#revokeUrls(shown);
   }
 
   /** Returns an error if the action must not be sent any more. epoch: the present content epoch, if that is certain. */
@@ -275,6 +322,7 @@ export class Item {
     const content = decode(action.payload);
     // The server answers 404 until it has the message, and a page would not load the picture again.
     const localUrl = this.localUrl ?? (isFileAddress(content?.url) ? "" : undefined);
+    const localCover = this.#localCover?.url;
     const waiting = {
       state: error ? "failed" : "sending",
       messageId: "",
@@ -284,6 +332,7 @@ export class Item {
       progress,
       ...(waitsFor && { waitsFor }),
       localUrl,
+      ...(localCover && { localCover }),
       seen: { seq: action.seenSeq, timestamp: action.seen?.timestamp },
     } as const;
     return createMessage({

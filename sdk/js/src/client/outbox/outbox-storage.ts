@@ -7,17 +7,20 @@
 import { decodeBase64, encodeBase64 } from "../encodings.js";
 import type { SafeStorage } from "../platform/safe-storage.js";
 import { createFile } from "../platform/web-extras.js";
-import { type Action, CHANGE_NAMES } from "./action.js";
+import { type Action, CHANGE_NAMES, type Sending } from "./action.js";
 
 const ACTIONS = "wukong-outbox:";
 const FILES = "wukong-outbox-file:";
 /** For all files in a storage without blobs. They become a third larger there, and localStorage holds only 5 MB. */
 const TEXT_FILES_LIMIT_BYTES = 1024 * 1024;
 
+/** "file" is ready for its upload. Tabs of 0.8 read only that, and remove the others at their start and at a logout. */
+type FilePart = "file" | "original" | "cover";
+
 export class SavedActions {
   #storage: SafeStorage;
   #uid: string;
-  /** The sizes of the files that this client has stored as text, by the id of their action. */
+  /** The sizes of the files that this client has stored as text, by their key. */
   #textFiles = new Map<string, number>();
 
   constructor(storage: SafeStorage, uid: string) {
@@ -50,9 +53,9 @@ export class SavedActions {
 
   remove(action: Action): void {
     // Another tab may have uploaded and removed the file that this one has stored.
-    this.#textFiles.delete(action.id);
-    if (action.name === "send" && action.file) {
-      this.removeFile(action.id);
+    this.#textFiles.delete(this.#toFileKey(action.id, "file"));
+    if (action.name === "send" && (action.file || action.preparation)) {
+      this.removeFilesOf(action);
     }
     void this.#storage.remove(this.#toKey(ACTIONS, action.id));
   }
@@ -63,26 +66,30 @@ export class SavedActions {
   }
 
   /** Resolves to whether the storage has the file. */
-  async saveFile(id: string, file: Blob): Promise<boolean> {
-    const key = this.#toKey(FILES, id);
+  async saveFile(id: string, part: FilePart, file: Blob): Promise<boolean> {
+    const key = this.#toFileKey(id, part);
     if (this.#storage.hasBlobs) {
       return this.#storage.set(key, file);
     }
     if ([...this.#textFiles.values()].reduce((sum, size) => sum + size, file.size) > TEXT_FILES_LIMIT_BYTES) {
       return false;
     }
-    this.#textFiles.set(id, file.size);
+    this.#textFiles.set(key, file.size);
     try {
       const text = encodeBase64(new Uint8Array(await file.arrayBuffer()));
-      return this.#textFiles.has(id) && (await this.#storage.set(key, text));
+      return this.#textFiles.has(key) && (await this.#storage.set(key, text));
     } catch {
       // The file has changed on the disk, which its upload reports.
       return false;
     }
   }
 
-  async loadFile(id: string, { name, type }: { name: string; type: string }): Promise<File | undefined> {
-    const key = this.#toKey(FILES, id);
+  async loadFile(
+    id: string,
+    part: FilePart,
+    { name, type }: { name: string; type: string },
+  ): Promise<File | undefined> {
+    const key = this.#toFileKey(id, part);
     const stored = await (this.#storage.hasBlobs ? this.#storage.getBlob(key) : this.#storage.get(key));
     try {
       const bytes = typeof stored === "string" ? decodeBase64(stored) : stored;
@@ -93,18 +100,25 @@ export class SavedActions {
     }
   }
 
-  removeFile(id: string): void {
-    this.#textFiles.delete(id);
-    void this.#storage.remove(this.#toKey(FILES, id));
+  removeFilesOf({ id, preparation }: Action & Sending): void {
+    this.removeFiles(id, preparation ? ["file", "original", "cover"] : ["file"]);
+  }
+
+  removeFiles(id: string, parts: FilePart[]): void {
+    for (const key of parts.map((part) => this.#toFileKey(id, part))) {
+      this.#textFiles.delete(key);
+      void this.#storage.remove(key);
+    }
   }
 
   /** Removes the files that a page has left because it was closed between two writes. */
   async removeUnusedFiles(): Promise<void> {
     const prefix = this.#toPrefix(FILES);
     for (const key of await this.#storage.keys(prefix)) {
-      const actionKey = this.#toPrefix(ACTIONS) + key.slice(prefix.length);
+      const actionKey = this.#toPrefix(ACTIONS) + key.slice(prefix.length).replace(/,"\w+"]$/, "]");
       const action = await this.#read(actionKey);
-      if (action !== undefined && !(action?.name === "send" && action.file)) {
+      const isReplaced = action?.name === "send" && action.preparation === "done" && key.endsWith(',"original"]');
+      if (isReplaced || (action !== undefined && !(action?.name === "send" && action.file))) {
         void this.#storage.remove(key);
       }
     }
@@ -121,6 +135,10 @@ export class SavedActions {
 
   #toKey(kind: string, id: string): string {
     return `${this.#toPrefix(kind)}${JSON.stringify(id)}]`;
+  }
+
+  #toFileKey(id: string, part: FilePart): string {
+    return part === "file" ? this.#toKey(FILES, id) : `${this.#toPrefix(FILES)}${JSON.stringify(id)},"${part}"]`;
   }
 
   #parse(key: string, text: string): Action | undefined {

@@ -14,6 +14,7 @@ import { callChange } from "./requests.js";
 import { findSizeError, Sender } from "./sender.js";
 import type { Prerequisites, SendOptions, Sent } from "./sending.js";
 import { TabCoordinator } from "./tab-coordinator.js";
+import { Uploader } from "./uploader.js";
 
 const MESSAGES_LIMIT_COUNT = 1_000;
 /** An app can mark the longest list of chats as read. */
@@ -24,13 +25,15 @@ export class Outbox {
   #context: OutboxContext;
   #items: ActionRegistry;
   #coordinator: TabCoordinator;
+  #uploader: Uploader;
   #sender: Sender;
 
   constructor(context: OutboxContext) {
     this.#context = context;
     this.#items = new ActionRegistry(context, (queue) => this.#sender.advance(queue));
     this.#coordinator = new TabCoordinator(context, this.#items);
-    this.#sender = new Sender(context, this.#items, this.#coordinator);
+    this.#uploader = new Uploader(context, this.#items, this.#coordinator);
+    this.#sender = new Sender(context, this.#items, this.#coordinator, this.#uploader);
   }
 
   // -- messages
@@ -40,7 +43,7 @@ export class Outbox {
     channelType: number,
     content: unknown,
     options: SendOptions = {},
-    { file, quotedNo }: Prerequisites = {},
+    { file, media, quotedNo }: Prerequisites = {},
   ): Promise<Sent> {
     const { clientMsgNo = createRandomId(), noPersist, syncOnce } = options;
     return this.#allowUnhandled(() => {
@@ -52,6 +55,7 @@ export class Outbox {
         clientMsgNo,
         payload: toPayload(content),
         file: file && ("uri" in file ? { ...file } : { name: file.name, type: file.type }),
+        ...(media && file && !("uri" in file) && this.#context.host.prepareFile && { preparation: media }),
         quotedNo,
         ...(noPersist && { noPersist }),
         ...(syncOnce && { syncOnce }),
@@ -60,7 +64,9 @@ export class Outbox {
       for (const earlier of this.#find(item.chat, options.clientMsgNo).filter((each) => each.error)) {
         this.#items.end(earlier, {});
       }
-      if (file) {
+      if (sending.preparation) {
+        item.original = file as File;
+      } else if (file) {
         item.setFile(file);
       }
       return item;
@@ -129,7 +135,7 @@ export class Outbox {
     const { connection, options } = this.#context;
     item.action.isForServer = (item.needsUpload && !options.upload) || undefined;
     const stopped = connection.state === "stopped" && giveUp("stopped");
-    const error = stopped || this.#sender.findFileRefusal(item) || findSizeError(item.action.payload);
+    const error = stopped || this.#uploader.findRefusal(item) || findSizeError(item.action.payload);
     item.progress = item.needsUpload ? 0 : undefined;
     if (error) {
       this.#items.fail(item, error);
@@ -238,6 +244,7 @@ export class Outbox {
         this.#items.failHere(item, giveUp("stopped"));
       }
     }
+    this.#context.covers.clear();
   }
 
   /** After `stop`: removes all actions of the user, also those of other tabs from the storage. */

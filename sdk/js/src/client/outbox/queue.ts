@@ -5,15 +5,13 @@
  * - A message waits until the earlier ones are on the connection, whose order the server keeps.
  * - A message that has waited also waits for earlier changes, unless their calls fail. Others do so only for a deletion:
  *   no other change has an effect on them, and a read mark must not delay every answer.
- * - Uploads need no order, because their messages keep it.
+ * - One message uploads at a time, because files that share a weak link all take longer. Meanwhile the next are prepared.
  */
 
 import { findLastIndex, lastOf } from "../arrays.js";
 import { Timer } from "../util.js";
 import type { Change } from "./action.js";
 import type { ChangeItem, Item, MessageItem } from "./item.js";
-
-const UPLOADS_LIMIT_COUNT = 3;
 
 export class Queue {
   readonly key: string;
@@ -118,6 +116,19 @@ export class Queue {
     this.#passedCount = 0;
   }
 
+  /** The first message whose file is not uploaded. */
+  get nextUpload(): Item | undefined {
+    return this.#findFile((item) => item.needsUpload);
+  }
+
+  get nextPreparation(): Item | undefined {
+    return this.#findFile((item) => item.needsPreparation);
+  }
+
+  #findFile(isWanted: (item: Item) => boolean): Item | undefined {
+    return this.#mayHaveUploads ? this.#items.find((item) => isWanted(item) && !item.error && !item.found) : undefined;
+  }
+
   /** Updates `waitsFor` of the messages, and returns those for which it has changed. */
   markWaiting(): Item[] {
     const changed: Item[] = [];
@@ -140,7 +151,7 @@ export class Queue {
     while (this.#items[this.#passedCount]?.isTransmitted || this.#items[this.#passedCount]?.error) {
       this.#passedCount++;
     }
-    const ahead = { uploadsCount: 0, hasUnsent: false, hasChange: false, hasFailingChange: false };
+    const ahead = { hasUpload: false, hasUnsent: false, hasChange: false, hasFailingChange: false };
     for (const item of this.#items.slice(this.#passedCount)) {
       if (item.error || item.found) {
         continue;
@@ -153,9 +164,10 @@ export class Queue {
         ahead.hasChange = true;
         ahead.hasFailingChange ||= item.failingSinceMs !== undefined;
       } else if (item.needsUpload) {
-        if (ahead.uploadsCount++ < UPLOADS_LIMIT_COUNT) {
+        if (!ahead.hasUpload) {
           yield item;
         }
+        ahead.hasUpload = true;
         ahead.hasUnsent = true;
       } else if (item.isMessage()) {
         const isSignal = item.action.noPersist && !item.hasWaited;

@@ -1,10 +1,11 @@
 /** Makes one outbox of those of all tabs and starts of a user. "Tabs" in docs/design/js-client.md has the protocol. */
 
 import { giveUp } from "../errors.js";
+import type { PickedFile } from "../picked-file.js";
 import { dropOldest, Timer } from "../util.js";
-import { type Action, type Failure, findSubject } from "./action.js";
+import { type Action, COVER, type Failure, findSubject } from "./action.js";
 import { type ActionRegistry, fromFailure, type OutboxContext, type Outcome } from "./action-registry.js";
-import { Item } from "./item.js";
+import { Item, type MessageItem } from "./item.js";
 
 /** The time for an answer. Up to half of it is added at random, so that two tabs rarely take over together. */
 const ANSWER_MS = 1_000;
@@ -119,24 +120,39 @@ export class TabCoordinator {
 
   async saveFile(item: Item): Promise<void> {
     const { saved } = this.#items;
-    const { file, action } = item;
+    const { original, cover, action } = item;
+    const file = original ?? item.file;
     if (!saved || !file || "uri" in file) {
       return;
     }
     item.hasUnsavedFile = true;
-    item.hasUnsavedFile = !(await saved.saveFile(action.id, file));
+    const [isSaved] = await Promise.all([
+      saved.saveFile(action.id, original ? "original" : "file", file),
+      cover && saved.saveFile(action.id, "cover", cover),
+    ]);
+    if (file === (item.original ?? item.file)) {
+      item.hasUnsavedFile = !isSaved;
+    }
     this.#context.tabs.post("file", { id: action.id });
   }
 
-  /** Gives the item its file from the storage, unless it has one. */
+  /** Returns the file to prepare. This tab has only its own result if another one has taken over just before that was stored. */
+  async loadOriginal({ original, file, action }: MessageItem): Promise<File | PickedFile | undefined> {
+    return original ?? file ?? (action.file && this.#items.saved?.loadFile(action.id, "original", action.file));
+  }
+
+  /** Gives the item its file and cover from the storage, unless it has them or they are still to be prepared. */
   async loadFile(item: Item | undefined): Promise<void> {
-    const described = item?.isMessage() && !item.file && item.action.file;
+    const described = item?.isMessage() && !item.file && !item.needsPreparation && item.action.file;
     if (!described) {
       return;
     }
-    const file = "uri" in described ? described : await this.#items.saved?.loadFile(item.action.id, described);
+    const { saved } = this.#items;
+    const { id, preparation } = item.action;
+    const file = "uri" in described ? described : await saved?.loadFile(id, "file", described);
+    const cover = file && preparation && (await saved?.loadFile(id, "cover", COVER));
     if (file && !item.file && item.needsUpload && this.#items.has(item)) {
-      item.setFile(file);
+      item.setFile(file, cover);
       this.#items.show(item);
     }
   }

@@ -1,5 +1,5 @@
 /** The transfer of a file, and uploads with the option `upload`: by the app, or to an address that it names. */
-import { isPicture } from "../../file-content.js";
+import { findMediaType, isPicture } from "../../file-content.js";
 import { toSafeUrl } from "../content.js";
 import { BackendError, giveUp, toError } from "../errors.js";
 import { estimateTransferMs } from "../pace.js";
@@ -7,6 +7,7 @@ import type { PickedFile } from "../picked-file.js";
 import type { Host, UploadTarget } from "../platform/host.js";
 import { readImageSize } from "../platform/web-extras.js";
 import { APP_TIMEOUT_MS, type Cancellation, withTimeLimit } from "../util.js";
+import type { Uploaded } from "./action.js";
 
 const BUFFER_BYTES = 256 * 1024;
 
@@ -19,12 +20,18 @@ export interface Upload {
   onProgress: OnProgress;
 }
 
+/** The fields that an upload adds to the content, and what the action keeps beside them. */
+export interface UploadResult {
+  fields: object;
+  uploaded?: Uploaded;
+}
+
 /** Returns the width and height of a picture, with which recipients reserve its space. */
 export async function measureImage(file: File | PickedFile): Promise<object | undefined> {
   if ("uri" in file) {
     return { width: file.width, height: file.height };
   }
-  return isPicture(file.type) ? readImageSize(file) : undefined;
+  return isPicture(findMediaType(file)) ? readImageSize(file) : undefined;
 }
 
 /** Resolves to the address for the recipients. askApp: calls the option `upload`. */

@@ -1,4 +1,5 @@
 /** The interface to the program that runs the client: a browser, Node, React Native or a mini program. */
+import type { MediaMode, PreparedMedia } from "../../media/types.js";
 import type { PickedFile } from "../picked-file.js";
 import type { Cancellation } from "../util.js";
 
@@ -58,6 +59,13 @@ export interface Host {
   ): Promise<number | "unreadable">;
   /** @internal Resolves to the size in bytes. Rejects, or resolves to undefined, if the platform cannot tell. */
   readSize(file: PickedFile, cancellation: Cancellation): Promise<number | undefined>;
+  /** @internal Carries out the option `media`. Rejects if it is cancelled, or if its code cannot be loaded. */
+  prepareFile?(
+    file: File,
+    mode: MediaMode,
+    wantsCover: boolean,
+    cancellation: Cancellation,
+  ): Promise<PreparedMedia | undefined>;
   /** @internal Returns a function that removes the listener. */
   watch(listener: (event: HostEvent) => void): () => void;
 }

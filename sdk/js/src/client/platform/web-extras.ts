@@ -44,7 +44,7 @@ export function createFile(bytes: Blob | Uint8Array<ArrayBuffer>, name: string, 
   return tryOptional(() => new File([bytes], name, { type }));
 }
 
-export function createLocalUrl(file: File): string | undefined {
+export function createLocalUrl(file: Blob): string | undefined {
   return tryOptional(() => URL.createObjectURL(file));
 }
 
@@ -61,6 +61,19 @@ export async function isUnreadable(file: File): Promise<boolean> {
   } catch (error) {
     // React Native lacks the method.
     return typeof DOMException !== "undefined" && error instanceof DOMException;
+  }
+}
+
+/** Returns the media type of a JPEG, PNG, GIF or WebP file by its first bytes. */
+export async function readPictureType(file: File): Promise<string | undefined> {
+  try {
+    const start = String.fromCharCode(...new Uint8Array(await file.slice(0, 12).arrayBuffer()));
+    const signatures = { jpeg: /^\xff\xd8\xff/, png: /^\x89PNG\r\n/, gif: /^GIF8[79]a/, webp: /^RIFF[\s\S]{4}WEBP/ };
+    const format = Object.entries(signatures).find(([, signature]) => signature.test(start))?.[0];
+    return format && `image/${format}`;
+  } catch {
+    // React Native lacks the method.
+    return undefined;
   }
 }
 

@@ -2,6 +2,7 @@
 import type { PickedFile } from "../picked-file.js";
 import { type Cancellation, ignore } from "../util.js";
 import type { Host, HostEvent, Socket, SocketListener } from "./host.js";
+import { loadMedia } from "./web-media.js";
 
 const OPEN = 1;
 
@@ -26,6 +27,7 @@ export function createWebHost(socketClass?: unknown): Host {
     post,
     upload,
     readSize,
+    ...(!isReactNative() && { prepareFile }),
     watch,
   };
 }
@@ -100,6 +102,10 @@ const readSize: Host["readSize"] = async (file, cancellation) => {
     cancellation.listen(() => request.abort());
     request.send();
   });
+};
+
+const prepareFile: NonNullable<Host["prepareFile"]> = async (file, mode, wantsCover, cancellation) => {
+  return (await loadMedia())?.prepareMedia(file, mode, { wantsCover, signal: toSignal(cancellation) ?? undefined });
 };
 
 async function readFile(file: File | PickedFile): Promise<Blob> {

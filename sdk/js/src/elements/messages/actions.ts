@@ -1,11 +1,12 @@
 /** The actions on a message: the toolbar that appears on hover, and the menu with all of them. */
+import { FILE, IMAGE } from "../../client/content.js";
 import type { Chat, Message } from "../../wukong-client.js";
 import { isAllowedOn, listMessageActions, listReactions, mayJoinReaction, mayReact } from "../action-rules.js";
 import { createBlockItems } from "../blocking.js";
 import type { Composer } from "../composer/composer.js";
 import type { Context } from "../context.js";
 import { drawIconButton } from "../controls.js";
-import { h, type VNode } from "../dom.js";
+import { type Child, h, type VNode } from "../dom.js";
 import type { MenuItem } from "../menu.js";
 import { findClipboard } from "../windows.js";
 
@@ -83,6 +84,24 @@ export class MessageActions {
       mayRetry && h("button.pill", { onclick: retry }, words.get("retry")),
       isAllowedOn(this.#context, "discard", this.#chat, message) &&
         h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard")),
+    );
+  }
+
+  /** Draws what a message waits for, and a way to end an upload, which holds up the later messages. */
+  drawWaiting(message: Message): Child {
+    const { words } = this.#context;
+    const { content, waitsFor } = message;
+    const isUpload = [FILE, IMAGE].includes(content.type) && !content.url;
+    const mayCancel = isUpload && isAllowedOn(this.#context, "discard", this.#chat, message);
+    return (
+      (waitsFor || mayCancel) &&
+      h(
+        "p.outcome.waiting",
+        {},
+        waitsFor && h("span", {}, words.get("waitingForUpload")),
+        mayCancel &&
+          h("button.pill", { key: "cancel", onclick: () => this.#chat.discard(message) }, words.get("cancel")),
+      )
     );
   }
 

@@ -119,6 +119,7 @@ export class Rows {
       h("div.body", {}, bubble, !isRemoved && actions.drawToolbar(message, place.isTabStop)),
       drawReactions(context, message, actions),
       message.error && actions.drawFailure(message, place.mayRetry),
+      message.isSending && actions.drawWaiting(message),
       place.showsOutcome && h("p.outcome", { "aria-hidden": true }, describeProgress(context, message).label),
     );
   }

@@ -53,6 +53,7 @@ export const ENGLISH = {
   edited: "edited",
   incomplete: "incomplete",
   uploading: "Uploading…",
+  waitingForUpload: "Waiting for the upload",
   sending: "Sending…",
   sent: "Sent",
   read: "Read",

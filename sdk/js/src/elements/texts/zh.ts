@@ -55,6 +55,7 @@ export const CHINESE: Record<TextName, string> = {
   edited: "已编辑",
   incomplete: "不完整",
   uploading: "上传中…",
+  waitingForUpload: "等待上传完成",
   sending: "发送中…",
   sent: "已发送",
   read: "已读",
