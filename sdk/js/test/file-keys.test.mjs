@@ -54,7 +54,7 @@ chatTest("a list asks for no keys, and pictures with covers share their calls", 
   await chat.loadOlder();
   await world.pass();
   assert.deepEqual(
-    chat.messages.map(({ image }) => [image.url, image.cover]),
+    chat.messages.map(({ image }) => [image.url, image.isCoverStored && image.cover]),
     range(50).map((number) => [urlOf(number, "first"), urlOf(number + 100, "first")]),
   );
   close();
@@ -101,11 +101,12 @@ chatTest("pins, quotes, older pages, hits and reports have keys", async (world, 
   );
 });
 
-keysTest("a key goes only to this server, and a stored file has no foreign cover", async ({ world, team, chat }) => {
+keysTest("a key goes only to this server", async ({ world, team, chat }) => {
   const foreign = urlOf(1, "theirs").replace("im.example.com", "evil.test");
   team.post({ type: 2, url: foreign, cover: "https://evil.test/pixel" });
   await world.pass();
-  assert.deepEqual([chat.lastMessage.image.url, chat.lastMessage.image.cover], [urlOf(1, "first"), undefined]);
+  const { url, cover, isCoverStored } = chat.lastMessage.image;
+  assert.deepEqual([url, cover, isCoverStored], [urlOf(1, "first"), "https://evil.test/pixel", undefined]);
   assert.equal(chat.fileUrl(`${foreign}&download&a=b#t=3`), `${urlOf(1, "first")}&download#t=3`);
   assert.equal(chat.fileUrl("https://evil.test/a?key=b"), "https://evil.test/a?key=b");
 });

@@ -101,7 +101,7 @@ filesTest("the copy in a reply has only the fields of the payload", async ({ wor
   team.post({ type: 8, url: addressOf(1), name: "a.txt", size: 5, media_type: "text/plain" });
   await world.pass();
   await chat.send("thanks", { replyTo: chat.lastMessage });
-  const copy = { type: 8, content: "", url: addressOf(1), name: "a.txt", size: 5 };
+  const copy = { type: 8, content: "", url: addressOf(1), name: "a.txt", size: 5, media_type: "text/plain" };
   assert.deepEqual(storedIn(team)[1].reply.payload, copy);
 });
 

@@ -32,9 +32,9 @@ export interface FileContent {
   readonly name: string;
   /** In bytes; 0 if unknown. */
   readonly size: number;
-  /** `url` leads to this server's own files, whichever host the sender has named. With `?download`, browsers save it. */
+  /** `url` leads to this server's own files, whichever host the sender has named. With the parameter `download`, browsers save it. */
   readonly isStored?: true;
-  /** Set while a private file of the server has no key. `url` is empty meanwhile. */
+  /** Set while a private file of the server has no key. `url` and `cover` are empty meanwhile. "refused": not for this user. */
   readonly keyState?: "loading" | "refused";
   /** Such as "video/mp4", or "audio/*" if the format is unknown. Its sender has chosen it. Most pictures have none. */
   readonly mediaType?: string;

@@ -100,13 +100,16 @@ export class ServerFiles {
   }
 
   #withUrls<Content extends CheckedContent>(content: Content): Content {
-    const { cover: namedCover, ...attachment } = content.image ?? content.file ?? ({} as FileContent);
-    const [url, cover] = [this.findUrl(attachment.url), this.findUrl(namedCover)];
-    if (!url && !cover) {
+    const attachment = content.image ?? content.file;
+    const [url, cover] = [this.findUrl(attachment?.url), this.findUrl(attachment?.cover)];
+    if (!attachment || (!url && !cover)) {
       return content;
     }
-    // Pages load a stored file unasked, so its cover must not lead to another site.
-    const stored: FileContent = { ...attachment, ...(url && { url, isStored: true }), ...(cover && { cover }) };
+    const stored: FileContent = {
+      ...attachment,
+      ...(url && { url, isStored: true }),
+      ...(cover && { cover, isCoverStored: true }),
+    };
     return { ...content, [content.image ? "image" : "file"]: stored };
   }
 

@@ -124,7 +124,7 @@ export class KeyedMessages {
     return { ...content, [content.image ? "image" : "file"]: this.#addKeysTo(attachment, Boolean(content.image)) };
   }
 
-  #addKeysTo({ cover: plainCover, ...attachment }: FileContent, isPicture: boolean): FileContent {
+  #addKeysTo({ cover: plainCover, isCoverStored, ...attachment }: FileContent, isPicture: boolean): FileContent {
     const url = this.#addKey(attachment.url);
     const cover = plainCover && this.#addKey(plainCover);
     const localUrl = this.#keys.findLocalUrl(findFileId(attachment.url) ?? "");
@@ -142,7 +142,7 @@ export class KeyedMessages {
         keyState: url === null ? "refused" : "loading",
       };
     }
-    return { ...attachment, url, ...(cover && { cover }) };
+    return { ...attachment, url, ...(cover && { cover, ...(isCoverStored && { isCoverStored }) }) };
   }
 
   /** Returns null or undefined if the file's key is so. */
