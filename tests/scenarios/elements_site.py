@@ -22,8 +22,8 @@ from wukong.constants import ALL_GRANTS
 SECRET = "s" * 32
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob: data: {files};"
-    " media-src 'self' {files}; connect-src 'self' ws://127.0.0.1:* {files};"
-    " require-trusted-types-for 'script'; trusted-types 'none'"
+    " media-src 'self' blob: {files}; connect-src 'self' ws://127.0.0.1:* {files};"
+    " worker-src blob:; require-trusted-types-for 'script'; trusted-types wukong-media"
 )
 PAGE = """<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
 <title>Chat</title><link rel="icon" href="data:"><link rel="stylesheet" href="/page.css">
