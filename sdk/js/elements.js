@@ -546,7 +546,7 @@ dialog a.round {
 `;
 
 // src/elements/styles/composer.css
-var composer_default = '/* The message field, and what stands above it. */\n.composer {\n  position: relative;\n  display: grid;\n  grid-template-columns: minmax(0, 1fr);\n  gap: 8px;\n  padding: 2px 14px 14px;\n}\n.closed:not(:empty) {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: center;\n  padding: 16px;\n  border-top: 1px solid var(--_line);\n  color: var(--_muted);\n  overflow-wrap: anywhere;\n}\n.entry {\n  display: flex;\n  align-items: end;\n  gap: 8px;\n}\n.entry .round {\n  --_icon-size: 20px;\n  width: 40px;\n  height: 40px;\n}\n.attach {\n  margin-inline: -6px -4px;\n}\n.record {\n  margin-inline: -4px;\n}\n.record:disabled {\n  opacity: 0.4;\n}\n.primary {\n  background: var(--_accent);\n  color: var(--_accent-text);\n  outline-offset: 2px;\n}\n.primary[aria-disabled="true"] {\n  background: var(--_bubble);\n  color: var(--_muted);\n}\n.field {\n  display: grid;\n  flex: 1;\n  grid-template-columns: minmax(0, 1fr);\n}\ntextarea,\n.field::after {\n  grid-area: 1 / 1;\n  box-sizing: border-box;\n  max-height: 150px;\n  padding: 8px 16px;\n  border: 1px solid var(--_line);\n  font: inherit;\n  line-height: 22px;\n  white-space: pre-wrap;\n  overflow-wrap: anywhere;\n}\n.field::after {\n  content: attr(data-text) " ";\n  overflow: hidden;\n  visibility: hidden;\n}\ntextarea {\n  border-radius: calc(var(--_radius) * 1.25);\n  background: var(--_raised);\n  color: inherit;\n  resize: none;\n}\ntextarea:focus-visible {\n  outline-width: 1.5px;\n  outline-offset: -1px;\n}\n::placeholder {\n  color: var(--_muted);\n}\n.subject,\n.files li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.subject {\n  padding-block: 6px;\n  background: var(--_accent-bg);\n  color: var(--_accent);\n}\n.files {\n  display: flex;\n  gap: 6px;\n  overflow-x: auto;\n}\n.files li {\n  flex: none;\n  gap: 6px;\n  max-width: 220px;\n  background: var(--_bubble);\n}\n.composer .problem {\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  overflow-wrap: anywhere;\n}\n\n.recorder {\n  --_icon-size: 20px;\n  display: flex;\n  align-items: center;\n  gap: 8px;\n  padding: 4px;\n  padding-inline-start: 12px;\n  border-radius: calc(var(--_radius) * 1.5);\n  background: var(--_bubble);\n  font-variant-numeric: tabular-nums;\n}\n.recorder .state {\n  flex: 1;\n  min-width: 0;\n  color: var(--_muted);\n  font-size: 13px;\n  line-height: 1.25;\n}\n.recorder.running {\n  background: var(--_danger-bg);\n}\n.recorder.running > :is(.icon, strong) {\n  color: var(--_danger);\n}\n@keyframes pulse {\n  to {\n    opacity: 0.3;\n  }\n}\n@media (prefers-reduced-motion: no-preference) {\n  .recorder.running > .icon {\n    animation: pulse 0.8s alternate infinite;\n  }\n}\n\n/* Safari zooms in on fields with smaller letters. */\n@media (pointer: coarse) {\n  .field {\n    font-size: 16px;\n  }\n}\n';
+var composer_default = '/* The message field, and what stands above it. */\n.composer {\n  position: relative;\n  display: grid;\n  grid-template-columns: minmax(0, 1fr);\n  gap: 8px;\n  padding: 2px 14px 14px;\n}\n.closed:not(:empty) {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: center;\n  padding: 16px;\n  border-top: 1px solid var(--_line);\n  color: var(--_muted);\n  overflow-wrap: anywhere;\n}\n.entry {\n  display: flex;\n  align-items: end;\n  gap: 8px;\n}\n.entry .round {\n  --_icon-size: 20px;\n  width: 40px;\n  height: 40px;\n}\n.attach {\n  margin-inline: -6px -4px;\n}\n.record {\n  margin-inline: -4px;\n}\n.record:disabled {\n  opacity: 0.4;\n}\n.primary {\n  background: var(--_accent);\n  color: var(--_accent-text);\n  outline-offset: 2px;\n}\n.primary[aria-disabled="true"] {\n  background: var(--_bubble);\n  color: var(--_muted);\n}\n.field {\n  display: grid;\n  flex: 1;\n  grid-template-columns: minmax(0, 1fr);\n}\ntextarea,\n.field::after {\n  grid-area: 1 / 1;\n  box-sizing: border-box;\n  max-height: 150px;\n  padding: 8px 16px;\n  border: 1px solid var(--_line);\n  font: inherit;\n  line-height: 22px;\n  white-space: pre-wrap;\n  overflow-wrap: anywhere;\n}\n.field::after {\n  content: attr(data-text) " ";\n  overflow: hidden;\n  visibility: hidden;\n}\ntextarea {\n  border-radius: calc(var(--_radius) * 1.25);\n  background: var(--_raised);\n  color: inherit;\n  resize: none;\n}\ntextarea:focus-visible {\n  outline-width: 1.5px;\n  outline-offset: -1px;\n}\n::placeholder {\n  color: var(--_muted);\n}\n.subject,\n.files li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.subject {\n  padding-block: 6px;\n  background: var(--_accent-bg);\n  color: var(--_accent);\n}\n.files {\n  display: flex;\n  gap: 6px;\n  overflow-x: auto;\n}\n.files li {\n  flex: none;\n  gap: 6px;\n  max-width: 220px;\n  background: var(--_bubble);\n}\n.picked {\n  display: flex;\n  align-items: center;\n  justify-content: space-between;\n  gap: 8px;\n}\n.full-size {\n  display: flex;\n  flex: none;\n  align-items: center;\n  gap: 6px;\n  padding: 7px 6px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.full-size::after {\n  content: "";\n  width: 32px;\n  height: 18px;\n  border-radius: 9px;\n  background: radial-gradient(circle, var(--_surface) 6.5px, transparent 7.5px) left / 18px no-repeat var(--_muted);\n  forced-color-adjust: none;\n}\n.full-size[aria-checked="true"]::after {\n  background-color: var(--_accent);\n  background-position: right;\n}\n.consent {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: end;\n  gap: 6px 8px;\n  padding: 8px 12px;\n  border-radius: calc(var(--_radius) * 0.75);\n  background: var(--_danger-bg);\n  font-size: 13px;\n}\n.consent:focus {\n  outline: 2px solid var(--_danger);\n}\n.consent p {\n  flex: 1 1 16em;\n  overflow-wrap: anywhere;\n}\n/* Most checks end before this shows. */\n.checking {\n  overflow: hidden;\n  color: var(--_muted);\n  font-size: 13px;\n  animation: appear 0.3s step-end;\n}\n.composer .problem {\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  overflow-wrap: anywhere;\n}\n\n.recorder {\n  --_icon-size: 20px;\n  display: flex;\n  align-items: center;\n  gap: 8px;\n  padding: 4px;\n  padding-inline-start: 12px;\n  border-radius: calc(var(--_radius) * 1.5);\n  background: var(--_bubble);\n  font-variant-numeric: tabular-nums;\n}\n.recorder .state {\n  flex: 1;\n  min-width: 0;\n  color: var(--_muted);\n  font-size: 13px;\n  line-height: 1.25;\n}\n.recorder.running {\n  background: var(--_danger-bg);\n}\n.recorder.running > :is(.icon, strong) {\n  color: var(--_danger);\n}\n@keyframes pulse {\n  to {\n    opacity: 0.3;\n  }\n}\n@media (prefers-reduced-motion: no-preference) {\n  .recorder.running > .icon {\n    animation: pulse 0.8s alternate infinite;\n  }\n}\n\n/* Safari zooms in on fields with smaller letters. */\n@media (pointer: coarse) {\n  .field {\n    font-size: 16px;\n  }\n}\n';
 
 // src/elements/styles/frame.css
 var frame_default = `/* The banners, the list of chats and the header. The element's own width decides whether the panes stand side by side. */
@@ -1166,6 +1166,18 @@ function getStyleSheets(owner) {
     sheets.set(owner, sheet);
   }
   return sheet ? [sheet] : [];
+}
+
+// src/client/platform/web-media.ts
+async function loadMedia() {
+  if (typeof Blob === "undefined" || typeof navigator !== "undefined" && navigator.product === "ReactNative") {
+    return void 0;
+  }
+  try {
+    return await import("./wukong-media.js");
+  } catch (error) {
+    throw new Error(`cannot load wukong-media.js, which must be next to wukong-client.js and elements.js: ${error}`);
+  }
 }
 
 // src/elements/chat-rows.ts
@@ -3513,6 +3525,9 @@ function isChanged({ original, writing }) {
 }
 var Draft = class {
   files = [];
+  isFullSize = false;
+  /** Messages that the user has sent, and that wait in order for the check of a file. */
+  held = [];
   recording;
   replyTo;
   /** Describes why the last file or recording was not added. */
@@ -3582,10 +3597,11 @@ var Draft = class {
   }
   /** Removes the new message, and returns it. */
   takeMessage() {
-    const taken = { writing: this.#newWriting, files: this.files, replyTo: this.replyTo };
+    const taken = { writing: this.#newWriting, files: this.files, isFullSize: this.isFullSize, replyTo: this.replyTo };
     this.#newWriting = BLANK;
     this.problem = this.files.length > 0 ? this.problem : void 0;
     this.files = [];
+    this.isFullSize = false;
     this.replyTo = void 0;
     this.#resumeEdit();
     return taken;
@@ -3596,6 +3612,22 @@ var Draft = class {
       this.replyTo ??= replyTo;
     }
     this.#newWriting = joinWritings(this.#newWriting, writing);
+  }
+  /** Takes back the held messages, before what the user has written since. */
+  restoreHeld() {
+    for (const { writing, files, isFullSize, replyTo } of this.held.splice(0).reverse()) {
+      this.#newWriting = joinWritings(writing, this.#newWriting);
+      this.files = [...files, ...this.files];
+      this.isFullSize ||= isFullSize;
+      this.replyTo ??= replyTo;
+    }
+  }
+  /** Removes files, also from the held messages. */
+  removeFiles(removed) {
+    for (const message of [this, ...this.held]) {
+      message.files = message.files.filter((each) => !removed.includes(each));
+    }
+    this.isFullSize &&= this.files.some((each) => each.mayShrink);
   }
   /** Takes back an edit that has failed. */
   restoreEdit(edit) {
@@ -3608,6 +3640,7 @@ var Draft = class {
   clear() {
     this.#editing = void 0;
     this.#waitingEdits = [];
+    this.held = [];
     this.discardRecording();
     this.takeMessage();
     this.problem = void 0;
@@ -3647,8 +3680,118 @@ function findCurrent2(chat, message) {
   return isOlder || isNewer || !chat.isLoaded ? message : void 0;
 }
 
+// src/elements/composer/draft-file.ts
+var CHECK_LIMIT_MS = 15e3;
+var MEDIA_TYPE = /^(image\/|video\/|audio\/|application\/octet-stream|$)/;
+function createDraftFile(file, isPrepared) {
+  return { file, isPrepared, isChecking: isPrepared, mayShrink: false, needsConsent: false };
+}
+async function checkFile(file) {
+  let timer;
+  const timeout = new Promise((resolve) => {
+    timer = setTimeout(() => resolve(void 0), CHECK_LIMIT_MS);
+  });
+  const check = loadMedia().then((media) => media?.checkMedia(file));
+  const result = await Promise.race([check, timeout]).catch(() => void 0);
+  clearTimeout(timer);
+  const needsConsent = result?.mayKeepPosition ?? MEDIA_TYPE.test(file.type);
+  return { isChecking: false, mayShrink: result?.mayShrink ?? false, needsConsent };
+}
+
+// src/elements/composer/submit.ts
+function findNames2({ words }, { text }, uids) {
+  return indexNames(text.includes("@") ? uids : [], (uid) => words.nameMentioned(uid));
+}
+function isLost(chat, error) {
+  return !["discarded", "stopped"].includes(errorCode(error)) && !chat.messages.some((each) => each.error === error);
+}
+function sendDraft(context, chat, candidates) {
+  const draft = getDraft(context.client, chat);
+  draft.follow(chat);
+  const message = draft.takeMessage();
+  const { writing } = message;
+  draft.held.push({ ...message, content: toContent(writing, findNames2(context, writing, candidates)) });
+  context.notices.clear();
+  sendHeld(context, chat);
+}
+function sendHeld(context, chat) {
+  const draft = getDraft(context.client, chat);
+  for (const message of [...draft.held]) {
+    if (message.files.some((each) => each.needsConsent)) {
+      draft.restoreHeld();
+      break;
+    }
+    if (message.files.some((each) => each.isChecking)) {
+      break;
+    }
+    draft.held.shift();
+    sendMessage(context, chat, message, message.content);
+  }
+  draft.notify();
+}
+function sendMessage(context, chat, message, content) {
+  const { writing, files, isFullSize, replyTo } = message;
+  const onFailure = (error, lost) => {
+    if (isLost(chat, error)) {
+      getDraft(context.client, chat).restoreMessage(lost, replyTo);
+      context.notices.showError(error);
+    }
+  };
+  const mode = isFullSize ? "full" : "small";
+  for (const { file, isPrepared } of files) {
+    chat.sendFile(file, { media: isPrepared ? mode : void 0, replyTo: content.content ? void 0 : replyTo }).catch((error) => onFailure(error, BLANK));
+  }
+  if (content.content) {
+    chat.send(content, { replyTo }).catch((error) => onFailure(error, writing));
+  }
+}
+function sendRecording(context, chat, recording, sound) {
+  const draft = getDraft(context.client, chat);
+  draft.follow(chat);
+  const { replyTo } = draft;
+  draft.recording = void 0;
+  if (draft.isEmpty) {
+    draft.takeMessage();
+  }
+  const { type } = sound;
+  const suffix = type === "audio/mp4" ? "m4a" : type.replace("audio/", "");
+  const file = new File([sound], `${context.words.get("voiceMessage")}.${suffix}`, { type });
+  context.notices.clear();
+  chat.sendFile(file, { replyTo, second: recording.second }).catch((error) => {
+    if (isLost(chat, error)) {
+      if (draft.recording) {
+        draft.files.push(createDraftFile(file, false));
+      }
+      draft.recording ??= recording;
+      draft.restoreMessage(BLANK, replyTo);
+      context.notices.showError(error);
+    }
+  });
+}
+async function saveEdit(context, chat, candidates) {
+  const draft = getDraft(context.client, chat);
+  const edit = draft.takeEdit();
+  if (!edit || !isChanged(edit)) {
+    return;
+  }
+  const { message, writing } = edit;
+  const names = findNames2(context, writing, [...candidates, ...listMentioned(message.content)]);
+  if (await context.notices.attempt(() => chat.edit(message, { ...message.content, ...toContent(writing, names) }))) {
+    return;
+  }
+  const current = context.client.state === "stopped" ? void 0 : findCurrent2(chat, message);
+  if (current) {
+    draft.restoreEdit({ message: current, original: { text: current.text, picks: [] }, writing });
+  }
+  context.redraw();
+}
+
 // src/elements/composer/file-picker.ts
 var FILES_LIMIT_COUNT = 10;
+function listNames(files) {
+  const names = files.slice(0, FILES_LIMIT_COUNT).map((each) => toLine(each.file.name));
+  return names.join(", ");
+}
 var FilePicker = class {
   #context;
   #chat;
@@ -3673,7 +3816,34 @@ var FilePicker = class {
   }
   drawFiles() {
     const { files } = this.#draft;
-    return this.#isEnabled && files.length > 0 && h("ul.files", {}, ...files.map(this.#drawFile));
+    if (!this.#isEnabled || files.length === 0) {
+      return void 0;
+    }
+    const list = h("ul.files", {}, ...files.map(this.#drawFile));
+    return h("div.picked", {}, list, files.some((each) => each.mayShrink) && this.#drawFullSize());
+  }
+  /** Asks whether to send the files that may keep their position. */
+  drawQuestion(submit) {
+    const { words } = this.#context;
+    const files = this.#draft.files.filter((each) => each.needsConsent);
+    if (files.length === 0 || this.#draft.editing) {
+      return void 0;
+    }
+    const question = words.get(files.length > 1 ? "confirmPositions" : "confirmPosition", { names: listNames(files) });
+    const consent = () => {
+      for (const file of files) {
+        file.needsConsent = false;
+      }
+      submit();
+      this.#context.focusChat();
+    };
+    return h(
+      "div.consent",
+      { role: "group", "aria-labelledby": "consent", tabindex: -1 },
+      h("p", { id: "consent", role: "alert" }, question),
+      h("button.pill", { onclick: () => this.#remove(files) }, words.get("leaveOut")),
+      h("button.pill", { onclick: consent }, words.get("sendAnyway"))
+    );
   }
   onDragOver = (event) => {
     if (this.#isEnabled && event.dataTransfer?.types.includes("Files")) {
@@ -3691,27 +3861,67 @@ var FilePicker = class {
       return;
     }
     event.preventDefault();
-    const files = [...this.#draft.files, ...added];
-    if (files.length > FILES_LIMIT_COUNT) {
+    const draft = this.#draft;
+    const isPrepared = hasFeature(this.#context, "media");
+    const files = [...added].map((file) => createDraftFile(file, isPrepared));
+    draft.problem = void 0;
+    const refused = isPrepared && !draft.isFullSize ? [] : this.#reportTooLarge(files);
+    const fitting = files.filter((each) => !refused.includes(each));
+    const accepted = fitting.slice(0, Math.max(FILES_LIMIT_COUNT - draft.files.length, 0));
+    if (accepted.length < fitting.length) {
       this.#context.notices.confirm("tooManyFiles");
     }
-    this.#draft.files = files.slice(0, FILES_LIMIT_COUNT);
+    draft.files.push(...accepted);
+    if (isPrepared) {
+      void this.#check(accepted);
+    }
     this.#context.focus("textarea");
   }
-  #drawFile = (file, index) => {
-    const name = toLine(file.name);
+  async #check(files) {
+    const results = await Promise.all(files.map((each) => checkFile(each.file)));
+    for (const [index, file] of files.entries()) {
+      Object.assign(file, results[index]);
+    }
+    this.#draft.removeFiles(this.#reportTooLarge(files.filter((each) => !each.mayShrink)));
+    sendHeld(this.#context, this.#chat);
+  }
+  /** Returns the files that exceed the server's limit, and names them to the user. */
+  #reportTooLarge(files) {
+    const limitBytes = this.#context.client.maxFileBytes;
+    const large = files.filter((each) => each.file.size > limitBytes);
+    if (large.length > 0) {
+      const text = large.length > 1 ? "filesTooLarge" : "fileTooLarge";
+      this.#draft.problem = (words) => words.addFileLimit(words.get(text, { names: listNames(large) }), limitBytes);
+    }
+    return large;
+  }
+  #drawFullSize() {
+    const draft = this.#draft;
     const onclick = () => {
-      this.#draft.files.splice(index, 1);
-      this.#context.focus("textarea");
+      draft.problem = void 0;
+      draft.isFullSize = !draft.isFullSize && this.#reportTooLarge(draft.files).length === 0;
+      this.#context.redraw();
     };
+    const props = { role: "switch", "aria-checked": draft.isFullSize, onclick };
+    return h("button.full-size", props, this.#context.words.get("fullSize"));
+  }
+  #drawFile = (draftFile) => {
+    const { file, needsConsent } = draftFile;
+    const name = toLine(file.name);
     return h(
       "li",
-      {},
+      { class: needsConsent && "bad" },
       drawIcon(file.type.startsWith("image/") ? "picture" : "file"),
       h("span.clipped", {}, name),
-      drawIconButton("close", this.#context.words.get("removeFile", { name }), { onclick })
+      drawIconButton("close", this.#context.words.get("removeFile", { name }), {
+        onclick: () => this.#remove([draftFile])
+      })
     );
   };
+  #remove(files) {
+    this.#draft.removeFiles(files);
+    this.#context.focus("textarea");
+  }
 };
 
 // src/elements/composer/keys.ts
@@ -3860,73 +4070,6 @@ var Recording = class {
   }
 };
 
-// src/elements/composer/submit.ts
-function findNames2({ words }, { text }, uids) {
-  return indexNames(text.includes("@") ? uids : [], (uid) => words.nameMentioned(uid));
-}
-function isLost(chat, error) {
-  return !["discarded", "stopped"].includes(errorCode(error)) && !chat.messages.some((each) => each.error === error);
-}
-function sendDraft(context, chat, candidates) {
-  const draft = getDraft(context.client, chat);
-  draft.follow(chat);
-  const { writing, files, replyTo } = draft.takeMessage();
-  const content = toContent(writing, findNames2(context, writing, candidates));
-  const onFailure = (error, lost) => {
-    if (isLost(chat, error)) {
-      draft.restoreMessage(lost, replyTo);
-      context.notices.showError(error);
-    }
-  };
-  context.notices.clear();
-  for (const file of files) {
-    chat.sendFile(file, content.content ? {} : { replyTo }).catch((error) => onFailure(error, BLANK));
-  }
-  if (content.content) {
-    chat.send(content, { replyTo }).catch((error) => onFailure(error, writing));
-  }
-}
-function sendRecording(context, chat, recording, sound) {
-  const draft = getDraft(context.client, chat);
-  draft.follow(chat);
-  const { replyTo } = draft;
-  draft.recording = void 0;
-  if (draft.isEmpty) {
-    draft.takeMessage();
-  }
-  const { type } = sound;
-  const suffix = type === "audio/mp4" ? "m4a" : type.replace("audio/", "");
-  const file = new File([sound], `${context.words.get("voiceMessage")}.${suffix}`, { type });
-  context.notices.clear();
-  chat.sendFile(file, { replyTo, second: recording.second }).catch((error) => {
-    if (isLost(chat, error)) {
-      if (draft.recording) {
-        draft.files.push(file);
-      }
-      draft.recording ??= recording;
-      draft.restoreMessage(BLANK, replyTo);
-      context.notices.showError(error);
-    }
-  });
-}
-async function saveEdit(context, chat, candidates) {
-  const draft = getDraft(context.client, chat);
-  const edit = draft.takeEdit();
-  if (!edit || !isChanged(edit)) {
-    return;
-  }
-  const { message, writing } = edit;
-  const names = findNames2(context, writing, [...candidates, ...listMentioned(message.content)]);
-  if (await context.notices.attempt(() => chat.edit(message, { ...message.content, ...toContent(writing, names) }))) {
-    return;
-  }
-  const current = context.client.state === "stopped" ? void 0 : findCurrent2(chat, message);
-  if (current) {
-    draft.restoreEdit({ message: current, original: { text: current.text, picks: [] }, writing });
-  }
-  context.redraw();
-}
-
 // src/elements/composer/recorder.ts
 function describeState({ state, isAtLimit }) {
   if (state === "stopped") {
@@ -3956,8 +4099,11 @@ var Recorder = class {
   }
   /** The microphone is on only while the user can see the recorder. */
   onDrawn() {
-    const isLive = this.#started && this.#started.state !== "stopped";
-    if (isLive && !(this.#isEnabled && this.#context.host.shadowRoot?.querySelector(".recorder")?.checkVisibility())) {
+    if (!this.#started || this.#started.state === "stopped") {
+      return;
+    }
+    const bar = this.#context.host.shadowRoot?.querySelector(".recorder");
+    if (!this.#isEnabled || !bar?.checkVisibility({ opacityProperty: true, visibilityProperty: true })) {
       this.interrupt();
     }
   }
@@ -4217,6 +4363,8 @@ var Composer = class {
       this.#suggestions.draw(),
       this.#drawSubject(),
       this.files.drawFiles(),
+      this.files.drawQuestion(() => this.#submit()),
+      this.#draft.held.length > 0 && h("p.checking", { role: "status" }, this.#context.words.get("checkingFiles")),
       this.#drawProblem(),
       this.#recorder.drawBar(),
       h(
@@ -4377,6 +4525,8 @@ var Composer = class {
     }
     if (this.#draft.editing) {
       void saveEdit(this.#context, this.#chat, this.#suggestions.candidates);
+    } else if (this.#draft.files.some((each) => each.needsConsent)) {
+      this.#context.focus(".consent");
     } else {
       sendDraft(this.#context, this.#chat, this.#suggestions.candidates);
       this.#onSent();
@@ -5551,19 +5701,20 @@ function drawReactions({ words, notices }, message, actions) {
 
 // src/elements/messages/retries.ts
 var FINAL_CODES = ["too_large", "too_many_mentions", "file_lost", "disbanded"];
-var firstShownMs = /* @__PURE__ */ new WeakMap();
-function mayRetry(client, { error }) {
+var firstSights = /* @__PURE__ */ new WeakMap();
+function mayRetry({ canSendFiles }, { error }) {
   if (!error) {
     return false;
   }
+  const first = firstSights.get(error) ?? { atMs: Date.now(), canSendFiles };
+  firstSights.set(error, first);
   const code = errorCode(error);
   if (code === "files_off" || code === "not_granted") {
-    return client.canSendFiles;
+    return canSendFiles && !first.canSendFiles;
   }
   if (code === "daily_limit") {
-    const sinceMs = firstShownMs.get(error) ?? Date.now();
-    firstShownMs.set(error, sinceMs);
-    return Date.now() - sinceMs >= (error.retryAfterMs ?? 0);
+    const { retryAfterMs = 0 } = error;
+    return Date.now() - first.atMs >= retryAfterMs;
   }
   return !FINAL_CODES.includes(code);
 }
@@ -5673,7 +5824,8 @@ var ENGLISH = {
   mutedUntil: "You are muted until {time}.",
   fullSize: "Full size",
   checkingFiles: "Checking the files\u2026",
-  fileTooLarge: "{name} is too large.",
+  fileTooLarge: "{names} is too large.",
+  filesTooLarge: "{names} are too large.",
   withFileLimit: "{reason} A file can have up to {size}.",
   confirmPosition: "{names} may reveal where it was taken.",
   confirmPositions: "{names} may reveal where they were taken.",
@@ -5864,7 +6016,8 @@ var CHINESE = {
   mutedUntil: "\u4F60\u5DF2\u88AB\u7981\u8A00\uFF0C{time} \u89E3\u9664\u3002",
   fullSize: "\u539F\u56FE",
   checkingFiles: "\u6B63\u5728\u68C0\u67E5\u6587\u4EF6\u2026",
-  fileTooLarge: "{name} \u592A\u5927\u3002",
+  fileTooLarge: "{names} \u592A\u5927\u3002",
+  filesTooLarge: "{names} \u592A\u5927\u3002",
   withFileLimit: "{reason}\u5355\u4E2A\u6587\u4EF6\u4E0D\u80FD\u8D85\u8FC7 {size}\u3002",
   confirmPosition: "{names} \u53EF\u80FD\u4F1A\u6CC4\u9732\u62CD\u6444\u5730\u70B9\u3002",
   confirmPositions: "{names} \u53EF\u80FD\u4F1A\u6CC4\u9732\u62CD\u6444\u5730\u70B9\u3002",
@@ -7045,6 +7198,7 @@ var View = class {
   #list;
   #conversation;
   #focusSelector = "";
+  #hasRequestedMedia = false;
   /** Set while a drawing waits for the next frame. */
   #cancelFrame;
   #languages;
@@ -7104,6 +7258,7 @@ var View = class {
     const focused = this.#root.activeElement;
     this.words = this.words.update(findLanguage(this.host), texts, this.host.markdown);
     this.#followChat();
+    this.#preloadMedia();
     patch(this.#root, [this.#drawFrame()]);
     this.#conversation?.onDrawn();
     this.#list?.onDrawn();
@@ -7132,6 +7287,15 @@ var View = class {
       this.#conversation = chat ? new Conversation(this, chat) : void 0;
       this.menu.close();
       this.notices.clear();
+    }
+  }
+  /** Loads the preparation of photos while there is a network, because the user may pick one without. */
+  #preloadMedia() {
+    const { canSendFiles, state } = this.client;
+    if (!this.#hasRequestedMedia && canSendFiles && state === "connected" && hasFeature(this, "media")) {
+      this.#hasRequestedMedia = true;
+      loadMedia().catch(() => {
+      });
     }
   }
   #drawFrame() {

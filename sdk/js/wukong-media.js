@@ -939,7 +939,13 @@ function drawFrame(video) {
 var RECORDING_TYPE = /^(audio|video)\//;
 var lastTurn = Promise.resolve();
 var checkMedia = async (file) => {
-  return { mayKeepPosition: (await inspectFile(file)).findings.mayKeepPosition };
+  const { mediaType, findings } = await inspectFile(file);
+  const { mayKeepPosition, size, isAnimated } = findings;
+  const sizeBytes = applyEdits(file, findings.edits).size;
+  return {
+    mayKeepPosition,
+    mayShrink: planPicture({ mediaType, sizeBytes, size, isAnimated }, "small", false).shrinks
+  };
 };
 var prepareMedia = (file, mode, options) => {
   const turn = lastTurn.then(async () => {

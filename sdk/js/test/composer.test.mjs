@@ -178,7 +178,12 @@ test("a reply waits with its quote during an edit", () => {
     draft.writing = pick(BLANK, "ann");
     correct(draft, FIRST, "better");
     draft[end]();
-    assert.deepEqual(draft.takeMessage(), { writing: pick(BLANK, "ann"), files: [], replyTo: QUESTION });
+    assert.deepEqual(draft.takeMessage(), {
+      writing: pick(BLANK, "ann"),
+      files: [],
+      isFullSize: false,
+      replyTo: QUESTION,
+    });
     assert.deepEqual([draft.isEmpty, draft.editing, draft.replyTo], [true, undefined, undefined]);
   }
 });

@@ -120,7 +120,7 @@ async def test_an_interruption_releases_the_microphone_and_keeps_the_recording_f
     interruptions = [
         (HIDE_PAGE, ""),
         ("tracks.at(-1).dispatchEvent(new Event('ended'))", ""),
-        ("inbox.hidden = true", "inbox.hidden = false"),
+        ("inbox.style.opacity = 0", "inbox.style.opacity = 1"),
         ("inbox.remove()", "document.querySelector('main').append(inbox)"),
         ("inbox.features = ''", "inbox.features = 'voice'"),
     ]

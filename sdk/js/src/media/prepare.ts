@@ -15,7 +15,13 @@ const RECORDING_TYPE = /^(audio|video)\//;
 let lastTurn: Promise<unknown> = Promise.resolve();
 
 export const checkMedia: Media["checkMedia"] = async (file) => {
-  return { mayKeepPosition: (await inspectFile(file)).findings.mayKeepPosition };
+  const { mediaType, findings } = await inspectFile(file);
+  const { mayKeepPosition, size, isAnimated } = findings;
+  const sizeBytes = applyEdits(file, findings.edits).size;
+  return {
+    mayKeepPosition,
+    mayShrink: planPicture({ mediaType, sizeBytes, size, isAnimated }, "small", false).shrinks,
+  };
 };
 
 export const prepareMedia: Media["prepareMedia"] = (file, mode, options) => {

@@ -26,6 +26,6 @@ export interface PreparedMedia {
 export interface Media {
   /** Rejects only if aborted. Works on one file at a time, in the order of the calls. */
   prepareMedia(file: File, mode: MediaMode, options: PrepareOptions): Promise<PreparedMedia>;
-  /** Tells without decoding whether a position may remain after the preparation. Never rejects. */
-  checkMedia(file: File): Promise<{ mayKeepPosition: boolean }>;
+  /** Tells without decoding whether a position may remain, and whether "small" differs from "full". Never rejects. */
+  checkMedia(file: File): Promise<{ mayKeepPosition: boolean; mayShrink: boolean }>;
 }

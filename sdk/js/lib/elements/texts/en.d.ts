@@ -100,6 +100,7 @@ export declare const ENGLISH: {
     fullSize: string;
     checkingFiles: string;
     fileTooLarge: string;
+    filesTooLarge: string;
     withFileLimit: string;
     confirmPosition: string;
     confirmPositions: string;

@@ -93,6 +93,8 @@ export class Composer {
       this.#suggestions.draw(),
       this.#drawSubject(),
       this.files.drawFiles(),
+      this.files.drawQuestion(() => this.#submit()),
+      this.#draft.held.length > 0 && h("p.checking", { role: "status" }, this.#context.words.get("checkingFiles")),
       this.#drawProblem(),
       this.#recorder.drawBar(),
       h(
@@ -269,6 +271,9 @@ export class Composer {
     }
     if (this.#draft.editing) {
       void saveEdit(this.#context, this.#chat, this.#suggestions.candidates);
+    } else if (this.#draft.files.some((each) => each.needsConsent)) {
+      // Not one of its buttons, which a second Enter would press.
+      this.#context.focus(".consent");
     } else {
       sendDraft(this.#context, this.#chat, this.#suggestions.candidates);
       this.#onSent();

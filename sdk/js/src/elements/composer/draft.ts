@@ -1,6 +1,7 @@
 /** The draft: a chat's unsent text, files and recording. It outlives the element, and ends when the client stops. */
-import type { Chat, Message, WukongClient } from "../../wukong-client.js";
+import type { Chat, Message, RawContent, WukongClient } from "../../wukong-client.js";
 import type { Words } from "../texts/words.js";
+import type { DraftFile } from "./draft-file.js";
 import type { Recording } from "./recording.js";
 import { BLANK, joinWritings, type Writing } from "./writing.js";
 
@@ -42,9 +43,19 @@ export function isChanged({ original, writing }: Edit): boolean {
   return describe(writing) !== describe(original);
 }
 
+export interface NewMessage {
+  readonly writing: Writing;
+  files: DraftFile[];
+  readonly isFullSize: boolean;
+  readonly replyTo: Message | undefined;
+}
+
 /** The field shows the new message or one edit. The others wait, and return when that one ends. */
 export class Draft {
-  files: File[] = [];
+  files: DraftFile[] = [];
+  isFullSize = false;
+  /** Messages that the user has sent, and that wait in order for the check of a file. */
+  held: (NewMessage & { readonly content: RawContent })[] = [];
   recording: Recording | undefined;
   replyTo: Message | undefined;
   /** Describes why the last file or recording was not added. */
@@ -125,12 +136,13 @@ export class Draft {
   }
 
   /** Removes the new message, and returns it. */
-  takeMessage(): { writing: Writing; files: File[]; replyTo: Message | undefined } {
-    const taken = { writing: this.#newWriting, files: this.files, replyTo: this.replyTo };
+  takeMessage(): NewMessage {
+    const taken = { writing: this.#newWriting, files: this.files, isFullSize: this.isFullSize, replyTo: this.replyTo };
     this.#newWriting = BLANK;
     // The user may not yet have seen that one of these files is missing.
     this.problem = this.files.length > 0 ? this.problem : undefined;
     this.files = [];
+    this.isFullSize = false;
     this.replyTo = undefined;
     this.#resumeEdit();
     return taken;
@@ -142,6 +154,24 @@ export class Draft {
       this.replyTo ??= replyTo;
     }
     this.#newWriting = joinWritings(this.#newWriting, writing);
+  }
+
+  /** Takes back the held messages, before what the user has written since. */
+  restoreHeld(): void {
+    for (const { writing, files, isFullSize, replyTo } of this.held.splice(0).reverse()) {
+      this.#newWriting = joinWritings(writing, this.#newWriting);
+      this.files = [...files, ...this.files];
+      this.isFullSize ||= isFullSize;
+      this.replyTo ??= replyTo;
+    }
+  }
+
+  /** Removes files, also from the held messages. */
+  removeFiles(removed: readonly DraftFile[]): void {
+    for (const message of [this, ...this.held]) {
+      message.files = message.files.filter((each) => !removed.includes(each));
+    }
+    this.isFullSize &&= this.files.some((each) => each.mayShrink);
   }
 
   /** Takes back an edit that has failed. */
@@ -156,6 +186,7 @@ export class Draft {
   clear(): void {
     this.#editing = undefined;
     this.#waitingEdits = [];
+    this.held = [];
     this.discardRecording();
     this.takeMessage();
     this.problem = undefined;

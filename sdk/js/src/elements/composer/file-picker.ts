@@ -1,14 +1,21 @@
 /** The files of a draft. The user picks, pastes or drops them, and can remove them before sending. */
 import type { Chat } from "../../wukong-client.js";
-import type { Context } from "../context.js";
+import { type Context, hasFeature } from "../context.js";
 import { drawIconButton } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
 import { toLine } from "../text-model/characters.js";
 import { type Draft, getDraft } from "./draft.js";
+import { checkFile, createDraftFile, type DraftFile } from "./draft-file.js";
+import { sendHeld } from "./submit.js";
 
 /** The text `tooManyFiles` names this number. */
 const FILES_LIMIT_COUNT = 10;
+
+function listNames(files: DraftFile[]): string {
+  const names = files.slice(0, FILES_LIMIT_COUNT).map((each) => toLine(each.file.name));
+  return names.join(", ");
+}
 
 export class FilePicker {
   #context: Context;
@@ -41,7 +48,35 @@ export class FilePicker {
 
   drawFiles(): Child {
     const { files } = this.#draft;
-    return this.#isEnabled && files.length > 0 && h("ul.files", {}, ...files.map(this.#drawFile));
+    if (!this.#isEnabled || files.length === 0) {
+      return undefined;
+    }
+    const list = h("ul.files", {}, ...files.map(this.#drawFile));
+    return h("div.picked", {}, list, files.some((each) => each.mayShrink) && this.#drawFullSize());
+  }
+
+  /** Asks whether to send the files that may keep their position. */
+  drawQuestion(submit: () => void): Child {
+    const { words } = this.#context;
+    const files = this.#draft.files.filter((each) => each.needsConsent);
+    if (files.length === 0 || this.#draft.editing) {
+      return undefined;
+    }
+    const question = words.get(files.length > 1 ? "confirmPositions" : "confirmPosition", { names: listNames(files) });
+    const consent = () => {
+      for (const file of files) {
+        file.needsConsent = false;
+      }
+      submit();
+      this.#context.focusChat();
+    };
+    return h(
+      "div.consent",
+      { role: "group", "aria-labelledby": "consent", tabindex: -1 },
+      h("p", { id: "consent", role: "alert" }, question),
+      h("button.pill", { onclick: () => this.#remove(files) }, words.get("leaveOut")),
+      h("button.pill", { onclick: consent }, words.get("sendAnyway")),
+    );
   }
 
   readonly onDragOver = (event: DragEvent): void => {
@@ -64,26 +99,72 @@ export class FilePicker {
       return;
     }
     event.preventDefault();
-    const files = [...this.#draft.files, ...added];
-    if (files.length > FILES_LIMIT_COUNT) {
+    const draft = this.#draft;
+    const isPrepared = hasFeature(this.#context, "media");
+    const files = [...added].map((file) => createDraftFile(file, isPrepared));
+    draft.problem = undefined;
+    // Only the check tells whether a photo will shrink below the limit.
+    const refused = isPrepared && !draft.isFullSize ? [] : this.#reportTooLarge(files);
+    const fitting = files.filter((each) => !refused.includes(each));
+    const accepted = fitting.slice(0, Math.max(FILES_LIMIT_COUNT - draft.files.length, 0));
+    if (accepted.length < fitting.length) {
       this.#context.notices.confirm("tooManyFiles");
     }
-    this.#draft.files = files.slice(0, FILES_LIMIT_COUNT);
+    draft.files.push(...accepted);
+    if (isPrepared) {
+      void this.#check(accepted);
+    }
     this.#context.focus("textarea");
   }
 
-  #drawFile = (file: File, index: number): VNode => {
-    const name = toLine(file.name);
+  async #check(files: DraftFile[]): Promise<void> {
+    const results = await Promise.all(files.map((each) => checkFile(each.file)));
+    for (const [index, file] of files.entries()) {
+      Object.assign(file, results[index]);
+    }
+    this.#draft.removeFiles(this.#reportTooLarge(files.filter((each) => !each.mayShrink)));
+    sendHeld(this.#context, this.#chat);
+  }
+
+  /** Returns the files that exceed the server's limit, and names them to the user. */
+  #reportTooLarge(files: DraftFile[]): DraftFile[] {
+    const limitBytes = this.#context.client.maxFileBytes;
+    const large = files.filter((each) => each.file.size > limitBytes);
+    if (large.length > 0) {
+      const text = large.length > 1 ? "filesTooLarge" : "fileTooLarge";
+      this.#draft.problem = (words) => words.addFileLimit(words.get(text, { names: listNames(large) }), limitBytes);
+    }
+    return large;
+  }
+
+  #drawFullSize(): VNode {
+    const draft = this.#draft;
     const onclick = () => {
-      this.#draft.files.splice(index, 1);
-      this.#context.focus("textarea");
+      draft.problem = undefined;
+      draft.isFullSize = !draft.isFullSize && this.#reportTooLarge(draft.files).length === 0;
+      this.#context.redraw();
     };
+    const props = { role: "switch", "aria-checked": draft.isFullSize, onclick };
+    return h("button.full-size", props, this.#context.words.get("fullSize"));
+  }
+
+  #drawFile = (draftFile: DraftFile): VNode => {
+    const { file, needsConsent } = draftFile;
+    const name = toLine(file.name);
+    // The draft shows no preview, for which the browser would have to decode the whole photo.
     return h(
       "li",
-      {},
+      { class: needsConsent && "bad" },
       drawIcon(file.type.startsWith("image/") ? "picture" : "file"),
       h("span.clipped", {}, name),
-      drawIconButton("close", this.#context.words.get("removeFile", { name }), { onclick }),
+      drawIconButton("close", this.#context.words.get("removeFile", { name }), {
+        onclick: () => this.#remove([draftFile]),
+      }),
     );
   };
+
+  #remove(files: DraftFile[]): void {
+    this.#draft.removeFiles(files);
+    this.#context.focus("textarea");
+  }
 }

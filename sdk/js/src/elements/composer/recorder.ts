@@ -43,8 +43,11 @@ export class Recorder {
 
   /** The microphone is on only while the user can see the recorder. */
   onDrawn(): void {
-    const isLive = this.#started && this.#started.state !== "stopped";
-    if (isLive && !(this.#isEnabled && this.#context.host.shadowRoot?.querySelector(".recorder")?.checkVisibility())) {
+    if (!this.#started || this.#started.state === "stopped") {
+      return;
+    }
+    const bar = this.#context.host.shadowRoot?.querySelector(".recorder");
+    if (!this.#isEnabled || !bar?.checkVisibility({ opacityProperty: true, visibilityProperty: true })) {
       this.interrupt();
     }
   }

@@ -1,9 +1,10 @@
 /** Turns a draft into messages or an edit. The field is free at once, and gets its text back after a failure. */
 import { errorCode } from "../../client/error-code.js";
-import type { Chat } from "../../wukong-client.js";
+import type { Chat, RawContent } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { indexNames, listMentioned, type Names } from "../text-model/mentions.js";
-import { findCurrent, getDraft, isChanged } from "./draft.js";
+import { findCurrent, getDraft, isChanged, type NewMessage } from "./draft.js";
+import { createDraftFile } from "./draft-file.js";
 import type { Recording } from "./recording.js";
 import { BLANK, toContent, type Writing } from "./writing.js";
 
@@ -20,17 +21,43 @@ function isLost(chat: Chat, error: unknown): boolean {
 export function sendDraft(context: Context, chat: Chat, candidates: string[]): void {
   const draft = getDraft(context.client, chat);
   draft.follow(chat);
-  const { writing, files, replyTo } = draft.takeMessage();
-  const content = toContent(writing, findNames(context, writing, candidates));
+  const message = draft.takeMessage();
+  const { writing } = message;
+  draft.held.push({ ...message, content: toContent(writing, findNames(context, writing, candidates)) });
+  context.notices.clear();
+  sendHeld(context, chat);
+}
+
+/** Sends the held messages up to the first with an unchecked file. If a file needs consent, they return to the field. */
+export function sendHeld(context: Context, chat: Chat): void {
+  const draft = getDraft(context.client, chat);
+  for (const message of [...draft.held]) {
+    if (message.files.some((each) => each.needsConsent)) {
+      draft.restoreHeld();
+      break;
+    }
+    if (message.files.some((each) => each.isChecking)) {
+      break;
+    }
+    draft.held.shift();
+    sendMessage(context, chat, message, message.content);
+  }
+  draft.notify();
+}
+
+function sendMessage(context: Context, chat: Chat, message: NewMessage, content: RawContent): void {
+  const { writing, files, isFullSize, replyTo } = message;
   const onFailure = (error: unknown, lost: Writing) => {
     if (isLost(chat, error)) {
-      draft.restoreMessage(lost, replyTo);
+      getDraft(context.client, chat).restoreMessage(lost, replyTo);
       context.notices.showError(error);
     }
   };
-  context.notices.clear();
-  for (const file of files) {
-    chat.sendFile(file, content.content ? {} : { replyTo }).catch((error) => onFailure(error, BLANK));
+  const mode = isFullSize ? "full" : "small";
+  for (const { file, isPrepared } of files) {
+    chat
+      .sendFile(file, { media: isPrepared ? mode : undefined, replyTo: content.content ? undefined : replyTo })
+      .catch((error) => onFailure(error, BLANK));
   }
   if (content.content) {
     chat.send(content, { replyTo }).catch((error) => onFailure(error, writing));
@@ -54,7 +81,7 @@ export function sendRecording(context: Context, chat: Chat, recording: Recording
     if (isLost(chat, error)) {
       // Unlike a file, a recording cannot be picked again.
       if (draft.recording) {
-        draft.files.push(file);
+        draft.files.push(createDraftFile(file, false));
       }
       draft.recording ??= recording;
       draft.restoreMessage(BLANK, replyTo);
