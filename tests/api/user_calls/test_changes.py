@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.api.calls import GROUP, Api, create_group, send, seqs
+from tests.api.calls import GROUP, Api, create_group, history, send, seqs
 from tests.api.user_calls.users import User, send_many
 from wukong.api.user_calls.messages import changes
 from wukong.channel.commands import RaiseContentEpoch
@@ -93,9 +93,9 @@ async def test_the_calls_count_only_people_as_readers_while_the_routes_count_all
     await send(api)
     for reader in ("b", "helper"):
         await User(api, reader).in_group("read")
-    assert (await User(api, "a").in_group("changes", counts=1))["read_counts"] == [[1, 1, 1]]
+    assert (await User(api, "a").in_group("changes", counts=1))["read_counts"] == [[1, 1, 1], [2, 0, 2]]
     of_call = await User(api, "a").in_group("history")
-    of_route = await api.post("/channel/messagesync", {**GROUP, "login_uid": "a", "extras": 1})
+    of_route = await history(api, extras=1)
     extras = [page["messages"][0]["message_extra"] for page in (of_call, of_route)]
     assert [(each["readed_count"], each["unread_count"]) for each in extras] == [(1, 1), (2, 2)]
 
