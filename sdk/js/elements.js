@@ -1057,6 +1057,29 @@ var panels_default = `/* Search, members and presence. */
   --_icon-size: 13px;
 }
 
+.findings {
+  position: relative;
+  overflow-y: auto;
+}
+.names {
+  margin-bottom: 10px;
+  padding: 0 6px 6px;
+  border-bottom: 1px solid var(--_line);
+}
+.names .row {
+  align-items: center;
+  padding-block: 6px;
+}
+.names .row:has(> small:empty) > strong {
+  grid-row: span 2;
+}
+.names small:empty {
+  display: none;
+}
+.names .clipped {
+  justify-self: start;
+  max-width: 100%;
+}
 .summary {
   flex: none;
   padding-inline: 16px;
@@ -1140,6 +1163,26 @@ mark {
   .panel {
     flex: 1;
     border: 0;
+  }
+}
+/* On a phone, the title needs the room of a group's picture, and may take two lines. */
+@container (width < 440px) {
+  .heading {
+    gap: 0;
+    height: auto;
+    min-height: 58px;
+    padding-block: 6px;
+  }
+  .heading:has(.show-search):has(.show-members) .portrait {
+    display: none;
+  }
+  .heading h2 {
+    display: -webkit-box;
+    line-height: 1.2;
+    white-space: normal;
+    overflow-wrap: anywhere;
+    -webkit-box-orient: vertical;
+    -webkit-line-clamp: 2;
   }
 }
 @media (pointer: coarse) {
@@ -2322,6 +2365,53 @@ function fillBlocks(blocks, shared, openBlock) {
   }
 }
 
+// src/elements/text-model/matching.ts
+var UNSPACED = UNSPACED_LETTER.source;
+var SPACED = `(?:(?!${UNSPACED})[\\p{L}\\p{N}])`;
+var WORD = new RegExp(`${UNSPACED}+|${SPACED}+|\\p{Extended_Pictographic}`, "gu");
+var SPACED_WORD = new RegExp(`^${SPACED}`, "u");
+var PLAIN_LETTERS = {
+  \u0131: "i",
+  \u0142: "l",
+  \u00F8: "o",
+  \u0111: "d",
+  \u00E6: "ae",
+  \u0153: "oe",
+  \u00DF: "ss",
+  \u03C2: "\u03C3"
+};
+var OTHER_LETTER = new RegExp(`[${Object.keys(PLAIN_LETTERS).join("")}]`, "g");
+function fold(text) {
+  const lowered = text.normalize("NFKD").replace(/\p{M}/gu, "").normalize().toLowerCase();
+  return lowered.replace(OTHER_LETTER, (letter) => PLAIN_LETTERS[letter] ?? letter);
+}
+function splitWords(text) {
+  return fold(text).match(WORD) ?? [];
+}
+function toPattern(query, matches) {
+  const words = splitWords(query).sort((a, b) => b.length - a.length);
+  const isWhole = (word) => matches === "words" && SPACED_WORD.test(word);
+  const sources = words.map((word) => isWhole(word) ? `(?<!${SPACED})${word}(?!${SPACED})` : word);
+  return new RegExp(sources.join("|") || "(?!)", "gu");
+}
+function splitCharacters(text) {
+  return Array.from(new Intl.Segmenter().segment(text), (each) => each.segment);
+}
+function splitMatches(line, pattern) {
+  const characters = splitCharacters(line);
+  const folded = characters.map(fold);
+  const origins = folded.flatMap((each, index) => Array(each.length).fill(index));
+  const parts = [];
+  let end = 0;
+  for (const { index, 0: word } of folded.join("").matchAll(pattern)) {
+    const start = Math.max(origins[index] ?? 0, end);
+    parts.push(characters.slice(end, start).join(""));
+    end = (origins[index + word.length - 1] ?? 0) + 1;
+    parts.push(characters.slice(start, end).join(""));
+  }
+  return [...parts, characters.slice(end).join("")];
+}
+
 // src/file-content.ts
 var IMAGE = 2;
 var FILE = 8;
@@ -2538,34 +2628,7 @@ var SEARCHED_LIMIT_CHARS = 32768;
 var SYNTAX_LIMIT_COUNT = 2e3;
 var STEP_CHARS = 60;
 var LEAD_LIMIT_COUNT = 20;
-var UNSPACED = UNSPACED_LETTER.source;
-var SPACED = `(?:(?!${UNSPACED})[\\p{L}\\p{N}])`;
-var QUERY_WORD = new RegExp(`(${UNSPACED}+)|${SPACED}+`, "gu");
-function fold(text) {
-  return text.normalize("NFKD").replace(/\p{M}/gu, "").normalize().toLowerCase();
-}
-function toPattern(query) {
-  const words = [...fold(query).matchAll(QUERY_WORD)].sort((a, b) => b[0].length - a[0].length);
-  const sources = words.map(([word, unspaced]) => unspaced ?? `(?<!${SPACED})${word}(?!${SPACED})`);
-  return new RegExp(sources.join("|") || "(?!)", "gu");
-}
-function splitCharacters(text) {
-  return Array.from(new Intl.Segmenter().segment(text), (each) => each.segment);
-}
-function splitMatches(line, pattern) {
-  const characters = splitCharacters(line);
-  const folded = characters.map(fold);
-  const origins = folded.flatMap((each, index) => Array(each.length).fill(index));
-  const parts = [];
-  let end = 0;
-  for (const { index, 0: word } of folded.join("").matchAll(pattern)) {
-    const start = Math.max(origins[index] ?? 0, end);
-    parts.push(characters.slice(end, start).join(""));
-    end = (origins[index + word.length - 1] ?? 0) + 1;
-    parts.push(characters.slice(start, end).join(""));
-  }
-  return [...parts, characters.slice(end).join("")];
-}
+var NAME_LEAD_LIMIT_COUNT = 40;
 function findStart(text, pattern) {
   const foldedIndex = fold(text).search(pattern);
   let [start, foldedLength] = [0, 0];
@@ -2586,20 +2649,41 @@ function toSearchedText({ host }, message) {
     " "
   );
 }
-function findExcerpt(context, message, query) {
-  const pattern = toPattern(query);
+function cutLead(parts, limitCount, isCut = false) {
+  const lead = splitCharacters(parts[0] ?? "");
+  if (parts.length === 1 || !isCut && lead.length <= limitCount) {
+    return parts;
+  }
+  const kept = lead.slice(-limitCount).join("");
+  return [`\u2026${kept.replace(/^\S*\s+(?=\S)/, "")}`, ...parts.slice(1)];
+}
+function findInText(context, message, query) {
+  const pattern = toPattern(query, "words");
   let parts = splitMatches(toLine(context.words.summarize(message)), pattern);
   const text = parts.length > 1 ? "" : toSearchedText(context, message);
   const start = findStart(text, pattern);
   if (start > 0) {
     parts = splitMatches(toLine(text.slice(start).trim()), pattern);
   }
-  const lead = splitCharacters(parts[0] ?? "");
-  if (parts.length > 1 && (start > 0 || lead.length > LEAD_LIMIT_COUNT)) {
-    const kept = lead.slice(-LEAD_LIMIT_COUNT).join("");
-    parts[0] = `\u2026${kept.replace(/^\S*\s+(?=\S)/, "")}`;
+  return cutLead(parts, LEAD_LIMIT_COUNT, start > 0);
+}
+function joinParts(first, second) {
+  return [...first.slice(0, -1), `${first.at(-1)} \xB7 ${second[0]}`, ...second.slice(1)];
+}
+function findExcerpt(context, message, query) {
+  const name = toLine((message.file ?? message.image)?.name ?? "");
+  if (!name) {
+    return findInText(context, message, query);
   }
-  return parts;
+  const ofName = cutLead(splitMatches(name, toPattern(query, "parts")), NAME_LEAD_LIMIT_COUNT);
+  if (!message.text) {
+    return ofName;
+  }
+  const ofCaption = findInText(context, message, query);
+  return ofName.length > 1 ? joinParts(ofName, ofCaption) : joinParts(ofCaption, ofName);
+}
+function drawMatches(parts) {
+  return parts.map((part, index) => index % 2 ? h("mark", {}, part) : part);
 }
 
 // src/elements/context.ts
@@ -2620,8 +2704,14 @@ function callApp(call) {
 }
 
 // src/elements/panels/features.ts
-function mayCall({ client, notices }, call, chat) {
-  return client.supports(call) && client.state !== "stopped" && !notices.isBanned && !chat?.error;
+function isActive({ client, notices }) {
+  return client.state !== "stopped" && !notices.isBanned;
+}
+function mayCall(context, call, chat) {
+  return context.client.supports(call) && isActive(context) && !chat?.error;
+}
+function offersNameSearch(context) {
+  return hasFeature(context, "search") && isActive(context);
 }
 function offersSearch(context, chat) {
   return hasFeature(context, "search") && mayCall(context, "search", chat);
@@ -2659,7 +2749,7 @@ var ListView = class {
   /** items: those of the list that are shown. */
   draw(list, items) {
     const { words, host, redraw } = this.#context;
-    const { area, substitute, labels, toKey: toKey2, drawRow } = this.#options;
+    const { area, substitute, labels, toKey: toKey2, drawRow, props } = this.#options;
     const keys = items.map(toKey2);
     const tabStop = keys.find((key) => key === this.#focusedKey) ?? keys[0];
     if (tabStop !== this.#focusedKey && host.shadowRoot?.activeElement?.matches(`${area} .results .row`)) {
@@ -2675,17 +2765,18 @@ var ListView = class {
       return drawRow(item, { tabindex: key === tabStop ? 0 : -1, onfocus });
     });
     const drawPager = (name) => {
-      const props = { "aria-disabled": list.isMoving, onclick: () => this.#move(list, name) };
-      return h("li", { key: name }, h("button.pager", props, words.get(labels[name])));
+      const props2 = { "aria-disabled": list.isMoving, onclick: () => this.#move(list, name) };
+      return h("li", { key: name }, h("button.pager", props2, words.get(labels[name])));
     };
     const onkeydown = (event) => handleListKey(event, ".row");
     const children = [list.hasEarlier && drawPager("earlier"), ...rows, list.hasMore && drawPager("more")];
-    return children.some(Boolean) && h("ul.results", { "aria-label": words.get(labels.list), onkeydown }, ...children);
+    const listProps = { ...props, "aria-label": words.get(labels.list), onkeydown };
+    return children.some(Boolean) && h("ul.results", listProps, ...children);
   }
   /** Loads a page, and continues at its first row. */
   async #move(list, direction) {
     const { host, redraw } = this.#context;
-    const { area, toKey: toKey2, onMoved } = this.#options;
+    const { area, toKey: toKey2, sort, onMoved } = this.#options;
     const before = new Set(list.items.map(toKey2));
     const root = host.shadowRoot;
     const focused = root.activeElement;
@@ -2694,7 +2785,7 @@ var ListView = class {
     }
     onMoved?.();
     if (root.activeElement === focused || !focused?.isConnected) {
-      const keys = list.items.map(toKey2);
+      const keys = (sort?.(list.items) ?? list.items).map(toKey2);
       this.#focusedKey = keys.find((key) => !before.has(key)) ?? keys.at(-1);
       redraw();
       queueMicrotask(() => root.querySelector(`${area} .results [tabindex="0"]`)?.focus());
@@ -2739,6 +2830,307 @@ function hasStatus(error, ...statuses) {
 function isRefusal(error) {
   return hasStatus(error, 400, 403);
 }
+
+// src/elements/action-rules.ts
+var DEFAULT_REACTIONS = ["\u{1F44D}", "\u2764\uFE0F", "\u{1F602}", "\u{1F62E}", "\u{1F622}", "\u{1F389}"];
+var REACTIONS_LIMIT_COUNT = 48;
+function isAllowed({ host: { allowAction } }, action) {
+  return !allowAction || Boolean(callApp(() => allowAction(action)));
+}
+function isAllowedOn(context, name, chat, message) {
+  return isAllowed(context, { name, chat, message, uid: message.fromUid });
+}
+function listReactions({ host }) {
+  const texts = (host.reactions ?? DEFAULT_REACTIONS).filter((each) => typeof each === "string" && each !== "");
+  return [...new Set(texts)].slice(0, REACTIONS_LIMIT_COUNT);
+}
+function mayReact(context, { mutedUntil, isDisbanded, error }) {
+  return mayChange(context, "react") && !mutedUntil && !isDisbanded && !error;
+}
+function mayJoinReaction(context, chat, message, emoji) {
+  const isOffered = context.host.reactions?.includes(emoji) ?? true;
+  return isOffered && mayReact(context, chat) && isAllowedOn(context, "react", chat, message);
+}
+function listMessageActions(context, chat, message, abilities) {
+  const { client } = context;
+  const { fromUid: uid, isPinned } = message;
+  const isStored = message.messageSeq > 0;
+  const mayPin = isStored && chat.mayPin;
+  const possible = {
+    react: isStored && mayReact(context, chat) && listReactions(context).length > 0,
+    reply: isStored && abilities.mayWrite,
+    copy: message.text !== "" && abilities.canCopy,
+    edit: abilities.mayEdit,
+    pin: mayPin && !isPinned && mayChange(context, "pin"),
+    unpin: mayPin && isPinned && mayChange(context, "unpin"),
+    discard: !isStored,
+    report: isStored && client.supports("report") && isOtherUser(context, uid),
+    recall: isStored && chat.mayRecall(message) && mayChange(context, "recall"),
+    ...findBlockActions(context, uid)
+  };
+  return select(context, possible, { chat, message, uid });
+}
+function listChatActions(context, chat) {
+  const { isMuted, isPinned, type } = chat;
+  const hasList = context.choose !== void 0;
+  const uid = type === PERSON ? chat.id : void 0;
+  const isListed = !LIVE_TYPES.includes(type) && (chat.memberCount > 0 || Boolean(chat.messages[0]?.messageSeq));
+  const maySwitch = isListed && mayChange(context, "set_chat");
+  const possible = {
+    markUnread: isListed && hasList && mayChange(context, "unread"),
+    mute: maySwitch && !isMuted,
+    unmute: maySwitch && isMuted,
+    pinChat: maySwitch && hasList && !isPinned,
+    unpinChat: maySwitch && hasList && isPinned,
+    ...findBlockActions(context, uid ?? ""),
+    // A group hides the messages of blocked users, and with them the menus that could unblock them.
+    blockedUsers: type !== PERSON && listUnblockable(context, chat).length > 0
+  };
+  return select(context, possible, { chat, uid });
+}
+function listMemberActions(context, chat, uid) {
+  const openChat = context.choose !== void 0 && isOtherUser(context, uid);
+  return select(context, { openChat, ...findBlockActions(context, uid) }, { chat, uid });
+}
+function listUnblockable(context, chat) {
+  return context.client.blocked.filter((uid) => isAllowed(context, { name: "unblock", chat, uid }));
+}
+function isOtherUser({ client }, uid) {
+  return uid !== "" && uid !== client.uid;
+}
+function findBlockActions(context, uid) {
+  const { client } = context;
+  const isPossible = client.supports("block") && isOtherUser(context, uid);
+  const isBlocked = isPossible && client.blocked.includes(uid);
+  return { block: isPossible && !isBlocked, unblock: isBlocked };
+}
+function select(context, possible, subject) {
+  return Object.keys(possible).filter((name) => possible[name] && isAllowed(context, { name, ...subject }));
+}
+
+// src/elements/panels/poller.ts
+var GAP_MS = 1e3;
+var RECHECK_MS = 500;
+var Poller = class {
+  #options;
+  #pauseMs = 0;
+  #startedAtMs = -Infinity;
+  #isReading = false;
+  #isRequested = false;
+  #isClosed = false;
+  #timer;
+  constructor(options) {
+    this.#options = options;
+  }
+  /** Requests a read. One that is under way may lack the change, so another follows it. */
+  refresh(delayMs = 0) {
+    this.#isRequested = true;
+    if (!this.#isReading) {
+      this.#schedule(Math.max(delayMs, GAP_MS - Math.abs(Date.now() - this.#startedAtMs)));
+    }
+  }
+  close() {
+    this.#isClosed = true;
+    clearTimeout(this.#timer);
+  }
+  #schedule(delayMs) {
+    clearTimeout(this.#timer);
+    this.#timer = this.#isClosed ? void 0 : setTimeout(this.#poll, delayMs);
+  }
+  #poll = async () => {
+    const { read, canRead, pauseMs, limitMs } = this.#options;
+    if (!canRead()) {
+      this.#schedule(RECHECK_MS);
+      return;
+    }
+    this.#pauseMs = this.#isRequested ? pauseMs : Math.min(2 * this.#pauseMs, limitMs);
+    this.#startedAtMs = Date.now();
+    this.#isRequested = false;
+    this.#isReading = true;
+    await read();
+    this.#isReading = false;
+    if (this.#isRequested) {
+      this.refresh();
+    } else {
+      this.#schedule(this.#pauseMs);
+    }
+  };
+};
+
+// src/elements/panels/name-search.ts
+var CHATS_STEP_COUNT = 5e3;
+var GROUPS_LIMIT_COUNT = 20;
+var PEOPLE_LIMIT_COUNT = 1e3;
+var MEMBERS_LIFETIME_MS = 3e5;
+var START_DELAY_MS = 400;
+var POLL = { pauseMs: 2e3, limitMs: 3e4 };
+var NameSearch = class {
+  #context;
+  #limitCount = CHATS_STEP_COUNT;
+  #members = /* @__PURE__ */ new WeakMap();
+  /** Set while the user searches. */
+  #poller;
+  /** The rank of each name for one query, because each drawing searches again. */
+  #ranks = { query: "", byName: /* @__PURE__ */ new Map() };
+  constructor(context) {
+    this.#context = context;
+  }
+  /** Chats that the search covers are still missing. */
+  get isLoading() {
+    const { client } = this.#context;
+    return client.hasMoreChats && client.chats.length < this.#limitCount;
+  }
+  /** The user has chats beyond those that the search covers. */
+  get hasOlderChats() {
+    const { client } = this.#context;
+    return !this.isLoading && (client.hasMoreChats || client.chats.length > this.#limitCount);
+  }
+  /** Begins to read the chats and members that the client lacks. */
+  start(isVisible2) {
+    if (!this.#poller) {
+      const canRead = () => this.#poller === poller && this.#context.client.state === "connected" && isVisible2();
+      const poller = new Poller({ ...POLL, read: () => this.#read(canRead), canRead });
+      this.#poller = poller;
+      poller.refresh(START_DELAY_MS);
+    }
+  }
+  stop() {
+    this.#poller?.close();
+    this.#poller = void 0;
+  }
+  includeOlderChats() {
+    this.#limitCount += CHATS_STEP_COUNT;
+    this.#poller?.refresh();
+    this.#context.redraw();
+  }
+  /** Returns the best matches first. Of equal ones, chats come in the order of the list, and then people by name. */
+  find(query) {
+    const context = this.#context;
+    const { client, words } = context;
+    const chats = client.chats.slice(0, this.#limitCount);
+    const rank = this.#createRanker(query);
+    const people = [...this.#listPeople(chats)].filter(([uid]) => rank(words.nameUser(uid)) > 0).filter(([uid, group]) => listMemberActions(context, group, uid).includes("openChat")).map(([uid]) => uid);
+    return [
+      ...chats.map((chat) => ({ id: chat.id, type: chat.type, name: words.nameChat(chat) })),
+      ...words.sortUsers(people).map((uid) => ({ id: uid, type: PERSON, name: words.nameUser(uid) }))
+    ].filter((each) => rank(each.name) > 0).sort((a, b) => rank(b.name) - rank(a.name));
+  }
+  #createRanker(query) {
+    if (query !== this.#ranks.query) {
+      this.#ranks = { query, byName: /* @__PURE__ */ new Map() };
+    }
+    const { byName } = this.#ranks;
+    const queryWords = splitWords(query);
+    const wanted = queryWords.length > 0 ? queryWords : [fold(query)];
+    return (name) => {
+      const rank = byName.get(name) ?? rankName(name, wanted);
+      byName.set(name, rank);
+      return rank;
+    };
+  }
+  #listGroups() {
+    const isGroup = (chat) => chat.type === GROUP || mayListMembers(this.#context, chat);
+    return this.#context.client.chats.filter(isGroup).slice(0, GROUPS_LIMIT_COUNT);
+  }
+  /** Returns the users who have none of these chats and are not blocked, each with a group that shows them. */
+  #listPeople(chats) {
+    const groups = this.#listGroups();
+    const listSenders = (group) => group.messages.concat(group.lastMessage ?? []).map((each) => each.fromUid);
+    const listMembers = (group) => offersMembers(this.#context, group) && this.#members.get(group)?.uids || [];
+    const peers = chats.filter((chat) => chat.type === PERSON).map((chat) => chat.id);
+    const skipped = /* @__PURE__ */ new Set([...peers, ...this.#context.client.blocked]);
+    const people = /* @__PURE__ */ new Map();
+    for (const listUids of [listSenders, listMembers]) {
+      for (const group of groups) {
+        for (const uid of listUids(group)) {
+          if (people.size < PEOPLE_LIMIT_COUNT && !skipped.has(uid) && !people.has(uid)) {
+            people.set(uid, group);
+          }
+        }
+      }
+    }
+    return people;
+  }
+  /** Makes one call at a time, and stops with the search. The poller repeats what has failed. */
+  async #read(canRead) {
+    const { client, redraw } = this.#context;
+    for (let count = -1; canRead() && this.isLoading && client.chats.length > count; ) {
+      count = client.chats.length;
+      await client.loadMoreChats().catch(() => void 0);
+    }
+    for (const group of this.#listGroups()) {
+      const isOld = performance.now() - (this.#members.get(group)?.readAtMs ?? -Infinity) > MEMBERS_LIFETIME_MS;
+      if (isOld && canRead() && offersMembers(this.#context, group)) {
+        const page = await group.members().catch((error) => isRefusal(error) && { uids: [] });
+        if (!page) {
+          return;
+        }
+        this.#members.set(group, { uids: page.uids, readAtMs: performance.now() });
+        redraw();
+      }
+    }
+  }
+};
+function rankName(name, wanted) {
+  const folded = fold(name);
+  const plain = folded.replace(/['’.-]/g, "");
+  if (!wanted.every((each) => folded.includes(each) || plain.includes(each))) {
+    return 0;
+  }
+  const words = splitWords(name);
+  if (words.join("") === wanted.join("")) {
+    return 3;
+  }
+  return wanted.every((each) => words.some((word) => word.startsWith(each))) ? 2 : 1;
+}
+
+// src/elements/panels/name-list.ts
+var FIRST_COUNT = 5;
+var STEP_COUNT2 = 50;
+var NameList = class {
+  search;
+  #context;
+  #onChosen;
+  #shown = { query: "", count: FIRST_COUNT };
+  constructor(context, onChosen) {
+    this.search = new NameSearch(context);
+    this.#context = context;
+    this.#onChosen = onChosen;
+  }
+  draw(query, matches) {
+    const { words } = this.#context;
+    if (query !== this.#shown.query) {
+      this.#shown = { query, count: FIRST_COUNT };
+    }
+    const pattern = toPattern(query, "parts");
+    const rows = matches.slice(0, this.#shown.count).map((match, index) => this.#drawMatch(match, index, pattern));
+    const hasMore = matches.length > rows.length;
+    const onclick = hasMore ? this.#showMore : () => this.search.includeOlderChats();
+    const pager = (hasMore || this.search.hasOlderChats) && h("li", { key: "more" }, h("button.pager", { onclick }, words.get(hasMore ? "moreNames" : "searchOlderChats")));
+    return (rows.length > 0 || pager) && h("ul.names", { "aria-label": words.get("names") }, ...rows, pager);
+  }
+  #drawMatch({ id, type, name }, index, pattern) {
+    const { client, choose } = this.#context;
+    const chat = client.chat(id, type);
+    const onclick = () => {
+      this.#onChosen();
+      choose?.(chat);
+    };
+    const row = h(
+      "button.row",
+      { tabindex: index === 0 ? 0 : -1, onclick },
+      drawChatAvatar(name, chat),
+      h("strong.clipped", { dir: "auto" }, ...drawMatches(splitMatches(name, pattern))),
+      // It tells chats with the same name apart.
+      h("small.clipped.muted", { dir: "auto" }, chat.lastMessage && describeLastMessage(this.#context, chat))
+    );
+    return h("li", { key: `${type}:${id}` }, row);
+  }
+  #showMore = () => {
+    this.#context.focus(`.names li:nth-child(${this.#shown.count + 1}) .row`);
+    this.#shown.count += STEP_COUNT2;
+  };
+};
 
 // src/elements/messages/positions.ts
 function findIndexFrom(messages, seq) {
@@ -2868,59 +3260,10 @@ var PagedList = class {
   }
 };
 
-// src/elements/panels/poller.ts
-var GAP_MS = 1e3;
-var RECHECK_MS = 500;
-var Poller = class {
-  #options;
-  #pauseMs = 0;
-  #startedAtMs = -Infinity;
-  #isReading = false;
-  #isRequested = false;
-  #isClosed = false;
-  #timer;
-  constructor(options) {
-    this.#options = options;
-  }
-  /** Requests a read. One that is under way may lack the change, so another follows it. */
-  refresh(delayMs = 0) {
-    this.#isRequested = true;
-    if (!this.#isReading) {
-      this.#schedule(Math.max(delayMs, GAP_MS - Math.abs(Date.now() - this.#startedAtMs)));
-    }
-  }
-  close() {
-    this.#isClosed = true;
-    clearTimeout(this.#timer);
-  }
-  #schedule(delayMs) {
-    clearTimeout(this.#timer);
-    this.#timer = this.#isClosed ? void 0 : setTimeout(this.#poll, delayMs);
-  }
-  #poll = async () => {
-    const { read, canRead, pauseMs, limitMs } = this.#options;
-    if (!canRead()) {
-      this.#schedule(RECHECK_MS);
-      return;
-    }
-    this.#pauseMs = this.#isRequested ? pauseMs : Math.min(2 * this.#pauseMs, limitMs);
-    this.#startedAtMs = Date.now();
-    this.#isRequested = false;
-    this.#isReading = true;
-    await read();
-    this.#isReading = false;
-    if (this.#isRequested) {
-      this.refresh();
-    } else {
-      this.#schedule(this.#pauseMs);
-    }
-  };
-};
-
 // src/elements/panels/search.ts
 var TYPING_PAUSE_MS = 300;
 var PAGES_LIMIT_COUNT = 5;
-var POLL = { pauseMs: 5e3, limitMs: 3e4 };
+var POLL2 = { pauseMs: 5e3, limitMs: 3e4 };
 var HINT_GRACE_MS = 2e3;
 var READS_LIMIT_COUNT = 3;
 var readsCounts = /* @__PURE__ */ new WeakMap();
@@ -2951,7 +3294,7 @@ var Search = class {
       onChange: () => this.#onAnswer()
     });
     const canRead = () => client.state === "connected" && !isRefusal(this.list.error) && (readsCounts.get(client) ?? 0) < READS_LIMIT_COUNT && isVisible2();
-    this.#poller = new Poller({ ...POLL, read: () => this.#reload(), canRead });
+    this.#poller = new Poller({ ...POLL2, read: () => this.#reload(), canRead });
     this.#poller.refresh(TYPING_PAUSE_MS);
     this.#cleanups = [client.on("change", this.#onChange), client.on("hints", () => this.refresh())];
   }
@@ -3073,6 +3416,9 @@ function describeLoading({ client, words }, list, waiting) {
   }
   return list.isLoaded ? "" : waiting;
 }
+function describeNames(words, count, isLoading) {
+  return count > 0 ? words.get("nameCount", { count }) : words.get(isLoading ? "searching" : "noNames");
+}
 function describeHits(context, list, count) {
   const { words } = context;
   const isPart = list.hasMore || list.hasEarlier;
@@ -3088,6 +3434,8 @@ var SearchBox = class {
   #area;
   #text = "";
   #search;
+  /** Only the inbox searches names. */
+  #names;
   #field;
   #view;
   #rows = new RowCache();
@@ -3096,6 +3444,7 @@ var SearchBox = class {
     this.#context = context;
     this.#chat = chat;
     this.#area = chat ? ".panel" : ".sidebar";
+    this.#names = chat ? void 0 : new NameList(context, () => this.#empty());
     this.#view = new ListView(context, {
       area: this.#area,
       substitute: ".search input",
@@ -3107,21 +3456,52 @@ var SearchBox = class {
   close() {
     this.#search?.close();
     this.#search = void 0;
+    this.#names?.search.stop();
   }
   /** beside: what stands beside the field. */
   draw(beside) {
-    const isOffered = offersSearch(this.#context, this.#chat);
+    const isOffered = this.#names ? offersNameSearch(this.#context) : offersSearch(this.#context, this.#chat);
     if (!isOffered) {
       this.#text = "";
-      this.close();
     }
-    const search = this.#search;
-    const hits = search?.hits ?? [];
+    const query = this.#text.trim();
+    this.#follow(query);
     return h(
       "div.finder",
-      { class: search && "found", onkeydown: this.#onEscape },
+      { class: query && "found", onkeydown: this.#onEscape },
       h("div.bar", {}, isOffered && this.#drawField(), beside),
-      isOffered && h("p.summary", { "aria-live": "polite" }, search && describeHits(this.#context, search.list, hits.length)),
+      isOffered && this.#drawFindings(query)
+    );
+  }
+  /** Starts and ends the searches, as the query and the user's grant change. */
+  #follow(query) {
+    const isShown = () => isVisible(this.#field);
+    const ofMessages = offersSearch(this.#context, this.#chat) ? query : "";
+    if (ofMessages !== (this.#search?.query ?? "")) {
+      this.#search?.close();
+      this.#search = ofMessages ? new Search(this.#context, ofMessages, this.#chat, isShown) : void 0;
+    }
+    if (query) {
+      this.#names?.search.start(isShown);
+    } else {
+      this.#names?.search.stop();
+    }
+  }
+  #drawFindings(query) {
+    const context = this.#context;
+    const search = this.#search;
+    const names = query ? this.#names : void 0;
+    const hits = search?.hits ?? [];
+    const matches = names?.search.find(query) ?? [];
+    const ofNames = names && describeNames(context.words, matches.length, names.search.isLoading);
+    const ofHits = search && describeHits(context, search.list, hits.length);
+    return h(
+      "div.findings",
+      { onkeydown: (event) => handleListKey(event, ".row") },
+      // The rows show the same to users who see them.
+      h("p.hidden", { "aria-live": "polite" }, matches.length > 0 && ofNames),
+      names?.draw(query, matches),
+      h("p.summary", { "aria-live": "polite" }, ofHits ?? (matches.length === 0 && ofNames)),
       search && this.#view.draw(search.list, hits)
     );
   }
@@ -3135,7 +3515,7 @@ var SearchBox = class {
       autocomplete: "off",
       enterkeyhint: "search",
       placeholder: words.get(this.#chat ? "searchChat" : "search"),
-      "aria-label": words.get(this.#chat ? "searchChat" : "searchMessages"),
+      "aria-label": words.get(this.#chat ? "searchChat" : offersSearch(this.#context) ? "searchMessages" : "search"),
       oninput: this.#onInput,
       oncompositionend: this.#onInput,
       onkeydown: this.#onFieldKey
@@ -3151,9 +3531,7 @@ var SearchBox = class {
     const { avatar } = client.profile(hit.fromUid);
     const chatName = !this.#chat && chat.id !== hit.fromUid && words.nameChat(chat);
     return this.#rows.get(hit, [words, query, name, avatar, chatName, props.tabindex], () => {
-      const parts = findExcerpt(this.#context, hit, query).map(
-        (part, index) => index % 2 ? h("mark", {}, part) : part
-      );
+      const parts = drawMatches(findExcerpt(this.#context, hit, query));
       const names = [h("strong", {}, h("bdi", {}, name)), chatName && " \xB7 ", chatName && h("bdi", {}, chatName)];
       const row = h(
         "button.row",
@@ -3170,12 +3548,7 @@ var SearchBox = class {
     field.value = this.#text;
   };
   #setText(text) {
-    const query = text.trim();
     this.#text = text;
-    if (query !== (this.#search?.query ?? "")) {
-      this.close();
-      this.#search = query ? new Search(this.#context, query, this.#chat, () => isVisible(this.#field)) : void 0;
-    }
     this.#context.redraw();
   }
   #onInput = (event) => {
@@ -3184,11 +3557,14 @@ var SearchBox = class {
       this.#setText(value);
     }
   };
-  #clear = () => {
+  #empty() {
     if (this.#field) {
       this.#field.value = "";
     }
     this.#setText("");
+  }
+  #clear = () => {
+    this.#empty();
     this.#context.focus(`${this.#area} .search input`);
   };
   #onEscape = (event) => {
@@ -3203,7 +3579,7 @@ var SearchBox = class {
       this.#search?.refresh();
     } else if (key === "ArrowDown") {
       event.preventDefault();
-      this.#field?.closest(".finder")?.querySelector(".results .row")?.focus();
+      this.#field?.closest(".finder")?.querySelector(".row")?.focus();
     }
   };
 };
@@ -3373,83 +3749,6 @@ function drawLine(context, chat, answer, index) {
     h("span.clipped", { id }, words.get(TEXTS[answer.state], { name, names: name })),
     answer.mayStop && h("button.stop", { "aria-describedby": id, onclick }, words.get("stopAnswer"))
   );
-}
-
-// src/elements/action-rules.ts
-var DEFAULT_REACTIONS = ["\u{1F44D}", "\u2764\uFE0F", "\u{1F602}", "\u{1F62E}", "\u{1F622}", "\u{1F389}"];
-var REACTIONS_LIMIT_COUNT = 48;
-function isAllowed({ host: { allowAction } }, action) {
-  return !allowAction || Boolean(callApp(() => allowAction(action)));
-}
-function isAllowedOn(context, name, chat, message) {
-  return isAllowed(context, { name, chat, message, uid: message.fromUid });
-}
-function listReactions({ host }) {
-  const texts = (host.reactions ?? DEFAULT_REACTIONS).filter((each) => typeof each === "string" && each !== "");
-  return [...new Set(texts)].slice(0, REACTIONS_LIMIT_COUNT);
-}
-function mayReact(context, { mutedUntil, isDisbanded, error }) {
-  return mayChange(context, "react") && !mutedUntil && !isDisbanded && !error;
-}
-function mayJoinReaction(context, chat, message, emoji) {
-  const isOffered = context.host.reactions?.includes(emoji) ?? true;
-  return isOffered && mayReact(context, chat) && isAllowedOn(context, "react", chat, message);
-}
-function listMessageActions(context, chat, message, abilities) {
-  const { client } = context;
-  const { fromUid: uid, isPinned } = message;
-  const isStored = message.messageSeq > 0;
-  const mayPin = isStored && chat.mayPin;
-  const possible = {
-    react: isStored && mayReact(context, chat) && listReactions(context).length > 0,
-    reply: isStored && abilities.mayWrite,
-    copy: message.text !== "" && abilities.canCopy,
-    edit: abilities.mayEdit,
-    pin: mayPin && !isPinned && mayChange(context, "pin"),
-    unpin: mayPin && isPinned && mayChange(context, "unpin"),
-    discard: !isStored,
-    report: isStored && client.supports("report") && isOtherUser(context, uid),
-    recall: isStored && chat.mayRecall(message) && mayChange(context, "recall"),
-    ...findBlockActions(context, uid)
-  };
-  return select(context, possible, { chat, message, uid });
-}
-function listChatActions(context, chat) {
-  const { isMuted, isPinned, type } = chat;
-  const hasList = context.choose !== void 0;
-  const uid = type === PERSON ? chat.id : void 0;
-  const isListed = !LIVE_TYPES.includes(type) && (chat.memberCount > 0 || Boolean(chat.messages[0]?.messageSeq));
-  const maySwitch = isListed && mayChange(context, "set_chat");
-  const possible = {
-    markUnread: isListed && hasList && mayChange(context, "unread"),
-    mute: maySwitch && !isMuted,
-    unmute: maySwitch && isMuted,
-    pinChat: maySwitch && hasList && !isPinned,
-    unpinChat: maySwitch && hasList && isPinned,
-    ...findBlockActions(context, uid ?? ""),
-    // A group hides the messages of blocked users, and with them the menus that could unblock them.
-    blockedUsers: type !== PERSON && listUnblockable(context, chat).length > 0
-  };
-  return select(context, possible, { chat, uid });
-}
-function listMemberActions(context, chat, uid) {
-  const openChat = context.choose !== void 0 && isOtherUser(context, uid);
-  return select(context, { openChat, ...findBlockActions(context, uid) }, { chat, uid });
-}
-function listUnblockable(context, chat) {
-  return context.client.blocked.filter((uid) => isAllowed(context, { name: "unblock", chat, uid }));
-}
-function isOtherUser({ client }, uid) {
-  return uid !== "" && uid !== client.uid;
-}
-function findBlockActions(context, uid) {
-  const { client } = context;
-  const isPossible = client.supports("block") && isOtherUser(context, uid);
-  const isBlocked = isPossible && client.blocked.includes(uid);
-  return { block: isPossible && !isBlocked, unblock: isBlocked };
-}
-function select(context, possible, subject) {
-  return Object.keys(possible).filter((name) => possible[name] && isAllowed(context, { name, ...subject }));
 }
 
 // src/elements/composer/writing.ts
@@ -4177,7 +4476,7 @@ var Recorder = class {
 // src/elements/composer/suggestions.ts
 var SHOWN_LIMIT_COUNT = 5;
 var RECENT_MESSAGES_COUNT = 200;
-var MEMBERS_LIFETIME_MS = 1e4;
+var MEMBERS_LIFETIME_MS2 = 1e4;
 var QUERY = /(?<![\w/])@([^\s@]{0,40})$/;
 var Suggestions = class {
   #context;
@@ -4192,15 +4491,16 @@ var Suggestions = class {
     this.#context = context;
     this.#chat = chat;
   }
-  /** The uids that the user can mention, recent senders first. */
+  /** The uids that the user can mention, recent senders first, and then the others by their names. */
   get candidates() {
-    const { client } = this.#context;
+    const { client, words } = this.#context;
     const chat = this.#chat;
     if (chat.type === PERSON) {
       return [chat.id];
     }
     const senders = chat.messages.slice(-RECENT_MESSAGES_COUNT).map((each) => each.fromUid);
-    const uids = [.../* @__PURE__ */ new Set([...senders.reverse(), ...this.#members])].filter((uid) => uid && uid !== client.uid);
+    const members = words.sortUsers(this.#members);
+    const uids = [.../* @__PURE__ */ new Set([...senders.reverse(), ...members])].filter((uid) => uid && uid !== client.uid);
     return chat.isModerator || chat.rules.mentionAll === "members" ? [...uids, EVERYBODY] : uids;
   }
   /** The attributes that connect the field with the drawn list for screen readers. */
@@ -4252,8 +4552,8 @@ var Suggestions = class {
   }
   draw() {
     const { words } = this.#context;
-    const query = this.#query?.text.toLowerCase() ?? "";
-    const matches = (uid) => words.nameMentioned(uid).toLowerCase().includes(query) || uid.startsWith(query);
+    const query = fold(this.#query?.text ?? "");
+    const matches = (uid) => fold(words.nameMentioned(uid)).includes(query) || uid.startsWith(query);
     this.#shown = this.#query ? this.candidates.filter(matches).slice(0, SHOWN_LIMIT_COUNT) : [];
     this.#index = this.#index < this.#shown.length ? this.#index : 0;
     const onmousedown = (event) => event.preventDefault();
@@ -4282,7 +4582,7 @@ var Suggestions = class {
   }
   async #loadMembers() {
     const { client, redraw } = this.#context;
-    const isOld = performance.now() - this.#loadedAtMs > MEMBERS_LIFETIME_MS;
+    const isOld = performance.now() - this.#loadedAtMs > MEMBERS_LIFETIME_MS2;
     if (isOld && this.#chat.type !== PERSON && client.state === "connected" && client.supports("members")) {
       this.#loadedAtMs = performance.now();
       const page = await this.#chat.members().catch(() => void 0);
@@ -4550,6 +4850,7 @@ function createBlockItems(context, uid, anchor) {
 }
 
 // src/elements/panels/member-list.ts
+var RELEASE_MS = 300;
 function drawWithPresence(avatar, isOnline) {
   return h("span.portrait", { class: isOnline && "online" }, avatar);
 }
@@ -4559,6 +4860,11 @@ var MemberList = class {
   #roster;
   #view;
   #rows = new RowCache();
+  /** The uids as they were last drawn. */
+  #order = [];
+  /** The row under the pointer. While it is in the page, a name that arrives late moves no row. */
+  #pointed = null;
+  #releaseTimer;
   constructor(context, chat, roster) {
     this.#context = context;
     this.#chat = chat;
@@ -4569,14 +4875,36 @@ var MemberList = class {
       labels: { list: "members", earlier: "previousMembers", more: "moreMembers" },
       toKey: (member) => member.uid,
       drawRow: (member, props) => this.#drawMember(member, props),
-      onMoved: () => roster.refresh()
+      sort: (members) => this.#sort(members),
+      onMoved: () => roster.refresh(),
+      props: { onpointerdown: this.#onPointer, onpointermove: this.#onPointer, onpointerleave: this.#onPointerLeave }
     });
   }
   draw() {
     const { list } = this.#roster;
-    const loading = describeLoading(this.#context, list, this.#context.words.get("loading"));
-    return [h("p.summary", { "aria-live": "polite" }, loading), this.#view.draw(list, list.items)];
+    const { words } = this.#context;
+    const loading = describeLoading(this.#context, list, words.get("loading"));
+    const summary = loading || (list.hasMore || list.hasEarlier) && words.get("membersInPages");
+    const members = this.#sort(list.items);
+    this.#order = members.map((member) => member.uid);
+    return [h("p.summary", { "aria-live": "polite" }, summary), this.#view.draw(list, members)];
   }
+  #sort(members) {
+    const byUid = new Map(members.map((member) => [member.uid, member]));
+    const held = this.#pointed?.isConnected ? this.#order : [];
+    const uids = /* @__PURE__ */ new Set([...held, ...this.#context.words.sortUsers([...byUid.keys()])]);
+    return [...uids].flatMap((uid) => byUid.get(uid) ?? []);
+  }
+  #onPointer = (event) => {
+    clearTimeout(this.#releaseTimer);
+    this.#pointed = event.target.closest(".member") ?? this.#pointed;
+  };
+  #onPointerLeave = () => {
+    this.#releaseTimer = setTimeout(() => {
+      this.#pointed = null;
+      this.#context.redraw();
+    }, RELEASE_MS);
+  };
   #drawMember(member, props) {
     const { client, host, words } = this.#context;
     const { uid, isModerator } = member;
@@ -4641,7 +4969,7 @@ function listItems(context, chat, anchor) {
     return chat.markUnread();
   };
   const blocked = chat.type === PERSON ? [] : listUnblockable(context, chat);
-  const unblockItems = blocked.map((uid) => createBlockItems(context, uid, anchor).unblock);
+  const unblockItems = words.sortUsers(blocked).map((uid) => createBlockItems(context, uid, anchor).unblock);
   const listBlocked = () => menu.ask(anchor, words.get("blockedUsers"), unblockItems);
   const items = {
     markUnread: { label: words.get("markUnread"), icon: "chat", run: markUnread },
@@ -5847,10 +6175,15 @@ var ENGLISH = {
   recordingUnsupported: "This browser cannot record.",
   // Search
   search: "Search",
-  searchMessages: "Search messages",
+  searchMessages: "Search messages, chats and people",
   searchChat: "Search this chat",
   clearSearch: "Clear the search",
   searching: "Searching\u2026",
+  names: "Chats and people",
+  nameCount: "Chats and people found: {count}",
+  noNames: "No chat or person has this name.",
+  moreNames: "More chats and people",
+  searchOlderChats: "Search older chats",
   hits: "Search results",
   hitCount: "Messages found: {count}",
   noHits: "No message has all these words.",
@@ -5860,6 +6193,7 @@ var ENGLISH = {
   members: "Members",
   moreMembers: "More members",
   previousMembers: "Previous members",
+  membersInPages: "This group is large, so each page is sorted by itself.",
   you: "You",
   moderator: "Moderator",
   openChat: "Send a message",
@@ -6039,10 +6373,15 @@ var CHINESE = {
   recordingUnsupported: "\u5F53\u524D\u6D4F\u89C8\u5668\u4E0D\u652F\u6301\u5F55\u97F3\u3002",
   // Search
   search: "\u641C\u7D22",
-  searchMessages: "\u641C\u7D22\u6D88\u606F",
+  searchMessages: "\u641C\u7D22\u6D88\u606F\u3001\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
   searchChat: "\u641C\u7D22\u804A\u5929\u8BB0\u5F55",
   clearSearch: "\u6E05\u9664\u641C\u7D22",
   searching: "\u6B63\u5728\u641C\u7D22\u2026",
+  names: "\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
+  nameCount: "\u627E\u5230 {count} \u4E2A\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
+  noNames: "\u6CA1\u6709\u53EB\u8FD9\u4E2A\u540D\u5B57\u7684\u4F1A\u8BDD\u6216\u8054\u7CFB\u4EBA\u3002",
+  moreNames: "\u66F4\u591A\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
+  searchOlderChats: "\u641C\u7D22\u66F4\u65E9\u7684\u4F1A\u8BDD",
   hits: "\u641C\u7D22\u7ED3\u679C",
   hitCount: "\u627E\u5230 {count} \u6761\u6D88\u606F",
   noHits: "\u6CA1\u6709\u540C\u65F6\u5305\u542B\u8FD9\u4E9B\u8BCD\u7684\u6D88\u606F\u3002",
@@ -6052,6 +6391,7 @@ var CHINESE = {
   members: "\u6210\u5458",
   moreMembers: "\u66F4\u591A\u6210\u5458",
   previousMembers: "\u524D\u9762\u7684\u6210\u5458",
+  membersInPages: "\u7FA4\u6210\u5458\u8F83\u591A\uFF0C\u6BCF\u4E00\u9875\u5355\u72EC\u6392\u5E8F\u3002",
   you: "\u6211",
   moderator: "\u7BA1\u7406\u5458",
   openChat: "\u53D1\u6D88\u606F",
@@ -6130,6 +6470,13 @@ function formatLimit(bytes) {
   const power = SIZE_UNITS2.findLastIndex((_, index) => bytes >= base ** index);
   return `${Math.floor(bytes * 10 / base ** power) / 10} ${SIZE_UNITS2[power]}`;
 }
+function createCollator(language) {
+  try {
+    return new Intl.Collator(language.replace("_", "-"), { numeric: true });
+  } catch {
+    return new Intl.Collator(void 0, { numeric: true });
+  }
+}
 var Words = class _Words {
   language;
   #client;
@@ -6141,6 +6488,7 @@ var Words = class _Words {
   #todayMs = toMidnightMs(Date.now() / 1e3);
   #timeFormat;
   #dayFormat;
+  #collator;
   constructor(client, language, texts, markdown) {
     this.language = language;
     this.#client = client;
@@ -6166,6 +6514,13 @@ var Words = class _Words {
   }
   nameUser(uid) {
     return toLine(`${this.#client.profile(uid).name || uid}`) || this.get("system");
+  }
+  /** Returns the uids in the alphabetical order of their names. */
+  sortUsers(uids) {
+    this.#collator ??= createCollator(this.language);
+    const { compare } = this.#collator;
+    const users = uids.map((uid) => ({ uid, name: this.nameUser(uid) }));
+    return users.sort((a, b) => compare(a.name, b.name)).map((each) => each.uid);
   }
   nameMentioned(uid) {
     return uid === EVERYBODY ? this.get("everybody") : this.nameUser(uid);
@@ -6705,8 +7060,9 @@ var MessageList = class {
 
 // src/elements/panels/roster.ts
 var PRESENCE_LIMIT_COUNT = 100;
-var PAGES_LIMIT_COUNT2 = 2;
-var POLL2 = { pauseMs: 2500, limitMs: 1e4 };
+var WHOLE_LIMIT_COUNT = 1e3;
+var POLL3 = { pauseMs: 2500, limitMs: 1e4 };
+var LONG_LIST = { count: 400, limitMs: 3e4 };
 var Roster = class {
   list;
   #context;
@@ -6725,11 +7081,19 @@ var Roster = class {
     this.list = new PagedList({
       readPage: (cursor) => this.#readPage(cursor),
       toKey: (member) => member.uid,
-      pagesLimitCount: PAGES_LIMIT_COUNT2,
+      pagesLimitCount: 1,
       onChange: context.redraw
     });
     const canRead = () => context.client.state === "connected" && (this.#readsMembers || this.#readsPresence);
-    this.#poller = new Poller({ ...POLL2, read: () => this.#read(), canRead: () => canRead() && isVisible2() });
+    const { list } = this;
+    this.#poller = new Poller({
+      read: () => this.#read(),
+      canRead: () => canRead() && isVisible2(),
+      pauseMs: POLL3.pauseMs,
+      get limitMs() {
+        return (list.items.length > LONG_LIST.count ? LONG_LIST : POLL3).limitMs;
+      }
+    });
   }
   get count() {
     const { memberCount } = this.#chat;
@@ -6781,9 +7145,16 @@ var Roster = class {
     return this.#needs.presence && !this.#isPresenceRefused;
   }
   async #readPage(cursor) {
-    const { uids, moderators = [], count, next } = await this.#chat.members(cursor);
-    this.#counts = { ofPage: count, ofEntry: this.#chat.memberCount };
-    return { items: uids.map((uid) => ({ uid, isModerator: moderators.includes(uid) })), next };
+    const items = [];
+    for (let after = cursor; ; ) {
+      const { uids, moderators = [], count, next } = await this.#chat.members(after);
+      this.#counts = { ofPage: count, ofEntry: this.#chat.memberCount };
+      items.push(...uids.map((uid) => ({ uid, isModerator: moderators.includes(uid) })));
+      if (!next || count > WHOLE_LIMIT_COUNT || items.length >= WHOLE_LIMIT_COUNT || !this.#needs.members) {
+        return { items, next };
+      }
+      after = next;
+    }
   }
   async #read() {
     if (this.#readsMembers) {

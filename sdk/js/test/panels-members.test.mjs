@@ -93,7 +93,7 @@ chatTest("joins and logins show within ten seconds, and a hidden page asks for n
   assert.deepEqual(countCalls(), [0, 0]);
 });
 
-chatTest("a group of 10,000 is read only for the open list, which keeps two pages", async (world, team, t) => {
+chatTest("a group of 10,000 is read only for the open list, which keeps one page", async (world, team, t) => {
   const uids = Array.from({ length: 10_000 }, (_, index) => (index === 1 ? "bob" : `user${index}`));
   const { roster, draw, countCalls, takeCalls } = await open(world, team, t, uids);
   assert.deepEqual([await draw(false, 20_000), countCalls()], ["10000 members", [0, 0]]);
@@ -109,9 +109,9 @@ chatTest("a group of 10,000 is read only for the open list, which keeps two page
   await draw(true, 2_000);
   assert.deepEqual(
     takeCalls("presence").map((each) => [each.uids[0], each.uids.length]),
-    [400, 500, 600, 700].map((index) => [`user${index}`, 100]),
+    [600, 700].map((index) => [`user${index}`, 100]),
   );
-  assert.deepEqual([roster.list.items.length, countCalls()], [400, [2, 0]]);
+  assert.deepEqual([roster.list.items.length, countCalls()], [200, [1, 0]]);
   await draw(false, 20_000);
   assert.deepEqual(countCalls(), [0, 0]);
 });

@@ -317,3 +317,12 @@ test("a hit's line marks what the server has matched, and begins shortly before 
     assert.match(show(`${filler.repeat(3_000)}at noon today`, "noon"), /^….{10,40}at \|noon\| today$/u);
   }
 });
+
+test("a hit's line has the name of its file, with the parts that the server has matched", (t) => {
+  const context = { words: createWords({}, t), host: {} };
+  const show = (content, query) => findExcerpt(context, { text: "", fromUid: "bob", ...content }, query).join("|");
+  assert.equal(show({ file: { name: "invoice_1041.pdf" } }, "1041"), "invoice_|1041|.pdf");
+  assert.equal(show({ image: { name: "Re\u0301sume\u0301Final.png" } }, "resume"), "|Re\u0301sume\u0301|Final.png");
+  assert.equal(show({ file: { name: "三月发票.pdf" }, text: "is paid" }, "发票 paid"), "三月|发票|.pdf · is |paid|");
+  assert.equal(show({ file: { name: "a.pdf" }, text: "Straße" }, "strasse"), "|Straße| · a.pdf");
+});

@@ -111,16 +111,18 @@ async def test_the_header_and_the_members_show_who_is_online_and_a_large_group_h
         await button(ann, "Members").click()
         await expect(members).to_have_text(["AnnYouOnline", "BenOnline", "CoraOffline"])
 
-        await site.admin.add_subscribers(site.team, 2, [f"user{number:03}" for number in range(500)])
+        await site.admin.add_subscribers(site.team, 2, [f"user{number:03}" for number in range(1_000)])
         await ann.evaluate("(inbox) => inbox.refreshMembers()")
-        await expect(status).to_have_text("503 members")
+        await expect(status).to_have_text("1003 members")
         for first in ("User197", "User397"):
             await button(ann, "More members").click()
             await expect(members.filter(has_text=first)).to_be_focused()
             await expect(members.filter(has_text=first)).to_be_in_viewport()
-        await expect(members).to_have_count(303)
-        await expect(members.last).to_have_text("User499Offline")
-        await button(ann, "Previous members").click()
+        await expect(members).to_have_count(200)
+        await expect(members.last).to_have_text("User596Offline")
+        for first in ("User197", "Ann"):
+            await button(ann, "Previous members").click()
+            await expect(members.filter(has_text=first)).to_be_focused()
         await members.filter(has_text="Ben").click()
         await ann.get_by_role("menuitem", name="Send a message").click()
         await expect(ann.get_by_role("heading", name="Ben")).to_be_visible()
@@ -166,3 +168,24 @@ async def test_an_app_chooses_the_reactions_and_removes_items_with_their_shortcu
             await ann.locator(".member", has_text=name).click()
             await expect(items).to_have_text(offered)
             await ann.page.keyboard.press("Escape")
+
+
+async def test_on_a_phone_one_search_finds_a_chat_a_person_and_a_file_and_the_title_is_whole(
+    node: ServerProcess, browser: Browser
+) -> None:
+    title = "Cora's leak at 12 Elm Road, second floor"
+    async with open_site(node, browser) as site:
+        await site.call("/channel/data", data={"name": title})
+        await site.post(site.ben, {"type": 8, "url": "/files/a", "name": "Invoice_Cora1041.pdf", "content": "paid"})
+        ann = await site.visit(site.ann, opens_team=False, size=PHONE)
+        await turn_on(ann)
+        await ann.get_by_role("searchbox").fill("cora")
+        await expect(ann.locator(".names strong")).to_have_text(["Cora", title])
+        await expect(ann.locator(".excerpt")).to_have_text("Invoice_Cora1041.pdf · paid")
+        await expect(ann.locator("mark")).to_have_text(["Cora"] * 3)
+        await site.check_accessibility()
+        for key in ("ArrowDown", "ArrowDown", "Enter"):
+            await ann.page.keyboard.press(key)
+        heading = ann.get_by_role("heading", name=title)
+        await expect(button(ann, "Members")).to_be_in_viewport()
+        assert await heading.evaluate("(h) => h.scrollWidth <= h.clientWidth && h.scrollHeight < h.clientHeight + 5")

@@ -42,7 +42,7 @@ function listItems(context: Context, chat: Chat, anchor: HTMLElement): MenuItem[
   };
   const blocked = chat.type === PERSON ? [] : listUnblockable(context, chat);
   // Creating these items before the click lets the names load.
-  const unblockItems = blocked.map((uid) => createBlockItems(context, uid, anchor).unblock);
+  const unblockItems = words.sortUsers(blocked).map((uid) => createBlockItems(context, uid, anchor).unblock);
   const listBlocked = () => menu.ask(anchor, words.get("blockedUsers"), unblockItems);
   const items = {
     markUnread: { label: words.get("markUnread"), icon: "chat", run: markUnread },

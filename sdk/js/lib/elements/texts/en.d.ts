@@ -124,6 +124,11 @@ export declare const ENGLISH: {
     searchChat: string;
     clearSearch: string;
     searching: string;
+    names: string;
+    nameCount: string;
+    noNames: string;
+    moreNames: string;
+    searchOlderChats: string;
     hits: string;
     hitCount: string;
     noHits: string;
@@ -132,6 +137,7 @@ export declare const ENGLISH: {
     members: string;
     moreMembers: string;
     previousMembers: string;
+    membersInPages: string;
     you: string;
     moderator: string;
     openChat: string;

@@ -4,6 +4,7 @@ import type { Chat } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { drawAvatar } from "../controls.js";
 import { type Child, h, type Props, type VNode } from "../dom.js";
+import { fold } from "../text-model/matching.js";
 import { EVERYBODY } from "../text-model/mentions.js";
 import { getDraft } from "./draft.js";
 import type { FieldState } from "./keys.js";
@@ -30,15 +31,16 @@ export class Suggestions {
     this.#chat = chat;
   }
 
-  /** The uids that the user can mention, recent senders first. */
+  /** The uids that the user can mention, recent senders first, and then the others by their names. */
   get candidates(): string[] {
-    const { client } = this.#context;
+    const { client, words } = this.#context;
     const chat = this.#chat;
     if (chat.type === PERSON) {
       return [chat.id];
     }
     const senders = chat.messages.slice(-RECENT_MESSAGES_COUNT).map((each) => each.fromUid);
-    const uids = [...new Set([...senders.reverse(), ...this.#members])].filter((uid) => uid && uid !== client.uid);
+    const members = words.sortUsers(this.#members);
+    const uids = [...new Set([...senders.reverse(), ...members])].filter((uid) => uid && uid !== client.uid);
     return chat.isModerator || chat.rules.mentionAll === "members" ? [...uids, EVERYBODY] : uids;
   }
 
@@ -98,8 +100,8 @@ export class Suggestions {
 
   draw(): Child {
     const { words } = this.#context;
-    const query = this.#query?.text.toLowerCase() ?? "";
-    const matches = (uid: string) => words.nameMentioned(uid).toLowerCase().includes(query) || uid.startsWith(query);
+    const query = fold(this.#query?.text ?? "");
+    const matches = (uid: string) => fold(words.nameMentioned(uid)).includes(query) || uid.startsWith(query);
     this.#shown = this.#query ? this.candidates.filter(matches).slice(0, SHOWN_LIMIT_COUNT) : [];
     this.#index = this.#index < this.#shown.length ? this.#index : 0;
     // The field keeps the focus during a click.

@@ -1,10 +1,19 @@
-/** The rules for where search, members and presence are offered. Each needs the app's attribute and the user's grant. */
+/** The rules for where search, members and presence are offered. Each needs the app's attribute, and its calls a grant. */
 import { AGENT, GROUP, LIVE_TYPES, PERSON } from "../../client/channel.js";
 import type { Chat } from "../../wukong-client.js";
 import { type Context, hasFeature } from "../context.js";
 
-function mayCall({ client, notices }: Context, call: string, chat?: Chat): boolean {
-  return client.supports(call) && client.state !== "stopped" && !notices.isBanned && !chat?.error;
+function isActive({ client, notices }: Context): boolean {
+  return client.state !== "stopped" && !notices.isBanned;
+}
+
+function mayCall(context: Context, call: string, chat?: Chat): boolean {
+  return context.client.supports(call) && isActive(context) && !chat?.error;
+}
+
+/** The search of chats and people runs in the page, so it needs no grant. */
+export function offersNameSearch(context: Context): boolean {
+  return hasFeature(context, "search") && isActive(context);
 }
 
 /** chat: the one to search, instead of all. */

@@ -13,7 +13,11 @@ export interface ListViewOptions<Item> {
   toKey: (item: Item) => string;
   /** props: for the element of the row that takes the focus. */
   drawRow: (item: Item, props: Props) => VNode;
+  /** Returns the items in the order of their rows, if that is not the server's. */
+  sort?: (items: readonly Item[]) => readonly Item[];
   onMoved?: () => void;
+  /** For the element of the whole list. */
+  props?: Props;
 }
 
 /** Whether the user can see a part of the element. A hidden one makes no requests. */
@@ -35,7 +39,7 @@ export class ListView<Item> {
   /** items: those of the list that are shown. */
   draw(list: PagedList<Item>, items: readonly Item[]): Child {
     const { words, host, redraw } = this.#context;
-    const { area, substitute, labels, toKey, drawRow } = this.#options;
+    const { area, substitute, labels, toKey, drawRow, props } = this.#options;
     const keys = items.map(toKey);
     const tabStop = keys.find((key) => key === this.#focusedKey) ?? keys[0];
     if (tabStop !== this.#focusedKey && host.shadowRoot?.activeElement?.matches(`${area} .results .row`)) {
@@ -57,13 +61,14 @@ export class ListView<Item> {
     };
     const onkeydown = (event: KeyboardEvent) => handleListKey(event, ".row");
     const children = [list.hasEarlier && drawPager("earlier"), ...rows, list.hasMore && drawPager("more")];
-    return children.some(Boolean) && h("ul.results", { "aria-label": words.get(labels.list), onkeydown }, ...children);
+    const listProps = { ...props, "aria-label": words.get(labels.list), onkeydown };
+    return children.some(Boolean) && h("ul.results", listProps, ...children);
   }
 
   /** Loads a page, and continues at its first row. */
   async #move(list: PagedList<Item>, direction: "earlier" | "more"): Promise<void> {
     const { host, redraw } = this.#context;
-    const { area, toKey, onMoved } = this.#options;
+    const { area, toKey, sort, onMoved } = this.#options;
     const before = new Set(list.items.map(toKey));
     const root = host.shadowRoot as ShadowRoot;
     const focused = root.activeElement;
@@ -73,7 +78,7 @@ export class ListView<Item> {
     onMoved?.();
     // The button may have gone with the last page. Otherwise the user has moved on meanwhile.
     if (root.activeElement === focused || !focused?.isConnected) {
-      const keys = list.items.map(toKey);
+      const keys = (sort?.(list.items) ?? list.items).map(toKey);
       this.#focusedKey = keys.find((key) => !before.has(key)) ?? keys.at(-1);
       redraw();
       queueMicrotask(() => root.querySelector<HTMLElement>(`${area} .results [tabindex="0"]`)?.focus());

@@ -1,4 +1,4 @@
-/** The rows of a chat's members, each with a menu. */
+/** The rows of a chat's members in the order of their names, each with a menu. */
 import type { Chat } from "../../wukong-client.js";
 import { listMemberActions } from "../action-rules.js";
 import { createBlockItems } from "../blocking.js";
@@ -8,6 +8,9 @@ import { type Child, h, type Props, RowCache, type VNode } from "../dom.js";
 import { ListView } from "./list-view.js";
 import type { Member, Roster } from "./roster.js";
 import { describeLoading, describePresence } from "./status.js";
+
+/** A finger leaves the screen before its click arrives. */
+const RELEASE_MS = 300;
 
 /** Adds the dot of a user who is online. The text beside the avatar says the same. */
 export function drawWithPresence(avatar: VNode, isOnline: boolean | undefined): VNode {
@@ -20,6 +23,11 @@ export class MemberList {
   #roster: Roster;
   #view: ListView<Member>;
   #rows = new RowCache();
+  /** The uids as they were last drawn. */
+  #order: readonly string[] = [];
+  /** The row under the pointer. While it is in the page, a name that arrives late moves no row. */
+  #pointed: Element | null = null;
+  #releaseTimer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(context: Context, chat: Chat, roster: Roster) {
     this.#context = context;
@@ -31,15 +39,40 @@ export class MemberList {
       labels: { list: "members", earlier: "previousMembers", more: "moreMembers" },
       toKey: (member) => member.uid,
       drawRow: (member, props) => this.#drawMember(member, props),
+      sort: (members) => this.#sort(members),
       onMoved: () => roster.refresh(),
+      props: { onpointerdown: this.#onPointer, onpointermove: this.#onPointer, onpointerleave: this.#onPointerLeave },
     });
   }
 
   draw(): Child[] {
     const { list } = this.#roster;
-    const loading = describeLoading(this.#context, list, this.#context.words.get("loading"));
-    return [h("p.summary", { "aria-live": "polite" }, loading), this.#view.draw(list, list.items)];
+    const { words } = this.#context;
+    const loading = describeLoading(this.#context, list, words.get("loading"));
+    const summary = loading || ((list.hasMore || list.hasEarlier) && words.get("membersInPages"));
+    const members = this.#sort(list.items);
+    this.#order = members.map((member) => member.uid);
+    return [h("p.summary", { "aria-live": "polite" }, summary), this.#view.draw(list, members)];
   }
+
+  #sort(members: readonly Member[]): Member[] {
+    const byUid = new Map(members.map((member) => [member.uid, member]));
+    const held = this.#pointed?.isConnected ? this.#order : [];
+    const uids = new Set([...held, ...this.#context.words.sortUsers([...byUid.keys()])]);
+    return [...uids].flatMap((uid) => byUid.get(uid) ?? []);
+  }
+
+  #onPointer = (event: Event): void => {
+    clearTimeout(this.#releaseTimer);
+    this.#pointed = (event.target as Element).closest(".member") ?? this.#pointed;
+  };
+
+  #onPointerLeave = (): void => {
+    this.#releaseTimer = setTimeout(() => {
+      this.#pointed = null;
+      this.#context.redraw();
+    }, RELEASE_MS);
+  };
 
   #drawMember(member: Member, props: Props): VNode {
     const { client, host, words } = this.#context;

@@ -9,8 +9,11 @@ import { Poller } from "./poller.js";
 
 /** One call answers for this many users. The header counts who is online only in chats that need no second one. */
 const PRESENCE_LIMIT_COUNT = 100;
-const PAGES_LIMIT_COUNT = 2;
+/** Only the app knows the names, so only a whole list can be sorted by them. A larger group has the server's pages. */
+const WHOLE_LIMIT_COUNT = 1_000;
 const POLL = { pauseMs: 2_500, limitMs: 10_000 };
+/** A longer list needs more calls, so it is read less often. */
+const LONG_LIST = { count: 400, limitMs: 30_000 };
 
 export interface Member {
   readonly uid: string;
@@ -36,11 +39,19 @@ export class Roster {
     this.list = new PagedList({
       readPage: (cursor) => this.#readPage(cursor),
       toKey: (member) => member.uid,
-      pagesLimitCount: PAGES_LIMIT_COUNT,
+      pagesLimitCount: 1,
       onChange: context.redraw,
     });
     const canRead = () => context.client.state === "connected" && (this.#readsMembers || this.#readsPresence);
-    this.#poller = new Poller({ ...POLL, read: () => this.#read(), canRead: () => canRead() && isVisible() });
+    const { list } = this;
+    this.#poller = new Poller({
+      read: () => this.#read(),
+      canRead: () => canRead() && isVisible(),
+      pauseMs: POLL.pauseMs,
+      get limitMs() {
+        return (list.items.length > LONG_LIST.count ? LONG_LIST : POLL).limitMs;
+      },
+    });
   }
 
   get count(): number {
@@ -101,9 +112,16 @@ export class Roster {
   }
 
   async #readPage(cursor: string) {
-    const { uids, moderators = [], count, next } = await this.#chat.members(cursor);
-    this.#counts = { ofPage: count, ofEntry: this.#chat.memberCount };
-    return { items: uids.map((uid) => ({ uid, isModerator: moderators.includes(uid) })), next };
+    const items: Member[] = [];
+    for (let after = cursor; ; ) {
+      const { uids, moderators = [], count, next } = await this.#chat.members(after);
+      this.#counts = { ofPage: count, ofEntry: this.#chat.memberCount };
+      items.push(...uids.map((uid) => ({ uid, isModerator: moderators.includes(uid) })));
+      if (!next || count > WHOLE_LIMIT_COUNT || items.length >= WHOLE_LIMIT_COUNT || !this.#needs.members) {
+        return { items, next };
+      }
+      after = next;
+    }
   }
 
   async #read(): Promise<void> {

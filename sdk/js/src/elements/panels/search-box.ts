@@ -1,15 +1,17 @@
-/** The search field with its hits: in the inbox for all chats, and beside the open chat for that one. */
+/** The search field with its hits: in the inbox for names and all messages, and beside the open chat for its messages. */
 import type { Chat, Message } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { drawAvatar, drawIconButton, isForInputMethod, KEEPS_KEYS } from "../controls.js";
 import { type Child, h, type Props, RowCache, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
+import { handleListKey } from "../list-keys.js";
 import { findDirection } from "../text-model/parts.js";
-import { findExcerpt } from "./excerpt.js";
-import { offersSearch } from "./features.js";
+import { drawMatches, findExcerpt } from "./excerpt.js";
+import { offersNameSearch, offersSearch } from "./features.js";
 import { isVisible, ListView } from "./list-view.js";
+import { NameList } from "./name-list.js";
 import { Search, toHitKey } from "./search.js";
-import { describeHits } from "./status.js";
+import { describeHits, describeNames } from "./status.js";
 
 /** The server refuses longer queries. */
 const QUERY_LIMIT_CHARS = 256;
@@ -20,6 +22,8 @@ export class SearchBox {
   #area: string;
   #text = "";
   #search: Search | undefined;
+  /** Only the inbox searches names. */
+  #names: NameList | undefined;
   #field: HTMLInputElement | undefined;
   #view: ListView<Message>;
   #rows = new RowCache();
@@ -29,6 +33,7 @@ export class SearchBox {
     this.#context = context;
     this.#chat = chat;
     this.#area = chat ? ".panel" : ".sidebar";
+    this.#names = chat ? undefined : new NameList(context, () => this.#empty());
     this.#view = new ListView(context, {
       area: this.#area,
       substitute: ".search input",
@@ -41,23 +46,55 @@ export class SearchBox {
   close(): void {
     this.#search?.close();
     this.#search = undefined;
+    this.#names?.search.stop();
   }
 
   /** beside: what stands beside the field. */
   draw(beside: Child): VNode {
-    const isOffered = offersSearch(this.#context, this.#chat);
+    const isOffered = this.#names ? offersNameSearch(this.#context) : offersSearch(this.#context, this.#chat);
     if (!isOffered) {
       this.#text = "";
-      this.close();
     }
-    const search = this.#search;
-    const hits = search?.hits ?? [];
+    const query = this.#text.trim();
+    this.#follow(query);
     return h(
       "div.finder",
-      { class: search && "found", onkeydown: this.#onEscape },
+      { class: query && "found", onkeydown: this.#onEscape },
       h("div.bar", {}, isOffered && this.#drawField(), beside),
-      isOffered &&
-        h("p.summary", { "aria-live": "polite" }, search && describeHits(this.#context, search.list, hits.length)),
+      isOffered && this.#drawFindings(query),
+    );
+  }
+
+  /** Starts and ends the searches, as the query and the user's grant change. */
+  #follow(query: string): void {
+    const isShown = () => isVisible(this.#field);
+    const ofMessages = offersSearch(this.#context, this.#chat) ? query : "";
+    if (ofMessages !== (this.#search?.query ?? "")) {
+      this.#search?.close();
+      this.#search = ofMessages ? new Search(this.#context, ofMessages, this.#chat, isShown) : undefined;
+    }
+    if (query) {
+      this.#names?.search.start(isShown);
+    } else {
+      this.#names?.search.stop();
+    }
+  }
+
+  #drawFindings(query: string): VNode {
+    const context = this.#context;
+    const search = this.#search;
+    const names = query ? this.#names : undefined;
+    const hits = search?.hits ?? [];
+    const matches = names?.search.find(query) ?? [];
+    const ofNames = names && describeNames(context.words, matches.length, names.search.isLoading);
+    const ofHits = search && describeHits(context, search.list, hits.length);
+    return h(
+      "div.findings",
+      { onkeydown: (event: KeyboardEvent) => handleListKey(event, ".row") },
+      // The rows show the same to users who see them.
+      h("p.hidden", { "aria-live": "polite" }, matches.length > 0 && ofNames),
+      names?.draw(query, matches),
+      h("p.summary", { "aria-live": "polite" }, ofHits ?? (matches.length === 0 && ofNames)),
       search && this.#view.draw(search.list, hits),
     );
   }
@@ -72,7 +109,7 @@ export class SearchBox {
       autocomplete: "off",
       enterkeyhint: "search",
       placeholder: words.get(this.#chat ? "searchChat" : "search"),
-      "aria-label": words.get(this.#chat ? "searchChat" : "searchMessages"),
+      "aria-label": words.get(this.#chat ? "searchChat" : offersSearch(this.#context) ? "searchMessages" : "search"),
       oninput: this.#onInput,
       oncompositionend: this.#onInput,
       onkeydown: this.#onFieldKey,
@@ -89,9 +126,7 @@ export class SearchBox {
     const { avatar } = client.profile(hit.fromUid);
     const chatName = !this.#chat && chat.id !== hit.fromUid && words.nameChat(chat);
     return this.#rows.get(hit, [words, query, name, avatar, chatName, props.tabindex], () => {
-      const parts = findExcerpt(this.#context, hit, query).map((part, index) =>
-        index % 2 ? h("mark", {}, part) : part,
-      );
+      const parts = drawMatches(findExcerpt(this.#context, hit, query));
       const names = [h("strong", {}, h("bdi", {}, name)), chatName && " · ", chatName && h("bdi", {}, chatName)];
       const row = h(
         "button.row",
@@ -110,12 +145,7 @@ export class SearchBox {
   };
 
   #setText(text: string): void {
-    const query = text.trim();
     this.#text = text;
-    if (query !== (this.#search?.query ?? "")) {
-      this.close();
-      this.#search = query ? new Search(this.#context, query, this.#chat, () => isVisible(this.#field)) : undefined;
-    }
     this.#context.redraw();
   }
 
@@ -127,11 +157,15 @@ export class SearchBox {
     }
   };
 
-  #clear = (): void => {
+  #empty(): void {
     if (this.#field) {
       this.#field.value = "";
     }
     this.#setText("");
+  }
+
+  #clear = (): void => {
+    this.#empty();
     this.#context.focus(`${this.#area} .search input`);
   };
 
@@ -148,7 +182,7 @@ export class SearchBox {
       this.#search?.refresh();
     } else if (key === "ArrowDown") {
       event.preventDefault();
-      this.#field?.closest(".finder")?.querySelector<HTMLElement>(".results .row")?.focus();
+      this.#field?.closest(".finder")?.querySelector<HTMLElement>(".row")?.focus();
     }
   };
 }

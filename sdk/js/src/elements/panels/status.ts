@@ -38,6 +38,11 @@ export function describeLoading<Item>({ client, words }: Context, list: PagedLis
   return list.isLoaded ? "" : waiting;
 }
 
+/** Returns how many chats and people a search has found. */
+export function describeNames(words: Words, count: number, isLoading: boolean): string {
+  return count > 0 ? words.get("nameCount", { count }) : words.get(isLoading ? "searching" : "noNames");
+}
+
 /** count: of the hits that are shown. */
 export function describeHits<Item>(context: Context, list: PagedList<Item>, count: number): string {
   const { words } = context;

@@ -47,6 +47,14 @@ function formatLimit(bytes: number): string {
   return `${Math.floor((bytes * 10) / base ** power) / 10} ${SIZE_UNITS[power]}`;
 }
 
+function createCollator(language: string): Intl.Collator {
+  try {
+    return new Intl.Collator(language.replace("_", "-"), { numeric: true });
+  } catch {
+    return new Intl.Collator(undefined, { numeric: true });
+  }
+}
+
 export class Words {
   readonly language: string;
   #client: WukongClient;
@@ -58,6 +66,7 @@ export class Words {
   #todayMs = toMidnightMs(Date.now() / 1000);
   #timeFormat: Intl.DateTimeFormat;
   #dayFormat: Intl.DateTimeFormat;
+  #collator: Intl.Collator | undefined;
 
   constructor(client: WukongClient, language: string, texts: Texts | null | undefined, markdown: MarkdownScope | null) {
     this.language = language;
@@ -86,6 +95,14 @@ export class Words {
 
   nameUser(uid: string): string {
     return toLine(`${this.#client.profile(uid).name || uid}`) || this.get("system");
+  }
+
+  /** Returns the uids in the alphabetical order of their names. */
+  sortUsers(uids: readonly string[]): string[] {
+    this.#collator ??= createCollator(this.language);
+    const { compare } = this.#collator;
+    const users = uids.map((uid) => ({ uid, name: this.nameUser(uid) }));
+    return users.sort((a, b) => compare(a.name, b.name)).map((each) => each.uid);
   }
 
   nameMentioned(uid: string): string {
