@@ -116,6 +116,17 @@ def test_init_for_an_app_needs_no_further_setting(
     assert all(address.is_loopback for address in config.listeners().values())
 
 
+@pytest.mark.parametrize(("options", "access"), [((), "link"), (("--private-files",), "members")])
+def test_init_makes_files_private_only_on_request(
+    wukong: RunWukong, tmp_path: Path, options: tuple[str, ...], access: str
+) -> None:
+    path = tmp_path / "wk.yaml"
+    assert wukong("config", "init", "--app", *options, str(path)).exit_code == 0
+    assert load_config(str(path), {}, local_defaults=False)[0].wukong.files.access == access
+    path.write_text(re.sub("#?access: members", "access: member", path.read_text()))
+    assert "give one of: link, members" in wukong("config", "check", str(path)).output
+
+
 def test_init_gives_the_back_end_only_its_own_secrets(wukong: RunWukong, tmp_path: Path) -> None:
     file, backend_file = tmp_path / "wk.yaml", tmp_path / "backend.env"
     result = wukong("config", "init", "--app", str(file), "--json")
@@ -167,6 +178,7 @@ def test_init_for_an_app_writes_both_files_or_none(wukong: RunWukong, tmp_path: 
     [
         ("--webhook http://127.0.0.1:8080/", "add --app"),
         ("--domain im.example.com", "add --app"),
+        ("--private-files", "add --app"),
         ("--app --public --domain im.example.com", "behind nginx"),
         ("--app --webhook 127.0.0.1:8080", "a whole URL"),
         ("--app --webhook http:///webhook", "a whole URL"),

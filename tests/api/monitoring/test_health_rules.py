@@ -215,6 +215,10 @@ NODE_CASES = {
         NodeMetrics(file_deletion_overdue_s=900),
         ["warning the deletion of files is 15 min overdue, so an erasure may miss its deadline"],
     ),
+    "private files before the upgrade": (
+        NodeMetrics(files_unprotected=True),
+        ["warning the files are unprotected: anybody with a file's URL can download it until the upgrade is finished"],
+    ),
     "no more files can be opened": (
         NodeMetrics(file_limit=1_024),
         ["error node 7 refuses connections: it may open 1,024 files"],

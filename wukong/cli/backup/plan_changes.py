@@ -18,7 +18,7 @@ _DESCRIPTIONS: Final[dict[Kind, tuple[int, str]]] = {
     "erased_message": (_GRAVE, "erased message {number}{where}, by {who}"),
     "deleted_file": (_GRAVE, "deleted the file {name}"),
     "forgotten": (_GRAVE, "forgot {who}"),
-    "private_files": (_GRAVE, "made the files private: start with wukong.files.access: members, or any URL opens them"),
+    "private_files": (_GRAVE, "made the files private; any URL works again until `wukong files status` shows members"),
     "ban": (_GRAVE, "banned {who}"),
     "system_account": (_USUAL, "removed {who} from the system accounts"),
     "settings": (_USUAL, "changed the cluster's settings"),

@@ -34,10 +34,10 @@ class FileUrlsAnswer(msgspec.Struct):
 async def file_urls(call: Call, fields: FileUrlsFields) -> FileUrlsAnswer:
     """The URLs from which the user can download files of a chat."""
     files, slots = call.chats.files, call.slots
-    files.require_on()
     await slots.catch_up_slot(0)
     cipher = await files.access.find_cipher()
     chat = await call.open_chat(fields)
+    files.require_on()
     now_s, lifetime = slots.now_ms // SECOND_MS, OVER_CONNECTION if call.actor.is_over_connection else FORWARDED
     renew_s = period_end_s(call.uid, lifetime, now_s)
     # A subscriber needs nobody to vouch for them, so their removal applies at once.
