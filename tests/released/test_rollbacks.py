@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import time
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,9 @@ from tests.support.forkserver import forkserver, run_wukong
 from tests.support.http import open_api
 from tests.support.released import released_program
 from tests.support.server import ROOT, ServerProcess
+from tests.support.waiting import until
 from wukong.backup.manifest import read_backup
+from wukong.node.proposals.origins import INCARNATION_MODULUS
 
 
 async def write(server: ServerProcess, count: int) -> None:
@@ -39,11 +42,14 @@ async def test_backups_of_released_commands_show_a_rollback(tmp_path: Path) -> N
         assert server.stop() == 0
     shutil.copytree(server.data_dir, copy)
     with started(server):
+        # A start from the copy before this time could get the same incarnation as the lost start.
+        distinct_s = time.time() + INCARNATION_MODULUS / 1000
         await write(server, 5)
         await back_up(server.program, of_08, "--api", server.http_url, "--incremental")
         await back_up(released_program("0.7"), of_07, "--api", server.http_url)
     shutil.rmtree(server.data_dir)
     copy.rename(server.data_dir)
+    await until(lambda: time.time() > distinct_s)
     # The second start gives the node a higher term than the lost entries have.
     with started(server):
         assert server.stop() == 0
