@@ -102,7 +102,9 @@ test("the client sends texts and picked files, and starts from its storage, with
   await chat.markRead();
   client.stop();
 
-  const { messages } = (await start()).chat("ben");
+  const restored = (await start()).chat("ben");
+  await until(() => restored.messages[1].image.url);
+  const { messages } = restored;
   assert.deepEqual([...texts(messages.slice(0, 3))], ["你好 😀 100%", "", "hi\ufffd"]);
   const { url, width, size } = messages[1].image;
   assert.deepEqual([await (await fetch(url)).text(), width, size], ["the bytes", 3, 9]);

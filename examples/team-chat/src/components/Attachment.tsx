@@ -17,15 +17,18 @@ export function Attachment({ message: { image, file, state } }: { message: Messa
   const name = toSafeName(attachment.name);
   // The sender chooses the address, and another site would see who reads the message. The local address of an upload
   // gets no link either, because an HTML file would run there as this app.
-  const href = isStored || OLD_FILE.test(url) ? url : undefined;
+  const href = url && (isStored || OLD_FILE.test(url)) ? url : undefined;
+  // A private file has no URL until its key arrives, and then one with a query.
+  const isWaiting = attachment.keyState === "loading";
+  const downloadHref = href && isStored ? `${href}${href.includes("?") ? "&" : "?"}download` : href;
 
-  if (image && (href || state !== "sent") && url !== brokenUrl) {
+  if (image && (isWaiting || ((href || state !== "sent") && url !== brokenUrl))) {
     // With its size set, the list does not move when the picture has loaded.
     const scale = Math.min(1, PICTURE_LIMIT_PX.width / image.width, PICTURE_LIMIT_PX.height / image.height);
     return (
       <a className="picture" href={href} target="_blank" rel="noreferrer">
         <img
-          src={url}
+          src={url || undefined}
           alt={name || "Picture"}
           width={image.width * scale || undefined}
           height={image.height * scale || undefined}
@@ -36,7 +39,7 @@ export function Attachment({ message: { image, file, state } }: { message: Messa
     );
   }
   return (
-    <a className="file" href={isStored ? `${url}?download` : href} target="_blank" rel="noreferrer">
+    <a className="file" href={downloadHref} target="_blank" rel="noreferrer">
       <FileText />
       <b className="name">{name || "File"}</b>
       <small>{formatSize(size)}</small>

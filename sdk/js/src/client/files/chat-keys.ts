@@ -42,7 +42,7 @@ interface KeyedChat {
   syncEntry(): Promise<void>;
 }
 
-type KeysContext = Pick<Context, "background" | "calls" | "connection" | "files">;
+type KeysContext = Pick<Context, "background" | "calls" | "connection" | "files" | "options">;
 
 export class ChatKeys {
   #chat: KeyedChat;
@@ -229,9 +229,10 @@ export class ChatKeys {
   async #readBatch(ids: string[]): Promise<void> {
     const entries = ids.map((id) => Object.assign(this.#entries.get(id) as Entry, { dueMs: Infinity }));
     const startMs = this.#readClock();
+    const hiding = this.#context.options.hideDeleted && ({ hide_deleted: 1 } as const);
     let answer: FileUrlsAnswer;
     try {
-      answer = await this.#context.files.readUrls(this.#context, { ...this.#chat.fields, urls: ids });
+      answer = await this.#context.files.readUrls(this.#context, { ...this.#chat.fields, ...hiding, urls: ids });
     } catch (error) {
       for (const entry of entries) {
         entry.dueMs = 0;
