@@ -58,11 +58,15 @@ def nodes(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Ite
         yield cluster
 
 
+def create_files_server(directory: Path, **files: str) -> ServerProcess:
+    section = file_settings(maxBytes="100KiB", dailyBytes="1MiB", **files)
+    own = {"slotCount": 2, "tokenSecret": SECRET, "userCalls": list(ALL_GRANTS), "files": section}
+    return ServerProcess(directory, {**SETTINGS, "wukong": own})
+
+
 @pytest.fixture(scope="module")
 def files_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    files = file_settings(maxBytes="100KiB", dailyBytes="1MiB")
-    own = {"slotCount": 2, "tokenSecret": SECRET, "userCalls": list(ALL_GRANTS), "files": files}
-    with started_server(server := ServerProcess(tmp_path_factory.mktemp("files"), {**SETTINGS, "wukong": own})):
+    with started_server(server := create_files_server(tmp_path_factory.mktemp("files"))):
         yield server
 
 
@@ -184,6 +188,14 @@ def test_the_links_of_the_installed_readme_lead_to_installed_files(project: Path
 def test_clients_and_back_ends_send_files_to_the_servers_store(project: Path, files_server: ServerProcess) -> None:
     shutil.copytree(released_program("0.7") / "sdk/js", project / "released-0.7")
     run(project, "node", "files.test.mjs", **addresses([files_server]), WUKONG_WAYS="connection,forwarded")
+
+
+@pytest.mark.slow
+def test_private_files_work_in_node_through_handlers_and_in_react_native(project: Path, tmp_path: Path) -> None:
+    shutil.copytree(released_program("0.8") / "sdk/js", project / "released-0.8")
+    with started_server(server := create_files_server(tmp_path, access="members")):
+        for subject in ("private-files", "react-native"):
+            run(project, "node", f"{subject}.test.mjs", **addresses([server]), WUKONG_WAYS="connection,forwarded")
 
 
 @pytest.mark.slow
