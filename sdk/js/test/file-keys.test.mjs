@@ -210,6 +210,16 @@ keysTest("renewFileUrl asks once for each key", async ({ chat, server }) => {
   assert.deepEqual([await renew("second"), await renew("second"), server.counts], [false, false, [1, 1]]);
 });
 
+keysTest("one refused download renews all keys of its chat", async ({ world, team, chat, server }) => {
+  team.post(pictureOf(2));
+  await world.pass();
+  server.key = "second";
+  for (const number of [1, 2]) {
+    assert.equal(await chat.renewFileUrl(urlOf(number, "first")), true);
+  }
+  assert.deepEqual(server.counts, [1, 2]);
+});
+
 keysTest("the mode changes in both directions under a connected client", async ({ world, team, client, server }) => {
   server.setAccess("link");
   const { chat } = await world.start({ isOpen: true });

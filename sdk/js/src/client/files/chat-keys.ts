@@ -56,6 +56,7 @@ export class ChatKeys {
   #failuresCount = 0;
   #clock = { dateMs: 0, elapsedMs: 0 };
   #nextSweepMs = 0;
+  #nextRecheckMs = 0;
 
   constructor(chat: KeyedChat, context: KeysContext) {
     this.#chat = chat;
@@ -118,6 +119,10 @@ export class ChatKeys {
       if (!this.#context.files.needsKeys) {
         // A sync says whether the server has changed its mode.
         await this.#chat.syncEntry().catch((error) => this.#context.background.retry(error));
+      } else if (this.#readClock() >= this.#nextRecheckMs) {
+        // The other files have probably failed too, and each would make a call of its own.
+        this.#nextRecheckMs = this.#readClock() + CHECK_MS;
+        this.recheck();
       }
     }
     if (!this.#context.files.needsKeys) {
