@@ -144,15 +144,17 @@ export class ChatKeys {
     }
   }
 
-  /** The user may have been let in again, or a new message has published these files. */
-  recheckMissing(ids: Iterable<string> = this.#entries.keys()): void {
-    this.recheck([...ids].filter((id) => this.#entries.has(id) && typeof this.find(id) !== "string"));
+  /** A new message may have published these files. */
+  recheckMissing(ids: readonly string[]): void {
+    this.recheck(ids.filter((id) => this.#entries.has(id) && typeof this.find(id) !== "string"));
   }
 
-  /** After a login, and when the chat is opened. */
-  resume(): void {
+  /** Catches up after a login or a sleep, and when the user opens or rejoins the chat. */
+  refresh(): void {
     this.#failuresCount = 0;
-    this.recheckMissing();
+    for (const entry of this.#entries.values()) {
+      entry.dueMs = entry.key === null ? 0 : entry.dueMs;
+    }
     this.check();
   }
 

@@ -58,7 +58,8 @@ export class KeyedMessages {
 
   /** Returns a URL with the key of its file, and asks for that if it is missing. */
   resolve(url: string): string {
-    const [id, plainUrl] = [findFileId(url), this.#files.findUrl(url)];
+    const id = findFileId(url);
+    const plainUrl = id && this.#files.findUrl(url);
     if (!id || !plainUrl) {
       return url;
     }
