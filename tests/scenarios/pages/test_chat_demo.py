@@ -283,7 +283,8 @@ async def test_without_an_index_the_page_says_how_to_turn_search_on(tmp_path: Pa
     async with running(tmp_path, searchOn=False) as (_, url), visiting(browser) as visit:
         await visit.page.goto(f"{url}?users=ann")
         await expect(visit.page.get_by_text("Search is off")).to_contain_text("wukong.searchOn: true")
-        await expect(visit.page.get_by_role("searchbox")).to_have_count(0)
+        await visit.page.get_by_role("searchbox").fill("nobody")
+        await expect(visit.page.get_by_text("No chat or person has this name.")).to_be_visible()
         assert visit.complaints == []
 
 

@@ -27,7 +27,7 @@ function NewChat({ user, onDone }) {
 }
 
 function SearchOff() {
-  return html`<small class="search-off">
+  return html`<small slot="list-header" class="search-off">
     ${t("Search is off on this server. To turn it on, set this key and restart:")} <code>wukong.searchOn: true</code>
   </small>`;
 }
@@ -40,8 +40,8 @@ export function Sidebar({ user }) {
     user.focusSelector = isCreating ? ".list-actions button" : ".new-chat input";
   };
   return html`
+    ${client.supports("history") && !client.supports("search") && html`<${SearchOff} />`}
     <div slot="list-actions" class="list-actions">
-      ${client.supports("history") && !client.supports("search") && html`<${SearchOff} />`}
       <${IconButton} icon=${isCreating ? "close" : "add"} label=${t("New chat or group")} aria-expanded=${isCreating}
         onClick=${toggle} />
     </div>
