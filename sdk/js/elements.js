@@ -322,228 +322,7 @@ img {
 `;
 
 // src/elements/styles/bubble.css
-var bubble_default = `/* The bubble of a message and its contents. */
-.bubble {
-  display: flow-root;
-  padding: 7px 12px;
-  /* Stacked accents would otherwise cover other messages. */
-  overflow: clip;
-  border-radius: var(--_radius);
-  background: var(--_paper);
-  color: var(--_ink);
-  line-height: 21px;
-  overflow-wrap: anywhere;
-}
-/* Very wide letters or narrow columns make even a folded text too high to scroll past. */
-.bubble.long {
-  max-height: 7000px;
-  overflow: hidden auto;
-}
-.first.own .bubble {
-  border-start-end-radius: calc(var(--_radius) * 0.3);
-}
-.first:not(.own) .bubble {
-  border-start-start-radius: calc(var(--_radius) * 0.3);
-}
-.bubble :focus-visible {
-  outline-color: var(--_link);
-  outline-offset: 1px;
-}
-.words {
-  white-space: pre-wrap;
-}
-.words a[href] {
-  color: var(--_link);
-  text-underline-offset: 2px;
-}
-/* As a box of its own, it has no underline and stays apart from the text that the sender has chosen. */
-.host {
-  display: inline-block;
-  color: var(--_soft-ink);
-  font-size: 12px;
-}
-.absent {
-  color: var(--_soft-ink);
-}
-.absent:not(:lang(zh)) {
-  font-style: italic;
-}
-.mention {
-  color: var(--_link);
-  font-weight: 600;
-}
-.streaming:not(.markdown:has(*))::after,
-.streaming > :is(p, .headline):last-child::after,
-.streaming > blockquote:last-child > p:last-child::after,
-.streaming > :is(ul, ol):last-child > :last-child > p:last-child::after {
-  content: "";
-  display: inline-block;
-  width: 7px;
-  height: 14px;
-  margin-inline-start: 3px;
-  border-radius: 2px;
-  background: var(--_link);
-  vertical-align: -2px;
-}
-.meta {
-  --_icon-size: 14px;
-  display: flex;
-  float: inline-end;
-  align-items: center;
-  gap: 3px;
-  margin-block: 6px -3px;
-  margin-inline: 10px -2px;
-  color: var(--_soft-ink);
-  font-size: 11px;
-  line-height: 16px;
-  user-select: none;
-}
-.note .meta {
-  display: inline-flex;
-  float: none;
-  margin-block: 0;
-}
-.quote,
-.file {
-  margin: 3px 0 5px;
-  border-radius: calc(var(--_radius) * 0.4);
-  background: var(--_inset);
-  font-size: 13px;
-}
-.quote {
-  display: grid;
-  width: 100%;
-  padding: 4px 10px;
-  border-inline-start: 3px solid var(--_link);
-  line-height: 18px;
-}
-.quote strong {
-  color: var(--_link);
-  font-size: 12px;
-}
-.file {
-  --_icon-size: 24px;
-  display: flex;
-  align-items: center;
-  gap: 10px;
-  min-width: 160px;
-  padding: 8px 12px 8px 10px;
-  color: inherit;
-  text-decoration: none;
-}
-.file .icon {
-  color: var(--_link);
-}
-.file small {
-  color: var(--_soft-ink);
-}
-.file .title + .icon {
-  --_icon-size: 20px;
-}
-.attachment + .meta {
-  margin-top: 0;
-}
-/* A player's size is final before its file loads. */
-.player {
-  width: 300px;
-  max-width: 100%;
-}
-audio,
-video {
-  display: block;
-  width: 100%;
-  margin: 5px 0;
-}
-audio {
-  height: 40px;
-}
-video {
-  height: 190px;
-  border-radius: calc(var(--_radius) * 0.4);
-  background: #000;
-}
-.load-failure {
-  display: flex;
-  flex-wrap: wrap;
-  align-items: center;
-  justify-content: space-between;
-  gap: 2px 10px;
-  margin-bottom: 5px;
-  color: var(--_soft-ink);
-  font-size: 12px;
-}
-.picture {
-  margin: 0 -9px 5px;
-}
-.picture:first-child {
-  margin-top: -4px;
-}
-.picture:has(+ .meta) {
-  margin-bottom: -4px;
-}
-.preview {
-  position: relative;
-  display: block;
-  max-width: 100%;
-  overflow: clip;
-  border-radius: calc(var(--_radius) - 3px);
-  background: var(--_inset);
-}
-.picture + .meta {
-  position: absolute;
-  inset-inline-end: 9px;
-  bottom: 9px;
-  margin: 0;
-  padding: 1px 7px;
-  border-radius: 9px;
-  background: rgb(0 0 0 / 60%);
-  color: #fff;
-}
-progress {
-  display: block;
-  width: 100%;
-  height: 4px;
-  margin-top: 8px;
-  overflow: clip;
-  border: 0;
-  border-radius: 2px;
-  background: var(--_inset);
-  appearance: none;
-}
-::-webkit-progress-bar {
-  background: none;
-}
-::-webkit-progress-value {
-  background: var(--_link);
-}
-::-moz-progress-bar {
-  background: var(--_link);
-}
-dialog {
-  --_link: #fff;
-  width: 100%;
-  max-width: none;
-  height: 100%;
-  max-height: none;
-  border: 0;
-  background: rgb(0 0 0 / 88%);
-  cursor: zoom-out;
-  -webkit-touch-callout: default;
-}
-dialog img {
-  object-fit: scale-down;
-}
-dialog .round {
-  position: absolute;
-  inset-inline-end: 12px;
-  top: 12px;
-  background: rgb(0 0 0 / 60%);
-  color: #fff;
-}
-dialog a.round {
-  inset-inline-end: 64px;
-}
-`;
+var bubble_default = '/* The bubble of a message and its contents. */\n.bubble {\n  display: flow-root;\n  padding: 7px 12px;\n  /* Stacked accents would otherwise cover other messages. */\n  overflow: clip;\n  border-radius: var(--_radius);\n  background: var(--_paper);\n  color: var(--_ink);\n  line-height: 21px;\n  overflow-wrap: anywhere;\n}\n/* Very wide letters or narrow columns make even a folded text too high to scroll past. */\n.bubble.long {\n  max-height: 7000px;\n  overflow: hidden auto;\n}\n.first.own .bubble {\n  border-start-end-radius: calc(var(--_radius) * 0.3);\n}\n.first:not(.own) .bubble {\n  border-start-start-radius: calc(var(--_radius) * 0.3);\n}\n.bubble :focus-visible {\n  outline-color: var(--_link);\n  outline-offset: 1px;\n}\n.words {\n  white-space: pre-wrap;\n}\n.words a[href] {\n  color: var(--_link);\n  text-underline-offset: 2px;\n}\n/* As a box of its own, it has no underline and stays apart from the text that the sender has chosen. */\n.host {\n  display: inline-block;\n  color: var(--_soft-ink);\n  font-size: 12px;\n}\n.absent {\n  color: var(--_soft-ink);\n}\n.absent:not(:lang(zh)) {\n  font-style: italic;\n}\n.mention {\n  color: var(--_link);\n  font-weight: 600;\n}\n.streaming:not(.markdown:has(*))::after,\n.streaming > :is(p, .headline):last-child::after,\n.streaming > blockquote:last-child > p:last-child::after,\n.streaming > :is(ul, ol):last-child > :last-child > p:last-child::after {\n  content: "";\n  display: inline-block;\n  width: 7px;\n  height: 14px;\n  margin-inline-start: 3px;\n  border-radius: 2px;\n  background: var(--_link);\n  vertical-align: -2px;\n}\n.meta {\n  --_icon-size: 14px;\n  display: flex;\n  float: inline-end;\n  align-items: center;\n  gap: 3px;\n  margin-block: 6px -3px;\n  margin-inline: 10px -2px;\n  color: var(--_soft-ink);\n  font-size: 11px;\n  line-height: 16px;\n  user-select: none;\n}\n.note .meta {\n  display: inline-flex;\n  float: none;\n  margin-block: 0;\n}\n.quote,\n.file {\n  margin: 3px 0 5px;\n  border-radius: calc(var(--_radius) * 0.4);\n  background: var(--_inset);\n  font-size: 13px;\n}\n.quote {\n  display: grid;\n  width: 100%;\n  padding: 4px 10px;\n  border-inline-start: 3px solid var(--_link);\n  line-height: 18px;\n}\n.quote strong {\n  color: var(--_link);\n  font-size: 12px;\n}\n.file {\n  --_icon-size: 24px;\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  min-width: 160px;\n  padding: 8px 12px 8px 10px;\n  color: inherit;\n  text-decoration: none;\n}\n.file .icon {\n  color: var(--_link);\n}\n.file small {\n  color: var(--_soft-ink);\n}\n.file .title + .icon {\n  --_icon-size: 20px;\n}\n.attachment + .meta {\n  margin-top: 0;\n}\n.load-failure {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: space-between;\n  gap: 2px 10px;\n  margin-bottom: 5px;\n  color: var(--_soft-ink);\n  font-size: 12px;\n}\n.picture {\n  margin: 0 -9px 5px;\n}\n.picture:first-child {\n  margin-top: -4px;\n}\n.picture:has(+ .meta) {\n  margin-bottom: -4px;\n}\n.preview,\n.screen {\n  position: relative;\n  display: block;\n  max-width: 100%;\n  overflow: clip;\n  border-radius: calc(var(--_radius) - 3px);\n  background: var(--_inset);\n}\n/* Until a picture arrives, browsers would show its name in a frame. */\nimg:not([src]) {\n  opacity: 0;\n}\n/* Both black and white lines on a transparent ground are readable on this grey. */\nimg[data-loaded] {\n  background: repeating-conic-gradient(#909090 0 25%, #8a8a8a 0 50%) 0 0 / 16px 16px;\n}\n/* A picture of unknown shape fits into its box, because a new height would move the list. */\nimg.whole {\n  width: auto;\n  max-width: 100%;\n  height: auto;\n  max-height: 100%;\n  margin: auto;\n}\n.picture + .meta {\n  position: absolute;\n  inset-inline-end: 9px;\n  bottom: 9px;\n  margin: 0;\n  padding: 1px 7px;\n  border-radius: 9px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\nprogress {\n  display: block;\n  width: 100%;\n  height: 4px;\n  margin-top: 8px;\n  overflow: clip;\n  border: 0;\n  border-radius: 2px;\n  background: var(--_inset);\n  appearance: none;\n}\n::-webkit-progress-bar {\n  background: none;\n}\n::-webkit-progress-value {\n  background: var(--_link);\n}\n::-moz-progress-bar {\n  background: var(--_link);\n}\n';
 
 // src/elements/styles/composer.css
 var composer_default = '/* The message field, and what stands above it. */\n.composer {\n  position: relative;\n  display: grid;\n  grid-template-columns: minmax(0, 1fr);\n  gap: 8px;\n  padding: 2px 14px 14px;\n}\n.closed:not(:empty) {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: center;\n  padding: 16px;\n  border-top: 1px solid var(--_line);\n  color: var(--_muted);\n  overflow-wrap: anywhere;\n}\n.entry {\n  display: flex;\n  align-items: end;\n  gap: 8px;\n}\n.entry .round {\n  --_icon-size: 20px;\n  width: 40px;\n  height: 40px;\n}\n.attach {\n  margin-inline: -6px -4px;\n}\n.record {\n  margin-inline: -4px;\n}\n.record:disabled {\n  opacity: 0.4;\n}\n.primary {\n  background: var(--_accent);\n  color: var(--_accent-text);\n  outline-offset: 2px;\n}\n.primary[aria-disabled="true"] {\n  background: var(--_bubble);\n  color: var(--_muted);\n}\n.field {\n  display: grid;\n  flex: 1;\n  grid-template-columns: minmax(0, 1fr);\n}\ntextarea,\n.field::after {\n  grid-area: 1 / 1;\n  box-sizing: border-box;\n  max-height: 150px;\n  padding: 8px 16px;\n  border: 1px solid var(--_line);\n  font: inherit;\n  line-height: 22px;\n  white-space: pre-wrap;\n  overflow-wrap: anywhere;\n}\n.field::after {\n  content: attr(data-text) " ";\n  overflow: hidden;\n  visibility: hidden;\n}\ntextarea {\n  border-radius: calc(var(--_radius) * 1.25);\n  background: var(--_raised);\n  color: inherit;\n  resize: none;\n}\ntextarea:focus-visible {\n  outline-width: 1.5px;\n  outline-offset: -1px;\n}\n::placeholder {\n  color: var(--_muted);\n}\n.subject,\n.files li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.subject {\n  padding-block: 6px;\n  background: var(--_accent-bg);\n  color: var(--_accent);\n}\n.files {\n  display: flex;\n  gap: 6px;\n  overflow-x: auto;\n}\n.files li {\n  flex: none;\n  gap: 6px;\n  max-width: 220px;\n  background: var(--_bubble);\n}\n.picked {\n  display: flex;\n  align-items: center;\n  justify-content: space-between;\n  gap: 8px;\n}\n.full-size {\n  display: flex;\n  flex: none;\n  align-items: center;\n  gap: 6px;\n  padding: 7px 6px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.full-size::after {\n  content: "";\n  width: 32px;\n  height: 18px;\n  border-radius: 9px;\n  background: radial-gradient(circle, var(--_surface) 6.5px, transparent 7.5px) left / 18px no-repeat var(--_muted);\n  forced-color-adjust: none;\n}\n.full-size[aria-checked="true"]::after {\n  background-color: var(--_accent);\n  background-position: right;\n}\n.consent {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: end;\n  gap: 6px 8px;\n  padding: 8px 12px;\n  border-radius: calc(var(--_radius) * 0.75);\n  background: var(--_danger-bg);\n  font-size: 13px;\n}\n.consent:focus {\n  outline: 2px solid var(--_danger);\n}\n.consent p {\n  flex: 1 1 16em;\n  overflow-wrap: anywhere;\n}\n/* Most checks end before this shows. */\n.checking {\n  overflow: hidden;\n  color: var(--_muted);\n  font-size: 13px;\n  animation: appear 0.3s step-end;\n}\n.composer .problem {\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  overflow-wrap: anywhere;\n}\n\n.recorder {\n  --_icon-size: 20px;\n  display: flex;\n  align-items: center;\n  gap: 8px;\n  padding: 4px;\n  padding-inline-start: 12px;\n  border-radius: calc(var(--_radius) * 1.5);\n  background: var(--_bubble);\n  font-variant-numeric: tabular-nums;\n}\n.recorder .state {\n  flex: 1;\n  min-width: 0;\n  color: var(--_muted);\n  font-size: 13px;\n  line-height: 1.25;\n}\n.recorder.running {\n  background: var(--_danger-bg);\n}\n.recorder.running > :is(.icon, strong) {\n  color: var(--_danger);\n}\n@keyframes pulse {\n  to {\n    opacity: 0.3;\n  }\n}\n@media (prefers-reduced-motion: no-preference) {\n  .recorder.running > .icon {\n    animation: pulse 0.8s alternate infinite;\n  }\n}\n\n/* Safari zooms in on fields with smaller letters. */\n@media (pointer: coarse) {\n  .field {\n    font-size: 16px;\n  }\n}\n';
@@ -1199,13 +978,179 @@ mark {
 }
 `;
 
+// src/elements/styles/players.css
+var players_default = `/* Audio and video in a bubble. Their size is final before their file loads. */
+.player .screen {
+  --_icon-size: 16px;
+  background: #10151b;
+  color: #fff;
+}
+.screen :is(video, .start) {
+  position: absolute;
+  inset: 0;
+  width: 100%;
+  height: 100%;
+}
+.screen video {
+  object-fit: cover;
+}
+.started video {
+  object-fit: contain;
+}
+/* The browser's controls take the place of the time. */
+.started + .meta {
+  opacity: 0;
+  pointer-events: none;
+}
+.bubble .screen > :focus-visible {
+  border-radius: inherit;
+  outline-color: #fff;
+  outline-offset: -3px;
+}
+.start {
+  display: grid;
+  place-items: center;
+}
+.start .icon {
+  --_icon-size: 48px;
+  padding: 12px;
+  border: 1px solid rgb(255 255 255 / 35%);
+  border-radius: 50%;
+  background: rgb(0 0 0 / 60%);
+}
+.start svg,
+.toggle svg {
+  fill: currentColor;
+}
+:is(.start, .toggle):disabled {
+  opacity: 0.5;
+}
+.screen .label {
+  position: absolute;
+  inset: 6px 6px auto;
+  display: grid;
+  justify-items: start;
+  font-size: 12px;
+  pointer-events: none;
+}
+.screen .label strong {
+  max-width: 100%;
+  padding: 0 8px;
+}
+.save {
+  position: relative;
+  display: flex;
+  flex: none;
+  align-items: center;
+  justify-content: center;
+  color: inherit;
+  text-decoration: none;
+}
+.screen .save:where(:not(:empty)) {
+  gap: 4px;
+  height: 26px;
+  padding: 0 8px;
+  border-radius: 13px;
+  background: rgb(0 0 0 / 60%);
+  pointer-events: auto;
+}
+.screen small {
+  color: inherit;
+}
+
+.sound {
+  display: flex;
+  align-items: center;
+  gap: 10px;
+  width: 260px;
+  max-width: 100%;
+  margin: 3px 0;
+  font-size: 13px;
+}
+.sound + .meta {
+  position: absolute;
+  inset-inline-end: 10px;
+  bottom: 8px;
+  margin: 0;
+}
+.sound .toggle {
+  position: relative;
+  width: 40px;
+  height: 40px;
+  background: var(--_link);
+  color: var(--_paper);
+}
+.toggle.waiting::after {
+  content: "";
+  position: absolute;
+  inset: 2px;
+  border: 2px solid transparent;
+  border-top-color: currentColor;
+  border-radius: 50%;
+}
+.sound small {
+  color: var(--_soft-ink);
+  font-variant-numeric: tabular-nums;
+}
+.sound .save {
+  align-self: start;
+  width: 24px;
+  height: 24px;
+  margin-inline: -4px;
+  color: var(--_link);
+}
+.sound input {
+  width: 100%;
+  min-width: 0;
+  height: 24px;
+  background:
+    linear-gradient(var(--_link) 0 0) left no-repeat,
+    linear-gradient(color-mix(in srgb, var(--_link) 30%, transparent) 0 0) left no-repeat;
+  appearance: none;
+  direction: ltr;
+}
+.sound input:enabled {
+  cursor: pointer;
+}
+.sound ::-webkit-slider-thumb {
+  width: 12px;
+  height: 12px;
+  border: 0;
+  border-radius: 50%;
+  background: var(--_link);
+  box-shadow: none;
+  appearance: none;
+}
+.sound ::-moz-range-thumb {
+  width: 12px;
+  height: 12px;
+  border: 0;
+  background: var(--_link);
+}
+@media (prefers-reduced-motion: no-preference) {
+  .toggle.waiting::after {
+    animation: spin 0.9s linear infinite;
+  }
+}
+@media (forced-colors: active) {
+  .sound input {
+    appearance: auto;
+  }
+}
+`;
+
+// src/elements/styles/viewer.css
+var viewer_default = "/* The viewer of pictures. It is dark in both themes. */\n.viewer {\n  --_accent: #fff;\n  --_line: rgb(255 255 255 / 30%);\n  width: 100%;\n  max-width: none;\n  height: 100%;\n  max-height: none;\n  overflow: clip;\n  border: 0;\n  background: #0b0e12;\n  color: #fff;\n  color-scheme: dark;\n  direction: ltr;\n  /* This turns off the browser's own zoom. */\n  touch-action: none;\n  -webkit-user-select: none;\n  user-select: none;\n  -webkit-touch-callout: default;\n}\n.slides {\n  display: flex;\n  height: 100%;\n  container-type: size;\n  overflow: auto hidden;\n  overscroll-behavior: contain;\n  scroll-snap-type: x mandatory;\n  scrollbar-width: none;\n}\n.slides,\n.slide {\n  touch-action: pan-x pan-y;\n}\n.slide {\n  --_zoom: 1;\n  display: flex;\n  flex: 0 0 100%;\n  overflow: auto;\n  overflow-anchor: none;\n  outline: 0;\n  scroll-snap-align: center;\n  scroll-snap-stop: always;\n}\n.sheet {\n  position: relative;\n  flex: none;\n  margin: auto;\n  isolation: isolate;\n}\n.sheet img {\n  object-fit: contain;\n}\n.sheet .cover {\n  z-index: -1;\n  background: none;\n  object-position: top;\n}\n.viewer-bar {\n  position: absolute;\n  inset: 12px 12px auto;\n  display: flex;\n  align-items: center;\n  gap: 8px;\n  pointer-events: none;\n}\n.viewer-bar p {\n  margin-right: auto;\n}\n.viewer :is(.round, .viewer-bar p, .load-failure) {\n  background: rgb(28 33 40 / 85%);\n  color: #fff;\n  pointer-events: auto;\n}\n.viewer-bar p,\n.viewer .load-failure {\n  padding: 6px 14px;\n  border-radius: 18px;\n}\n.viewer .step {\n  position: absolute;\n  top: calc(50% - 17px);\n  left: 12px;\n}\n.viewer .forward {\n  right: 12px;\n  left: auto;\n  rotate: 180deg;\n}\n.viewer > :is(.spinner, .load-failure) {\n  position: absolute;\n  inset: auto 0 24px;\n  margin: 0 auto;\n}\n.viewer > .spinner {\n  box-shadow: 0 0 0 4px rgb(28 33 40 / 85%);\n}\n.viewer > .load-failure {\n  width: fit-content;\n}\n@media (pointer: coarse) {\n  /* A finger swipes, and the buttons would cover the picture. Screen readers still reach them. */\n  .viewer .step:not(:focus-visible) {\n    opacity: 0;\n    pointer-events: none;\n  }\n}\n";
+
 // src/elements/styles/sheet.ts
 var sheets = /* @__PURE__ */ new WeakMap();
 function getStyleSheets(owner) {
   let sheet = sheets.get(owner);
   if (!sheet && owner.defaultView) {
     sheet = new owner.defaultView.CSSStyleSheet();
-    sheet.replaceSync([base_default, frame_default, answers_default, messages_default, bubble_default, markdown_default, composer_default, menu_default, panels_default].join(""));
+    sheet.replaceSync(
+      [base_default, frame_default, answers_default, messages_default, bubble_default, players_default, viewer_default, markdown_default, composer_default, menu_default, panels_default].join("")
+    );
     sheets.set(owner, sheet);
   }
   return sheet ? [sheet] : [];
@@ -1407,8 +1352,10 @@ var ICONS = {
   more: `${circle(4.5, 10, 0.7)}${circle(10, 10, 0.7)}${circle(15.5, 10, 0.7)}`,
   muted: "M4 14h12l-1.5-2.5V8a4.5 4.5 0 0 0-9 0v3.5zM8.5 17h3M3 3l14 14",
   next: "M4 10h12M11 5l5 5-5 5",
+  pause: "M6 4.5h2v11H6zM12 4.5h2v11h-2z",
   picture: `M3 4h14v12H3zM3 14l4.5-4.5L14 16${circle(13, 8, 1)}`,
   pin: "M7 3h6M8 3v5l-3 4h10l-3-4V3M10 12v5.5",
+  play: "M7 4.5l9 5.5-9 5.5z",
   read: "M1.5 10.5l4 4L13 6M10 14l.5.5L18.5 6",
   recall: "M3.5 5.5h13M8 3h4M5.5 5.5L6 17h8l.5-11.5M8.5 9v4.5M11.5 9v4.5",
   reply: "M8 4.5L3 9l5 4.5M3 9h8.5a5.5 5.5 0 0 1 5.5 5.5v1",
@@ -1416,7 +1363,9 @@ var ICONS = {
   search: `${circle(9, 9, 5.5)}M13 13l4 4`,
   send: "M10 16V4.5M5 9.5l5-5 5 5",
   sending: `${circle(10, 10, 6.5)}M10 6.5V10l2.5 1.5`,
-  sent: "M4 10.5l4 4L16 6"
+  sent: "M4 10.5l4 4L16 6",
+  zoomIn: `${circle(9, 9, 5.5)}M13 13l4 4M6.75 9h4.5M9 6.75v4.5`,
+  zoomOut: `${circle(9, 9, 5.5)}M13 13l4 4M6.75 9h4.5`
 };
 function drawIcon(name, label) {
   return h(
@@ -1435,6 +1384,7 @@ var INPUT_METHOD_KEY_CODE = 229;
 var EDITING_KEYS = /^(Arrow\w+|Home|End|Page\w+|Backspace|Delete|Enter|Dead)$/;
 var EDITING_SHORTCUTS = /^[acvxyz]$/i;
 var KEY_STEPS = { ArrowUp: -1, ArrowDown: 1 };
+var EXTERNAL_LINK = { target: "_blank", rel: "noopener noreferrer" };
 function drawIconButton(icon, label, props) {
   return h("button.round", { title: label, "aria-label": label, ...props }, drawIcon(icon));
 }
@@ -1465,7 +1415,7 @@ function drawSpinner(label) {
   return h("p.spinner", {}, h("span.hidden", {}, label));
 }
 function isPlayer(target) {
-  return ["audio", "video"].includes(target.localName);
+  return ["audio", "video", "input"].includes(target.localName);
 }
 function isTouchScreen() {
   return matchMedia("(pointer: coarse)").matches;
@@ -4249,6 +4199,573 @@ function decideKey(press, field) {
   return key === "ArrowUp" && !field.hasText ? "editLast" : void 0;
 }
 
+// src/elements/texts/en.ts
+var ENGLISH = {
+  // The list of chats
+  chats: "Chats",
+  noChats: "No chats yet",
+  noChat: "Choose a chat.",
+  moreChats: "More chats",
+  typing: "Typing\u2026",
+  ownPreview: "You: {text}",
+  preview: "{name}: {text}",
+  muted: "Muted",
+  mentionsYou: "Mentions you",
+  unreadCount: "{count} unread",
+  markedUnread: "Marked as unread",
+  // The header of a chat
+  back: "Back to chats",
+  memberCount: "{count} members",
+  chatActions: "Chat actions",
+  markUnread: "Mark as unread",
+  mute: "Mute",
+  unmute: "Unmute",
+  pinChat: "Pin chat",
+  unpinChat: "Unpin chat",
+  pinned: "Pinned",
+  pinnedNumber: "Pinned, {number} of {count}",
+  confirmUnpin: "Unpin this message for everybody?",
+  // Messages
+  messages: "Messages",
+  noMessages: "No messages yet",
+  newMessages: "New messages",
+  olderMessages: "Older messages",
+  newerMessages: "Newer messages",
+  toEnd: "Go to the newest message",
+  today: "Today",
+  yesterday: "Yesterday",
+  system: "System",
+  recalled: "Message recalled",
+  recalledBy: "Recalled by {name}",
+  deleted: "Message deleted",
+  removed: "Recalled or deleted",
+  missing: "Message not available",
+  unknownType: "This message cannot be shown here.",
+  picture: "Picture",
+  gif: "GIF",
+  video: "Video",
+  attachment: "Attachment",
+  play: "Play {name}",
+  pause: "Pause {name}",
+  position: "Position",
+  previousPicture: "Previous picture",
+  nextPicture: "Next picture",
+  zoomIn: "Zoom in",
+  zoomOut: "Zoom out",
+  download: "Download",
+  fileUnavailable: "Could not be loaded.",
+  fileDeleted: "This file was deleted.",
+  fileUnsupported: "This browser cannot open it.",
+  fileRefused: "You have no access to this file.",
+  showAll: "Show all",
+  copyCode: "Copy code",
+  edited: "edited",
+  incomplete: "incomplete",
+  uploading: "Uploading\u2026",
+  waitingForUpload: "Waiting for the upload",
+  sending: "Sending\u2026",
+  sent: "Sent",
+  read: "Read",
+  readCount: "Read by {read} of {all}",
+  notSent: "Not sent",
+  notSentBecause: "Not sent: {reason}",
+  oneTyping: "{names} is typing\u2026",
+  manyTyping: "{names} are typing\u2026",
+  thinking: "{name} is thinking\u2026",
+  attemptFailed: "{name} has not been able to answer yet.",
+  stopAnswer: "Stop",
+  answerStopped: "stopped",
+  // Actions on a message
+  messageActions: "Message actions",
+  reply: "Reply",
+  copy: "Copy text",
+  copied: "Copied",
+  edit: "Edit",
+  pin: "Pin",
+  unpin: "Unpin",
+  recall: "Recall",
+  confirmRecall: "Recall this message for everybody?",
+  retry: "Retry",
+  discard: "Discard",
+  report: "Report",
+  confirmReport: "Why do you report this message?",
+  reportSpam: "Spam",
+  reportAbuse: "Abuse or harassment",
+  reportOther: "Something else",
+  reported: "Thank you. The message was reported.",
+  block: "Block {name}",
+  confirmBlock: "Block {name}? You will not get their messages.",
+  unblock: "Unblock {name}",
+  blockedUsers: "Blocked users",
+  youBlocked: "You have blocked {name}.",
+  // The message field
+  message: "Message",
+  placeholder: "Write a message",
+  replyTo: "Reply to {name}",
+  editing: "Edit your message",
+  send: "Send",
+  save: "Save",
+  attach: "Attach files",
+  removeFile: "Remove {name}",
+  tooManyFiles: "Send up to 10 files at once.",
+  mention: "Mention",
+  everybody: "all",
+  readOnly: "You cannot write in this chat.",
+  mutedUntil: "You are muted until {time}.",
+  fullSize: "Full size",
+  checkingFiles: "Checking the files\u2026",
+  fileTooLarge: "{names} is too large.",
+  filesTooLarge: "{names} are too large.",
+  withFileLimit: "{reason} A file can have up to {size}.",
+  confirmPosition: "{names} may reveal where it was taken.",
+  confirmPositions: "{names} may reveal where they were taken.",
+  sendAnyway: "Send anyway",
+  leaveOut: "Remove",
+  // The recorder
+  voiceMessage: "Voice message",
+  record: "Record a voice message",
+  recordingStarts: "Waiting for the microphone\u2026",
+  recording: "Recording\u2026",
+  recordingStopped: "Recording stopped",
+  recordingAtLimit: "Stopped after 5 minutes",
+  sendRecording: "Send the voice message",
+  discardRecording: "Discard the recording",
+  microphoneDenied: "The microphone is blocked. Allow it in the settings of your browser or app.",
+  microphoneMissing: "No microphone was found.",
+  microphoneFailed: "The microphone does not work. Another app may be using it.",
+  recordingInsecure: "Recording works only on pages with https.",
+  recordingUnsupported: "This browser cannot record.",
+  // Search
+  search: "Search",
+  searchMessages: "Search messages, chats and people",
+  searchChat: "Search this chat",
+  clearSearch: "Clear the search",
+  searching: "Searching\u2026",
+  names: "Chats and people",
+  nameCount: "Chats and people found: {count}",
+  noNames: "No chat or person has this name.",
+  moreNames: "More chats and people",
+  searchOlderChats: "Search older chats",
+  hits: "Search results",
+  hitCount: "Messages found: {count}",
+  noHits: "No message has all these words.",
+  moreHits: "More results",
+  newerHits: "Newer results",
+  // Members and presence
+  members: "Members",
+  moreMembers: "More members",
+  previousMembers: "Previous members",
+  membersInPages: "This group is large, so each page is sorted by itself.",
+  you: "You",
+  moderator: "Moderator",
+  openChat: "Send a message",
+  onlineCount: "{count} members, {online} online",
+  onlyYou: "Only you",
+  userOnline: "Online",
+  userOffline: "Offline",
+  lastSeen: "Last seen: {time}",
+  // All parts
+  cancel: "Cancel",
+  close: "Close",
+  loading: "Loading\u2026",
+  offline: "Offline, reconnecting\u2026",
+  // Errors, by their code
+  "error.banned": "A ban is in force.",
+  "error.blocked": "You are blocked in this chat.",
+  "error.channel_banned": "A ban is in force.",
+  "error.channel_not_accessible": "You are not a member of this group.",
+  "error.content_epoch_conflict": "A backup was restored in the meantime. Check the message, and try again.",
+  "error.daily_limit": "You have reached today's limit. Try again tomorrow.",
+  "error.disbanded": "This group was disbanded.",
+  "error.file_lost": "The file is no longer here. Attach it again.",
+  "error.files_off": "Files cannot be sent here.",
+  "error.limit_reached": "The limit is reached. Remove an earlier one first.",
+  "error.message_locked": "This message cannot be changed.",
+  "error.message_not_found": "This message no longer exists.",
+  "error.message_not_updatable": "This message was recalled or cannot be edited.",
+  "error.message_refused": "The server does not allow this text.",
+  "error.muted": "You are muted.",
+  "error.not_allowed": "This is not allowed here.",
+  "error.not_granted": "This is not allowed here.",
+  "error.not_logged_in": "Your login has ended. Log in again.",
+  "error.not_moderator": "Only moderators can do this.",
+  "error.not_on_allowlist": "You are not on this chat's allowlist.",
+  "error.offline": "There is no connection. Try again later.",
+  "error.rate_limited": "That was too fast. Wait a moment, and try again.",
+  "error.refused": "The server does not allow this text.",
+  "error.search_off": "Search is not available.",
+  "error.slow_mode": "Slow mode is on. Wait before you send again.",
+  "error.stopped": "Not connected.",
+  "error.store_full": "The server has no room for files. Try again later.",
+  "error.target_is_moderator": "You cannot do this to a moderator.",
+  "error.too_large": "The message or file is too large.",
+  "error.too_late": "It is too late to change this message.",
+  "error.too_many_mentions": "This message mentions too many users.",
+  "error.unavailable": "The server has not confirmed this. Try again.",
+  "error.unknown": "That has not worked. Try again.",
+  "error.upload_failed": "The upload has failed.",
+  "error.version_conflict": "This message was edited elsewhere in the meantime. Save again to replace that text."
+};
+
+// src/elements/texts/zh.ts
+var CHINESE = {
+  // The list of chats
+  chats: "\u4F1A\u8BDD",
+  noChats: "\u8FD8\u6CA1\u6709\u4F1A\u8BDD",
+  noChat: "\u8BF7\u9009\u62E9\u4E00\u4E2A\u4F1A\u8BDD\u3002",
+  moreChats: "\u66F4\u591A\u4F1A\u8BDD",
+  typing: "\u6B63\u5728\u8F93\u5165\u2026",
+  ownPreview: "\u6211\uFF1A{text}",
+  preview: "{name}\uFF1A{text}",
+  muted: "\u5DF2\u514D\u6253\u6270",
+  mentionsYou: "\u6709\u4EBA\u63D0\u5230\u4F60",
+  unreadCount: "{count} \u6761\u672A\u8BFB",
+  markedUnread: "\u5DF2\u6807\u4E3A\u672A\u8BFB",
+  // The header of a chat
+  back: "\u8FD4\u56DE\u4F1A\u8BDD\u5217\u8868",
+  memberCount: "{count} \u4F4D\u6210\u5458",
+  chatActions: "\u4F1A\u8BDD\u64CD\u4F5C",
+  markUnread: "\u6807\u4E3A\u672A\u8BFB",
+  mute: "\u6D88\u606F\u514D\u6253\u6270",
+  unmute: "\u53D6\u6D88\u514D\u6253\u6270",
+  pinChat: "\u7F6E\u9876\u4F1A\u8BDD",
+  unpinChat: "\u53D6\u6D88\u7F6E\u9876\u4F1A\u8BDD",
+  pinned: "\u5DF2\u7F6E\u9876",
+  pinnedNumber: "\u7F6E\u9876 {number}/{count}",
+  confirmUnpin: "\u8981\u5BF9\u6240\u6709\u4EBA\u53D6\u6D88\u7F6E\u9876\u8FD9\u6761\u6D88\u606F\u5417\uFF1F",
+  // Messages
+  messages: "\u6D88\u606F\u5217\u8868",
+  noMessages: "\u8FD8\u6CA1\u6709\u6D88\u606F",
+  newMessages: "\u4EE5\u4E0B\u662F\u65B0\u6D88\u606F",
+  olderMessages: "\u66F4\u65E9\u7684\u6D88\u606F",
+  newerMessages: "\u66F4\u65B0\u7684\u6D88\u606F",
+  toEnd: "\u56DE\u5230\u6700\u65B0\u6D88\u606F",
+  today: "\u4ECA\u5929",
+  yesterday: "\u6628\u5929",
+  system: "\u7CFB\u7EDF",
+  recalled: "\u6D88\u606F\u5DF2\u64A4\u56DE",
+  recalledBy: "\u5DF2\u88AB {name} \u64A4\u56DE",
+  deleted: "\u6D88\u606F\u5DF2\u5220\u9664",
+  removed: "\u5DF2\u64A4\u56DE\u6216\u5220\u9664",
+  missing: "\u65E0\u6CD5\u67E5\u770B\u8FD9\u6761\u6D88\u606F",
+  unknownType: "\u6682\u4E0D\u652F\u6301\u663E\u793A\u8FD9\u6761\u6D88\u606F\u3002",
+  picture: "\u56FE\u7247",
+  gif: "\u52A8\u56FE",
+  video: "\u89C6\u9891",
+  attachment: "\u9644\u4EF6",
+  play: "\u64AD\u653E {name}",
+  pause: "\u6682\u505C {name}",
+  position: "\u64AD\u653E\u8FDB\u5EA6",
+  previousPicture: "\u4E0A\u4E00\u5F20",
+  nextPicture: "\u4E0B\u4E00\u5F20",
+  zoomIn: "\u653E\u5927",
+  zoomOut: "\u7F29\u5C0F",
+  download: "\u4E0B\u8F7D",
+  fileUnavailable: "\u52A0\u8F7D\u5931\u8D25\u3002",
+  fileDeleted: "\u6587\u4EF6\u5DF2\u88AB\u5220\u9664\u3002",
+  fileUnsupported: "\u5F53\u524D\u6D4F\u89C8\u5668\u65E0\u6CD5\u6253\u5F00\u3002",
+  fileRefused: "\u4F60\u65E0\u6743\u67E5\u770B\u8FD9\u4E2A\u6587\u4EF6\u3002",
+  showAll: "\u5C55\u5F00\u5168\u6587",
+  copyCode: "\u590D\u5236\u4EE3\u7801",
+  edited: "\u5DF2\u7F16\u8F91",
+  incomplete: "\u4E0D\u5B8C\u6574",
+  uploading: "\u4E0A\u4F20\u4E2D\u2026",
+  waitingForUpload: "\u7B49\u5F85\u4E0A\u4F20\u5B8C\u6210",
+  sending: "\u53D1\u9001\u4E2D\u2026",
+  sent: "\u5DF2\u53D1\u9001",
+  read: "\u5DF2\u8BFB",
+  readCount: "{read}/{all} \u4EBA\u5DF2\u8BFB",
+  notSent: "\u672A\u53D1\u9001",
+  notSentBecause: "\u672A\u53D1\u9001\uFF1A{reason}",
+  oneTyping: "{names} \u6B63\u5728\u8F93\u5165\u2026",
+  manyTyping: "{names} \u6B63\u5728\u8F93\u5165\u2026",
+  thinking: "{name} \u6B63\u5728\u601D\u8003\u2026",
+  attemptFailed: "{name} \u6682\u65F6\u672A\u80FD\u56DE\u7B54\u3002",
+  stopAnswer: "\u505C\u6B62",
+  answerStopped: "\u5DF2\u505C\u6B62",
+  // Actions on a message
+  messageActions: "\u6D88\u606F\u64CD\u4F5C",
+  reply: "\u56DE\u590D",
+  copy: "\u590D\u5236",
+  copied: "\u5DF2\u590D\u5236",
+  edit: "\u7F16\u8F91",
+  pin: "\u7F6E\u9876",
+  unpin: "\u53D6\u6D88\u7F6E\u9876",
+  recall: "\u64A4\u56DE",
+  confirmRecall: "\u8981\u5BF9\u6240\u6709\u4EBA\u64A4\u56DE\u8FD9\u6761\u6D88\u606F\u5417\uFF1F",
+  retry: "\u91CD\u8BD5",
+  discard: "\u5220\u9664",
+  report: "\u4E3E\u62A5",
+  confirmReport: "\u8BF7\u9009\u62E9\u4E3E\u62A5\u539F\u56E0",
+  reportSpam: "\u5783\u573E\u4FE1\u606F",
+  reportAbuse: "\u8FB1\u9A82\u6216\u9A9A\u6270",
+  reportOther: "\u5176\u4ED6\u539F\u56E0",
+  reported: "\u5DF2\u4E3E\u62A5\uFF0C\u611F\u8C22\u4F60\u7684\u53CD\u9988\u3002",
+  block: "\u62C9\u9ED1 {name}",
+  confirmBlock: "\u8981\u62C9\u9ED1 {name} \u5417\uFF1F\u4F60\u5C06\u4E0D\u518D\u6536\u5230\u5BF9\u65B9\u7684\u6D88\u606F\u3002",
+  unblock: "\u53D6\u6D88\u62C9\u9ED1 {name}",
+  blockedUsers: "\u9ED1\u540D\u5355",
+  youBlocked: "\u4F60\u5DF2\u62C9\u9ED1 {name}\u3002",
+  // The message field
+  message: "\u6D88\u606F",
+  placeholder: "\u8F93\u5165\u6D88\u606F",
+  replyTo: "\u56DE\u590D {name}",
+  editing: "\u7F16\u8F91\u4F60\u7684\u6D88\u606F",
+  send: "\u53D1\u9001",
+  save: "\u4FDD\u5B58",
+  attach: "\u6DFB\u52A0\u56FE\u7247\u6216\u6587\u4EF6",
+  removeFile: "\u79FB\u9664 {name}",
+  tooManyFiles: "\u4E00\u6B21\u6700\u591A\u53D1\u9001 10 \u4E2A\u6587\u4EF6\u3002",
+  mention: "\u9009\u62E9\u8981\u63D0\u9192\u7684\u4EBA",
+  everybody: "\u6240\u6709\u4EBA",
+  readOnly: "\u4F60\u4E0D\u80FD\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u4E2D\u53D1\u8A00\u3002",
+  mutedUntil: "\u4F60\u5DF2\u88AB\u7981\u8A00\uFF0C{time} \u89E3\u9664\u3002",
+  fullSize: "\u539F\u56FE",
+  checkingFiles: "\u6B63\u5728\u68C0\u67E5\u6587\u4EF6\u2026",
+  fileTooLarge: "{names} \u592A\u5927\u3002",
+  filesTooLarge: "{names} \u592A\u5927\u3002",
+  withFileLimit: "{reason}\u5355\u4E2A\u6587\u4EF6\u4E0D\u80FD\u8D85\u8FC7 {size}\u3002",
+  confirmPosition: "{names} \u53EF\u80FD\u4F1A\u6CC4\u9732\u62CD\u6444\u5730\u70B9\u3002",
+  confirmPositions: "{names} \u53EF\u80FD\u4F1A\u6CC4\u9732\u62CD\u6444\u5730\u70B9\u3002",
+  sendAnyway: "\u4ECD\u7136\u53D1\u9001",
+  leaveOut: "\u79FB\u9664",
+  // The recorder
+  voiceMessage: "\u8BED\u97F3\u6D88\u606F",
+  record: "\u5F55\u5236\u8BED\u97F3",
+  recordingStarts: "\u6B63\u5728\u7B49\u5F85\u9EA6\u514B\u98CE\u2026",
+  recording: "\u6B63\u5728\u5F55\u97F3\u2026",
+  recordingStopped: "\u5F55\u97F3\u5DF2\u505C\u6B62",
+  recordingAtLimit: "\u5DF2\u5F55\u6EE1 5 \u5206\u949F",
+  sendRecording: "\u53D1\u9001\u8BED\u97F3",
+  discardRecording: "\u5220\u9664\u5F55\u97F3",
+  microphoneDenied: "\u6CA1\u6709\u9EA6\u514B\u98CE\u6743\u9650\uFF0C\u8BF7\u5728\u6D4F\u89C8\u5668\u6216\u5E94\u7528\u7684\u8BBE\u7F6E\u4E2D\u5F00\u542F\u3002",
+  microphoneMissing: "\u6CA1\u6709\u627E\u5230\u9EA6\u514B\u98CE\u3002",
+  microphoneFailed: "\u9EA6\u514B\u98CE\u65E0\u6CD5\u4F7F\u7528\uFF0C\u53EF\u80FD\u6B63\u88AB\u5176\u4ED6\u5E94\u7528\u5360\u7528\u3002",
+  recordingInsecure: "\u53EA\u6709 https \u9875\u9762\u624D\u80FD\u5F55\u97F3\u3002",
+  recordingUnsupported: "\u5F53\u524D\u6D4F\u89C8\u5668\u4E0D\u652F\u6301\u5F55\u97F3\u3002",
+  // Search
+  search: "\u641C\u7D22",
+  searchMessages: "\u641C\u7D22\u6D88\u606F\u3001\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
+  searchChat: "\u641C\u7D22\u804A\u5929\u8BB0\u5F55",
+  clearSearch: "\u6E05\u9664\u641C\u7D22",
+  searching: "\u6B63\u5728\u641C\u7D22\u2026",
+  names: "\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
+  nameCount: "\u627E\u5230 {count} \u4E2A\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
+  noNames: "\u6CA1\u6709\u53EB\u8FD9\u4E2A\u540D\u5B57\u7684\u4F1A\u8BDD\u6216\u8054\u7CFB\u4EBA\u3002",
+  moreNames: "\u66F4\u591A\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
+  searchOlderChats: "\u641C\u7D22\u66F4\u65E9\u7684\u4F1A\u8BDD",
+  hits: "\u641C\u7D22\u7ED3\u679C",
+  hitCount: "\u627E\u5230 {count} \u6761\u6D88\u606F",
+  noHits: "\u6CA1\u6709\u540C\u65F6\u5305\u542B\u8FD9\u4E9B\u8BCD\u7684\u6D88\u606F\u3002",
+  moreHits: "\u66F4\u591A\u7ED3\u679C",
+  newerHits: "\u8F83\u65B0\u7684\u7ED3\u679C",
+  // Members and presence
+  members: "\u6210\u5458",
+  moreMembers: "\u66F4\u591A\u6210\u5458",
+  previousMembers: "\u524D\u9762\u7684\u6210\u5458",
+  membersInPages: "\u7FA4\u6210\u5458\u8F83\u591A\uFF0C\u6BCF\u4E00\u9875\u5355\u72EC\u6392\u5E8F\u3002",
+  you: "\u6211",
+  moderator: "\u7BA1\u7406\u5458",
+  openChat: "\u53D1\u6D88\u606F",
+  onlineCount: "{count} \u4F4D\u6210\u5458\uFF0C{online} \u4EBA\u5728\u7EBF",
+  onlyYou: "\u53EA\u6709\u4F60",
+  userOnline: "\u5728\u7EBF",
+  userOffline: "\u79BB\u7EBF",
+  lastSeen: "\u6700\u540E\u5728\u7EBF\uFF1A{time}",
+  // All parts
+  cancel: "\u53D6\u6D88",
+  close: "\u5173\u95ED",
+  loading: "\u52A0\u8F7D\u4E2D\u2026",
+  offline: "\u8FDE\u63A5\u65AD\u5F00\uFF0C\u6B63\u5728\u91CD\u8FDE\u2026",
+  // Errors, by their code
+  "error.banned": "\u5DF2\u88AB\u5C01\u7981\u3002",
+  "error.blocked": "\u4F60\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u7684\u9ED1\u540D\u5355\u4E2D\u3002",
+  "error.channel_banned": "\u5DF2\u88AB\u5C01\u7981\u3002",
+  "error.channel_not_accessible": "\u4F60\u4E0D\u662F\u8BE5\u7FA4\u6210\u5458\u3002",
+  "error.content_epoch_conflict": "\u670D\u52A1\u5668\u521A\u4ECE\u5907\u4EFD\u6062\u590D\uFF0C\u8BF7\u6838\u5BF9\u6D88\u606F\u540E\u91CD\u8BD5\u3002",
+  "error.daily_limit": "\u5DF2\u8FBE\u5230\u4ECA\u5929\u7684\u4E0A\u9650\uFF0C\u8BF7\u660E\u5929\u518D\u8BD5\u3002",
+  "error.disbanded": "\u7FA4\u5DF2\u89E3\u6563\u3002",
+  "error.file_lost": "\u6587\u4EF6\u5DF2\u5931\u6548\uFF0C\u8BF7\u91CD\u65B0\u6DFB\u52A0\u3002",
+  "error.files_off": "\u8FD9\u91CC\u4E0D\u80FD\u53D1\u9001\u6587\u4EF6\u3002",
+  "error.limit_reached": "\u6570\u91CF\u5DF2\u8FBE\u4E0A\u9650\uFF0C\u8BF7\u5148\u79FB\u9664\u4E00\u9879\u3002",
+  "error.message_locked": "\u8FD9\u6761\u6D88\u606F\u4E0D\u80FD\u4FEE\u6539\u3002",
+  "error.message_not_found": "\u8FD9\u6761\u6D88\u606F\u5DF2\u4E0D\u5B58\u5728\u3002",
+  "error.message_not_updatable": "\u8FD9\u6761\u6D88\u606F\u5DF2\u64A4\u56DE\u6216\u4E0D\u80FD\u7F16\u8F91\u3002",
+  "error.message_refused": "\u670D\u52A1\u5668\u4E0D\u5141\u8BB8\u8FD9\u6BB5\u5185\u5BB9\u3002",
+  "error.muted": "\u4F60\u5DF2\u88AB\u7981\u8A00\u3002",
+  "error.not_allowed": "\u8FD9\u91CC\u4E0D\u5141\u8BB8\u8FD9\u6837\u505A\u3002",
+  "error.not_granted": "\u8FD9\u91CC\u4E0D\u5141\u8BB8\u8FD9\u6837\u505A\u3002",
+  "error.not_logged_in": "\u767B\u5F55\u5DF2\u5931\u6548\uFF0C\u8BF7\u91CD\u65B0\u767B\u5F55\u3002",
+  "error.not_moderator": "\u53EA\u6709\u7BA1\u7406\u5458\u53EF\u4EE5\u8FD9\u6837\u505A\u3002",
+  "error.not_on_allowlist": "\u4F60\u4E0D\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u7684\u767D\u540D\u5355\u4E2D\u3002",
+  "error.offline": "\u7F51\u7EDC\u672A\u8FDE\u63A5\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
+  "error.rate_limited": "\u64CD\u4F5C\u592A\u9891\u7E41\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
+  "error.refused": "\u670D\u52A1\u5668\u4E0D\u5141\u8BB8\u8FD9\u6BB5\u5185\u5BB9\u3002",
+  "error.search_off": "\u641C\u7D22\u529F\u80FD\u672A\u5F00\u542F\u3002",
+  "error.slow_mode": "\u6162\u901F\u6A21\u5F0F\u5DF2\u5F00\u542F\uFF0C\u8BF7\u7A0D\u540E\u518D\u53D1\u3002",
+  "error.stopped": "\u672A\u8FDE\u63A5\u3002",
+  "error.store_full": "\u670D\u52A1\u5668\u7684\u6587\u4EF6\u7A7A\u95F4\u5DF2\u6EE1\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
+  "error.target_is_moderator": "\u4E0D\u80FD\u5BF9\u7BA1\u7406\u5458\u8FD9\u6837\u505A\u3002",
+  "error.too_large": "\u6D88\u606F\u6216\u6587\u4EF6\u592A\u5927\u3002",
+  "error.too_late": "\u5DF2\u8D85\u8FC7\u53EF\u4EE5\u4FEE\u6539\u8FD9\u6761\u6D88\u606F\u7684\u65F6\u95F4\u3002",
+  "error.too_many_mentions": "\u8FD9\u6761\u6D88\u606F\u63D0\u5230\u7684\u4EBA\u592A\u591A\u3002",
+  "error.unavailable": "\u670D\u52A1\u5668\u6CA1\u6709\u786E\u8BA4\u8FD9\u6B21\u64CD\u4F5C\uFF0C\u8BF7\u91CD\u8BD5\u3002",
+  "error.unknown": "\u64CD\u4F5C\u5931\u8D25\uFF0C\u8BF7\u91CD\u8BD5\u3002",
+  "error.upload_failed": "\u4E0A\u4F20\u5931\u8D25\u3002",
+  "error.version_conflict": "\u8FD9\u6761\u6D88\u606F\u521A\u521A\u5728\u522B\u5904\u88AB\u7F16\u8F91\u8FC7\u3002\u518D\u6B21\u4FDD\u5B58\uFF0C\u5C31\u4F1A\u7528\u4F60\u7684\u5185\u5BB9\u66FF\u6362\u5B83\u3002"
+};
+
+// src/elements/texts/words.ts
+var DAY_MS = 864e5;
+var HALF_YEAR_MS = 182 * DAY_MS;
+var SIZE_UNITS = ["B", "kB", "MB", "GB"];
+function findLanguage(element) {
+  const { host } = element.getRootNode();
+  return element.closest("[lang]")?.getAttribute("lang") || (host ? findLanguage(host) : navigator.language);
+}
+function toMidnightMs(timestamp) {
+  return new Date(timestamp * 1e3).setHours(0, 0, 0, 0);
+}
+function describeClock() {
+  const now = /* @__PURE__ */ new Date();
+  return `${now.toDateString()} ${now.getTimezoneOffset()} ${new Date(+now - HALF_YEAR_MS).getTimezoneOffset()}`;
+}
+function createFormat(language, options) {
+  try {
+    return new Intl.DateTimeFormat(navigator.language.startsWith(language) ? navigator.language : language, options);
+  } catch {
+    return new Intl.DateTimeFormat(void 0, options);
+  }
+}
+function formatLimit(bytes) {
+  const base = bytes % 1024 === 0 && bytes % 1e6 !== 0 ? 1024 : 1e3;
+  const power = SIZE_UNITS.findLastIndex((_, index) => bytes >= base ** index);
+  return `${Math.floor(bytes * 10 / base ** power) / 10} ${SIZE_UNITS[power]}`;
+}
+function createCollator(language) {
+  try {
+    return new Intl.Collator(language.replace("_", "-"), { numeric: true });
+  } catch {
+    return new Intl.Collator(void 0, { numeric: true });
+  }
+}
+function formatLength(seconds) {
+  const whole = Math.floor(seconds);
+  const [hours, minutes] = [Math.floor(whole / 3600), Math.floor(whole / 60) % 60];
+  const pad = (count) => `${count}`.padStart(2, "0");
+  return `${hours > 0 ? `${hours}:${pad(minutes)}` : minutes}:${pad(whole % 60)}`;
+}
+var Words = class _Words {
+  language;
+  #client;
+  #replacements;
+  #texts;
+  #markdown;
+  #messageTexts;
+  #clock = describeClock();
+  #todayMs = toMidnightMs(Date.now() / 1e3);
+  #timeFormat;
+  #dayFormat;
+  #collator;
+  constructor(client, language, texts, markdown) {
+    this.language = language;
+    this.#client = client;
+    this.#replacements = JSON.stringify(texts ?? {});
+    this.#texts = { .../^zh/i.test(language) ? CHINESE : ENGLISH, ...JSON.parse(this.#replacements) };
+    this.#markdown = markdown;
+    this.#messageTexts = new MessageTexts(markdown, (uid) => this.nameMentioned(uid));
+    this.#timeFormat = createFormat(language, { timeStyle: "short" });
+    this.#dayFormat = createFormat(language, { dateStyle: "medium" });
+  }
+  /** Returns this object if its results are still right, and otherwise a new one. */
+  update(language, texts, markdown) {
+    const hasSameTexts = language === this.language && JSON.stringify(texts ?? {}) === this.#replacements;
+    const isSame = hasSameTexts && markdown === this.#markdown && describeClock() === this.#clock;
+    return isSame ? this : new _Words(this.#client, language, texts, markdown);
+  }
+  /** Returns a text, with a value in the place of each {name}. */
+  get(name, values = {}) {
+    return (this.#texts[name] ?? "").replace(
+      /\{(\w+)\}/g,
+      (placeholder, key) => isolate(`${values[key] ?? placeholder}`)
+    );
+  }
+  nameUser(uid) {
+    return toLine(`${this.#client.profile(uid).name || uid}`) || this.get("system");
+  }
+  /** Returns the uids in the alphabetical order of their names. */
+  sortUsers(uids) {
+    this.#collator ??= createCollator(this.language);
+    const { compare } = this.#collator;
+    const users = uids.map((uid) => ({ uid, name: this.nameUser(uid) }));
+    return users.sort((a, b) => compare(a.name, b.name)).map((each) => each.uid);
+  }
+  nameMentioned(uid) {
+    return uid === EVERYBODY ? this.get("everybody") : this.nameUser(uid);
+  }
+  nameChat(chat) {
+    return toLine(`${chat.profile.name || chat.id}`) || this.get("system");
+  }
+  nameAttachment(message) {
+    const { image, file } = message;
+    return !(file && this.isVoice(file)) && toLine((image ?? file)?.name ?? "") || this.#nameKind(message);
+  }
+  /** Whether audio was recorded in a chat. WuKongIM's SDKs give it no name, and the recorder one in its language. */
+  isVoice({ mediaType, name }) {
+    const names = ["", ENGLISH.voiceMessage, CHINESE.voiceMessage, this.get("voiceMessage")];
+    return Boolean(mediaType?.startsWith("audio/")) && names.includes(name.replace(/\.\w+$/, ""));
+  }
+  #nameKind({ image, file }) {
+    if (!file) {
+      return this.get(image?.mediaType === "image/gif" ? "gif" : "picture");
+    }
+    return this.get(
+      this.isVoice(file) ? "voiceMessage" : file.mediaType?.startsWith("video/") ? "video" : "attachment"
+    );
+  }
+  /** Returns the parts of a message's text. */
+  parse(message, isExpanded) {
+    return this.#messageTexts.parse(message, isExpanded);
+  }
+  /** Returns one line without markup for a message or a quote. */
+  summarize(message) {
+    const { image, file, fromUid } = message;
+    if ("isRemoved" in message && message.isRemoved) {
+      const { revoker } = message;
+      const recalled = revoker === fromUid ? "recalled" : "recalledBy";
+      return revoker ? this.get(recalled, { name: this.nameUser(revoker) }) : this.get("deleted");
+    }
+    const line = this.#messageTexts.summarize(message);
+    if (image || file) {
+      const length = file?.second && this.isVoice(file) ? ` (${formatLength(file.second)})` : "";
+      return line || (image ? this.#nameKind(message) : this.nameAttachment(message) + length);
+    }
+    return line || ("isStreaming" in message && message.isStreaming ? "\u2026" : this.get("message"));
+  }
+  describeError(error) {
+    const { code: exactCode, sizes } = Object(error);
+    const reason = this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
+    return sizes ? this.addFileLimit(reason, sizes.limitBytes) : reason;
+  }
+  addFileLimit(reason, limitBytes) {
+    return this.get("withFileLimit", { reason, size: formatLimit(limitBytes) });
+  }
+  formatTime(timestamp) {
+    return this.#timeFormat.format(timestamp * 1e3);
+  }
+  formatDay(timestamp) {
+    const recent = ["today", "yesterday"][this.#countDaysSince(timestamp)];
+    return recent ? this.get(recent) : this.#dayFormat.format(timestamp * 1e3);
+  }
+  /** Returns the time for today, and the day for others. */
+  formatMoment(timestamp) {
+    return this.#countDaysSince(timestamp) === 0 ? this.formatTime(timestamp) : this.formatDay(timestamp);
+  }
+  #countDaysSince(timestamp) {
+    return Math.round((this.#todayMs - toMidnightMs(timestamp)) / DAY_MS);
+  }
+};
+
 // src/elements/windows.ts
 function findWindow(element) {
   return element.ownerDocument.defaultView ?? window;
@@ -4428,7 +4945,7 @@ var Recorder = class {
       `div.recorder.${state}`,
       { role: "group", "aria-label": words.get("voiceMessage"), onkeydown },
       drawIcon("microphone"),
-      h("strong", { role: "timer" }, `${Math.floor(second / 60)}:${`${second % 60}`.padStart(2, "0")}`),
+      h("strong", { role: "timer" }, formatLength(second)),
       h("span.state", { role: "status" }, words.get(describeState(recording))),
       drawIconButton("recall", words.get("discardRecording"), { onclick: this.#discard }),
       drawIconButton("send", words.get("sendRecording"), {
@@ -5151,91 +5668,163 @@ var Announcer = class {
   }
 };
 
+// src/media/bubble-size.ts
+var BUBBLE_MAX_PX = 280;
+var BUBBLE_MIN_PX = 96;
+function fitBubble({ width, height }) {
+  const scale = Math.min(1, BUBBLE_MAX_PX / Math.max(width, height));
+  const fit = (side) => Math.max(BUBBLE_MIN_PX, Math.round(side * scale));
+  return { width: fit(width), height: fit(height) };
+}
+
 // src/elements/messages/attachment-model.ts
-var PICTURE_MIN_PX = 96;
-var PICTURE_MAX_PX = 280;
-var SIZE_UNITS = ["B", "kB", "MB", "GB"];
+var VIDEO_MIN = { width: 180, height: 140 };
+var UNKNOWN_SHAPE = { width: BUBBLE_MAX_PX, height: BUBBLE_MAX_PX * 0.75 };
+var LONG_RATIO = 2.5;
+var SIZE_UNITS2 = ["B", "kB", "MB", "GB"];
 var PLAYER_KINDS = ["audio", "video"];
-function describeAttachment({ host, words }, { image, file, state }, failure) {
+function describeAttachment({ host, words }, message, load = {}) {
+  const { image, file, state } = message;
   const attachment = image ?? file;
   if (!attachment) {
     return void 0;
   }
-  const { isStored } = attachment;
-  const name = toLine(attachment.name) || words.get(image ? "picture" : "attachment");
-  const url = URL.canParse(attachment.url, host.baseURI) ? new URL(attachment.url, host.baseURI) : void 0;
-  if (!url) {
-    return { kind: "download", name, href: void 0, details: formatSize(attachment.size) };
+  const { isStored, keyState, second } = attachment;
+  const url = parseUrl(host, attachment.url);
+  const isAllowed2 = Boolean(keyState) || mayLoad(host, url, isStored);
+  const kind = image ? "picture" : PLAYER_KINDS.find((each) => file?.mediaType?.startsWith(`${each}/`));
+  const lacksCodec = isAllowed2 && kind === "audio" && isUnplayableAmr(host, attachment);
+  const failure = keyState === "refused" ? "fileRefused" : lacksCodec ? "fileUnsupported" : load.failure;
+  const isOfWeb = url !== void 0 && /^https?:$/.test(url.protocol);
+  const hasLink = isOfWeb && failure !== "fileDeleted" && failure !== "fileRefused";
+  const details = [second && formatLength(second), formatSize(attachment.size), !isAllowed2 && url?.host];
+  const link = {
+    name: words.nameAttachment(message),
+    href: hasLink ? isStored ? toDownloadUrl(url) : url.href : void 0,
+    details: details.filter(Boolean).join(" \xB7 ")
+  };
+  if (!kind || !isAllowed2 || failure) {
+    return { kind: "download", ...link, failure };
   }
-  const src = url.href;
-  const isOfWeb = /^https?:$/.test(url.protocol);
-  const isAllowed2 = isOfWeb ? isStored || callApp(() => host.allowUrl?.(new URL(src))) === true : url.protocol === "blob:";
-  const details = [formatSize(attachment.size), !isAllowed2 && url.host].filter(Boolean).join(" \xB7 ");
-  const target = isStored ? new URL("?download", url).href : src;
-  const link = { name, href: isOfWeb && failure !== "fileDeleted" ? target : void 0, details };
-  if (!isAllowed2 || failure) {
-    return { kind: "download", ...link };
-  }
-  if (image) {
-    return { kind: "picture", ...link, src, ...fitPicture(image) };
-  }
-  const kind = isOfWeb && state === "sent" && PLAYER_KINDS.find((each) => file?.mediaType?.startsWith(`${each}/`));
-  return kind ? { kind, ...link, src } : { kind: "download", ...link };
+  const canLoad = !load.isChecking && (kind === "picture" || isOfWeb && state === "sent");
+  const cover = !load.isChecking && !load.isCoverLost ? parseUrl(host, attachment.cover) : void 0;
+  const media = {
+    ...link,
+    src: canLoad ? url?.href : void 0,
+    cover: mayLoad(host, cover, attachment.isCoverStored) ? cover?.href : void 0,
+    ...fitInBubble(attachment, kind === "video" ? VIDEO_MIN : void 0)
+  };
+  return kind === "picture" ? { kind, ...media } : { kind, ...media, isVoice: words.isVoice(attachment) };
 }
-function explainFailure(status, mayHavePassed) {
+function explainFailure(status, code, mayHavePassed) {
   if (status === 200) {
     return mayHavePassed ? void 0 : "fileUnsupported";
   }
+  if (code === "file_not_accessible") {
+    return "fileRefused";
+  }
   return status === 404 ? "fileDeleted" : "fileUnavailable";
 }
-function fitPicture({ width, height }) {
-  const [wide, high] = width && height ? [width, height] : [PICTURE_MAX_PX, PICTURE_MAX_PX * 0.75];
-  const scale = Math.min(1, PICTURE_MAX_PX / Math.max(wide, high));
-  const fit = (side) => Math.max(PICTURE_MIN_PX, Math.round(side * scale));
-  return { widthPx: fit(wide), heightPx: fit(high) };
+function withoutKey(url) {
+  return url.replace(/(\/wukong-files\/[^?#]*)\?key=[\w-]*$/, "$1");
+}
+function fitInViewer(width, height) {
+  return height > width * LONG_RATIO ? `min(100%, ${width}px)` : `min(100%, ${width}px, ${100 * width / height}cqh)`;
+}
+function parseUrl(host, url) {
+  return url && URL.canParse(url, host.baseURI) ? new URL(url, host.baseURI) : void 0;
+}
+function mayLoad(host, url, isStored = false) {
+  if (!url || !/^https?:$/.test(url.protocol)) {
+    return url?.protocol === "blob:";
+  }
+  return isStored || callApp(() => host.allowUrl?.(new URL(url))) === true;
+}
+function toDownloadUrl(url) {
+  return new URL(`${url.search ? `${url.search}&` : "?"}download`, url).href;
+}
+function isUnplayableAmr(host, { mediaType = "", url }) {
+  const isAmr = /^audio\/amr/i.test(mediaType) || /\.amr([?#]|$)/i.test(url);
+  return isAmr && !host.ownerDocument.createElement("audio").canPlayType("audio/amr");
+}
+function fitInBubble({ width, height }, min = { width: 0, height: 0 }) {
+  const fitted = fitBubble(width && height ? { width, height } : UNKNOWN_SHAPE);
+  return { widthPx: Math.max(fitted.width, min.width), heightPx: Math.max(fitted.height, min.height) };
 }
 function formatSize(bytes) {
-  const power = Math.min(Math.floor(Math.log10(bytes) / 3), SIZE_UNITS.length - 1);
-  return bytes > 0 ? `${Number((bytes / 1e3 ** power).toFixed(1))} ${SIZE_UNITS[power]}` : "";
+  const power = Math.min(Math.floor(Math.log10(bytes) / 3), SIZE_UNITS2.length - 1);
+  return bytes > 0 ? `${Number((bytes / 1e3 ** power).toFixed(1))} ${SIZE_UNITS2[power]}` : "";
 }
 
 // src/elements/messages/load-failures.ts
 var CHECK_DELAYS_MS = [0, 2e3, 5e3, 15e3, 6e4, 24e4];
 var CHECK_TIMEOUT_MS = 1e4;
 async function fetchStatus(url) {
+  const options = { cache: "no-store", credentials: "omit", signal: AbortSignal.timeout(CHECK_TIMEOUT_MS) };
   try {
-    const signal = AbortSignal.timeout(CHECK_TIMEOUT_MS);
-    return (await fetch(url, { method: "HEAD", cache: "no-store", credentials: "omit", signal })).status;
+    const { status } = await fetch(url, { method: "HEAD", ...options });
+    if (status !== 403) {
+      return { status };
+    }
+    const refusal = await fetch(url, { headers: { Range: "bytes=0-0" }, ...options });
+    return { status, code: (await refusal.json().catch(() => void 0))?.error_code };
   } catch {
-    return 0;
+    return { status: 0 };
   }
 }
 var LoadFailures = class {
   #context;
+  #chat;
   /** By payload. An edit brings a new one, and a reaction none. */
   #histories = /* @__PURE__ */ new WeakMap();
   #timers = /* @__PURE__ */ new Set();
   #wasConnected = true;
-  constructor(context) {
+  constructor(context, chat) {
     this.#context = context;
+    this.#chat = chat;
   }
+  /** Returns the same object until the state changes. */
   find(message) {
-    return this.#findHistory(message)?.failure;
+    return this.#findHistory(message)?.state;
   }
-  add(message) {
-    const { url = "", isStored } = message.image ?? message.file ?? {};
-    const first = { url, failure: void 0, mayHavePassed: Boolean(message.image), checksCount: 0 };
-    const history = this.#findHistory(message) ?? first;
-    this.#histories.set(message.content, history);
-    if (isStored && !history.failure) {
-      this.#checkLater(message, history);
+  /**
+   * Records a failed load, and finds out its reason.
+   *
+   * isCover: the cover has failed. hasBrokenOff: the browser has blamed the network, and not the format.
+   */
+  add(message, { isCover = false, hasBrokenOff = false } = {}) {
+    const { cover, isStored, isCoverStored } = message.image ?? message.file ?? {};
+    const history = this.#findHistory(message) ?? this.#begin(message, {}, isCover ? cover : void 0);
+    const { failure, isChecking, isCoverLost = false } = history.state;
+    history.mayHavePassed ||= hasBrokenOff;
+    if (failure || isChecking) {
+      return;
     }
-    history.failure ??= "fileUnavailable";
+    if (isCover ? isCoverStored : isStored) {
+      history.state = { isCoverLost, ...history.checksCount ? { failure: "fileUnavailable" } : { isChecking: true } };
+      this.#checkLater(message, history);
+    } else {
+      this.#begin(message, isCover ? { isCoverLost: true } : { failure: "fileUnavailable" });
+    }
     this.#context.redraw();
   }
-  retry({ content }) {
-    this.#histories.delete(content);
+  addUnsupported(message) {
+    this.#begin(message, { failure: "fileUnsupported" });
     this.#context.redraw();
+  }
+  drawNotice(message, failure) {
+    const { words, redraw } = this.#context;
+    const onclick = () => {
+      this.#histories.delete(message.content);
+      redraw();
+    };
+    const mayRetry2 = failure !== "fileDeleted" && this.find(message);
+    return failure && message.state === "sent" && h(
+      "p.load-failure",
+      {},
+      h("span", {}, words.get(failure)),
+      mayRetry2 && h("button.pill", { onclick }, words.get("retry"))
+    );
   }
   /** Tries all files again after a reconnect, because the network or a restore may have been the reason. */
   followConnection() {
@@ -5250,7 +5839,12 @@ var LoadFailures = class {
     this.#timers.forEach(clearTimeout);
     this.#timers.clear();
   }
-  /** The address can change without the payload, as at the end of an upload. */
+  #begin({ content, image, file }, state, cover) {
+    const history = { url: (image ?? file)?.url ?? "", cover, state, mayHavePassed: Boolean(image), checksCount: 0 };
+    this.#histories.set(content, history);
+    return history;
+  }
+  /** The URL can change without the payload, as at the end of an upload. */
   #findHistory({ content, image, file }) {
     const history = this.#histories.get(content);
     return history?.url === (image ?? file)?.url ? history : void 0;
@@ -5267,24 +5861,127 @@ var LoadFailures = class {
   }
   async #check(message, history) {
     const isCurrent = () => this.#findHistory(message) === history;
-    const status = isCurrent() ? await fetchStatus(history.url) : 0;
     if (!isCurrent()) {
       return;
     }
-    history.failure = explainFailure(status, history.mayHavePassed);
-    history.mayHavePassed = history.failure === "fileUnavailable";
+    const url = history.cover ?? history.url;
+    const { status, code } = await fetchStatus(url);
+    const hasNewKey = status === 403 && isCurrent() && await this.#chat.renewFileUrl(url).catch(() => false);
+    if (!isCurrent()) {
+      return;
+    }
+    const failure = hasNewKey ? void 0 : explainFailure(status, code, history.mayHavePassed);
+    history.mayHavePassed = failure === "fileUnavailable";
+    history.state = { failure, isCoverLost: Boolean(history.state.isCoverLost) };
     if (history.mayHavePassed) {
       this.#checkLater(message, history);
+    } else if (failure && history.cover) {
+      this.#begin(message, { isCoverLost: true });
     }
     this.#context.redraw();
   }
 };
 
+// src/elements/messages/picture-loader.ts
+var NEAR_PX = 300;
+var isImage = (target) => target.localName === "img";
+var PictureLoader = class {
+  #isLazy;
+  #loads = /* @__PURE__ */ new Map();
+  #observer;
+  /** isLazy: the elements are in the list of messages. Others load at once. */
+  constructor(isLazy) {
+    this.#isLazy = isLazy;
+  }
+  draw(src, props, onLoaded) {
+    const onload = ({ target }) => {
+      target.setAttribute("data-loaded", "");
+      onLoaded?.(target);
+    };
+    return h("img", { ...props, onload, ref: (image) => this.show(image, src) });
+  }
+  show(target, wanted) {
+    const load = { isNear: this.#isLazy ? void 0 : true, ...this.#loads.get(target), wanted };
+    this.#loads.set(target, load);
+    update2(target, load);
+  }
+  onDrawn() {
+    for (const [target, load] of this.#loads) {
+      if (!target.closest(".history")) {
+        this.#end(target);
+      } else if (load.isNear === void 0) {
+        load.isNear = false;
+        this.#observer ??= this.#createObserver(target);
+        this.#observer.observe(target);
+      }
+    }
+  }
+  /** An observer belongs to one window. */
+  onMoved() {
+    this.#observer?.disconnect();
+    this.#observer = void 0;
+    for (const load of this.#loads.values()) {
+      load.isNear = void 0;
+    }
+  }
+  close() {
+    for (const target of this.#loads.keys()) {
+      this.#end(target);
+    }
+    this.onMoved();
+  }
+  #end(target) {
+    this.#loads.delete(target);
+    this.#observer?.unobserve(target);
+    update2(target, { wanted: void 0, isNear: false });
+  }
+  #createObserver(first) {
+    const onChange = (entries) => {
+      for (const { target, isIntersecting } of entries) {
+        const load = this.#loads.get(target);
+        if (load) {
+          load.isNear = isIntersecting;
+          update2(target, load);
+        }
+      }
+    };
+    const options = { root: first.closest(".log"), rootMargin: `${NEAR_PX}px 0px` };
+    return new (findWindow(first)).IntersectionObserver(onChange, options);
+  }
+};
+function update2(target, { wanted, isNear }) {
+  const attribute = isImage(target) ? "src" : "poster";
+  const present = target.getAttribute(attribute);
+  const isUseful = !isImage(target) || (target.complete ? target.naturalWidth > 0 : isNear);
+  if (present && wanted && withoutKey(present) === withoutKey(wanted) && isUseful) {
+    return;
+  }
+  if (!wanted || !isNear) {
+    target.removeAttribute(attribute);
+    target.removeAttribute("data-loaded");
+  } else if (wanted !== present) {
+    target.setAttribute(attribute, wanted);
+  }
+}
+
 // src/elements/messages/players.ts
+var NETWORK_ERROR_CODE = 2;
+var HAVE_FUTURE_DATA = 3;
+var FIRST_FRAME_S = 0.3;
+var MAY_BE_SOUND = /^video\/(webm|ogg)/;
+var STATE_EVENTS = ["onpause", "onplaying", "onwaiting", "ondurationchange", "ontimeupdate", "onended"];
 var Players = class {
-  /** The players that the user has started. The others have loaded nothing. */
-  #started = /* @__PURE__ */ new Set();
+  #failures;
+  #covers;
+  #redraw;
+  /** By the key of the message. */
+  #runs = /* @__PURE__ */ new Map();
   #watched;
+  constructor(failures, covers, redraw) {
+    this.#failures = failures;
+    this.#covers = covers;
+    this.#redraw = redraw;
+  }
   /** The message whose player is running, unless the user has turned to other messages since its start. */
   get watched() {
     return this.#watched?.player.paused === false ? this.#watched.message : void 0;
@@ -5292,145 +5989,583 @@ var Players = class {
   stopWatching() {
     this.#watched = void 0;
   }
-  draw(message, { kind, name, src }, onerror) {
-    const onplay = (event) => {
-      const player = event.target;
-      for (const other of this.#started) {
-        if (other !== player) {
-          other.pause();
+  /** Returns the same object until the playback changes. */
+  find({ key }) {
+    return this.#runs.get(key)?.playback;
+  }
+  /** Draws the browser's element, or only the cover until the file has a URL on the web. */
+  draw(message, { kind, name, href, src, cover }, props = {}) {
+    if (!href || message.state !== "sent") {
+      return kind === "video" && cover && this.#covers.draw(cover, { alt: "" });
+    }
+    const findPlayer2 = (event) => event.target;
+    return h(kind, {
+      key: withoutKey(message.file?.url ?? ""),
+      // Even the metadata could be the whole file, or a playlist that makes the browser ask other sites.
+      preload: "none",
+      playsinline: "",
+      "aria-label": name,
+      ...props,
+      ...Object.fromEntries(STATE_EVENTS.map((each) => [each, () => this.#update(message)])),
+      onplay: (event) => this.#onPlay(message, findPlayer2(event)),
+      onloadedmetadata: () => this.#goToStart(message),
+      onerror: (event) => this.#onError(message, findPlayer2(event), src),
+      ref: (player) => {
+        this.#setSource(message, player, src);
+        if (kind === "video") {
+          this.#covers.show(player, cover);
         }
       }
-      this.#started.add(player);
-      this.#watched = { player, message };
-    };
-    const preload = "none";
-    return h(kind, { key: src, preload, controls: "", playsinline: "", "aria-label": name, src, onplay, onerror });
+    });
+  }
+  seek(message, player, positionS) {
+    this.#start(message, player).startS = positionS;
+    if (player.readyState > 0) {
+      this.#goToStart(message);
+    }
+    this.#update(message);
   }
   onDrawn() {
-    this.#end((player) => !player.isConnected);
+    if (this.#end((player) => !player.isConnected)) {
+      this.#redraw();
+    }
   }
   close() {
     this.#end(() => true);
   }
+  #start({ key }, player) {
+    const run = this.#runs.get(key) ?? { player };
+    this.#runs.set(key, run);
+    return run;
+  }
+  #onPlay(message, player) {
+    for (const other of this.#runs.values()) {
+      if (other.player !== player) {
+        other.player.pause();
+      }
+    }
+    this.#start(message, player);
+    this.#watched = { player, message };
+    this.#update(message);
+  }
+  #goToStart({ key }) {
+    const run = this.#runs.get(key);
+    if (run?.startS !== void 0 && run.startS !== run.player.currentTime) {
+      run.player.currentTime = run.startS;
+    }
+    delete run?.startS;
+  }
+  #update(message) {
+    const run = this.#runs.get(message.key);
+    if (!run || run.player.error) {
+      return;
+    }
+    const { player } = run;
+    const { paused, ended, currentTime, duration } = player;
+    const isVideo = player.localName === "video";
+    const lacksPicture = player.videoWidth === 0 && (currentTime > FIRST_FRAME_S || ended);
+    if (lacksPicture && !player.seeking && player.readyState > 1 && !MAY_BE_SOUND.test(message.file?.mediaType ?? "")) {
+      this.#failures.addUnsupported(message);
+    }
+    const playback = {
+      isPlaying: !paused && !ended,
+      isWaiting: !paused && !ended && player.readyState < HAVE_FUTURE_DATA,
+      hasEnded: ended,
+      positionS: isVideo || ended ? 0 : run.startS ?? currentTime,
+      lengthS: Number.isFinite(duration) ? duration : 0
+    };
+    if (JSON.stringify(playback) !== JSON.stringify(run.playback)) {
+      run.playback = playback;
+      this.#redraw();
+    }
+  }
+  #onError(message, player, src) {
+    this.#start(message, player).hasFailed = true;
+    if (src && src !== player.getAttribute("src")) {
+      this.#setSource(message, player, src);
+    } else {
+      this.#failures.add(message, { hasBrokenOff: player.error?.code === NETWORK_ERROR_CODE });
+    }
+  }
+  /** A started player keeps its URL until that fails. It then goes on at its position, with the next one that it gets. */
+  #setSource({ key }, player, src) {
+    const run = this.#runs.get(key);
+    if (run?.player !== player) {
+      if (src && src !== player.getAttribute("src")) {
+        player.src = src;
+      }
+    } else if (src && run.hasFailed) {
+      run.hasFailed = false;
+      run.startS ??= player.currentTime;
+      player.src = src;
+      if (run.playback?.isPlaying) {
+        play(player);
+      }
+    }
+  }
   /** Outside the page, a player would go on with its download, and in a window of its own with playing. */
   #end(isOver) {
-    for (const player of [...this.#started].filter(isOver)) {
-      this.#started.delete(player);
+    const over = [...this.#runs].filter(([, { player }]) => isOver(player));
+    for (const [key, { player }] of over) {
+      this.#runs.delete(key);
       player.removeAttribute("src");
       player.load();
+    }
+    return over.length > 0;
+  }
+};
+function play(player) {
+  player.play().catch(() => {
+  });
+}
+
+// src/elements/messages/player-controls.ts
+function drawVideo(words, players, message, shown) {
+  const { name, src, cover, widthPx, heightPx, details } = shown;
+  const isStarted = players.find(message)?.hasEnded === false;
+  const onclick = (event) => {
+    const player = findPlayer(event);
+    player.focus({ preventScroll: true });
+    play(player);
+  };
+  const label = words.get("play", { name });
+  return h(
+    "div.picture.player",
+    { class: isStarted && "started" },
+    h(
+      "div.screen",
+      { style: { width: `${widthPx}px`, aspectRatio: `${widthPx} / ${heightPx}` } },
+      players.draw(message, shown, { controls: isStarted && "", tabindex: !isStarted && -1 }),
+      !isStarted && h("button.start", { "aria-label": label, disabled: !src, onclick }, drawIcon("play")),
+      h(
+        "div.label",
+        {},
+        drawDownload(words, shown, !isStarted && details && h("small", {}, details)),
+        // Without a cover, only the name tells one video from another.
+        !isStarted && !cover && h("strong.clipped", {}, name)
+      )
+    )
+  );
+}
+function drawAudio(words, players, message, shown) {
+  const { name, src, isVoice, details } = shown;
+  const { isPlaying = false, isWaiting = false, positionS = 0, lengthS: foundS } = players.find(message) ?? {};
+  const knownS = message.file?.second ?? 0;
+  const lengthS = foundS || knownS;
+  const length = lengthS > 0 && formatLength(Math.abs(lengthS - knownS) < 1 ? knownS || 1 : Math.round(lengthS));
+  const position = [formatLength(positionS), length].filter(Boolean).join(" / ");
+  const toggle = drawIconButton(isPlaying ? "pause" : "play", words.get(isPlaying ? "pause" : "play", { name }), {
+    class: toClasses({ toggle: true, waiting: isWaiting }),
+    disabled: !src && !isPlaying,
+    onclick: (event) => isPlaying ? findPlayer(event).pause() : play(findPlayer(event))
+  });
+  const slider = h("input", {
+    type: "range",
+    max: lengthS || 1,
+    step: "any",
+    disabled: !src || !lengthS,
+    "aria-label": words.get("position"),
+    "aria-valuetext": position,
+    style: { backgroundSize: `${lengthS && 100 * positionS / lengthS}% 4px, 100% 4px` },
+    oninput: (event) => players.seek(message, findPlayer(event), +event.target.value),
+    // The attribute `value` has no effect once the user has moved the slider.
+    ref: (input) => Object.assign(input, { value: positionS })
+  });
+  return h(
+    "div.attachment.player.sound",
+    {},
+    players.draw(message, shown),
+    toggle,
+    h(
+      "div.title",
+      {},
+      !isVoice && h("strong.clipped", {}, name),
+      slider,
+      h("small", {}, isPlaying || positionS > 0 ? position : isVoice && length || details || name)
+    ),
+    drawDownload(words, shown)
+  );
+}
+function drawDownload(words, { name, href }, details) {
+  return h(
+    "a.save",
+    href ? { href, ...EXTERNAL_LINK, title: name } : {},
+    href && drawIcon("download"),
+    href && h("span.hidden", {}, `${words.get("download")} ${name}`),
+    details
+  );
+}
+function findPlayer({ target }) {
+  return target.closest(".player")?.querySelector("audio, video");
+}
+
+// src/elements/messages/zoom.ts
+var LIMIT_FACTOR = 8;
+var DOUBLE_TAP_FACTOR = 2.5;
+var DOUBLE_TAP_MS = 350;
+var TAP_PX = 24;
+var WHEEL_DOUBLING_PX = 300;
+var PINCH_DOUBLING_PX = 70;
+var measure = (one, other) => Math.hypot(one.clientX - other.clientX, one.clientY - other.clientY);
+function findPinch({ touches }) {
+  const [one, other] = [touches[0], touches[1]];
+  return one && other && {
+    clientX: (one.clientX + other.clientX) / 2,
+    clientY: (one.clientY + other.clientY) / 2,
+    spanPx: measure(one, other) || 1
+  };
+}
+var Zoom = class {
+  #factor = 1;
+  /** The scrolling parent of the picture. */
+  #slide;
+  #pinch;
+  #press;
+  #lastTap;
+  #onChange;
+  #onTapBeside;
+  /** onChange: called when `isZoomed` changes. */
+  constructor(onChange, onTapBeside) {
+    this.#onChange = onChange;
+    this.#onTapBeside = onTapBeside;
+  }
+  get isZoomed() {
+    return this.#factor > 1;
+  }
+  /** The listeners for the parent of all slides. */
+  listeners = {
+    onwheel: (event) => this.#onWheel(event),
+    ontouchstart: (event) => this.#onTouch(event, void 0),
+    ontouchmove: (event) => this.#onTouch(event, this.#pinch),
+    onpointerdown: (event) => {
+      this.#press = event;
+    },
+    onpointermove: (event) => {
+      if (event.pointerType === "mouse" && event.buttons === 1 && event.target !== this.#slide) {
+        this.#slide?.scrollBy(-event.movementX, -event.movementY);
+      }
+    },
+    onclick: (event) => this.#onClick(event)
+  };
+  /** Each picture begins without a zoom. */
+  setSlide(slide) {
+    if (slide !== this.#slide) {
+      this.scale(0);
+      this.#slide = slide;
+    }
+  }
+  toggle(point) {
+    this.scale(this.isZoomed ? 0 : DOUBLE_TAP_FACTOR, point);
+  }
+  /** Multiplies the size, and moves the part of the picture at `from` to `to`. By default the middle stays. */
+  scale(by, from, to = from) {
+    const [slide, wasZoomed] = [this.#slide, this.isZoomed];
+    const sheet = slide?.firstElementChild;
+    const before = sheet?.getBoundingClientRect();
+    this.#factor = Math.min(Math.max(this.#factor * by, 1), LIMIT_FACTOR);
+    slide?.style.setProperty("--_zoom", `${this.#factor}`);
+    if (slide && sheet && before?.width) {
+      const after = sheet.getBoundingClientRect();
+      const growth = after.width / before.width;
+      const middle = { clientX: slide.clientWidth / 2, clientY: slide.clientHeight / 2 };
+      const [start, end] = [from ?? middle, to ?? middle];
+      slide.scrollBy(
+        after.left + (start.clientX - before.left) * growth - end.clientX,
+        after.top + (start.clientY - before.top) * growth - end.clientY
+      );
+    }
+    if (wasZoomed !== this.isZoomed) {
+      this.#onChange();
+    }
+  }
+  #onWheel(event) {
+    const { ctrlKey, deltaX, deltaY, deltaMode } = event;
+    const slide = this.#slide;
+    const isLong = slide && slide.scrollHeight > (slide.clientHeight + 1) * this.#factor;
+    if (ctrlKey || !(isLong || Math.abs(deltaX) > Math.abs(deltaY))) {
+      event.preventDefault();
+      const distancePx = deltaMode ? Math.sign(deltaY) * 100 : deltaY;
+      const isPinch = ctrlKey && Math.abs(distancePx) < PINCH_DOUBLING_PX;
+      this.scale(2 ** (-distancePx / (isPinch ? PINCH_DOUBLING_PX : WHEEL_DOUBLING_PX)), event);
+    }
+  }
+  #onTouch(event, before) {
+    const pinch = findPinch(event);
+    this.#pinch = pinch;
+    if (pinch && event.cancelable) {
+      event.preventDefault();
+    }
+    if (pinch && before) {
+      this.scale(pinch.spanPx / before.spanPx, before, pinch);
+    }
+  }
+  /** Not every phone's browser sends `dblclick`. */
+  #onClick(event) {
+    const [last, press] = [this.#lastTap, this.#press];
+    this.#lastTap = this.#press = void 0;
+    if (press && measure(press, event) > TAP_PX) {
+      return;
+    }
+    if (!event.target.closest(".sheet")) {
+      this.#onTapBeside();
+    } else if (last && event.timeStamp - last.timeStamp < DOUBLE_TAP_MS && measure(last, event) < TAP_PX) {
+      this.toggle(event);
+    } else {
+      this.#lastTap = event;
     }
   }
 };
 
-// src/elements/messages/attachment.ts
-var EXTERNAL_LINK = { target: "_blank", rel: "noopener noreferrer" };
-var Attachments = class {
-  failures;
-  players = new Players();
+// src/elements/messages/viewer.ts
+var KEY_FACTORS = { "+": 1.5, "=": 1.5, "-": 1 / 1.5, 0: 0 };
+var KEY_STEPS2 = { ArrowLeft: -1, ArrowRight: 1 };
+var UNKNOWN_SIZE = { width: 800, height: 600 };
+var Viewer = class {
   #context;
   #chat;
-  #viewed;
+  /** The bubble keeps its cover if only the whole picture fails. */
+  #failures;
+  #loader = new PictureLoader(false);
+  #zoom;
+  /** The key of the message that the user looks at. */
+  #key;
+  #slides = [];
+  /** The slide to which the dialog is scrolled. */
+  #scrolledIndex;
+  /** The real sizes of the pictures that have loaded, by key. Only the viewed one and its neighbours stay. */
+  #sizes = /* @__PURE__ */ new Map();
   #dialog;
+  #opener;
   /** The user has chosen a picture since the last drawing. */
   #isOpening = false;
   constructor(context, chat) {
     this.#context = context;
     this.#chat = chat;
-    this.failures = new LoadFailures(context);
-  }
-  close() {
-    this.failures.clear();
-    this.players.close();
+    this.#failures = new LoadFailures(context, chat);
+    this.#zoom = new Zoom(context.redraw, this.hide);
   }
   /** Whether the viewer covers the messages. */
-  get isViewing() {
-    return this.#viewed !== void 0;
+  get isOpen() {
+    return this.#key !== void 0;
   }
-  /** Draws the attachment in its bubble. */
-  draw(message) {
-    const shown = this.#describe(message);
-    if (!shown) {
+  /** opener: gets the focus back. Safari gives a clicked button none, so the dialog would not know it. */
+  show({ key }, opener) {
+    this.#key = key;
+    this.#opener = opener;
+    this.#isOpening = true;
+    this.#context.redraw();
+  }
+  hide = () => {
+    this.#key = void 0;
+    this.#context.redraw();
+  };
+  close() {
+    this.#failures.clear();
+    this.#loader.close();
+  }
+  /** Draws the viewer while its message has the picture. mayShow: false for a message that the app may have hidden. */
+  draw(mayShow) {
+    this.#slides = this.isOpen ? this.#listSlides(mayShow) : [];
+    const index = this.#index;
+    const viewed = this.#slides[index];
+    const nearKeys = this.#slides.slice(Math.max(index - 1, 0), index + 2).map(({ message: message2 }) => message2.key);
+    this.#sizes = new Map([...this.#sizes].filter(([key]) => viewed && nearKeys.includes(key)));
+    if (!viewed) {
+      this.#key = void 0;
       return void 0;
     }
-    if (shown.kind === "picture") {
-      return this.#drawPreview(message, shown);
-    }
-    return h(
-      "div.attachment",
-      { class: shown.kind !== "download" && "player" },
-      shown.kind !== "download" && this.players.draw(message, shown, () => this.failures.add(message)),
-      drawLink(message, shown),
-      this.#drawFailure(message)
-    );
-  }
-  /** Draws the viewer while its message has the picture. It is no part of the row, which new messages displace. */
-  drawViewer() {
-    const message = this.#viewed && findCurrent(this.#chat.messages, this.#viewed);
-    const shown = message && this.#describe(message);
-    if (shown?.kind !== "picture") {
-      this.#viewed = void 0;
-      return void 0;
-    }
-    this.#viewed = message;
+    this.#failures.followConnection();
     const { words } = this.#context;
-    const saving = { href: shown.href, ...EXTERNAL_LINK, title: words.get("download") };
+    const { message, picture } = viewed;
+    const failure = this.#failures.find(message)?.failure;
+    const slides = this.#slides.map(
+      (each) => nearKeys.includes(each.message.key) ? this.#drawSlide(each) : h("div.slide", { key: each.message.key })
+    );
     return h(
-      "dialog",
-      {
-        ref: this.#setDialog,
-        "aria-label": shown.name,
-        onclick: () => this.#dialog?.close(),
-        onclose: this.closeViewer
-      },
-      h("img", { alt: shown.name, src: shown.src }),
-      drawIconButton("close", words.get("close"), {}),
-      message?.image?.isStored && h("a.round", { ...saving, "aria-label": saving.title }, drawIcon("download"))
+      "dialog.viewer",
+      { ref: this.#setDialog, "aria-label": picture.name, onclose: this.hide, onkeydown: this.#onKey },
+      h("div.slides", { onscroll: this.#onScroll, ...this.#zoom.listeners }, ...slides),
+      this.#drawBar(viewed),
+      index > 0 && drawIconButton("back", words.get("previousPicture"), { class: "step", onclick: () => this.#step(-1) }),
+      index < slides.length - 1 && drawIconButton("back", words.get("nextPicture"), { class: "step forward", onclick: () => this.#step(1) }),
+      this.#failures.drawNotice(message, failure),
+      !failure && !this.#sizes.has(message.key) && drawSpinner(words.get("loading"))
     );
   }
   onDrawn() {
-    this.players.onDrawn();
-    if (this.#isOpening && this.#dialog?.isConnected) {
-      this.#dialog.showModal();
+    this.#loader.onDrawn();
+    const dialog = this.isOpen ? this.#dialog : void 0;
+    const slide = dialog?.querySelector(".slide.viewed") ?? void 0;
+    if (this.#isOpening && dialog?.isConnected) {
+      dialog.showModal();
     }
+    if (dialog && slide) {
+      this.#goToSlide(dialog, slide);
+    } else {
+      this.#failures.clear();
+      this.#opener?.focus({ preventScroll: true });
+      this.#opener = this.#dialog = this.#scrolledIndex = void 0;
+    }
+    this.#zoom.setSlide(slide);
     this.#isOpening = false;
   }
-  closeViewer = () => {
-    this.#viewed = void 0;
+  get #index() {
+    return this.#slides.findIndex(({ message }) => message.key === this.#key);
+  }
+  #listSlides(mayShow) {
+    return this.#chat.messages.flatMap((message) => {
+      const isListed = message.image && (message.key === this.#key || mayShow(message));
+      const picture = isListed && describeAttachment(this.#context, message);
+      return picture && picture.kind === "picture" ? [{ message, picture }] : [];
+    });
+  }
+  /** A neighbour shows during a swipe. It loads only its cover, but keeps a picture that it already has. */
+  #drawSlide({ message, picture: { name, src, cover } }) {
+    const { key, image } = message;
+    const isViewed = key === this.#key;
+    const size = this.#sizes.get(key);
+    const { width, height } = size ?? (image?.width && image.height ? image : UNKNOWN_SIZE);
+    const { failure, isChecking } = this.#failures.find(message) ?? {};
+    const onLoaded = ({ naturalWidth, naturalHeight }) => {
+      this.#sizes.set(key, naturalWidth ? { width: naturalWidth, height: naturalHeight } : UNKNOWN_SIZE);
+      this.#context.redraw();
+    };
+    const props = { alt: name, draggable: "false", onerror: () => this.#failures.add(message) };
+    const style = { width: `calc(var(--_zoom) * ${fitInViewer(width, height)})`, aspectRatio: `${width} / ${height}` };
+    return h(
+      "div.slide",
+      { key, class: isViewed && "viewed", tabindex: isViewed ? 0 : -1, "aria-hidden": !isViewed },
+      h(
+        "div.sheet",
+        { style },
+        (isViewed || size) && this.#loader.draw(failure || isChecking ? void 0 : src, props, onLoaded),
+        !size && cover && this.#loader.draw(cover, { class: "cover", alt: "", draggable: "false" })
+      )
+    );
+  }
+  #drawBar({ message, picture: { href } }) {
+    const { words } = this.#context;
+    const zoom = this.#zoom.isZoomed ? "zoomOut" : "zoomIn";
+    const saving = { href, ...EXTERNAL_LINK, title: words.get("download") };
+    return h(
+      "div.viewer-bar",
+      {},
+      h(
+        "p.clipped",
+        { "aria-live": "polite" },
+        h("strong", { dir: "auto" }, words.nameUser(message.fromUid)),
+        ` \xB7 ${words.formatMoment(message.timestamp)}`
+      ),
+      drawIconButton(zoom, words.get(zoom), { onclick: () => this.#zoom.toggle() }),
+      href && message.image?.isStored && h("a.round", { ...saving, "aria-label": saving.title }, drawIcon("download")),
+      drawIconButton("close", words.get("close"), { onclick: this.hide })
+    );
+  }
+  /** Scrolls after a key, and when earlier pictures have come or gone. The slide's focus lets the keys scroll it. */
+  #goToSlide(dialog, slide) {
+    const slides = slide.parentElement;
+    if (this.#scrolledIndex !== this.#index) {
+      this.#scrolledIndex = this.#index;
+      slides.scrollLeft = this.#index * slides.getBoundingClientRect().width;
+    }
+    if (this.#isOpening || !dialog.querySelector(":is(.viewed, button, a):focus")) {
+      slide.focus({ preventScroll: true });
+    }
+  }
+  #step(count) {
+    this.#key = this.#slides[this.#index + count]?.message.key ?? this.#key;
     this.#context.redraw();
+  }
+  #onScroll = ({ target }) => {
+    const slides = target;
+    const index = Math.round(slides.scrollLeft / slides.getBoundingClientRect().width);
+    if (this.isOpen && this.#slides[index] && index !== this.#scrolledIndex) {
+      this.#scrolledIndex = index;
+      this.#step(index - this.#index);
+    }
+  };
+  #onKey = (event) => {
+    const [factor, step] = [KEY_FACTORS[event.key], KEY_STEPS2[event.key]];
+    const isStep = step !== void 0 && !this.#zoom.isZoomed;
+    if (event.ctrlKey || event.metaKey || event.altKey || !(isStep || factor !== void 0)) {
+      return;
+    }
+    event.preventDefault();
+    event.stopPropagation();
+    if (isStep) {
+      this.#step(step);
+    } else {
+      this.#zoom.scale(factor ?? 1);
+    }
   };
   #setDialog = (dialog) => {
     this.#dialog = dialog;
   };
-  #describe(message) {
-    return describeAttachment(this.#context, message, this.failures.find(message));
+};
+
+// src/elements/messages/attachment.ts
+var Attachments = class {
+  failures;
+  players;
+  viewer;
+  #context;
+  #pictures = new PictureLoader(true);
+  constructor(context, chat) {
+    this.#context = context;
+    this.failures = new LoadFailures(context, chat);
+    this.players = new Players(this.failures, this.#pictures, context.redraw);
+    this.viewer = new Viewer(context, chat);
   }
-  #drawFailure(message) {
-    const { words } = this.#context;
-    const failure = this.failures.find(message);
-    const onclick = () => this.failures.retry(message);
-    return failure && message.state === "sent" && h(
-      "p.load-failure",
-      {},
-      h("span", {}, words.get(failure)),
-      failure !== "fileDeleted" && h("button.pill", { onclick }, words.get("retry"))
-    );
+  close() {
+    this.failures.clear();
+    this.players.close();
+    this.#pictures.close();
+    this.viewer.close();
   }
-  #drawPreview(message, { name, src, widthPx, heightPx }) {
+  onMoved() {
+    this.#pictures.onMoved();
+    this.viewer.hide();
+  }
+  onDrawn() {
+    this.players.onDrawn();
+    this.#pictures.onDrawn();
+    this.viewer.onDrawn();
+  }
+  /** Returns all that `draw` shows apart from the message. */
+  listInputs(message) {
+    return [this.failures.find(message), this.players.find(message)];
+  }
+  draw(message) {
+    const shown = describeAttachment(this.#context, message, this.failures.find(message));
+    switch (shown?.kind) {
+      case "picture":
+        return this.#drawPreview(message, shown);
+      case "video":
+        return drawVideo(this.#context.words, this.players, message, shown);
+      case "audio":
+        return drawAudio(this.#context.words, this.players, message, shown);
+      case "download":
+        return h("div.attachment", {}, drawLink(message, shown), this.failures.drawNotice(message, shown.failure));
+      default:
+        return void 0;
+    }
+  }
+  #drawPreview(message, { name, src, cover, widthPx, heightPx }) {
     const style = { width: `${widthPx}px`, aspectRatio: `${widthPx} / ${heightPx}` };
-    const onclick = () => {
-      this.#viewed = message;
-      this.#isOpening = true;
-      this.#context.redraw();
-    };
-    const picture = h("img", { alt: name, loading: "lazy", src, onerror: () => this.failures.add(message) });
+    const onclick = (event) => this.viewer.show(message, event.currentTarget);
+    const picture = this.#pictures.draw(cover ?? src, {
+      alt: name,
+      class: !(message.image?.width && message.image.height) && "whole",
+      onerror: () => this.failures.add(message, { isCover: Boolean(cover) })
+    });
     return h("div.picture", {}, h("button.preview", { style, "aria-haspopup": "dialog", onclick }, picture));
   }
 };
-function drawLink({ image, file }, { kind, name, href, details }) {
+function drawLink({ image, file }, { name, href, details }) {
   return h(
     "a.file",
     href ? { href, ...EXTERNAL_LINK } : {},
-    kind === "download" && drawIcon(image ? "picture" : "file"),
+    drawIcon(image ? "picture" : "file"),
     h("span.title", {}, h("strong.clipped", {}, name), h("small", {}, details)),
     href && (image ?? file)?.isStored && drawIcon("download")
   );
@@ -5784,6 +6919,10 @@ var AppContents = class {
   findSlot({ key }) {
     return this.#contents.get(key)?.wrapper?.slot;
   }
+  /** Whether the app is known to draw nothing for a message. It is asked only about the rows in the page. */
+  isLeftToElement({ key }) {
+    return !this.#host.renderMessage || this.#contents.has(key) && !this.#contents.get(key)?.wrapper;
+  }
   /** Has the app draw the new and changed ones of these messages, and removes all other contents. */
   update(messages) {
     const renderer = this.#host.renderMessage;
@@ -6047,529 +7186,6 @@ function mayRetry({ canSendFiles }, { error }) {
   return !FINAL_CODES.includes(code);
 }
 
-// src/elements/texts/en.ts
-var ENGLISH = {
-  // The list of chats
-  chats: "Chats",
-  noChats: "No chats yet",
-  noChat: "Choose a chat.",
-  moreChats: "More chats",
-  typing: "Typing\u2026",
-  ownPreview: "You: {text}",
-  preview: "{name}: {text}",
-  muted: "Muted",
-  mentionsYou: "Mentions you",
-  unreadCount: "{count} unread",
-  markedUnread: "Marked as unread",
-  // The header of a chat
-  back: "Back to chats",
-  memberCount: "{count} members",
-  chatActions: "Chat actions",
-  markUnread: "Mark as unread",
-  mute: "Mute",
-  unmute: "Unmute",
-  pinChat: "Pin chat",
-  unpinChat: "Unpin chat",
-  pinned: "Pinned",
-  pinnedNumber: "Pinned, {number} of {count}",
-  confirmUnpin: "Unpin this message for everybody?",
-  // Messages
-  messages: "Messages",
-  noMessages: "No messages yet",
-  newMessages: "New messages",
-  olderMessages: "Older messages",
-  newerMessages: "Newer messages",
-  toEnd: "Go to the newest message",
-  today: "Today",
-  yesterday: "Yesterday",
-  system: "System",
-  recalled: "Message recalled",
-  recalledBy: "Recalled by {name}",
-  deleted: "Message deleted",
-  removed: "Recalled or deleted",
-  missing: "Message not available",
-  unknownType: "This message cannot be shown here.",
-  picture: "Picture",
-  attachment: "Attachment",
-  download: "Download",
-  fileUnavailable: "Could not be loaded.",
-  fileDeleted: "This file was deleted.",
-  fileUnsupported: "This browser cannot open it.",
-  showAll: "Show all",
-  copyCode: "Copy code",
-  edited: "edited",
-  incomplete: "incomplete",
-  uploading: "Uploading\u2026",
-  waitingForUpload: "Waiting for the upload",
-  sending: "Sending\u2026",
-  sent: "Sent",
-  read: "Read",
-  readCount: "Read by {read} of {all}",
-  notSent: "Not sent",
-  notSentBecause: "Not sent: {reason}",
-  oneTyping: "{names} is typing\u2026",
-  manyTyping: "{names} are typing\u2026",
-  thinking: "{name} is thinking\u2026",
-  attemptFailed: "{name} has not been able to answer yet.",
-  stopAnswer: "Stop",
-  answerStopped: "stopped",
-  // Actions on a message
-  messageActions: "Message actions",
-  reply: "Reply",
-  copy: "Copy text",
-  copied: "Copied",
-  edit: "Edit",
-  pin: "Pin",
-  unpin: "Unpin",
-  recall: "Recall",
-  confirmRecall: "Recall this message for everybody?",
-  retry: "Retry",
-  discard: "Discard",
-  report: "Report",
-  confirmReport: "Why do you report this message?",
-  reportSpam: "Spam",
-  reportAbuse: "Abuse or harassment",
-  reportOther: "Something else",
-  reported: "Thank you. The message was reported.",
-  block: "Block {name}",
-  confirmBlock: "Block {name}? You will not get their messages.",
-  unblock: "Unblock {name}",
-  blockedUsers: "Blocked users",
-  youBlocked: "You have blocked {name}.",
-  // The message field
-  message: "Message",
-  placeholder: "Write a message",
-  replyTo: "Reply to {name}",
-  editing: "Edit your message",
-  send: "Send",
-  save: "Save",
-  attach: "Attach files",
-  removeFile: "Remove {name}",
-  tooManyFiles: "Send up to 10 files at once.",
-  mention: "Mention",
-  everybody: "all",
-  readOnly: "You cannot write in this chat.",
-  mutedUntil: "You are muted until {time}.",
-  fullSize: "Full size",
-  checkingFiles: "Checking the files\u2026",
-  fileTooLarge: "{names} is too large.",
-  filesTooLarge: "{names} are too large.",
-  withFileLimit: "{reason} A file can have up to {size}.",
-  confirmPosition: "{names} may reveal where it was taken.",
-  confirmPositions: "{names} may reveal where they were taken.",
-  sendAnyway: "Send anyway",
-  leaveOut: "Remove",
-  // The recorder
-  voiceMessage: "Voice message",
-  record: "Record a voice message",
-  recordingStarts: "Waiting for the microphone\u2026",
-  recording: "Recording\u2026",
-  recordingStopped: "Recording stopped",
-  recordingAtLimit: "Stopped after 5 minutes",
-  sendRecording: "Send the voice message",
-  discardRecording: "Discard the recording",
-  microphoneDenied: "The microphone is blocked. Allow it in the settings of your browser or app.",
-  microphoneMissing: "No microphone was found.",
-  microphoneFailed: "The microphone does not work. Another app may be using it.",
-  recordingInsecure: "Recording works only on pages with https.",
-  recordingUnsupported: "This browser cannot record.",
-  // Search
-  search: "Search",
-  searchMessages: "Search messages, chats and people",
-  searchChat: "Search this chat",
-  clearSearch: "Clear the search",
-  searching: "Searching\u2026",
-  names: "Chats and people",
-  nameCount: "Chats and people found: {count}",
-  noNames: "No chat or person has this name.",
-  moreNames: "More chats and people",
-  searchOlderChats: "Search older chats",
-  hits: "Search results",
-  hitCount: "Messages found: {count}",
-  noHits: "No message has all these words.",
-  moreHits: "More results",
-  newerHits: "Newer results",
-  // Members and presence
-  members: "Members",
-  moreMembers: "More members",
-  previousMembers: "Previous members",
-  membersInPages: "This group is large, so each page is sorted by itself.",
-  you: "You",
-  moderator: "Moderator",
-  openChat: "Send a message",
-  onlineCount: "{count} members, {online} online",
-  onlyYou: "Only you",
-  userOnline: "Online",
-  userOffline: "Offline",
-  lastSeen: "Last seen: {time}",
-  // All parts
-  cancel: "Cancel",
-  close: "Close",
-  loading: "Loading\u2026",
-  offline: "Offline, reconnecting\u2026",
-  // Errors, by their code
-  "error.banned": "A ban is in force.",
-  "error.blocked": "You are blocked in this chat.",
-  "error.channel_banned": "A ban is in force.",
-  "error.channel_not_accessible": "You are not a member of this group.",
-  "error.content_epoch_conflict": "A backup was restored in the meantime. Check the message, and try again.",
-  "error.daily_limit": "You have reached today's limit. Try again tomorrow.",
-  "error.disbanded": "This group was disbanded.",
-  "error.file_lost": "The file is no longer here. Attach it again.",
-  "error.files_off": "Files cannot be sent here.",
-  "error.limit_reached": "The limit is reached. Remove an earlier one first.",
-  "error.message_locked": "This message cannot be changed.",
-  "error.message_not_found": "This message no longer exists.",
-  "error.message_not_updatable": "This message was recalled or cannot be edited.",
-  "error.message_refused": "The server does not allow this text.",
-  "error.muted": "You are muted.",
-  "error.not_allowed": "This is not allowed here.",
-  "error.not_granted": "This is not allowed here.",
-  "error.not_logged_in": "Your login has ended. Log in again.",
-  "error.not_moderator": "Only moderators can do this.",
-  "error.not_on_allowlist": "You are not on this chat's allowlist.",
-  "error.offline": "There is no connection. Try again later.",
-  "error.rate_limited": "That was too fast. Wait a moment, and try again.",
-  "error.refused": "The server does not allow this text.",
-  "error.search_off": "Search is not available.",
-  "error.slow_mode": "Slow mode is on. Wait before you send again.",
-  "error.stopped": "Not connected.",
-  "error.store_full": "The server has no room for files. Try again later.",
-  "error.target_is_moderator": "You cannot do this to a moderator.",
-  "error.too_large": "The message or file is too large.",
-  "error.too_late": "It is too late to change this message.",
-  "error.too_many_mentions": "This message mentions too many users.",
-  "error.unavailable": "The server has not confirmed this. Try again.",
-  "error.unknown": "That has not worked. Try again.",
-  "error.upload_failed": "The upload has failed.",
-  "error.version_conflict": "This message was edited elsewhere in the meantime. Save again to replace that text."
-};
-
-// src/elements/texts/zh.ts
-var CHINESE = {
-  // The list of chats
-  chats: "\u4F1A\u8BDD",
-  noChats: "\u8FD8\u6CA1\u6709\u4F1A\u8BDD",
-  noChat: "\u8BF7\u9009\u62E9\u4E00\u4E2A\u4F1A\u8BDD\u3002",
-  moreChats: "\u66F4\u591A\u4F1A\u8BDD",
-  typing: "\u6B63\u5728\u8F93\u5165\u2026",
-  ownPreview: "\u6211\uFF1A{text}",
-  preview: "{name}\uFF1A{text}",
-  muted: "\u5DF2\u514D\u6253\u6270",
-  mentionsYou: "\u6709\u4EBA\u63D0\u5230\u4F60",
-  unreadCount: "{count} \u6761\u672A\u8BFB",
-  markedUnread: "\u5DF2\u6807\u4E3A\u672A\u8BFB",
-  // The header of a chat
-  back: "\u8FD4\u56DE\u4F1A\u8BDD\u5217\u8868",
-  memberCount: "{count} \u4F4D\u6210\u5458",
-  chatActions: "\u4F1A\u8BDD\u64CD\u4F5C",
-  markUnread: "\u6807\u4E3A\u672A\u8BFB",
-  mute: "\u6D88\u606F\u514D\u6253\u6270",
-  unmute: "\u53D6\u6D88\u514D\u6253\u6270",
-  pinChat: "\u7F6E\u9876\u4F1A\u8BDD",
-  unpinChat: "\u53D6\u6D88\u7F6E\u9876\u4F1A\u8BDD",
-  pinned: "\u5DF2\u7F6E\u9876",
-  pinnedNumber: "\u7F6E\u9876 {number}/{count}",
-  confirmUnpin: "\u8981\u5BF9\u6240\u6709\u4EBA\u53D6\u6D88\u7F6E\u9876\u8FD9\u6761\u6D88\u606F\u5417\uFF1F",
-  // Messages
-  messages: "\u6D88\u606F\u5217\u8868",
-  noMessages: "\u8FD8\u6CA1\u6709\u6D88\u606F",
-  newMessages: "\u4EE5\u4E0B\u662F\u65B0\u6D88\u606F",
-  olderMessages: "\u66F4\u65E9\u7684\u6D88\u606F",
-  newerMessages: "\u66F4\u65B0\u7684\u6D88\u606F",
-  toEnd: "\u56DE\u5230\u6700\u65B0\u6D88\u606F",
-  today: "\u4ECA\u5929",
-  yesterday: "\u6628\u5929",
-  system: "\u7CFB\u7EDF",
-  recalled: "\u6D88\u606F\u5DF2\u64A4\u56DE",
-  recalledBy: "\u5DF2\u88AB {name} \u64A4\u56DE",
-  deleted: "\u6D88\u606F\u5DF2\u5220\u9664",
-  removed: "\u5DF2\u64A4\u56DE\u6216\u5220\u9664",
-  missing: "\u65E0\u6CD5\u67E5\u770B\u8FD9\u6761\u6D88\u606F",
-  unknownType: "\u6682\u4E0D\u652F\u6301\u663E\u793A\u8FD9\u6761\u6D88\u606F\u3002",
-  picture: "\u56FE\u7247",
-  attachment: "\u9644\u4EF6",
-  download: "\u4E0B\u8F7D",
-  fileUnavailable: "\u52A0\u8F7D\u5931\u8D25\u3002",
-  fileDeleted: "\u6587\u4EF6\u5DF2\u88AB\u5220\u9664\u3002",
-  fileUnsupported: "\u5F53\u524D\u6D4F\u89C8\u5668\u65E0\u6CD5\u6253\u5F00\u3002",
-  showAll: "\u5C55\u5F00\u5168\u6587",
-  copyCode: "\u590D\u5236\u4EE3\u7801",
-  edited: "\u5DF2\u7F16\u8F91",
-  incomplete: "\u4E0D\u5B8C\u6574",
-  uploading: "\u4E0A\u4F20\u4E2D\u2026",
-  waitingForUpload: "\u7B49\u5F85\u4E0A\u4F20\u5B8C\u6210",
-  sending: "\u53D1\u9001\u4E2D\u2026",
-  sent: "\u5DF2\u53D1\u9001",
-  read: "\u5DF2\u8BFB",
-  readCount: "{read}/{all} \u4EBA\u5DF2\u8BFB",
-  notSent: "\u672A\u53D1\u9001",
-  notSentBecause: "\u672A\u53D1\u9001\uFF1A{reason}",
-  oneTyping: "{names} \u6B63\u5728\u8F93\u5165\u2026",
-  manyTyping: "{names} \u6B63\u5728\u8F93\u5165\u2026",
-  thinking: "{name} \u6B63\u5728\u601D\u8003\u2026",
-  attemptFailed: "{name} \u6682\u65F6\u672A\u80FD\u56DE\u7B54\u3002",
-  stopAnswer: "\u505C\u6B62",
-  answerStopped: "\u5DF2\u505C\u6B62",
-  // Actions on a message
-  messageActions: "\u6D88\u606F\u64CD\u4F5C",
-  reply: "\u56DE\u590D",
-  copy: "\u590D\u5236",
-  copied: "\u5DF2\u590D\u5236",
-  edit: "\u7F16\u8F91",
-  pin: "\u7F6E\u9876",
-  unpin: "\u53D6\u6D88\u7F6E\u9876",
-  recall: "\u64A4\u56DE",
-  confirmRecall: "\u8981\u5BF9\u6240\u6709\u4EBA\u64A4\u56DE\u8FD9\u6761\u6D88\u606F\u5417\uFF1F",
-  retry: "\u91CD\u8BD5",
-  discard: "\u5220\u9664",
-  report: "\u4E3E\u62A5",
-  confirmReport: "\u8BF7\u9009\u62E9\u4E3E\u62A5\u539F\u56E0",
-  reportSpam: "\u5783\u573E\u4FE1\u606F",
-  reportAbuse: "\u8FB1\u9A82\u6216\u9A9A\u6270",
-  reportOther: "\u5176\u4ED6\u539F\u56E0",
-  reported: "\u5DF2\u4E3E\u62A5\uFF0C\u611F\u8C22\u4F60\u7684\u53CD\u9988\u3002",
-  block: "\u62C9\u9ED1 {name}",
-  confirmBlock: "\u8981\u62C9\u9ED1 {name} \u5417\uFF1F\u4F60\u5C06\u4E0D\u518D\u6536\u5230\u5BF9\u65B9\u7684\u6D88\u606F\u3002",
-  unblock: "\u53D6\u6D88\u62C9\u9ED1 {name}",
-  blockedUsers: "\u9ED1\u540D\u5355",
-  youBlocked: "\u4F60\u5DF2\u62C9\u9ED1 {name}\u3002",
-  // The message field
-  message: "\u6D88\u606F",
-  placeholder: "\u8F93\u5165\u6D88\u606F",
-  replyTo: "\u56DE\u590D {name}",
-  editing: "\u7F16\u8F91\u4F60\u7684\u6D88\u606F",
-  send: "\u53D1\u9001",
-  save: "\u4FDD\u5B58",
-  attach: "\u6DFB\u52A0\u56FE\u7247\u6216\u6587\u4EF6",
-  removeFile: "\u79FB\u9664 {name}",
-  tooManyFiles: "\u4E00\u6B21\u6700\u591A\u53D1\u9001 10 \u4E2A\u6587\u4EF6\u3002",
-  mention: "\u9009\u62E9\u8981\u63D0\u9192\u7684\u4EBA",
-  everybody: "\u6240\u6709\u4EBA",
-  readOnly: "\u4F60\u4E0D\u80FD\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u4E2D\u53D1\u8A00\u3002",
-  mutedUntil: "\u4F60\u5DF2\u88AB\u7981\u8A00\uFF0C{time} \u89E3\u9664\u3002",
-  fullSize: "\u539F\u56FE",
-  checkingFiles: "\u6B63\u5728\u68C0\u67E5\u6587\u4EF6\u2026",
-  fileTooLarge: "{names} \u592A\u5927\u3002",
-  filesTooLarge: "{names} \u592A\u5927\u3002",
-  withFileLimit: "{reason}\u5355\u4E2A\u6587\u4EF6\u4E0D\u80FD\u8D85\u8FC7 {size}\u3002",
-  confirmPosition: "{names} \u53EF\u80FD\u4F1A\u6CC4\u9732\u62CD\u6444\u5730\u70B9\u3002",
-  confirmPositions: "{names} \u53EF\u80FD\u4F1A\u6CC4\u9732\u62CD\u6444\u5730\u70B9\u3002",
-  sendAnyway: "\u4ECD\u7136\u53D1\u9001",
-  leaveOut: "\u79FB\u9664",
-  // The recorder
-  voiceMessage: "\u8BED\u97F3\u6D88\u606F",
-  record: "\u5F55\u5236\u8BED\u97F3",
-  recordingStarts: "\u6B63\u5728\u7B49\u5F85\u9EA6\u514B\u98CE\u2026",
-  recording: "\u6B63\u5728\u5F55\u97F3\u2026",
-  recordingStopped: "\u5F55\u97F3\u5DF2\u505C\u6B62",
-  recordingAtLimit: "\u5DF2\u5F55\u6EE1 5 \u5206\u949F",
-  sendRecording: "\u53D1\u9001\u8BED\u97F3",
-  discardRecording: "\u5220\u9664\u5F55\u97F3",
-  microphoneDenied: "\u6CA1\u6709\u9EA6\u514B\u98CE\u6743\u9650\uFF0C\u8BF7\u5728\u6D4F\u89C8\u5668\u6216\u5E94\u7528\u7684\u8BBE\u7F6E\u4E2D\u5F00\u542F\u3002",
-  microphoneMissing: "\u6CA1\u6709\u627E\u5230\u9EA6\u514B\u98CE\u3002",
-  microphoneFailed: "\u9EA6\u514B\u98CE\u65E0\u6CD5\u4F7F\u7528\uFF0C\u53EF\u80FD\u6B63\u88AB\u5176\u4ED6\u5E94\u7528\u5360\u7528\u3002",
-  recordingInsecure: "\u53EA\u6709 https \u9875\u9762\u624D\u80FD\u5F55\u97F3\u3002",
-  recordingUnsupported: "\u5F53\u524D\u6D4F\u89C8\u5668\u4E0D\u652F\u6301\u5F55\u97F3\u3002",
-  // Search
-  search: "\u641C\u7D22",
-  searchMessages: "\u641C\u7D22\u6D88\u606F\u3001\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
-  searchChat: "\u641C\u7D22\u804A\u5929\u8BB0\u5F55",
-  clearSearch: "\u6E05\u9664\u641C\u7D22",
-  searching: "\u6B63\u5728\u641C\u7D22\u2026",
-  names: "\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
-  nameCount: "\u627E\u5230 {count} \u4E2A\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
-  noNames: "\u6CA1\u6709\u53EB\u8FD9\u4E2A\u540D\u5B57\u7684\u4F1A\u8BDD\u6216\u8054\u7CFB\u4EBA\u3002",
-  moreNames: "\u66F4\u591A\u4F1A\u8BDD\u548C\u8054\u7CFB\u4EBA",
-  searchOlderChats: "\u641C\u7D22\u66F4\u65E9\u7684\u4F1A\u8BDD",
-  hits: "\u641C\u7D22\u7ED3\u679C",
-  hitCount: "\u627E\u5230 {count} \u6761\u6D88\u606F",
-  noHits: "\u6CA1\u6709\u540C\u65F6\u5305\u542B\u8FD9\u4E9B\u8BCD\u7684\u6D88\u606F\u3002",
-  moreHits: "\u66F4\u591A\u7ED3\u679C",
-  newerHits: "\u8F83\u65B0\u7684\u7ED3\u679C",
-  // Members and presence
-  members: "\u6210\u5458",
-  moreMembers: "\u66F4\u591A\u6210\u5458",
-  previousMembers: "\u524D\u9762\u7684\u6210\u5458",
-  membersInPages: "\u7FA4\u6210\u5458\u8F83\u591A\uFF0C\u6BCF\u4E00\u9875\u5355\u72EC\u6392\u5E8F\u3002",
-  you: "\u6211",
-  moderator: "\u7BA1\u7406\u5458",
-  openChat: "\u53D1\u6D88\u606F",
-  onlineCount: "{count} \u4F4D\u6210\u5458\uFF0C{online} \u4EBA\u5728\u7EBF",
-  onlyYou: "\u53EA\u6709\u4F60",
-  userOnline: "\u5728\u7EBF",
-  userOffline: "\u79BB\u7EBF",
-  lastSeen: "\u6700\u540E\u5728\u7EBF\uFF1A{time}",
-  // All parts
-  cancel: "\u53D6\u6D88",
-  close: "\u5173\u95ED",
-  loading: "\u52A0\u8F7D\u4E2D\u2026",
-  offline: "\u8FDE\u63A5\u65AD\u5F00\uFF0C\u6B63\u5728\u91CD\u8FDE\u2026",
-  // Errors, by their code
-  "error.banned": "\u5DF2\u88AB\u5C01\u7981\u3002",
-  "error.blocked": "\u4F60\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u7684\u9ED1\u540D\u5355\u4E2D\u3002",
-  "error.channel_banned": "\u5DF2\u88AB\u5C01\u7981\u3002",
-  "error.channel_not_accessible": "\u4F60\u4E0D\u662F\u8BE5\u7FA4\u6210\u5458\u3002",
-  "error.content_epoch_conflict": "\u670D\u52A1\u5668\u521A\u4ECE\u5907\u4EFD\u6062\u590D\uFF0C\u8BF7\u6838\u5BF9\u6D88\u606F\u540E\u91CD\u8BD5\u3002",
-  "error.daily_limit": "\u5DF2\u8FBE\u5230\u4ECA\u5929\u7684\u4E0A\u9650\uFF0C\u8BF7\u660E\u5929\u518D\u8BD5\u3002",
-  "error.disbanded": "\u7FA4\u5DF2\u89E3\u6563\u3002",
-  "error.file_lost": "\u6587\u4EF6\u5DF2\u5931\u6548\uFF0C\u8BF7\u91CD\u65B0\u6DFB\u52A0\u3002",
-  "error.files_off": "\u8FD9\u91CC\u4E0D\u80FD\u53D1\u9001\u6587\u4EF6\u3002",
-  "error.limit_reached": "\u6570\u91CF\u5DF2\u8FBE\u4E0A\u9650\uFF0C\u8BF7\u5148\u79FB\u9664\u4E00\u9879\u3002",
-  "error.message_locked": "\u8FD9\u6761\u6D88\u606F\u4E0D\u80FD\u4FEE\u6539\u3002",
-  "error.message_not_found": "\u8FD9\u6761\u6D88\u606F\u5DF2\u4E0D\u5B58\u5728\u3002",
-  "error.message_not_updatable": "\u8FD9\u6761\u6D88\u606F\u5DF2\u64A4\u56DE\u6216\u4E0D\u80FD\u7F16\u8F91\u3002",
-  "error.message_refused": "\u670D\u52A1\u5668\u4E0D\u5141\u8BB8\u8FD9\u6BB5\u5185\u5BB9\u3002",
-  "error.muted": "\u4F60\u5DF2\u88AB\u7981\u8A00\u3002",
-  "error.not_allowed": "\u8FD9\u91CC\u4E0D\u5141\u8BB8\u8FD9\u6837\u505A\u3002",
-  "error.not_granted": "\u8FD9\u91CC\u4E0D\u5141\u8BB8\u8FD9\u6837\u505A\u3002",
-  "error.not_logged_in": "\u767B\u5F55\u5DF2\u5931\u6548\uFF0C\u8BF7\u91CD\u65B0\u767B\u5F55\u3002",
-  "error.not_moderator": "\u53EA\u6709\u7BA1\u7406\u5458\u53EF\u4EE5\u8FD9\u6837\u505A\u3002",
-  "error.not_on_allowlist": "\u4F60\u4E0D\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u7684\u767D\u540D\u5355\u4E2D\u3002",
-  "error.offline": "\u7F51\u7EDC\u672A\u8FDE\u63A5\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
-  "error.rate_limited": "\u64CD\u4F5C\u592A\u9891\u7E41\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
-  "error.refused": "\u670D\u52A1\u5668\u4E0D\u5141\u8BB8\u8FD9\u6BB5\u5185\u5BB9\u3002",
-  "error.search_off": "\u641C\u7D22\u529F\u80FD\u672A\u5F00\u542F\u3002",
-  "error.slow_mode": "\u6162\u901F\u6A21\u5F0F\u5DF2\u5F00\u542F\uFF0C\u8BF7\u7A0D\u540E\u518D\u53D1\u3002",
-  "error.stopped": "\u672A\u8FDE\u63A5\u3002",
-  "error.store_full": "\u670D\u52A1\u5668\u7684\u6587\u4EF6\u7A7A\u95F4\u5DF2\u6EE1\uFF0C\u8BF7\u7A0D\u540E\u91CD\u8BD5\u3002",
-  "error.target_is_moderator": "\u4E0D\u80FD\u5BF9\u7BA1\u7406\u5458\u8FD9\u6837\u505A\u3002",
-  "error.too_large": "\u6D88\u606F\u6216\u6587\u4EF6\u592A\u5927\u3002",
-  "error.too_late": "\u5DF2\u8D85\u8FC7\u53EF\u4EE5\u4FEE\u6539\u8FD9\u6761\u6D88\u606F\u7684\u65F6\u95F4\u3002",
-  "error.too_many_mentions": "\u8FD9\u6761\u6D88\u606F\u63D0\u5230\u7684\u4EBA\u592A\u591A\u3002",
-  "error.unavailable": "\u670D\u52A1\u5668\u6CA1\u6709\u786E\u8BA4\u8FD9\u6B21\u64CD\u4F5C\uFF0C\u8BF7\u91CD\u8BD5\u3002",
-  "error.unknown": "\u64CD\u4F5C\u5931\u8D25\uFF0C\u8BF7\u91CD\u8BD5\u3002",
-  "error.upload_failed": "\u4E0A\u4F20\u5931\u8D25\u3002",
-  "error.version_conflict": "\u8FD9\u6761\u6D88\u606F\u521A\u521A\u5728\u522B\u5904\u88AB\u7F16\u8F91\u8FC7\u3002\u518D\u6B21\u4FDD\u5B58\uFF0C\u5C31\u4F1A\u7528\u4F60\u7684\u5185\u5BB9\u66FF\u6362\u5B83\u3002"
-};
-
-// src/elements/texts/words.ts
-var DAY_MS = 864e5;
-var HALF_YEAR_MS = 182 * DAY_MS;
-var SIZE_UNITS2 = ["B", "kB", "MB", "GB"];
-function findLanguage(element) {
-  const { host } = element.getRootNode();
-  return element.closest("[lang]")?.getAttribute("lang") || (host ? findLanguage(host) : navigator.language);
-}
-function toMidnightMs(timestamp) {
-  return new Date(timestamp * 1e3).setHours(0, 0, 0, 0);
-}
-function describeClock() {
-  const now = /* @__PURE__ */ new Date();
-  return `${now.toDateString()} ${now.getTimezoneOffset()} ${new Date(+now - HALF_YEAR_MS).getTimezoneOffset()}`;
-}
-function createFormat(language, options) {
-  try {
-    return new Intl.DateTimeFormat(navigator.language.startsWith(language) ? navigator.language : language, options);
-  } catch {
-    return new Intl.DateTimeFormat(void 0, options);
-  }
-}
-function formatLimit(bytes) {
-  const base = bytes % 1024 === 0 && bytes % 1e6 !== 0 ? 1024 : 1e3;
-  const power = SIZE_UNITS2.findLastIndex((_, index) => bytes >= base ** index);
-  return `${Math.floor(bytes * 10 / base ** power) / 10} ${SIZE_UNITS2[power]}`;
-}
-function createCollator(language) {
-  try {
-    return new Intl.Collator(language.replace("_", "-"), { numeric: true });
-  } catch {
-    return new Intl.Collator(void 0, { numeric: true });
-  }
-}
-var Words = class _Words {
-  language;
-  #client;
-  #replacements;
-  #texts;
-  #markdown;
-  #messageTexts;
-  #clock = describeClock();
-  #todayMs = toMidnightMs(Date.now() / 1e3);
-  #timeFormat;
-  #dayFormat;
-  #collator;
-  constructor(client, language, texts, markdown) {
-    this.language = language;
-    this.#client = client;
-    this.#replacements = JSON.stringify(texts ?? {});
-    this.#texts = { .../^zh/i.test(language) ? CHINESE : ENGLISH, ...JSON.parse(this.#replacements) };
-    this.#markdown = markdown;
-    this.#messageTexts = new MessageTexts(markdown, (uid) => this.nameMentioned(uid));
-    this.#timeFormat = createFormat(language, { timeStyle: "short" });
-    this.#dayFormat = createFormat(language, { dateStyle: "medium" });
-  }
-  /** Returns this object if its results are still right, and otherwise a new one. */
-  update(language, texts, markdown) {
-    const hasSameTexts = language === this.language && JSON.stringify(texts ?? {}) === this.#replacements;
-    const isSame = hasSameTexts && markdown === this.#markdown && describeClock() === this.#clock;
-    return isSame ? this : new _Words(this.#client, language, texts, markdown);
-  }
-  /** Returns a text, with a value in the place of each {name}. */
-  get(name, values = {}) {
-    return (this.#texts[name] ?? "").replace(
-      /\{(\w+)\}/g,
-      (placeholder, key) => isolate(`${values[key] ?? placeholder}`)
-    );
-  }
-  nameUser(uid) {
-    return toLine(`${this.#client.profile(uid).name || uid}`) || this.get("system");
-  }
-  /** Returns the uids in the alphabetical order of their names. */
-  sortUsers(uids) {
-    this.#collator ??= createCollator(this.language);
-    const { compare } = this.#collator;
-    const users = uids.map((uid) => ({ uid, name: this.nameUser(uid) }));
-    return users.sort((a, b) => compare(a.name, b.name)).map((each) => each.uid);
-  }
-  nameMentioned(uid) {
-    return uid === EVERYBODY ? this.get("everybody") : this.nameUser(uid);
-  }
-  nameChat(chat) {
-    return toLine(`${chat.profile.name || chat.id}`) || this.get("system");
-  }
-  /** Returns the parts of a message's text. */
-  parse(message, isExpanded) {
-    return this.#messageTexts.parse(message, isExpanded);
-  }
-  /** Returns one line without markup for a message or a quote. */
-  summarize(message) {
-    const { image, file, fromUid } = message;
-    if ("isRemoved" in message && message.isRemoved) {
-      const { revoker } = message;
-      const recalled = revoker === fromUid ? "recalled" : "recalledBy";
-      return revoker ? this.get(recalled, { name: this.nameUser(revoker) }) : this.get("deleted");
-    }
-    const line = this.#messageTexts.summarize(message);
-    if (image || file) {
-      return line || toLine(file?.name || this.get(image ? "picture" : "attachment"));
-    }
-    return line || ("isStreaming" in message && message.isStreaming ? "\u2026" : this.get("message"));
-  }
-  describeError(error) {
-    const { code: exactCode, sizes } = Object(error);
-    const reason = this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
-    return sizes ? this.addFileLimit(reason, sizes.limitBytes) : reason;
-  }
-  addFileLimit(reason, limitBytes) {
-    return this.get("withFileLimit", { reason, size: formatLimit(limitBytes) });
-  }
-  formatTime(timestamp) {
-    return this.#timeFormat.format(timestamp * 1e3);
-  }
-  formatDay(timestamp) {
-    const recent = ["today", "yesterday"][this.#countDaysSince(timestamp)];
-    return recent ? this.get(recent) : this.#dayFormat.format(timestamp * 1e3);
-  }
-  /** Returns the time for today, and the day for others. */
-  formatMoment(timestamp) {
-    return this.#countDaysSince(timestamp) === 0 ? this.formatTime(timestamp) : this.formatDay(timestamp);
-  }
-  #countDaysSince(timestamp) {
-    return Math.round((this.#todayMs - toMidnightMs(timestamp)) / DAY_MS);
-  }
-};
-
 // src/elements/messages/row-layout.ts
 var GROUPING_S = 300;
 function layOutRows(messages, around) {
@@ -6621,6 +7237,7 @@ var Rows = class {
   close() {
     this.#contents.update([]);
   }
+  isLeftToElement = (message) => this.#contents.isLeftToElement(message);
   /** Draws one row for each message. before: the message above the first. lineSeq: see `ReadProgress`. */
   draw(messages, before, lineSeq) {
     const { client, host, words, notices } = this.#context;
@@ -6635,11 +7252,15 @@ var Rows = class {
         ...layout,
         isTarget: message.messageSeq === this.targetSeq,
         mayRetry: mayRetry(client, message),
-        loadFailure: this.#attachments.failures.find(message),
         isExpanded: message.key === this.#expandedKey,
         slot: this.#contents.findSlot(message)
       };
-      const inputs = [...shared, ...Object.values(place), ...this.#listProfiles(message)];
+      const inputs = [
+        ...shared,
+        ...Object.values(place),
+        ...this.#attachments.listInputs(message),
+        ...this.#listProfiles(message)
+      ];
       return this.#cache.get(message, inputs, () => this.#drawRow(message, place));
     });
   }
@@ -6881,7 +7502,7 @@ var MessageList = class {
     this.#scroller.onMoved();
     this.#marker.close();
     this.#marker = new ReadMarker(this.#context, this.#chat, this.#progress);
-    this.#attachments.closeViewer();
+    this.#attachments.onMoved();
   }
   /** Scrolls to a message, and highlights it. */
   jumpTo = async (seq) => {
@@ -6952,7 +7573,7 @@ var MessageList = class {
       log,
       !this.#isDrawnAtEnd && this.#drawEndButton(),
       this.#announcer.draw(),
-      this.#attachments.drawViewer()
+      this.#attachments.viewer.draw(this.#rows.isLeftToElement)
     );
   }
   onDrawn() {
@@ -6964,15 +7585,15 @@ var MessageList = class {
       this.#marker.pause();
       findWindow(this.#context.host).requestAnimationFrame(this.#context.redraw);
     }
-    if (this.#isJumping || this.#attachments.isViewing) {
+    if (this.#isJumping || this.#attachments.viewer.isOpen) {
       this.#marker.pause();
     } else {
       this.#marker.watch(scroller.rows, scroller.drawn);
     }
     const [first, last] = [scroller.drawn[0], scroller.drawn.at(-1)];
-    const mayLoad = scroller.heightPx > 0 && !this.#isJumping;
-    this.#older.update(first, mayLoad && hasOlder && first === messages[0] && scroller.abovePx < NEAR_EDGE_PX);
-    this.#newer.update(last, mayLoad && hasNewer && last === messages.at(-1) && scroller.belowPx < NEAR_EDGE_PX);
+    const mayLoad2 = scroller.heightPx > 0 && !this.#isJumping;
+    this.#older.update(first, mayLoad2 && hasOlder && first === messages[0] && scroller.abovePx < NEAR_EDGE_PX);
+    this.#newer.update(last, mayLoad2 && hasNewer && last === messages.at(-1) && scroller.belowPx < NEAR_EDGE_PX);
   }
   /** Keeps a running player on the screen. New messages would push it out of the page, which ends it. */
   #stopAtPlayer() {

@@ -1,5 +1,6 @@
 """A site with <wukong-inbox> under a strict Content-Security-Policy, and a new group of Ann, Ben and Cora."""
 
+import asyncio
 import contextlib
 import itertools
 import json
@@ -56,6 +57,8 @@ class Site:
         self.admin = admin
         self.url = ""
         self.files: dict[str, bytes] = {}
+        # Requests for files whose name begins with "slow" get no response, and are here until the browser ends them.
+        self.open_downloads: set[str] = set()
         # Empty if the server stores no files. The page then uploads to this site.
         self.files_url: str = server.settings["wukong"].get("files", {}).get("url", "")
         self.offline_uids: set[str] = set()
@@ -85,11 +88,22 @@ class Site:
                 return web.Response()
             case ["token", uid]:
                 return web.Response(text=sign_token(SECRET, uid))
+            case ["files", name] if name.startswith("slow"):
+                return await self._hold_download(name)
             case ["files", name]:
                 if request.method == "PUT":
                     self.files[name] = await request.read()
                 return web.Response(body=self.files[name])
         # The browser complains of this, so a test notices each address that should not have loaded.
+        raise web.HTTPNotFound
+
+    async def _hold_download(self, name: str) -> web.Response:
+        self.open_downloads.add(name)
+        try:
+            # The test server cancels a handler whose connection has closed.
+            await asyncio.Event().wait()
+        finally:
+            self.open_downloads.discard(name)
         raise web.HTTPNotFound
 
     def page_url(self, uid: str, *, opens_team: bool = True) -> str:

@@ -296,6 +296,6 @@ async def test_a_picture_and_a_video_pass_between_the_windows(tmp_path: Path, br
         await alice.locator("input[type=file]").set_input_files(files)
         await button(alice, "Send").click()
         await expect(bob.locator(".preview img")).to_have_js_property("naturalWidth", 1280)
-        await bob.locator("video").press("Space")
+        await bob.get_by_role("button", name="Play").press("Space")
         await expect(bob.locator("video")).to_have_js_property("duration", 240)
         assert visit.complaints == []

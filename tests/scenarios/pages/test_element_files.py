@@ -198,7 +198,7 @@ async def test_a_video_seeks_and_plays_through_reactions_and_new_messages_until_
     site: Site, ann: WebKitPage, tmp_path: Path
 ) -> None:
     await send_from_page(ann, tmp_path / "球.webm", VIDEO)
-    await ann.expect("texts('.player strong')", ["球.webm"])
+    await ann.expect("texts('.player:has(video) strong')", ["球.webm"])
     assert await ann.evaluate("(window.video = all('video')[0]).readyState") == 0
     address = await ann.evaluate("video.src")
     await ann.evaluate("void Object.assign(video, { muted: true }).play()")
@@ -286,8 +286,8 @@ async def test_files_are_saved_under_their_names_one_player_runs_and_a_large_fil
         saved = await starting.value
         assert (saved.suggested_filename, await asyncio.to_thread((await saved.path()).read_bytes)) == (name, data)
 
-    for selector in ("audio", "video"):
-        await ben.locator(selector).press("Space")
+    for selector, name in (("audio", "录音.wav"), ("video", "球.webm")):
+        await ben.get_by_role("button", name=name).press("Space")
         await expect(ben.locator(selector)).to_have_js_property("readyState", 4)
     await expect(ben.locator("audio")).to_have_js_property("paused", True)
     await expect(ben.locator("video")).to_have_js_property("paused", False)

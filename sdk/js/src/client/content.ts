@@ -1,6 +1,6 @@
 /** Texts, pictures, files and replies in the JSON that WuKongIM's SDKs use. Other users write it, so all is checked. */
 
-import { FILE, IMAGE } from "../file-content.js";
+import { FILE, IMAGE, toSeconds } from "../file-content.js";
 
 export { FILE, IMAGE };
 export const TEXT = 1;
@@ -123,10 +123,6 @@ function findSdkType(content: RawContent): (typeof SDK_TYPES)[number] | undefine
       (typeof content[numberField] === "number" ||
         Object.keys(content).every((name) => PLAIN_FILE_FIELDS.includes(name))),
   );
-}
-
-function toSeconds(value: unknown): number {
-  return typeof value === "number" && value > 0 ? toCount(Math.max(Math.round(value), 1)) : 0;
 }
 
 function omitEmpty(fields: object): object {

@@ -21,6 +21,8 @@ export type KeyPress = Pick<
 /** The direction in which a key moves through a list. */
 export const KEY_STEPS: Readonly<Record<string, number>> = { ArrowUp: -1, ArrowDown: 1 };
 
+export const EXTERNAL_LINK = { target: "_blank", rel: "noopener noreferrer" };
+
 export function drawIconButton(icon: IconName, label: string, props: Props): VNode {
   return h("button.round", { title: label, "aria-label": label, ...props }, drawIcon(icon));
 }
@@ -57,8 +59,9 @@ export function drawSpinner(label: string): VNode {
   return h("p.spinner", {}, h("span.hidden", {}, label));
 }
 
+/** Whether this is a player or its slider. */
 export function isPlayer(target: EventTarget | null): boolean {
-  return ["audio", "video"].includes((target as Element).localName);
+  return ["audio", "video", "input"].includes((target as Element).localName);
 }
 
 export function isTouchScreen(): boolean {

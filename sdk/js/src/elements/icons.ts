@@ -25,8 +25,10 @@ const ICONS = {
   more: `${circle(4.5, 10, 0.7)}${circle(10, 10, 0.7)}${circle(15.5, 10, 0.7)}`,
   muted: "M4 14h12l-1.5-2.5V8a4.5 4.5 0 0 0-9 0v3.5zM8.5 17h3M3 3l14 14",
   next: "M4 10h12M11 5l5 5-5 5",
+  pause: "M6 4.5h2v11H6zM12 4.5h2v11h-2z",
   picture: `M3 4h14v12H3zM3 14l4.5-4.5L14 16${circle(13, 8, 1)}`,
   pin: "M7 3h6M8 3v5l-3 4h10l-3-4V3M10 12v5.5",
+  play: "M7 4.5l9 5.5-9 5.5z",
   read: "M1.5 10.5l4 4L13 6M10 14l.5.5L18.5 6",
   recall: "M3.5 5.5h13M8 3h4M5.5 5.5L6 17h8l.5-11.5M8.5 9v4.5M11.5 9v4.5",
   reply: "M8 4.5L3 9l5 4.5M3 9h8.5a5.5 5.5 0 0 1 5.5 5.5v1",
@@ -35,6 +37,8 @@ const ICONS = {
   send: "M10 16V4.5M5 9.5l5-5 5 5",
   sending: `${circle(10, 10, 6.5)}M10 6.5V10l2.5 1.5`,
   sent: "M4 10.5l4 4L16 6",
+  zoomIn: `${circle(9, 9, 5.5)}M13 13l4 4M6.75 9h4.5M9 6.75v4.5`,
+  zoomOut: `${circle(9, 9, 5.5)}M13 13l4 4M6.75 9h4.5`,
 };
 
 export type IconName = keyof typeof ICONS;

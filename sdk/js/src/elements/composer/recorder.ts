@@ -5,6 +5,7 @@ import { drawIconButton } from "../controls.js";
 import { type Child, h } from "../dom.js";
 import { drawIcon } from "../icons.js";
 import type { TextName } from "../options.js";
+import { formatLength } from "../texts/words.js";
 import { findWindow } from "../windows.js";
 import { type Draft, getDraft } from "./draft.js";
 import { Recording } from "./recording.js";
@@ -75,7 +76,7 @@ export class Recorder {
       `div.recorder.${state}`,
       { role: "group", "aria-label": words.get("voiceMessage"), onkeydown },
       drawIcon("microphone"),
-      h("strong", { role: "timer" }, `${Math.floor(second / 60)}:${`${second % 60}`.padStart(2, "0")}`),
+      h("strong", { role: "timer" }, formatLength(second)),
       h("span.state", { role: "status" }, words.get(describeState(recording))),
       drawIconButton("recall", words.get("discardRecording"), { onclick: this.#discard }),
       drawIconButton("send", words.get("sendRecording"), {

@@ -50,6 +50,11 @@ export class AppContents {
     return this.#contents.get(key)?.wrapper?.slot;
   }
 
+  /** Whether the app is known to draw nothing for a message. It is asked only about the rows in the page. */
+  isLeftToElement({ key }: Message): boolean {
+    return !this.#host.renderMessage || (this.#contents.has(key) && !this.#contents.get(key)?.wrapper);
+  }
+
   /** Has the app draw the new and changed ones of these messages, and removes all other contents. */
   update(messages: readonly Message[]): void {
     const renderer = this.#host.renderMessage;

@@ -3,99 +3,158 @@
  *
  * The server's own files always load, because a request for one tells its sender nothing. Others need `allowUrl`.
  */
-import type { ImageContent, Message } from "../../wukong-client.js";
+import { BUBBLE_MAX_PX, fitBubble } from "../../media/bubble-size.js";
+import type { FileContent, Message } from "../../wukong-client.js";
+import type { Host } from "../base-context.js";
 import { type Context, callApp } from "../context.js";
-import { toLine } from "../text-model/characters.js";
+import { formatLength } from "../texts/words.js";
 
-const PICTURE_MIN_PX = 96;
-const PICTURE_MAX_PX = 280;
+/** A smaller video has no room for the browser's controls. */
+const VIDEO_MIN = { width: 180, height: 140 };
+const UNKNOWN_SHAPE = { width: BUBBLE_MAX_PX, height: BUBBLE_MAX_PX * 0.75 };
+/** The viewer scrolls a picture that is this many times higher than wide. A phone's screen is below that. */
+const LONG_RATIO = 2.5;
 const SIZE_UNITS = ["B", "kB", "MB", "GB"];
 const PLAYER_KINDS = ["audio", "video"] as const;
 
 /** Why a picture or player has failed. Each is also the name of its text. */
-export type LoadFailure = "fileUnavailable" | "fileDeleted" | "fileUnsupported";
+export type LoadFailure = "fileUnavailable" | "fileDeleted" | "fileUnsupported" | "fileRefused";
+
+export interface LoadState {
+  readonly failure?: LoadFailure | undefined;
+  /** A load has failed, and the server has not said why yet. */
+  readonly isChecking?: boolean;
+  readonly isCoverLost?: boolean;
+}
 
 interface Link {
   name: string;
-  /** Undefined unless the address is one of the web. For a file of the server, it makes the browser save it. */
+  /** Undefined unless the URL is one of the web. For a file of the server, it makes the browser save it. */
   href: string | undefined;
   details: string;
 }
 
-export interface Picture extends Link {
-  kind: "picture";
-  src: string;
-  /** The size in the bubble, which is final before the picture loads. */
+interface Media extends Link {
+  /** Undefined while nothing can load, as before the key has arrived. */
+  src: string | undefined;
+  cover: string | undefined;
+  /** The size in the bubble, which is final before anything loads. */
   widthPx: number;
   heightPx: number;
 }
 
-export interface Player extends Link {
+export interface Picture extends Media {
+  kind: "picture";
+}
+
+export interface Player extends Media {
   kind: (typeof PLAYER_KINDS)[number];
-  src: string;
+  isVoice: boolean;
 }
 
 export interface Download extends Link {
   kind: "download";
+  failure: LoadFailure | undefined;
 }
 
 export type Attachment = Picture | Player | Download;
 
 export function describeAttachment(
   { host, words }: Context,
-  { image, file, state }: Message,
-  failure: LoadFailure | undefined,
+  message: Message,
+  load: LoadState = {},
 ): Attachment | undefined {
+  const { image, file, state } = message;
   const attachment = image ?? file;
   if (!attachment) {
     return undefined;
   }
-  const { isStored } = attachment;
-  const name = toLine(attachment.name) || words.get(image ? "picture" : "attachment");
-  const url = URL.canParse(attachment.url, host.baseURI) ? new URL(attachment.url, host.baseURI) : undefined;
-  if (!url) {
-    return { kind: "download", name, href: undefined, details: formatSize(attachment.size) };
-  }
-  const src = url.href;
-  const isOfWeb = /^https?:$/.test(url.protocol);
-  // The client gives a local address only to the user's own upload. An async filter's promise must not count as "yes".
-  const isAllowed = isOfWeb
-    ? isStored || callApp(() => host.allowUrl?.(new URL(src))) === true
-    : url.protocol === "blob:";
+  const { isStored, keyState, second } = attachment;
+  const url = parseUrl(host, attachment.url);
+  const isAllowed = Boolean(keyState) || mayLoad(host, url, isStored);
+  const kind = image ? "picture" : PLAYER_KINDS.find((each) => file?.mediaType?.startsWith(`${each}/`));
+  const lacksCodec = isAllowed && kind === "audio" && isUnplayableAmr(host, attachment);
+  const failure = keyState === "refused" ? "fileRefused" : lacksCodec ? "fileUnsupported" : load.failure;
+  const isOfWeb = url !== undefined && /^https?:$/.test(url.protocol);
+  const hasLink = isOfWeb && failure !== "fileDeleted" && failure !== "fileRefused";
   // The sender chooses the name, so the user must see where another site's link leads.
-  const details = [formatSize(attachment.size), !isAllowed && url.host].filter(Boolean).join(" · ");
-  // The attribute `download` has no effect on an address of another origin.
-  const target = isStored ? new URL("?download", url).href : src;
-  const link = { name, href: isOfWeb && failure !== "fileDeleted" ? target : undefined, details };
-  if (!isAllowed || failure) {
-    return { kind: "download", ...link };
+  const details = [second && formatLength(second), formatSize(attachment.size), !isAllowed && url?.host];
+  const link = {
+    name: words.nameAttachment(message),
+    href: hasLink ? (isStored ? toDownloadUrl(url) : url.href) : undefined,
+    details: details.filter(Boolean).join(" · "),
+  };
+  if (!kind || !isAllowed || failure) {
+    return { kind: "download", ...link, failure };
   }
-  if (image) {
-    return { kind: "picture", ...link, src, ...fitPicture(image) };
-  }
-  // The address changes when the message is sent, which would restart a player.
-  const kind = isOfWeb && state === "sent" && PLAYER_KINDS.find((each) => file?.mediaType?.startsWith(`${each}/`));
-  return kind ? { kind, ...link, src } : { kind: "download", ...link };
+  // The URL changes when the message is sent, which would restart a player.
+  const canLoad = !load.isChecking && (kind === "picture" || (isOfWeb && state === "sent"));
+  const cover = !load.isChecking && !load.isCoverLost ? parseUrl(host, attachment.cover) : undefined;
+  const media = {
+    ...link,
+    src: canLoad ? url?.href : undefined,
+    cover: mayLoad(host, cover, attachment.isCoverStored) ? cover?.href : undefined,
+    ...fitInBubble(attachment, kind === "video" ? VIDEO_MIN : undefined),
+  };
+  return kind === "picture" ? { kind, ...media } : { kind, ...media, isVoice: words.isVoice(attachment) };
 }
 
 /**
- * Explains a failure by the status that the server now gives for the file. Undefined means to load it again.
+ * Explains a failure by the response that the server now gives for the file. Undefined means to load it again.
  *
- * status: 0 without an answer. mayHavePassed: the failure may have been the server's, which is over by now.
+ * status: 0 without a response. mayHavePassed: the failure may have been the server's, which is over by now.
  */
-export function explainFailure(status: number, mayHavePassed: boolean): LoadFailure | undefined {
+export function explainFailure(status: number, code: unknown, mayHavePassed: boolean): LoadFailure | undefined {
   if (status === 200) {
     return mayHavePassed ? undefined : "fileUnsupported";
+  }
+  if (code === "file_not_accessible") {
+    return "fileRefused";
   }
   return status === 404 ? "fileDeleted" : "fileUnavailable";
 }
 
-/** Keeps the picture within its limits, whatever size its sender has claimed. */
-function fitPicture({ width, height }: ImageContent): Pick<Picture, "widthPx" | "heightPx"> {
-  const [wide, high] = width && height ? [width, height] : [PICTURE_MAX_PX, PICTURE_MAX_PX * 0.75];
-  const scale = Math.min(1, PICTURE_MAX_PX / Math.max(wide, high));
-  const fit = (side: number) => Math.max(PICTURE_MIN_PX, Math.round(side * scale));
-  return { widthPx: fit(wide), heightPx: fit(high) };
+/** Returns the part of a URL that stays when its key is renewed. */
+export function withoutKey(url: string): string {
+  return url.replace(/(\/wukong-files\/[^?#]*)\?key=[\w-]*$/, "$1");
+}
+
+/** Returns the CSS width of a picture in the viewer before any zoom. A small picture is not enlarged. */
+export function fitInViewer(width: number, height: number): string {
+  return height > width * LONG_RATIO ? `min(100%, ${width}px)` : `min(100%, ${width}px, ${(100 * width) / height}cqh)`;
+}
+
+function parseUrl(host: Host, url: string | undefined): URL | undefined {
+  return url && URL.canParse(url, host.baseURI) ? new URL(url, host.baseURI) : undefined;
+}
+
+function mayLoad(host: Host, url: URL | undefined, isStored = false): boolean {
+  if (!url || !/^https?:$/.test(url.protocol)) {
+    // The client gives a local URL only to the user's own upload.
+    return url?.protocol === "blob:";
+  }
+  // An async filter's promise must not count as "yes".
+  return isStored || callApp(() => host.allowUrl?.(new URL(url))) === true;
+}
+
+/** The attribute `download` has no effect on a URL of another origin. */
+function toDownloadUrl(url: URL): string {
+  return new URL(`${url.search ? `${url.search}&` : "?"}download`, url).href;
+}
+
+/** Apps on WuKongIM's SDKs record AMR, which few browsers play. */
+function isUnplayableAmr(host: Host, { mediaType = "", url }: FileContent): boolean {
+  const isAmr = /^audio\/amr/i.test(mediaType) || /\.amr([?#]|$)/i.test(url);
+  return isAmr && !host.ownerDocument.createElement("audio").canPlayType("audio/amr");
+}
+
+/** Keeps a picture or video within its limits, whatever size its sender has claimed. */
+function fitInBubble(
+  { width, height }: FileContent,
+  min = { width: 0, height: 0 },
+): Pick<Media, "widthPx" | "heightPx"> {
+  const fitted = fitBubble(width && height ? { width, height } : UNKNOWN_SHAPE);
+  return { widthPx: Math.max(fitted.width, min.width), heightPx: Math.max(fitted.height, min.height) };
 }
 
 function formatSize(bytes: number): string {

@@ -1,140 +1,87 @@
-/** The pictures, players and files of a chat's messages, and the viewer that shows a whole picture. */
+/** The pictures, players and files in the bubbles of a chat. */
 import type { Chat, Message } from "../../wukong-client.js";
 import type { Context } from "../context.js";
-import { drawIconButton } from "../controls.js";
+import { EXTERNAL_LINK } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
-import { type Attachment, describeAttachment, type Picture } from "./attachment-model.js";
+import { type Download, describeAttachment, type Picture } from "./attachment-model.js";
 import { LoadFailures } from "./load-failures.js";
+import { PictureLoader } from "./picture-loader.js";
+import { drawAudio, drawVideo } from "./player-controls.js";
 import { Players } from "./players.js";
-import { findCurrent } from "./positions.js";
-
-export const EXTERNAL_LINK = { target: "_blank", rel: "noopener noreferrer" };
+import { Viewer } from "./viewer.js";
 
 export class Attachments {
   readonly failures: LoadFailures;
-  readonly players = new Players();
+  readonly players: Players;
+  readonly viewer: Viewer;
   #context: Context;
-  #chat: Chat;
-  #viewed: Message | undefined;
-  #dialog: HTMLDialogElement | undefined;
-  /** The user has chosen a picture since the last drawing. */
-  #isOpening = false;
+  #pictures = new PictureLoader(true);
 
   constructor(context: Context, chat: Chat) {
     this.#context = context;
-    this.#chat = chat;
-    this.failures = new LoadFailures(context);
+    this.failures = new LoadFailures(context, chat);
+    this.players = new Players(this.failures, this.#pictures, context.redraw);
+    this.viewer = new Viewer(context, chat);
   }
 
   close(): void {
     this.failures.clear();
     this.players.close();
+    this.#pictures.close();
+    this.viewer.close();
   }
 
-  /** Whether the viewer covers the messages. */
-  get isViewing(): boolean {
-    return this.#viewed !== undefined;
-  }
-
-  /** Draws the attachment in its bubble. */
-  draw(message: Message): Child {
-    const shown = this.#describe(message);
-    if (!shown) {
-      return undefined;
-    }
-    if (shown.kind === "picture") {
-      return this.#drawPreview(message, shown);
-    }
-    return h(
-      "div.attachment",
-      { class: shown.kind !== "download" && "player" },
-      shown.kind !== "download" && this.players.draw(message, shown, () => this.failures.add(message)),
-      drawLink(message, shown),
-      this.#drawFailure(message),
-    );
-  }
-
-  /** Draws the viewer while its message has the picture. It is no part of the row, which new messages displace. */
-  drawViewer(): Child {
-    const message = this.#viewed && findCurrent(this.#chat.messages, this.#viewed);
-    const shown = message && this.#describe(message);
-    if (shown?.kind !== "picture") {
-      this.#viewed = undefined;
-      return undefined;
-    }
-    this.#viewed = message;
-    const { words } = this.#context;
-    const saving = { href: shown.href, ...EXTERNAL_LINK, title: words.get("download") };
-    return h(
-      "dialog",
-      {
-        ref: this.#setDialog,
-        "aria-label": shown.name,
-        onclick: () => this.#dialog?.close(),
-        onclose: this.closeViewer,
-      },
-      h("img", { alt: shown.name, src: shown.src }),
-      drawIconButton("close", words.get("close"), {}),
-      message?.image?.isStored && h("a.round", { ...saving, "aria-label": saving.title }, drawIcon("download")),
-    );
+  onMoved(): void {
+    this.#pictures.onMoved();
+    // A dialog that has moved is no longer modal.
+    this.viewer.hide();
   }
 
   onDrawn(): void {
     this.players.onDrawn();
-    // Only a dialog that is in the page can open.
-    if (this.#isOpening && this.#dialog?.isConnected) {
-      this.#dialog.showModal();
+    this.#pictures.onDrawn();
+    this.viewer.onDrawn();
+  }
+
+  /** Returns all that `draw` shows apart from the message. */
+  listInputs(message: Message): unknown[] {
+    return [this.failures.find(message), this.players.find(message)];
+  }
+
+  draw(message: Message): Child {
+    const shown = describeAttachment(this.#context, message, this.failures.find(message));
+    switch (shown?.kind) {
+      case "picture":
+        return this.#drawPreview(message, shown);
+      case "video":
+        return drawVideo(this.#context.words, this.players, message, shown);
+      case "audio":
+        return drawAudio(this.#context.words, this.players, message, shown);
+      case "download":
+        return h("div.attachment", {}, drawLink(message, shown), this.failures.drawNotice(message, shown.failure));
+      default:
+        return undefined;
     }
-    this.#isOpening = false;
   }
 
-  readonly closeViewer = (): void => {
-    this.#viewed = undefined;
-    this.#context.redraw();
-  };
-
-  #setDialog = (dialog: HTMLDialogElement): void => {
-    this.#dialog = dialog;
-  };
-
-  #describe(message: Message): Attachment | undefined {
-    return describeAttachment(this.#context, message, this.failures.find(message));
-  }
-
-  #drawFailure(message: Message): Child {
-    const { words } = this.#context;
-    const failure = this.failures.find(message);
-    const onclick = () => this.failures.retry(message);
-    return (
-      failure &&
-      message.state === "sent" &&
-      h(
-        "p.load-failure",
-        {},
-        h("span", {}, words.get(failure)),
-        failure !== "fileDeleted" && h("button.pill", { onclick }, words.get("retry")),
-      )
-    );
-  }
-
-  #drawPreview(message: Message, { name, src, widthPx, heightPx }: Picture): VNode {
+  #drawPreview(message: Message, { name, src, cover, widthPx, heightPx }: Picture): VNode {
     const style = { width: `${widthPx}px`, aspectRatio: `${widthPx} / ${heightPx}` };
-    const onclick = () => {
-      this.#viewed = message;
-      this.#isOpening = true;
-      this.#context.redraw();
-    };
-    const picture = h("img", { alt: name, loading: "lazy", src, onerror: () => this.failures.add(message) });
+    const onclick = (event: Event) => this.viewer.show(message, event.currentTarget as HTMLElement);
+    const picture = this.#pictures.draw(cover ?? src, {
+      alt: name,
+      class: !(message.image?.width && message.image.height) && "whole",
+      onerror: () => this.failures.add(message, { isCover: Boolean(cover) }),
+    });
     return h("div.picture", {}, h("button.preview", { style, "aria-haspopup": "dialog", onclick }, picture));
   }
 }
 
-function drawLink({ image, file }: Message, { kind, name, href, details }: Attachment): VNode {
+function drawLink({ image, file }: Message, { name, href, details }: Download): VNode {
   return h(
     "a.file",
     href ? { href, ...EXTERNAL_LINK } : {},
-    kind === "download" && drawIcon(image ? "picture" : "file"),
+    drawIcon(image ? "picture" : "file"),
     h("span.title", {}, h("strong.clipped", {}, name), h("small", {}, details)),
     href && (image ?? file)?.isStored && drawIcon("download"),
   );

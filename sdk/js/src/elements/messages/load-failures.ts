@@ -1,60 +1,103 @@
 /** The pictures and players that have failed to load. A browser doesn't say why, so this asks the server. */
-import type { Message } from "../../wukong-client.js";
+import type { Chat, Message } from "../../wukong-client.js";
 import type { Context } from "../context.js";
-import { explainFailure, type LoadFailure } from "./attachment-model.js";
+import { type Child, h } from "../dom.js";
+import { explainFailure, type LoadFailure, type LoadState } from "./attachment-model.js";
 
 /** The pause before each check of a file. After the last, only the user or a reconnect tries again. */
 const CHECK_DELAYS_MS = [0, 2_000, 5_000, 15_000, 60_000, 240_000];
 const CHECK_TIMEOUT_MS = 10_000;
 
 interface History {
+  /** With the key, so that a new key gives the file another chance. */
   readonly url: string;
-  /** Undefined while the file has another chance. */
-  failure: LoadFailure | undefined;
+  /** Set while the failures are those of this cover. */
+  readonly cover: string | undefined;
+  state: LoadState;
   mayHavePassed: boolean;
   checksCount: number;
 }
 
-async function fetchStatus(url: string): Promise<number> {
+/** Resolves to the status 0 without a response. */
+async function fetchStatus(url: string): Promise<{ status: number; code?: unknown }> {
+  const options = { cache: "no-store", credentials: "omit", signal: AbortSignal.timeout(CHECK_TIMEOUT_MS) } as const;
   try {
-    const signal = AbortSignal.timeout(CHECK_TIMEOUT_MS);
-    return (await fetch(url, { method: "HEAD", cache: "no-store", credentials: "omit", signal })).status;
+    const { status } = await fetch(url, { method: "HEAD", ...options });
+    if (status !== 403) {
+      return { status };
+    }
+    // Only the body of a refusal has its code.
+    const refusal = await fetch(url, { headers: { Range: "bytes=0-0" }, ...options });
+    return { status, code: (await refusal.json().catch(() => undefined))?.error_code };
   } catch {
-    return 0;
+    return { status: 0 };
   }
 }
 
 export class LoadFailures {
   #context: Context;
+  #chat: Chat;
   /** By payload. An edit brings a new one, and a reaction none. */
   #histories = new WeakMap<object, History>();
   #timers = new Set<ReturnType<typeof setTimeout>>();
   #wasConnected = true;
 
-  constructor(context: Context) {
+  constructor(context: Context, chat: Chat) {
     this.#context = context;
+    this.#chat = chat;
   }
 
-  find(message: Message): LoadFailure | undefined {
-    return this.#findHistory(message)?.failure;
+  /** Returns the same object until the state changes. */
+  find(message: Message): LoadState | undefined {
+    return this.#findHistory(message)?.state;
   }
 
-  add(message: Message): void {
-    const { url = "", isStored } = message.image ?? message.file ?? {};
-    // A picture gets a second chance unnoticed. A player would need a second click, only to fail again.
-    const first = { url, failure: undefined, mayHavePassed: Boolean(message.image), checksCount: 0 };
-    const history: History = this.#findHistory(message) ?? first;
-    this.#histories.set(message.content, history);
-    if (isStored && !history.failure) {
-      this.#checkLater(message, history);
+  /**
+   * Records a failed load, and finds out its reason.
+   *
+   * isCover: the cover has failed. hasBrokenOff: the browser has blamed the network, and not the format.
+   */
+  add(message: Message, { isCover = false, hasBrokenOff = false } = {}): void {
+    const { cover, isStored, isCoverStored } = message.image ?? message.file ?? {};
+    const history = this.#findHistory(message) ?? this.#begin(message, {}, isCover ? cover : undefined);
+    const { failure, isChecking, isCoverLost = false } = history.state;
+    history.mayHavePassed ||= hasBrokenOff;
+    if (failure || isChecking) {
+      return;
     }
-    history.failure ??= "fileUnavailable";
+    if (isCover ? isCoverStored : isStored) {
+      // The first check is immediate, and a notice would only flicker if it brings a new key.
+      history.state = { isCoverLost, ...(history.checksCount ? { failure: "fileUnavailable" } : { isChecking: true }) };
+      this.#checkLater(message, history);
+    } else {
+      this.#begin(message, isCover ? { isCoverLost: true } : { failure: "fileUnavailable" });
+    }
     this.#context.redraw();
   }
 
-  retry({ content }: Message): void {
-    this.#histories.delete(content);
+  addUnsupported(message: Message): void {
+    this.#begin(message, { failure: "fileUnsupported" });
     this.#context.redraw();
+  }
+
+  drawNotice(message: Message, failure: LoadFailure | undefined): Child {
+    const { words, redraw } = this.#context;
+    const onclick = () => {
+      this.#histories.delete(message.content);
+      redraw();
+    };
+    // Without a state, the failure follows from the message itself.
+    const mayRetry = failure !== "fileDeleted" && this.find(message);
+    return (
+      failure &&
+      message.state === "sent" &&
+      h(
+        "p.load-failure",
+        {},
+        h("span", {}, words.get(failure)),
+        mayRetry && h("button.pill", { onclick }, words.get("retry")),
+      )
+    );
   }
 
   /** Tries all files again after a reconnect, because the network or a restore may have been the reason. */
@@ -72,7 +115,14 @@ export class LoadFailures {
     this.#timers.clear();
   }
 
-  /** The address can change without the payload, as at the end of an upload. */
+  #begin({ content, image, file }: Message, state: LoadState, cover?: string): History {
+    // A picture gets a second chance unnoticed. A player would need a second click, only to fail again.
+    const history = { url: (image ?? file)?.url ?? "", cover, state, mayHavePassed: Boolean(image), checksCount: 0 };
+    this.#histories.set(content, history);
+    return history;
+  }
+
+  /** The URL can change without the payload, as at the end of an upload. */
   #findHistory({ content, image, file }: Message): History | undefined {
     const history = this.#histories.get(content);
     return history?.url === (image ?? file)?.url ? history : undefined;
@@ -91,14 +141,22 @@ export class LoadFailures {
 
   async #check(message: Message, history: History): Promise<void> {
     const isCurrent = () => this.#findHistory(message) === history;
-    const status = isCurrent() ? await fetchStatus(history.url) : 0;
     if (!isCurrent()) {
       return;
     }
-    history.failure = explainFailure(status, history.mayHavePassed);
-    history.mayHavePassed = history.failure === "fileUnavailable";
+    const url = history.cover ?? history.url;
+    const { status, code } = await fetchStatus(url);
+    const hasNewKey = status === 403 && isCurrent() && (await this.#chat.renewFileUrl(url).catch(() => false));
+    if (!isCurrent()) {
+      return;
+    }
+    const failure = hasNewKey ? undefined : explainFailure(status, code, history.mayHavePassed);
+    history.mayHavePassed = failure === "fileUnavailable";
+    history.state = { failure, isCoverLost: Boolean(history.state.isCoverLost) };
     if (history.mayHavePassed) {
       this.#checkLater(message, history);
+    } else if (failure && history.cover) {
+      this.#begin(message, { isCoverLost: true });
     }
     this.#context.redraw();
   }

@@ -71,8 +71,7 @@ export class MessageList {
     this.#scroller.onMoved();
     this.#marker.close();
     this.#marker = new ReadMarker(this.#context, this.#chat, this.#progress);
-    // A dialog that has moved is no longer modal.
-    this.#attachments.closeViewer();
+    this.#attachments.onMoved();
   }
 
   /** Scrolls to a message, and highlights it. */
@@ -147,7 +146,7 @@ export class MessageList {
       log,
       !this.#isDrawnAtEnd && this.#drawEndButton(),
       this.#announcer.draw(),
-      this.#attachments.drawViewer(),
+      this.#attachments.viewer.draw(this.#rows.isLeftToElement),
     );
   }
 
@@ -160,7 +159,7 @@ export class MessageList {
       this.#marker.pause();
       findWindow(this.#context.host).requestAnimationFrame(this.#context.redraw);
     }
-    if (this.#isJumping || this.#attachments.isViewing) {
+    if (this.#isJumping || this.#attachments.viewer.isOpen) {
       this.#marker.pause();
     } else {
       this.#marker.watch(scroller.rows, scroller.drawn);

@@ -7,7 +7,6 @@ import { listUidsToMatch } from "../text-model/message-text.js";
 import type { MessageActions } from "./actions.js";
 import { AppContents } from "./app-contents.js";
 import type { Attachments } from "./attachment.js";
-import type { LoadFailure } from "./attachment-model.js";
 import { describeProgress, drawBubble } from "./bubble.js";
 import { drawReactions, NAMED_REACTIONS_COUNT } from "./reactions.js";
 import { mayRetry } from "./retries.js";
@@ -17,7 +16,6 @@ import { layOutRows, type RowLayout } from "./row-layout.js";
 interface Place extends RowLayout {
   isTarget: boolean;
   mayRetry: boolean;
-  loadFailure: LoadFailure | undefined;
   isExpanded: boolean;
   slot: string | undefined;
 }
@@ -47,6 +45,8 @@ export class Rows {
     this.#contents.update([]);
   }
 
+  readonly isLeftToElement = (message: Message): boolean => this.#contents.isLeftToElement(message);
+
   /** Draws one row for each message. before: the message above the first. lineSeq: see `ReadProgress`. */
   draw(messages: readonly Message[], before: Message | undefined, lineSeq: number): VNode[] {
     const { client, host, words, notices } = this.#context;
@@ -61,11 +61,15 @@ export class Rows {
         ...layout,
         isTarget: message.messageSeq === this.targetSeq,
         mayRetry: mayRetry(client, message),
-        loadFailure: this.#attachments.failures.find(message),
         isExpanded: message.key === this.#expandedKey,
         slot: this.#contents.findSlot(message),
       };
-      const inputs = [...shared, ...Object.values(place), ...this.#listProfiles(message)];
+      const inputs = [
+        ...shared,
+        ...Object.values(place),
+        ...this.#attachments.listInputs(message),
+        ...this.#listProfiles(message),
+      ];
       return this.#cache.get(message, inputs, () => this.#drawRow(message, place));
     });
   }

@@ -1,13 +1,12 @@
 /** The DOM for the parts of a text. Other users write them, so they only ever become text and links with safe schemes. */
 import type { Message } from "../../wukong-client.js";
 import type { Context } from "../context.js";
-import { drawIconButton } from "../controls.js";
+import { drawIconButton, EXTERNAL_LINK } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { toLine } from "../text-model/characters.js";
 import { checkLink } from "../text-model/links.js";
 import { findDirection, type Group, type Part, toPlainText } from "../text-model/parts.js";
 import { findClipboard } from "../windows.js";
-import { EXTERNAL_LINK } from "./attachment.js";
 
 const INLINE_TAGS = { emphasis: "em", strong: "strong", struck: "s" };
 const BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };

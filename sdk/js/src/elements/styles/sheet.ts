@@ -8,6 +8,8 @@ import markdown from "./markdown.css";
 import menu from "./menu.css";
 import messages from "./messages.css";
 import panels from "./panels.css";
+import players from "./players.css";
+import viewer from "./viewer.css";
 
 const sheets = new WeakMap<Document, CSSStyleSheet>();
 
@@ -16,7 +18,9 @@ export function getStyleSheets(owner: Document): CSSStyleSheet[] {
   let sheet = sheets.get(owner);
   if (!sheet && owner.defaultView) {
     sheet = new owner.defaultView.CSSStyleSheet();
-    sheet.replaceSync([base, frame, answers, messages, bubble, markdown, composer, menu, panels].join(""));
+    sheet.replaceSync(
+      [base, frame, answers, messages, bubble, players, viewer, markdown, composer, menu, panels].join(""),
+    );
     sheets.set(owner, sheet);
   }
   return sheet ? [sheet] : [];

@@ -1,7 +1,7 @@
 /** Texts, names, times and errors in the user's language. */
 
 import { errorCode } from "../../client/error-code.js";
-import type { Chat, Message, Reply, WukongClient } from "../../wukong-client.js";
+import type { Chat, FileContent, Message, Reply, WukongClient } from "../../wukong-client.js";
 import type { MarkdownScope, TextName, Texts } from "../options.js";
 import { isolate, toLine } from "../text-model/characters.js";
 import { EVERYBODY } from "../text-model/mentions.js";
@@ -53,6 +53,14 @@ function createCollator(language: string): Intl.Collator {
   } catch {
     return new Intl.Collator(undefined, { numeric: true });
   }
+}
+
+/** Returns "0:07" or "1:02:03". */
+export function formatLength(seconds: number): string {
+  const whole = Math.floor(seconds);
+  const [hours, minutes] = [Math.floor(whole / 3600), Math.floor(whole / 60) % 60];
+  const pad = (count: number) => `${count}`.padStart(2, "0");
+  return `${hours > 0 ? `${hours}:${pad(minutes)}` : minutes}:${pad(whole % 60)}`;
 }
 
 export class Words {
@@ -113,6 +121,26 @@ export class Words {
     return toLine(`${chat.profile.name || chat.id}`) || this.get("system");
   }
 
+  nameAttachment(message: Message | Reply): string {
+    const { image, file } = message;
+    return (!(file && this.isVoice(file)) && toLine((image ?? file)?.name ?? "")) || this.#nameKind(message);
+  }
+
+  /** Whether audio was recorded in a chat. WuKongIM's SDKs give it no name, and the recorder one in its language. */
+  isVoice({ mediaType, name }: FileContent): boolean {
+    const names = ["", ENGLISH.voiceMessage, CHINESE.voiceMessage, this.get("voiceMessage")];
+    return Boolean(mediaType?.startsWith("audio/")) && names.includes(name.replace(/\.\w+$/, ""));
+  }
+
+  #nameKind({ image, file }: Message | Reply): string {
+    if (!file) {
+      return this.get(image?.mediaType === "image/gif" ? "gif" : "picture");
+    }
+    return this.get(
+      this.isVoice(file) ? "voiceMessage" : file.mediaType?.startsWith("video/") ? "video" : "attachment",
+    );
+  }
+
   /** Returns the parts of a message's text. */
   parse(message: Message, isExpanded: boolean): ParsedText {
     return this.#messageTexts.parse(message, isExpanded);
@@ -128,7 +156,8 @@ export class Words {
     }
     const line = this.#messageTexts.summarize(message);
     if (image || file) {
-      return line || toLine(file?.name || this.get(image ? "picture" : "attachment"));
+      const length = file?.second && this.isVoice(file) ? ` (${formatLength(file.second)})` : "";
+      return line || (image ? this.#nameKind(message) : this.nameAttachment(message) + length);
     }
     return line || ("isStreaming" in message && message.isStreaming ? "…" : this.get("message"));
   }
