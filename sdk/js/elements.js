@@ -3936,15 +3936,19 @@ function createDraftFile(file, isPrepared) {
   return { file, isPrepared, isChecking: isPrepared, mayShrink: false, needsConsent: false };
 }
 async function checkFile(file) {
+  const unchecked = { isChecking: false, needsConsent: MEDIA_TYPE.test(file.type) };
   let timer;
   const timeout = new Promise((resolve) => {
     timer = setTimeout(() => resolve(void 0), CHECK_LIMIT_MS);
   });
-  const check = loadMedia().then((media) => media?.checkMedia(file));
-  const result = await Promise.race([check, timeout]).catch(() => void 0);
-  clearTimeout(timer);
-  const needsConsent = result?.mayKeepPosition ?? MEDIA_TYPE.test(file.type);
-  return { isChecking: false, mayShrink: result?.mayShrink ?? false, needsConsent };
+  try {
+    const result = await Promise.race([loadMedia().then((media) => media?.checkMedia(file)), timeout]);
+    return result ? { ...unchecked, mayShrink: result.mayShrink, needsConsent: result.mayKeepPosition } : unchecked;
+  } catch {
+    return { ...unchecked, isPrepared: false };
+  } finally {
+    clearTimeout(timer);
+  }
 }
 
 // src/elements/composer/submit.ts

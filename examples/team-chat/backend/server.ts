@@ -13,7 +13,7 @@ const PORT = Number(env.PORT || 8080);
 const TOKEN_SECRET = env.WUKONG_SECRET || randomBytes(32).toString("hex");
 const COOKIE_SECRET = env.COOKIE_SECRET || randomBytes(32).toString("hex");
 const GROUP = 2;
-const POLICY = "script-src 'self'; object-src 'none'; base-uri 'none'; frame-ancestors 'none'";
+const POLICY = "script-src 'self'; worker-src 'self' blob:; object-src 'none'; base-uri 'none'; frame-ancestors 'none'";
 
 const wukong = new WukongApi({ url: env.WUKONG_API, token: env.WUKONG_TOKEN });
 

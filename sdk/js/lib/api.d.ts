@@ -22,4 +22,8 @@ export declare class WukongApi {
     sendFile(file: File, body: SendFileBody, { signal }?: Pick<CallOptions, "signal">): Promise<SentShape & {
         url: string;
     }>;
+    /** Uploads a file, such as a cover, and resolves to the content with which that sender can send it to that channel. */
+    uploadFile(file: File, { from_uid, channel_id, channel_type }: Pick<SendBody, "from_uid" | "channel_id" | "channel_type">, { signal }?: Pick<CallOptions, "signal">): Promise<{
+        url: string;
+    }>;
 }

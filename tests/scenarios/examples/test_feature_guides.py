@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import json
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Any
@@ -13,6 +14,7 @@ from playwright.async_api import Browser, Locator, expect
 from tests.cli.cluster.dev_process import free_base_port
 from tests.scenarios.demo_page import choose, line, open_chat, say
 from tests.support.browser import visiting
+from tests.support.files import download
 from tests.support.pages import DOCS, Block, Sandbox, blocks_of, ports_of, sandbox
 from wukong.client import AdminClient, ChannelType, connect, text_payload
 
@@ -104,6 +106,19 @@ async def test_the_back_end_sends_a_file(admin: AdminClient, tmp_path: Path, mon
     assert b"/menu.pdf" in message.payload
 
 
+async def test_the_back_end_sends_a_video_with_its_cover(
+    admin: AdminClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    for name in ("tour.mp4", "tour.jpg"):
+        (tmp_path / name).write_text(name)
+    await functions_of("media.md")["send_tour"](admin)
+    message = await admin.last_message("lunch", GROUP)
+    assert message is not None
+    content = json.loads(message.payload)
+    assert [await download(content[field]) for field in ("url", "cover")] == [b"tour.mp4", b"tour.jpg"]
+
+
 async def test_a_browser_with_level_0_logs_in_and_is_shown_as_online(app: Sandbox, admin: AdminClient) -> None:
     functions = functions_of("devices.md")
     assert not await functions["is_online"](admin, "carol")
@@ -159,7 +174,7 @@ async def test_a_viewer_writes_in_the_live_room(app: Sandbox, admin: AdminClient
     token = await functions["viewer_token"](admin, secret_of(app, "WK_WUKONG_TOKENSECRET"), "bob")
     [element] = guide_blocks("live.md", "html")
     changes = (
-        ('<wukong-inbox features="search members online" markdown="bots"></wukong-inbox>', element.text),
+        ('<wukong-inbox features="search members online media voice" markdown="bots"></wukong-inbox>', element.text),
         ("querySelector('wukong-inbox'), { client, channel: to }", "querySelector('wukong-chat'), { client }"),
         ("return response.text()", f"return '{token}'"),
     )

@@ -133,5 +133,10 @@ scenario("a back end sends a file to a group and to a user", ["connection"], asy
     assert.deepEqual(chat.lastMessage.image, { url, name: "a.png", size: 6, width: 3, height: 0, isStored: true });
     assert.equal(`${await download({ url })}`, "pixels");
   }
+  const { url: cover } = await api.uploadFile(picture, { ...team, from_uid: ben });
+  const { message_id } = await api.sendFile(textFile(), { ...team, from_uid: ben, payload: { cover, second: 7 } });
+  await until(() => teamOf(client).lastMessage?.messageId === message_id);
+  const { file } = teamOf(client).lastMessage;
+  assert.deepEqual([`${await download({ url: file.cover })}`, file.second], ["pixels", 7]);
   await assert.rejects(api.sendFile(textFile("x".repeat(200_000)), team), { status: 413, code: "too_large" });
 });

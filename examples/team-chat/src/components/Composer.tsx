@@ -98,7 +98,7 @@ export function Composer({ chat, readOnlyText, intent, onIntent }: Props) {
 
   function sendFiles(files: FileList | null) {
     for (const file of files ?? []) {
-      chat.sendFile(file, { replyTo });
+      chat.sendFile(file, { replyTo, media: "small" });
       endIntent();
     }
   }

@@ -6,32 +6,34 @@ const CHECK_LIMIT_MS = 15_000;
 /** Browsers name no type for some formats of cameras. */
 const MEDIA_TYPE = /^(image\/|video\/|audio\/|application\/octet-stream|$)/;
 
-interface Check {
+export interface DraftFile {
+  readonly file: File;
+  /** Whether the client prepares the file. Otherwise its bytes stay as they are. */
+  isPrepared: boolean;
   isChecking: boolean;
   mayShrink: boolean;
   /** The file may keep its position, and the user has not yet accepted that. */
   needsConsent: boolean;
 }
 
-export interface DraftFile extends Check {
-  readonly file: File;
-  /** Whether the client prepares the file. Otherwise its bytes stay as they are. */
-  readonly isPrepared: boolean;
-}
-
 export function createDraftFile(file: File, isPrepared: boolean): DraftFile {
   return { file, isPrepared, isChecking: isPrepared, mayShrink: false, needsConsent: false };
 }
 
-/** Never rejects. If the check fails, each photo and video needs consent. */
-export async function checkFile(file: File): Promise<Check> {
+/** Resolves to the fields that the check changes. If it fails, each photo and video needs consent. */
+export async function checkFile(file: File): Promise<Partial<DraftFile>> {
+  const unchecked = { isChecking: false, needsConsent: MEDIA_TYPE.test(file.type) };
   let timer: ReturnType<typeof setTimeout> | undefined;
   const timeout = new Promise<undefined>((resolve) => {
     timer = setTimeout(() => resolve(undefined), CHECK_LIMIT_MS);
   });
-  const check = loadMedia().then((media) => media?.checkMedia(file));
-  const result = await Promise.race([check, timeout]).catch(() => undefined);
-  clearTimeout(timer);
-  const needsConsent = result?.mayKeepPosition ?? MEDIA_TYPE.test(file.type);
-  return { isChecking: false, mayShrink: result?.mayShrink ?? false, needsConsent };
+  try {
+    const result = await Promise.race([loadMedia().then((media) => media?.checkMedia(file)), timeout]);
+    return result ? { ...unchecked, mayShrink: result.mayShrink, needsConsent: result.mayKeepPosition } : unchecked;
+  } catch {
+    // The preparation needs the same code, so only the original can be sent.
+    return { ...unchecked, isPrepared: false };
+  } finally {
+    clearTimeout(timer);
+  }
 }
