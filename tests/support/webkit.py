@@ -22,7 +22,8 @@ from tests.support.browser import TIMEOUT_S
 from tests.support.costs import require_marker
 from tests.support.ports import free_ports
 
-ENTER = "\ue007"
+ENTER, ESCAPE, LEFT = "\ue007", "\ue00c", "\ue012"
+KEY_NAMES = {ENTER: "Enter", ESCAPE: "Escape", LEFT: "ArrowLeft"}
 _ELEMENT_KEY = "element-6066-11e4-a52e-4f735466cecf"
 _POLL_S = 0.1
 # The browser starts first and the driver attaches to it, because the driver cannot give it a display.

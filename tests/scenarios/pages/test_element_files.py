@@ -20,7 +20,7 @@ from tests.scenarios.elements_site import Site, open_site, serving
 from tests.support.browser import AWAY, PHONE, visiting
 from tests.support.files import download, file_settings, request
 from tests.support.server import ROOT, ServerProcess
-from tests.support.webkit import ENTER, HELPERS, WebKitPage, opening_webkit
+from tests.support.webkit import ENTER, HELPERS, KEY_NAMES, WebKitPage, opening_webkit
 
 pytestmark = pytest.mark.timeout(240)
 PICTURE = (ROOT / "docs/images/demo-light-1280.png").read_bytes()
@@ -75,7 +75,8 @@ class ChromiumPage(WebKitPage):
         await self._page.locator(selector, has_text=text).last.click()
 
     async def type(self, keys: str) -> None:
-        await self._page.keyboard.type(keys.replace(ENTER, "\n"))
+        for key in keys:
+            await (self._page.keyboard.press(KEY_NAMES[key]) if key in KEY_NAMES else self._page.keyboard.type(key))
 
     async def choose_file(self, path: Path) -> None:
         await self._page.locator("input[type=file]").set_input_files(path)
@@ -282,7 +283,7 @@ async def test_files_are_saved_under_their_names_one_player_runs_and_a_large_fil
             await button(ben, name).click()
             await site.check_accessibility()
         async with ben.page.expect_download() as starting:
-            await ben.get_by_role("link", name="Download" if is_picture else name).click()
+            await ben.get_by_role("link", name="Download" if is_picture else name).last.click()
         saved = await starting.value
         assert (saved.suggested_filename, await asyncio.to_thread((await saved.path()).read_bytes)) == (name, data)
 
