@@ -1,0 +1,167 @@
+"""The elements with `wukong.files.access: members`, in Chromium and in WebKit."""
+
+import re
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+import pytest_asyncio
+from playwright.async_api import Browser
+
+from tests.scenarios.elements_site import Site, open_site, serving
+from tests.scenarios.pages.test_element_files import PICTURE, PICTURE_WIDTHS, VIDEO, ChromiumPage, upload
+from tests.support.browser import AWAY, visiting
+from tests.support.files import download, file_settings, request
+from tests.support.server import ServerProcess
+from tests.support.webkit import WebKitPage, opening_webkit
+from wukong.client import ChannelType
+
+pytestmark = pytest.mark.timeout(240)
+DOT = bytes.fromhex("47494638396101000100800000000000ffffff2c00000000010001000002024401003b")
+"""A GIF of one pixel."""
+COUNT_CALLS = """void (() => {
+    const send = WebSocket.prototype.send;
+    window.callsCount = 0;
+    WebSocket.prototype.send = function (text) {
+        callsCount += text.includes('"file_urls"');
+        send.call(this, text);
+    };
+})()"""
+WAKE_AFTER_A_WEEK = "void (Date.now = ((now) => () => now() + 8 * 86_400_000)(Date.now), client.reconnect())"
+
+
+@pytest.fixture(scope="module")
+def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
+    with serving(tmp_path_factory.mktemp("private"), files=file_settings()) as server:
+        yield server
+
+
+@pytest_asyncio.fixture(loop_scope="session")
+async def site(node: ServerProcess, browser: Browser) -> AsyncIterator[Site]:
+    async with open_site(node, browser) as opened:
+        await set_access(opened, "members")
+        yield opened
+
+
+@pytest_asyncio.fixture(loop_scope="session", params=["chromium", "webkit"])
+async def ann(
+    request: pytest.FixtureRequest, site: Site, browser: Browser, tmp_path: Path
+) -> AsyncIterator[WebKitPage]:
+    """Ann's list of chats in each engine."""
+    url = site.page_url(site.ann, opens_team=False)
+    if request.param == "webkit":
+        async with opening_webkit(url, tmp_path) as page:
+            await page.expect("window.client?.state", "connected")
+            yield page
+    else:
+        async with visiting(browser, forgiven=[AWAY, "status of 403"]) as visit:
+            page = ChromiumPage(visit.page)
+            await page.open(url)
+            await page.expect("window.client?.state", "connected")
+            yield page
+            assert visit.complaints == []
+
+
+async def set_access(site: Site, *modes: str) -> None:
+    """Opening and closing the files gives the server a new secret, and so other keys."""
+    for mode in modes:
+        await site.admin.call("POST", "/file/access", body={"access": mode})
+
+
+async def upload_picture(site: Site, data: bytes = PICTURE) -> dict[str, Any]:
+    return await upload(site, "photo.png", "image/png", data) | {"type": 2}
+
+
+async def count_downloaded_bytes(node: ServerProcess) -> float:
+    _, text = await request("GET", f"{node.http_url}/metrics")
+    [count] = re.findall(r'wukong_file_transferred_bytes_total\{.*"download".*\} (.*)', text.decode())
+    return float(count)
+
+
+async def test_a_picture_is_downloaded_once_and_leaves_the_page_of_a_banned_or_removed_member(
+    node: ServerProcess, site: Site, ann: WebKitPage
+) -> None:
+    picture = await upload_picture(site)
+    await site.post(site.ben, picture, f"also at {picture['url']}")
+    await ann.click(".chats button", "Team")
+    await ann.expect(PICTURE_WIDTHS, [1280])
+    url, link = await ann.evaluate("[all('.preview img')[0].src, all('.words a')[0].href]")
+    assert [await download(each) for each in (url, link, picture["url"])] == [PICTURE, PICTURE, 403]
+
+    downloaded_bytes = await count_downloaded_bytes(node)
+    await ann.evaluate("void client.logout().then(() => (window.isLoggedOut = true))")
+    await ann.expect("window.isLoggedOut")
+    await ann.open(site.page_url(site.ann))
+    await ann.expect(PICTURE_WIDTHS, [1280])
+    assert await count_downloaded_bytes(node) == downloaded_bytes > 0
+
+    await site.admin.ban(site.ann)
+    await ann.expect("all('img[src*=wkfile], a[href*=\"key=\"]').length", 0)
+    await site.admin.unban(site.ann)
+    await ann.evaluate("client.resume()")
+    await ann.expect(PICTURE_WIDTHS, [1280])
+
+    await site.admin.remove_subscribers(site.team, ChannelType.GROUP, [site.ann])
+    await ann.expect("all('img[src*=wkfile], a[href*=\"key=\"]').length", 0)
+    assert await download(url) == 403
+    await site.admin.add_subscribers(site.team, ChannelType.GROUP, [site.ann])
+    await site.post(site.ben, await upload_picture(site, DOT))
+    await ann.expect(f"{PICTURE_WIDTHS}.at(-1)", 1)
+
+    await ann.evaluate("void inbox.chat.send(inbox.chat.lastMessage.image.url)")
+    await ann.expect("inbox.chat.lastMessage.messageSeq", 4)
+    assert (await ann.evaluate("inbox.chat.lastMessage.text")).endswith("/photo.png")
+
+
+async def test_a_new_key_interrupts_no_video_and_replaces_one_that_is_refused(site: Site, ann: WebKitPage) -> None:
+    await site.post(site.ben, *[await upload(site, "ball.webm", "video/webm", VIDEO) for _ in range(2)])
+    await ann.click(".chats button", "Team")
+    await ann.expect("all('video[src*=key]').length", 2)
+    await ann.evaluate("void Object.assign((window.video = all('video')[0]), { muted: true }).play()")
+    await ann.expect("video.currentTime > 0")
+    await ann.evaluate("void ['emptied', 'pause'].map((name) => video.addEventListener(name, () => (window.cut = 1)))")
+
+    await set_access(site, "link", "members")
+    await ann.evaluate(WAKE_AFTER_A_WEEK)
+    await ann.expect("inbox.chat.messages[0].file.url !== video.src")
+    await ann.expect("all('video')[1].src === inbox.chat.messages[1].file.url")
+    position_s = await ann.evaluate("video.currentTime")
+    await ann.expect(f"video.currentTime > {position_s} && video.isConnected && !window.cut")
+
+    await set_access(site, "link", "members")
+    await ann.evaluate("void Object.assign(all('video')[1], { muted: true }).play().catch(() => {})")
+    await ann.expect("all('video')[1]?.currentTime > 0")
+
+
+async def test_fifty_pictures_cost_two_calls_at_most_and_a_chat_without_files_none(site: Site, ann: WebKitPage) -> None:
+    await site.admin.send_message(site.ann, ChannelType.PERSON, b'{"type": 1, "content": "hi"}', from_uid=site.cora)
+    for _ in range(50):
+        picture, cover = [await upload_picture(site, DOT) for _ in range(2)]
+        await site.post(site.ben, picture | {"cover": cover["url"], "width": 800, "height": 600})
+    await ann.expect("client.unread", 51)
+    # After a new login, the chat has only its last message.
+    await ann.evaluate("void client.logout().then(() => (window.isLoggedOut = true))")
+    await ann.expect("window.isLoggedOut")
+    await ann.open(site.page_url(site.ann, opens_team=False))
+    await ann.evaluate(COUNT_CALLS)
+    await ann.click(".chats button", "Cora")
+    await ann.expect("inbox.chat?.isLoaded && texts('.words')", ["hi"])
+    assert await ann.evaluate("callsCount") == 0
+
+    await ann.click(".chats button", "Team")
+    await ann.expect(f"{PICTURE_WIDTHS}.includes(1) && inbox.chat.messages.every((each) => each.image.cover)")
+    await ann.expect("inbox.chat.unread < 50")
+    assert 1 <= await ann.evaluate("callsCount") <= 2
+
+
+async def test_an_open_page_follows_a_change_of_the_mode(site: Site, ann: WebKitPage) -> None:
+    await set_access(site, "link")
+    await site.post(site.ben, await upload_picture(site))
+    await ann.click(".chats button", "Team")
+    await ann.evaluate("client.refresh()")
+    await ann.expect(f"{PICTURE_WIDTHS}.length === 1 && !inbox.chat.lastMessage.image.url.includes('?')")
+    for count, mode in enumerate(("members", "link"), start=2):
+        await set_access(site, mode)
+        await site.post(site.ben, await upload_picture(site))
+        await ann.expect(f"{PICTURE_WIDTHS}.length === {count} && {PICTURE_WIDTHS}.at(-1)", 1280)
