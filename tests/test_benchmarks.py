@@ -33,6 +33,7 @@ SHORT_OPTIONS = {
     "restart": "--messages 3000 --repeat 1",
     "search": "--messages 500 --repeat 1",
     "slow_link": "--chats 20 --kbits 1000 --delay-ms 10",
+    "slow_media": "--megapixels 2.5 --up-kbits 20000 --down-kbits 20000 --delay-ms 5 --break-s 1.5 --voice-s 1",
     "store_bytes": "--chats 20",
 }
 
@@ -83,7 +84,7 @@ def test_every_documented_benchmark_is_run_here() -> None:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", SHORT_OPTIONS)
 def test_a_benchmark_runs_and_prints_numbers(name: str, tmp_path: Path) -> None:
-    if name == "elements":
+    if name in ("elements", "slow_media"):
         chromium_path()
     options = [each.format(folder=tmp_path) for each in SHORT_OPTIONS[name].split()]
     command = [sys.executable, "-m", f"benchmarks.{name}", *options]

@@ -5712,10 +5712,11 @@ function describeAttachment({ host, words }, message, load = {}) {
   }
   const canLoad = !load.isChecking && (kind === "picture" || isOfWeb && state === "sent");
   const cover = !load.isChecking && !load.isCoverLost ? parseUrl(host, attachment.cover) : void 0;
+  const localCover = load.isCoverLost ? void 0 : message.localCover;
   const media = {
     ...link,
     src: canLoad ? url?.href : void 0,
-    cover: mayLoad(host, cover, attachment.isCoverStored) ? cover?.href : void 0,
+    cover: localCover ?? (mayLoad(host, cover, attachment.isCoverStored) ? cover?.href : void 0),
     ...fitInBubble(attachment, kind === "video" ? VIDEO_MIN : void 0)
   };
   return kind === "picture" ? { kind, ...media } : { kind, ...media, isVoice: words.isVoice(attachment) };

@@ -1,5 +1,6 @@
 /**
- * The page's side of test_elements_random.py: a record of the messages that were on the screen, and a new device.
+ * The page's side of test_elements_random.py: a record of the messages that were on the screen, pauses in the sending
+ * of a photo, and a new device.
  *
  * Each message of that test has a label such as "m12.". The script runs before the page's own, also after a reload.
  */
@@ -38,6 +39,41 @@
     new MutationObserver(observeBubbles).observe(window.inbox.shadowRoot, { subtree: true, childList: true });
     observeBubbles();
   });
+
+  /** Halts the next photo's "preparation", or its "upload" of the file with this name. `isHeld` then resolves. */
+  window.holdPhoto = (step, name) => {
+    window.isHeld = new Promise((resolve) => {
+      if (step === "preparation") {
+        Worker.prototype.postMessage = resolve;
+        return;
+      }
+      const { send } = XMLHttpRequest.prototype;
+      let hasHeld = false;
+      XMLHttpRequest.prototype.send = function (file) {
+        hasHeld ||= file.name === name;
+        if (file.name !== name) {
+          this.addEventListener("load", () => hasHeld && resolve());
+          send.call(this, file);
+        }
+      };
+    });
+  };
+
+  /** Resolves when the outbox in the storage has the bytes of the photo with this name, or no longer needs them. */
+  window.waitForStorage = async (name) => {
+    const storage = (await import("/sdk/indexeddb.js")).createIndexedDbStorage();
+    const isUploading = ({ content }) => content.name === name && !content.url;
+    while (window.inbox.chat.messages.some(isUploading)) {
+      const keys = await storage.getAllKeys();
+      for (const key of keys.filter((each) => each.startsWith("wukong-outbox:"))) {
+        const action = JSON.parse(await storage.getItem(key));
+        const start = key.replace(":", "-file:").slice(0, -1);
+        if (action?.file?.name === name && keys.some((each) => each.startsWith(start))) {
+          return;
+        }
+      }
+    }
+  };
 
   /** Leaves out the times and the read counts, which only some devices keep current. */
   function describe(inbox) {

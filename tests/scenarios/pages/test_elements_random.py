@@ -1,27 +1,33 @@
-"""Random days of a user of <wukong-inbox>, with recalls, blocks, failed sends, reloads, streams and costly payloads.
+"""Random days in <wukong-inbox>, with recalls, blocks, failed sends, reloads, streams, photos and costly payloads.
 
 After each round the page shows what a new device shows, and no message is read that was never on its screen.
+Each photo arrives once, and its recall ends both of its URLs. Even seeds have private files.
 SEEDS=1-20 runs further seeds. RELEASE=0.7 runs them with that release's built files, whose faults they should find.
 """
 
 import asyncio
 import base64
+import contextlib
+import functools
 import itertools
 import json
 import os
 import random
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import pytest
+import pytest_asyncio
 from playwright.async_api import Browser, Locator, expect
 
 from tests.scenarios.demo_page import chat, say
 from tests.scenarios.elements_site import Site, open_site, serving, wait_for_frames
 from tests.support.browser import AWAY, DESKTOP, TIMEOUT_S
+from tests.support.files import download, file_settings
+from tests.support.photos import LATITUDE, save_photos
 from tests.support.released import released_program
 from tests.support.server import ROOT, ServerProcess
 
@@ -29,16 +35,31 @@ pytestmark = pytest.mark.timeout(900)
 FIRST, _, LAST = os.environ.get("SEEDS", "1-6").partition("-")
 RELEASE = os.environ.get("RELEASE", "")
 WITNESS = Path(__file__).parent.parent / "js/elements-witness.js"
-ROUNDS_COUNT, STEPS_COUNT = 3, 16
+ROUNDS_COUNT, STEPS_COUNT = 3, 14
+INTERRUPTIONS = ("none", "preparation", "upload")
+"""For the photo of each round: the step during which the page reloads."""
 # A release is expected to fail, and each difference waits for this long.
 SETTLE_S = 10 if RELEASE else TIMEOUT_S
 HEIGHT_LIMIT_PX = 10 * DESKTOP[1]
 
 
 @pytest.fixture(scope="module")
-def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    with serving(tmp_path_factory.mktemp("random")) as server:
-        yield server
+def nodes(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], ServerProcess]]:
+    """Returns the server with a mode of `files.access`, which starts at its first use."""
+
+    @functools.cache
+    def start(access: str) -> ServerProcess:
+        folder = tmp_path_factory.mktemp(access)
+        return stack.enter_context(serving(folder, files=file_settings(dir=str(folder / "files"), access=access)))
+
+    with contextlib.ExitStack() as stack:
+        yield start
+
+
+@pytest_asyncio.fixture(scope="module", loop_scope="session")
+async def photo(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> bytes:
+    (path,) = await save_photos(browser, tmp_path_factory.mktemp("photo"), size=(1680, 1260))
+    return path.read_bytes()
 
 
 @dataclass
@@ -64,6 +85,8 @@ class Group:
     """Ann has skipped the messages up to here on purpose, by sending or by going to the end."""
     failed_after_seq: int = -1
     """The last message before the last one of Ann that has failed."""
+    photo_names: list[str] = field(default_factory=list)
+    """Of the photos that Ann has sent and not recalled, in their order."""
 
     @property
     def fields(self) -> dict[str, object]:
@@ -96,7 +119,7 @@ class World:
         for group in self.groups:
             await self.admin.create_channel(group.id, subscribers=[site.ann, site.ben, site.cora])
             await self.post(group, site.ben)
-        self.inbox = await site.visit(site.ann, opens_team=False, forgiven=[AWAY])
+        self.inbox = await site.visit(site.ann, opens_team=False, forgiven=[AWAY, "status of 404.*/wkfile"])
         self.page = self.inbox.page
         await self.page.expose_function("noteShown", self.note_shown)
         await self.page.add_init_script(path=WITNESS)
@@ -228,11 +251,39 @@ class World:
             await self.skip(self.open)
             await say(self.inbox, next(self.labels))
 
+    async def send_photo(self, photo: bytes, interruption: str) -> None:
+        """Send a photo, and reload while it is prepared, or when only one of its two files is uploaded."""
+        if self.is_offline and interruption == "upload":
+            await self.toggle_network()
+        if not self.open:
+            await self.open_chat()
+        assert self.open
+        await self.skip(self.open)
+        name = f"{next(self.labels)}jpg"
+        self.open.photo_names.append(name)
+        if interruption != "none":
+            await self.page.evaluate(
+                "(held) => holdPhoto(...held)", [interruption, self.rng.choice((name, "cover.jpg"))]
+            )
+        await self.inbox.evaluate("(inbox) => { inbox.features = 'media' }")
+        await self.inbox.locator("input[type=file]").set_input_files({"name": name, "mimeType": "", "buffer": photo})
+        await self.inbox.locator(".composer textarea").press("Enter")
+        await self.page.wait_for_function(
+            "(name) => inbox.chat.messages.some((each) => each.content.name === name)", arg=name
+        )
+        if interruption == "none":
+            # A reload before the storage has the file would fail the message.
+            await self.page.evaluate("(name) => waitForStorage(name)", name)
+        else:
+            await self.page.evaluate("async (name) => { await isHeld; await waitForStorage(name) }", name)
+            await self.reload()
+
     async def fail_to_send(self) -> None:
         """Send until slow mode refuses a message, which then stays in the chat."""
         if not self.open or self.is_offline:
             return
         is_sending = "client.chats.some((chat) => chat.messages.some((each) => each.isSending))"
+        await self.wait_for_photos(self.open)
         await self.page.wait_for_function(f"() => client.state === 'connected' && !{is_sending}")
         await self.admin.set_slow_mode(self.open.id, 2, seconds=600)
         for _ in range(2):
@@ -282,6 +333,8 @@ class World:
     async def check(self) -> None:
         if self.is_offline:
             await self.toggle_network()
+        for group in self.groups:
+            await self.check_photos(group)
         while self.streams:
             await self.send_event(self.streams.pop(), self.rng.choice(("stream.close", "stream.cancel")), {})
         await self.page.evaluate("startNewDevice()")
@@ -291,6 +344,41 @@ class World:
         await self.page.evaluate("stopNewDevice()")
         faults = [fault, *[await self.find_unseen(group) for group in self.groups]]
         assert not any(faults), "\n".join(filter(None, faults))
+
+    async def wait_for_photos(self, group: Group) -> list[dict[str, Any]]:
+        """Return the contents of Ann's photos with their message ids, once the server has each of them once."""
+        deadline, ann = time.monotonic() + SETTLE_S, self.site.ann
+        while True:
+            seqs = set(range(1, await self.admin.max_message_seq(group.id, 2) + 1)) - {
+                each.seq for each in group.posted
+            }
+            rows = (
+                (await self.admin.user_call(ann, "messages", {**group.fields, "seqs": sorted(seqs)}))["messages"]
+                if seqs
+                else []
+            )
+            contents = [
+                {"id": row["message_idstr"], **json.loads(base64.b64decode(row["payload"]))}
+                for row in rows
+                if not row.get("revoke")
+            ]
+            photos = [each for each in contents if "url" in each]
+            if len(photos) >= len(group.photo_names) or time.monotonic() > deadline:
+                assert [each["name"] for each in photos] == group.photo_names
+                return photos
+            await asyncio.sleep(0.1)
+
+    async def check_photos(self, group: Group) -> None:
+        """Download both files of each photo as Ben, and recall some of the photos."""
+        for photo in await self.wait_for_photos(group):
+            body = {**group.fields, "urls": [photo["url"], photo["cover"]]}
+            urls = (await self.admin.user_call(self.site.ben, "file_urls", body))["urls"]
+            for data in [await download(url) for url in urls]:
+                assert isinstance(data, bytes) and data.startswith(b"\xff\xd8") and LATITUDE not in data
+            if self.rng.random() < 0.6:
+                await self.admin.user_call(self.site.ann, "recall", {**group.fields, "message_id": photo["id"]})
+                group.photo_names.remove(photo["name"])
+                assert [await download(url) for url in urls] == [404, 404]
 
     def compare(self, devices: list[dict[str, Any]]) -> str:
         """Return how the page differs from the new device."""
@@ -333,15 +421,20 @@ OTHER_STEPS = (
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(int(FIRST), int(LAST or FIRST) + 1))
 async def test_a_page_shows_what_a_new_device_shows_and_reads_only_what_was_on_its_screen(
-    node: ServerProcess, browser: Browser, seed: int
+    nodes: Callable[[str], ServerProcess], browser: Browser, photo: bytes, seed: int
 ) -> None:
+    node = await asyncio.to_thread(nodes, "link" if seed % 2 or RELEASE else "members")
     async with open_site(node, browser, released_program(RELEASE) if RELEASE else ROOT) as site:
         world = World(site, seed)
         await world.begin()
         # A seed leaves out some kinds of steps, so that the others meet more often.
         kinds = [*COMMON_STEPS, *world.rng.sample(OTHER_STEPS, 7)]
-        for _ in range(ROUNDS_COUNT):
-            for step in world.rng.choices(kinds, k=STEPS_COUNT):
+        for interruption in world.rng.sample(INTERRUPTIONS, ROUNDS_COUNT):
+            photo_at = None if RELEASE else world.rng.randrange(STEPS_COUNT)
+            for index, step in enumerate(world.rng.choices(kinds, k=STEPS_COUNT)):
+                if index == photo_at:
+                    print(f"seed {seed}: send_photo, reload during {interruption}")
+                    await world.send_photo(photo, interruption)
                 print(f"seed {seed}: {step.__name__}")
                 await step(world)
                 await wait_for_frames(world.inbox)

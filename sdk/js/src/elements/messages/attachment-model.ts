@@ -90,10 +90,11 @@ export function describeAttachment(
   // The URL changes when the message is sent, which would restart a player.
   const canLoad = !load.isChecking && (kind === "picture" || (isOfWeb && state === "sent"));
   const cover = !load.isChecking && !load.isCoverLost ? parseUrl(host, attachment.cover) : undefined;
+  const localCover = load.isCoverLost ? undefined : message.localCover;
   const media = {
     ...link,
     src: canLoad ? url?.href : undefined,
-    cover: mayLoad(host, cover, attachment.isCoverStored) ? cover?.href : undefined,
+    cover: localCover ?? (mayLoad(host, cover, attachment.isCoverStored) ? cover?.href : undefined),
     ...fitInBubble(attachment, kind === "video" ? VIDEO_MIN : undefined),
   };
   return kind === "picture" ? { kind, ...media } : { kind, ...media, isVoice: words.isVoice(attachment) };
