@@ -74,8 +74,12 @@ export class FilePicker {
       "div.consent",
       { role: "group", "aria-labelledby": "consent", tabindex: -1 },
       h("p", { id: "consent", role: "alert" }, question),
-      h("button.pill", { onclick: () => this.#remove(files) }, words.get("leaveOut")),
-      h("button.pill", { onclick: consent }, words.get("sendAnyway")),
+      h(
+        "div",
+        {},
+        h("button.pill", { onclick: () => this.#remove(files) }, words.get("leaveOut")),
+        h("button.pill", { onclick: consent }, words.get("sendAnyway")),
+      ),
     );
   }
 
