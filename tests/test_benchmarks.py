@@ -28,6 +28,7 @@ SHORT_OPTIONS = {
     "large_store": "{folder} --gb 0.005 --rate 20 --seconds 1 --rounds 1",
     "long_lists": "--chats 300 --members 200 --rounds 1 --seconds 0.3",
     "peak_hour": "1x1 --scale 0.005 --rounds 1 --user-days 2 --slow-down 2",
+    "photo_preparation": "--photos 2 --megapixels 3",
     "receipts": "--members 20 --messages 100 --repeat 2",
     "recovery": "--stored-mb 0.3 --changed-mb 0.3",
     "restart": "--messages 3000 --repeat 1",
@@ -84,7 +85,7 @@ def test_every_documented_benchmark_is_run_here() -> None:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", SHORT_OPTIONS)
 def test_a_benchmark_runs_and_prints_numbers(name: str, tmp_path: Path) -> None:
-    if name in ("elements", "slow_media"):
+    if name in ("elements", "photo_preparation", "slow_media"):
         chromium_path()
     options = [each.format(folder=tmp_path) for each in SHORT_OPTIONS[name].split()]
     command = [sys.executable, "-m", f"benchmarks.{name}", *options]

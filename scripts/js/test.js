@@ -48,6 +48,7 @@ await build({
   entryPoints,
   plugins: [clientSource, domLibrary],
   loader: { ".css": "text" },
+  define: { "import.meta.dirname": JSON.stringify(TESTS) },
   // The package declares the side effects of its built files only, but the sources also register the elements.
   ignoreAnnotations: true,
   bundle: true,

@@ -79,9 +79,9 @@ class WebKitPage:
         await self.command("/window", handle=(await self.command("/window/new", type="window"))["handle"])
         await self.open(url)
 
-    async def choose_file(self, path: Path) -> None:
+    async def choose_file(self, *paths: Path) -> None:
         field = await self._find("input[type=file]", "")
-        await self.command(f"/element/{field[_ELEMENT_KEY]}/value", text=str(path))
+        await self.command(f"/element/{field[_ELEMENT_KEY]}/value", text="\n".join(map(str, paths)))
 
     async def _find(self, selector: str, text: str) -> dict[str, str]:
         expression = f"all({selector!r}).findLast((each) => each.textContent.includes({text!r}))"

@@ -1,2 +1,7 @@
 /** The preparation of photos, videos and sounds for sending. Only web-media.ts imports it. */
-export { checkMedia, prepareMedia } from "./media/prepare.js";
+import { checkMedia, prepareMedia } from "./media/prepare.js";
+
+export { checkMedia, prepareMedia };
+
+// A script element, with which web-media.ts may load this file, gives no access to the exports.
+Object.assign(globalThis, { [Symbol.for("wukong-media")]: { checkMedia, prepareMedia } });

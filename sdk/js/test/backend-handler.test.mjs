@@ -103,11 +103,12 @@ test("a body must be a JSON object of up to 1 MiB", async (context) => {
   assert.deepEqual(errors, []);
 });
 
-test("the client's script needs no login", async (context) => {
+test("the client's scripts need no login", async (context) => {
   const { handle, post } = start(context, { authenticate: () => null });
   const response = await handle(new Request("http://app.test/chat/wukong-client.js?v=1"));
   assert.deepEqual([response.status, response.headers.get("Content-Type")], [200, "text/javascript; charset=utf-8"]);
   assert.match(await response.text(), /WukongClient/);
+  assert.match(await (await handle(new Request("http://app.test/chat/wukong-media.js"))).text(), /prepareMedia/);
   assert.equal((await post("wukong-client.js")).status, 401);
 });
 

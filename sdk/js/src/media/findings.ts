@@ -13,10 +13,12 @@ export class Findings {
   readonly edits: Edit[] = [];
   mayKeepPosition = false;
   isAnimated = false;
-  /** Of a picture, before its orientation is applied. */
+  /** Of a picture or video, before EXIF's orientation is applied. */
   storedSize: Size | undefined;
   /** As in EXIF. From 5 on, the width and the height change places. */
   orientation = 1;
+  /** Of a sound or video; 0 if unknown. */
+  lengthS = 0;
 
   get size(): Size | undefined {
     const { width, height } = this.storedSize ?? {};

@@ -12,7 +12,7 @@ interface UrlPolicy {
   createScriptURL(url: string): string;
 }
 
-const START_TIMEOUT_MS = 5_000;
+const START_TIMEOUT_MS = 15_000;
 const DRAWING_TIMEOUT_MS = 60_000;
 
 /** After a refusal no worker is tried again, because each attempt reports a violation of the page's policy. */

@@ -48,7 +48,7 @@ async function prepare(original: File, mode: MediaMode, options: PrepareOptions)
   if (mediaType.startsWith("image/")) {
     return preparePicture(cleaned, findings, mode, options);
   }
-  return RECORDING_TYPE.test(type) ? { ...cleaned, ...(await measureRecording(file, options)) } : cleaned;
+  return RECORDING_TYPE.test(type) ? { ...cleaned, ...(await measureRecording(file, findings, options)) } : cleaned;
 }
 
 function chooseType(claimed: string, found: string): string {

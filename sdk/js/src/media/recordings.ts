@@ -2,6 +2,7 @@
 
 import { createContext, drawCover, release } from "./drawing.js";
 import { waitForEvent } from "./events.js";
+import type { Findings } from "./findings.js";
 import { scaleSize } from "./plan.js";
 import type { PreparedMedia, PrepareOptions } from "./types.js";
 
@@ -12,12 +13,16 @@ const FRAME_LIMIT_PX = 2048;
 
 type Facts = Pick<PreparedMedia, "cover" | "width" | "height" | "second">;
 
-/** Leaves out what the browser cannot tell in time. */
-export async function measureRecording(file: Blob, { wantsCover, signal }: PrepareOptions): Promise<Facts> {
+/** What the browser cannot tell in time comes from the file's headers, or is left out. */
+export async function measureRecording(
+  file: Blob,
+  { size, lengthS }: Findings,
+  { wantsCover, signal }: PrepareOptions,
+): Promise<Facts> {
+  const facts: Facts = { ...size, ...roundLength(lengthS) };
   if (typeof document === "undefined") {
-    return {};
+    return facts;
   }
-  const facts: Facts = {};
   const video = Object.assign(document.createElement("video"), { muted: true, playsInline: true, preload: "auto" });
   const waitFor = (name: string) => waitForEvent(video, name, STEP_TIMEOUT_MS, signal);
   const seek = (timeS: number) => {
@@ -36,10 +41,8 @@ export async function measureRecording(file: Blob, { wantsCover, signal }: Prepa
       // A live recording states no length, so the player has to find its end.
       await seek(Number.MAX_SAFE_INTEGER);
     }
-    if (Number.isFinite(video.duration) && video.duration > 0) {
-      facts.second = Math.max(1, Math.round(video.duration));
-    }
-    if (wantsCover && facts.width) {
+    Object.assign(facts, roundLength(video.duration));
+    if (wantsCover && video.videoWidth > 0) {
       await seek(video.duration > COVER_TIME_S ? COVER_TIME_S : video.duration / 2);
       const cover = await drawFrame(video);
       Object.assign(facts, cover && { cover });
@@ -52,6 +55,10 @@ export async function measureRecording(file: Blob, { wantsCover, signal }: Prepa
     URL.revokeObjectURL(url);
   }
   return facts;
+}
+
+function roundLength(lengthS: number): Facts {
+  return Number.isFinite(lengthS) && lengthS > 0 ? { second: Math.max(1, Math.round(lengthS)) } : {};
 }
 
 /** A frame that the browser has failed to draw is transparent, and so gives no cover. */

@@ -1,5 +1,5 @@
 /** MP4, QuickTime and 3GP: blanks the boxes with metadata. The tracks stay, with their rotation and colours. */
-import { check, type FileWindow, readNumber, readText } from "../bytes.js";
+import { type Bytes, check, type FileWindow, readNumber, readText } from "../bytes.js";
 import type { Findings, Parser } from "../findings.js";
 import { type Box, blankBox, readBoxes } from "./boxes.js";
 
@@ -35,10 +35,31 @@ export async function cleanBox(file: FileWindow, findings: Findings, box: Box, d
     const descriptions = await file.read(bodyStart, Math.min(end - bodyStart, DESCRIPTION_LIMIT_BYTES));
     // The first description's type follows the version, the count and its size.
     findings.mayKeepPosition ||= POSITION_TRACK.test(readText(descriptions, 12));
+  } else if (type === "mvhd" || type === "tkhd") {
+    const header = await file.read(bodyStart, Math.min(end - bodyStart, DESCRIPTION_LIMIT_BYTES));
+    (type === "mvhd" ? readLength : readTrackSize)(findings, header);
   } else if (UNCLEANED.includes(type)) {
     findings.mayKeepPosition = true;
   } else if (METADATA.includes(type) && !(await isForPlayers(file, box))) {
     blankBox(findings, box);
+  }
+}
+
+function readLength(findings: Findings, header: Bytes): void {
+  const timeBytes = header[0] === 1 ? 8 : 4;
+  const unitsPerSecond = readNumber(header, 4 + 2 * timeBytes, 4);
+  const units = readNumber(header, 8 + 2 * timeBytes, timeBytes);
+  // With all bits set, the length is unknown.
+  findings.lengthS = unitsPerSecond > 0 && units < 256 ** timeBytes - 1 ? units / unitsPerSecond : 0;
+}
+
+/** The header ends with a matrix, and the width and height as numbers with a fraction. */
+function readTrackSize(findings: Findings, header: Bytes): void {
+  const matrixStart = header[0] === 1 ? 52 : 40;
+  const [width, height] = [readNumber(header, matrixStart + 36, 2), readNumber(header, matrixStart + 40, 2)];
+  if (width > 0 && !findings.storedSize) {
+    const isTurned = readNumber(header, matrixStart, 4) === 0;
+    findings.storedSize = isTurned ? { width: height, height: width } : { width, height };
   }
 }
 
