@@ -37,7 +37,9 @@ WATCH_PAUSES = """void (() => {
         lastMs = performance.now();
     }, 4);
 })()"""
-IS_READY = "Boolean(window.inbox?.chat?.isLoaded && client.canSendFiles)"
+WAIT_FOR_CHAT = """new Promise(function check(resolve) {
+    window.inbox?.chat?.isLoaded && client.canSendFiles ? resolve() : setTimeout(check, 50, resolve);
+})"""
 FOCUS = "void inbox.shadowRoot.querySelector('textarea').focus()"
 SENT_SIZES = "inbox.chat.messages.filter((each) => each.state === 'sent').map((each) => each.image.size)"
 
@@ -63,8 +65,7 @@ def read_memory_bytes(process_name: str) -> int:
 
 async def measure_page(page: Controls, process_name: str, count: int, has_workers: bool) -> str:
     async with asyncio.timeout(TIMEOUT_S):
-        while not await page.evaluate(IS_READY):
-            await asyncio.sleep(SAMPLE_INTERVAL_S)
+        await page.evaluate(WAIT_FOR_CHAT)
         await page.evaluate("void (inbox.features = 'media')")
         if not has_workers:
             await page.evaluate("void delete window.Worker")

@@ -1157,15 +1157,33 @@ function getStyleSheets(owner) {
 }
 
 // src/client/platform/web-media.ts
+var failuresCount = 0;
 async function loadMedia() {
   if (typeof Blob === "undefined" || typeof navigator !== "undefined" && navigator.product === "ReactNative") {
     return void 0;
   }
   try {
-    return await import("./wukong-media.js");
+    return findLoaded() ?? await import("./wukong-media.js");
   } catch (error) {
-    throw new Error(`cannot load wukong-media.js, which must be next to wukong-client.js and elements.js: ${error}`);
+    const media = failuresCount++ > 0 ? await loadAsScript(error).catch(() => void 0) : void 0;
+    if (!media) {
+      throw new Error(`cannot load wukong-media.js, which must be next to wukong-client.js and elements.js: ${error}`);
+    }
+    return media;
   }
+}
+function findLoaded() {
+  return Reflect.get(globalThis, /* @__PURE__ */ Symbol.for("wukong-media"));
+}
+async function loadAsScript(error) {
+  const [, url] = /^TypeError: Failed to fetch dynamically imported module: (.+)/.exec(String(error)) ?? [];
+  if (url && navigator.onLine) {
+    const src = `${url}${url.includes("?") ? "&" : "?"}retry=${Date.now()}`;
+    const script = Object.assign(document.createElement("script"), { type: "module", src });
+    await new Promise((end) => document.head.append(Object.assign(script, { onload: end, onerror: end })));
+    script.remove();
+  }
+  return findLoaded();
 }
 
 // src/elements/chat-rows.ts
@@ -3220,7 +3238,7 @@ var readsCounts = /* @__PURE__ */ new WeakMap();
 function toHitKey({ channelType, channelId, messageSeq }) {
   return `${channelType} ${messageSeq} ${channelId}`;
 }
-function findLoaded({ messages }, { messageSeq, messageId }) {
+function findLoaded2({ messages }, { messageSeq, messageId }) {
   const found = messages[findIndexFrom(messages, messageSeq)];
   return found?.messageId === messageId ? found : void 0;
 }
@@ -3255,7 +3273,7 @@ var Search = class {
     const doubted = new Set(this.#hints.filter((hint) => hint.isOverdue).map((hint) => hint.chat));
     return this.list.items.flatMap((found) => {
       const chat = this.#findChat(found);
-      const loaded = findLoaded(chat, found);
+      const loaded = findLoaded2(chat, found);
       const hit = loaded && (loaded.isChanging || loaded.version > found.version) ? loaded : found;
       return hit.isRemoved || blocked.has(hit.fromUid) || doubted.has(chat) || chat.error ? [] : hit;
     });

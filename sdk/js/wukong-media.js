@@ -109,10 +109,12 @@ var Findings = class {
   edits = [];
   mayKeepPosition = false;
   isAnimated = false;
-  /** Of a picture, before its orientation is applied. */
+  /** Of a picture or video, before EXIF's orientation is applied. */
   storedSize;
   /** As in EXIF. From 5 on, the width and the height change places. */
   orientation = 1;
+  /** Of a sound or video; 0 if unknown. */
+  lengthS = 0;
   get size() {
     const { width, height } = this.storedSize ?? {};
     if (!width || !height) {
@@ -246,10 +248,27 @@ async function cleanBox(file, findings, box, depth = 0) {
   } else if (type === "stsd") {
     const descriptions = await file.read(bodyStart, Math.min(end - bodyStart, DESCRIPTION_LIMIT_BYTES));
     findings.mayKeepPosition ||= POSITION_TRACK.test(readText(descriptions, 12));
+  } else if (type === "mvhd" || type === "tkhd") {
+    const header = await file.read(bodyStart, Math.min(end - bodyStart, DESCRIPTION_LIMIT_BYTES));
+    (type === "mvhd" ? readLength : readTrackSize)(findings, header);
   } else if (UNCLEANED.includes(type)) {
     findings.mayKeepPosition = true;
   } else if (METADATA.includes(type) && !await isForPlayers(file, box)) {
     blankBox(findings, box);
+  }
+}
+function readLength(findings, header) {
+  const timeBytes = header[0] === 1 ? 8 : 4;
+  const unitsPerSecond = readNumber(header, 4 + 2 * timeBytes, 4);
+  const units = readNumber(header, 8 + 2 * timeBytes, timeBytes);
+  findings.lengthS = unitsPerSecond > 0 && units < 256 ** timeBytes - 1 ? units / unitsPerSecond : 0;
+}
+function readTrackSize(findings, header) {
+  const matrixStart = header[0] === 1 ? 52 : 40;
+  const [width, height] = [readNumber(header, matrixStart + 36, 2), readNumber(header, matrixStart + 40, 2)];
+  if (width > 0 && !findings.storedSize) {
+    const isTurned = readNumber(header, matrixStart, 4) === 0;
+    findings.storedSize = isTurned ? { width: height, height: width } : { width, height };
   }
 }
 async function isForPlayers(file, { type, bodyStart }) {
@@ -844,7 +863,7 @@ function waitForEvent(target, name, timeoutMs, signal) {
 }
 
 // src/media/pictures.ts
-var START_TIMEOUT_MS = 5e3;
+var START_TIMEOUT_MS = 15e3;
 var DRAWING_TIMEOUT_MS = 6e4;
 var allowsWorkers = true;
 var policy;
@@ -891,11 +910,11 @@ function trustUrl(url) {
 var STEP_TIMEOUT_MS = 5e3;
 var COVER_TIME_S = 1;
 var FRAME_LIMIT_PX = 2048;
-async function measureRecording(file, { wantsCover, signal }) {
+async function measureRecording(file, { size, lengthS }, { wantsCover, signal }) {
+  const facts = { ...size, ...roundLength(lengthS) };
   if (typeof document === "undefined") {
-    return {};
+    return facts;
   }
-  const facts = {};
   const video = Object.assign(document.createElement("video"), { muted: true, playsInline: true, preload: "auto" });
   const waitFor = (name) => waitForEvent(video, name, STEP_TIMEOUT_MS, signal);
   const seek = (timeS) => {
@@ -912,10 +931,8 @@ async function measureRecording(file, { wantsCover, signal }) {
     if (video.duration === Infinity) {
       await seek(Number.MAX_SAFE_INTEGER);
     }
-    if (Number.isFinite(video.duration) && video.duration > 0) {
-      facts.second = Math.max(1, Math.round(video.duration));
-    }
-    if (wantsCover && facts.width) {
+    Object.assign(facts, roundLength(video.duration));
+    if (wantsCover && video.videoWidth > 0) {
       await seek(video.duration > COVER_TIME_S ? COVER_TIME_S : video.duration / 2);
       const cover = await drawFrame(video);
       Object.assign(facts, cover && { cover });
@@ -927,6 +944,9 @@ async function measureRecording(file, { wantsCover, signal }) {
     URL.revokeObjectURL(url);
   }
   return facts;
+}
+function roundLength(lengthS) {
+  return Number.isFinite(lengthS) && lengthS > 0 ? { second: Math.max(1, Math.round(lengthS)) } : {};
 }
 function drawFrame(video) {
   const { videoWidth: width, videoHeight: height } = video;
@@ -970,7 +990,7 @@ async function prepare(original, mode, options) {
   if (mediaType.startsWith("image/")) {
     return preparePicture(cleaned, findings, mode, options);
   }
-  return RECORDING_TYPE.test(type) ? { ...cleaned, ...await measureRecording(file, options) } : cleaned;
+  return RECORDING_TYPE.test(type) ? { ...cleaned, ...await measureRecording(file, findings, options) } : cleaned;
 }
 function chooseType(claimed, found) {
   if (!found) {
@@ -992,6 +1012,9 @@ async function preparePicture(cleaned, { size, isAnimated }, mode, { wantsCover,
   }
   return drawings?.cover && prepared.file.size > COVERLESS_BYTES ? { ...prepared, cover: drawings.cover } : prepared;
 }
+
+// src/wukong-media.ts
+Object.assign(globalThis, { [/* @__PURE__ */ Symbol.for("wukong-media")]: { checkMedia, prepareMedia } });
 export {
   checkMedia,
   prepareMedia
