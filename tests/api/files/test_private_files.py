@@ -37,7 +37,9 @@ async def test_a_key_opens_one_file_and_a_url_without_it_none(site: Site) -> Non
     keyed = await with_key(site, url)
     path, _, key = keyed.partition("?key=")
     assert path == url
-    assert await site.download(keyed) == await site.download(f"{keyed}&download") == DATA
+    for ending, disposition in (("", "inline"), ("&download", "attachment"), ("?download", "attachment")):
+        response = await site.request("GET", keyed + ending)
+        assert (response.status, response.content_disposition.type) == (200, disposition)
     assert await site.code("GET", url) == (403, "file_key_missing")
     for wrong in (f"{other}?key={key}", keyed[:-2], f"{url}?key=A", f"{url}?key=%C3%A9%00", f"{url}?key=AAAA"):
         assert await site.code("GET", wrong) == (403, "file_key_invalid")

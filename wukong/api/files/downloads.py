@@ -50,7 +50,9 @@ async def send_file(
     wanted = _requested_range(request, row.size_bytes)
     if wanted is not None and not wanted:
         return web.Response(status=416, headers={**headers, "Content-Range": f"bytes */{row.size_bytes}"})
-    response = web.StreamResponse(headers=headers | _content_headers(row, name, is_saved="download" in request.query))
+    # Apps from before keys existed append `?download`, also to a URL that has a query.
+    is_saved = "download" in request.query or request.query_string.endswith("?download")
+    response = web.StreamResponse(headers=headers | _content_headers(row, name, is_saved=is_saved))
     if wanted is None:
         wanted = range(row.size_bytes)
     else:

@@ -44,7 +44,7 @@ def build_files_app(files: Files) -> web.Application:
         await files.catch_up(file_id, 0)
         if (row := files.local_row(file_id)) is None or row.state is not FileState.LIVE:
             raise no_such_file()
-        may_read = await files.access.check_download(file_id, request.query.get("key", ""))
+        may_read = await files.access.check_download(file_id, request.query.get("key", "").removesuffix("?download"))
         return await send_file(files, request, file_id, may_read, name)
 
     upload_path, file_path = f"/{UPLOAD_FOLDER}/{{token:{TOKEN_PATTERN}}}", f"/{{id:{ID_PATTERN}}}"
