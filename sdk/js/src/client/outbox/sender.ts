@@ -111,7 +111,9 @@ export class Sender {
   /** For a message that has not waited, this runs without an `await`. */
   async #attempt(item: Item): Promise<void> {
     const attempt = item.begin();
-    this.#coordinator.onAttempt(item);
+    if (attempt.kind !== "prepare") {
+      this.#coordinator.onAttempt(item);
+    }
     const { isLate } = item;
     const stored = isLate ? await this.#coordinator.read(item) : undefined;
     if (item.attempt !== attempt) {
