@@ -287,6 +287,7 @@ async def test_files_are_saved_under_their_names_one_player_runs_and_a_large_fil
         saved = await starting.value
         assert (saved.suggested_filename, await asyncio.to_thread((await saved.path()).read_bytes)) == (name, data)
 
+    await button(ben, "Close").click()
     for selector, name in (("audio", "录音.wav"), ("video", "球.webm")):
         await ben.get_by_role("button", name=name).press("Space")
         await expect(ben.locator(selector)).to_have_js_property("readyState", 4)

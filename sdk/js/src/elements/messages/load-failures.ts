@@ -150,10 +150,12 @@ export class LoadFailures {
     if (!isCurrent()) {
       return;
     }
-    const failure = hasNewKey ? undefined : explainFailure(status, code, history.mayHavePassed);
+    const failure = explainFailure(status, code, history.mayHavePassed);
     history.mayHavePassed = failure === "fileUnavailable";
     history.state = { failure, isCoverLost: Boolean(history.state.isCoverLost) };
-    if (history.mayHavePassed) {
+    if (hasNewKey) {
+      this.#histories.delete(message.content);
+    } else if (history.mayHavePassed) {
       this.#checkLater(message, history);
     } else if (failure && history.cover) {
       this.#begin(message, { isCoverLost: true });
