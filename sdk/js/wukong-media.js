@@ -697,6 +697,7 @@ var SMALL_PNG_BYTES = 1e6;
 var PHOTO_BYTES_PER_PIXEL = 0.75;
 var COVERLESS_BYTES = 1e5;
 var COVER_PIXEL_RATIO = 2;
+var HALVED_SIDE_PX = 4e3;
 var DECODING_LIMIT_PIXELS = 11e7;
 function planPicture(picture, mode, wantsCover) {
   const { mediaType, sizeBytes, size, isAnimated } = picture;
@@ -704,7 +705,12 @@ function planPicture(picture, mode, wantsCover) {
     return { shrinks: false, wantsCover: false };
   }
   const shrinks = mode === "small" && isLargePhoto(picture);
-  return { shrinks, wantsCover: wantsCover && (shrinks || isPicture(mediaType) && sizeBytes > COVERLESS_BYTES) };
+  const isHuge = mediaType === "image/jpeg" && size && Math.min(size.width, size.height) >= HALVED_SIDE_PX;
+  return {
+    shrinks,
+    wantsCover: wantsCover && (shrinks || isPicture(mediaType) && sizeBytes > COVERLESS_BYTES),
+    ...isHuge && { fullSize: size }
+  };
 }
 function isLargePhoto({ mediaType, sizeBytes, size = { width: 0, height: 0 } }) {
   switch (mediaType) {
@@ -739,14 +745,16 @@ var WORK_SLICE_MS = 10;
 var TEST_COLOUR = [200, 120, 40, 255];
 var TEST_TOLERANCE = 8;
 async function drawPicture(file, plan) {
-  const bitmap = await createImageBitmap(file);
-  const drawings = { size: { width: bitmap.width, height: bitmap.height } };
+  const { fullSize } = plan;
+  const bitmap = await createImageBitmap(file, fullSize && { resizeWidth: divideSize(fullSize, 2).width });
+  const area = { x: 0, y: 0, width: bitmap.width, height: bitmap.height };
+  const drawings = { size: fullSize ?? { width: area.width, height: area.height } };
   const isOpaque = file.type === "image/jpeg";
   let small;
   try {
     if (plan.shrinks) {
       const size = findSmallSize(drawings.size);
-      small = await scale(bitmap, { x: 0, y: 0, ...drawings.size }, size, isOpaque);
+      small = await scale(bitmap, area, size, isOpaque);
       if (small) {
         bitmap.close();
         drawings.small = { blob: await encode(small, PHOTO_QUALITY), size };
@@ -886,7 +894,7 @@ async function startWorker() {
   let url = "";
   let worker;
   try {
-    url = URL.createObjectURL(new Blob(['"use strict";(()=>{function S({width:e,height:t}){let n=Math.min(1,280/Math.max(e,t)),a=i=>Math.max(96,Math.round(i*n));return{width:a(e),height:a(t)}}var z=1200;var B=2;function b(e){return m(e,Math.min(1,z/Math.min(e.width,e.height)))}function P(e){let t=S(e),n=Math.min(e.width/t.width,e.height/t.height),{width:a,height:i}=m(t,n);return{area:{x:e.width-a>>1,y:e.height-i>>1,width:a,height:i},size:m(t,Math.min(n,B))}}function m({width:e,height:t},n){return{width:Math.max(1,Math.round(e*n)),height:Math.max(1,Math.round(t*n))}}var E=.75,I=.6,O=4096*4096,f=1024,T=10,M=[200,120,40,255],L=8;async function _(e,t){let n=await createImageBitmap(e),a={size:{width:n.width,height:n.height}},i=e.type==="image/jpeg",o;try{if(t.shrinks){let c=b(a.size);o=await y(n,{x:0,y:0,...a.size},c,i),o&&(n.close(),a.small={blob:await x(o,E),size:c})}let s=t.wantsCover&&(o||i||!t.shrinks)&&await A(o??n);return s?{...a,cover:s}:a}catch{return a}finally{n.close(),h(o)}}async function A(e){let{area:t,size:n}=P(e),a=await y(e,t,n,!1);return a&&x(a,I).finally(()=>h(a))}function x(e,t){return e.convertToBlob({type:"image/jpeg",quality:t})}async function y(e,t,n,a){let i=2**Math.max(0,Math.floor(Math.log2(t.width/n.width))),o=v(t,i);if(o.width*o.height>O||!D())return;let s=u(o),c=performance.now();for(let{x:g,y:w,width:l,height:d}of R(t)){let r=u({width:l,height:d});if(r.drawImage(e,t.x+g,t.y+w,l,d,0,0,l,d),!a&&X(r)){h(r.canvas,s.canvas);return}for(let p=1;p<i;p*=2)r=C(r,v(r.canvas,2));s.drawImage(r.canvas,g/i,w/i),h(r.canvas),s.getImageData(0,0,1,1),performance.now()-c>T&&(await j(),c=performance.now())}return C(s,n).canvas}function*R({width:e,height:t}){for(let n=0;n<t;n+=f)for(let a=0;a<e;a+=f)yield{x:a,y:n,width:Math.min(f,e-a),height:Math.min(f,t-n)}}function v({width:e,height:t},n){return{width:Math.ceil(e/n),height:Math.ceil(t/n)}}function u({width:e,height:t}){return new OffscreenCanvas(e,t).getContext("2d",{willReadFrequently:!0})}function C(e,t){let n=u(t);return n.drawImage(e.canvas,0,0,t.width,t.height),h(e.canvas),n}function h(...e){for(let t of e)Object.assign(t??{},{width:0,height:0})}function X(e){let{data:t}=e.getImageData(0,0,e.canvas.width,e.canvas.height);for(let n=3;n<t.length;n+=4)if(t[n]!==255)return!0;return!1}function D(){let e=u({width:4,height:4});e.fillStyle=`rgb(${M.slice(0,3).join()})`,e.fillRect(0,0,4,4);let{data:t}=e.getImageData(0,0,4,4);return t.every((n,a)=>Math.abs(n-(M[a%4]??0))<=L)}function j(){let{port1:e,port2:t}=new MessageChannel;return new Promise(n=>{e.onmessage=()=>n(e.close()),t.postMessage(void 0)})}self.onmessage=async({data:{file:e,plan:t}})=>{postMessage(await _(e,t).catch(()=>{}))};postMessage(typeof OffscreenCanvas<"u");})();\n'], { type: "text/javascript" }));
+    url = URL.createObjectURL(new Blob(['"use strict";(()=>{function P({width:e,height:t}){let n=Math.min(1,280/Math.max(e,t)),i=a=>Math.max(96,Math.round(a*n));return{width:i(e),height:i(t)}}var y=1200;var E=2;function b(e){return w(e,Math.min(1,y/Math.min(e.width,e.height)))}function M(e){let t=P(e),n=Math.min(e.width/t.width,e.height/t.height),{width:i,height:a}=w(t,n);return{area:{x:e.width-i>>1,y:e.height-a>>1,width:i,height:a},size:w(t,Math.min(n,E))}}function w({width:e,height:t},n){return{width:Math.max(1,Math.round(e*n)),height:Math.max(1,Math.round(t*n))}}var B=.75,I=.6,O=4096*4096,u=1024,T=10,v=[200,120,40,255],L=8;async function C(e,t){let{fullSize:n}=t,i=await createImageBitmap(e,n&&{resizeWidth:p(n,2).width}),a={x:0,y:0,width:i.width,height:i.height},o={size:n??{width:a.width,height:a.height}},c=e.type==="image/jpeg",r;try{if(t.shrinks){let f=b(o.size);r=await z(i,a,f,c),r&&(i.close(),o.small={blob:await x(r,B),size:f})}let h=t.wantsCover&&(r||c||!t.shrinks)&&await A(r??i);return h?{...o,cover:h}:o}catch{return o}finally{i.close(),l(r)}}async function A(e){let{area:t,size:n}=M(e),i=await z(e,t,n,!1);return i&&x(i,I).finally(()=>l(i))}function x(e,t){return e.convertToBlob({type:"image/jpeg",quality:t})}async function z(e,t,n,i){let a=2**Math.max(0,Math.floor(Math.log2(t.width/n.width))),o=p(t,a);if(o.width*o.height>O||!D())return;let c=d(o),r=performance.now();for(let{x:h,y:f,width:m,height:g}of R(t)){let s=d({width:m,height:g});if(s.drawImage(e,t.x+h,t.y+f,m,g,0,0,m,g),!i&&X(s)){l(s.canvas,c.canvas);return}for(let S=1;S<a;S*=2)s=_(s,p(s.canvas,2));c.drawImage(s.canvas,h/a,f/a),l(s.canvas),c.getImageData(0,0,1,1),performance.now()-r>T&&(await j(),r=performance.now())}return _(c,n).canvas}function*R({width:e,height:t}){for(let n=0;n<t;n+=u)for(let i=0;i<e;i+=u)yield{x:i,y:n,width:Math.min(u,e-i),height:Math.min(u,t-n)}}function p({width:e,height:t},n){return{width:Math.ceil(e/n),height:Math.ceil(t/n)}}function d({width:e,height:t}){return new OffscreenCanvas(e,t).getContext("2d",{willReadFrequently:!0})}function _(e,t){let n=d(t);return n.drawImage(e.canvas,0,0,t.width,t.height),l(e.canvas),n}function l(...e){for(let t of e)Object.assign(t??{},{width:0,height:0})}function X(e){let{data:t}=e.getImageData(0,0,e.canvas.width,e.canvas.height);for(let n=3;n<t.length;n+=4)if(t[n]!==255)return!0;return!1}function D(){let e=d({width:4,height:4});e.fillStyle=`rgb(${v.slice(0,3).join()})`,e.fillRect(0,0,4,4);let{data:t}=e.getImageData(0,0,4,4);return t.every((n,i)=>Math.abs(n-(v[i%4]??0))<=L)}function j(){let{port1:e,port2:t}=new MessageChannel;return new Promise(n=>{e.onmessage=()=>n(e.close()),t.postMessage(void 0)})}self.onmessage=async({data:{file:e,plan:t}})=>{postMessage(await C(e,t).catch(()=>{}))};postMessage(typeof OffscreenCanvas<"u");})();\n'], { type: "text/javascript" }));
     worker = new Worker(trustUrl(url));
     if ((await waitForEvent(worker, "message", START_TIMEOUT_MS, void 0)).data) {
       return worker;

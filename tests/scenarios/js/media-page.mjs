@@ -46,13 +46,13 @@ async function describe({ file, cover, ...facts }) {
   return { ...facts, ...coverFacts, name: file.name, type: file.type, hasPosition: head.includes(latitude) };
 }
 
-async function turnedPhoto(mode) {
-  const canvas = drawPhoto({ width: 3333, height: 2500 });
+async function turnedPhoto(mode, width, height) {
+  const canvas = drawPhoto({ width, height });
   const context = canvas.getContext("2d");
   context.globalAlpha = 1;
   CORNERS.forEach((colour, index) => {
     context.fillStyle = colour;
-    context.fillRect(index % 2 ? 3033 : 0, index < 2 ? 0 : 2200, 300, 300);
+    context.fillRect(index % 2 ? width - 300 : 0, index < 2 ? 0 : height - 300, 300, 300);
   });
   const photo = addExif(await encode(canvas, "image/jpeg"), 6);
   const prepared = await prepare(photo, "IMG_1.JPG", mode);

@@ -72,15 +72,15 @@ def check_turned_photo(facts: dict[str, Any], size: tuple[int, int]) -> None:
 
 
 async def test_a_photo_is_shrunk_upright_with_a_cover_and_without_its_position(run: Run) -> None:
-    facts = await run("turnedPhoto", "small")
+    facts = await run("turnedPhoto", "small", 5336, 4002)
     assert facts.pop("share") < 0.2
     check_turned_photo(facts, (1200, 1600))
 
 
 async def test_a_photo_in_full_size_loses_only_its_position(run: Run) -> None:
-    facts = await run("turnedPhoto", "full")
+    facts = await run("turnedPhoto", "full", 2000, 1500)
     assert 0.999 < facts.pop("share") < 1
-    check_turned_photo(facts, (2500, 3333))
+    check_turned_photo(facts, (1500, 2000))
 
 
 async def test_fine_lines_are_shrunk_without_patterns_or_seams(run: Run) -> None:
@@ -128,7 +128,7 @@ async def test_a_sound_has_its_length(run: Run) -> None:
 async def test_a_page_that_forbids_workers_shrinks_photos_itself_unless_its_canvas_lies(browser: Browser) -> None:
     async with serving_site() as url, visiting(browser) as visit:
         await visit.page.goto(f"{url}page")
-        facts = await visit.page.evaluate(call_step("turnedPhoto", "small"))
+        facts = await visit.page.evaluate(call_step("turnedPhoto", "small", 3333, 2500))
         assert facts.pop("share") < 0.2
         check_turned_photo(facts, (1200, 1600))
 

@@ -23,14 +23,17 @@ export interface Drawings {
 
 /** Rejects if the browser cannot decode the file. A copy that cannot be drawn is left out. */
 export async function drawPicture(file: Blob, plan: PicturePlan): Promise<Drawings> {
-  const bitmap = await createImageBitmap(file);
-  const drawings: Drawings = { size: { width: bitmap.width, height: bitmap.height } };
+  const { fullSize } = plan;
+  // WebKit copies the decoded picture into the bitmap, so a smaller bitmap saves much memory.
+  const bitmap = await createImageBitmap(file, fullSize && { resizeWidth: divideSize(fullSize, 2).width });
+  const area = { x: 0, y: 0, width: bitmap.width, height: bitmap.height };
+  const drawings: Drawings = { size: fullSize ?? { width: area.width, height: area.height } };
   const isOpaque = file.type === "image/jpeg";
   let small: OffscreenCanvas | undefined;
   try {
     if (plan.shrinks) {
       const size = findSmallSize(drawings.size);
-      small = await scale(bitmap, { x: 0, y: 0, ...drawings.size }, size, isOpaque);
+      small = await scale(bitmap, area, size, isOpaque);
       if (small) {
         bitmap.close();
         drawings.small = { blob: await encode(small, PHOTO_QUALITY), size };

@@ -13,6 +13,7 @@ const PHOTO_BYTES_PER_PIXEL = 0.75;
 /** A smaller picture is its own cover. */
 export const COVERLESS_BYTES = 100_000;
 const COVER_PIXEL_RATIO = 2;
+const HALVED_SIDE_PX = 4000;
 /** A decoded picture takes four bytes a pixel. A larger one could end the page, and again after each reload. */
 const DECODING_LIMIT_PIXELS = 110_000_000;
 
@@ -34,6 +35,8 @@ export interface PictureFacts {
 export interface PicturePlan {
   shrinks: boolean;
   wantsCover: boolean;
+  /** Set for a photo that is so large that the decoder should halve it. */
+  fullSize?: Size;
 }
 
 export function planPicture(picture: PictureFacts, mode: MediaMode, wantsCover: boolean): PicturePlan {
@@ -42,7 +45,12 @@ export function planPicture(picture: PictureFacts, mode: MediaMode, wantsCover: 
     return { shrinks: false, wantsCover: false };
   }
   const shrinks = mode === "small" && isLargePhoto(picture);
-  return { shrinks, wantsCover: wantsCover && (shrinks || (isPicture(mediaType) && sizeBytes > COVERLESS_BYTES)) };
+  const isHuge = mediaType === "image/jpeg" && size && Math.min(size.width, size.height) >= HALVED_SIDE_PX;
+  return {
+    shrinks,
+    wantsCover: wantsCover && (shrinks || (isPicture(mediaType) && sizeBytes > COVERLESS_BYTES)),
+    ...(isHuge && { fullSize: size }),
+  };
 }
 
 function isLargePhoto({ mediaType, sizeBytes, size = { width: 0, height: 0 } }: PictureFacts): boolean {
