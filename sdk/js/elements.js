@@ -5914,18 +5914,23 @@ var LoadFailures = class {
 
 // src/elements/messages/picture-loader.ts
 var NEAR_PX = 300;
+var WEBKIT_DOWNLOADS_LIMIT_COUNT = 3;
 var isImage = (target) => target.localName === "img";
+var isUnderWay = (target) => isImage(target) && target.hasAttribute("src") && !target.complete;
 var PictureLoader = class {
   #isLazy;
+  #takesTurns;
   #loads = /* @__PURE__ */ new Map();
   #observer;
   /** isLazy: the elements are in the list of messages. Others load at once. */
   constructor(isLazy) {
     this.#isLazy = isLazy;
+    this.#takesTurns = isLazy && /^Apple/.test(navigator.vendor);
   }
   draw(src, props, onLoaded) {
     const onload = ({ target }) => {
       target.setAttribute("data-loaded", "");
+      this.#beginWaiting();
       onLoaded?.(target);
     };
     return h("img", { ...props, onload, ref: (image) => this.show(image, src) });
@@ -5933,7 +5938,7 @@ var PictureLoader = class {
   show(target, wanted) {
     const load = { isNear: this.#isLazy ? void 0 : true, ...this.#loads.get(target), wanted };
     this.#loads.set(target, load);
-    update2(target, load);
+    this.#update(target, load);
   }
   onDrawn() {
     for (const [target, load] of this.#loads) {
@@ -5945,6 +5950,7 @@ var PictureLoader = class {
         this.#observer.observe(target);
       }
     }
+    this.#beginWaiting();
   }
   /** An observer belongs to one window. */
   onMoved() {
@@ -5960,6 +5966,21 @@ var PictureLoader = class {
     }
     this.onMoved();
   }
+  #update(target, load) {
+    if (this.#takesTurns && isImage(target)) {
+      const hasRoom = () => [...this.#loads.keys()].filter(isUnderWay).length < WEBKIT_DOWNLOADS_LIMIT_COUNT;
+      update2(target, { ...load, isNear: isUnderWay(target) || load.isNear && hasRoom() });
+    } else {
+      update2(target, load);
+    }
+  }
+  #beginWaiting() {
+    for (const [target, load] of this.#takesTurns ? this.#loads : []) {
+      if (load.isNear && !target.hasAttribute("src")) {
+        this.#update(target, load);
+      }
+    }
+  }
   #end(target) {
     this.#loads.delete(target);
     this.#observer?.unobserve(target);
@@ -5971,7 +5992,7 @@ var PictureLoader = class {
         const load = this.#loads.get(target);
         if (load) {
           load.isNear = isIntersecting;
-          update2(target, load);
+          this.#update(target, load);
         }
       }
     };

@@ -98,6 +98,15 @@ async def test_downloads_begin_near_the_screen_and_end_with_their_row_the_viewer
     await expect_downloads(site, set())
 
 
+@pytest.mark.parametrize("ann", ["webkit"], indirect=True)
+async def test_webkit_cannot_end_a_download_so_it_begins_only_three(site: Site, ann: WebKitPage) -> None:
+    site.files["quick"] = make_png(10, 10)
+    names = ["quick"] * 4 + [f"slow-{number}" for number in range(5)]
+    await site.post(site.ann, *({"type": 2, "url": f"/files/{name}", "width": 1, "height": 1} for name in names))
+    await ann.expect("['img', 'img[data-loaded]', 'img[src*=slow]'].map((each) => all(each).length)", [9, 4, 3])
+    await expect_downloads(site, {"slow-0", "slow-1", "slow-2"})
+
+
 async def test_fingers_and_the_wheel_zoom_the_picture_and_not_the_page(site: Site) -> None:
     await site.post(site.ben, *[await upload_photo(site, name, 780, 600) for name in ("first.png", "second.png")])
     inbox = await site.visit(site.ann, size=PHONE)

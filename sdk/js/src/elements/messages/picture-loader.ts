@@ -8,6 +8,8 @@ import { findWindow } from "../windows.js";
 import { withoutKey } from "./attachment-model.js";
 
 const NEAR_PX = 300;
+/** WebKit finishes each picture that it has begun, so there the list begins only a few at a time. */
+const WEBKIT_DOWNLOADS_LIMIT_COUNT = 3;
 
 type Target = HTMLImageElement | HTMLVideoElement;
 
@@ -19,20 +21,24 @@ interface Load {
 }
 
 const isImage = (target: Target): target is HTMLImageElement => target.localName === "img";
+const isUnderWay = (target: Target) => isImage(target) && target.hasAttribute("src") && !target.complete;
 
 export class PictureLoader {
   #isLazy: boolean;
+  #takesTurns: boolean;
   #loads = new Map<Target, Load>();
   #observer: IntersectionObserver | undefined;
 
   /** isLazy: the elements are in the list of messages. Others load at once. */
   constructor(isLazy: boolean) {
     this.#isLazy = isLazy;
+    this.#takesTurns = isLazy && /^Apple/.test(navigator.vendor);
   }
 
   draw(src: string | undefined, props: Props, onLoaded?: (image: HTMLImageElement) => void): VNode {
     const onload = ({ target }: Event) => {
       (target as Element).setAttribute("data-loaded", "");
+      this.#beginWaiting();
       onLoaded?.(target as HTMLImageElement);
     };
     return h("img", { ...props, onload, ref: (image: Target) => this.show(image, src) });
@@ -41,7 +47,7 @@ export class PictureLoader {
   show(target: Target, wanted: string | undefined): void {
     const load = { isNear: this.#isLazy ? undefined : true, ...this.#loads.get(target), wanted };
     this.#loads.set(target, load);
-    update(target, load);
+    this.#update(target, load);
   }
 
   onDrawn(): void {
@@ -54,6 +60,7 @@ export class PictureLoader {
         this.#observer.observe(target);
       }
     }
+    this.#beginWaiting();
   }
 
   /** An observer belongs to one window. */
@@ -72,6 +79,23 @@ export class PictureLoader {
     this.onMoved();
   }
 
+  #update(target: Target, load: Load): void {
+    if (this.#takesTurns && isImage(target)) {
+      const hasRoom = () => [...this.#loads.keys()].filter(isUnderWay).length < WEBKIT_DOWNLOADS_LIMIT_COUNT;
+      update(target, { ...load, isNear: isUnderWay(target) || (load.isNear && hasRoom()) });
+    } else {
+      update(target, load);
+    }
+  }
+
+  #beginWaiting(): void {
+    for (const [target, load] of this.#takesTurns ? this.#loads : []) {
+      if (load.isNear && !target.hasAttribute("src")) {
+        this.#update(target, load);
+      }
+    }
+  }
+
   #end(target: Target): void {
     this.#loads.delete(target);
     this.#observer?.unobserve(target);
@@ -84,7 +108,7 @@ export class PictureLoader {
         const load = this.#loads.get(target as Target);
         if (load) {
           load.isNear = isIntersecting;
-          update(target as Target, load);
+          this.#update(target as Target, load);
         }
       }
     };
