@@ -5599,11 +5599,12 @@ var MessageActions = class {
     const { content, waitsFor } = message;
     const isUpload = [FILE, IMAGE].includes(content.type) && !content.url;
     const mayCancel = isUpload && isAllowedOn(this.#context, "discard", this.#chat, message);
+    const cancel = ({ detail }) => detail > 1 || this.#chat.discard(message);
     return (waitsFor || mayCancel) && h(
       "p.outcome.waiting",
       {},
       waitsFor && h("span", {}, words.get("waitingForUpload")),
-      mayCancel && h("button.pill", { key: "cancel", onclick: () => this.#chat.discard(message) }, words.get("cancel"))
+      mayCancel && h("button.pill", { key: "cancel", onclick: cancel }, words.get("cancel"))
     );
   }
   #listActions(message) {

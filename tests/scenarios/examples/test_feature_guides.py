@@ -116,7 +116,9 @@ async def test_the_back_end_sends_a_video_with_its_cover(
     message = await admin.last_message("lunch", GROUP)
     assert message is not None
     content = json.loads(message.payload)
-    assert [await download(content[field]) for field in ("url", "cover")] == [b"tour.mp4", b"tour.jpg"]
+    body = {"channel_id": "lunch", "channel_type": GROUP, "urls": [content["url"], content["cover"]]}
+    urls = (await admin.user_call("bob", "file_urls", body))["urls"]
+    assert [await download(url) for url in urls] == [b"tour.mp4", b"tour.jpg"]
 
 
 async def test_a_browser_with_level_0_logs_in_and_is_shown_as_online(app: Sandbox, admin: AdminClient) -> None:

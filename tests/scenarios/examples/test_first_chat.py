@@ -97,7 +97,8 @@ async def test_the_guides_app_has_names_a_group_pictures_a_bot_and_a_webhook(app
 
         await sender.locator("input[type=file]").set_input_files(PICTURE)
         await say(sender, "The menu")
-        await expect(reader.locator(".message img")).to_have_js_property("naturalWidth", 1280)
+        # The width of its cover.
+        await expect(reader.locator(".message img")).to_have_js_property("naturalWidth", 560)
         await expect(line(reader, "The menu")).to_be_visible()
         await expect(reader.get_by_role("log")).to_contain_text("Alice Adams")
 

@@ -135,8 +135,8 @@ scenario("a back end sends a file to a group and to a user", ["connection"], asy
   }
   const { url: cover } = await api.uploadFile(picture, { ...team, from_uid: ben });
   const { message_id } = await api.sendFile(textFile(), { ...team, from_uid: ben, payload: { cover, second: 7 } });
-  await until(() => teamOf(client).lastMessage?.messageId === message_id);
-  const { file } = teamOf(client).lastMessage;
+  await until(() => client.chat(team.channel_id, GROUP).lastMessage?.messageId === message_id);
+  const { file } = client.chat(team.channel_id, GROUP).lastMessage;
   assert.deepEqual([`${await download({ url: file.cover })}`, file.second], ["pixels", 7]);
   await assert.rejects(api.sendFile(textFile("x".repeat(200_000)), team), { status: 413, code: "too_large" });
 });

@@ -295,7 +295,8 @@ async def test_a_picture_and_a_video_pass_between_the_windows(tmp_path: Path, br
         files = [ROOT / "docs/images/demo-light-1280.png", Path(__file__).with_name("ball.webm")]
         await alice.locator("input[type=file]").set_input_files(files)
         await button(alice, "Send").click()
-        await expect(bob.locator(".preview img")).to_have_js_property("naturalWidth", 1280)
+        # The width of its cover.
+        await expect(bob.locator(".preview img")).to_have_js_property("naturalWidth", 560)
         await bob.get_by_role("button", name="Play").press("Space")
         await expect(bob.locator("video")).to_have_js_property("duration", 240)
         assert visit.complaints == []

@@ -93,14 +93,15 @@ export class MessageActions {
     const { content, waitsFor } = message;
     const isUpload = [FILE, IMAGE].includes(content.type) && !content.url;
     const mayCancel = isUpload && isAllowedOn(this.#context, "discard", this.#chat, message);
+    // The button appears where a double click on the recorder's "Send" ends.
+    const cancel = ({ detail }: MouseEvent) => detail > 1 || this.#chat.discard(message);
     return (
       (waitsFor || mayCancel) &&
       h(
         "p.outcome.waiting",
         {},
         waitsFor && h("span", {}, words.get("waitingForUpload")),
-        mayCancel &&
-          h("button.pill", { key: "cancel", onclick: () => this.#chat.discard(message) }, words.get("cancel")),
+        mayCancel && h("button.pill", { key: "cancel", onclick: cancel }, words.get("cancel")),
       )
     );
   }
