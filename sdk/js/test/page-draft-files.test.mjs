@@ -120,11 +120,11 @@ draftTest("Enter during a check skips no question, and a check that hangs asks t
   await drop(raw);
   await say("first");
   await say("second");
-  await page.type("thi");
+  await page.type("more");
   release();
   await waitForChecks();
   assert.deepEqual([queued, page.read(".consent")], [[], [QUESTION]]);
-  assert.equal(page.find("textarea").value, "first\nsecond\nthi");
+  assert.equal(page.find("textarea").value, "first\nsecond\nmore");
 
   await page.click("Remove");
   const files = [createPhoto("a.jpg"), createZip("b.zip", 10)];
