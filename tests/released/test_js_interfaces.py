@@ -41,6 +41,8 @@ CORRECTIONS = {
     "const { lastMessage, isMuted } = teamOf(client);": (
         "const { messages, isMuted } = teamOf(client), lastMessage = messages.at(-1);"
     ),
+    # Until 0.8, a chat uploaded three files at once, and on a link that keeps breaking none of them arrived.
+    'await until(() => bodies.includes("second"));': "",
 }
 """Code in the tests of a release that expects a wrong result -> its replacement."""
 

@@ -101,14 +101,11 @@ describe("the outbox", { concurrency: 4 }, () => {
     assert.deepEqual([describe(fresh), describe(chat)], [expected, expected]);
   });
 
-  scenario("keeps the order of files whose uploads end in another", ONE_WAY, async ({ ann, team, logIn, teamOf }) => {
+  scenario("keeps the order of files when the first upload breaks", ONE_WAY, async ({ ann, team, logIn, teamOf }) => {
     let lostCount = 0;
-    const { bodies, upload } = await serveUploads(async (body, response) => {
-      if (body === "first") {
-        await until(() => bodies.includes("second"));
-        return lostCount++ === 0 && response.destroy();
-      }
-    });
+    const { upload } = await serveUploads(
+      (body, response) => body === "first" && lostCount++ === 0 && response.destroy(),
+    );
     const chat = teamOf(await logIn(ann, { upload }));
     const files = ["first", "second"].map((name) => chat.sendFile(new File([name], name)));
     await Promise.all([...files, chat.send("third")]);

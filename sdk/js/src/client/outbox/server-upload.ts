@@ -122,10 +122,11 @@ class FileUpload {
       return target;
     } catch (error) {
       // A browser may send the whole file again before it reads that the URL is used.
-      if (hasStatus(error, ...SPENT_STATUSES) || (hasBegun && hasStatus(error, 0))) {
+      const hasBrokenOff = hasBegun && error instanceof BackendError && error.status === 0;
+      if (hasBrokenOff || hasStatus(error, ...SPENT_STATUSES)) {
         this.#target = undefined;
         throw ++this.spentCount < URLS_LIMIT_COUNT
-          ? new BackendError(error.message, 0, "upload_failed")
+          ? new BackendError((error as Error).message, 0, "upload_failed")
           : giveUp("upload_failed", `the upload has broken off ${URLS_LIMIT_COUNT} times`);
       }
       throw hasStatus(error, 507) ? new BackendError("the server has no room for files", 507, "store_full") : error;
