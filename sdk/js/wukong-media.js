@@ -544,7 +544,7 @@ function measureNumber(bytes, start) {
 
 // src/media/formats/webp.ts
 var HEADER_BYTES2 = 12;
-var KEPT_CHUNKS = ["VP8X", "VP8 ", "VP8L", "ALPH", "ANIM", "ANMF", "ICCP"];
+var KEPT_CHUNK2 = /^(VP8[ LX]|A(LPH|NIM|NMF)|ICCP)$/;
 var FLAGS_OFFSET = 20;
 var EXIF_FLAG = 8;
 var XMP_FLAG = 4;
@@ -564,7 +564,7 @@ var parseWebp = async (file, findings) => {
     check(start + 8 + length <= riffEnd);
     const end = Math.min(start + 8 + length + length % 2, riffEnd);
     findings.isAnimated ||= name === "ANIM";
-    if (KEPT_CHUNKS.includes(name)) {
+    if (KEPT_CHUNK2.test(name)) {
       keptBytes += end - start;
     } else {
       const exif = name === "EXIF" && await file.read(start + 8, Math.min(length, EXIF_LIMIT_BYTES2));

@@ -110,7 +110,13 @@ def test_a_packed_archive_has_all_that_programs_import_and_no_sources(tmp_path: 
     installed = tmp_path / "node_modules/wukong-im-client"
     assert [each.name for each in installed.parent.glob("[!.]*")] == [installed.name]
     assert not (installed / "src").exists()
-    assert b"\nimport " not in (installed / "wukong-client.js").read_bytes()
+    client = (installed / "wukong-client.js").read_text()
+    assert "\nimport " not in client
+    assert (installed / "wukong-media.js").exists()
+    # The builds for Metro, for uni-app's native apps and for WeChat would fail.
+    assert "import.meta" not in client + (installed / "wukong-media.js").read_text()
+    assert "import(" not in client.split("// #ifndef APP-PLUS")[0] + client.split("// #endif")[-1]
+    assert "import(" not in (installed / "lib/wechat/index.js").read_text()
 
 
 @pytest.mark.slow

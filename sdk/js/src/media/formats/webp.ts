@@ -4,7 +4,7 @@ import type { Parser, Size } from "../findings.js";
 import { readOrientation, writeOrientation } from "./exif.js";
 
 const HEADER_BYTES = 12;
-const KEPT_CHUNKS = ["VP8X", "VP8 ", "VP8L", "ALPH", "ANIM", "ANMF", "ICCP"];
+const KEPT_CHUNK = /^(VP8[ LX]|A(LPH|NIM|NMF)|ICCP)$/;
 /** The flags are the first byte of the chunk VP8X, which comes first if the file has it. */
 const FLAGS_OFFSET = 20;
 const EXIF_FLAG = 0x08;
@@ -27,7 +27,7 @@ export const parseWebp: Parser = async (file, findings) => {
     check(start + 8 + length <= riffEnd);
     const end = Math.min(start + 8 + length + (length % 2), riffEnd);
     findings.isAnimated ||= name === "ANIM";
-    if (KEPT_CHUNKS.includes(name)) {
+    if (KEPT_CHUNK.test(name)) {
       keptBytes += end - start;
     } else {
       const exif = name === "EXIF" && (await file.read(start + 8, Math.min(length, EXIF_LIMIT_BYTES)));
