@@ -5796,7 +5796,7 @@ async function fetchStatus(url) {
       return { status };
     }
     const refusal = await fetch(url, { headers: { Range: "bytes=0-0" }, ...options });
-    return { status, code: (await refusal.json().catch(() => void 0))?.error_code };
+    return { status, code: (await refusal.json().catch(() => void 0))?.code };
   } catch {
     return { status: 0 };
   }

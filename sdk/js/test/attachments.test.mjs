@@ -46,7 +46,7 @@ function showFailing(context, message, statuses, renewFileUrl) {
   setGlobal(context, "fetch", async (url, { method = "GET" }) => {
     const answer = statuses[requests.push(`${method} ${url}`) - 1] ?? statuses.at(-1);
     if (typeof answer === "string") {
-      return { status: 403, json: async () => ({ error_code: answer }) };
+      return { status: 403, json: async () => ({ code: answer }) };
     }
     return answer ? { status: answer } : Promise.reject(new TypeError("no network"));
   });

@@ -28,7 +28,7 @@ async function fetchStatus(url: string): Promise<{ status: number; code?: unknow
     }
     // Only the body of a refusal has its code.
     const refusal = await fetch(url, { headers: { Range: "bytes=0-0" }, ...options });
-    return { status, code: (await refusal.json().catch(() => undefined))?.error_code };
+    return { status, code: (await refusal.json().catch(() => undefined))?.code };
   } catch {
     return { status: 0 };
   }
