@@ -5527,175 +5527,6 @@ function listItems(context, chat, anchor) {
   return listChatActions(context, chat).map((name) => items[name]);
 }
 
-// src/elements/messages/actions.ts
-var LAST_ACTIONS = ["discard", "report", "recall", "block", "unblock"];
-var REPORT_REASONS = { spam: "reportSpam", abuse: "reportAbuse", other: "reportOther" };
-var MessageActions = class {
-  jumpTo;
-  #context;
-  #chat;
-  #composer;
-  constructor(context, chat, composer, jumpTo) {
-    this.jumpTo = jumpTo;
-    this.#context = context;
-    this.#chat = chat;
-    this.#composer = composer;
-  }
-  /** The values apart from the message on which a row's toolbar and reactions depend. */
-  get rowInputs() {
-    const { allowAction, reactions } = this.#context.host;
-    return [this.#composer.mayWrite, mayReact(this.#context, this.#chat), allowAction, reactions?.join("\n")];
-  }
-  mayJoinReaction(message, emoji) {
-    return mayJoinReaction(this.#context, this.#chat, message, emoji);
-  }
-  findOwnReaction({ reactions }) {
-    return reactions.find((each) => each.uid === this.#context.client.uid)?.emoji;
-  }
-  /** Sets the user's reaction, or takes it back if it is this one. */
-  toggleReaction(message, emoji) {
-    return this.#chat.react(message, this.findOwnReaction(message) === emoji ? "" : emoji);
-  }
-  /** Draws the toolbar. Keyboards and screen readers skip its shortcuts, because the menu has them too. */
-  drawToolbar(message, isTabStop) {
-    const { words, notices } = this.#context;
-    const names = this.#listActions(message);
-    const [emoji = ""] = listReactions(this.#context);
-    const shortcut = { tabindex: -1, "aria-hidden": true, onmousedown: (event) => event.preventDefault() };
-    const like = () => notices.attempt(() => this.toggleReaction(message, emoji));
-    const reply = () => this.#composer.begin({ replyTo: message });
-    return h(
-      "div.toolbar",
-      {},
-      names.includes("react") && h("button.round.clipped", { ...shortcut, onclick: like }, emoji),
-      names.includes("reply") && drawIconButton("reply", words.get("reply"), { ...shortcut, onclick: reply }),
-      drawIconButton("more", words.get("messageActions"), {
-        class: "more",
-        tabindex: isTabStop ? 0 : -1,
-        "aria-haspopup": "menu",
-        "aria-description": words.get("preview", {
-          name: words.nameUser(message.fromUid),
-          text: words.summarize(message)
-        }),
-        onclick: (event) => this.#openMenu(message, event.currentTarget)
-      })
-    );
-  }
-  drawFailure(message, mayRetry2) {
-    const { words } = this.#context;
-    const retry = () => this.#chat.retry(message).catch(() => {
-    });
-    return h(
-      "p.outcome.bad",
-      {},
-      h("span", { role: "alert" }, words.get("notSentBecause", { reason: words.describeError(message.error) })),
-      mayRetry2 && h("button.pill", { onclick: retry }, words.get("retry")),
-      isAllowedOn(this.#context, "discard", this.#chat, message) && h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard"))
-    );
-  }
-  /** Draws what a message waits for, and a way to end an upload, which holds up the later messages. */
-  drawWaiting(message) {
-    const { words } = this.#context;
-    const { content, waitsFor } = message;
-    const isUpload = [FILE, IMAGE].includes(content.type) && !content.url;
-    const mayCancel = isUpload && isAllowedOn(this.#context, "discard", this.#chat, message);
-    const cancel = ({ detail }) => detail > 1 || this.#chat.discard(message);
-    return (waitsFor || mayCancel) && h(
-      "p.outcome.waiting",
-      {},
-      waitsFor && h("span", {}, words.get("waitingForUpload")),
-      mayCancel && h("button.pill", { key: "cancel", onclick: cancel }, words.get("cancel"))
-    );
-  }
-  #listActions(message) {
-    return listMessageActions(this.#context, this.#chat, message, {
-      mayWrite: this.#composer.mayWrite,
-      mayEdit: this.#composer.mayEdit(message),
-      canCopy: findClipboard(this.#context.host) !== void 0
-    });
-  }
-  #openMenu(message, anchor) {
-    const { host, words, menu } = this.#context;
-    const detail = { message, items: [] };
-    host.dispatchEvent(new CustomEvent("messagemenu", { bubbles: true, detail }));
-    const ofApp = detail.items.map(({ label, run }) => ({ label: `${label}`, run: () => run?.() }));
-    const actions = this.#listActions(message);
-    const choices = (actions.includes("react") ? listReactions(this.#context) : []).map((emoji) => ({
-      label: emoji,
-      isChecked: this.findOwnReaction(message) === emoji,
-      run: () => this.toggleReaction(message, emoji)
-    }));
-    const names = actions.filter((name) => name !== "react");
-    const byName = this.#createItems(message, anchor);
-    const items = [
-      ...names.filter((name) => !LAST_ACTIONS.includes(name)).map((name) => byName[name]),
-      ...ofApp,
-      ...names.filter((name) => LAST_ACTIONS.includes(name)).map((name) => byName[name])
-    ];
-    if (items.length + choices.length > 0) {
-      menu.open({ anchor, label: words.get("messageActions"), choices, items });
-    }
-  }
-  #createItems(message, anchor) {
-    const { host, words, menu, notices } = this.#context;
-    const chat = this.#chat;
-    const clipboard = findClipboard(host);
-    const copy = () => clipboard?.writeText(message.text).then(() => notices.confirm("copied"));
-    const removal = { icon: "recall", isDangerous: true };
-    const recall = { ...removal, label: words.get("recall"), run: () => chat.recall(message) };
-    return {
-      reply: { label: words.get("reply"), icon: "reply", run: () => this.#composer.begin({ replyTo: message }) },
-      copy: { label: words.get("copy"), icon: "copy", run: copy },
-      edit: { label: words.get("edit"), icon: "edit", run: () => this.#composer.begin({ edited: message }) },
-      pin: { label: words.get("pin"), icon: "pin", run: () => chat.pin(message) },
-      unpin: { label: words.get("unpin"), icon: "pin", run: () => chat.unpin(message) },
-      discard: { ...removal, label: words.get("discard"), run: () => chat.discard(message) },
-      report: { label: words.get("report"), icon: "report", run: () => this.#askForReason(message, anchor) },
-      recall: { ...recall, run: () => menu.ask(anchor, words.get("confirmRecall"), [recall]) },
-      ...createBlockItems(this.#context, message.fromUid, anchor)
-    };
-  }
-  #askForReason(message, anchor) {
-    const { words, menu, notices } = this.#context;
-    const answers = Object.entries(REPORT_REASONS).map(([why, text]) => ({
-      label: words.get(text),
-      icon: "report",
-      run: () => this.#chat.report(message, why).then(() => notices.confirm("reported"))
-    }));
-    menu.ask(anchor, words.get("confirmReport"), answers);
-  }
-};
-
-// src/elements/messages/announcer.ts
-var ANNOUNCED_LIMIT_COUNT = 5;
-var Announcer = class {
-  #context;
-  #chat;
-  /** Messages up to this seq were there when the history loaded. */
-  #oldSeq;
-  constructor(context, chat) {
-    this.#context = context;
-    this.#chat = chat;
-  }
-  draw() {
-    const { client, words } = this.#context;
-    const { messages, isLoaded, hasNewer, error } = this.#chat;
-    if (error || !isLoaded) {
-      this.#oldSeq = void 0;
-    } else if (!hasNewer) {
-      const newestSeq = messages.findLast((each) => each.messageSeq > 0)?.messageSeq ?? 0;
-      this.#oldSeq = Math.min(this.#oldSeq ?? Infinity, newestSeq);
-    }
-    const lines = messages.slice(-ANNOUNCED_LIMIT_COUNT).filter(
-      (each) => each.messageSeq > (this.#oldSeq ?? Infinity) && each.fromUid !== client.uid && !each.isStreaming
-    ).map((each) => {
-      const line = words.get("preview", { name: words.nameUser(each.fromUid), text: words.summarize(each) });
-      return h("p", { key: each.key }, line);
-    });
-    return h("div.announcer.hidden", { "aria-live": "polite" }, ...lines);
-  }
-};
-
 // src/media/bubble-size.ts
 var BUBBLE_MAX_PX = 280;
 var BUBBLE_MIN_PX = 96;
@@ -5705,7 +5536,7 @@ function fitBubble({ width, height }) {
   return { width: fit(width), height: fit(height) };
 }
 
-// src/elements/messages/attachment-model.ts
+// src/elements/attachments/attachment-model.ts
 var VIDEO_MIN = { width: 180, height: 140 };
 var UNKNOWN_SHAPE = { width: BUBBLE_MAX_PX, height: BUBBLE_MAX_PX * 0.75 };
 var LONG_RATIO = 2.5;
@@ -5785,7 +5616,7 @@ function formatSize(bytes) {
   return bytes > 0 ? `${Number((bytes / 1e3 ** power).toFixed(1))} ${SIZE_UNITS2[power]}` : "";
 }
 
-// src/elements/messages/load-failures.ts
+// src/elements/attachments/load-failures.ts
 var CHECK_DELAYS_MS = [0, 2e3, 5e3, 15e3, 6e4, 24e4];
 var CHECK_TIMEOUT_MS = 1e4;
 async function fetchStatus(url) {
@@ -5913,7 +5744,7 @@ var LoadFailures = class {
   }
 };
 
-// src/elements/messages/picture-loader.ts
+// src/elements/attachments/picture-loader.ts
 var NEAR_PX = 300;
 var WEBKIT_DOWNLOADS_LIMIT_COUNT = 3;
 var isImage = (target) => target.localName === "img";
@@ -6016,7 +5847,7 @@ function update2(target, { wanted, isNear }) {
   }
 }
 
-// src/elements/messages/players.ts
+// src/elements/attachments/players.ts
 var NETWORK_ERROR_CODE = 2;
 var HAVE_FUTURE_DATA = 3;
 var FIRST_FRAME_S = 0.3;
@@ -6171,7 +6002,7 @@ function play(player) {
   });
 }
 
-// src/elements/messages/player-controls.ts
+// src/elements/attachments/player-controls.ts
 function drawVideo(words, players, message, shown) {
   const { name, src, cover, widthPx, heightPx, details } = shown;
   const isStarted = players.find(message)?.hasEnded === false;
@@ -6251,7 +6082,7 @@ function findPlayer({ target }) {
   return target.closest(".player")?.querySelector("audio, video");
 }
 
-// src/elements/messages/zoom.ts
+// src/elements/attachments/zoom.ts
 var LIMIT_FACTOR = 8;
 var DOUBLE_TAP_FACTOR = 2.5;
 var DOUBLE_TAP_MS = 350;
@@ -6368,7 +6199,7 @@ var Zoom = class {
   }
 };
 
-// src/elements/messages/viewer.ts
+// src/elements/attachments/viewer.ts
 var KEY_FACTORS = { "+": 1.5, "=": 1.5, "-": 1 / 1.5, 0: 0 };
 var KEY_STEPS2 = { ArrowLeft: -1, ArrowRight: 1 };
 var UNKNOWN_SIZE = { width: 800, height: 600 };
@@ -6555,7 +6386,7 @@ var Viewer = class {
   };
 };
 
-// src/elements/messages/attachment.ts
+// src/elements/attachments/attachment.ts
 var Attachments = class {
   failures;
   players;
@@ -6622,6 +6453,175 @@ function drawLink({ image, file }, { name, href, details }) {
     href && (image ?? file)?.isStored && drawIcon("download")
   );
 }
+
+// src/elements/messages/actions.ts
+var LAST_ACTIONS = ["discard", "report", "recall", "block", "unblock"];
+var REPORT_REASONS = { spam: "reportSpam", abuse: "reportAbuse", other: "reportOther" };
+var MessageActions = class {
+  jumpTo;
+  #context;
+  #chat;
+  #composer;
+  constructor(context, chat, composer, jumpTo) {
+    this.jumpTo = jumpTo;
+    this.#context = context;
+    this.#chat = chat;
+    this.#composer = composer;
+  }
+  /** The values apart from the message on which a row's toolbar and reactions depend. */
+  get rowInputs() {
+    const { allowAction, reactions } = this.#context.host;
+    return [this.#composer.mayWrite, mayReact(this.#context, this.#chat), allowAction, reactions?.join("\n")];
+  }
+  mayJoinReaction(message, emoji) {
+    return mayJoinReaction(this.#context, this.#chat, message, emoji);
+  }
+  findOwnReaction({ reactions }) {
+    return reactions.find((each) => each.uid === this.#context.client.uid)?.emoji;
+  }
+  /** Sets the user's reaction, or takes it back if it is this one. */
+  toggleReaction(message, emoji) {
+    return this.#chat.react(message, this.findOwnReaction(message) === emoji ? "" : emoji);
+  }
+  /** Draws the toolbar. Keyboards and screen readers skip its shortcuts, because the menu has them too. */
+  drawToolbar(message, isTabStop) {
+    const { words, notices } = this.#context;
+    const names = this.#listActions(message);
+    const [emoji = ""] = listReactions(this.#context);
+    const shortcut = { tabindex: -1, "aria-hidden": true, onmousedown: (event) => event.preventDefault() };
+    const like = () => notices.attempt(() => this.toggleReaction(message, emoji));
+    const reply = () => this.#composer.begin({ replyTo: message });
+    return h(
+      "div.toolbar",
+      {},
+      names.includes("react") && h("button.round.clipped", { ...shortcut, onclick: like }, emoji),
+      names.includes("reply") && drawIconButton("reply", words.get("reply"), { ...shortcut, onclick: reply }),
+      drawIconButton("more", words.get("messageActions"), {
+        class: "more",
+        tabindex: isTabStop ? 0 : -1,
+        "aria-haspopup": "menu",
+        "aria-description": words.get("preview", {
+          name: words.nameUser(message.fromUid),
+          text: words.summarize(message)
+        }),
+        onclick: (event) => this.#openMenu(message, event.currentTarget)
+      })
+    );
+  }
+  drawFailure(message, mayRetry2) {
+    const { words } = this.#context;
+    const retry = () => this.#chat.retry(message).catch(() => {
+    });
+    return h(
+      "p.outcome.bad",
+      {},
+      h("span", { role: "alert" }, words.get("notSentBecause", { reason: words.describeError(message.error) })),
+      mayRetry2 && h("button.pill", { onclick: retry }, words.get("retry")),
+      isAllowedOn(this.#context, "discard", this.#chat, message) && h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard"))
+    );
+  }
+  /** Draws what a message waits for, and a way to end an upload, which holds up the later messages. */
+  drawWaiting(message) {
+    const { words } = this.#context;
+    const { content, waitsFor } = message;
+    const isUpload = [FILE, IMAGE].includes(content.type) && !content.url;
+    const mayCancel = isUpload && isAllowedOn(this.#context, "discard", this.#chat, message);
+    const cancel = ({ detail }) => detail > 1 || this.#chat.discard(message);
+    return (waitsFor || mayCancel) && h(
+      "p.outcome.waiting",
+      {},
+      waitsFor && h("span", {}, words.get("waitingForUpload")),
+      mayCancel && h("button.pill", { key: "cancel", onclick: cancel }, words.get("cancel"))
+    );
+  }
+  #listActions(message) {
+    return listMessageActions(this.#context, this.#chat, message, {
+      mayWrite: this.#composer.mayWrite,
+      mayEdit: this.#composer.mayEdit(message),
+      canCopy: findClipboard(this.#context.host) !== void 0
+    });
+  }
+  #openMenu(message, anchor) {
+    const { host, words, menu } = this.#context;
+    const detail = { message, items: [] };
+    host.dispatchEvent(new CustomEvent("messagemenu", { bubbles: true, detail }));
+    const ofApp = detail.items.map(({ label, run }) => ({ label: `${label}`, run: () => run?.() }));
+    const actions = this.#listActions(message);
+    const choices = (actions.includes("react") ? listReactions(this.#context) : []).map((emoji) => ({
+      label: emoji,
+      isChecked: this.findOwnReaction(message) === emoji,
+      run: () => this.toggleReaction(message, emoji)
+    }));
+    const names = actions.filter((name) => name !== "react");
+    const byName = this.#createItems(message, anchor);
+    const items = [
+      ...names.filter((name) => !LAST_ACTIONS.includes(name)).map((name) => byName[name]),
+      ...ofApp,
+      ...names.filter((name) => LAST_ACTIONS.includes(name)).map((name) => byName[name])
+    ];
+    if (items.length + choices.length > 0) {
+      menu.open({ anchor, label: words.get("messageActions"), choices, items });
+    }
+  }
+  #createItems(message, anchor) {
+    const { host, words, menu, notices } = this.#context;
+    const chat = this.#chat;
+    const clipboard = findClipboard(host);
+    const copy = () => clipboard?.writeText(message.text).then(() => notices.confirm("copied"));
+    const removal = { icon: "recall", isDangerous: true };
+    const recall = { ...removal, label: words.get("recall"), run: () => chat.recall(message) };
+    return {
+      reply: { label: words.get("reply"), icon: "reply", run: () => this.#composer.begin({ replyTo: message }) },
+      copy: { label: words.get("copy"), icon: "copy", run: copy },
+      edit: { label: words.get("edit"), icon: "edit", run: () => this.#composer.begin({ edited: message }) },
+      pin: { label: words.get("pin"), icon: "pin", run: () => chat.pin(message) },
+      unpin: { label: words.get("unpin"), icon: "pin", run: () => chat.unpin(message) },
+      discard: { ...removal, label: words.get("discard"), run: () => chat.discard(message) },
+      report: { label: words.get("report"), icon: "report", run: () => this.#askForReason(message, anchor) },
+      recall: { ...recall, run: () => menu.ask(anchor, words.get("confirmRecall"), [recall]) },
+      ...createBlockItems(this.#context, message.fromUid, anchor)
+    };
+  }
+  #askForReason(message, anchor) {
+    const { words, menu, notices } = this.#context;
+    const answers = Object.entries(REPORT_REASONS).map(([why, text]) => ({
+      label: words.get(text),
+      icon: "report",
+      run: () => this.#chat.report(message, why).then(() => notices.confirm("reported"))
+    }));
+    menu.ask(anchor, words.get("confirmReport"), answers);
+  }
+};
+
+// src/elements/messages/announcer.ts
+var ANNOUNCED_LIMIT_COUNT = 5;
+var Announcer = class {
+  #context;
+  #chat;
+  /** Messages up to this seq were there when the history loaded. */
+  #oldSeq;
+  constructor(context, chat) {
+    this.#context = context;
+    this.#chat = chat;
+  }
+  draw() {
+    const { client, words } = this.#context;
+    const { messages, isLoaded, hasNewer, error } = this.#chat;
+    if (error || !isLoaded) {
+      this.#oldSeq = void 0;
+    } else if (!hasNewer) {
+      const newestSeq = messages.findLast((each) => each.messageSeq > 0)?.messageSeq ?? 0;
+      this.#oldSeq = Math.min(this.#oldSeq ?? Infinity, newestSeq);
+    }
+    const lines = messages.slice(-ANNOUNCED_LIMIT_COUNT).filter(
+      (each) => each.messageSeq > (this.#oldSeq ?? Infinity) && each.fromUid !== client.uid && !each.isStreaming
+    ).map((each) => {
+      const line = words.get("preview", { name: words.nameUser(each.fromUid), text: words.summarize(each) });
+      return h("p", { key: each.key }, line);
+    });
+    return h("div.announcer.hidden", { "aria-live": "polite" }, ...lines);
+  }
+};
 
 // src/elements/messages/long-press.ts
 var LONG_PRESS_MS = 450;

@@ -1,8 +1,8 @@
 /** What a message shows of its picture or file, what follows a failed load, and which pictures the viewer has. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Attachments } from "../src/elements/messages/attachment.js";
-import { describeAttachment, fitInViewer } from "../src/elements/messages/attachment-model.js";
+import { Attachments } from "../src/elements/attachments/attachment.js";
+import { describeAttachment, fitInViewer } from "../src/elements/attachments/attachment-model.js";
 import { setGlobal, timedTest } from "./exact-clock.mjs";
 import { document } from "./page-window.mjs";
 import { chatWith, createContext, findNodes, messageAt, messagesFrom } from "./shown-chat.mjs";

@@ -87,10 +87,10 @@ pageTest(
     assert.equal(page.listCalls("members").length, 1);
     await page.set({ allowAction: ({ name, uid }) => name !== "openChat" || uid !== "u2" });
     world.answers.block = () => world.blocked.push("bob") && {};
-  await Promise.all([page.client.block("bob"), world.pass()]);
+    await Promise.all([page.client.block("bob"), world.pass()]);
     assert.deepEqual(await find(page, world, "lee"), ["Lee Dan", "Lee Zoe"]);
     addPerson(world, "u1");
-  await page.click(page.findAll(".names .row")[1]);
+    await page.click(page.findAll(".names .row")[1]);
     assert.deepEqual([page.element.chat.id, page.element.chat.type], ["u1", 1]);
   },
 );

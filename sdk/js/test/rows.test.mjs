@@ -1,10 +1,10 @@
 /** What the rows of messages and of chats show, and the keys of their lists. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { Attachments } from "../src/elements/attachments/attachment.js";
 import { ChatList } from "../src/elements/chat-list.js";
 import { describeLastMessage, selectRows } from "../src/elements/chat-rows.js";
 import { handleListKey } from "../src/elements/list-keys.js";
-import { Attachments } from "../src/elements/messages/attachment.js";
 import { Pager } from "../src/elements/messages/pager.js";
 import { layOutRows } from "../src/elements/messages/row-layout.js";
 import { Rows } from "../src/elements/messages/rows.js";

@@ -10,11 +10,11 @@ import type { Calls } from "./calls.js";
 import type { FindRefresh } from "./chats/reads.js";
 import type { Connection } from "./connection.js";
 import type { Emit, Renderer } from "./events.js";
-import type { LocalCovers } from "./local-covers.js";
+import type { LocalCovers } from "./files/local-covers.js";
+import type { ServerFiles } from "./files/server-files.js";
 import type { Options } from "./options.js";
 import type { Platform } from "./platform/platform.js";
 import type { Profiles } from "./profiles.js";
-import type { ServerFiles } from "./server-files.js";
 
 export interface Context extends Platform {
   options: Options<never>;

@@ -1,8 +1,8 @@
 /** The messages of a chat with the keys of their files. */
 import type { CheckedContent, FileContent } from "../content.js";
 import type { Message } from "../message.js";
-import type { ServerFiles } from "../server-files.js";
 import type { ChatKeys } from "./chat-keys.js";
+import type { ServerFiles } from "./server-files.js";
 import { addKey, findFileId, listFileIds } from "./urls.js";
 
 /** The files that a message names. */

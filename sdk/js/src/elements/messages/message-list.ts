@@ -1,5 +1,6 @@
 /** The scrolling list of a chat's messages. It decides where to scroll, and when to load more. */
 import type { Chat, Message } from "../../wukong-client.js";
+import { Attachments } from "../attachments/attachment.js";
 import type { Composer } from "../composer/composer.js";
 import type { Context } from "../context.js";
 import { drawBadge, drawIconButton, drawSpinner } from "../controls.js";
@@ -9,7 +10,6 @@ import { handleListKey } from "../list-keys.js";
 import { findWindow } from "../windows.js";
 import { MessageActions } from "./actions.js";
 import { Announcer } from "./announcer.js";
-import { Attachments } from "./attachment.js";
 import { createLongPress } from "./long-press.js";
 import { Pager } from "./pager.js";
 import { findLastStored } from "./positions.js";

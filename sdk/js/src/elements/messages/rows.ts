@@ -1,12 +1,12 @@
 /** The rows of a list of messages, with what stands around each bubble. */
 import type { Chat, Message } from "../../wukong-client.js";
+import type { Attachments } from "../attachments/attachment.js";
 import type { Context } from "../context.js";
 import { drawAvatar } from "../controls.js";
 import { h, RowCache, toClasses, type VNode } from "../dom.js";
 import { listUidsToMatch } from "../text-model/message-text.js";
 import type { MessageActions } from "./actions.js";
 import { AppContents } from "./app-contents.js";
-import type { Attachments } from "./attachment.js";
 import { describeProgress, drawBubble } from "./bubble.js";
 import { drawReactions, NAMED_REACTIONS_COUNT } from "./reactions.js";
 import { mayRetry } from "./retries.js";

@@ -1,12 +1,12 @@
 /** What the client knows about the files that the server stores, and the URLs from which it loads them. */
-import type { FilesShape, FileUrlsAnswer, FileUrlsFields, SyncAnswer } from "./answers.js";
-import type { Background } from "./background.js";
-import type { Calls } from "./calls.js";
-import type { CheckedContent, FileContent } from "./content.js";
-import { errorCode, withCode } from "./error-code.js";
-import { BackendError, giveUp, hasStatus, toError } from "./errors.js";
-import { findFileId, toPresentUrl } from "./files/urls.js";
-import type { Message } from "./message.js";
+import type { FilesShape, FileUrlsAnswer, FileUrlsFields, SyncAnswer } from "../answers.js";
+import type { Background } from "../background.js";
+import type { Calls } from "../calls.js";
+import type { CheckedContent, FileContent } from "../content.js";
+import { errorCode, withCode } from "../error-code.js";
+import { BackendError, giveUp, hasStatus, toError } from "../errors.js";
+import type { Message } from "../message.js";
+import { findFileId, toPresentUrl } from "./urls.js";
 
 const NOT_FORWARDED =
   "the server's files are private, but the back end does not forward the call file_urls: " +

@@ -1,6 +1,6 @@
 /** The local bytes that the bubbles of the user's last sent pictures and videos show, in place of a download. */
-import type { Message } from "./message.js";
-import { revokeLocalUrl } from "./platform/web-extras.js";
+import type { Message } from "../message.js";
+import { revokeLocalUrl } from "../platform/web-extras.js";
 
 const COVERS_LIMIT_COUNT = 100;
 const COVERS_LIMIT_BYTES = 32 * 1024 * 1024;
