@@ -79,8 +79,8 @@ CHAPTERS = (
 
 
 NEW: list[list[Command]] = [
-    [commands.SetFileAccess(b"a" * 32), commands.SetFileAccess(b"")],
-    [commands.SetFileAccess(bytes(range(32))), commands.SetFileAccess(b"b" * 32)],
+    [commands.SetFileAccess(bytes(range(32))), commands.SetFileAccess(b"")],
+    [commands.SetFileAccess(b"b" * 32)],
 ]
 
 

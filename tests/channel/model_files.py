@@ -133,7 +133,8 @@ class Files(ModelState):
         return Reply()
 
     def _on_SetFileAccess(self, command: commands.SetFileAccess) -> Reply:
-        self.file_secret = (self.file_secret or command.secret) if command.secret else None
+        self.first_file_secret = self.first_file_secret or command.secret
+        self.file_secret = self.first_file_secret if command.secret else None
         return Reply()
 
     def _on_ClaimFileStore(self, command: commands.ClaimFileStore) -> Reply:

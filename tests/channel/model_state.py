@@ -455,6 +455,7 @@ class ModelState:
         self.barred_files: set[str] = set()
         # uid -> the time and size of each counted upload
         self.uploads: dict[str, list[tuple[int, int]]] = {}
+        self.first_file_secret = b""
         self.file_secret: bytes | None = None
         self.file_store_claim: tuple[int, bool] | None = None
         # The messages to which the present command has given a payload.

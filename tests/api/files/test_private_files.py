@@ -1,5 +1,6 @@
 """`wukong.files.access: members`: the keys of `file_urls`, and the check of each download."""
 
+import asyncio
 import logging
 from collections.abc import AsyncIterator
 from functools import partial
@@ -11,6 +12,7 @@ import pytest
 from tests.api.calls import GROUP, create_group
 from tests.api.files.site import DATA, DAY_S, Site, id_of, running_site
 from tests.api.user_calls.users import User, code_of
+from tests.support.waiting import until
 from wukong.limits import MIB
 
 DENIED = (403, "file_not_accessible")
@@ -200,13 +202,18 @@ async def test_only_an_operator_opens_the_files_and_not_against_a_configuration(
         assert (await site.user().call("sync"))["files"]["access"] == "link"
 
         await site.api.post("/file/access", {"access": "members"})
-        assert await site.code("GET", keyed) == (403, "file_key_invalid")
+        assert (await site.download(url), await site.download(keyed)) == (403, DATA)
 
 
-async def test_before_format_13_the_status_says_that_the_files_are_unprotected(tmp_path: Path) -> None:
+async def test_before_format_13_the_status_says_that_the_files_are_unprotected(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     async with running_site(tmp_path / "files", access="members", log_format=12) as site:
         url, _ = await site.send_file()
         status = (await site.api.call("GET", "/file/status")).body
         assert (status["access"], "anybody with a file's URL" in status["access_warning"]) == ("link", True)
         assert await site.download(await with_key(site, url)) == await site.download(url) == DATA
         assert (await site.api.call("POST", "/file/access", {"access": "members"})).status == 503
+        closing = asyncio.create_task(site.files.access.run())
+        await until(lambda: "the files are unprotected" in caplog.text)
+        closing.cancel()

@@ -64,8 +64,14 @@ class FileAccess:
 
     async def run(self) -> None:
         """Close the files for all nodes as soon as the log's format allows it, until cancelled."""
+        has_warned = False
         while self.is_required:
             with suppress(Unavailable):
+                if self.is_unprotected and not has_warned:
+                    # A starting node may not have applied the format yet.
+                    await self._slots.catch_up_slot(0)
+                    if has_warned := self.is_unprotected:
+                        log.warning("the files are unprotected: %s", UNPROTECTED)
                 await self.find_cipher()
             await asyncio.sleep(_INTERVAL_S)
 

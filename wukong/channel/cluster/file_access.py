@@ -1,7 +1,8 @@
-"""Who can download files: one row in slot 0, so that all nodes agree. Format 13.
+"""Who can download files: one row in slot 0, so that all nodes agree. Format 13."""
 
-The row is the secret of the files' keys. While it exists, files are private.
-"""
+from typing import NamedTuple
+
+import msgspec
 
 from wukong.channel.commands import SetFileAccess
 from wukong.channel.guards import subjects
@@ -9,20 +10,34 @@ from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import rule
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.replies import DONE, Reply
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 
 
+class _AccessRow(NamedTuple):
+    is_private: bool
+    secret: bytes
+    """It outlasts the opening of the files, so that the keys of open pages work if they are closed again."""
+
+
+_decode_row = msgspec.msgpack.Decoder(_AccessRow).decode
+
+
+def _read_row(state: State) -> _AccessRow:
+    row = state.get(row_keys.FILE_ACCESS)
+    return _AccessRow(False, b"") if row is None else _decode_row(row)
+
+
 def file_secret(state: State) -> bytes | None:
-    """None if a file's URL is enough to download it."""
-    return state.get(row_keys.FILE_SECRET)
+    """The secret of the files' keys. None if a file's URL is enough to download it."""
+    row = _read_row(state)
+    return row.secret if row.is_private else None
 
 
 @rule(SetFileAccess, bound=bounds.only_own_rows, subjects=lambda state, c: [subjects.value("file access")])
 def set_file_access(state: State, command: SetFileAccess) -> Reply:
     """Make the files private, or open them. The first secret stays, because several nodes may propose one."""
-    is_private = file_secret(state) is not None
-    if command.secret and not is_private:
-        state.put(row_keys.FILE_SECRET, command.secret)
-    elif is_private and not command.secret:
-        state.delete(row_keys.FILE_SECRET)
+    old, is_private = _read_row(state), bool(command.secret)
+    if is_private != old.is_private:
+        state.put(row_keys.FILE_ACCESS, encode(_AccessRow(is_private, old.secret or command.secret)))
     return DONE

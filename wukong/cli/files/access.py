@@ -67,5 +67,5 @@ async def access(
         for node in answer.silent_nodes
     ]
     if mode is Mode.MEMBERS:
-        lines.append("also set `wukong.files.access: members`, so that a restore of an earlier time keeps them private")
+        lines.append("also set `wukong.files.access: members`, which closes them again after a restore")
     return Result({"access": mode.value, "silent_nodes": answer.silent_nodes}, "\n".join(lines))
