@@ -92,10 +92,9 @@ class UseCases:
             ConversationChanges(self.slots, app_commands),
             CommandPages(self.slots) if is_command_sync_on else None,
             self.text_search,
-            self.files,
             conversation_max_count,
         )
-        self.user_calls = UserCalls(self.chats)
+        self.user_calls = UserCalls(self.chats, self.files)
         self.local_connections = local_connections
         self.login_history = login_history
         pushes = pushes or DeliveryFacts.disabled(local_connections.node_id)

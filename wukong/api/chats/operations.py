@@ -7,7 +7,6 @@ from wukong.api.chats.conversation_changes import ConversationChanges
 from wukong.api.chats.message_changes import MessageChanges
 from wukong.api.data.slots import Slots
 from wukong.api.data.text_search import TextSearch
-from wukong.api.files.files import Files
 
 
 class Chats(NamedTuple):
@@ -19,6 +18,5 @@ class Chats(NamedTuple):
     commands: CommandPages | None
     """None if the synchronization of command messages is off."""
     search: TextSearch
-    files: Files
     list_limit_count: int
     """`conversation.userMaxCount`: the chats in a list without pages."""

@@ -7,6 +7,7 @@ from wukong.api.chats.actor import Actor, local_access, refuse_if_banned
 from wukong.api.chats.operations import Chats
 from wukong.api.chats.reader import ChatReader, open_chat
 from wukong.api.data.slots import Slots
+from wukong.api.files.files import Files
 from wukong.api.user_calls.fields import ChatFields, Fields, ReadFields
 from wukong.channel.messages.changes import content_epoch
 from wukong.channel.messages.views.access import Access, Action
@@ -29,6 +30,7 @@ class Call:
     """One call of a user."""
 
     chats: Chats
+    files: Files
     actor: Actor
     grants: Collection[str]
     action: Action = Action.READ

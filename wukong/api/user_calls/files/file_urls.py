@@ -33,7 +33,7 @@ class FileUrlsAnswer(msgspec.Struct):
 
 async def file_urls(call: Call, fields: FileUrlsFields) -> FileUrlsAnswer:
     """The URLs from which the user can download files of a chat."""
-    files, slots = call.chats.files, call.slots
+    files, slots = call.files, call.slots
     await slots.catch_up_slot(0)
     cipher = await files.access.find_cipher()
     chat = await call.open_chat(fields)

@@ -31,7 +31,7 @@ class FilesShape(msgspec.Struct):
 
 
 def describe_files(call: Call) -> FilesShape | msgspec.UnsetType:
-    files = call.chats.files
+    files = call.files
     if not files.is_on:
         return msgspec.UNSET
     can_upload = "upload" in call.grants and call.slots.settings.format >= FILES_FORMAT
@@ -39,7 +39,7 @@ def describe_files(call: Call) -> FilesShape | msgspec.UnsetType:
 
 
 async def upload(call: Call, fields: UploadFields) -> UploadTarget:
-    files, uid, channel = call.chats.files, call.uid, call.channel_of(fields)
+    files, uid, channel = call.files, call.uid, call.channel_of(fields)
     await call.open_chat(fields)
     await check_new_file(files, channel, fields.size)
     limit_bytes = files.config.daily_bytes
