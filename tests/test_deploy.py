@@ -43,7 +43,7 @@ def test_systemd_accepts_the_unit_and_rates_it_as_sandboxed(name: str) -> None:
 
 def sample_configs() -> dict[str, str]:
     """Return the YAML of all sample configurations, by their location."""
-    choices = _Choices(is_public=True, is_app=False, webhook=None, domain=None)
+    choices = _Choices(is_public=True, is_app=False, webhook=None, domain=None, has_private_files=False)
     init = _first_configuration(choices, Path("/r"), _BackendSecrets("b" * 32, "t" * 32, "w" * 32))
     found = {"config/wk.yaml": (ROOT / "config/wk.yaml").read_text(), "wukong config init --public": init}
     for path in (ROOT / "docs").rglob("*.md"):

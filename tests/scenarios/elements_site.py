@@ -36,9 +36,12 @@ _numbers = itertools.count()
 
 
 @contextlib.contextmanager
-def serving(directory: Path, grants: Sequence[str] = tuple(ALL_GRANTS), **wukong: Any) -> Iterator[ServerProcess]:
+def serving(
+    directory: Path, grants: Sequence[str] = tuple(ALL_GRANTS), before: str = "", **wukong: Any
+) -> Iterator[ServerProcess]:
     own = {"slotCount": 2, "tokenSecret": SECRET, "userCalls": list(grants), **wukong}
     server = ServerProcess(directory, {"tokenAuthOn": True, "wukong": own})
+    server.before = before
     server.start()
     try:
         yield server

@@ -117,37 +117,39 @@ chatTest("a failed write leaves no outdated action", async (world) => {
 chatTest("files share 1 MiB in a storage for texts, and a logout frees the user's own", async (world) => {
   const saved = openActions(world);
   await new SavedActions(wrap(world), "anna").save(ACTION);
-  const results = await Promise.all([MIB - 1, 2, 1, 1].map((size, id) => saved.saveFile(`${id}`, blobOf(size))));
+  const results = await Promise.all(
+    [MIB - 1, 2, 1, 1].map((size, id) => saved.saveFile(`${id}`, "file", blobOf(size))),
+  );
   assert.deepEqual(results, [true, false, true, false]);
   await saved.removeAll();
-  assert.deepEqual([world.values.size, await saved.saveFile("next", blobOf(2))], [1, true]);
+  assert.deepEqual([world.values.size, await saved.saveFile("next", "file", blobOf(2))], [1, true]);
 });
 
 chatTest("a file that another tab has uploaded frees its room when its action ends", async (world) => {
   const saved = openActions(world);
-  await saved.saveFile(ACTION.id, blobOf(MIB));
+  await saved.saveFile(ACTION.id, "file", blobOf(MIB));
   saved.remove({ ...ACTION, file: undefined });
-  assert.equal(await saved.saveFile("next", blobOf(1)), true);
+  assert.equal(await saved.saveFile("next", "file", blobOf(1)), true);
 });
 
 for (const kind of ["texts", "blobs"]) {
   chatTest(`a storage for ${kind} returns a file unchanged, and no damaged one`, async (world) => {
     const { getItem: getBlob, setItem: setBlob } = world.storage;
     const saved = openActions(world, kind === "blobs" && { getBlob, setBlob });
-    await saved.saveFile("1", new Blob(["汉字"]));
-    const file = await saved.loadFile("1", DESCRIBED);
+    await saved.saveFile("1", "file", new Blob(["汉字"]));
+    const file = await saved.loadFile("1", "file", DESCRIBED);
     assert.deepEqual([file.name, file.type, await file.text()], ["a.txt", "text/plain", "汉字"]);
-    assert.equal(await saved.saveFile("2", blobOf(2 * MIB)), kind === "blobs");
+    assert.equal(await saved.saveFile("2", "file", blobOf(2 * MIB)), kind === "blobs");
     world.values.set('wukong-outbox-file:["ann","1"]', "%");
-    assert.equal(await saved.loadFile("1", DESCRIBED), undefined);
-    assert.equal(await openActions(world).saveFile("3", { size: 1, arrayBuffer: refuse }), false);
+    assert.equal(await saved.loadFile("1", "file", DESCRIBED), undefined);
+    assert.equal(await openActions(world).saveFile("3", "file", { size: 1, arrayBuffer: refuse }), false);
   });
 }
 
 chatTest("a file is cleaned up only if its action is known not to need it", async (world) => {
   const saved = openActions(world);
   await saved.save({ ...ACTION, file: DESCRIBED });
-  await saved.saveFile("1", blobOf(1));
+  await saved.saveFile("1", "file", blobOf(1));
   await saved.removeUnusedFiles();
   await saved.save(ACTION);
   await openActions(world, { getItem: refuse }).removeUnusedFiles();

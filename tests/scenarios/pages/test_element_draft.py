@@ -64,7 +64,7 @@ async def test_a_page_without_that_code_asks_about_a_photo_and_sends_originals(
     site: Site, browser: Browser, tmp_path: Path
 ) -> None:
     [photo] = await save_photos(browser, tmp_path, size=(400, 300))
-    ann = await site.visit(site.ann, forgiven=["wukong-media.js"])
+    ann = await site.visit(site.ann, forgiven=["wukong-media.js", "TrustedScriptURL"])
     await ann.page.route("**/wukong-media.js", lambda route: route.fulfill(status=404))
     await ann.evaluate(TURN_ON)
     await ann.locator("input[type=file]").set_input_files([photo, ROOT / "sdk/js/package.json"])

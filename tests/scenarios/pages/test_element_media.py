@@ -92,6 +92,9 @@ async def test_downloads_begin_near_the_screen_and_end_with_their_row_the_viewer
     await expect(inbox.locator(".viewed .cover")).to_have_js_property("naturalWidth", 10)
     await button(inbox, "Close").click()
     await expect_downloads(site, {"slow"})
+    # The chat may still lack its older messages, and keeps its position when they arrive.
+    await inbox.locator(".log").evaluate("(log) => log.scrollTo(0, 0)")
+    await expect(inbox.locator(".message")).to_have_count(len(texts) + 3)
     await inbox.locator(".log").evaluate("(log) => log.scrollTo(0, 0)")
     await expect_downloads(site, {"slow-old"})
     await inbox.evaluate("(inbox) => { inbox.channel = null }")

@@ -28,17 +28,32 @@ COUNT_CALLS = """void (() => {
         send.call(this, text);
     };
 })()"""
+SHIFT_KEYS = """
+from pathlib import Path
+from wukong.api.files.keys import KeyCipher, period_end_s
+from wukong.api.user_calls.files import file_urls
+
+def shift(now_s):
+    return now_s + 86_400 * int(Path({path!r}).read_text())
+
+read_key = KeyCipher.read_key
+KeyCipher.read_key = lambda self, file_id, key, now_s: read_key(self, file_id, key, shift(now_s))
+file_urls.period_end_s = lambda uid, lifetime, now_s: period_end_s(uid, lifetime, shift(now_s))
+"""
+"""Puts the clock of the server's keys ahead by the days in a file."""
 WAKE_AFTER_A_WEEK = "void (Date.now = ((now) => () => now() + 8 * 86_400_000)(Date.now), client.reconnect())"
 
 
 @pytest.fixture(scope="module")
 def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    with serving(tmp_path_factory.mktemp("private"), files=file_settings()) as server:
+    directory = tmp_path_factory.mktemp("private")
+    with serving(directory, before=SHIFT_KEYS.format(path=str(directory / "days")), files=file_settings()) as server:
         yield server
 
 
 @pytest_asyncio.fixture(loop_scope="session")
 async def site(node: ServerProcess, browser: Browser) -> AsyncIterator[Site]:
+    set_day(node, 0)
     async with open_site(node, browser) as opened:
         await set_access(opened, "members")
         yield opened
@@ -63,10 +78,13 @@ async def ann(
             assert visit.complaints == []
 
 
-async def set_access(site: Site, *modes: str) -> None:
-    """Opening and closing the files gives the server a new secret, and so other keys."""
-    for mode in modes:
-        await site.admin.call("POST", "/file/access", body={"access": mode})
+async def set_access(site: Site, mode: str) -> None:
+    await site.admin.call("POST", "/file/access", body={"access": mode})
+
+
+def set_day(node: ServerProcess, day: int) -> None:
+    (node.directory / "next-days").write_text(str(day))
+    (node.directory / "next-days").replace(node.directory / "days")
 
 
 async def upload_picture(site: Site, data: bytes = PICTURE) -> dict[str, Any]:
@@ -114,7 +132,9 @@ async def test_a_picture_is_downloaded_once_and_leaves_the_page_of_a_banned_or_r
     assert (await ann.evaluate("inbox.chat.lastMessage.text")).endswith("/photo.png")
 
 
-async def test_a_new_key_interrupts_no_video_and_replaces_one_that_is_refused(site: Site, ann: WebKitPage) -> None:
+async def test_a_new_key_interrupts_no_video_and_replaces_one_that_is_refused(
+    node: ServerProcess, site: Site, ann: WebKitPage
+) -> None:
     await site.post(site.ben, *[await upload(site, "ball.webm", "video/webm", VIDEO) for _ in range(2)])
     await ann.click(".chats button", "Team")
     await ann.expect("all('video[src*=key]').length", 2)
@@ -122,14 +142,14 @@ async def test_a_new_key_interrupts_no_video_and_replaces_one_that_is_refused(si
     await ann.expect("video.currentTime > 0")
     await ann.evaluate("void ['emptied', 'pause'].map((name) => video.addEventListener(name, () => (window.cut = 1)))")
 
-    await set_access(site, "link", "members")
+    set_day(node, 7)
     await ann.evaluate(WAKE_AFTER_A_WEEK)
     await ann.expect("inbox.chat.messages[0].file.url !== video.src")
     await ann.expect("all('video')[1].src === inbox.chat.messages[1].file.url")
     position_s = await ann.evaluate("video.currentTime")
     await ann.expect(f"video.currentTime > {position_s} && video.isConnected && !window.cut")
 
-    await set_access(site, "link", "members")
+    set_day(node, 16)
     await ann.evaluate("void Object.assign(all('video')[1], { muted: true }).play().catch(() => {})")
     await ann.expect("all('video')[1]?.currentTime > 0")
 
