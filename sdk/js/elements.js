@@ -3832,6 +3832,15 @@ var Draft = class {
       listener();
     }
   };
+  /** Has the browser ask before a reload while messages are held, because they are not yet in the outbox. */
+  guardHeld(ownWindow) {
+    ownWindow[this.held.length > 0 ? "addEventListener" : "removeEventListener"]("beforeunload", this.#onUnload);
+  }
+  #onUnload = (event) => {
+    if (this.held.length > 0) {
+      event.preventDefault();
+    }
+  };
   discardRecording() {
     this.recording?.stop();
     this.recording = void 0;
@@ -3970,6 +3979,14 @@ async function checkFile(file) {
   }
 }
 
+// src/elements/windows.ts
+function findWindow(element) {
+  return element.ownerDocument.defaultView ?? window;
+}
+function findClipboard(element) {
+  return findWindow(element).navigator.clipboard;
+}
+
 // src/elements/composer/submit.ts
 function findNames2({ words }, { text }, uids) {
   return indexNames(text.includes("@") ? uids : [], (uid) => words.nameMentioned(uid));
@@ -3999,6 +4016,7 @@ function sendHeld(context, chat) {
     draft.held.shift();
     sendMessage(context, chat, message, message.content);
   }
+  draft.guardHeld(findWindow(context.host));
   draft.notify();
 }
 function sendMessage(context, chat, message, content) {
@@ -4340,14 +4358,14 @@ var ENGLISH = {
   readOnly: "You cannot write in this chat.",
   mutedUntil: "You are muted until {time}.",
   fullSize: "Full size",
-  checkingFiles: "Checking the files\u2026",
+  checkingFiles: "Not sent yet: checking the files\u2026",
   fileTooLarge: "{names} is too large.",
   filesTooLarge: "{names} are too large.",
   withFileLimit: "{reason} A file can have up to {size}.",
   confirmPosition: "{names} may reveal where it was taken.",
   confirmPositions: "{names} may reveal where they were taken.",
   sendAnyway: "Send anyway",
-  leaveOut: "Remove",
+  leaveOut: "Leave out",
   // The recorder
   voiceMessage: "Voice message",
   record: "Record a voice message",
@@ -4410,7 +4428,7 @@ var ENGLISH = {
   "error.message_locked": "This message cannot be changed.",
   "error.message_not_found": "This message no longer exists.",
   "error.message_not_updatable": "This message was recalled or cannot be edited.",
-  "error.message_refused": "The server does not allow this text.",
+  "error.message_refused": "The server does not allow this message.",
   "error.muted": "You are muted.",
   "error.not_allowed": "This is not allowed here.",
   "error.not_granted": "This is not allowed here.",
@@ -4419,7 +4437,7 @@ var ENGLISH = {
   "error.not_on_allowlist": "You are not on this chat's allowlist.",
   "error.offline": "There is no connection. Try again later.",
   "error.rate_limited": "That was too fast. Wait a moment, and try again.",
-  "error.refused": "The server does not allow this text.",
+  "error.refused": "The server does not allow this message.",
   "error.search_off": "Search is not available.",
   "error.slow_mode": "Slow mode is on. Wait before you send again.",
   "error.stopped": "Not connected.",
@@ -4548,14 +4566,14 @@ var CHINESE = {
   readOnly: "\u4F60\u4E0D\u80FD\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u4E2D\u53D1\u8A00\u3002",
   mutedUntil: "\u4F60\u5DF2\u88AB\u7981\u8A00\uFF0C{time} \u89E3\u9664\u3002",
   fullSize: "\u539F\u56FE",
-  checkingFiles: "\u6B63\u5728\u68C0\u67E5\u6587\u4EF6\u2026",
+  checkingFiles: "\u5C1A\u672A\u53D1\u9001\uFF1A\u6B63\u5728\u68C0\u67E5\u6587\u4EF6\u2026",
   fileTooLarge: "{names} \u592A\u5927\u3002",
   filesTooLarge: "{names} \u592A\u5927\u3002",
   withFileLimit: "{reason}\u5355\u4E2A\u6587\u4EF6\u4E0D\u80FD\u8D85\u8FC7 {size}\u3002",
   confirmPosition: "{names} \u53EF\u80FD\u4F1A\u6CC4\u9732\u62CD\u6444\u5730\u70B9\u3002",
   confirmPositions: "{names} \u53EF\u80FD\u4F1A\u6CC4\u9732\u62CD\u6444\u5730\u70B9\u3002",
   sendAnyway: "\u4ECD\u7136\u53D1\u9001",
-  leaveOut: "\u79FB\u9664",
+  leaveOut: "\u4E0D\u53D1\u9001",
   // The recorder
   voiceMessage: "\u8BED\u97F3\u6D88\u606F",
   record: "\u5F55\u5236\u8BED\u97F3",
@@ -4793,14 +4811,6 @@ var Words = class _Words {
   }
 };
 
-// src/elements/windows.ts
-function findWindow(element) {
-  return element.ownerDocument.defaultView ?? window;
-}
-function findClipboard(element) {
-  return findWindow(element).navigator.clipboard;
-}
-
 // src/elements/composer/recording.ts
 var LIMIT_S = 300;
 var TICK_MS = 250;
@@ -4984,6 +4994,9 @@ var Recorder = class {
   }
   #start = async () => {
     const draft = this.#draft;
+    for (const player of this.#context.host.shadowRoot?.querySelectorAll("audio, video") ?? []) {
+      player.pause();
+    }
     const recording = new Recording(findWindow(this.#context.host), draft.notify);
     this.#started = draft.recording = recording;
     draft.problem = void 0;
@@ -7220,20 +7233,15 @@ function drawReactions({ words, notices }, message, actions) {
 
 // src/elements/messages/retries.ts
 var FINAL_CODES = ["too_large", "too_many_mentions", "file_lost", "disbanded"];
-var firstSights = /* @__PURE__ */ new WeakMap();
+var couldSendFiles = /* @__PURE__ */ new WeakMap();
 function mayRetry({ canSendFiles }, { error }) {
   if (!error) {
     return false;
   }
-  const first = firstSights.get(error) ?? { atMs: Date.now(), canSendFiles };
-  firstSights.set(error, first);
+  couldSendFiles.set(error, couldSendFiles.get(error) ?? canSendFiles);
   const code = errorCode(error);
   if (code === "files_off" || code === "not_granted") {
-    return canSendFiles && !first.canSendFiles;
-  }
-  if (code === "daily_limit") {
-    const { retryAfterMs = 0 } = error;
-    return Date.now() - first.atMs >= retryAfterMs;
+    return canSendFiles && !couldSendFiles.get(error);
   }
   return !FINAL_CODES.includes(code);
 }

@@ -228,7 +228,7 @@ var DEPTH_LIMIT_COUNT = 8;
 var METADATA = ["udta", "meta", "meco", "uuid", "XMP_", "free", "skip", "sefd"];
 var PLAYERS_UUIDS = [4291592803, 1830656773, 3565190898, 2721664850, 2306137038, 3498725144];
 var UNCLEANED = ["gps ", "cmov"];
-var POSITION_TRACK = /^(gpmd|camm|rtmd|djmd|mebx.*location)/s;
+var POSITION_TRACK = /^(gpmd|camm|rtmd|djmd|mebx.*location|tx3g|text|wvtt|jpeg|mjp[ab])/s;
 var DESCRIPTION_LIMIT_BYTES = 8 * 1024;
 var parseMp4 = async (file, findings) => {
   let hasMovie = false;
@@ -506,6 +506,8 @@ var TAGS_LIMIT_BYTES = 1024 * 1024;
 var POSITION = /[+-]\d\d(\d\d){0,2}\.\d+[+-]\d{1,7}\.\d|GPS(Latitude|Coordinates)|(RECORDING|GEO)_LOCATION/;
 var SEGMENT = 408125543;
 var TAGS = 307544935;
+var TRACKS = 374648427;
+var SUBTITLES_CODEC = /S_TEXT\/|D_WEBVTT\//;
 function showsPosition(bytes) {
   return POSITION.test(readText(bytes.filter(Boolean)));
 }
@@ -532,6 +534,9 @@ var searchMatroskaTags = async (file, findings) => {
     if (id === TAGS) {
       check(length <= TAGS_LIMIT_BYTES);
       findings.mayKeepPosition ||= showsPosition(await file.read(start, length));
+    } else if (id === TRACKS) {
+      const tracks = await file.read(start, Math.min(length, TAGS_LIMIT_BYTES));
+      findings.mayKeepPosition ||= SUBTITLES_CODEC.test(readText(tracks));
     }
     start += length;
   }
@@ -697,6 +702,7 @@ var SMALL_PNG_BYTES = 1e6;
 var PHOTO_BYTES_PER_PIXEL = 0.75;
 var COVERLESS_BYTES = 1e5;
 var COVER_PIXEL_RATIO = 2;
+var SCREENSHOT_NAME = /screen[ _-]?(shot|cap)|bildschirmfoto|capture d.[ée]|captura de|截屏|截图|スクリーンショット/i;
 var HALVED_SIDE_PX = 4e3;
 var DECODING_LIMIT_PIXELS = 11e7;
 function planPicture(picture, mode, wantsCover) {
@@ -712,7 +718,10 @@ function planPicture(picture, mode, wantsCover) {
     ...isHuge && { fullSize: size }
   };
 }
-function isLargePhoto({ mediaType, sizeBytes, size = { width: 0, height: 0 } }) {
+function isLargePhoto({ name, mediaType, sizeBytes, size = { width: 0, height: 0 } }) {
+  if (mediaType !== "image/heic" && SCREENSHOT_NAME.test(name.normalize())) {
+    return false;
+  }
   switch (mediaType) {
     case "image/jpeg":
       return sizeBytes > SMALL_JPEG_BYTES && Math.min(size.width, size.height) > SHORT_SIDE_PX;
@@ -894,7 +903,7 @@ async function startWorker() {
   let url = "";
   let worker;
   try {
-    url = URL.createObjectURL(new Blob(['"use strict";(()=>{function P({width:e,height:t}){let n=Math.min(1,280/Math.max(e,t)),i=a=>Math.max(96,Math.round(a*n));return{width:i(e),height:i(t)}}var y=1200;var E=2;function b(e){return w(e,Math.min(1,y/Math.min(e.width,e.height)))}function M(e){let t=P(e),n=Math.min(e.width/t.width,e.height/t.height),{width:i,height:a}=w(t,n);return{area:{x:e.width-i>>1,y:e.height-a>>1,width:i,height:a},size:w(t,Math.min(n,E))}}function w({width:e,height:t},n){return{width:Math.max(1,Math.round(e*n)),height:Math.max(1,Math.round(t*n))}}var B=.75,I=.6,O=4096*4096,u=1024,T=10,v=[200,120,40,255],L=8;async function C(e,t){let{fullSize:n}=t,i=await createImageBitmap(e,n&&{resizeWidth:p(n,2).width}),a={x:0,y:0,width:i.width,height:i.height},o={size:n??{width:a.width,height:a.height}},c=e.type==="image/jpeg",r;try{if(t.shrinks){let f=b(o.size);r=await z(i,a,f,c),r&&(i.close(),o.small={blob:await x(r,B),size:f})}let h=t.wantsCover&&(r||c||!t.shrinks)&&await A(r??i);return h?{...o,cover:h}:o}catch{return o}finally{i.close(),l(r)}}async function A(e){let{area:t,size:n}=M(e),i=await z(e,t,n,!1);return i&&x(i,I).finally(()=>l(i))}function x(e,t){return e.convertToBlob({type:"image/jpeg",quality:t})}async function z(e,t,n,i){let a=2**Math.max(0,Math.floor(Math.log2(t.width/n.width))),o=p(t,a);if(o.width*o.height>O||!D())return;let c=d(o),r=performance.now();for(let{x:h,y:f,width:m,height:g}of R(t)){let s=d({width:m,height:g});if(s.drawImage(e,t.x+h,t.y+f,m,g,0,0,m,g),!i&&X(s)){l(s.canvas,c.canvas);return}for(let S=1;S<a;S*=2)s=_(s,p(s.canvas,2));c.drawImage(s.canvas,h/a,f/a),l(s.canvas),c.getImageData(0,0,1,1),performance.now()-r>T&&(await j(),r=performance.now())}return _(c,n).canvas}function*R({width:e,height:t}){for(let n=0;n<t;n+=u)for(let i=0;i<e;i+=u)yield{x:i,y:n,width:Math.min(u,e-i),height:Math.min(u,t-n)}}function p({width:e,height:t},n){return{width:Math.ceil(e/n),height:Math.ceil(t/n)}}function d({width:e,height:t}){return new OffscreenCanvas(e,t).getContext("2d",{willReadFrequently:!0})}function _(e,t){let n=d(t);return n.drawImage(e.canvas,0,0,t.width,t.height),l(e.canvas),n}function l(...e){for(let t of e)Object.assign(t??{},{width:0,height:0})}function X(e){let{data:t}=e.getImageData(0,0,e.canvas.width,e.canvas.height);for(let n=3;n<t.length;n+=4)if(t[n]!==255)return!0;return!1}function D(){let e=d({width:4,height:4});e.fillStyle=`rgb(${v.slice(0,3).join()})`,e.fillRect(0,0,4,4);let{data:t}=e.getImageData(0,0,4,4);return t.every((n,i)=>Math.abs(n-(v[i%4]??0))<=L)}function j(){let{port1:e,port2:t}=new MessageChannel;return new Promise(n=>{e.onmessage=()=>n(e.close()),t.postMessage(void 0)})}self.onmessage=async({data:{file:e,plan:t}})=>{postMessage(await C(e,t).catch(()=>{}))};postMessage(typeof OffscreenCanvas<"u");})();\n'], { type: "text/javascript" }));
+    url = URL.createObjectURL(new Blob(['"use strict";(()=>{function b({width:e,height:t}){let n=Math.min(1,280/Math.max(e,t)),i=a=>Math.max(96,Math.round(a*n));return{width:i(e),height:i(t)}}var E=1200;var y=2;function M(e){return w(e,Math.min(1,E/Math.min(e.width,e.height)))}function P(e){let t=b(e),n=Math.min(e.width/t.width,e.height/t.height),{width:i,height:a}=w(t,n);return{area:{x:e.width-i>>1,y:e.height-a>>1,width:i,height:a},size:w(t,Math.min(n,y))}}function w({width:e,height:t},n){return{width:Math.max(1,Math.round(e*n)),height:Math.max(1,Math.round(t*n))}}var B=.75,I=.6,O=4096*4096,u=1024,T=10,_=[200,120,40,255],L=8;async function C(e,t){let{fullSize:n}=t,i=await createImageBitmap(e,n&&{resizeWidth:p(n,2).width}),a={x:0,y:0,width:i.width,height:i.height},r={size:n??{width:a.width,height:a.height}},c=e.type==="image/jpeg",o;try{if(t.shrinks){let f=M(r.size);o=await z(i,a,f,c),o&&(i.close(),r.small={blob:await x(o,B),size:f})}let h=t.wantsCover&&(o||c||!t.shrinks)&&await A(o??i);return h?{...r,cover:h}:r}catch{return r}finally{i.close(),l(o)}}async function A(e){let{area:t,size:n}=P(e),i=await z(e,t,n,!1);return i&&x(i,I).finally(()=>l(i))}function x(e,t){return e.convertToBlob({type:"image/jpeg",quality:t})}async function z(e,t,n,i){let a=2**Math.max(0,Math.floor(Math.log2(t.width/n.width))),r=p(t,a);if(r.width*r.height>O||!D())return;let c=d(r),o=performance.now();for(let{x:h,y:f,width:m,height:g}of R(t)){let s=d({width:m,height:g});if(s.drawImage(e,t.x+h,t.y+f,m,g,0,0,m,g),!i&&X(s)){l(s.canvas,c.canvas);return}for(let S=1;S<a;S*=2)s=v(s,p(s.canvas,2));c.drawImage(s.canvas,h/a,f/a),l(s.canvas),c.getImageData(0,0,1,1),performance.now()-o>T&&(await j(),o=performance.now())}return v(c,n).canvas}function*R({width:e,height:t}){for(let n=0;n<t;n+=u)for(let i=0;i<e;i+=u)yield{x:i,y:n,width:Math.min(u,e-i),height:Math.min(u,t-n)}}function p({width:e,height:t},n){return{width:Math.ceil(e/n),height:Math.ceil(t/n)}}function d({width:e,height:t}){return new OffscreenCanvas(e,t).getContext("2d",{willReadFrequently:!0})}function v(e,t){let n=d(t);return n.drawImage(e.canvas,0,0,t.width,t.height),l(e.canvas),n}function l(...e){for(let t of e)Object.assign(t??{},{width:0,height:0})}function X(e){let{data:t}=e.getImageData(0,0,e.canvas.width,e.canvas.height);for(let n=3;n<t.length;n+=4)if(t[n]!==255)return!0;return!1}function D(){let e=d({width:4,height:4});e.fillStyle=`rgb(${_.slice(0,3).join()})`,e.fillRect(0,0,4,4);let{data:t}=e.getImageData(0,0,4,4);return t.every((n,i)=>Math.abs(n-(_[i%4]??0))<=L)}function j(){let{port1:e,port2:t}=new MessageChannel;return new Promise(n=>{e.onmessage=()=>n(e.close()),t.postMessage(void 0)})}self.onmessage=async({data:{file:e,plan:t}})=>{postMessage(await C(e,t).catch(()=>{}))};postMessage(typeof OffscreenCanvas<"u");})();\n'], { type: "text/javascript" }));
     worker = new Worker(trustUrl(url));
     if ((await waitForEvent(worker, "message", START_TIMEOUT_MS, void 0)).data) {
       return worker;
@@ -972,7 +981,7 @@ var checkMedia = async (file) => {
   const sizeBytes = applyEdits(file, findings.edits).size;
   return {
     mayKeepPosition,
-    mayShrink: planPicture({ mediaType, sizeBytes, size, isAnimated }, "small", false).shrinks
+    mayShrink: planPicture({ name: file.name, mediaType, sizeBytes, size, isAnimated }, "small", false).shrinks
   };
 };
 var prepareMedia = (file, mode, options) => {
@@ -1008,7 +1017,11 @@ function chooseType(claimed, found) {
 }
 async function preparePicture(cleaned, { size, isAnimated }, mode, { wantsCover, signal }) {
   const { file, kind } = cleaned;
-  const plan = planPicture({ mediaType: file.type, sizeBytes: file.size, size, isAnimated }, mode, wantsCover);
+  const plan = planPicture(
+    { name: file.name, mediaType: file.type, sizeBytes: file.size, size, isAnimated },
+    mode,
+    wantsCover
+  );
   const needsDecoder = plan.shrinks || plan.wantsCover || kind === "picture" && !size;
   const drawings = needsDecoder ? await drawInBackground(file, plan, signal) : void 0;
   let prepared = { ...cleaned, ...drawings?.size ?? size };

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { checkMedia } from "../src/wukong-media.js";
 import { box, concat, hasPosition, PLACE, prepare, SAMPLES, uint } from "./media-world.mjs";
 
-const UNCLEANED = ["scan.tiff", "tagged.ogg", "tagged.webm"];
+const UNCLEANED = ["scan.tiff", "subtitles.mp4", "subtitles.webm", "tagged.ogg", "tagged.webm"];
 const BOXED = /\.(mp4|mov|3gp|heic|avif)$/;
 const BRAND = box("ftyp", "isom", uint(0), "mp42");
 const USER_DATA = box("udta", box("\xa9xyz", PLACE));
@@ -137,7 +137,7 @@ test("only the headers of a video of 5 GB are read", async () => {
     };
     return { arrayBuffer };
   };
-  const video = { size: head.length + 5e9 + tail.length, type: "", slice };
+  const video = { name: "long.mp4", size: head.length + 5e9 + tail.length, type: "", slice };
   assert.deepEqual(await checkMedia(video), { mayKeepPosition: false, mayShrink: false });
   assert.ok(readBytes < 100_000);
 });

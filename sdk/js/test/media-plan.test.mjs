@@ -9,8 +9,10 @@ test("only large photos are shrunk, and only still pictures over 100 kB get a co
   for (const [name, format, sizeBytes, width, height, expected] of [
     ["a photo", "jpeg", 3_000_000, 4032, 3024, "shrinks wantsCover"],
     ["a photo with few bytes", "jpeg", 290_000, 4032, 3024, "wantsCover"],
-    ["a long screenshot", "jpeg", 3_000_000, 1080, 9000, "wantsCover"],
-    ["a screenshot", "png", 2_000_000, 3840, 2160, "wantsCover"],
+    ["a long page", "jpeg", 3_000_000, 1080, 9000, "wantsCover"],
+    ["Screenshot_20260101_Chrome.jpg", "jpeg", 900_000, 1440, 3120, "wantsCover"],
+    ["截屏2026-01-01 10.00.00.png", "png", 6_000_000, 2560, 1440, "wantsCover"],
+    ["a pasted window", "png", 2_000_000, 3840, 2160, "wantsCover"],
     ["a pasted photo", "png", 3_000_000, 1600, 1200, "shrinks wantsCover"],
     ["an animation", "png", 3_000_000, 1600, 1200, ""],
     ["a WebP", "webp", 3_000_000, 4032, 3024, "wantsCover"],
@@ -19,7 +21,7 @@ test("only large photos are shrunk, and only still pictures over 100 kB get a co
     ["a picture that is too large to decode", "jpeg", 40_000_000, 16_320, 12_240, ""],
   ]) {
     const size = width ? { width, height } : undefined;
-    const picture = { mediaType: `image/${format}`, sizeBytes, size, isAnimated: name === "an animation" };
+    const picture = { name, mediaType: `image/${format}`, sizeBytes, size, isAnimated: name === "an animation" };
     const steps = Object.entries(planPicture(picture, "small", true)).filter(([, isPlanned]) => isPlanned);
     assert.equal(steps.map(([step]) => step).join(" "), expected, name);
     assert.deepEqual(planPicture(picture, "full", false), { shrinks: false, wantsCover: false }, name);

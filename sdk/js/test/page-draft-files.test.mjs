@@ -1,10 +1,11 @@
 /** Files in the draft of a whole element: their preparation, the question about a position, and the server's limits. */
 import assert from "node:assert/strict";
 import { setImmediate } from "node:timers/promises";
+import { window } from "./page-window.mjs";
 import { pageTest } from "./page-world.mjs";
 
 const LIMIT_BYTES = 1024 * 1024;
-const QUESTION = "raw.tif may reveal where it was taken. Remove Send anyway";
+const QUESTION = "raw.tif may reveal where it was taken. Leave out Send anyway";
 
 /** Returns a JPEG of 4,000 by 3,000 pixels with the right segments, whose pixels are zeros. */
 function createPhoto(name, sizeBytes = 400_000) {
@@ -88,7 +89,7 @@ draftTest("a picked, pasted or dropped file that may keep its position needs con
     await say("");
     await page.press("Enter");
     assert.deepEqual([queued, page.read(".consent"), page.focused.className], [[], [QUESTION], "consent"]);
-    await page.click("Remove");
+    await page.click("Leave out");
     assert.deepEqual(page.read(".files li, .consent"), []);
   }
   await drop(createRaw(), createPhoto("a.jpg"));
@@ -106,10 +107,13 @@ draftTest("messages wait in order for a check, also while another chat is open",
   await say("first");
   await drop(createZip("b.zip", 10));
   await say("second");
-  assert.deepEqual([queued, page.read(".checking")], [[], ["Checking the files…"]]);
+  assert.deepEqual([queued, page.read(".checking")], [[], ["Not sent yet: checking the files…"]]);
   await page.set({ channel: "other" });
+  const mayLeave = () => window.dispatchEvent(new window.Event("beforeunload", { cancelable: true }));
+  assert.equal(mayLeave(), false);
   release();
   await waitForChecks();
+  assert.equal(mayLeave(), true);
   assert.deepEqual(queued, ["a.jpg small", "first", "b.zip small", "second"]);
 });
 
@@ -126,7 +130,7 @@ draftTest("Enter during a check skips no question, and a check that hangs asks t
   assert.deepEqual([queued, page.read(".consent")], [[], [QUESTION]]);
   assert.equal(page.find("textarea").value, "first\nsecond\nmore");
 
-  await page.click("Remove");
+  await page.click("Leave out");
   const files = [createPhoto("a.jpg"), createZip("b.zip", 10)];
   files.forEach(holdReads);
   await drop(...files);
@@ -172,11 +176,7 @@ draftTest("a failed file names the limit, and offers Retry only when that can he
   assert.match(await fail(1, 404, { code: "unknown_call" }), /here\. Discard$/);
   assert.match(await fail(1, 413, { code: "too_large" }), /too large\. Discard$/);
   assert.match(await fail(1, 507, { code: "store_full" }), /later\. Retry Discard$/);
-  assert.match(await fail(1, 429, { code: "daily_limit", retry_after_ms: 100_000 }), /tomorrow\. Discard$/);
-  await world.pass(100_000);
-  // The element draws itself each minute, but not by the test's clock.
-  await page.set({ features: "" });
-  assert.deepEqual(page.read(".outcome.bad button"), ["Retry", "Discard"]);
+  assert.match(await fail(1, 429, { code: "daily_limit", retry_after_ms: 100_000 }), /tomorrow\. Retry Discard$/);
   await announce({ can_upload: false });
   assert.match(await fail(1), /here\. Discard$/);
   await announce({ can_upload: true });

@@ -178,6 +178,15 @@ async def test_a_late_permission_a_mute_and_a_logout_leave_the_microphone_off(si
     await expect_released(ann, 4)
 
 
+async def test_a_recording_pauses_a_playing_voice_message(ann: Locator) -> None:
+    await record(ann)
+    await button(ann, "Send the voice message").click()
+    await wait_for_content(ann, 1)
+    await ann.locator("audio").evaluate("(audio) => Object.assign(audio, { loop: true }).play()")
+    await record(ann)
+    await expect(ann.locator("audio")).to_have_js_property("paused", True)
+
+
 async def test_a_refused_recording_returns_to_the_draft(site: Site, ann: Locator) -> None:
     await ann.evaluate("(inbox) => { (inbox.client = createClient(client.uid)).start() }")
     await record(ann)

@@ -13,6 +13,8 @@ const PHOTO_BYTES_PER_PIXEL = 0.75;
 /** A smaller picture is its own cover. */
 export const COVERLESS_BYTES = 100_000;
 const COVER_PIXEL_RATIO = 2;
+/** How systems name screenshots in some languages. Their bytes may look like a photo's, as with a JPEG or a wallpaper. */
+const SCREENSHOT_NAME = /screen[ _-]?(shot|cap)|bildschirmfoto|capture d.[ée]|captura de|截屏|截图|スクリーンショット/i;
 const HALVED_SIDE_PX = 4000;
 /** A decoded picture takes four bytes a pixel. A larger one could end the page, and again after each reload. */
 const DECODING_LIMIT_PIXELS = 110_000_000;
@@ -23,6 +25,7 @@ export interface Area extends Size {
 }
 
 export interface PictureFacts {
+  name: string;
   mediaType: string;
   /** Without the metadata. */
   sizeBytes: number;
@@ -53,7 +56,10 @@ export function planPicture(picture: PictureFacts, mode: MediaMode, wantsCover: 
   };
 }
 
-function isLargePhoto({ mediaType, sizeBytes, size = { width: 0, height: 0 } }: PictureFacts): boolean {
+function isLargePhoto({ name, mediaType, sizeBytes, size = { width: 0, height: 0 } }: PictureFacts): boolean {
+  if (mediaType !== "image/heic" && SCREENSHOT_NAME.test(name.normalize())) {
+    return false;
+  }
   switch (mediaType) {
     case "image/jpeg":
       return sizeBytes > SMALL_JPEG_BYTES && Math.min(size.width, size.height) > SHORT_SIDE_PX;

@@ -20,7 +20,7 @@ export const checkMedia: Media["checkMedia"] = async (file) => {
   const sizeBytes = applyEdits(file, findings.edits).size;
   return {
     mayKeepPosition,
-    mayShrink: planPicture({ mediaType, sizeBytes, size, isAnimated }, "small", false).shrinks,
+    mayShrink: planPicture({ name: file.name, mediaType, sizeBytes, size, isAnimated }, "small", false).shrinks,
   };
 };
 
@@ -66,7 +66,11 @@ async function preparePicture(
   { wantsCover, signal }: PrepareOptions,
 ): Promise<PreparedMedia> {
   const { file, kind } = cleaned;
-  const plan = planPicture({ mediaType: file.type, sizeBytes: file.size, size, isAnimated }, mode, wantsCover);
+  const plan = planPicture(
+    { name: file.name, mediaType: file.type, sizeBytes: file.size, size, isAnimated },
+    mode,
+    wantsCover,
+  );
   const needsDecoder = plan.shrinks || plan.wantsCover || (kind === "picture" && !size);
   const drawings = needsDecoder ? await drawInBackground(file, plan, signal) : undefined;
   let prepared: PreparedMedia = { ...cleaned, ...(drawings?.size ?? size) };

@@ -1,6 +1,7 @@
 /** The draft: a chat's unsent text, files and recording. It outlives the element, and ends when the client stops. */
 import type { Chat, Message, RawContent, WukongClient } from "../../wukong-client.js";
 import type { Words } from "../texts/words.js";
+import type { OwnWindow } from "../windows.js";
 import type { DraftFile } from "./draft-file.js";
 import type { Recording } from "./recording.js";
 import { BLANK, joinWritings, type Writing } from "./writing.js";
@@ -96,6 +97,17 @@ export class Draft {
   readonly notify = (): void => {
     for (const listener of this.#listeners) {
       listener();
+    }
+  };
+
+  /** Has the browser ask before a reload while messages are held, because they are not yet in the outbox. */
+  guardHeld(ownWindow: OwnWindow): void {
+    ownWindow[this.held.length > 0 ? "addEventListener" : "removeEventListener"]("beforeunload", this.#onUnload);
+  }
+
+  #onUnload = (event: Event): void => {
+    if (this.held.length > 0) {
+      event.preventDefault();
     }
   };
 

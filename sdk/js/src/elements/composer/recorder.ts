@@ -89,6 +89,10 @@ export class Recorder {
 
   #start = async (): Promise<void> => {
     const draft = this.#draft;
+    // The microphone would record them.
+    for (const player of this.#context.host.shadowRoot?.querySelectorAll<HTMLMediaElement>("audio, video") ?? []) {
+      player.pause();
+    }
     const recording = new Recording(findWindow(this.#context.host), draft.notify);
     this.#started = draft.recording = recording;
     draft.problem = undefined;

@@ -3,6 +3,7 @@ import { errorCode } from "../../client/error-code.js";
 import type { Chat, RawContent } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { indexNames, listMentioned, type Names } from "../text-model/mentions.js";
+import { findWindow } from "../windows.js";
 import { findCurrent, getDraft, isChanged, type NewMessage } from "./draft.js";
 import { createDraftFile } from "./draft-file.js";
 import type { Recording } from "./recording.js";
@@ -42,6 +43,7 @@ export function sendHeld(context: Context, chat: Chat): void {
     draft.held.shift();
     sendMessage(context, chat, message, message.content);
   }
+  draft.guardHeld(findWindow(context.host));
   draft.notify();
 }
 

@@ -118,14 +118,14 @@ export const CHINESE: Record<TextName, string> = {
   readOnly: "你不能在这个会话中发言。",
   mutedUntil: "你已被禁言，{time} 解除。",
   fullSize: "原图",
-  checkingFiles: "正在检查文件…",
+  checkingFiles: "尚未发送：正在检查文件…",
   fileTooLarge: "{names} 太大。",
   filesTooLarge: "{names} 太大。",
   withFileLimit: "{reason}单个文件不能超过 {size}。",
   confirmPosition: "{names} 可能会泄露拍摄地点。",
   confirmPositions: "{names} 可能会泄露拍摄地点。",
   sendAnyway: "仍然发送",
-  leaveOut: "移除",
+  leaveOut: "不发送",
 
   // The recorder
   voiceMessage: "语音消息",

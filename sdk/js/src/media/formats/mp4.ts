@@ -11,8 +11,11 @@ const METADATA = ["udta", "meta", "meco", "uuid", "XMP_", "free", "skip", "sefd"
 const PLAYERS_UUIDS = [0xffcc8263, 0x6d1d9b05, 0xd4807ef2, 0xa2394f52, 0x8974dbce, 0xd08a4f18];
 /** The index of a dashboard camera's positions, and a compressed `moov`. */
 const UNCLEANED = ["gps ", "cmov"];
-/** The tracks in which cameras record their way: GoPro's, Google's, Sony's, DJI's and Apple's. */
-const POSITION_TRACK = /^(gpmd|camm|rtmd|djmd|mebx.*location)/s;
+/**
+ * The tracks in which cameras record their way: GoPro's, Google's, Sony's, DJI's and Apple's. Drones also write it into
+ * subtitles, and frames of Motion JPEG may have EXIF.
+ */
+const POSITION_TRACK = /^(gpmd|camm|rtmd|djmd|mebx.*location|tx3g|text|wvtt|jpeg|mjp[ab])/s;
 const DESCRIPTION_LIMIT_BYTES = 8 * 1024;
 
 export const parseMp4: Parser = async (file, findings) => {

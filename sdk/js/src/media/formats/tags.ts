@@ -8,6 +8,9 @@ const TAGS_LIMIT_BYTES = 1024 * 1024;
 const POSITION = /[+-]\d\d(\d\d){0,2}\.\d+[+-]\d{1,7}\.\d|GPS(Latitude|Coordinates)|(RECORDING|GEO)_LOCATION/;
 const SEGMENT = 0x18538067;
 const TAGS = 0x1254c367;
+const TRACKS = 0x1654ae6b;
+/** Drones write their way into subtitles. */
+const SUBTITLES_CODEC = /S_TEXT\/|D_WEBVTT\//;
 
 function showsPosition(bytes: Bytes): boolean {
   // Without its zero bytes, UTF-16 reads like ASCII.
@@ -41,6 +44,9 @@ export const searchMatroskaTags: Parser = async (file, findings) => {
     if (id === TAGS) {
       check(length <= TAGS_LIMIT_BYTES);
       findings.mayKeepPosition ||= showsPosition(await file.read(start, length));
+    } else if (id === TRACKS) {
+      const tracks = await file.read(start, Math.min(length, TAGS_LIMIT_BYTES));
+      findings.mayKeepPosition ||= SUBTITLES_CODEC.test(readText(tracks));
     }
     start += length;
   }
