@@ -45,7 +45,7 @@ async def test_null_counts_as_no_name_and_no_type(site):
 async def test_the_call_needs_its_own_grant_and_sync_says_so(site):
     plain = User(site.api, "a")
     assert await code_of(plain, "upload", size=1) == "not_granted"
-    files = {"url": f"http://127.0.0.1:{site.port}/wukong-files/", "max_bytes": 25 * MIB}
+    files = {"url": f"http://127.0.0.1:{site.port}/wukong-files/", "max_bytes": 25 * MIB, "access": "link"}
     assert (await plain.call("sync"))["files"] == files | {"can_upload": False}
     assert (await site.user().call("sync"))["files"] == files | {"can_upload": True}
 

@@ -8,6 +8,7 @@ import msgspec
 
 from scripts.js_calls import declare_calls, find_history_calls
 from wukong.api.user_calls.fields import ChatFields, ReadFields, Switch
+from wukong.api.user_calls.files.uploads import FilesShape
 from wukong.api.user_calls.lists import entries
 from wukong.api.user_calls.lists.chat_writes import SetChatFields
 from wukong.api.user_calls.table import CALLS, CallKind
@@ -19,6 +20,7 @@ class Entry(entries.Entry, kw_only=True):
 
 class SyncAnswer(msgspec.Struct):
     chats: list[Entry]
+    files: FilesShape | None = None
 
 
 class StarFields(SetChatFields, kw_only=True):
@@ -50,4 +52,6 @@ def test_a_new_switch_is_listed_and_is_optional_in_entries_because_older_servers
 def test_every_call_that_returns_a_chats_messages_is_judged_as_history_also_a_new_one() -> None:
     new = {"starred": CallKind("read", sync_with_stars, ChatFields), "count": CallKind("read", count_stars, ChatFields)}
     readers = {name for name, kind in CALLS.items() if issubclass(kind.fields, ReadFields)}
+    # It returns no message. The handler gives it to `allow` under the name `history`.
+    readers.remove("file_urls")
     assert set(find_history_calls(CALLS | new)) == {*readers, "reports", "starred"}

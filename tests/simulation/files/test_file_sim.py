@@ -29,17 +29,13 @@ async def _do_nothing(*arguments: Any) -> None:
     pass
 
 
-async def _read_without_barrier(self: Files, file_id: str) -> Any:
-    return self.local_row(file_id)
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "name", "bug"),
     [
         pytest.param(retention, "erase_files", _do_nothing, id="an erasure misses old files"),
         pytest.param(files, "has_copies", lambda *arguments: False, id="reports hold nothing"),
-        pytest.param(Files, "read_row", _read_without_barrier, id="a download passes no barrier"),
+        pytest.param(Files, "catch_up", _do_nothing, id="a download passes no barrier"),
         pytest.param(Ownership, "require_owner", _do_nothing, id="a missing mount goes unnoticed"),
     ],
 )

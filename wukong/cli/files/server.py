@@ -39,10 +39,10 @@ class FileStatus(msgspec.Struct):
     epoch: str
     totals: dict[str, Total]
     overdue_s: int
-    access: str = "link"
-    access_warning: str = ""
     probe: ProbeStatus | None = None
     """None if the node may not write into its store, or has version 0.8."""
+    access: str = "link"
+    access_warning: str = ""
 
     @property
     def owner_problem(self) -> str:
