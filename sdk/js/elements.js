@@ -5553,7 +5553,6 @@ function fitBubble({ width, height }) {
 var VIDEO_MIN = { width: 180, height: 140 };
 var UNKNOWN_SHAPE = { width: BUBBLE_MAX_PX, height: BUBBLE_MAX_PX * 0.75 };
 var LONG_RATIO = 2.5;
-var SIZE_UNITS2 = ["B", "kB", "MB", "GB"];
 var PLAYER_KINDS = ["audio", "video"];
 function describeAttachment({ host, words }, message, load = {}) {
   const { image, file, state } = message;
@@ -5625,8 +5624,8 @@ function fitInBubble({ width, height }, min = { width: 0, height: 0 }) {
   return { widthPx: Math.max(fitted.width, min.width), heightPx: Math.max(fitted.height, min.height) };
 }
 function formatSize(bytes) {
-  const power = Math.min(Math.floor(Math.log10(bytes) / 3), SIZE_UNITS2.length - 1);
-  return bytes > 0 ? `${Number((bytes / 1e3 ** power).toFixed(1))} ${SIZE_UNITS2[power]}` : "";
+  const power = Math.min(Math.floor(Math.log10(bytes) / 3), SIZE_UNITS.length - 1);
+  return bytes > 0 ? `${Number((bytes / 1e3 ** power).toFixed(1))} ${SIZE_UNITS[power]}` : "";
 }
 
 // src/elements/attachments/load-failures.ts

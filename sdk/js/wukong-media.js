@@ -31,6 +31,9 @@ var TYPES_BY_SUFFIX = new Map(
 function isPicture(mediaType) {
   return PICTURE_TYPE.test(mediaType);
 }
+function toSeconds(lengthS = 0) {
+  return Number.isFinite(lengthS) && lengthS > 0 ? Math.max(Math.round(lengthS), 1) : void 0;
+}
 
 // src/media/bytes.ts
 var READS_LIMIT_COUNT = 1e6;
@@ -963,7 +966,8 @@ async function measureRecording(file, { size, lengthS }, { wantsCover, signal })
   return facts;
 }
 function roundLength(lengthS) {
-  return Number.isFinite(lengthS) && lengthS > 0 ? { second: Math.max(1, Math.round(lengthS)) } : {};
+  const second = toSeconds(lengthS);
+  return second ? { second } : {};
 }
 function drawFrame(video) {
   const { videoWidth: width, videoHeight: height } = video;

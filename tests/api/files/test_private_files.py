@@ -179,8 +179,7 @@ async def test_back_ends_and_hooks_need_no_key_and_no_log_has_one(site: Site, ca
     assert (await site.api.call("GET", f"/file/download?file={url}")).text == DATA.decode()
     await site.download(keyed)
     await site.download(f"{keyed}x")
-    await site.api.post("/file/delete", {"file": keyed})
-    assert keyed.partition("?key=")[2] not in caplog.text + (await site.api.call("GET", "/changes")).text
+    assert keyed.partition("?key=")[2] not in caplog.text
 
 
 async def test_only_an_operator_opens_the_files_and_not_against_a_configuration(tmp_path: Path) -> None:

@@ -75,6 +75,10 @@ async def test_one_nodes_setting_closes_the_files_everywhere_until_an_operator_o
             assert (await run_command("access", "link"))[0] == 2
             assert (await run_command("access", "link", "--yes"))[0] == 0
             assert await download_everywhere(cluster, url) == {DATA}
+
+            await api.post("/file/delete", {"file": keyed})
+            audit_log = (await api.call("GET", "/manager/changes")).text
+            assert ("/file/delete" in audit_log, "key=" in audit_log) == (True, False)
     finally:
         cluster.close()
     assert cluster.complaints() == []

@@ -42,7 +42,7 @@ class FileAccess:
 
     @property
     def mode(self) -> Mode:
-        """By this node's state. A node whose configuration closes the files does not wait for its entry."""
+        """The mode by this node's state. A node whose configuration closes the files does not wait for its entry."""
         return "members" if self._secret is not None or self._can_require else "link"
 
     @property
@@ -58,7 +58,7 @@ class FileAccess:
         return self.is_required and self._slots.settings.format >= PRIVATE_FILES_FORMAT
 
     async def set_mode(self, mode: Mode) -> None:
-        """Raises Unavailable."""
+        """Store the mode in the log. Raises Unavailable."""
         secret = secrets.token_bytes(FILE_SECRET_BYTES) if mode == "members" else b""
         await self._slots.execute_in_slot(0, SetFileAccess(secret))
 
@@ -72,14 +72,17 @@ class FileAccess:
                     await self._slots.catch_up_slot(0)
                     if has_warned := self.is_unprotected:
                         log.warning("the files are unprotected: %s", UNPROTECTED)
-                await self.find_cipher()
+                await self._close_if_required()
             await asyncio.sleep(_INTERVAL_S)
 
-    async def find_cipher(self) -> KeyCipher | None:
-        """None in the mode `link`. Catch up with slot 0 first. Raises Unavailable."""
+    async def _close_if_required(self) -> None:
         if self._can_require and self._secret is None:
             await self.set_mode("members")
             log.info("files are private: only the members of a chat can download its files")
+
+    async def find_cipher(self) -> KeyCipher | None:
+        """The cipher of the keys; None in the mode `link`. Catch up with slot 0 first. Raises Unavailable."""
+        await self._close_if_required()
         if (secret := self._secret) is None and self._can_require:
             raise Unavailable("the files have just been opened, and this node closes them again")
         return None if secret is None else KeyCipher(secret)
@@ -94,7 +97,7 @@ class FileAccess:
         return partial(self._may_read, actor.with_whole_history() if claims.has_whole_history else actor)
 
     def _may_read(self, actor: Actor | None, row: FileRow) -> bool:
-        """actor: None if the download began without a key."""
+        """The `MayRead` of a user's download. actor: None if it began without a key."""
         if row.state is not FileState.LIVE:
             return False
         if self.mode == "link" or (actor is not None and self._reads_message(actor, row)):

@@ -1,4 +1,4 @@
-"""The keys of private files. A key names a user and an end, and opens one file (docs/design/files.md)."""
+"""The keys of private files. A key has a uid and an expiry time, and opens one file (docs/design/files.md)."""
 
 import struct
 from base64 import urlsafe_b64decode, urlsafe_b64encode
@@ -24,7 +24,7 @@ OVER_CONNECTION: Final = Lifetime(7 * _DAY_S, _DAY_S)
 FORWARDED: Final = Lifetime(_HOUR_S, _HOUR_S)
 """A download cannot ask the back end's own rules, so they apply only when the key is renewed."""
 _LONGEST_S: Final = sum(OVER_CONNECTION) + _HOUR_S
-"""A later end is from a node whose clock was wrong."""
+"""A later expiry time is from a node whose clock was wrong."""
 _HEAD: Final = struct.Struct(">Q??")
 
 

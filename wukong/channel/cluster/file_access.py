@@ -1,4 +1,4 @@
-"""Who can download files: one row in slot 0, so that all nodes agree. Format 13."""
+"""The access mode of files. It is one row in slot 0, so that all nodes agree. Format 13."""
 
 from typing import NamedTuple
 
@@ -17,7 +17,7 @@ from wukong.channel.state import State
 class _AccessRow(NamedTuple):
     is_private: bool
     secret: bytes
-    """It outlasts the opening of the files, so that the keys of open pages work if they are closed again."""
+    """The secret of the keys. It stays in the mode `link`, so that issued keys work after a return to `members`."""
 
 
 _decode_row = msgspec.msgpack.Decoder(_AccessRow).decode

@@ -1,5 +1,6 @@
 /** The length of a sound or video, and a video's size and cover, as the browser's player finds them. */
 
+import { toSeconds } from "../file-content.js";
 import { createContext, drawCover, release } from "./drawing.js";
 import { waitForEvent } from "./events.js";
 import type { Findings } from "./findings.js";
@@ -58,7 +59,8 @@ export async function measureRecording(
 }
 
 function roundLength(lengthS: number): Facts {
-  return Number.isFinite(lengthS) && lengthS > 0 ? { second: Math.max(1, Math.round(lengthS)) } : {};
+  const second = toSeconds(lengthS);
+  return second ? { second } : {};
 }
 
 /** A frame that the browser has failed to draw is transparent, and so gives no cover. */

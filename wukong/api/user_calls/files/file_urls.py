@@ -59,6 +59,8 @@ async def file_urls(call: Call, fields: FileUrlsFields) -> FileUrlsAnswer:
 
 
 def _is_of_visible_message(chat: ChatReader, file_id: str) -> bool:
-    """Also true after a recall, so that the download can say that the file is gone. An unsent file has the seq 0."""
+    """Whether the reader sees the file's message, even a recalled one, whose download gives 404.
+
+    An unsent file has the seq 0."""
     row = read_file(chat.state, file_id)
     return row is not None and row.part == chat.part and row.seq >= chat.first_seq

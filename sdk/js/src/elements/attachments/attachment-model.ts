@@ -7,14 +7,13 @@ import { BUBBLE_MAX_PX, fitBubble } from "../../media/bubble-size.js";
 import type { FileContent, Message } from "../../wukong-client.js";
 import type { Host } from "../base-context.js";
 import { type Context, callApp } from "../context.js";
-import { formatLength } from "../texts/words.js";
+import { formatLength, SIZE_UNITS } from "../texts/words.js";
 
 /** A smaller video has no room for the browser's controls. */
 const VIDEO_MIN = { width: 180, height: 140 };
 const UNKNOWN_SHAPE = { width: BUBBLE_MAX_PX, height: BUBBLE_MAX_PX * 0.75 };
 /** The viewer scrolls a picture that is this many times higher than wide. A phone's screen is below that. */
 const LONG_RATIO = 2.5;
-const SIZE_UNITS = ["B", "kB", "MB", "GB"];
 const PLAYER_KINDS = ["audio", "video"] as const;
 
 /** Why a picture or player has failed. Each is also the name of its text. */

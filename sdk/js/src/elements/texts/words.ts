@@ -11,7 +11,7 @@ import { CHINESE } from "./zh.js";
 
 const DAY_MS = 86_400_000;
 const HALF_YEAR_MS = 182 * DAY_MS;
-const SIZE_UNITS = ["B", "kB", "MB", "GB"];
+export const SIZE_UNITS = ["B", "kB", "MB", "GB"];
 
 /** Returns the language of the nearest element that has one, or else the browser's. */
 export function findLanguage(element: Element): string {
