@@ -123,6 +123,10 @@ class FrontServer:
         addresses = self._front.addresses
         log.info("ready: tcp %s, websocket %s, for nodes %s", addresses.tcp, addresses.ws, self._seeds)
 
+    def describe_state(self) -> str:
+        """What the front is doing, for `systemctl status`."""
+        return self._health(by_balancer=False) or "serving clients"
+
     def _health(self, by_balancer: bool) -> str:
         if by_balancer:
             self._balancer_seen_at = self._clock.monotonic()

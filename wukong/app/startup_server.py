@@ -23,7 +23,6 @@ from wukong.api.startup_app import build_startup_app
 from wukong.cluster.controller import leaderless_gauge
 from wukong.cluster.network import Network
 from wukong.config import Address, Config
-from wukong.config.keys import ManagerConfig
 from wukong.console.manager import ManagerAccess
 from wukong.errors import ListenError, wrap_listen_errors
 from wukong.util.clock import Clock
@@ -74,7 +73,7 @@ class StartupServer:
                 await cancel_and_wait([task])
 
     async def apply_config(self, config: Config) -> None:
-        """Load the manager tokens that protect the startup status, when its ports open and at each reload."""
+        """Load the manager tokens that protect the startup status, before its ports open and at each reload."""
         own_token = await asyncio.to_thread(load_or_create_secret, config.data_dir / OPERATOR_TOKEN_FILE)
         self._operators.set_tokens(
             config.manager_tokens, own_token, config.manager.readonly_tokens, config.backend_tokens
@@ -97,7 +96,6 @@ class StartupServer:
 
     async def _open_all(self) -> None:
         config = self._config
-        await self.apply_config(config)
         logins = AccountLogins([], key=b"", issuer="", expire_ms=0, clock=self._clock)
         await self._serve("httpAddr", config.http_addr, ApiAccess(self._operators, logins))
         if config.manager.on:
@@ -105,7 +103,7 @@ class StartupServer:
                 await self._serve("manager.addr", config.manager.addr, _StatusPageAccess(self._operators, logins))
             except ListenError:
                 # `Services` reports it when the node is ready.
-                if config.manager.addr != ManagerConfig.addr:
+                if not config.is_listener_optional("manager.addr"):
                     raise
 
     async def _serve(self, key: str, addr: Address, access: AccessPolicy) -> None:

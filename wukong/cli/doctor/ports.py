@@ -7,7 +7,6 @@ from typing import Final, NamedTuple
 from wukong.cli.common.listening_sockets import describe_process, first_pid, listening_sockets
 from wukong.cli.doctor.check_result import ERROR, OK, WARNING, CheckResult
 from wukong.config import Address, Config
-from wukong.config.keys import DemoConfig, ManagerConfig
 from wukong.util.process import bind_sockets
 
 CHECK: Final = "ports"
@@ -23,17 +22,10 @@ class Listener(NamedTuple):
     """The server does not start without this listener."""
 
 
-# Optional listeners: the server starts without them if their default address is taken.
-_DEFAULTS: Final = {"manager.addr": ManagerConfig.addr, "demo.addr": DemoConfig.addr}
-
-
 def configured_listeners(config: Config) -> list[Listener]:
     """Return the listeners whose ports `doctor` and `config check` test: all except those on port 0."""
     addresses = config.listeners().items()
-    files = config.wukong.files
-    # Files that the operator has not asked for stay off if their port is taken.
-    optional = _DEFAULTS | ({"wukong.files.addr": files.addr} if files.is_url_derived else {})
-    return [Listener(key, address, address != optional.get(key)) for key, address in addresses if address.port]
+    return [Listener(key, address, not config.is_listener_optional(key)) for key, address in addresses if address.port]
 
 
 def check_ports(config: Config, pid: int) -> list[CheckResult]:
