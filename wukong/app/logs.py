@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import TextIO
 
 from wukong.app.log_files import LogFileHandler
+from wukong.errors import describe_error
 from wukong.util.journal import with_priority
 from wukong.util.printable import printable, printable_json, printable_lines
 
@@ -82,7 +83,7 @@ def configure_logging(*, level: str, log_format: str, node_id: int, directory: P
         try:
             handlers.append(LogFileHandler(directory))
         except OSError as error:
-            error_text = error.strerror or str(error)
+            error_text = describe_error(error)
     for handler in handlers:
         handler.setFormatter(JsonFormatter(node_id) if log_format == JSON else LineFormatter())
     logging.basicConfig(level=level, handlers=handlers)

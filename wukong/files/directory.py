@@ -65,8 +65,6 @@ class DirectoryStore:
         except OSError as error:
             # Without the error's own text, whose path has the id.
             text = "; ".join(filter(None, (f"{self.location}: {error.strerror}", file_error_advice(error.errno))))
-            if error.errno == errno.EROFS:
-                text += f", or under systemd add ReadWritePaths=-{self.location} to the service's unit"
             raise (StoreFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else StoreError)(text) from None
 
     async def close(self) -> None:

@@ -11,6 +11,7 @@ from typing import Final
 
 from aiohttp import ClientError, ClientSession, ClientTimeout
 
+from wukong.errors import describe_error
 from wukong.limits import KIB, MIB
 from wukong.plugins.programs import SUFFIX
 
@@ -43,7 +44,7 @@ async def install_plugins(directory: Path, entries: tuple[str, ...]) -> None:
             log.info("installed the plugin %s", path.name)
         except (InstallFailed, ClientError, OSError, ValueError) as error:
             # Not the whole URL: it may contain a password.
-            log.error("plugin.install: %s is not installed: %s", path.name, str(error) or type(error).__name__)
+            log.error("plugin.install: %s is not installed: %s", path.name, describe_error(error))
 
 
 async def _fetch(url: str, digest: str, path: Path) -> None:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Final, Protocol
 
+from wukong.errors import describe_error
 from wukong.plugins.launch import CANNOT_RUN
 from wukong.util.tasks import TaskSet
 
@@ -204,7 +205,7 @@ class PluginPrograms:
             )
         except OSError as error:
             program.failures += 1
-            self._schedule_restart(program, f"it cannot be started: {error.strerror}")
+            self._schedule_restart(program, f"it cannot be started: {describe_error(error)}")
             return
         arguments = program, program.process.stdout, asyncio.get_running_loop()
         threading.Thread(target=self._copy_output, args=arguments, daemon=True).start()

@@ -13,7 +13,7 @@ from wukong.channel.commands import PutPlugin, SetFollowers
 from wukong.channel.integrations import plugins
 from wukong.channel.integrations.plugins import ON_EACH_NODE, ON_ONE_NODE, PluginRow, follower_name
 from wukong.channel.schema.formats import PLUGINS_FORMAT
-from wukong.errors import RequestRefused, Unavailable
+from wukong.errors import RequestRefused, Unavailable, describe_error
 from wukong.node.node import Node
 from wukong.plugins import framing, schema
 from wukong.plugins.feeder import MessageFeeder, PoisonTracker
@@ -308,7 +308,7 @@ class Plugins:
             try:
                 await self._host.run(self._socket)
             except (OSError, Unavailable) as error:
-                log.error("plugins cannot run: %s; retrying in %g s", error, _RETRY_S)
+                log.error("plugins cannot run: %s; retrying in %g s", describe_error(error), _RETRY_S)
                 await asyncio.sleep(_RETRY_S)
 
     async def wait_stopped(self) -> None:

@@ -4,6 +4,7 @@ The store and the log need the reserve to free space again: to compact deleted m
 """
 
 import os
+from contextlib import suppress
 from enum import IntEnum
 from pathlib import Path
 from typing import NamedTuple
@@ -93,3 +94,11 @@ def disk_level(usage: DiskUsage, reserve_bytes: int, previous: DiskLevel = DiskL
         for level, limit in enumerate(limits, 1)
     ]
     return DiskLevel(sum(begun))
+
+
+def is_read_only(directory: Path) -> bool:
+    """Whether a directory, or else its nearest parent that exists, is mounted read-only for this process. Blocks."""
+    for path in (directory, *directory.parents):
+        with suppress(OSError):
+            return bool(os.statvfs(path).f_flag & os.ST_RDONLY)
+    return False

@@ -97,7 +97,7 @@ async def test_a_read_only_directory_names_the_setting_of_systemd(site: Site, mo
 
     assert (await status(site))["probe"] == {"failed_step": "", "versions": "", "warning": ""}
     monkeypatch.setattr(site.store, "_create", refuse)
-    assert f"ReadWritePaths=-{site.directory}" in (await status(site))["detail"]
+    assert "add the directory to ReadWritePaths" in (await status(site))["detail"]
 
 
 @pytest.mark.parametrize("change", [{"installation": "other"}, {"epoch": 7}, {"state": "moving"}, {"state": "moved"}])

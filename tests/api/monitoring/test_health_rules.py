@@ -302,6 +302,10 @@ NODE_CASES = {
         ["warning node 7 is busy while cores are idle: 3 workers fit its CPU and memory limits"],
     ),
     "as many busy workers as fit": (NodeMetrics(workers=6, workers_for_load=6), []),
+    "a read-only directory": (
+        NodeMetrics(read_only_directories=["/var/log/wukong"]),
+        ["warning node 7 cannot write into /var/log/wukong, which is read-only for it"],
+    ),
     "a refused reload": (
         NodeMetrics(reload_failed=True),
         ["error node 7 could not reload its configuration or certificate, and uses the previous one"],

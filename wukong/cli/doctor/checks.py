@@ -9,7 +9,19 @@ from wukong import __version__
 from wukong.api.monitoring import backend_checks
 from wukong.api.monitoring.health_rules import VERSIONS, mixed_versions, unreachable_backends
 from wukong.cli.common.local_server import find_config_file
-from wukong.cli.doctor import cluster, datadir, disk, file_nodes, file_store, front, machine, peers, ports, settings
+from wukong.cli.doctor import (
+    cluster,
+    datadir,
+    disk,
+    file_nodes,
+    file_store,
+    front,
+    machine,
+    peers,
+    ports,
+    settings,
+    unit,
+)
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, CheckResult, from_problems, not_checked
 from wukong.cli.doctor.cluster import NodeReport
 from wukong.cluster.links.addresses import split_address
@@ -38,6 +50,8 @@ async def run_checks(
     if config_path is None and len(urls) == 1:
         config_path = await asyncio.to_thread(find_config_file, urls[0])
     config, results = settings.read_config(config_path, environ)
+    if config is not None and config_path is not None:
+        results += unit.check_units(config_path, config)
     if config is not None and config.cluster.is_front:
         results += [*await front.check_front(config, token or config.manager_token), machine.check_file_limit(0)]
         return Diagnosis([*results, machine.check_kernel(), machine.check_time_service()], config, [])
