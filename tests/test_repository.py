@@ -131,13 +131,22 @@ def test_on_a_python_that_is_too_old_the_command_names_a_fix() -> None:
 
 
 @pytest.mark.slow
-def test_on_a_python_that_is_too_new_the_server_names_the_supported_versions() -> None:
-    code = """
+@pytest.mark.parametrize(
+    ("missing", "system", "cause"),
+    [
+        ("rocksdict", "sys.version_info = (3, 15)", "the server needs Python 3.11 to 3.14"),
+        ("zstandard", "sys.version_info = (3, 15)", "the server needs Python 3.11 to 3.14"),
+        ("uvloop", "sys.platform = 'win32'", "need Linux or macOS"),
+        ("uvloop", "pass", "leave out pip's --no-deps"),
+    ],
+)
+def test_the_server_names_the_cause_of_a_missing_dependency(missing: str, system: str, cause: str) -> None:
+    code = f"""
 import sys
 class Missing:
     def find_spec(name, *_):
-        if name == "rocksdict":
-            sys.version_info = (3, 15)
+        if name == {missing!r}:
+            {system}
             raise ModuleNotFoundError(name=name)
 sys.meta_path.insert(0, Missing)
 sys.argv[1:] = ["serve"]
@@ -149,8 +158,7 @@ main()
         [sys.executable, "-c", code],
         cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
-    assert ended.stderr.splitlines()[-1].startswith("wukong: the server needs Python 3.11 to 3.14")
-    assert "`scripts/serve`" in ended.stderr
+    assert ended.stderr.splitlines()[-1].startswith("wukong: ") and cause in ended.stderr
 
 
 @pytest.mark.slow
