@@ -246,6 +246,15 @@ def test_a_copy_of_the_clusters_store_is_not_taken_for_it(site, run_move, target
     assert (state_of(site.store), state_of(target)) == ("active", "filling")
 
 
+def test_a_node_that_already_runs_with_the_new_store_is_sent_back_to_the_old_one(site, run_move, tmp_path) -> None:
+    site.store.rename(old := tmp_path / "old")
+    site.store.mkdir()
+    for source in (old, site.store):
+        result = run_move(source=source, to=site.store)
+        assert (result.exit_code, "put the old one back" in result.stderr) == (1, True)
+    assert (state_of(old), state_of(site.store)) == ("active", None)
+
+
 def test_only_the_servers_user_may_move_a_directory(site, run_move, target, monkeypatch) -> None:
     monkeypatch.setattr(os, "geteuid", lambda: NOBODY)
     result = run_move()

@@ -42,8 +42,8 @@ def judge_owner(owner: Owner | None, place: str, installation: str, epoch: int) 
     """Why the cluster with this installation id and content epoch may not change the store at a place."""
     if owner is None:
         advice = (
-            "mount it, and give all nodes the same store. `wukong files move` changes to another store, and "
-            "`wukong files adopt --force` gives up a lost one"
+            "mount it, and give all nodes the same store. To change to it, restart with the previous store, and run "
+            "`wukong files move`. `wukong files adopt --force` gives up a lost store"
         )
         return StoreProblem("no_owner", f"{place} is not this cluster's store, because it has no owner: {advice}")
     if owner.installation != installation:

@@ -183,6 +183,12 @@ async def move(
     from wukong.util.metrics import format_bytes
 
     found = await require_files(admin)
+    if found.problem == "no_owner":
+        raise WukongError(
+            f"the node runs with {printable(found.location)}, which does not have the cluster's files. If that is the "
+            "new store, put the old one back into each node's configuration, restart them, and name the new one only "
+            "in the file of --to. If it is the old store, mount it"
+        )
     async with open_stores(config, to) as (source, target):
         old, new = printable(source.location), printable(target.location)
 

@@ -20,8 +20,8 @@ async def open_stores(old_path: Path | None, new_path: Path) -> AsyncIterator[tu
         raise ValueError(f"{new_path} leaves files off; set wukong.files.url there, as `wukong files status` shows it")
     if (place := _place(old)) == (new_place := _place(new)):
         raise ValueError(
-            f"both configurations name the same store; set wukong.files.dir or wukong.files.s3 in {new_path}. "
-            "WK_ variables apply to both"
+            f"both configurations name the same store; set wukong.files.dir or wukong.files.s3 in {new_path}, and keep "
+            "the old store in the file of --config until the move has ended. WK_ variables apply to both"
         )
     if place.is_relative_to(new_place) or new_place.is_relative_to(place):
         raise ValueError("one store is within the other, so the old one could not be wiped; choose a place beside it")
