@@ -114,7 +114,7 @@ class _TreeBuilder:
                     tree = self.build(source, key_path, depth + 1)
                     merged = {**tree, **merged} if isinstance(tree, dict) else merged
             elif key.value in mapping:
-                raise _yaml_error(key, f"the key {key.value!r} exists twice")
+                raise _yaml_error(key, f"the key {key.value!r} exists twice; merge both into one")
             else:
                 mapping[key.value] = self.build(value, key_path, depth + 1)
         return {**merged, **mapping}
