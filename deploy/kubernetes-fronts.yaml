@@ -1,9 +1,9 @@
-# Fronts for the cluster of kubernetes.yaml: docs/cluster.md.
+# Fronts for the cluster of kubernetes.yaml: docs/containers.md.
 #
 #   kubectl apply -f deploy/kubernetes-fronts.yaml
 #
-# The Service `wukong-clients` then leads to them instead of the nodes. To go back, apply kubernetes.yaml again. Enter your
-# image; `kubectl scale statefulset/wukong-front --replicas 5` adds fronts.
+# The Service `wukong-clients` and the Ingress then lead to them instead of the nodes. To go back, apply kubernetes.yaml again.
+# Enter your image and your host name; `kubectl scale statefulset/wukong-front --replicas 5` adds fronts.
 apiVersion: v1
 kind: Service
 metadata:
@@ -51,11 +51,11 @@ spec:
             - name: WK_CLUSTER_SEED
               value: 1@wukong-1.wukong-nodes:11110 2@wukong-2.wukong-nodes:11110 3@wukong-3.wukong-nodes:11110
             - name: WK_CLUSTER_SECRET
-              valueFrom: {secretKeyRef: {name: wukong, key: cluster}}
+              valueFrom: {secretKeyRef: {name: wukong, key: cluster, optional: true}}
             - {name: WK_WUKONG_STOPDELAY, value: 15s}
-            # What /route tells clients.
-            - {name: WK_EXTERNAL_TCPADDR, value: "chat.example.com:5100"}
-            - {name: WK_EXTERNAL_WSADDR, value: "ws://chat.example.com:5200"}
+            # What /route tells clients, unless wk.yaml has other addresses.
+            - {name: DEFAULT_WK_EXTERNAL_TCPADDR, value: "chat.example.com:5100"}
+            - {name: DEFAULT_WK_EXTERNAL_WSADDR, value: "ws://chat.example.com:5200"}
           ports:
             - {name: http, containerPort: 5001}
             - {name: tcp, containerPort: 5100}
@@ -72,6 +72,9 @@ spec:
             requests: {cpu: 500m, memory: 256Mi}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
+            - {name: config, mountPath: /config, readOnly: true}
       volumes:
         - name: tmp
           emptyDir: {medium: Memory, sizeLimit: 16Mi}
+        - name: config
+          secret: {secretName: wukong-config, optional: true}

@@ -21,7 +21,7 @@ spec:
       env:
         - {name: WUKONG_API, value: "http://wukong:5001"}
         - name: WUKONG_TOKEN
-          valueFrom: {secretKeyRef: {name: wukong, key: manager-token}}
+          valueFrom: {secretKeyRef: {name: wukong, key: manager-token, optional: true}}
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -32,6 +32,8 @@ spec:
       volumeMounts:
         - {name: backups, mountPath: /backups}
         - {name: tmp, mountPath: /tmp}
+        # For its managerToken.
+        - {name: config, mountPath: /config, readOnly: true}
         # - {name: data, mountPath: /data}
   volumes:
     - name: backups
@@ -39,5 +41,7 @@ spec:
     # A restore into a running cluster unpacks the backup here. Keep it as large as a node's volume.
     - name: tmp
       emptyDir: {sizeLimit: 10Gi}
+    - name: config
+      secret: {secretName: wukong-config, optional: true}
     # For the restore of a whole cluster: the volume of one stopped node.
     # - {name: data, persistentVolumeClaim: {claimName: data-wukong-1}}

@@ -1,23 +1,13 @@
-# A cluster of three nodes with hourly backups, on Kubernetes 1.28 or newer: docs/cluster.md.
+# A cluster of three nodes with an Ingress and hourly backups, on Kubernetes 1.28 or newer. docs/containers.md has the steps.
 #
-#   for key in cluster manager-token backend-token; do echo "$key=$(openssl rand -hex 32)"; done |
-#     kubectl create secret generic wukong --from-env-file=/dev/stdin
-#   kubectl apply -f deploy/kubernetes.yaml
+# Replace wukong:latest by your image, and chat.example.com by your host name. The pods use these Secrets:
 #
-# Enter your image, and where clients reach the Service `wukong-clients`. `kubectl scale --replicas 5` adds nodes; before
-# you take some away: `wukong cluster remove`. Each node needs a host of its own. Give back ends only `backend-token`.
+#   wukong-config   the wk.yaml of `wukong config init --app --domain HOST`, under the key wk.yaml
+#   wukong-files    the bucket for users' files, unless wk.yaml has one or has no files
+#   wukong-tls      the certificate of the Ingress
+#   wukong          optional: the keys cluster, manager-token and backend-token override the secrets of wk.yaml
 #
-# Files (docs/files.md) are off until this Secret exists and the pods have restarted. Create a private bucket without versioning,
-# and lead the path /wukong-files/ of `url` to the Service `wukong-files`, without an access log. Amazon S3 needs no endpoint.
-#
-#   kubectl create secret generic wukong-files --from-env-file=files.env
-#
-#   url=https://chat.example.com
-#   endpoint=https://s3.example.com
-#   region=us-east-1
-#   bucket=wukong-files
-#   access-key-id=...
-#   secret-access-key=...
+# `kubectl scale --replicas 5` adds nodes; before you take some away: `wukong cluster remove`. Each node needs a host of its own.
 apiVersion: v1
 kind: Service
 metadata:
@@ -56,7 +46,7 @@ spec:
     - {name: tcp, port: 5100}
     - {name: websocket, port: 5200}
 ---
-# For your Ingress or Gateway. Fronts serve no files, so this is not part of `wukong-clients`.
+# For the Ingress. Fronts serve no files, so this is not part of `wukong-clients`.
 apiVersion: v1
 kind: Service
 metadata:
@@ -66,6 +56,37 @@ spec:
   selector: {app: wukong}
   ports:
     - {name: files, port: 5400}
+---
+# Clients' WebSockets and files, with TLS. The API and the console stay inside the cluster.
+# The annotations are for Traefik 3, which also needs two options of its own. For those, and for other controllers: docs/containers.md.
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: wukong-public
+  labels: {app: wukong}
+  annotations:
+    traefik.ingress.kubernetes.io/router.entrypoints: websecure
+    traefik.ingress.kubernetes.io/router.tls: "true"
+    # A file's URL lets anyone download the file.
+    traefik.ingress.kubernetes.io/router.observability.accesslogs: "false"
+    traefik.ingress.kubernetes.io/router.observability.tracing: "false"
+spec:
+  ingressClassName: traefik
+  tls:
+    - hosts: [chat.example.com]
+      secretName: wukong-tls
+  rules:
+    - host: chat.example.com
+      http:
+        paths:
+          - path: /ws
+            pathType: Exact
+            backend:
+              service: {name: wukong-clients, port: {name: websocket}}
+          - path: /wukong-files/
+            pathType: Prefix
+            backend:
+              service: {name: wukong-files, port: {name: files}}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -112,32 +133,36 @@ spec:
       containers:
         - name: wukong
           image: wukong:latest
+          # A WK_ variable overrides wk.yaml, which overrides a DEFAULT_WK_ variable.
           env:
             - name: NUMBER
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - {name: WK_CLUSTER_NODEID, value: $(NUMBER)}
+            - {name: WK_CLUSTER_ADDR, value: "tcp://0.0.0.0:11110"}
             - {name: WK_CLUSTER_SERVERADDR, value: "wukong-$(NUMBER).wukong-nodes:11110"}
             - {name: WK_CLUSTER_APIURL, value: "http://wukong-$(NUMBER).wukong-nodes:5001"}
             # The first three form the cluster, all others join it.
             - name: WK_CLUSTER_INITNODES
               value: 1@wukong-1.wukong-nodes:11110 2@wukong-2.wukong-nodes:11110 3@wukong-3.wukong-nodes:11110
             - name: WK_CLUSTER_SECRET
-              valueFrom: {secretKeyRef: {name: wukong, key: cluster}}
+              valueFrom: {secretKeyRef: {name: wukong, key: cluster, optional: true}}
             - name: WK_MANAGERTOKEN
-              valueFrom: {secretKeyRef: {name: wukong, key: manager-token}}
+              valueFrom: {secretKeyRef: {name: wukong, key: manager-token, optional: true}}
             - name: WK_BACKENDTOKEN
               valueFrom: {secretKeyRef: {name: wukong, key: backend-token, optional: true}}
-            # Everybody reaches the port of clients. Your back end gives them tokens: POST /user/token.
+            # Everybody reaches the port of clients. Your back end gives them tokens.
             - {name: WK_TOKENAUTHON, value: "true"}
             # Without 3, 6 and 11, through which strangers and blocked users can write: docs/security.md.
-            - {name: WK_WUKONG_CLIENTCHANNELTYPES, value: 1 2 4 5 7 8 9 10 12}
+            - {name: DEFAULT_WK_WUKONG_CLIENTCHANNELTYPES, value: 1 2 4 5 7 8 9 10 12}
             # Whoever reaches it can be any of its users.
             - {name: WK_DEMO_ON, value: "false"}
             # A node serves on while balancers in front of the cluster hear that it stops, as a preStop hook would make it.
             - {name: WK_WUKONG_STOPDELAY, value: 15s}
-            # What /route tells clients.
-            - {name: WK_EXTERNAL_TCPADDR, value: "chat.example.com:5100"}
-            - {name: WK_EXTERNAL_WSADDR, value: "ws://chat.example.com:5200"}
+            # Operators reach the console with `kubectl port-forward`.
+            - {name: WK_MANAGER_URL, value: "http://127.0.0.1:5300"}
+            # What /route tells clients: the address of the Service `wukong-clients`, unless wk.yaml has another.
+            - {name: DEFAULT_WK_EXTERNAL_TCPADDR, value: "chat.example.com:5100"}
+            - {name: DEFAULT_WK_EXTERNAL_WSADDR, value: "ws://chat.example.com:5200"}
             - name: WK_WUKONG_FILES_URL
               valueFrom: {secretKeyRef: {name: wukong-files, key: url, optional: true}}
             - name: WK_WUKONG_FILES_S3_ENDPOINT
@@ -173,10 +198,13 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: tmp, mountPath: /tmp}
+            - {name: config, mountPath: /config, readOnly: true}
       volumes:
         # On disk and as large as the data, because restores and imports put their temporary files here.
         - name: tmp
           emptyDir: {sizeLimit: 10Gi}
+        - name: config
+          secret: {secretName: wukong-config, optional: true}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -231,7 +259,7 @@ spec:
                 - name: WUKONG_API
                   value: http://wukong-1.wukong-nodes:5001,http://wukong-2.wukong-nodes:5001,http://wukong-3.wukong-nodes:5001
                 - name: WUKONG_TOKEN
-                  valueFrom: {secretKeyRef: {name: wukong, key: manager-token}}
+                  valueFrom: {secretKeyRef: {name: wukong, key: manager-token, optional: true}}
                 - {name: RESTIC_CACHE_DIR, value: /tmp/restic}
               envFrom:
                 - secretRef: {name: wukong-backup, optional: true}
@@ -245,8 +273,12 @@ spec:
               volumeMounts:
                 - {name: backups, mountPath: /backups}
                 - {name: tmp, mountPath: /tmp}
+                # For its managerToken.
+                - {name: config, mountPath: /config, readOnly: true}
           volumes:
             - name: backups
               persistentVolumeClaim: {claimName: wukong-backups}
             - name: tmp
               emptyDir: {sizeLimit: 10Gi}
+            - name: config
+              secret: {secretName: wukong-config, optional: true}

@@ -10,11 +10,11 @@ import pytest
 import yaml
 
 from tests.support.cluster import NodeProcess
+from tests.support.kubernetes import IMAGE, environment, objects
 from wukong.cli.container.entrypoint import add_published_defaults
 from wukong.config import Config, load_config
 
 ROOT = Path(__file__).parents[3]
-IMAGE = dict(re.findall(r"\b(DEFAULT_WK_\w+)=(\S+)", (ROOT / "Dockerfile").read_text()))
 
 
 def services() -> dict[str, Any]:  # any: YAML
@@ -96,7 +96,7 @@ def test_compose_front_configuration(name: str) -> None:
     assert published == {"5100": shown.tcp_addr, "5200": shown.ws_addr.removeprefix("ws://")}
 
 
-@pytest.mark.parametrize("name", [*NODES, *FRONTS, "secret"])
+@pytest.mark.parametrize("name", [*NODES, *FRONTS, "secret", "config"])
 def test_containers_run_without_privileges(name: str) -> None:
     service = services()[name]
     assert service["read_only"] is True
@@ -106,39 +106,15 @@ def test_containers_run_without_privileges(name: str) -> None:
 
 # -- deploy/kubernetes.yaml --
 
-SECRET = "a-secret-of-this-test"
-
-
-def objects(name: str) -> dict[tuple[str, str], Any]:
-    found = yaml.safe_load_all((ROOT / "deploy" / name).read_text())
-    return {(each["kind"], each["metadata"]["name"]): each["spec"] for each in found}
-
-
+# A cluster without a wk.yaml. tests/cli/container/test_shared_config.py has pods with one.
+SECRETS = {"wukong": {key: f"a-secret-of-this-test-{key}" for key in ("cluster", "manager-token", "backend-token")}}
 OBJECTS = objects("kubernetes.yaml")
 POD = OBJECTS["StatefulSet", "wukong"]["template"]["spec"]
 (CONTAINER,) = POD["containers"]
 
 
-def environment(number: int, container: dict[str, Any] = CONTAINER, **files_secret: str) -> dict[str, str]:
-    """Build a pod's environment as Kubernetes does: a value may contain earlier variables."""
-    found: dict[str, str] = {}
-    for entry in container["env"]:
-        source: dict[str, Any] = entry.get("valueFrom", {})
-        if "fieldRef" in source:
-            value = str(number)
-        elif source.get("secretKeyRef", {}).get("name") == "wukong-files":
-            assert source["secretKeyRef"]["optional"]
-            value = files_secret.get(source["secretKeyRef"]["key"], "")
-        elif "secretKeyRef" in source:
-            value = f"{SECRET}-{source['secretKeyRef']['key']}"
-        else:
-            value = re.sub(r"\$\((\w+)\)", lambda name: found[name[1]], entry["value"])
-        found[entry["name"]] = value
-    return found
-
-
 def config_of_pod(number: int) -> tuple[Config, list[str]]:
-    return load_config(None, {**IMAGE, **environment(number)}, local_defaults=True)
+    return load_config(None, environment(POD, number, SECRETS), local_defaults=True)
 
 
 @pytest.mark.parametrize("number", [1, 3, 12])
@@ -150,11 +126,12 @@ def test_pod_configuration_is_valid(number: int) -> None:
     assert config.cluster.founders == ({1, 2, 3} if number <= 3 else set())
 
 
-def test_pods_have_files_only_with_the_secret_that_the_comment_describes() -> None:
+def test_pods_have_files_only_with_the_secret_that_the_manual_describes() -> None:
     assert not config_of_pod(1)[0].wukong.files.on
-    secret = dict(re.findall(r"^#   ([\w-]+)=(.*)", (ROOT / "deploy/kubernetes.yaml").read_text(), re.MULTILINE))
-    secret |= {"access-key-id": "an-id", "secret-access-key": "a-key"}
-    config, warnings = load_config(None, {**IMAGE, **environment(1, CONTAINER, **secret)}, local_defaults=True)
+    secret = {"url": "https://chat.example.com"}
+    secret |= dict(re.findall(r"^([a-z-]+)=(.*)", (ROOT / "docs/containers.md").read_text(), re.MULTILINE))
+    environ = environment(POD, 1, SECRETS | {"wukong-files": secret})
+    config, warnings = load_config(None, environ, local_defaults=True)
     files, s3 = config.wukong.files, config.wukong.files.s3
     found = [files.url, s3.endpoint, s3.region, s3.bucket, s3.access_key_id, s3.secret_access_key]
     assert (found, warnings, files.addr.is_wildcard) == (list(secret.values()), [], True)
@@ -171,19 +148,19 @@ def test_backups_and_restores_have_the_token_the_volume_and_temporary_space() ->
     job = OBJECTS["CronJob", "wukong-backup"]["jobTemplate"]["spec"]["template"]["spec"]
     (data,) = OBJECTS["StatefulSet", "wukong"]["volumeClaimTemplates"]
     for pod in (job, objects("kubernetes-restore.yaml")["Pod", "wukong-restore"]):
-        backups, temporary = pod["volumes"]
+        backups, temporary, _ = pod["volumes"]
         assert ("PersistentVolumeClaim", backups["persistentVolumeClaim"]["claimName"]) in OBJECTS
         assert temporary["emptyDir"] == {"sizeLimit": data["spec"]["resources"]["requests"]["storage"]}
-        assert environment(0, pod["containers"][0])["WUKONG_TOKEN"] == config_of_pod(1)[0].manager_token
-    urls = environment(0, job["containers"][0])["WUKONG_API"].split(",")
-    assert urls == [environment(number)["WK_CLUSTER_APIURL"] for number in (1, 2, 3)]
+        assert environment(pod, 0, SECRETS)["WUKONG_TOKEN"] == config_of_pod(1)[0].manager_token
+    urls = environment(job, 0, SECRETS)["WUKONG_API"].split(",")
+    assert urls == [environment(POD, number, SECRETS)["WK_CLUSTER_APIURL"] for number in (1, 2, 3)]
 
 
 def test_front_pods_connect_to_the_nodes() -> None:
     made = objects("kubernetes-fronts.yaml")
     front = made["StatefulSet", "wukong-front"]
     (container,) = front["template"]["spec"]["containers"]
-    config, warnings = load_config(None, {**IMAGE, **environment(901, container)}, local_defaults=True)
+    config, warnings = load_config(None, environment(front["template"]["spec"], 901, SECRETS), local_defaults=True)
     assert warnings == []
     assert config.cluster.is_front and config.cluster.seeds == config_of_pod(1)[0].cluster.init_nodes
     assert {each["name"]: each["containerPort"] for each in container["ports"]} == {
@@ -212,6 +189,19 @@ def test_services_and_probes_use_listening_ports() -> None:
             assert all(ports[each["name"]] == each["port"] for each in spec["ports"])
 
 
+def test_the_ingress_leads_only_to_the_ports_of_websockets_and_files_and_has_tls() -> None:
+    ingress = OBJECTS["Ingress", "wukong-public"]
+    (rule,), (tls,) = ingress["rules"], ingress["tls"]
+    assert (tls["hosts"], "defaultBackend" in ingress) == ([rule["host"]], False)
+    reached = {}
+    for path in rule["http"]["paths"]:
+        service = path["backend"]["service"]
+        ports = {each["name"]: each["port"] for each in OBJECTS["Service", service["name"]]["ports"]}
+        reached[path["path"]] = ports[service["port"]["name"]]
+    config, _ = config_of_pod(1)
+    assert reached == {"/ws": config.ws_addr.port, "/wukong-files/": config.wukong.files.addr.port}
+
+
 @pytest.mark.slow
 def test_pods_form_one_cluster_of_any_size(tmp_path: Path) -> None:
     nodes = {number: NodeProcess(tmp_path / str(number), number) for number in (1, 2, 3, 4)}
@@ -227,7 +217,7 @@ def test_pods_form_one_cluster_of_any_size(tmp_path: Path) -> None:
 
     try:
         for number, node in nodes.items():
-            variables = environment(number)
+            variables = environment(POD, number, SECRETS)
             node.settings["cluster"] = {
                 "nodeId": int(variables["WK_CLUSTER_NODEID"]),
                 "addr": f"tcp://127.0.0.1:{node.cluster_port}",

@@ -15,6 +15,7 @@ from playwright.async_api import Browser, expect
 from tests.cli.cluster.dev_process import free_base_port
 from tests.compat import js_client
 from tests.scenarios.demo_page import choose, line, open_chat, say, window
+from tests.scenarios.guide_app import BUILDING, chat_in_lunch_club
 from tests.support.browser import visiting
 from tests.support.pages import DOCS, Sandbox, blocks_of, ports_of, sandbox
 from tests.support.waiting import until
@@ -25,9 +26,7 @@ pytestmark = pytest.mark.timeout(300)
 HOME = (DOCS / "index.md").read_text()
 QUICK_START = (DOCS / "quickstart.md").read_text().partition("## Reference")[0]
 [PAGE] = [block for block in blocks_of(QUICK_START) if block.language == "html"]
-BUILDING = (DOCS / "building.md").read_text()
 JAVA = (DOCS / "connecting.md").read_text().partition("## Forward calls")[0]
-PICTURE = DOCS / "images/demo-light-1280.png"
 
 
 async def chat_in_two_browsers(browser: Browser, url: str) -> None:
@@ -87,27 +86,7 @@ async def test_two_people_chat_with_tokens_of_the_guides_back_end(app: Sandbox, 
 
 
 async def test_the_guides_app_has_names_a_group_pictures_a_bot_and_a_webhook(app: Sandbox, browser: Browser) -> None:
-    url = app.moved("http://127.0.0.1:5480/")
-    async with visiting(browser) as alice, visiting(browser) as bob:
-        await alice.page.goto(url)
-        await bob.page.goto(f"{url}?uid=bob&to=alice")
-        sender, reader = alice.page.locator("wukong-inbox"), bob.page.locator("wukong-inbox")
-        for inbox in (sender, reader):
-            await open_chat(inbox, "Lunch club")
-
-        await sender.locator("input[type=file]").set_input_files(PICTURE)
-        await say(sender, "The menu")
-        # The width of its cover.
-        await expect(reader.locator(".message img")).to_have_js_property("naturalWidth", 560)
-        await expect(line(reader, "The menu")).to_be_visible()
-        await expect(reader.get_by_role("log")).to_contain_text("Alice Adams")
-
-        await say(sender, "Where do we eat?")
-        answer = "Good question, Alice Adams."
-        await expect(reader.locator(".words")).to_have_text(["The menu", "Where do we eat?", answer])
-        await expect(line(reader, answer)).to_contain_text("Helper")
-        await until(lambda: f"helper wrote {answer!r}" in app.logs())
-        assert alice.complaints == bob.complaints == []
+    await chat_in_lunch_club(browser, app.moved("http://127.0.0.1:5480/"), app.logs)
 
 
 async def test_the_guides_app_refuses_strangers_and_forged_requests(app: Sandbox) -> None:
