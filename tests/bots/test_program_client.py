@@ -4,6 +4,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from tests.bots.environment import stream
+from tests.support.waiting import until
 from wukong.bots.program_client import ProgramClient, Unreachable
 from wukong.bots.response_parser import BadResponse
 
@@ -47,7 +49,20 @@ async def test_an_answer_has_a_limit() -> None:
     async with saying(200, b'{"payload": {"a": "%s"}}' % (b"x" * 1_500)) as server:
         assert "a payload of 1509 bytes; the limit is 1000" in await ask(str(server.make_url("/")))
     async with saying(200, b"x" * 100_000) as server:
-        assert await ask(str(server.make_url("/"))) == "BadResponse: its answer has more than 2000 bytes"
+        assert await ask(str(server.make_url("/"))) == "CutOff: its answer has more than 2000 bytes"
+
+
+async def test_the_bytes_before_a_break_are_read_even_if_the_reader_is_late() -> None:
+    app, programs = web.Application(), ProgramClient(1_000)
+
+    async def answer(request: web.Request) -> web.StreamResponse:
+        return await stream(request, "yes", "[DONE]", breaks=True)
+
+    app.router.add_post("/", answer)
+    async with TestServer(app) as server, programs.request(str(server.make_url("/")), b"{}", {}) as response:
+        await until(lambda: response._response.content.exception() is not None)
+        assert [text async for text in response.texts()] == ["yes"]
+    await programs.close()
 
 
 async def test_an_address_may_have_what_a_url_has_not_and_a_password() -> None:

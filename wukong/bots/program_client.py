@@ -8,7 +8,9 @@ from typing import Final
 import aiohttp
 from yarl import URL
 
-from wukong.bots.response_parser import BadResponse, EventStreamParser, parse_payload
+from wukong.bots.foreign_formats import format_of_body
+from wukong.bots.response_parser import BadResponse, CutOff, EventStreamParser, ForeignFormat, parse_payload
+from wukong.limits import KIB
 from wukong.tls import client_context
 from wukong.util import process
 from wukong.webhook.tolerant_http import TolerantConnector
@@ -19,6 +21,8 @@ READ_TIMEOUT_S: Final = 60.0
 """For the first byte of a response, and between two."""
 CONNECTIONS_LIMIT_COUNT: Final = 256
 _STREAM = "text/event-stream"
+# Of a stream, parsed before other tasks may run.
+_SLICE_BYTES = 4 * KIB
 # Sent by a proxy without the program (by Cloudflare 520 to 530), or by an overloaded program.
 _UNAVAILABLE_STATUSES = (429, 502, 503, 504, *range(520, 531))
 
@@ -40,35 +44,63 @@ class ProgramResponse:
     def __init__(self, response: aiohttp.ClientResponse, limit_bytes: int) -> None:
         self._response = response
         self._limit_bytes = limit_bytes
+        self._parser = EventStreamParser()
         self.is_stream = response.content_type == _STREAM
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the stream has had more than comments."""
+        return self._parser.has_begun
 
     async def payload(self) -> bytes | None:
         """Read the payload of a bot's non-streamed answer; None if it chooses not to answer. Raises BadResponse."""
-        body = b"".join([data async for data in self._read_chunks(2 * self._limit_bytes)])
-        payload = parse_payload(body)
+        body = bytearray()
+        try:
+            while data := await self._read():
+                body += data
+                if len(body) > 2 * self._limit_bytes:
+                    raise CutOff(f"its answer has more than {2 * self._limit_bytes} bytes")
+            payload = parse_payload(bytes(body))
+        except BadResponse:
+            has_length = self._response.content_length is not None
+            if name := format_of_body(bytes(body), self._response.content_type, has_length=has_length):
+                raise ForeignFormat(name) from None
+            raise
         if payload is not None and len(payload) > self._limit_bytes:
-            raise BadResponse(f"it answers with a payload of {len(payload)} bytes; the limit is {self._limit_bytes}")
+            raise CutOff(f"it answers with a payload of {len(payload)} bytes; the limit is {self._limit_bytes}")
         return payload
 
     async def texts(self) -> AsyncIterator[str]:
-        """Read the text of a stream in chunks as they arrive. Raises BadResponse."""
-        parser = EventStreamParser()
-        async for data in self._read_chunks(16 * self._limit_bytes):
-            if text := parser.feed(data):
-                yield text
-            if parser.is_finished:
-                return
-        if text := parser.feed(b"\n\n"):
-            yield text
-
-    async def _read_chunks(self, limit_bytes: int) -> AsyncIterator[bytes]:
-        size = 0
+        """Read the text of a stream in chunks as they arrive. Raises BadResponse after all text, if incomplete."""
+        fault = None
         try:
-            while data := await self._response.content.readany():
-                size += len(data)
-                if size > limit_bytes:
-                    raise BadResponse(f"its answer has more than {limit_bytes} bytes")
-                yield data
+            while not self._parser.is_finished and (data := await self._read()):
+                if text := await self._parse(data):
+                    yield text
+        except BadResponse as broken:
+            fault = broken
+        if text := self._parser.close(fault):
+            yield text
+        self._parser.check_end()
+
+    async def _parse(self, data: bytes) -> str:
+        text = ""
+        for at in range(0, len(data), _SLICE_BYTES):
+            if at:
+                await asyncio.sleep(0)
+            text += self._parser.feed(data[at : at + _SLICE_BYTES])
+        return text
+
+    async def _read(self) -> bytes:
+        """Read the next bytes of the body; none at its end. Raises BadResponse."""
+        content = self._response.content
+        if content.exception() is not None and content._buffer:
+            # aiohttp's own methods withhold the bytes that have arrived before the connection broke.
+            data = b"".join(content._buffer)
+            content._buffer.clear()
+            return data
+        try:
+            return await content.readany()
         except TimeoutError:
             raise BadResponse(f"it sent nothing for {READ_TIMEOUT_S:.0f} s") from None
         except (aiohttp.ClientError, OSError):

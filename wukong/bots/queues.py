@@ -4,6 +4,7 @@ import asyncio
 from collections import deque
 from dataclasses import dataclass, field
 
+from wukong.bots.answer import Answer
 from wukong.channel.schema.ids import ChannelId
 from wukong.util.poison import PoisonDetector, Suspect
 
@@ -38,6 +39,9 @@ class BotQueues:
         self.queues: dict[ChannelId, ChatQueue] = {}
         # Queues without a request in progress, in turn.
         self.ready: dict[ChatQueue, None] = {}
+        # Answers that have ended and wait for the log or a pre-send hook, by question id. Their questions are not sent
+        # again, because a model would be paid twice.
+        self.unstored: dict[int, Answer] = {}
         self.waiting_count = self.in_flight = 0
         # Failed attempts in a row to reach the program. During an outage `retry_timer` allows one request at a time.
         self.unreachable_count = 0
@@ -59,6 +63,7 @@ class BotQueues:
 
     def finish(self, queue: ChatQueue) -> None:
         """Remove the question that was last sent to the bot from its chat's queue, once it is answered or given up."""
+        self.unstored.pop(queue.ids[queue.index], None)
         del queue.ids[queue.index]
         if not queue.index:
             queue.first = Suspect()
@@ -73,6 +78,8 @@ class BotQueues:
             if queue.timer is not None:
                 queue.timer.cancel()
             self.waiting_count -= len(queue.ids)
+            for question_id in self.unstored.keys() & queue.ids:
+                del self.unstored[question_id]
             queue.ids.clear()
             del self.queues[queue.channel]
             self.ready.pop(queue, None)

@@ -1,13 +1,15 @@
 """Writes a bot's answer to the log: as one message, or as a message stream."""
 
+import asyncio
 import secrets
+from contextlib import suppress
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
 from wukong.bots.question import reply_client_msg_no
-from wukong.bots.response_parser import BadResponse, parse_text
+from wukong.bots.response_parser import BadResponse, CutOff, parse_text
 from wukong.channel.commands import (
     EVENT_CLOSE,
     EVENT_DELTA,
@@ -34,8 +36,10 @@ from wukong.protocol.reasons import reason_text
 
 CHUNK_CHARS: Final = 32 * KIB
 """Longer chunks of text are split into several events."""
-CUT_OFF: Final = "the bot may no longer write in this chat"
+FORBIDDEN: Final = "the bot may no longer write in this chat"
 INTERRUPTED: Final = "its answer was interrupted"
+OMISSION: Final = "[…]"
+"""Stands for the missing part of an answer that has no text, or that cannot carry an error."""
 _EMPTY_TEXT = encode_text("")
 
 
@@ -50,7 +54,8 @@ class ReplyRefused(BadResponse):
 class ReplyWriter:
     """Stores a bot's answer to one message in the log, whole or streamed in chunks.
 
-    All methods raise WukongError while the slot is unavailable, and BadResponse if the answer is refused.
+    Its methods raise ReplyRefused if the answer is refused. Those that end an answer raise WukongError while the slot
+    takes no changes, and can be called again.
     """
 
     def __init__(self, node: Node, slot: int, uid: str, question: Question) -> None:
@@ -63,6 +68,8 @@ class ReplyWriter:
         self.is_started = False
         self._text: list[str] = []
         self._size = 0
+        # The end of the text, which the log has not taken yet.
+        self._unwritten = ""
 
     @property
     def text(self) -> str:
@@ -76,21 +83,52 @@ class ReplyWriter:
             else:
                 await self._answer(payload)
         except TooMuchToWrite as refusal:
-            await self.finish()
+            await self.abandon()
             raise ReplyRefused(refusal.text) from None
 
     def buffer(self, text: str) -> None:
-        """Collect a chunk of a bot's streamed text in memory without showing it. Raises BadResponse if too long."""
-        self._size += len(text.encode())
-        if self._size > MAX_BOT_TEXT_BYTES:
-            raise BadResponse(f"its answer has more than {MAX_BOT_TEXT_BYTES} bytes")
-        self._text.append(text)
+        """Collect a chunk of a bot's streamed text in memory without showing it.
+
+        Over the limit, it keeps what fits and raises CutOff."""
+        data, room_bytes = text.encode(), MAX_BOT_TEXT_BYTES - self._size
+        self._size += len(data)
+        self._text.append(data[:room_bytes].decode(errors="ignore"))
+        if len(data) > room_bytes:
+            raise CutOff(f"its answer has more than {MAX_BOT_TEXT_BYTES} bytes")
 
     async def stream(self, text: str) -> None:
-        """Write a chunk of a bot's streamed text to the log, so that users see it at once.
+        """Write a chunk of a bot's streamed text to the log, so that users see it at once. Raises as `buffer` does.
 
-        The first chunk creates the message."""
+        The first chunk creates the message. A chunk that the log does not take now is written with the next one."""
         self.buffer(text)
+        self._unwritten += text
+        with suppress(Unavailable):
+            await self._start()
+            while chunk := self._unwritten[:CHUNK_CHARS]:
+                await self._write(self._event(EVENT_DELTA, {"kind": "text", "delta": chunk}, text=chunk))
+                self._unwritten = self._unwritten[CHUNK_CHARS:]
+
+    async def finish(self, error: str = "") -> None:
+        """End a bot's streamed answer with all its text. `error` says why it is incomplete."""
+        text = self.text
+        if error and not text.strip() and (self.is_started or not self._written_text()):
+            text = OMISSION
+        if not text or (error and not text.strip()):
+            await self.abandon(error or INTERRUPTED)
+            return
+        await self._start()
+        # A write may have failed, and late events of an earlier attempt may have changed the text.
+        await self._complete(encode_text(text), None if text == self._written_text() else text, error)
+
+    async def abandon(self, error: str = INTERRUPTED) -> None:
+        """Close the question without further text. An answer that users already see ends with the error."""
+        if not self._has_message() or self._is_deleted():
+            await self._answer(None)
+        else:
+            await self._complete(encode_text(self._written_text()), None, error)
+
+    async def _start(self) -> None:
+        """Create the message of a streamed answer, or empty that of an earlier attempt, unless this was done."""
         if not self.is_started:
             had_message = self._has_message()
             await self._answer(_EMPTY_TEXT, is_partial=True)
@@ -100,24 +138,6 @@ class ReplyWriter:
         if self._is_deleted():
             await self._answer(None)
             raise AlreadyAnswered
-        for at in range(0, len(text), CHUNK_CHARS):
-            chunk = text[at : at + CHUNK_CHARS]
-            await self._write(self._event(EVENT_DELTA, {"kind": "text", "delta": chunk}, text=chunk))
-
-    async def finish(self, error: str = "") -> None:
-        """Complete a bot's streamed answer, or close the question without an answer if none was begun.
-
-        `error` says why an answer is incomplete. One that an earlier attempt has left always is."""
-        if not self._has_message() or self._is_deleted():
-            await self._answer(None)
-            return
-        written = self._written_text()
-        if not self.is_started:
-            await self._complete(encode_text(written), None, error or INTERRUPTED)
-            return
-        text = self.text
-        # Late events of an earlier attempt may have changed the text.
-        await self._complete(encode_text(text), None if text == written else text, error)
 
     def _written_text(self) -> str:
         return written_text(self._node.states[self._slot], self.question.channel, self.client_msg_no)
@@ -150,13 +170,24 @@ class ReplyWriter:
             await self._submit(*commands)
         except ReplyRefused:
             answer = replace(self._command(encode_text(self._written_text())), is_cut_off=True)
-            await self._submit(answer, *(replace(each, is_checked=False) for each in self._final_events(CUT_OFF)))
+            await self._submit(answer, *(replace(each, is_checked=False) for each in self._final_events(FORBIDDEN)))
             raise
 
-    async def _submit(self, *commands: Command) -> None:
-        # All at once, so that a cancellation cannot separate them.
-        for reply in [self._node.submit(self._slot, command) for command in commands]:
+    async def _submit(self, first: Command, *others: Command) -> None:
+        # All or none: the first may close the question, and then no attempt would end the stream.
+        replies = [self._node.submit(self._slot, first), *map(self._submit_unchecked, others)]
+        for reply in replies:
             self._check(await reply)
+
+    def _submit_unchecked(self, command: Command) -> asyncio.Future[LogReply | None]:
+        future: asyncio.Future[LogReply | None] = asyncio.get_running_loop().create_future()
+
+        def on_reply(reply: LogReply | None) -> None:
+            if not future.done():
+                future.set_result(reply)
+
+        self._node.propose_unchecked(self._slot, command, on_reply)
+        return future
 
     def _snapshot(self, text: str) -> PostEvent:
         """Build the event that replaces all streamed text."""

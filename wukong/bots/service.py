@@ -8,6 +8,7 @@ one another.
 import asyncio
 import logging
 import random
+import re
 from collections import Counter
 from collections.abc import Coroutine, Sequence
 from functools import partial
@@ -16,16 +17,17 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
+from wukong.bots.answer import ANSWERED, FAILED, SILENT, Answer
 from wukong.bots.answer_states import AnswerStates
-from wukong.bots.pre_send_hooks import check_answer, is_answer_checked
+from wukong.bots.pre_send_hooks import is_answer_checked
 from wukong.bots.program_client import ProgramClient, Unreachable
 from wukong.bots.question import BotQuestion, build_question, encode_question
 from wukong.bots.queues import BotQueues, ChatQueue
-from wukong.bots.reply_writer import INTERRUPTED, AlreadyAnswered, ReplyRefused, ReplyWriter
-from wukong.bots.response_parser import BadResponse
+from wukong.bots.reply_writer import AlreadyAnswered, ReplyRefused, ReplyWriter
+from wukong.bots.response_parser import BadResponse, CutOff
 from wukong.channel.commands import ANSWER_FAILED, ANSWER_THINKING, ANSWER_WRITING, DiscardQuestions
 from wukong.channel.integrations import bot_queue, bots
-from wukong.channel.messages.bot_answers import encode_text, is_forgotten, is_withdrawn
+from wukong.channel.messages.bot_answers import is_forgotten, is_withdrawn
 from wukong.channel.schema.effects import QuestionStopped
 from wukong.channel.schema.replies import Reply as LogReply
 from wukong.channel.users.presence import sessions_of
@@ -34,7 +36,6 @@ from wukong.errors import WukongError
 from wukong.limits import LIST_SLICE_ROWS, MAX_PAYLOAD_BYTES, MIB
 from wukong.node.node import Node
 from wukong.pre_send_hooks.pipeline import PreSendHooks
-from wukong.protocol.reasons import reason_text
 from wukong.util.backoff import backoff_s
 from wukong.util.clock import Clock
 from wukong.util.log_throttle import LogThrottle
@@ -49,6 +50,8 @@ REQUESTS_LIMIT_COUNT: Final = 32
 """Concurrent requests to one program."""
 WAITING_LIMIT_COUNT: Final = 10_000
 """Questions for one bot in memory. At the limit no more are read from the log."""
+UNSTORED_LIMIT_COUNT: Final = 100
+"""Answers of one bot that wait in memory for the log or a pre-send hook. At the limit no question is sent."""
 SLOT_QUEUE_LIMIT_BYTES: Final = 16 * MIB
 """Questions for one bot in the log of one slot, some 150,000. Over the limit the oldest are dropped."""
 ANSWER_TIMEOUT_S: Final = 600.0
@@ -73,7 +76,7 @@ _LOG_PAUSE_S = 0.5
 _OUTAGE_CHATS_COUNT = 50
 """Waiting chats that are shown an outage after each failed attempt to reach the program, the newest first."""
 
-ANSWERED, SILENT, FAILED, DROPPED, STOPPED = "answered", "silent", "failed", "dropped", "stopped"
+DROPPED, STOPPED = "dropped", "stopped"
 
 
 class PluginReceiver(Protocol):
@@ -282,15 +285,24 @@ class Bots:
         if question is None:
             bot.finish(queue)
             return
-        if self._node.backpressure.congested:
-            # The answer could not be stored, and the question would be sent again and again.
+        unstored = bot.unstored.get(question.id)
+        if self._node.backpressure.congested or (unstored is None and len(bot.unstored) >= UNSTORED_LIMIT_COUNT):
+            # The answer could not be stored now.
+            queue.index = 0
             self._retry_later(bot, queue, _LOG_PAUSE_S)
             return
-        reply = ReplyWriter(self._node, queue.slot, bot.uid, question)
+        answer = unstored or Answer(ReplyWriter(self._node, queue.slot, bot.uid, question))
+        reply = answer.reply
         request = bot.poison.start_request()
         try:
-            async with asyncio.timeout(ANSWER_TIMEOUT_S):
-                outcome = await self._request_answer(bot, queue.slot, question, reply)
+            if unstored is None:
+                await self._receive(bot, queue.slot, answer)
+                bot.unstored[question.id] = answer
+            if is_forgotten(self._node.states[queue.slot], question):
+                await reply.abandon()
+                outcome = SILENT
+            else:
+                outcome = await answer.store(self._pre_send_hooks)
         except Unreachable as fault:
             self._show_failure(bot, queue, question.id)
             if fault.is_response:
@@ -306,73 +318,84 @@ class Bots:
                 log.warning("an answer of the bot %s is refused: %s", printable(bot.uid), fault)
             self.counts[FAILED] += 1
             bot.finish(queue)
-        except (BadResponse, TimeoutError) as fault:
-            await self._record_failure(bot, queue, reply, str(fault) or f"no end within {ANSWER_TIMEOUT_S:.0f} s")
+        except BadResponse as fault:
+            await self._record_failure(bot, queue, reply, str(fault))
             self._show_failure(bot, queue, question.id)
         except WukongError:
-            # The slot has no leader at the moment.
+            # The slot takes no changes at the moment.
             self._retry_later(bot, queue, _LOG_PAUSE_S)
         else:
             self.counts[outcome] += 1
-            bot.unreachable_count, bot.failing_since, bot.last_error = 0, 0.0, ""
-            if bot.retry_timer is not None:
-                bot.retry_timer.cancel()
-                bot.retry_timer = None
-            bot.poison.record_success(request)
+            if not answer.is_broken:
+                self._record_success(bot, request)
             bot.finish(queue)
 
-    async def _request_answer(self, bot: BotQueues, slot: int, question: bot_queue.Question, reply: ReplyWriter) -> str:
-        """Send a question to the bot's program or plugins and store the answer. Returns the outcome for metrics."""
-        state = self._node.states[slot]
+    async def _receive(self, bot: BotQueues, slot: int, answer: Answer) -> None:
+        """Fill in the answer to a question, complete or not. Raises Unreachable or BadResponse if a retry may help."""
+        try:
+            async with asyncio.timeout(ANSWER_TIMEOUT_S):
+                await self._request_answer(bot, slot, answer)
+        except TimeoutError:
+            answer.error = f"no end within {ANSWER_TIMEOUT_S:.0f} s"
+            if not answer.has_begun:
+                raise BadResponse(answer.error) from None
+        except CutOff as fault:
+            answer.error = str(fault)
+        except BadResponse as fault:
+            if isinstance(fault, ReplyRefused) or not answer.reply.is_started:
+                raise
+            # A part that users have seen stays.
+            answer.error, answer.is_broken = str(fault), True
+            self._record_error(bot, answer.error, "its answer stays incomplete")
+        # Each cause has its own line. Without their numbers, there are few.
+        if answer.error and not answer.is_broken and self._log_throttle((bot.uid, re.sub(r"\d", "", answer.error))):
+            log.warning("an answer of the bot %s stays incomplete (%s)", printable(bot.uid), answer.error)
+
+    async def _request_answer(self, bot: BotQueues, slot: int, answer: Answer) -> None:
+        """Send a question to the bot's program or plugins, and read the response. Users see a stream's text at once."""
+        state, reply, question = self._node.states[slot], answer.reply, answer.reply.question
         program, message = bots.find_bot(state, bot.uid), question.message
         if program is None or message is None or is_withdrawn(state, question) or self._has_master_session(bot.uid):
-            await reply.finish()
-            return SILENT
+            return
         request = build_question(bot.uid, question.channel, message)
         if not program.url:
             if self.plugins is None:
                 raise Unreachable("no plugin runs here")
             await self.plugins.deliver([each.number for each in program.plugins], request)
-            await reply.finish()
-            return ANSWERED
+            answer.is_by_plugin = True
+            return
         body = encode_question(request)
         headers = signed_headers(self.secret, self._clock.now_ms() // 1000, reply.client_msg_no, body)
-        is_checked = is_answer_checked(self._pre_send_hooks, reply)
+        answer.is_checked = is_answer_checked(self._pre_send_hooks, reply)
+        answer.is_whole = program.is_whole or answer.is_checked
         show_state = partial(self._states.show, slot, bot.uid, question.id)
         if question.answer_seq:
             # An earlier leader has begun the answer, and its asker must be able to stop it.
             show_state(ANSWER_WRITING)
-        async with self._programs.request(program.url, body, headers) as answer:
-            if not answer.is_stream:
-                return await self._store_answer(reply, await answer.payload(), is_checked=is_checked)
+        async with self._programs.request(program.url, body, headers) as response:
+            if not response.is_stream:
+                answer.payload = await response.payload()
+                return
             show_state(ANSWER_WRITING if question.answer_seq else ANSWER_THINKING)
-            async for text in answer.texts():
-                if is_forgotten(self._node.states[slot], question):
-                    await reply.finish(INTERRUPTED)
-                    return SILENT
-                if program.is_whole or is_checked:
-                    reply.buffer(text)
-                else:
-                    await reply.stream(text)
-                    show_state(ANSWER_WRITING)
-                    await asyncio.sleep(CHUNK_INTERVAL_S)
-        if not reply.is_started:
-            payload = encode_text(reply.text) if reply.text else None
-            return await self._store_answer(reply, payload, is_checked=is_checked)
-        await reply.finish()
-        return ANSWERED
+            try:
+                async for text in response.texts():
+                    if is_forgotten(self._node.states[slot], question):
+                        return
+                    if answer.is_whole:
+                        reply.buffer(text)
+                    else:
+                        await reply.stream(text)
+                        show_state(ANSWER_WRITING)
+                        await asyncio.sleep(CHUNK_INTERVAL_S)
+            finally:
+                answer.has_begun = response.has_begun
 
-    async def _store_answer(self, reply: ReplyWriter, payload: bytes | None, *, is_checked: bool) -> str:
-        if payload is not None and is_checked:
-            payload, reason = await check_answer(self._pre_send_hooks, reply, payload)
-            if reason:
-                await reply.finish()
-                raise ReplyRefused(f"wukong.beforeSend, {reason_text(reason)} (reason {reason})")
-        if payload is None:
-            await reply.finish()
-            return SILENT
-        await reply.send_whole(payload)
-        return ANSWERED
+    def _record_success(self, bot: BotQueues, request: int) -> None:
+        bot.unreachable_count, bot.failing_since, bot.last_error = 0, 0.0, ""
+        if bot.retry_timer is not None:
+            bot.retry_timer.cancel()
+            bot.retry_timer = None
+        bot.poison.record_success(request)
 
     def _has_master_session(self, uid: str) -> bool:
         """Whether a bot's user is logged in with a master device, in which case the program does not answer.
@@ -406,13 +429,13 @@ class Bots:
         self, bot: BotQueues, queue: ChatQueue, reply: ReplyWriter, why: str, *, is_unavailable: bool = False
     ) -> None:
         """After a bot's program failed on a question, schedule a retry, or give up after too many attempts."""
-        self._record_error(bot, why, "its answer stays incomplete" if reply.is_started else "trying again")
+        self._record_error(bot, why)
         first, others, is_given_up = queue.first, len(queue.ids) - 1, False
         if not queue.index:
             bot.poison.record_failure(first)
             limit = ATTEMPTS_LIMIT_COUNT if first.faults > 1 else LONE_ATTEMPTS_LIMIT_COUNT
             is_given_up = first.faults >= UNAVAILABLE_LIMIT_COUNT if is_unavailable else first.failures >= limit
-        if not reply.is_started and not is_given_up:
+        if not is_given_up:
             if not queue.index and others and first.failures >= ATTEMPTS_LIMIT_COUNT:
                 # At once, so that after an outage the first question is the most likely to be answered first.
                 queue.index = 1 + (first.failures - ATTEMPTS_LIMIT_COUNT) % others
@@ -420,9 +443,8 @@ class Bots:
             queue.index = 0
             self._retry_later(bot, queue, backoff_s(first.failures, RETRY_FIRST_S, RETRY_LIMIT_S, self._rng))
             return
-        # A part that users have seen stays.
         try:
-            await reply.finish(why)
+            await reply.abandon(why)
         except (WukongError, BadResponse):
             self._retry_later(bot, queue, _LOG_PAUSE_S)
             return
