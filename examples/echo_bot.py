@@ -39,9 +39,11 @@ def save(path: Path | None, bot: im.Client) -> None:
 
 async def answer(bot: im.Client, message: im.Message) -> None:
     # No answer to itself on another device, to the system account, to commands, or to edits and recalls.
-    if message.from_uid in ("", bot.uid) or message.sync_once or message.is_change:
+    if message.from_uid in ("", bot.uid) or message.sync_once or message.is_change or message.recalled:
         return
-    reply = im.text_payload(f"you said: {message.text}")
+    # For a file, `text` is its JSON. That has the file's secret URL, which a recall would not remove from the answer.
+    is_json = message.text.startswith("{") and message.text.encode() == message.payload
+    reply = im.text_payload("you sent something without text" if is_json else f"you said: {message.text}")
     number = f"echo-{message.message_id}"
     while True:
         try:

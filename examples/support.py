@@ -9,6 +9,7 @@ uid. Wukong stores the messages; this back end stores the queue and the ratings.
 
 import argparse
 import base64
+import contextlib
 import hashlib
 import hmac
 import json
@@ -125,8 +126,11 @@ def server_routes(desk: Desk, bot: Bot, secret: str, own_url: str) -> list[web.R
             return web.json_response({})
         response = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await response.prepare(request)
-        async for piece in bot.answer(question):
-            await response.write(f"data: {json.dumps({'choices': [{'delta': {'content': piece}}]})}\n\n".encode())
+        with contextlib.suppress(ConnectionError):  # the customer has stopped the answer
+            async with contextlib.aclosing(bot.answer(question)) as pieces:
+                async for piece in pieces:
+                    chunk = {"choices": [{"delta": {"content": piece}}]}
+                    await response.write(f"data: {json.dumps(chunk)}\n\n".encode())
         return response
 
     return [web.post("/check", check), web.post("/answer", answer)]

@@ -5,7 +5,8 @@ import base64
 import json
 import logging
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
 
 from ai_bot import talk
 from aiohttp import ClientError, ClientSession, ClientTimeout
@@ -57,7 +58,7 @@ class Bot:
         self.desk, self.model, self.url = desk, model, f"{url.rstrip('/')}/chat/completions"
         self.headers = {"Authorization": f"Bearer {key}"} if key else {}
 
-    async def answer(self, question: Json) -> AsyncIterator[str]:
+    async def answer(self, question: Json) -> AsyncGenerator[str]:
         """Yield the answer piece by piece. If there is none, put the customer into the queue."""
         customer, text = question["channel_id"], read_text(question["payload"])
         known = [answer for pattern, answer in FAQ.items() if re.search(pattern, text, re.IGNORECASE)]
@@ -66,11 +67,12 @@ class Bot:
         elif self.model:
             has_begun = False
             try:
-                async for piece in self.ask_model(question):
-                    if not self.desk.is_with_bot(customer):  # the customer has asked for a person, or ended the chat
-                        return
-                    has_begun = True
-                    yield piece
+                async with aclosing(self.ask_model(question)) as pieces:
+                    async for piece in pieces:
+                        if not self.desk.is_with_bot(customer):  # they have asked for a person, or ended the chat
+                            return
+                        has_begun = True
+                        yield piece
                 if has_begun:
                     return
             except (ClientError, TimeoutError, ValueError, LookupError, TypeError) as fault:
@@ -90,7 +92,7 @@ class Bot:
         elif self.desk.is_with_bot(customer):
             yield translate(QUEUE_FULL, text)
 
-    async def ask_model(self, question: Json) -> AsyncIterator[str]:
+    async def ask_model(self, question: Json) -> AsyncGenerator[str]:
         _, *said = await talk(self.desk.admin, question)
         messages = [{"role": "system", "content": ROLE + "\n".join(FAQ.values())}, *said]
         body = {"model": self.model, "stream": True, "messages": messages}
@@ -108,4 +110,6 @@ class Bot:
                 for choice in json.loads(data)["choices"]:  # an error has no choices
                     if piece := choice.get("delta", {}).get("content"):
                         yield piece
+                    if choice.get("finish_reason") not in (None, "", "stop", "eos"):
+                        raise ValueError(f"its answer is cut off ({choice['finish_reason']})")
         raise ValueError("its answer broke off")

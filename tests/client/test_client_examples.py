@@ -14,6 +14,7 @@ import runpy
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -21,21 +22,23 @@ from typing import Any
 from uuid import uuid4
 
 import pytest
-from aiohttp import web
+from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestClient, TestServer
 
 from tests.support.server import ROOT, ServerProcess, free_ports
 from wukong.client import AdminClient, Client, SendRefused, connect, text_payload
 from wukong.config import config_keys
 from wukong.limits import MAX_EDIT_BYTES
+from wukong.webhook.signature import signed_headers
 
 TIMEOUT_S = 60
+SECRET = "the-secret-of-signatures-in-these-tests"
 # Settings of a server that other machines can reach.
 SETTINGS: dict[str, Any] = {
     "managerToken": "an-operator-s-token",
     "backendToken": "a-back-end-s-token",
     "tokenAuthOn": True,
-    "wukong": {"userCalls": ["read"]},
+    "wukong": {"userCalls": ["read"], "webhookSecret": SECRET},
 }
 
 
@@ -273,7 +276,8 @@ async def test_bot_answers_once_across_restarts_and_crashes(node: ServerProcess,
         bot = await asyncio.to_thread(Bot, node, uid, bot_token, positions)
         assert await answers(ann, 1) == ["you said: five"]
         await send_texts(ann, uid, "six")
-        assert await answers(ann, 1) == ["you said: six"]
+        await ann.send(uid, 1, {"type": 2, "url": "https://files.example.com/secret"})
+        assert await answers(ann, 2) == ["you said: six", "you sent something without text"]
         assert bot.end(signal.SIGTERM) == 0
 
 
@@ -293,6 +297,7 @@ async def ai_bot(
     (port,) = free_ports(1)
     async with TestServer(app) as model, AdminClient(node.http_url, SETTINGS["backendToken"]) as admin:
         options = ["--model", "tiny", "--url", str(model.make_url("/v1/")), "--key", "k", "--port", str(port)]
+        options += ["--secret", SECRET]
         async with running("ai_bot", *options, "--api", node.http_url, "--token", SETTINGS["backendToken"]) as output:
             assert await output.readline() == f"ready: http://127.0.0.1:{port}/answer\n".encode()
             await admin.set_bot("helper", f"http://127.0.0.1:{port}/answer")
@@ -369,6 +374,57 @@ async def test_ai_bot_alternates_roles_and_survives_refusals(node: ServerProcess
         await ask("busy")
         assert (await answers(4))[-1] == "answer to busy"
     assert refused == ["forbidden", "busy", "busy"]
+
+
+async def test_ai_bot_gives_its_model_no_urls_no_recalled_messages_and_no_long_history(node: ServerProcess) -> None:
+    prompts: list[list[str]] = []
+
+    async def complete(request: web.Request) -> web.StreamResponse:
+        prompts.append([each["content"] for each in (await request.json())["messages"][1:]])
+        return await stream_words(request, "answer ")
+
+    picture = {"type": 2, "name": "cat.png", "url": "https://files.example.com/secret"}
+    async with ai_bot(node, complete) as admin:
+        await admin.create_channel("private", subscribers=["ann", "helper"])
+        for number, payload in enumerate([*[text_payload("long " * 9_000)] * 5, text_payload("oops"), picture], 1):
+            sent = await admin.send_message("private", 2, payload, from_uid="ann")
+            await until_written(admin, ("private", 2), 2 * number)
+            if payload == text_payload("oops"):
+                await admin.recall_message("ann", "private", 2, sent.message_id)
+    assert max(len("".join(each)) for each in prompts) < 8_100
+    assert prompts[-1][-2:] == ["answer \nanswer ", "ann: [a file: cat.png]"]
+
+
+async def test_ai_bot_refuses_a_question_without_a_signature(node: ServerProcess) -> None:
+    async def complete(request: web.Request) -> web.StreamResponse:
+        raise AssertionError("the model is asked")
+
+    async with ai_bot(node, complete) as admin, ClientSession() as session:
+        url = next(each.url for each in await admin.bots() if each.uid == "helper")
+        async with session.post(url, json={"from_uid": "ann", "to_uid": "helper"}) as response:
+            assert response.status == 401
+
+
+async def test_ai_bot_sends_its_headers_before_the_model_and_stops_it(
+    node: ServerProcess, capfd: pytest.CaptureFixture[str]
+) -> None:
+    is_asked, is_stopped = asyncio.Event(), asyncio.Event()
+
+    async def complete(request: web.Request) -> web.StreamResponse:
+        is_asked.set()
+        try:
+            return await asyncio.Future[web.StreamResponse]()
+        finally:
+            is_stopped.set()
+
+    fields = {"from_uid": "cy", "to_uid": "helper", "channel_type": 1, "message_seq": 0, "payload": "aGk="}
+    body = json.dumps(fields).encode()
+    async with asyncio.timeout(TIMEOUT_S), ai_bot(node, complete) as admin, ClientSession() as session:
+        url = next(each.url for each in await admin.bots() if each.uid == "helper")
+        async with session.post(url, data=body, headers=signed_headers(SECRET, int(time.time()), "1", body)):
+            await is_asked.wait()
+        await is_stopped.wait()
+    assert "Traceback" not in capfd.readouterr().err
 
 
 async def until_written(admin: AdminClient, channel: tuple[str, int], count: int) -> None:
