@@ -7,6 +7,7 @@ it. Where the machine has a choice (message ids), the model checks the rule and 
 """
 
 import json
+import re
 from dataclasses import replace
 from itertools import zip_longest
 
@@ -105,14 +106,16 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
         channel = self.channel(command.channel)
         key = (command.channel, command.is_cmd, command.from_uid, command.client_msg_no)
         first = self.numbers.get(key) if command.client_msg_no else None
+        digests = self._digests(command)
         answers = first is not None and (first.reply.message_seq > 0 or bool(command.flags & NO_PERSIST))
-        if first is not None and answers and first.digest == self._digest(command) and not self._is_forgotten(first):
+        if first is not None and answers and first.digest in digests and not self._is_forgotten(first):
             return msgspec.structs.replace(first.reply, duplicate=True)
-        until_ms, reply = channel.tombstones.get(
-            (command.is_cmd, command.client_msg_no, command.from_uid, self._digest(command)), (0, Reply())
-        )
-        if self.now_ms < until_ms and not self._is_forgotten(Remembered(b"", reply, None)):
-            return msgspec.structs.replace(reply, duplicate=True)
+        for digest in digests:
+            until_ms, reply = channel.tombstones.get(
+                (command.is_cmd, command.client_msg_no, command.from_uid, digest), (0, Reply())
+            )
+            if self.now_ms < until_ms and not self._is_forgotten(Remembered(b"", reply, None)):
+                return msgspec.structs.replace(reply, duplicate=True)
         message_id = self._new_id()
         reason = self.permission(
             channel, command.from_uid, is_cmd=command.is_cmd, trusted=command.trusted, was_member=was_member
@@ -153,17 +156,19 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
         reply = Reply(OK, message_id, seq, message.timestamp)
         if command.client_msg_no:
             until_ms = None if stored else self.now_ms + self.settings.no_persist_idempotency_retention_ms
-            self.numbers[key] = Remembered(self._digest(command), reply, until_ms)
+            self.numbers[key] = Remembered(digests[0], reply, until_ms)
         self._effects.append(("push", command.channel, command.is_cmd, message, recipients, self.node, command.session))
         if is_complete:
             self._add_message_event(command, message, recipients)
         self._queue_for_bots(command, message, recipients)
         return reply
 
-    def _digest(self, command: commands.SendMessage) -> bytes:
-        """Digest of the payload as the sender wrote it."""
-        known = command.digest if self.settings.format >= 3 else b""
-        return known or digest_of(command.payload)
+    def _digests(self, command: commands.SendMessage) -> list[bytes]:
+        """Digests of the payload as the sender wrote it: from format 13 without the ids of files, and whole."""
+        if command.digest and self.settings.format >= 3:
+            return [command.digest]
+        without_ids = re.sub(rb"wkfile[0-9a-f]{36}", b"wkfile", command.payload)
+        return [digest_of(without_ids if self.settings.format >= 13 else command.payload), digest_of(command.payload)]
 
     # -- bots --
 

@@ -42,6 +42,8 @@ async def test_with_api_version_3_every_checked_route_refuses_a_stranger_or_give
         await create_group(api, "alice", channel_id="lunch")
         sent = await send(api, channel_id="lunch", from_uid="alice", payload=SECRET, client_msg_no="hello-1")
         request = operation.example | {"login_uid": "eve", "uid": "eve"}
+        if "from_uid" in request:
+            request["from_uid"] = "eve"
         if "message_id" in request:
             request["message_id"] = sent["message_idstr"]
         if operation.method == "GET":
@@ -49,7 +51,8 @@ async def test_with_api_version_3_every_checked_route_refuses_a_stranger_or_give
         else:
             answer = await api.call("POST", operation.path, request)
         assert SECRET not in answer.text
-        if "channel_id" in request:
+        # A refused message has a reason code instead.
+        if "channel_id" in request and operation.path != "/message/send":
             assert answer.body["code"] == "channel_not_accessible"
 
 

@@ -6,6 +6,7 @@ import msgspec
 
 from wukong.channel.commands import DIGEST_BYTES, SendMessage
 from wukong.channel.expiring_rows import EXPIRING_BYTES, put_expiring
+from wukong.channel.messages.files.ids import without_file_ids
 from wukong.channel.messages.messages import stored_message, undeleted_message
 from wukong.channel.messages.tombstones import find_tombstone, put_tombstone
 from wukong.channel.schema import row_keys
@@ -13,6 +14,7 @@ from wukong.channel.schema.effects import Message
 from wukong.channel.schema.formats import (
     OWN_STREAMS_FORMAT,
     PAYLOAD_DIGEST_FORMAT,
+    REPEATED_UPLOADS_FORMAT,
     UNSTORED_STREAMS_FORMAT,
 )
 from wukong.channel.schema.replies import Reply
@@ -20,8 +22,8 @@ from wukong.channel.schema.row_keys import channel_part, prefix_end, seq_part
 from wukong.channel.state import State
 from wukong.constants import NO_PERSIST, SETTING_STREAM
 
-# Row of a stored message: its seq (8 bytes), preceded by the digest of the sender's payload if a pre-send hook changed
-# it. For messages that are not stored, see `remember_unstored`.
+# Row of a stored message: its seq (8 bytes), preceded by its `original_digest` if it has one. For messages that are not
+# stored, see `remember_unstored`.
 _UNSTORED_BYTES = EXPIRING_BYTES
 
 
@@ -39,24 +41,25 @@ def idempotency_key(part: bytes, is_cmd: bool, client_msg_no: str, uid: str) -> 
 def find_first_reply(state: State, command: SendMessage, part: bytes, key: bytes, now_ms: int) -> Reply | None:
     """Detect a resent message: returns the reply to the first with the same client_msg_no, sender and payload.
 
-    None if there is none. A message with another payload is new, and so is one to be stored after an unstored one."""
+    None if there is none. A message with another payload is new, unless only the ids of its files differ. So is one to
+    be stored after an unstored one."""
     row = state.get(key)
     if row is None:
         return None
-    digest = original_digest(state, command)
+    digests = _accepted_digests(state, command)
     if len(row) < _UNSTORED_BYTES:
         message = stored_message(state, part, command.is_cmd, int.from_bytes(row[-8:], "big"))
         if (
             message is None
-            or not _is_same(row[:-8], message.payload, digest, command.payload)
+            or not any(_is_same(row[:-8], message.payload, digest, command.payload) for digest in digests)
             or message.timestamp * 1000 + state.settings.idempotency_retention_ms < now_ms
         ):
             return None
         return Reply(1, message.message_id, message.message_seq, message.timestamp, duplicate=True)
     if not command.flags & NO_PERSIST:
         return None
-    digest = digest or payload_digest(command.payload)
-    if row[24:_UNSTORED_BYTES] != digest or int.from_bytes(row[:8], "big") <= now_ms:
+    is_same = any(row[24:_UNSTORED_BYTES] == (digest or payload_digest(command.payload)) for digest in digests)
+    if not is_same or int.from_bytes(row[:8], "big") <= now_ms:
         return None
     message_id, timestamp = int.from_bytes(row[8:16], "big"), int.from_bytes(row[16:24], "big")
     return Reply(1, message_id, 0, timestamp, duplicate=True)
@@ -78,11 +81,11 @@ def find_deleted_reply(state: State, command: SendMessage, part: bytes, now_ms: 
     head = state.peek_head(part)
     if head is None or head.tombstones_until_ms <= now_ms or not command.client_msg_no:
         return None
-    digest = command.digest or payload_digest(command.payload)
-    found = find_tombstone(state, part, command.is_cmd, command.client_msg_no, command.from_uid, digest, now_ms)
-    if found is None or found.timestamp * 1000 + state.settings.idempotency_retention_ms < now_ms:
-        return None
-    return Reply(1, found.message_id, found.seq, found.timestamp, duplicate=True)
+    for digest in [each or payload_digest(command.payload) for each in _accepted_digests(state, command)]:
+        found = find_tombstone(state, part, command.is_cmd, command.client_msg_no, command.from_uid, digest, now_ms)
+        if found is not None and now_ms <= found.timestamp * 1000 + state.settings.idempotency_retention_ms:
+            return Reply(1, found.message_id, found.seq, found.timestamp, duplicate=True)
+    return None
 
 
 def remember_deleted(state: State, part: bytes, is_cmd: bool, message: Message, *, since_ms: int) -> int:
@@ -97,7 +100,9 @@ def replace_payload(state: State, command: SendMessage, payload: bytes) -> SendM
     """Replace the payload of a message before it is stored, as a pre-send hook asks.
 
     Resent messages are still recognised by their original payload."""
-    digest = payload_digest(command.payload) if state.settings.format >= PAYLOAD_DIGEST_FORMAT else b""
+    if state.settings.format < PAYLOAD_DIGEST_FORMAT:
+        return msgspec.structs.replace(command, payload=payload)
+    digest = original_digest(state, command) or payload_digest(command.payload)
     return msgspec.structs.replace(command, payload=payload, digest=digest)
 
 
@@ -106,7 +111,25 @@ def payload_digest(payload: bytes) -> bytes:
 
 
 def original_digest(state: State, command: SendMessage) -> bytes:
-    return command.digest if state.settings.format >= PAYLOAD_DIGEST_FORMAT else b""
+    """The digest by which a message's resends are recognised; empty if that is the digest of the stored payload.
+
+    It is that of the payload before pre-send hooks changed it, and without the ids of files, which each upload changes.
+    """
+    if command.digest and state.settings.format >= PAYLOAD_DIGEST_FORMAT:
+        return command.digest
+    if (
+        state.settings.format < REPEATED_UPLOADS_FORMAT
+        or (rest := without_file_ids(command.payload)) == command.payload
+    ):
+        return b""
+    return payload_digest(rest)
+
+
+def _accepted_digests(state: State, command: SendMessage) -> tuple[bytes, ...]:
+    """The original digests of the messages that a command repeats. An empty one stands for its exact payload."""
+    digest = original_digest(state, command)
+    # Imported and restored messages with files, and those of older formats, are known only by their exact payload.
+    return (digest, b"") if digest and not command.digest else (digest,)
 
 
 def _is_same(first_digest: bytes, first: bytes, digest: bytes, payload: bytes) -> bool:

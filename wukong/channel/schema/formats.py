@@ -221,3 +221,5 @@ PAST_INCARNATIONS_FORMAT = 13
 """A slot keeps the last counters of past incarnations, by which backups notice a start from an old copy of the data."""
 PRIVATE_FILES_FORMAT = 13
 """Slot 0 says whether a download needs a key. Command 101."""
+REPEATED_UPLOADS_FORMAT = 13
+"""A resent message is recognised also if its files were uploaded again, and so have other ids."""

@@ -45,6 +45,11 @@ def lowest_id_of_slot(slot: int) -> str:
     return f"{FILE_MARKER.decode()}{upload_token(slot, bytes(SECRET_BYTES))}"
 
 
+def without_file_ids(payload: bytes) -> bytes:
+    """A payload with only the marker in place of each id."""
+    return _ID.sub(FILE_MARKER, payload)
+
+
 def named_files(payload: bytes, log_format: int = NEWEST_FORMAT) -> list[str]:
     """The first different ids that a payload or a URL has. The list of an older format is a prefix of today's."""
     searched_count = MAX_FILE_URLS_PER_MESSAGE if log_format >= DISTINCT_FILES_FORMAT else MAX_FILES_PER_MESSAGE
