@@ -143,6 +143,7 @@ def test_init_gives_the_back_end_only_its_own_secrets(wukong: RunWukong, tmp_pat
     assert all(len(each) >= 32 and each not in result.output for each in secrets)
     assert {each.stat().st_mode & 0o777 for each in (file, backend_file)} == {0o600}
     assert not config.webhook.on
+    assert config.wukong.backend_may_erase
     # A server that is started in the back end's shell reads these variables too.
     assert load_config(file, variables, local_defaults=False) == (config, [])
 

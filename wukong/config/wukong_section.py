@@ -233,6 +233,8 @@ class WukongConfig:
     """What users may do [over their own connection](calls.md#over-the-connection): a list of `read`, `write`, `pin`,
     `members`, `presence`, `search`, `block`, `report`, `moderate` and `upload`. `write` stands for `react`, `edit` and
     `recall`, which you can also list by themselves. Needs `tokenAuthOn`."""
+    backend_may_erase: bool = declare_key("backendMayErase", values.strict_bool, False, reloadable=True)
+    """Let `backendToken` [erase a user](retention.md#delete-an-account) with all their messages and files."""
     trust_all_clients: bool = declare_key("trustAllClients", values.strict_bool, False)
     """For the [demo in Docker](install.md#docker): clients may make all calls with any token. It works only on a single
     node without a configuration file and tokens, whose API listens on all addresses."""

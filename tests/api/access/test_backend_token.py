@@ -18,7 +18,8 @@ OPEN_ROUTES_OF_OPERATORS = {
     *("/bot", "/bot/remove", "/channel/search", "/channel/slow_mode", "/file/delete"),
     *(f"/message/{name}" for name in ("days", "erase", "explain", "search")),
     *(f"/message/{name}" for name in ("report", "report/close", "report/context", "reported", "reports")),
-    *(f"/user/{name}" for name in ("ban", "unban", "mute", "unmute", "restricted", "forget", "logins", "search")),
+    *(f"/user/{name}" for name in ("ban", "unban", "mute", "unmute", "restricted", "logins", "search")),
+    *("/user/erase", "/user/forget"),
     *("/webhook/refused/drop", "/webhook/refused/repeat"),
 }
 """All other routes for operators are closed."""

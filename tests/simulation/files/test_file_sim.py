@@ -29,11 +29,15 @@ async def _do_nothing(*arguments: Any) -> None:
     pass
 
 
+async def _claim_success(*arguments: Any) -> bool:
+    return True
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "name", "bug"),
     [
-        pytest.param(retention, "erase_files", _do_nothing, id="an erasure misses old files"),
+        pytest.param(retention, "erase_files", _claim_success, id="an erasure misses old files"),
         pytest.param(files, "has_copies", lambda *arguments: False, id="reports hold nothing"),
         pytest.param(Files, "catch_up", _do_nothing, id="a download passes no barrier"),
         pytest.param(Ownership, "require_owner", _do_nothing, id="a missing mount goes unnoticed"),

@@ -7,6 +7,7 @@ from wukong.api.http.request import refuse_if
 
 # Maximum duration of the work for one request.
 RUN_LIMIT_S = 3.0
+BAD_CURSOR = "the cursor is none of an answer"
 
 
 class RunPosition(NamedTuple):
@@ -64,5 +65,5 @@ def parse_cursor(cursor: str) -> RunPosition:
         position = RunPosition(int(slot), bytes.fromhex(start), is_cmd == "1", int(seq), int(stage), bytes.fromhex(row))
     except ValueError:
         position = RunPosition(-1)
-    refuse_if(min(position.slot, position.seq, position.stage) < 0, "the cursor is none of an answer")
+    refuse_if(min(position.slot, position.seq, position.stage) < 0, BAD_CURSOR)
     return position

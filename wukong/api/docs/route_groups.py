@@ -69,7 +69,9 @@ ROUTE_GROUPS: Final = (
     WEBHOOKS,
     RouteGroup("Bots and plugins", "Programs that answer for users", "/bot /plugin /user/update_plugin_no"),
     RouteGroup(
-        "Retention and erasure", "How long data is kept, and how to remove it", "/retention /erase /purge /user/forget"
+        "Retention and erasure",
+        "How long data is kept, and how to remove it",
+        "/retention /erase /purge /user/erase /user/forget",
     ),
     RouteGroup(
         "Troubleshooting",

@@ -5,6 +5,7 @@ import logging
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from wukong.api.data.resumable_work import TimeBudget
 from wukong.api.data.slots import Slots
 from wukong.api.files.files import Files
 from wukong.api.files.uploads import unsent_lifetime_ms
@@ -31,12 +32,18 @@ time of its reservation, and a clock may have been behind."""
 _PARALLEL_DELETIONS_COUNT: Final = 8
 
 
-async def erase_files(slots: Slots, command: EraseFiles) -> None:
-    """Erase a user's unsent and released files. Call it after erasing the messages, whose edits release files."""
+async def erase_files(slots: Slots, command: EraseFiles, budget: TimeBudget) -> bool:
+    """Erase a user's unsent and released files. Call it after erasing the messages, whose edits release files.
+
+    Returns False if the time is up. The next call then finds the rest."""
     for slot in range(slots.slot_count) if command.channel is None else [slots.chat_of(command.channel)[0]]:
         await slots.catch_up_slot(slot)
         while erasable_files(slots.local_slot_state(slot), command, limit=1):
+            if budget.is_spent:
+                return False
             await slots.execute_in_slot(slot, command)
+            budget.record_progress()
+    return True
 
 
 def totals_of_cluster(slots: Slots) -> dict[str, Total]:

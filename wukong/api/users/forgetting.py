@@ -56,6 +56,7 @@ KEPT: Final = (
     "a digest of the uid for each of their channels, which keeps earlier messages from the next user of this uid",
     "backups, log files and the list of operators' changes",
 )
+PENDING_NODES: Final = "Nodes that did not confirm that the user's logins are deleted. They catch up by themselves"
 
 _CHANNELS_PER_PAGE = 200
 _UIDS_PER_PASS = 1_000
@@ -70,9 +71,7 @@ class ForgottenShape(msgspec.Struct):
     status: Annotated[int, "Repeats the HTTP status"]
     cursor: Annotated[str, "Send it to continue; empty when all is done"]
     kept: Annotated[list[str], "What the server still has of the user"]
-    pending_nodes: Annotated[
-        list[int], "Nodes that did not confirm that the user's logins are deleted. They catch up by themselves"
-    ]
+    pending_nodes: Annotated[list[int], PENDING_NODES]
 
 
 class LoginEraser:
@@ -135,7 +134,7 @@ class LoginEraser:
 
 
 class Forgetting:
-    """The route that forgets a user."""
+    """The route that forgets a user, and its steps, which /user/erase runs too."""
 
     def __init__(self, slots: Slots, eraser: LoginEraser, nodes: NodeRpc) -> None:
         self._slots = slots
@@ -157,17 +156,26 @@ class Forgetting:
         await self._slots.read_all_in_format(LIVE_ROOMS_FORMAT)
         budget, pending = TimeBudget(RUN_LIMIT_S), []
         if not body.cursor:
-            await self._forget_indexed(uid)
-            await self._slots.execute_in_slot(0, ForgetLogins(uid))
-            answers = await self._nodes.call_all(RPC_NAME, {}, bool, NODES_TIMEOUT_S)
-            pending = [node for node, answer in answers.items() if not answer]
-        rest = await self._forget_in_all_channels(uid, position, budget)
-        return ForgottenShape(200, "" if rest is None else str(rest), list(KEPT), pending)
+            # This route's cursor can't name the step: nodes of earlier versions would skip it.
+            await self.forget_indexed(uid, TimeBudget(None))
+            pending = await self.forget_logins(uid)
+        return ForgottenShape(200, await self.forget_in_all_channels(uid, position, budget), list(KEPT), pending)
 
-    async def _forget_indexed(self, uid: str) -> None:
-        """Delete everything of a user that an index leads to, beginning with their sessions and tokens."""
+    async def forget_logins(self, uid: str) -> list[int]:
+        """Have all nodes delete a user's logins. Returns the nodes that have not confirmed that."""
+        await self._slots.execute_in_slot(0, ForgetLogins(uid))
+        answers = await self._nodes.call_all(RPC_NAME, {}, bool, NODES_TIMEOUT_S)
+        return [node for node, answer in answers.items() if not answer]
+
+    async def forget_indexed(self, uid: str, budget: TimeBudget) -> bool:
+        """Delete everything of a user that an index leads to, beginning with their sessions and tokens.
+
+        Returns False if the time is up. The next call then finds the rest."""
         slots, record = self._slots, ChannelId(PERSON, uid)
-        await slots.execute_until_done(uid, ForgetUser(uid))
+        while (await slots.execute(uid, ForgetUser(uid))).count:
+            budget.record_progress()
+            if budget.is_spent:
+                return False
         # Before the channels, so that their marks also cover an answer that is stored meanwhile.
         await Bots(slots).discard_unstored_messages(uid, None)
         for slot in range(slots.slot_count):
@@ -182,6 +190,9 @@ class Forgetting:
             is_due = forgetting.has_rows_to_forget(slots.local_slot_state(slot), uid)
             while is_due:
                 is_due = bool((await slots.execute_in_slot(slot, ForgetUser(uid))).count)
+                budget.record_progress()
+                if budget.is_spent:
+                    return False
         if uid in system_uids(slots.local_slot_state(0)):
             await slots.execute_in_slot(0, UpdateSystemUids(OP_REMOVE, [uid]))
         if uid in slots.local_slot_state(0).bots:
@@ -193,13 +204,14 @@ class Forgetting:
             for list_kind in (LIST_DENY, LIST_ALLOW):
                 await Members(slots).update_list(record, list_kind, OP_CLEAR, [])
             await slots.execute_until_done(uid, ForgetUser(uid))
+        return True
 
-    async def _forget_in_all_channels(self, uid: str, position: RunPosition, budget: TimeBudget) -> RunPosition | None:
-        """Scan the channels for rows of a user and delete them. Returns where to continue if the time is up."""
+    async def forget_in_all_channels(self, uid: str, position: RunPosition, budget: TimeBudget) -> str:
+        """Scan the channels for rows of a user and delete them. Returns the cursor for the rest, or ""."""
         pace = TimeSlice()
         while position.slot < self._slots.slot_count:
             if budget.is_spent:
-                return position
+                return str(position)
             state = self._slots.local_slot_state(position.slot)
             channels, start = channels_with_rows(state, uid, start=position.start, limit=_CHANNELS_PER_PAGE)
             for channel in channels:
@@ -207,4 +219,4 @@ class Forgetting:
             position = RunPosition(position.slot + (not start), start)
             budget.record_progress()
             await pace.yield_if_expired()
-        return None
+        return ""

@@ -12,6 +12,7 @@ from aiohttp import web
 from wukong.api.chats.actor import UNTIL_UPGRADE
 from wukong.api.data.app_commands import AppCommands
 from wukong.api.data.channel_names import check_real_type, parse_operator_channel
+from wukong.api.data.resumable_work import TimeBudget
 from wukong.api.data.slots import PAGE_LIMIT, Slots, check_id, check_uid, require_format
 from wukong.api.files.deletion import erase_files
 from wukong.api.http.body import Uint8
@@ -223,7 +224,7 @@ class Moderation:
             await self._slots.execute(
                 channel.id, EraseMessages(channel, False, message.from_uid, [message.message_seq])
             )
-        await erase_files(self._slots, EraseFiles(message.from_uid, channel, message.message_seq))
+        await erase_files(self._slots, EraseFiles(message.from_uid, channel, message.message_seq), TimeBudget(None))
         await self._app_commands.announce_recall(channel, message, self._slots.settings.system_uid)
         return await self._reports.close_reports(body)
 

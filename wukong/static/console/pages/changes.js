@@ -46,6 +46,7 @@ const CHANGE_NAMES = {
   "/file/access": "Access to files changed",
   "/file/adopt": "Store of files adopted",
   "/file/check": "Store of files checked",
+  "/user/erase": "User erased and forgotten",
   "/user/forget": "User forgotten",
   "/channel/slow_mode": "Slow mode changed",
   "/webhook/refused/repeat": "Webhook events sent again",
