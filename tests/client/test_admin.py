@@ -222,6 +222,16 @@ async def test_erase_user_follows_the_cursor_and_adds_the_counts(fields: dict[st
     assert [request.body for request in api.requests] == [{"uid": "u", **fields}, {"uid": "u", "cursor": "3", **fields}]
 
 
+async def test_erase_account_follows_the_cursor_and_repeats_a_failed_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wukong.client.admin_edits.RETRY_DELAYS_S", (0,))
+    first, last = {"erased": 2, "cursor": "3", "pending_nodes": []}, {"erased": 1, "cursor": "", "pending_nodes": [7]}
+    responses = iter([(200, first), (503, {}), (200, last)])
+    async with FakeServer({"/user/erase": lambda request: next(responses)}) as api, AdminClient(api.url) as admin:
+        result = await admin.erase_account("u")
+    assert (result.erased, result.pending_nodes) == (3, [7])
+    assert [request.body for request in api.requests] == [{"uid": "u", "cursor": each} for each in ("", "3", "3")]
+
+
 async def test_subscribers_of_a_wukongim_server() -> None:
     answers = {"/cluster/channels/a/b@c/2/subscribers": (200, ["x"])}
     found, request = await call_api(answers, lambda admin: admin.subscribers("a/b@c"))

@@ -15,7 +15,7 @@ from aiohttp.test_utils import RawTestServer
 
 from tests.support.files import download, file_settings
 from tests.support.server import ServerProcess
-from wukong.client import AdminClient, ApiError, ApiRefused, ApiUnavailable, ChannelType, Client, connect, files
+from wukong.client import AdminClient, ApiError, ApiRefused, ApiUnavailable, ChannelType, Client, Kicked, connect, files
 from wukong.limits import MIB
 
 PERSON = ChannelType.PERSON
@@ -26,6 +26,7 @@ SECRET = "5" * 36
 def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
     own = {
         "slotCount": 4,
+        "backendMayErase": True,
         "userCalls": ["read", "upload"],
         "files": file_settings(maxBytes="20MiB", dailyBytes="21MiB"),
     }
@@ -109,6 +110,36 @@ async def test_a_back_end_uploads_reads_sends_and_deletes(admin: AdminClient) ->
     await admin.send_file("news", ChannelType.GROUP, b"from the system", name="a.txt")
     message = await admin.last_message("news", ChannelType.GROUP)
     assert await download(json.loads(message.payload)["url"]) == b"from the system"
+
+
+async def test_both_clients_send_a_file_with_a_cover_once_per_number(node, admin: AdminClient) -> None:
+    async def send_as_back_end():
+        cover = await admin.upload_file("hal", PERSON, b"cover", from_uid="shop", name="a.jpg")
+        options = {"from_uid": "shop", "name": "a.mp4", "fields": {"cover": cover["url"]}, "client_msg_no": "tour"}
+        return await admin.send_file("hal", PERSON, b"video", **options)
+
+    first, *others = await asyncio.gather(*(send_as_back_end() for _ in range(3)))
+    assert others == [first, first]
+    content = json.loads((await admin.last_message("hal", PERSON, login_uid="shop")).payload)
+    assert (first.message_seq, first.url) == (1, content["url"])
+    assert (await download(first.url), await download(content["cover"])) == (b"video", b"cover")
+    await admin.recall_message("shop", "hal", PERSON, first.message_id)
+    repeat = await send_as_back_end()
+    assert (repeat.message_id, repeat.url) == (first.message_id, "")
+
+    for _ in range(2):
+        async with await user(node, admin, "gus") as gus:
+            assert (await gus.send_file("hal", PERSON, b"x", name="x", client_msg_no="1")).message_seq == 1
+
+
+async def test_a_back_end_erases_a_connected_user_with_their_files(node, admin: AdminClient) -> None:
+    async with await user(node, admin, "ida") as ida:
+        sent = await admin.send_file("hal", PERSON, b"photo", from_uid="ida", name="a.png")
+        assert (await admin.erase_account("ida")).erased == 1
+        with pytest.raises(Kicked):
+            async for _ in ida:
+                pass
+    assert await download(sent.url) == 404
 
 
 async def test_a_back_end_forwards_the_call_upload(admin: AdminClient) -> None:

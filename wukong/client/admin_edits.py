@@ -100,7 +100,7 @@ class EditMethods(ABC):
         return (await self.ask(ChangeRowsPage, "POST", "/channel/messageupdates", body=body)).to_page()
 
     async def _repeat(self, kind: type[T], path: str, body: Json) -> T:
-        """POST a request of an edit or recall, and repeat it up to three times while its outcome is unknown.
+        """POST a request, and repeat it up to three times while its outcome is unknown.
 
         The request must be safe to repeat.
         """

@@ -6,7 +6,7 @@ import mimetypes
 import os
 import re
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
@@ -44,6 +44,10 @@ class UploadTarget(msgspec.Struct, frozen=True):
     url: str
 
 
+class _FilePayload(msgspec.Struct):
+    url: str
+
+
 class _MayPass(Exception):
     """A failure of an upload that another attempt may not have."""
 
@@ -78,6 +82,18 @@ async def upload(file: File, name: str, media_type: str, reserve: Callable[[Json
     if _PICTURE_TYPE.fullmatch(source.media_type.partition(";")[0].strip()):
         return payload
     return payload | {"type": FILE_TYPE} | ({"media_type": source.media_type} if source.media_type else {})
+
+
+def with_fields(payload: Json, fields: Mapping[str, object] | None) -> Json:
+    """The payload of an uploaded file with an application's further fields, which cannot replace its URL."""
+    return {**payload, **(fields or {}), "url": payload["url"]}
+
+
+def read_url(payload: bytes) -> str:
+    """The URL of a message's file; empty if it has none, as after a recall."""
+    with suppress(msgspec.MsgspecError):
+        return msgspec.json.decode(payload, type=_FilePayload).url
+    return ""
 
 
 async def _store(source: _OpenFile, reserve: Callable[[Json], Awaitable[UploadTarget]]) -> UploadTarget:

@@ -1,4 +1,4 @@
-"""Login tokens that a back end signs, and the server verifies with `wukong.tokenSecret`."""
+"""Login tokens that a back end signs for `wukong.tokenSecret`, and the uids with which users can log in."""
 
 import base64
 import hmac
@@ -8,8 +8,20 @@ import time
 from typing import Final
 
 from wukong.constants import DeviceLevel
+from wukong.limits import MAX_SIGNED_TOKEN_CHARS, MAX_STRING_BYTES
+from wukong.protocol.packets import is_valid_uid
 
 _SECRET_MIN_BYTES: Final = 32
+
+
+def check_uid(uid: object) -> None:
+    """Raise ValueError if no client can log in with a uid. The server would only close the connection."""
+    if not isinstance(uid, str) or not is_valid_uid(uid):
+        raise ValueError(
+            f"the uid is {uid!r:.100}; give a text without @, # and &, such as the user's id in your database"
+        )
+    if len(uid.encode()) > MAX_STRING_BYTES:
+        raise ValueError(f"the uid has over {MAX_STRING_BYTES} bytes; give a shorter one")
 
 
 def sign_token(
@@ -23,7 +35,7 @@ def sign_token(
 ) -> str:
     """Return a JWT with which a user logs in. It stays valid until it expires, also after a logout.
 
-    No request is made, so any number of processes can sign tokens.
+    No request is made, so any number of processes can sign tokens. Raises ValueError if the token could never log in.
 
     Args:
         secret: the server's `wukong.tokenSecret`.
@@ -36,15 +48,17 @@ def sign_token(
         raise ValueError(
             f"the secret must be the server's wukong.tokenSecret, of {_SECRET_MIN_BYTES} characters or more"
         )
-    if not isinstance(uid, str) or not uid:
-        raise ValueError("sign_token(secret, uid) needs the uid as a string that is not empty")
+    check_uid(uid)
     if not 0 < lifetime_s < math.inf:
         raise ValueError("lifetime_s must be a positive number of seconds")
     expiry_s = math.ceil(time.time() + lifetime_s)
     claims = {"sub": uid, "exp": expiry_s, "aud": audience, "device_level": device_level, "device_flag": device_flag}
     parts = ({"alg": "HS256", "typ": "JWT"}, {name: value for name, value in claims.items() if value is not None})
     text = ".".join(_to_base64(json.dumps(part, ensure_ascii=False).encode()) for part in parts)
-    return f"{text}.{_to_base64(hmac.digest(secret.encode(), text.encode(), 'sha256'))}"
+    token = f"{text}.{_to_base64(hmac.digest(secret.encode(), text.encode(), 'sha256'))}"
+    if len(token) > MAX_SIGNED_TOKEN_CHARS:
+        raise ValueError(f"the server refuses a token of over {MAX_SIGNED_TOKEN_CHARS} characters; use a shorter uid")
+    return token
 
 
 def _to_base64(data: bytes) -> str:

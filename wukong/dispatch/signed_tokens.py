@@ -9,10 +9,10 @@ import jwt
 from wukong.config.token_keys import TokenKey
 from wukong.constants import LEVEL_SLAVE, DeviceLevel
 from wukong.dispatch.login import Login
+from wukong.limits import MAX_SIGNED_TOKEN_CHARS
 
 CLOCK_SKEW_S: Final = 30
 """Tolerated difference to the clocks of back ends."""
-_MAX_TOKEN_CHARS: Final = 4_096
 
 
 if TYPE_CHECKING:
@@ -66,8 +66,8 @@ def verify_token(login: Login, keys: Sequence[TokenKey], audiences: Sequence[str
 
 
 def _claims(token: str, keys: Sequence[TokenKey]) -> dict[str, Any]:  # any: JSON
-    if len(token) > _MAX_TOKEN_CHARS:
-        raise TokenRefused(f"its token is longer than {_MAX_TOKEN_CHARS} characters")
+    if len(token) > MAX_SIGNED_TOKEN_CHARS:
+        raise TokenRefused(f"its token is longer than {MAX_SIGNED_TOKEN_CHARS} characters")
     try:
         algorithm = jwt.get_unverified_header(token).get("alg")
     except jwt.InvalidTokenError:

@@ -1,5 +1,5 @@
 /** The part of the package for back ends, which hold the API's token. Never import it in a page. */
-export { type ApiOptions, type SendFileBody, WukongApi } from "./api.js";
+export { type ApiOptions, type EditMessageBody, type SendFileBody, WukongApi } from "./api.js";
 export { type BackendOptions, createBackend } from "./backend/calls.js";
 export { ApiError } from "./backend/errors.js";
 export type { Access } from "./backend/rules.js";

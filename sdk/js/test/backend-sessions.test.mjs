@@ -32,9 +32,13 @@ test("a token needs a secret of 32 bytes, a uid, and a lifetime that ends", asyn
   for (const secret of [SECRET.slice(1), "", undefined, Buffer.from(SECRET)]) {
     await assert.rejects(signToken(secret, "ann"), /wukong.tokenSecret/);
   }
-  for (const uid of ["", 7, undefined]) {
-    await assert.rejects(signToken(SECRET, uid), /needs the uid/);
+  for (const uid of ["", " ", 7, undefined]) {
+    await assert.rejects(signToken(SECRET, uid), /a uid is a string that is not empty/);
   }
+  for (const uid of ["ann@example.com", "a#1", "a&b"]) {
+    await assert.rejects(signToken(SECRET, uid), /@, # or &; use the user's id/);
+  }
+  await assert.rejects(signToken(SECRET, "长".repeat(1_000)), /shorter uid/);
   for (const lifetimeS of [0, -1, Infinity, Number.NaN, "5"]) {
     await assert.rejects(signToken(SECRET, "ann", { lifetimeS }), /lifetimeS/);
   }

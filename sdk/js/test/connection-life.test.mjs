@@ -125,6 +125,21 @@ timedTest("a refused login is final only for a wrong token that cannot change", 
   }
 });
 
+timedTest("a uid that can never log in stops the client with the reason", async () => {
+  for (const [uid, expected] of [
+    ["ann@example.com", /@, # or &/],
+    [42, /is a string/],
+    [" ", /not empty/],
+    ["长".repeat(10_923), /32767 bytes/],
+  ]) {
+    const { server, log } = startConnection({ hasFixedToken: false, getLogin: () => ({ ...LOGIN, uid }) });
+    await settle();
+    const { state, reason, code } = log.states.at(-1);
+    assert.deepEqual([state, code, server.sockets.length], ["stopped", "invalid_request", 0]);
+    assert.match(reason, expected);
+  }
+});
+
 timedTest("a kick is final, but a ban or another disconnect is not", async () => {
   for (const [reasonCode, reason, expected] of [
     [12, "", ["stopped", "logged out, or logged in elsewhere", 1]],

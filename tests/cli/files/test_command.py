@@ -113,6 +113,8 @@ def test_sent_file_is_shown_with_its_name_and_address(site: Site, on_site: RunWu
     url = json_output(on_site(*sending, "--http", "--json"))["url"]
     assert asyncio.run(download(url)) == bytes(3000)
     assert on_site("history", "lunch").stdout.endswith(f"ann: [picture] 午餐.png (2.9 KiB) {url}\n")
+    first, repeat = (json_output(on_site(*sending, "--http", "--client-msg-no", "n", "--json")) for _ in range(2))
+    assert first == repeat
     assert on_site(*sending, "text").exit_code == on_site(*sending, "--no-persist").exit_code == 2
     path.unlink()
     assert f"{path}: No such file" in on_site(*sending, "--http").stderr
@@ -135,9 +137,10 @@ def test_a_user_sends_a_file_or_learns_why_not(wukong: RunWukong, tmp_path: Path
         api = ("--api", server.http_url)
         token = json_output(wukong("user", "ann", "--new-token", "--json", *api))["token"]
         sending = ("send", "ben", "-t", "person", "--file", path, "--uid", "ann", *api)
-        result = wukong(*sending, "--user-token", token)
+        result = wukong(*sending, "--user-token", token, "--client-msg-no", "n")
         if not cause:
             assert asyncio.run(download(result.stdout.splitlines()[1])) == b"noon"
+            assert wukong(*sending, "--user-token", token, "--client-msg-no", "n").stdout == result.stdout
             return
         commands = (("check",), ("adopt",), ("delete", "x"), ("move", "--to", "new.yaml"))
         for each in (result, wukong(*sending, "--http"), *(wukong("files", *words, *api) for words in commands)):

@@ -40,6 +40,22 @@ async function canLogIn({ url, uid, token }, deviceFlag = 1) {
   return JSON.parse(frame).result?.reasonCode === 1;
 }
 
+test("a back end edits a message with one call, also beside other edits, and erases an account", async () => {
+  await api.channel({ ...group("orders"), subscribers: ["shop", "zoe"] });
+  const { message_id } = await api.messageSend({ ...group("orders"), from_uid: "zoe", payload: "ordered" });
+  const card = { ...group("orders"), message_id };
+  const edits = await Promise.all(["a", "b", "c"].map((payload) => api.editMessage({ ...card, payload })));
+  assert.deepEqual(edits.map((each) => each.version).sort(), ["1", "2", "3"]);
+  await assert.rejects(api.editMessage({ ...card, payload: "d", expected_version: "2" }), { code: "version_conflict" });
+  await assert.rejects(api.editMessage({ ...card, payload: "d", message_id: "7" }), { code: "message_not_found" });
+  await api.editMessage({ ...card, payload: "sent", expected_version: (await api.message(card)).version });
+  assert.equal((await api.message(card)).payload.content, "sent");
+
+  assert.deepEqual(await api.eraseAccount("zoe"), { erased: 1, pending_nodes: [] });
+  assert.deepEqual((await api.message(card)).payload, { type: 0 });
+  assert.deepEqual((await api.getChannelSubscribers(group("orders"))).subscribers, ["shop"]);
+});
+
 test("allow and isMember also hide a chat from lists, commands and search", async () => {
   const refusals = {
     allow: ({ channelId }) => channelId !== "paid",

@@ -121,6 +121,21 @@ scenario("a handler takes files only with its grant and its rules", ["connection
   }
 });
 
+scenario("a back end sends a file once per number, and learns its URL", ["connection"], async ({ ben, team }) => {
+  async function task() {
+    const { url: cover } = await api.uploadFile(textFile("cover"), { ...team, from_uid: ben });
+    return api.sendFile(textFile("invoice"), { ...team, from_uid: ben, client_msg_no: "1041", payload: { cover } });
+  }
+  const results = [...(await Promise.all([task(), task()])), await task()];
+  const { message_id, payload } = await api.getChannelLastMessage(team);
+  for (const each of results) {
+    assert.deepEqual([each.message_id, each.url], [message_id, payload.url]);
+  }
+  assert.equal(`${await download(payload)}`, "invoice");
+  await api.messageRevoke({ ...team, message_id });
+  assert.equal((await task()).url, "");
+});
+
 scenario("a back end sends a file to a group and to a user", ["connection"], async ({ ann, ben, team, logIn }) => {
   const client = await logIn(ann);
   const picture = new File(["pixels"], "a.png", { type: "image/png" });

@@ -7,6 +7,7 @@ export interface HttpRequest {
     /** The server applies the request only once, or it changes nothing. */
     canRepeat: boolean;
     signal: AbortSignal | undefined;
+    headers?: Record<string, string> | undefined;
 }
 export interface HttpAnswer {
     response: Response;

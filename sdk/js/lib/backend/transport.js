@@ -102,7 +102,11 @@ export class Transport {
     async #attempt(url, request) {
         try {
             const { method, body, signal } = request;
-            const headers = { "Content-Type": "application/json", ...(this.#token && { token: this.#token }) };
+            const headers = {
+                "Content-Type": "application/json",
+                ...request.headers,
+                ...(this.#token && { token: this.#token }),
+            };
             const answer = await this.#fetch(url, { method, body, headers }, this.#timeoutMs, signal);
             return answer.response.ok ? answer : { error: this.#explainStatus(request.path, answer), isSent: true };
         }

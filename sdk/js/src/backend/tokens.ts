@@ -1,8 +1,10 @@
 /** Login tokens that the back end signs, and the server verifies with `wukong.tokenSecret`. */
+import { findUidProblem } from "../uid.js";
 
 /** The device level at which a user's tabs stay connected side by side, and the user counts as online. */
 export const SHARED = 2;
 const SECRET_MIN_BYTES = 32;
+const TOKEN_LIMIT_CHARS = 4_096;
 export const HMAC = { name: "HMAC", hash: "SHA-256" };
 
 export interface TokenOptions {
@@ -23,8 +25,9 @@ export interface TokenOptions {
 export async function signToken(secret: string, uid: string, options: TokenOptions = {}): Promise<string> {
   const { lifetimeS = 3_600, deviceLevel = SHARED, deviceFlag, audience } = options;
   checkSecret(secret);
-  if (typeof uid !== "string" || !uid) {
-    throw new TypeError("signToken(secret, uid) needs the uid as a string that is not empty");
+  const problem = findUidProblem(uid);
+  if (problem) {
+    throw new TypeError(`signToken(secret, uid): ${problem}`);
   }
   if (!Number.isFinite(lifetimeS) || lifetimeS <= 0) {
     throw new TypeError("lifetimeS must be a positive number of seconds");
@@ -34,7 +37,11 @@ export async function signToken(secret: string, uid: string, options: TokenOptio
   const text = `${encodePart({ alg: "HS256", typ: "JWT" })}.${encodePart(claims)}`;
   const key = await crypto.subtle.importKey("raw", Buffer.from(secret), HMAC, false, ["sign"]);
   const signature = await crypto.subtle.sign(HMAC, key, Buffer.from(text));
-  return `${text}.${Buffer.from(signature).toString("base64url")}`;
+  const token = `${text}.${Buffer.from(signature).toString("base64url")}`;
+  if (token.length > TOKEN_LIMIT_CHARS) {
+    throw new TypeError(`the server refuses a token of over ${TOKEN_LIMIT_CHARS} characters; use a shorter uid`);
+  }
+  return token;
 }
 
 export function checkSecret(secret: string): void {

@@ -19,6 +19,7 @@ export interface HttpRequest {
   /** The server applies the request only once, or it changes nothing. */
   canRepeat: boolean;
   signal: AbortSignal | undefined;
+  headers?: Record<string, string> | undefined;
 }
 
 export interface HttpAnswer {
@@ -144,7 +145,11 @@ export class Transport {
   async #attempt(url: string, request: HttpRequest): Promise<HttpAnswer | Failure> {
     try {
       const { method, body, signal } = request;
-      const headers = { "Content-Type": "application/json", ...(this.#token && { token: this.#token }) };
+      const headers = {
+        "Content-Type": "application/json",
+        ...request.headers,
+        ...(this.#token && { token: this.#token }),
+      };
       const answer = await this.#fetch(url, { method, body, headers }, this.#timeoutMs, signal);
       return answer.response.ok ? answer : { error: this.#explainStatus(request.path, answer), isSent: true };
     } catch (error) {

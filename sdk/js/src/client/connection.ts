@@ -1,7 +1,8 @@
 /** The WebSocket to the server: login, reconnects, and the JSON-RPC requests that wait for an answer. */
 
+import { findUidProblem } from "../uid.js";
 import { errorCode } from "./error-code.js";
-import { hasStatus, REASONS, Refused, toError } from "./errors.js";
+import { BackendError, hasStatus, REASONS, Refused, toError } from "./errors.js";
 import type { Events, State } from "./events.js";
 import { Installation } from "./installation.js";
 import { tryOptional } from "./platform/failures.js";
@@ -253,6 +254,11 @@ export class Connection {
     this.#setState({ state: "connecting", reason: "" });
     try {
       const login = await this.#handler.getLogin();
+      const problem = findUidProblem(login.uid);
+      if (problem) {
+        // The server would close the socket, as it does for a problem that passes.
+        throw new BackendError(problem, 400);
+      }
       if (attempt === this.#attempt) {
         this.#loginTimer.stop();
         await this.#handler.onLoginKnown(login);

@@ -1,0 +1,15 @@
+/** The server's rule for the uids of users who log in, as clients and back ends check it. */
+import { encodeUtf8 } from "./client/encodings.js";
+
+const UID_LIMIT_BYTES = 32_767;
+
+/** Returns why no client can log in with a uid, or nothing. */
+export function findUidProblem(uid: unknown): string | undefined {
+  if (typeof uid !== "string" || !uid.trim()) {
+    return "a uid is a string that is not empty";
+  }
+  if (/[@#&]/.test(uid)) {
+    return "a uid can't contain @, # or &; use the user's id in your database, not an e-mail address";
+  }
+  return encodeUtf8(uid).length > UID_LIMIT_BYTES ? `a uid has at most ${UID_LIMIT_BYTES} bytes` : undefined;
+}
