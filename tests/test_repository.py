@@ -190,7 +190,7 @@ def test_the_lock_file_has_exactly_what_the_project_needs() -> None:
             requirement = Requirement(line)
             if not requirement.marker or requirement.marker.evaluate():
                 locked[canonicalize_name(requirement.name)] = requirement
-    extras = PROJECT["optional-dependencies"]
+    extras = {name: rows for name, rows in PROJECT["optional-dependencies"].items() if name != "locked"}
     waiting = [
         Requirement(line) for line in [*PROJECT["dependencies"], *(line for rows in extras.values() for line in rows)]
     ]
