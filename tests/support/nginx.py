@@ -15,20 +15,27 @@ NGINX = (ROOT / "deploy/nginx.conf").read_text()
 _MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 
 
+def stream_module() -> Path:
+    return _MODULE if _MODULE.exists() else unpacked("**/ngx_stream_module.so", "libnginx-mod-stream")
+
+
 @contextmanager
 def running_nginx(folder: Path, https: int, tcp: int, upstreams: Mapping[int, int]) -> Iterator[None]:
     """Listen on two ports. upstreams: the node's real port for each port of the file that the caller uses."""
     nginx = program("nginx", "nginx")
-    module = _MODULE if _MODULE.exists() else unpacked("**/ngx_stream_module.so", "libnginx-mod-stream")
     chain, key = write_certificate(folder)
     folders = "".join(f"{of}_temp_path {folder}/{of};" for of in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     text = NGINX
     for original, replacement in {
         **{f"127.0.0.1:{named}": f"127.0.0.1:{real}" for named, real in upstreams.items()},
-        "include /etc/nginx/modules-enabled/*.conf;": f"load_module {module};",
+        "include /etc/nginx/modules-enabled/*.conf;": f"load_module {stream_module()};",
         "http {": f"http {{ access_log {folder}/access.log; error_log {folder}/error.log info; {folders}",
         "/etc/nginx/im.example.com.pem": str(chain),
         "/etc/nginx/im.example.com.key": str(key),
+        "user www-data;": "",
+        "include /etc/nginx/conf.d/*.conf;": "",
+        "include /etc/nginx/sites-enabled/*;": "",
+        "listen 80": f"listen unix:{folder}/http",
         "listen 443": f"listen 127.0.0.1:{https}",
         "listen 5100": f"listen 127.0.0.1:{tcp}",
     }.items():

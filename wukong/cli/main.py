@@ -22,6 +22,7 @@ COMMAND_GROUPS: Final = {
         "serve": "serve:serve",
         "console": "console:console",
         "config": "config:app",
+        "setup": "setup.command:setup",
         "context": "context:app",
         "completion": "completion:completion",
         "version": "main:version",

@@ -42,7 +42,7 @@ class Machine:
         (self.bin / "wukong").write_text(f'#!/bin/sh\nexec {sys.executable} -m wukong "$@"\n')
         (self.bin / "wukong").chmod(0o755)
         (self.bin / "wukong-backup").symlink_to(ROOT / "deploy/wukong-backup.sh")
-        self.configure(WUKONG_API=node.http_url, WUKONG_TOKEN=TOKEN, block=block_with("WUKONG_TOKEN="))
+        self.configure(WUKONG_API=node.http_url, WUKONG_TOKEN=TOKEN)
         # Local time is about 16:00, so that the job's day does not change during a test.
         self.configure(TZ=f"TEST{time.gmtime().tm_hour - 16}")
 

@@ -10,7 +10,17 @@ import typer
 from wukong.cli.common.output import warn
 
 # They concern this machine, or put load on a server, which an operator should ask for explicitly.
-COMMANDS_WITHOUT_CONTEXT: Final = {"serve", "config", "context", "completion", "version", "doctor", "bench", "demo"}
+COMMANDS_WITHOUT_CONTEXT: Final = {
+    "serve",
+    "config",
+    "setup",
+    "context",
+    "completion",
+    "version",
+    "doctor",
+    "bench",
+    "demo",
+}
 VARIABLES: Final = {"api": "WUKONG_API", "tcp": "WUKONG_TCP", "token": "WUKONG_TOKEN"}
 
 

@@ -1,0 +1,265 @@
+"""`wukong setup`, which every test points at a root directory of its own."""
+
+import json
+import re
+import shutil
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+from typer.testing import Result
+
+from scripts.deploy_samples import DEPLOY, SETTINGS, render_samples
+from tests.cli.conftest import RunWukong
+from tests.support.certificates import write_certificate
+from tests.support.debian import program
+from tests.support.nginx import stream_module
+
+UNIT = "etc/systemd/system/wukong.service"
+JOB = "etc/systemd/system/wukong-backup.service"
+JOB_SETTINGS = "etc/wukong/backup.env"
+MAIN = "etc/nginx/nginx.conf"
+SITE = "etc/nginx/conf.d/wukong.conf"
+STREAM = "etc/nginx/wukong-stream.conf"
+TOKEN = "an-operator-s-token"
+DISTRIBUTION_MAIN = """\
+worker_processes auto;
+events {
+\tworker_connections 768;
+\t# worker_connections 1;
+}
+http {
+\tgzip on;
+\tinclude /etc/nginx/conf.d/*.conf;
+}
+#stream {
+#}
+"""
+
+
+class Machine:
+    """A root directory, and a configuration like that of the samples."""
+
+    def __init__(self, wukong: RunWukong, folder: Path) -> None:
+        self._wukong = wukong
+        self.root, self.config = folder / "root", folder / "wk.yaml"
+        self.settings = yaml.safe_load(SETTINGS) | {"managerToken": TOKEN}
+
+    def configure(self, keys: dict[str, object]) -> None:
+        for path, value in keys.items():
+            *sections, key = path.split(".")
+            settings = self.settings
+            for section in sections:
+                settings = settings.setdefault(section, {})
+            settings[key] = value
+
+    def run(self, *options: str) -> Result:
+        self.config.write_text(yaml.safe_dump(self.settings))
+        return self._wukong("setup", "--root", str(self.root), "--config", str(self.config), *options)
+
+    def set_up(self, *options: str) -> dict[str, Any]:
+        result = self.run("--yes", "--json", *options)
+        assert result.exit_code == 0, result.stderr
+        return json.loads(result.stdout)
+
+    def write(self, name: str, text: str) -> None:
+        (self.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.root / name).write_text(text)
+
+    def files(self) -> dict[str, str]:
+        return {str(path.relative_to(self.root)): path.read_text() for path in self.root.rglob("*") if path.is_file()}
+
+
+@pytest.fixture
+def machine(wukong: RunWukong, tmp_path: Path) -> Machine:
+    return Machine(wukong, tmp_path)
+
+
+def directives(text: str) -> set[str]:
+    return {line.strip() for line in text.splitlines() if not line.startswith("#")}
+
+
+def test_the_samples_are_made_of_the_templates() -> None:
+    samples = render_samples()
+    assert {name: (DEPLOY / name).read_text() for name in samples} == samples, "run scripts/generate-deploy"
+
+
+def test_for_the_settings_of_the_samples_it_writes_the_samples(machine: Machine) -> None:
+    machine.configure({"webhook.httpAddr": "http://127.0.0.1:8080/webhook"})
+    machine.set_up()
+    files = machine.files()
+    assert files[JOB] == (DEPLOY / "wukong-backup.service").read_text()
+    differing = directives(files[UNIT]) ^ directives((DEPLOY / "wukong.service").read_text())
+    assert {line.partition("=")[0] for line in differing} - {"PrivateTmp", "ProtectHome"} == {
+        "ExecStart",
+        "RequiresMountsFor",
+    }
+    differing = directives(files[MAIN] + files[SITE] + files[STREAM]) ^ directives((DEPLOY / "nginx.conf").read_text())
+    assert differing == {f"include /{STREAM};"}
+    assert files[JOB_SETTINGS] == f"WUKONG_API=http://127.0.0.1:5001\nWUKONG_TOKEN={TOKEN}\n"
+    assert [(machine.root / name).stat().st_mode & 0o777 for name in (JOB_SETTINGS, "backups")] == [0o600, 0o700]
+    assert machine.set_up()["changed"] == []
+
+
+def test_nginx_gets_the_host_and_the_ports_of_the_configuration(machine: Machine) -> None:
+    machine.configure(
+        {
+            "httpAddr": "0.0.0.0:7001",
+            "addr": "tcp://127.0.0.1:7100",
+            "wsAddr": "ws://127.0.0.1:7200",
+            "external": {"tcpAddr": "chat.test:7101", "wsAddr": "wss://chat.test:8443/socket"},
+            "manager": {"addr": "[::1]:7300", "url": "https://chat.test:8443/admin/"},
+            "wukong.files": {"url": "https://chat.test:8443/im", "addr": "127.0.0.1:7400", "maxBytes": "100MiB"},
+            "webhook.httpAddr": "http://user:password@localhost:3000/events",
+        }
+    )
+    machine.write("etc/letsencrypt/live/chat.test/fullchain.pem", "")
+    assert machine.set_up()["notes"] == []
+    files = machine.files()
+    assert directives(files[SITE] + files[STREAM]) >= {
+        "listen 8443 ssl sndbuf=256k;",
+        "return 301 https://chat.test:8443$request_uri;",
+        "ssl_certificate_key /etc/letsencrypt/live/chat.test/privkey.pem;",
+        "location = /socket {",
+        "proxy_pass http://127.0.0.1:7200/;",
+        "location /im/wukong-files/ {",
+        "proxy_pass http://127.0.0.1:7400/wukong-files/;",
+        "client_max_body_size 101m;",
+        "proxy_pass http://127.0.0.1:7001/;",
+        "location /admin/file/ {",
+        "proxy_pass http://[::1]:7300/;",
+        "proxy_pass http://localhost:3000;",
+        "listen 7101;",
+        "proxy_pass 127.0.0.1:7100;",
+    }
+    assert "WUKONG_API=http://127.0.0.1:7001\n" in files[JOB_SETTINGS]
+
+
+def test_nginx_exposes_neither_a_remote_webhook_nor_a_console_without_a_url(machine: Machine) -> None:
+    machine.configure({"webhook.httpAddr": "http://10.0.0.7:3000/", "manager": {}})
+    assert "--backend" in machine.set_up()["notes"][0]
+    site = machine.files()[SITE]
+    assert "return 404;" in site and "10.0.0.7" not in site and "5300" not in site
+
+
+def test_without_a_proxy_nginx_is_left_out(machine: Machine) -> None:
+    machine.configure({"external": {}, "wsAddr": "ws://0.0.0.0:80"})
+    assert "nginx is left out" in machine.set_up()["notes"][0]
+    assert not (machine.root / "etc/nginx").exists()
+    assert "AmbientCapabilities=CAP_NET_BIND_SERVICE" in machine.files()[UNIT]
+    assert machine.run("--only", "nginx").exit_code == 2
+
+
+# A program may have to be downloaded.
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize(
+    "main",
+    [
+        DISTRIBUTION_MAIN,
+        "events {} http { server { listen 80; } } stream { server { listen 53; proxy_pass 127.0.0.1:54; } }",
+        "worker_rlimit_nofile 1024;\nevents\n{ worker_connections 90000; }\nhttp {\n#include conf.d/*.conf;\n}\n",
+    ],
+)
+def test_nginx_accepts_a_main_file_with_the_changes(machine: Machine, main: str, tmp_path: Path) -> None:
+    machine.write(MAIN, main)
+    machine.set_up("--only", "nginx")
+    assert machine.set_up("--only", "nginx")["changed"] == []
+    files = machine.files()
+    assert "worker_rlimit_nofile 100000;" in files[MAIN]
+    assert f"worker_connections {90000 if '90000' in main else 50000};" in files[MAIN]
+    assert set(re.findall("[a-z_]+", main)) <= set(re.findall("[a-z_]+", files[MAIN]))
+
+    folder = machine.root / "etc/nginx"
+    for source, suffix in zip(write_certificate(tmp_path), ("pem", "key"), strict=True):
+        shutil.copy(source, folder / f"im.example.com.{suffix}")
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    own_files = "access_log off;" + "".join(f"{kind}_temp_path {folder}/{kind};" for kind in kinds)
+    for name, text in files.items():
+        # Even a test of the configuration binds its ports.
+        text = re.sub(r"listen (\d+)", rf"listen unix:{tmp_path}/\1", text.replace("/etc/nginx", str(folder)))
+        machine.write(name, text.replace("http {", f"http {{ {own_files}"))
+    options = f"load_module {stream_module()}; pid {tmp_path}/pid;"
+    command = [program("nginx", "nginx"), "-T", "-e", "stderr", "-c", machine.root / MAIN, "-g", options]
+    tested = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert tested.returncode == 0, tested.stderr
+    assert "proxy_protocol on;" in tested.stdout and "location = /ws" in tested.stdout
+
+
+def test_a_main_file_that_already_serves_wukong_stays(machine: Machine) -> None:
+    machine.write(MAIN, (DEPLOY / "nginx.conf").read_text())
+    result = machine.set_up("--only", "nginx")
+    assert result["changed"] == [] and "already serves Wukong" in result["notes"][0]
+
+
+def test_it_shows_what_differs_and_changes_nothing_unasked(machine: Machine) -> None:
+    machine.write(MAIN, DISTRIBUTION_MAIN)
+    refused, dry = machine.run(), machine.run("--dry-run", "--yes")
+    assert (refused.exit_code, dry.exit_code) == (2, 0)
+    assert "--yes" in refused.stderr
+    assert all("-   worker_connections 768;" in result.stdout for result in (refused, dry))
+    assert machine.files() == {MAIN: DISTRIBUTION_MAIN}
+
+
+@pytest.mark.parametrize("token", ['it\'s a $(token) `with` "all" \\ #', "another-operator-s-token"])
+def test_the_job_gets_a_new_token_as_text_and_keeps_its_other_settings(machine: Machine, token: str) -> None:
+    machine.write(JOB_SETTINGS, f"WUKONG_API=one,two\nexport WUKONG_TOKEN='{TOKEN}'\nRESTIC_PASSWORD='a password'")
+    assert str(machine.root / JOB_SETTINGS) in machine.set_up("--only", "backup")["unchanged"]
+    machine.configure({"managerToken": token})
+    output = machine.run("--only", "backup", "--yes").stdout
+    assert "+WUKONG_TOKEN=" in output
+    assert [secret for secret in (TOKEN, token, "a password") if secret in output] == []
+    script = f'. {machine.root / JOB_SETTINGS}; printf "%s\\n" "$WUKONG_API" "$WUKONG_TOKEN" "$RESTIC_PASSWORD"'
+    assert subprocess.check_output(["sh", "-c", script], text=True).splitlines() == ["one,two", token, "a password"]
+
+
+def test_the_service_can_write_to_the_directories_of_the_configuration(machine: Machine) -> None:
+    machine.configure({"rootDir": "/home/op/im", "logger.dir": "/var/log/im", "wukong.files.dir": "/mnt/my 100%h"})
+    machine.set_up()
+    assert directives(machine.files()[UNIT]) >= {
+        'ReadWritePaths="-/mnt/my 100%%h" /home/op/im /var/log/im',
+        "RequiresMountsFor=/home/op/im/data",
+        "ProtectHome=read-only",
+    }
+    assert (machine.root / "var/log/im").is_dir()
+
+
+def test_an_update_writes_only_installed_units_and_keeps_their_paths(machine: Machine, wukong: RunWukong) -> None:
+    machine.set_up("--only", "service", "--only", "backup", "--backups", "/mnt/a $b 5%")
+    installed = machine.files()
+    for name in (UNIT, JOB):
+        machine.write(name, re.sub("Type=.*", "Type=exec", installed[name]))
+    update = "setup", "--root", str(machine.root), "--update", "--yes"
+    assert wukong(*update).exit_code == 0
+    assert machine.files() == installed
+
+    # A machine that only takes backups.
+    machine.config.unlink()
+    (machine.root / UNIT).unlink()
+    assert wukong(*update).exit_code == 0
+    assert UNIT not in machine.files()
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("rootDir", "relative"),
+        ("rootDir", "/srv/a\nExecStartPre=/bin/true"),
+        ("wukong.files.dir", '/srv/a" "/etc'),
+        ("wukong.files.dir", "/var/lib/wukong/../../../etc"),
+        ("external.wsAddr", "wss://im.example.com/ws;return"),
+        ("external.wsAddr", "wss://$host/ws"),
+        ("manager.url", "https://im.example.com/a{b"),
+        ("manager.url", "https://im.example.com/"),
+        ("wukong.files.url", "https://im.example.com/$uri"),
+        ("managerToken", "the first line\nthe second line"),
+        ("wsAddr", "ws://127.0.0.1:443"),
+        ("wukong.recvackTimeout", "15x"),
+    ],
+)
+def test_a_value_that_a_file_cannot_hold_is_refused_by_its_key(machine: Machine, key: str, value: str) -> None:
+    machine.configure({key: value})
+    result = machine.run("--yes")
+    assert (result.exit_code, key in result.stderr) == (2, True), result.output
+    assert not machine.root.exists()

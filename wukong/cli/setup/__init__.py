@@ -1,0 +1,1 @@
+"""`wukong setup`: the services, the backup job and the configuration of nginx for this machine."""

@@ -1,0 +1,131 @@
+"""The systemd units of the server and the backup job, and the job's settings."""
+
+import re
+import shlex
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from wukong.cli.setup.plan import Plan
+from wukong.cli.setup.template import render
+from wukong.config import Config
+
+HOME: Final = Path("/var/lib/wukong")
+"""Home of the server's user, and the service's StateDirectory."""
+SERVER_UNIT: Final = Path("/etc/systemd/system/wukong.service")
+BACKUP_UNIT: Final = SERVER_UNIT.with_name("wukong-backup.service")
+BACKUP_TIMER: Final = SERVER_UNIT.with_name("wukong-backup.timer")
+BACKUP_SETTINGS: Final = Path("/etc/wukong/backup.env")
+DEFAULT_BACKUPS: Final = Path("/backups")
+_FIRST_UNPRIVILEGED_PORT: Final = 1_024
+
+
+def server_directories(config: Config) -> dict[str, Path]:
+    """Return the directories outside HOME to which the server writes, by key, without those inside another."""
+    named = {
+        "rootDir": config.root_dir,
+        "dataDir": config.data_dir,
+        "logger.dir": config.logger.dir,
+        "wukong.files.dir": config.files_dir,
+    }
+    paths = {key: _check_path(key, path) for key, path in named.items() if path is not None}
+    found: dict[str, Path] = {}
+    for key, path in sorted(paths.items(), key=lambda item: len(item[1].parts)):
+        if not any(map(path.is_relative_to, (HOME, *found.values()))):
+            found[key] = path
+    return found
+
+
+def render_server_unit(config: Config, config_file: Path) -> str:
+    directories = server_directories(config)
+    # The server starts without its files, but not without the others.
+    writable = [_quote(f"-{path}" if key == "wukong.files.dir" else path) for key, path in directories.items()]
+    if socket := config.plugin.socket_path:
+        writable.append(_quote(f"-{_check_path('plugin.socketPath', Path(socket)).parent}"))
+    has_low_port = any(0 < address.port < _FIRST_UNPRIVILEGED_PORT for address in config.listeners().values())
+    return render(
+        SERVER_UNIT.name,
+        config=_quote(_check_path("--config", config_file)).replace("$", "$$"),
+        data_dir=_quote(config.data_dir),
+        writable=" ".join(writable),
+        capability="CAP_NET_BIND_SERVICE" if has_low_port else "",
+        **_sandbox_showing([config_file, *directories.values()]),
+    )
+
+
+def render_backup_unit(backups: Path) -> str:
+    _check_path("--backups", backups)
+    # The shell's script is in single quotes, so its argument needs double ones. systemd halves each backslash.
+    in_shell = re.sub(r"[$`]", r"\\\\\g<0>", _quote(backups)).replace("$", "$$")
+    return render(BACKUP_UNIT.name, backups=_quote(backups), backups_in_shell=in_shell, **_sandbox_showing([backups]))
+
+
+def find_config_file(plan: Plan) -> Path:
+    """Return the configuration of the installed service, or the default."""
+    return _find_argument(plan, SERVER_UNIT, r"(?:--config|-c)[ =]", "--config") or HOME / "wk.yaml"
+
+
+def find_backups(plan: Plan) -> Path:
+    """Return the directory of the installed backup job, or the default."""
+    return _find_argument(plan, BACKUP_UNIT, "wukong-backup ", "--backups") or DEFAULT_BACKUPS
+
+
+def _find_argument(plan: Plan, unit: Path, before: str, option: str) -> Path | None:
+    """Return the path that follows a pattern in a unit's command; None if the unit is not installed."""
+    if not (text := plan.read(unit)):
+        return None
+    found = re.search(rf"""^ExecStart=.*[ /]{before}("/[^"]*"|/[^\s']*)""", text, re.MULTILINE)
+    if found is None:
+        raise ValueError(f"{plan.locate(unit)} runs another command than ours; give {option}")
+    return Path(found[1].strip('"').replace("\\", "").replace("$$", "$").replace("%%", "%"))
+
+
+def update_backup_settings(config: Config, old: str) -> str:
+    """Return the job's settings with the present token. Other lines stay, such as a cluster's URLs and restic's."""
+    lines = old.splitlines(keepends=True)
+    if not _find_assignments(lines, "WUKONG_API"):
+        lines.insert(0, f"WUKONG_API={shlex.quote(f'http://{config.http_addr.from_here}')}\n")
+    if not (token := config.manager_token):
+        return "".join(lines)
+    if not token.isprintable():
+        raise ValueError("managerToken: has a line break or another control character; remove it")
+    assignment = f"WUKONG_TOKEN={shlex.quote(token)}\n"
+    if not (numbers := _find_assignments(lines, "WUKONG_TOKEN")):
+        lines.insert(1 if lines[0].endswith("\n") else 0, assignment)
+    elif not _assigns(lines[numbers[-1]], f"WUKONG_TOKEN={token}"):
+        lines[numbers[-1]] = assignment
+    return "".join(lines)
+
+
+def _find_assignments(lines: list[str], name: str) -> list[int]:
+    return [number for number, line in enumerate(lines) if re.match(rf"\s*(export\s+)?{name}=", line)]
+
+
+def _assigns(line: str, assignment: str) -> bool:
+    try:
+        return assignment in shlex.split(line)
+    except ValueError:
+        return False
+
+
+def _sandbox_showing(paths: Iterable[Path]) -> dict[str, str]:
+    """Return the strictest values of ProtectHome and PrivateTmp that hide none of the paths."""
+    parents = {str(parent) for path in paths for parent in (path, *path.parents)}
+    return {
+        "protect_home": "read-only" if parents & {"/home", "/root", "/run/user"} else "yes",
+        "private_tmp": "no" if parents & {"/tmp", "/var/tmp"} else "yes",
+    }
+
+
+def _check_path(name: str, path: Path) -> Path:
+    if not path.is_absolute() or ".." in path.parts:
+        raise ValueError(f"{name}: a service needs an absolute path without `..`, not {path}")
+    if not str(path).isprintable() or re.search(r"""["'\\]""", str(path)):
+        raise ValueError(f"{name}: choose a path without quotation marks, backslashes and control characters")
+    return path
+
+
+def _quote(path: Path | str) -> str:
+    """Format a checked path as one word of a unit's setting."""
+    text = str(path).replace("%", "%%")
+    return text if re.fullmatch(r"[\w/.-]+", text, re.ASCII) else f'"{text}"'
