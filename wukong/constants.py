@@ -113,3 +113,6 @@ ALL_GRANTS: Final = (*USER_CALL_GRANTS, "block", "report", "moderate", "upload")
 WRITE_GRANTS: Final = ("react", "edit", "recall")
 """The finer grants for which `write` stands."""
 GRANT_NAMES: Final = (*ALL_GRANTS, *WRITE_GRANTS)
+
+FILE_PAYLOAD_TYPES = (2, 3, 4, 5, 8)
+"""Picture, GIF, voice, video and file. In other types, `name` may be anything, also a value that users never see."""

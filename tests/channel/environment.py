@@ -599,6 +599,9 @@ class ChannelEnvironment:
         if random.random() < 0.2:
             self.propose(step.node, commands.DeleteEndedSessions())
             return
+        for *check, last_seq in self.model.waiting_checks()[: random.randrange(4)]:
+            seen_seq, is_last = last_seq + (random.random() < 0.2), random.random() < 0.8
+            self.propose(step.node, commands.AddUnreadEvents(*check, seen_seq, random_uids(random), is_last))
         kind = random.choice(list(EVENT_NAMES))
         ids = [event.id for event in self.model.waiting(kind)][: random.choice((1, 3, 9, 1_000))]
         if kind == OFFLINE and random.random() < 0.4:

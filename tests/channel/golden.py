@@ -22,7 +22,8 @@ from wukong.channel.commands import (
 )
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import ChatChanged, ContentErased
-from wukong.channel.schema.rows import encode
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
 
@@ -75,12 +76,21 @@ CHAPTERS = (
     "golden_v12_webhooks.json",
     "golden_v13_files.json",
     "golden_v13_access.json",
+    "golden_v13_unread.json",
 )
 
 
+_CHAT = ChannelId(2, "unread")
+_SEND = commands.SendMessage(_CHAT, False, "ann", b"hi", trusted=True)
+_SETTINGS = Settings(webhook_on=True, webhook_events=["msg.unread"], format=13, unread_after_s=2)
+_TURN_ON = commands.PutCopy(3, (1 << 59) + 27, [], encode(_SETTINGS))
+_DUE_S = 1_700_000_228
+
 NEW: list[list[Command]] = [
-    [commands.SetFileAccess(bytes(range(32))), commands.SetFileAccess(b"")],
-    [commands.SetFileAccess(b"b" * 32)],
+    [commands.PutChannel(_CHAT, None, ["ann", "bob"]), _SEND, _TURN_ON, _SEND],
+    [commands.SetChat(_CHAT, "bob", True, None), commands.SetChat(_CHAT, "bob", False, None), _SEND],
+    [_SEND, commands.AddUnreadEvents(_CHAT, _DUE_S, 2, 3, ["bob"], False)],
+    [commands.AddUnreadEvents(_CHAT, _DUE_S, 2, 3, ["ann"], True)],
 ]
 
 

@@ -153,6 +153,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
             self.note_new_payload(channel, log[-1], command.from_uid)
             if not command.is_cmd:
                 self._list_channel(channel, command.from_uid)
+                self._cover_by_period(command.channel, message)
         reply = Reply(OK, message_id, seq, message.timestamp)
         if command.client_msg_no:
             until_ms = None if stored else self.now_ms + self.settings.no_persist_idempotency_retention_ms

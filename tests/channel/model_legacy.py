@@ -17,7 +17,7 @@ _ADDED_COMMANDS = {
     11: "DismissReports ImportHistory ImportTombstones RecordBackup RecordErasure SetInstallationId UndeleteMessages",
     12: "RecordBackupCopy ShowAnswerState StopAnswer CountUpload ReserveFile ReviveFile BeginUpload FinishUpload "
     "EraseFiles ExpireFiles DeleteFile DropFiles ClaimFileStore",
-    13: "SetFileAccess",
+    13: "SetFileAccess AddUnreadEvents",
 }
 _FIRST_FORMATS = {name: log_format for log_format, names in _ADDED_COMMANDS.items() for name in names.split()}
 

@@ -555,6 +555,7 @@ class Members(Calls):
 
 
 def _in_format(settings: Settings, log_format: int) -> Settings:
-    """Nodes of formats before 9 lose `api_version` when they write the settings anew."""
+    """Nodes of formats before 9 lose `api_version` when they write the settings anew, and before 13 the delay."""
     kept = {} if log_format >= 9 else {"api_version": msgspec.UNSET}
+    kept |= {} if log_format >= 13 else {"unread_after_s": msgspec.UNSET}
     return msgspec.structs.replace(settings, format=log_format, **kept)

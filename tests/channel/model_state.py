@@ -25,9 +25,9 @@ NO_PERSIST = 1
 ERASED = 16
 COPY_USER, COPY_PAIR, COPY_SETTINGS, COPY_SYSTEM_UIDS, COPY_BOT = 1, 2, 3, 4, 5
 
-NOTIFY, OFFLINE, ONLINE, CHANGE, BLOCK, REPORT = 1, 2, 4, 8, 64, 128
+NOTIFY, OFFLINE, ONLINE, CHANGE, BLOCK, REPORT, UNREAD = 1, 2, 4, 8, 64, 128, 48
 EVENTS = {"msg.notify": NOTIFY, "msg.offline": OFFLINE, "user.onlinestatus": ONLINE, "msg.change": CHANGE}
-EVENTS |= {"user.block": BLOCK, "msg.report": REPORT}
+EVENTS |= {"user.block": BLOCK, "msg.report": REPORT, "msg.unread": UNREAD}
 
 # An effect in the form that tests compare: its kind, then its fields. See `Model.apply`.
 EffectTuple = tuple[Any, ...]
@@ -136,6 +136,7 @@ class Channel:
     # Those that lie between the channel's messages.
     gaps: set[int] = field(default_factory=set)
     has_exact_joinings: bool = False
+    first_checked_seq: int = 0
     # Messages not found by their client_msg_no, because a newer one of the same sender had it and was erased.
     unfindable: set[tuple[bool, int]] = field(default_factory=set)
     # Seqs of the messages that were erased or recalled in format 10, and not restored.
@@ -428,6 +429,8 @@ class ModelState:
         self.node = 0
         self.incarnation = 0
         self.events: list[Event] = []
+        # (channel, when it is due, first seq) -> last seq, or None for a channel's newest period.
+        self.unread_checks: dict[tuple[ChannelId, int, int], int | None] = {}
         self.cursors = dict.fromkeys(EVENTS.values(), 0)
         self.dropped_count = 0
         # (id, kind) -> event, time, attempts, reason
@@ -483,7 +486,7 @@ class ModelState:
     # -- webhooks --
 
     def knows(self, kind: int) -> bool:
-        return self.settings.format >= {CHANGE: 6, BLOCK: 10, REPORT: 10}.get(kind, 1)
+        return self.settings.format >= {CHANGE: 6, BLOCK: 10, REPORT: 10, UNREAD: 13}.get(kind, 1)
 
     def wants(self, kind: int) -> bool:
         events = self.settings.webhook_events or ["msg.notify", "msg.offline", "user.onlinestatus"]

@@ -1,5 +1,6 @@
 """Model: commands for tokens, sessions, nodes and webhook events."""
 
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -12,6 +13,7 @@ from tests.channel.model_state import (
     BAN,
     DISBANDED,
     KICK,
+    LIVE,
     MASTER,
     NOTIFY,
     OFFLINE,
@@ -19,6 +21,8 @@ from tests.channel.model_state import (
     PERSON,
     REFUSED,
     SLAVE,
+    TEMP,
+    UNREAD,
     Device,
     ModelState,
     _place,
@@ -33,6 +37,7 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import LONGER_RESTRICTION, NOT_FOUND, VERSION_CONFLICT, Reply
 from wukong.channel.schema.rows import rows_per_command
 from wukong.channel.users import moderation, presence
+from wukong.constants import FROM_BOT, SETTING_STREAM
 
 
 class Users(ModelState):
@@ -312,6 +317,40 @@ class Users(ModelState):
             kinds.add(OFFLINE)
         told = recipients - {"", command.from_uid, self.settings.system_uid}
         self._add_event(kinds, channel=command.channel, is_cmd=command.is_cmd, message=message, recipients=told)
+        if _is_streamed_answer(message) and message.message_seq and not (command.is_cmd or is_silent):
+            self._add_unread_check(command.channel, message.message_seq, message.message_seq)
+
+    def _cover_by_period(self, channel: ChannelId, message: Message) -> None:
+        delay_s = self.settings.unread_after_s or 120
+        newest = [key for key, last in self.unread_checks.items() if key[0] == channel and last is None]
+        is_open = any(delay_s / 2 < due_s - self.now_ms / 1000 < delay_s + 1 for _, due_s, _ in newest)
+        if not (is_open or _is_streamed_answer(message)) and self._add_unread_check(channel, message.message_seq, None):
+            self.unread_checks |= dict.fromkeys(newest, message.message_seq - 1)
+            self.channel(channel).first_checked_seq = self.channel(channel).first_checked_seq or message.message_seq
+
+    def _add_unread_check(self, channel: ChannelId, first: int, last: int | None) -> bool:
+        if is_added := self.wants(UNREAD) and channel.type not in (TEMP, LIVE):
+            due_s = math.ceil(self.now_ms / 1000) + (self.settings.unread_after_s or 120)
+            self.unread_checks[channel, due_s, first] = last
+        return is_added
+
+    def waiting_checks(self) -> list[tuple[ChannelId, int, int, int]]:
+        return sorted((*key, last or len(self.channel(key[0]).chat)) for key, last in self.unread_checks.items())
+
+    def _on_AddUnreadEvents(self, command: commands.AddUnreadEvents) -> Reply:
+        if len(command.uids) > 200 or "" in command.uids:
+            return Reply(REFUSED)
+        key = command.channel, command.due_s, command.first_seq
+        if (*key, command.last_seq) not in self.waiting_checks():
+            return Reply(duplicate=True)
+        for uid in dict.fromkeys(command.uids):
+            event = webhooks.ChangeEvent(
+                command.first_seq, 1000 * command.due_s, "unread", uid, command.last_seq, 0, ""
+            )
+            self._add_event({UNREAD}, channel=command.channel, change=event)
+        if command.is_last:
+            del self.unread_checks[key]
+        return Reply()
 
     def _add_status_event(self, entries: list[str]) -> None:
         if entries:
@@ -407,3 +446,7 @@ class Users(ModelState):
             self.events.append(replace(event, **changed))
             self.woken.add(kind)
         return Reply(message_seq=len(found))
+
+
+def _is_streamed_answer(message: Message) -> bool:
+    return bool(message.setting & SETTING_STREAM and message.flags & FROM_BOT)

@@ -129,8 +129,8 @@ class WebhookConfig:
     retry_max_count: int = declare_key("msgNotifyEventRetryMaxCount", values.number(0), 0)
     """Drop an event after this many attempts. 0: never."""
     focus_events: tuple[str, ...] = declare_key("focusEvents", values.names, ())
-    """Events to send. Empty: all except [`msg.change`](webhooks.md#changes), [`user.block` and
-    `msg.report`](webhooks.md#blocks-and-reports)."""
+    """Events to send. Empty: `msg.notify`, `msg.offline` and `user.onlinestatus`, but none of the [further
+    events](webhooks.md#events)."""
 
     @property
     def on(self) -> bool:

@@ -252,6 +252,13 @@ class WukongConfig:
     webhook_refused_bytes: int = declare_key("webhookRefusedBytes", values.size(MIB, 1024 * GIB), 64 * MIB)
     """Limit on the total size of [refused webhook events](webhooks.md#refused-events) that the server keeps. Above the
     limit, the oldest are dropped."""
+    unread_after_ms: int = declare_key(
+        "unreadAfter",
+        values.duration(limits.MIN_UNREAD_DELAY_S * SECOND_MS, limits.MAX_UNREAD_DELAY_S * SECOND_MS),
+        limits.DEFAULT_UNREAD_DELAY_S * SECOND_MS,
+    )
+    """How long a user has to read a chat before [`msg.unread`](webhooks.md#unread-messages) is sent, in whole
+    seconds."""
     files: FilesConfig = declare_section("files", FilesConfig)
 
     @property

@@ -7,11 +7,12 @@ from typing import Final
 import msgspec
 from msgspec import Raw
 
+from wukong.constants import FILE_PAYLOAD_TYPES
+
 NAME_LIMIT_CHARS: Final = 1_024
 """Only this much of a file's name can be found."""
 
-_TYPES_WITH_FILE: Final = (Raw(b"2"), Raw(b"3"), Raw(b"4"), Raw(b"5"), Raw(b"8"))
-"""Picture, GIF, voice, video and file. In other types, `name` may be anything, also a value that users never see."""
+_TYPES_WITH_FILE: Final = tuple(Raw(b"%d" % each) for each in FILE_PAYLOAD_TYPES)
 _JOINTS: Final = re.compile(r"(?<=[^\W\d_]{3})(?=\d)|(?<=\d)(?=[^\W\d_]{3})|(?<=[^\W\d_A-Z])(?=[A-Z][^\W\d_A-Z])")
 """Where the words of a name meet without a separator, as in `Invoice1041` and `InvoiceMarch`."""
 _DECODING_ERRORS: Final = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from wukong.channel.messages.views.chat_view import view_of
+from wukong.channel.messages.views.chat_view import ChatView, view_of
 from wukong.channel.messages.views.dialects import CALLS
 from wukong.channel.messages.views.visibility import visibility_of
 from wukong.channel.schema.effects import Message
@@ -26,8 +26,12 @@ class UnreadRange(NamedTuple):
 
 def unread_range(state: State, channel: ChannelId, uid: str, *, is_cmd: bool) -> UnreadRange:
     """Read a user's unread range. It begins after they last joined, or after their uid was forgotten."""
-    view = view_of(state, channel, uid, CALLS)
-    row = view.row or UserRow()
+    return unread_range_of(view_of(state, channel, uid, CALLS), is_cmd=is_cmd)
+
+
+def unread_range_of(view: ChatView, *, is_cmd: bool) -> UnreadRange:
+    """Like `unread_range`, from a view that has been read already."""
+    state, channel, uid, row = view.state, view.channel, view.uid, view.row or UserRow()
     if is_cmd:
         after_seq = max(row.cmd_read, visibility_of(state, channel, uid, is_cmd=True, row=view.row).first_seq - 1)
     else:

@@ -56,7 +56,7 @@ class RefusedShape(msgspec.Struct, frozen=True):
     entries: Annotated[list[str], "For user.onlinestatus: the entries of the event"]
     change: Annotated[
         str | msgspec.UnsetType,
-        "Such as reaction or report, by from_uid; block or unblock: of from_uid",
+        "Such as reaction or report, by from_uid; block or unblock: of from_uid; unread: from_uid has not read",
     ] = msgspec.UNSET
 
 
@@ -213,7 +213,7 @@ class Webhooks:
 
 
 def _kinds(event: str) -> list[int]:
-    kinds = [kind for kind, name in EVENT_NAMES.items() if event in ("", name)]
+    kinds = sorted(kind for kind, name in EVENT_NAMES.items() if event in ("", name))
     refuse_if(not kinds, f"event is one of {', '.join(EVENT_NAMES.values())}")
     return kinds
 

@@ -12,6 +12,7 @@ from wukong.bots.question import BotQuestion
 from wukong.channel.shapes import MessageShape
 from wukong.pre_send_hooks.messages import QuestionBody
 from wukong.webhook.payloads import BlockShape, ChangeShape, OfflineShape, ReportEventShape
+from wukong.webhook.unread_events import UnreadShape
 
 _HELLO: Final = "eyJ0eXBlIjoxLCJjb250ZW50IjoiaGVsbG8ifQ=="
 _TIME_S: Final = 1_790_000_000
@@ -119,6 +120,14 @@ WEBHOOK_OPERATIONS: Final = (
             {name: value for name, value in _MESSAGE.items() if name in ReportEventShape.__struct_fields__}
             | {"event_id": f"{_TIME_S}000-3-1047", "uid": "bob", "why": "rude"}
         ],
+    ),
+    WebhookOperation(
+        "msg.unread",
+        "A user has still not read a chat",
+        "To `webhook.httpAddr`, after `wukong.unreadAfter`, only if `webhook.focusEvents` names it.",
+        UnreadShape,
+        {name: value for name, value in _MESSAGE.items() if name in UnreadShape.__struct_fields__}
+        | {"event_id": "5be1c0a7d4f2496b8e3a7c10f9d26b44", "uid": "bob", "text": "hello", "is_first": True},
     ),
     WebhookOperation(
         "check",

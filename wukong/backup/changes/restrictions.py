@@ -29,7 +29,7 @@ HARMLESS_COMMANDS: Final[frozenset[type[commands.Command]]] = frozenset((
     commands.ExpireFiles, commands.DropFiles,
     # Queues for moderators and for the operator's own programs, and daily limits.
     commands.ReportMessage, commands.DismissReports,
-    commands.AdvanceWebhooks, commands.RecordOnlineRecipients, commands.AddOfflineEvent,
+    commands.AdvanceWebhooks, commands.RecordOnlineRecipients, commands.AddOfflineEvent, commands.AddUnreadEvents,
     commands.AddDeadLetter, commands.ReleaseDeadLetters, commands.DiscardQuestions,
     commands.SetFollowers, commands.AdvanceFollower, commands.CountReport, commands.CountUpload,
     # A restore ends all sessions, and forms a new cluster.

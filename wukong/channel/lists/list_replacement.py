@@ -90,7 +90,7 @@ def start_replacement(
         return state.scan(key, prefix_end(key))
     running = state.replacements.get(key)
     if not staged and running is None and len(uids) <= LIST_SLICE_ROWS:
-        rows, is_long = _scan_list(state, key, b"", LIST_SLICE_ROWS + 1)
+        rows, is_long = scan_list(state, key, b"", LIST_SLICE_ROWS + 1)
         if not is_long:
             return rows
     part, number = key[1:], 0
@@ -124,7 +124,7 @@ def _is_indexed(state: State, key: bytes) -> bool:
     return key[:1] == row_keys.MEMBER and member_index.is_complete(state, key[1:])
 
 
-def _scan_list(state: State, key: bytes, start: bytes, limit: int) -> tuple[Rows, bool]:
+def scan_list(state: State, key: bytes, start: bytes, limit: int) -> tuple[Rows, bool]:
     """A slice of a list's rows from the uid `start` on, and whether more may follow."""
     if _is_indexed(state, key):
         return member_index.scan_members(state, key[1:], start, limit)
@@ -166,7 +166,7 @@ def next_slice(state: State, key: bytes, row: Replacement) -> tuple[Rows, list[s
     # Entries of a denylist or a person's list cost twice as much: they change conversations or are copied.
     limit = LIST_SLICE_ROWS if key[:1] == row_keys.MEMBER else LIST_SLICE_ROWS // 2
     start = row.cursor + b"\x00" if row.cursor else b""
-    rows, has_more = _scan_list(state, key, start, limit)
+    rows, has_more = scan_list(state, key, start, limit)
     new_rows, has_more_new = scan_slice(state, row.new_prefix + start, prefix_end(row.new_prefix), limit)
     size, kept_size = len(key), len(row.new_prefix)
     ends = [rows[-1][0][size:]] if has_more else []

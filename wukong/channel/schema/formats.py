@@ -223,3 +223,5 @@ PRIVATE_FILES_FORMAT = 13
 """Slot 0 says whether a download needs a key. Command 101."""
 REPEATED_UPLOADS_FORMAT = 13
 """A resent message is recognised also if its files were uploaded again, and so have other ids."""
+UNREAD_FORMAT = 13
+"""There is the webhook event `msg.unread`, with its checks and its delay in the settings. Command 102."""

@@ -9,6 +9,7 @@ from wukong.channel.schema.field_types import U63, LogFormat, Retention
 from wukong.channel.schema.formats import API_VERSION_FORMAT, SMALL_BATCHES_FORMAT
 from wukong.channel.schema.row_encoder import OptionalTail, build_row_encoder
 from wukong.constants import CMD_SUFFIX, MANAGER_UID, ONLINE_CMD_CHANNEL_ID, SYSTEM_UID, VISITORS_SUFFIX
+from wukong.limits import DEFAULT_UNREAD_DELAY_S, MAX_UNREAD_DELAY_S, MIN_UNREAD_DELAY_S
 
 NO_TIME_LIMIT = -1
 
@@ -84,6 +85,11 @@ class Head(msgspec.Struct, array_like=True, gc=False):
     """The last seq that an import has skipped (gaps.py), 0 for none. Format 11."""
     has_exact_joinings: bool = False
     """ImportHistory has written messages, so whoever joined after them was no member on the old server. Format 11."""
+    check_due_s: int = 0
+    check_seq: int = 0
+    """Time and first seq of the check of the chat's newest period (unread_checks.py); 0 once it is done. Format 13."""
+    first_checked_seq: int = 0
+    """The first message that ever had such a check. Format 13."""
 
     optional_tail: ClassVar[OptionalTail] = (
         ("muted",),
@@ -95,6 +101,7 @@ class Head(msgspec.Struct, array_like=True, gc=False):
         ("blocks_version",),
         ("gap_seq",),
         ("has_exact_joinings",),
+        ("check_due_s", "check_seq", "first_checked_seq"),
     )
 
     @property
@@ -154,8 +161,10 @@ class Preferences(msgspec.Struct, array_like=True, gc=False):
     """The user opened the conversation since they last deleted it, so /conversation/list has it even if empty."""
     switches: tuple[str, ...] = ()
     """The sorted names of the switches that are on, other than muted and pinned. Format 10."""
+    unmuted_seq: int = 0
+    """The chat's last seq when the user last unmuted it while msg.unread was on. Format 13."""
 
-    optional_tail: ClassVar[OptionalTail] = (("switches",),)
+    optional_tail: ClassVar[OptionalTail] = (("switches",), ("unmuted_seq",))
 
     def was_muted_at(self, record_id: int) -> bool:
         """Whether the chat was muted when the message of a msg.offline record was sent."""
@@ -307,6 +316,13 @@ class Settings(msgspec.Struct, frozen=True, gc=False):
     """Log format that every node supports, hence the rules that apply follows (formats.py)."""
     api_version: int | msgspec.UnsetType = msgspec.UNSET
     """3 for the rules of WuKongIM v3. Otherwise unset, and then not encoded. Format 9."""
+    unread_after_s: int | msgspec.UnsetType = msgspec.UNSET
+    """The delay of msg.unread. Unset, and then not encoded, if it is the default. Format 13."""
+
+    @property
+    def unread_delay_s(self) -> int:
+        """The delay within its limits. Older versions ignore the field, so no value can make the settings invalid."""
+        return min(max(self.unread_after_s or DEFAULT_UNREAD_DELAY_S, MIN_UNREAD_DELAY_S), MAX_UNREAD_DELAY_S)
 
     @property
     def follows_v3(self) -> bool:
@@ -334,7 +350,7 @@ class WebhookQueue(msgspec.Struct, array_like=True, gc=False):
     newest_offline: int = 0
     """Id of the newest msg.offline record."""
     cursors: list[int] = msgspec.field(default_factory=lambda: [0, 0, 0])
-    """Per kind of event, in the order of their bits: records up to this id are done. The list grows when the first
+    """Per kind of event, in the order of EVENT_NAMES: records up to this id are done. The list grows when the first
     event of a later kind is done, so the row keeps its bytes in the formats without that kind."""
     records: int = 0
     """Records waiting."""
@@ -369,8 +385,10 @@ class SlotRow(msgspec.Struct, array_like=True, gc=False):
     hour: int = 0
     stored: int = 0
     """Messages stored in `hour` (hours since 1970). Format 3."""
+    next_check_s: int = 0
+    """When the slot's first check for msg.unread is due; 0 if there is none. Format 13."""
 
-    optional_tail: ClassVar[OptionalTail] = (("hour", "stored"),)
+    optional_tail: ClassVar[OptionalTail] = (("hour", "stored"), ("next_check_s",))
 
 
 class OriginRow(msgspec.Struct, array_like=True, gc=False):
