@@ -1,14 +1,20 @@
-"""One directory of backups accompanies a rolling upgrade. Afterwards, each backup and each time can be restored."""
+"""One directory of backups accompanies a rolling upgrade, while files are sent and downloaded through all nodes.
+
+Afterwards, each backup and each time can be restored.
+"""
 
 import asyncio
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 
-from tests.scenarios.backups import started
-from tests.support.cluster import ClusterProcesses, NodeProcess
-from tests.support.forkserver import forkserver, run_wukong
+from tests.released.file_traffic import FileTraffic
+from tests.scenarios.backups import started, wukong
+from tests.support.cluster import ClusterProcesses, NodeProcess, merged
+from tests.support.files import file_settings
+from tests.support.forkserver import forkserver
 from tests.support.http import open_api
 from tests.support.released import FORMATS, NEWEST, released_program
 from tests.support.server import ROOT, ServerProcess
@@ -23,12 +29,21 @@ GROUPS = ("lunch", "news")
 MARGIN_S = 0.05
 
 
-class Timeline:
-    """Writes messages and takes backups. points: arguments of a restore, with the ids of the messages that it needs."""
+class Point(NamedTuple):
+    """The arguments of a restore, the ids of exactly the messages that it has in GROUPS, and files that it needs."""
 
-    def __init__(self, directory: Path) -> None:
+    arguments: list[object]
+    message_ids: list[int]
+    file_urls: list[str]
+
+
+class Timeline:
+    """Writes messages and takes backups."""
+
+    def __init__(self, directory: Path, files: FileTraffic) -> None:
         self.directory = directory
-        self.points: list[tuple[list[object], list[int]]] = []
+        self.files = files
+        self.points: list[Point] = []
         self._sent: list[int] = []
 
     async def write(self, node: NodeProcess) -> None:
@@ -40,70 +55,87 @@ class Timeline:
     async def note_time(self, node: NodeProcess) -> None:
         """Add a point between two messages, which no backup ends at."""
         await self.write(node)
+        urls = self.files.sent.copy()
         await asyncio.sleep(MARGIN_S)
-        self.points.append(([self.directory, "--until", datetime.now(UTC).isoformat()], self._sent.copy()))
+        self.points.append(Point([self.directory, "--until", datetime.now(UTC).isoformat()], self._sent.copy(), urls))
         await asyncio.sleep(MARGIN_S)
         await self.write(node)
 
     async def back_up(self, program: Path, node: NodeProcess, *options: str) -> None:
-        log = self.directory.with_name(f"backup-{len(self.points)}.log")
+        log, urls = self.directory.with_name(f"backup-{len(self.points)}.log"), self.files.sent.copy()
         command = forkserver(program).start(["backup", str(self.directory), "--api", node.http_url, *options], log)
         assert await asyncio.to_thread(command.wait) == 0, log.read_text()
         backup = read_backup(max(self.directory.glob("*Z")))
         assert bool(backup.manifest.base) == ("--incremental" in options)
-        self.points.append(([backup.path], self._sent.copy()))
+        self.points.append(Point([backup.path], self._sent.copy(), urls))
+
+    async def check_restore(self, point: Point, directory: Path) -> None:
+        server = ServerProcess(directory, merged(SETTINGS, {"wukong": {"files": file_settings()}}))
+        await wukong("restore", *point.arguments, "--data-dir", server.data_dir, "--files-dir", directory / "files")
+        with started(server):
+            async with open_api(server.http_url) as api:
+                ids = [each["message_id"] for group in GROUPS for each in await api.history("ann", group)]
+            assert sorted(ids) == sorted(point.message_ids), point.arguments
+            await self.files.check(server, point.file_urls)
 
 
-async def upgrade(cluster: ClusterProcesses, node: NodeProcess) -> None:
-    assert await asyncio.to_thread(node.stop) == 0, node.log_tail()
-    node.program = ROOT
-    await asyncio.to_thread(node.start)
-    await asyncio.to_thread(cluster.wait_healthy)
+async def upgrade_with_backups(cluster: ClusterProcesses, timeline: Timeline) -> None:
+    old = released_program(NEWEST)
+    first, second, third = cluster
 
+    async def upgrade(node: NodeProcess) -> None:
+        assert await asyncio.to_thread(node.stop) == 0, node.log_tail()
+        node.program = ROOT
+        await asyncio.to_thread(node.start)
+        await asyncio.to_thread(node.wait_workers)
+        await asyncio.to_thread(cluster.wait_healthy)
+        await timeline.files.wait_for_each_node()
 
-async def read_restored_ids(directory: Path, arguments: list[object]) -> list[int]:
-    server = ServerProcess(directory, SETTINGS)
-    status, _, errors = run_wukong("restore", *arguments, "--data-dir", server.data_dir)
-    assert status == 0, errors
-    with started(server):
-        async with open_api(server.http_url) as api:
-            return [each["message_id"] for group in GROUPS for each in await api.history("ann", group)]
+    await timeline.write(first)
+    await timeline.back_up(old, first)
+    await timeline.note_time(first)
+    await timeline.back_up(old, first, "--incremental")
+
+    # The old command meets a new node, which reads the log archive of its predecessor, and then the reverse.
+    await timeline.note_time(first)
+    await upgrade(first)
+    await timeline.back_up(old, first, "--incremental")
+    await timeline.note_time(first)
+    await timeline.back_up(ROOT, second)
+
+    await upgrade(second)
+    await timeline.back_up(old, second)
+    await timeline.note_time(second)
+    await upgrade(third)
+    await until(lambda: all(node.ask("/cluster/status")["format"] == FINAL_FORMAT for node in cluster))
+    # A development version switches to its own format only on request.
+    await wukong("cluster", "upgrade", "--yes", "--api", third.http_url)
+    await asyncio.to_thread(cluster.wait_format)
+    await timeline.files.wait_for_each_node()
+    await timeline.note_time(third)
+    await timeline.back_up(ROOT, third, "--incremental")
+    await timeline.write(third)
+    await timeline.back_up(ROOT, third)
 
 
 @pytest.mark.cluster
-@pytest.mark.timeout(300)
-async def test_backups_and_times_from_before_during_and_after_an_upgrade_can_be_restored(tmp_path: Path) -> None:
-    cluster = ClusterProcesses(tmp_path, settings=SETTINGS, proxied=False)
+@pytest.mark.timeout(420)
+@pytest.mark.parametrize("workers", [0, 1])
+async def test_an_upgrade_loses_no_file_and_its_backups_and_times_can_be_restored(tmp_path: Path, workers: int) -> None:
+    cluster = ClusterProcesses(tmp_path, settings=merged(SETTINGS, {"wukong": {"workers": workers}}), proxied=False)
     assert {cluster.slot(group) for group in GROUPS} == {0, 1}
-    old, timeline = released_program(NEWEST), Timeline(tmp_path / "backups")
-    first, second, third = cluster
+    timeline = Timeline(tmp_path / "backups", FileTraffic(cluster))
     for node in cluster:
-        node.program = old
+        node.program = released_program(NEWEST)
     try:
         await asyncio.to_thread(cluster.start)
         await until(lambda: all(node.ask("/cluster/status")["format"] == FORMATS[NEWEST] for node in cluster))
-        await timeline.write(first)
-        await timeline.back_up(old, first)
-        await timeline.note_time(first)
-        await timeline.back_up(old, first, "--incremental")
-
-        # The old command meets a new node, which reads the log archive of its predecessor, and then the reverse.
-        await timeline.note_time(first)
-        await upgrade(cluster, first)
-        await timeline.back_up(old, first, "--incremental")
-        await timeline.note_time(first)
-        await timeline.back_up(ROOT, second)
-
-        await upgrade(cluster, second)
-        await timeline.note_time(second)
-        await upgrade(cluster, third)
-        await until(lambda: all(node.ask("/cluster/status")["format"] == FINAL_FORMAT for node in cluster))
-        await timeline.note_time(third)
-        await timeline.back_up(ROOT, third, "--incremental")
-        await timeline.write(third)
-        await timeline.back_up(ROOT, third)
+        for node in cluster:
+            await asyncio.to_thread(node.wait_workers)
+        async with timeline.files.flowing():
+            await upgrade_with_backups(cluster, timeline)
         assert cluster.complaints() == []
     finally:
         cluster.close()
-    for number, (arguments, sent) in enumerate(timeline.points):
-        assert sorted(await read_restored_ids(tmp_path / f"restored-{number}", arguments)) == sorted(sent), arguments
+    for number, point in enumerate(timeline.points):
+        await timeline.check_restore(point, tmp_path / f"restored-{number}")
