@@ -34,6 +34,7 @@ function check(examples, options) {
   }
 }
 
+const row = (...cells) => `<tr>${cells.map((cell) => `<td>${cell}</td>`).join("")}</tr>`;
 const listGroups = (parts) => parts.flatMap((part) => (part.parts ? [part, ...listGroups(part.parts)] : []));
 const measureDepth = (parts) => Math.max(0, ...parts.map((part) => (part.parts ? 1 + measureDepth(part.parts) : 0)));
 
@@ -64,14 +65,38 @@ test("a bare address keeps its signs, and ends before the emphasis around it", (
 });
 
 test("a table has the columns of its header, and ends at a blank line or another block", () => {
-  const row = (...cells) => `<tr>${cells.map((cell) => `<td>${cell}</td>`).join("")}</tr>`;
   check({
-    "a|b\n-|-\n1\n|1|2|3|\n\nc|d": `<table>${row("a", "b")}${row(1, "")}${row(1, 2)}</table><p>c|d</p>`,
+    "a|b\n-|-\n1\n|1|2|3| |\n\nc|d": `<table>${row("a", "b")}${row(1, "")}${row(1, "2|3")}</table><p>c|d</p>`,
     "x\n|a|\n|-|\n|`\\|`<br>`<br>`|\n# y": `<p>x</p><table>${row("a")}${row("<code>|</code>\n<code>&lt;br&gt;</code>")}</table><h1>y</h1>`,
     "a|b|c\n:-|:-:|-:":
       '<table><tr><td align="left">a</td><td align="center">b</td><td align="right">c</td></tr></table>',
     "a|b\n|-|": "a|b\n|-|",
     "| a | b |": "| a | b |",
+  });
+});
+
+test("a pipe in code or a formula stays in its cell, unless the row needs it for its columns", () => {
+  const rows = {
+    "| Revenue ($) | Profit ($) |": ["Revenue ($)", "Profit ($)"],
+    "|收入（$）|利润（$）|": ["收入（$）", "利润（$）"],
+    "| $5 | *10*$ |": ["$5", "<em>10</em>$"],
+    "| $$ | $$$ |": ["$$", "$$$"],
+    "| $P(a | *b*)$ | c |": ["$P(a | *b*)$", "c"],
+    "| `ps | wc` | ``a || `b` `` |": ["<code>ps | wc</code>", "<code>a || `b` </code>"],
+    "| ` | a ` |": ["`", "a `"],
+  };
+  for (const [text, cells] of Object.entries(rows)) {
+    check({ [`${text}\n|-|-|\n${text}`]: `<table>${row(...cells).repeat(2)}</table>` });
+  }
+  check({ "| a ($) | b ($) | c": `<table>${row("a ($)", "b ($)", "c")}</table>` }, { isUnfinished: true });
+});
+
+test("a definition is hidden only if it gives a link its URL, and a footnote is none", () => {
+  check({
+    "[a]\n\n[a]: https://a.example\n[Ann]: yes": '<a href="https://a.example">a</a></p><p>[Ann]: yes',
+    "[1]: https://a.example": '[1]: <a href="https://a.example">https://a.example</a>',
+    "a[^1]\n\n[^1]: /b": "a[^1]</p><p>[^1]: /b",
+    "[a](/b?$c) *d*$": '<a href="/b?$c">a</a> <em>d</em>$',
   });
 });
 
@@ -114,7 +139,8 @@ test("an unfinished text shows open syntax as if it were closed", () => {
   const examples = {
     "a **b *c": "a <strong>b <em>c</em></strong>",
     "a `b*": "a <code>b</code>",
-    "a [b": "a ",
+    "a [b": 'a <a href="">b</a>',
+    "a[b": "a[b",
     "a [b](https://exa": 'a <a href="">b</a>',
     "a [1] b": "a [1] b",
     "2*3": "2*3",
@@ -227,6 +253,7 @@ const COSTLY_TEXTS = {
   "ever deeper lists": Array.from({ length: 770 }, (_, index) => `${"  ".repeat(index)}- a`).join("\n"),
   "a wide table with short rows": `${"|a".repeat(50)}\n${"|-".repeat(50)}\n${fill("a\n")}`,
   "spaces in a heading, a row and a target": `# a${fill(" ", 0.3)}b\na|b\n-${fill(" ", 0.3)}x\n[a](${fill(" ", 0.3)}x`,
+  "code and prices in a row": `a|b|c\n-|-|-\n\`\`\`x\`\`${fill("`a|` $5|6$ ")}`,
   "many openers before a long word": `${"*a ".repeat(9000)}${fill("b")}`,
 };
 

@@ -51,6 +51,20 @@ test("a table has a header, and its columns their alignment", () => {
   assert.deepEqual(cells, ["th undefined", "th align-right", "td undefined", "td align-right"]);
 });
 
+test("a column of Chinese or of long sentences keeps room for several words", () => {
+  const cells = draw(`a|支持事务|支持复杂查询和事务等|${"word ".repeat(10)}\n-|-|-|-`, /^th$/);
+  assert.equal(cells.map(({ props }) => props.style.minWidth).join(" "), "3em 4em 8em 8em");
+});
+
+test("an item keeps its number, unless that repeats the one before", () => {
+  const values = draw("3. a\n2. b\n2. c\n- d", /^li$/).map(({ props }) => props.value);
+  assert.deepEqual(values, [3, 2, undefined, undefined]);
+  const indents = draw("1. a\n- b\n\n2024. c", /^[ou]l$/).map(({ props }) =>
+    Number.parseFloat(props.style.paddingInlineStart),
+  );
+  assert.ok(indents[0] === indents[1] && indents[2] > 3, `${indents}`);
+});
+
 test("code that the fold cuts short has no button to copy it", () => {
   const text = "```\nwhole\n```\n\n- ```\n  half";
   assert.equal(draw(text, /^button$/).length, 2);

@@ -195,6 +195,7 @@ test("previews and quotes have no markup, also of an unfinished or shortened tex
   for (const ending of [{ isCut: true }, { streamError: "error" }, { isStopped: true }]) {
     assert.equal(words.summarize({ text: "**a", isBot: true, ...ending }), "a");
   }
+  assert.equal(words.summarize({ text: "R&D", isBot: true, isStopped: true }), "R&D");
   assert.equal(words.summarize({ text: "**a", isBot: true }), "**a");
   assert.equal(words.summarize({ text: "**", isStreaming: true }), "…");
   assert.equal(words.summarize({ text: "**a**" }), "**a**");

@@ -34,6 +34,11 @@ SELECT = """(node, word) => {
     const start = walker.currentNode.data.indexOf(word);
     getSelection().setBaseAndExtent(walker.currentNode, start, walker.currentNode, start + word.length);
 }"""
+COUNT_LINES = """(cells) => cells.map((cell) => {
+    const range = new Range();
+    range.selectNodeContents(cell);
+    return new Set([...range.getClientRects()].map((each) => each.top)).size;
+})"""
 RENDER = """() => {
     inbox.renderMessage = ({ text }) => Object.assign(document.createElement("output"), { textContent: text });
 }"""
@@ -75,6 +80,18 @@ async def test_markdown_is_drawn_safely_and_previews_have_no_markup(node: Server
         await choose(line(ann, "Plan"), "Reply")
         await say(ann, "yes")
         await expect(ann.locator(".quote")).to_contain_text("Plan 注意：see the bank")
+
+
+async def test_a_chinese_table_scrolls_on_a_phone_instead_of_shrinking(node: ServerProcess, browser: Browser) -> None:
+    sentence = "功能丰富，支持复杂查询和事务，扩展生态完善"
+    async with open_site(node, browser) as site:
+        await site.post(site.ben, f"|方案|优点|缺点|场景|\n|-|-|-|-|\n|支持事务|{sentence}|{sentence}|{sentence}|")
+        ann = await site.visit(site.ann, size=PHONE)
+        await ann.page.evaluate("inbox.markdown = 'all'")
+        await expect(ann.locator("td")).to_have_count(4)
+        short, *long = await ann.locator("td").evaluate_all(COUNT_LINES)
+        assert short == 1 and max(long) <= 3
+        assert await ann.get_by_role("log").evaluate("(log) => log.scrollWidth === log.clientWidth")
 
 
 async def test_a_selection_stays_while_an_answer_grows(node: ServerProcess, browser: Browser) -> None:

@@ -3,7 +3,7 @@ import type { Message } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { drawIconButton, EXTERNAL_LINK } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
-import { toLine } from "../text-model/characters.js";
+import { toLine, UNSPACED_LETTER } from "../text-model/characters.js";
 import { checkLink } from "../text-model/links.js";
 import { findDirection, type Group, type Part, toPlainText } from "../text-model/parts.js";
 import { findClipboard } from "../windows.js";
@@ -13,6 +13,11 @@ const BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };
 /** The chat's name is a heading of level 2. */
 const FIRST_HEADING_LEVEL = 3;
 const LAST_HEADING_LEVEL = 6;
+/** A cell's lines break only beyond this width. A wider table scrolls. */
+const CELL_WIDTH_EM = 8;
+const NARROW_CELL_WIDTH_EM = 3;
+/** A shorter text with spaces may have one word a line. */
+const LONG_CELL_CHARS = 40;
 
 /** isFolded: the text goes on after the last part. message: its links to private files get their keys. */
 export function drawParts(context: Context, parts: readonly Part[], isFolded: boolean, message?: Message): Child[] {
@@ -25,6 +30,20 @@ export function drawParts(context: Context, parts: readonly Part[], isFolded: bo
 function findLastGroup(parts: readonly Part[]): Group | undefined {
   const last = parts.at(-1);
   return typeof last === "object" ? (findLastGroup(last.parts) ?? last) : undefined;
+}
+
+/** Browsers narrow a column to its longest word, which in Chinese is one character. */
+function findMinWidth(cell: string): string {
+  const widthEm =
+    cell.length >= LONG_CELL_CHARS ? CELL_WIDTH_EM : [...cell].filter((each) => UNSPACED_LETTER.test(each)).length;
+  return `${Math.min(Math.max(widthEm, NARROW_CELL_WIDTH_EM), CELL_WIDTH_EM)}em`;
+}
+
+/** The bubble would clip the digits of a number that is wider than its list's indentation. */
+function findIndent({ start = 0, parts }: Group & { kind: "list" }): string {
+  const numbers = (parts as (Group & { kind: "item" })[]).map((item) => item.number ?? 0);
+  const digitsCount = `${Math.max(10, start && start + parts.length - 1, ...numbers)}`.length;
+  return `${0.3 + 0.7 * digitsCount}em`;
 }
 
 class TextDrawing {
@@ -64,11 +83,11 @@ class TextDrawing {
       case "heading":
         return this.#drawHeading(part.level, parts);
       case "list": {
-        const props = { start: part.start, dir: findDirection(parts) };
+        const props = { start: part.start, dir: findDirection(parts), style: { paddingInlineStart: findIndent(part) } };
         return h(part.start === undefined ? "ul" : "ol", props, ...this.drawAll(parts));
       }
       case "item":
-        return h("li", {}, ...this.drawAll(parts));
+        return h("li", { value: part.number }, ...this.drawAll(parts));
       case "codeBlock":
         return this.#drawCode(part.language, toPlainText(parts), part === this.#cutGroup);
       case "table":
@@ -118,7 +137,8 @@ class TextDrawing {
       const cells = row.parts as (Group & { kind: "cell" })[];
       const drawn = cells.map(({ alignment, parts }) => {
         const tag = index === 0 && parts.length > 0 ? "th" : "td";
-        return h(tag, { class: alignment && `align-${alignment}` }, ...this.drawAll(parts));
+        const style = { minWidth: findMinWidth(toPlainText(parts)) };
+        return h(tag, { class: alignment && `align-${alignment}`, style }, ...this.drawAll(parts));
       });
       return h("tr", {}, ...drawn);
     });

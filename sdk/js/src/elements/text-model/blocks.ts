@@ -1,8 +1,10 @@
 /** Markdown's blocks: quotes, lists, headings, code, tables and paragraphs. The parser reads each line once. */
+import { type Definition, Definitions } from "./definitions.js";
 import { Line } from "./line.js";
-import { type Definitions, decodeEscapes, takeDefinitions } from "./link-syntax.js";
+import { decodeEscapes } from "./link-syntax.js";
 import type { Alignment, Group, Part } from "./parts.js";
-import { COLUMNS_LIMIT_COUNT, readAlignments, splitRow } from "./tables.js";
+import type { Placeholders } from "./placeholders.js";
+import { guessAlignments, readAlignments, splitRow } from "./tables.js";
 
 /** Of quotes and lists in each other. Deeper markers stay text. */
 const DEPTH_LIMIT_COUNT = 8;
@@ -28,16 +30,24 @@ type Leaf =
 
 /** The paragraphs, headings and cells of its result each have one part: their text, which is not parsed yet. */
 export class BlockParser {
-  readonly definitions: Definitions = new Map();
+  readonly definitions: Definitions;
+  /** The empty paragraphs that stand where definitions were, in case those must be shown. */
+  readonly definitionBlocks: { block: Group; siblings: Part[]; taken: Definition[] }[] = [];
   /** Of all blocks and cells so far. */
   blocksCount = 0;
   /** The paragraph, heading or cell that more text would continue. */
   openBlock: Group | undefined;
+  #placeholders: Placeholders;
   #root: Part[] = [];
   #containers: Container[] = [];
   #leaf: Leaf | undefined;
-  /** The last character of each list's markers. Another one begins a new list. */
-  #listSigns = new Map<Part | undefined, string>();
+  /** The latest marker of each list. One with another last character begins a new list. */
+  #listMarkers = new Map<Part | undefined, string>();
+
+  constructor(placeholders: Placeholders) {
+    this.#placeholders = placeholders;
+    this.definitions = new Definitions(placeholders);
+  }
 
   addLine(text: string): void {
     const line = new Line(text);
@@ -63,15 +73,13 @@ export class BlockParser {
   finish(isUnfinished: boolean): Part[] {
     const header = this.#findParagraph(this.#containers.length)?.at(-1);
     if (isUnfinished && header?.startsWith("|")) {
-      const cells = splitRow(header).slice(0, COLUMNS_LIMIT_COUNT);
-      this.#startTable(cells.map(() => undefined));
+      this.#startTable(guessAlignments(header));
     }
     const isInParagraph = this.#leaf?.kind === "paragraph";
     const siblings = this.#siblings;
-    const count = siblings.length;
     this.#close(0);
     if (isInParagraph) {
-      this.openBlock = siblings[count] as Group | undefined;
+      this.openBlock = siblings.at(-1) as Group | undefined;
     }
     return this.#root;
   }
@@ -116,14 +124,14 @@ export class BlockParser {
       return false;
     }
     if (UNDERLINE.test(content)) {
-      const text = takeDefinitions(lines.splice(0).join("\n"), this.definitions).trimEnd();
+      const text = this.#takeDefinitions(lines.splice(0));
       this.#close(depth);
       if (text) {
         this.#add({ kind: "heading", level: content.startsWith("=") ? 1 : 2, parts: [text] });
       }
       return text !== "";
     }
-    const alignments = readAlignments(lines.at(-1) ?? "", content);
+    const alignments = readAlignments(lines.at(-1) ?? "", content, this.#placeholders);
     if (alignments) {
       this.#startTable(alignments);
     }
@@ -142,7 +150,7 @@ export class BlockParser {
   }
 
   #createRow(text: string, alignments: Alignment[]): Group {
-    const texts = splitRow(text);
+    const texts = splitRow(text, alignments.length, this.#placeholders);
     const parts = alignments.map(
       (alignment, index): Group => ({ kind: "cell", alignment, parts: [texts[index] ?? ""] }),
     );
@@ -191,17 +199,19 @@ export class BlockParser {
     const parts: Part[] = [];
     line.takeIndent(gapColumns);
     this.#close(depth);
-    this.#findOrAddList(marker.slice(-1), start).parts.push({ kind: "item", parts });
+    this.#addItem(marker, start, parts);
     this.#containers.push({ parts, indentColumns: markerColumns + gapColumns });
     this.blocksCount++;
     return true;
   }
 
-  #findOrAddList(sign: string, start: number | undefined): Group {
+  /** CommonMark would renumber a countdown or a list of years. Here only a repeated number, as in "1. 1. 1.", counts on. */
+  #addItem(marker: string, start: number | undefined, parts: Part[]): void {
     const last = this.#siblings.at(-1);
-    const list = this.#listSigns.get(last) === sign ? (last as Group) : this.#add({ kind: "list", start, parts: [] });
-    this.#listSigns.set(list, sign);
-    return list;
+    const previous = this.#listMarkers.get(last);
+    const list = previous?.endsWith(marker.slice(-1)) ? (last as Group) : this.#add({ kind: "list", start, parts: [] });
+    list.parts.push({ kind: "item", number: marker === previous ? undefined : start, parts });
+    this.#listMarkers.set(list, marker);
   }
 
   #addText(line: Line, depth: number): void {
@@ -227,7 +237,7 @@ export class BlockParser {
   #close(depth: number): void {
     const leaf = this.#leaf;
     if (leaf?.kind === "paragraph") {
-      const text = takeDefinitions(leaf.lines.join("\n"), this.definitions).trimEnd();
+      const text = this.#takeDefinitions(leaf.lines);
       if (text) {
         this.#add({ kind: "paragraph", parts: [text] });
       }
@@ -239,6 +249,19 @@ export class BlockParser {
     }
     this.#leaf = undefined;
     this.#containers.length = depth;
+  }
+
+  /** Returns the text of a paragraph after its definitions. */
+  #takeDefinitions(lines: string[]): string {
+    const { taken, rest } = this.definitions.take(lines.join("\n"));
+    if (taken.length > 0) {
+      this.definitionBlocks.push({
+        block: this.#add({ kind: "paragraph", parts: [] }),
+        siblings: this.#siblings,
+        taken,
+      });
+    }
+    return rest;
   }
 
   get #siblings(): Part[] {

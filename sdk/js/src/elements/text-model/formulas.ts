@@ -3,10 +3,10 @@ import type { Span } from "./parts.js";
 
 const FORMULA_LIMIT_CHARS = 2000;
 const MANY = `{0,${FORMULA_LIMIT_CHARS}}?`;
-/** No formula has a backtick, so none reaches into code. None has an opener either, which keeps the search linear. */
-const LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60])${MANY}`;
+/** No formula has a backtick, so none reaches into code. None has a placeholder, or an opener, which keeps the search linear. */
+const LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60\0])${MANY}`;
 /** The opener, which has two characters, is alone on its line. */
-const LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60])${MANY}`;
+const LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60\0])${MANY}`;
 
 /** orEnd: "|$" lets the end of the text stand for a closer. */
 function createPattern(orEnd: "" | "|$"): RegExp {
@@ -15,12 +15,12 @@ function createPattern(orEnd: "" | "|$"): RegExp {
     String.raw`\$\$(?:${LINE}|${LINES})\$?(?:\$\$${orEnd})`,
     String.raw`\\\[(?:${LINE}|${LINES})(?:\\\]${orEnd})`,
     // In an address such as /wiki/Go_\(game\), the backslashes are escapes.
-    String.raw`(?<!\w|\]\()\\\(${LINE}(?:\\\)${orEnd})`,
-    // In "$5 or $6" and "5$ or 6$", the signs are those of prices.
-    String.raw`(?<!\w)\$(?!\s)${LINE}(?<!\s)\$(?!\w)`,
-    ...(orEnd ? [String.raw`(?<!\w)\$(?![\s\d])${LINE}$`] : []),
+    String.raw`(?<!\w)\\\(${LINE}(?:\\\)${orEnd})`,
+    // In "$5 or $6", "5$ or 6$" and "Cost ($)", the signs are those of prices.
+    String.raw`(?<!\w)\$(?![\s)）])${LINE}(?<!\s)\$(?!\w)`,
+    ...(orEnd ? [String.raw`(?<!\w)\$(?![\s)）\d])${LINE}$`] : []),
   ];
-  return new RegExp(String.raw`(?<!\\)(?:${forms.join("|")})`, "g");
+  return new RegExp(String.raw`(?<target>\]\([^\s)]*)|(?<!\\)(?:${forms.join("|")})`, "g");
 }
 
 const WHOLE = createPattern("");
@@ -29,5 +29,7 @@ const WHOLE_OR_OPEN = createPattern("|$");
 /** isUnfinished: more text may follow, so a formula may still lack its closer. */
 export function findFormulas(text: string, isUnfinished: boolean): Span[] {
   const found = text.matchAll(isUnfinished ? WHOLE_OR_OPEN : WHOLE);
-  return Array.from(found, ({ 0: written, index }) => ({ offset: index, length: written.length }));
+  // The target of a link, such as "](/items?$top=5", only matches so that no formula begins in it.
+  const formulas = [...found].filter(({ groups }) => !groups?.target);
+  return formulas.map(({ 0: written, index }) => ({ offset: index, length: written.length }));
 }

@@ -1,6 +1,7 @@
 /** Markdown within a paragraph, a heading or a cell: code, links, mentions and emphasis. HTML stays text. */
+import type { Definitions } from "./definitions.js";
 import { createRun, pairRuns, type Token } from "./emphasis.js";
-import { type Definitions, decodeEscapes, ESCAPE, isPendingTarget, matchAt, readTarget } from "./link-syntax.js";
+import { decodeEscapes, ESCAPE, isPendingTarget, matchAt, readTarget } from "./link-syntax.js";
 import { readAddress } from "./links.js";
 import type { Part } from "./parts.js";
 import type { Placeholders } from "./placeholders.js";
@@ -8,7 +9,7 @@ import type { Placeholders } from "./placeholders.js";
 /** Finding the end of a bare address takes as long as this many other signs. */
 const ADDRESS_COST_COUNT = 5;
 const OPEN_BRACKETS_LIMIT_COUNT = 8;
-/** An unfinished text is held back for at most this length after a "[", which may also be just a bracket. */
+/** An unfinished text shows as a link for at most this length after a "[", which may also be just a bracket. */
 const PENDING_LABEL_LIMIT_CHARS = 200;
 
 const SIGN = new RegExp(String.raw`${ESCAPE.source}|\\\n|\`+|\*+|_+|~+|!?\[|[\]<\0]|[hH][tT][tT][pP][sS]?://`, "g");
@@ -16,7 +17,7 @@ const AUTOLINK = /<(?:([a-z][a-z\d+.-]{1,31}:[^\s<>]*)|([\w.!#$%&'*+/=?^`{|}~-]+
 
 /** The state that all paragraphs of one text share. */
 export interface Shared {
-  readonly definitions: Definitions;
+  definitions: Definitions | undefined;
   readonly placeholders: Placeholders;
   /** The number of signs that are still read as syntax. The text after them stays as it is written. */
   signsLeftCount: number;
@@ -67,10 +68,23 @@ class InlineParser {
       this.#tokens.push(token ?? found[0]);
     }
     this.#tokens.push(this.#shared.placeholders.restore(text.slice(this.#position)));
-    const pending = this.#brackets.find(
-      ({ offset, isSpent }) => !isSpent && text.length - offset <= PENDING_LABEL_LIMIT_CHARS,
-    );
-    return pairRuns(this.#tokens.slice(0, this.#isUnfinished ? pending?.tokenIndex : undefined), this.#isUnfinished);
+    const pending = this.#isUnfinished && this.#brackets.find((each) => this.#mayBeginLink(each));
+    if (pending) {
+      const parts = this.#takeLabel(pending, true);
+      this.#tokens.push(parts.length > 0 ? { kind: "link", address: "", parts } : "");
+    }
+    return pairRuns(this.#tokens, this.#isUnfinished);
+  }
+
+  /** Whether the end of an unfinished text may be the label of a link. In "items[i", it is an index. */
+  #mayBeginLink({ offset, isSpent }: Bracket): boolean {
+    const text = this.#text;
+    return !isSpent && text.length - offset <= PENDING_LABEL_LIMIT_CHARS && !/\w/.test(text.charAt(offset - 1));
+  }
+
+  /** Removes the tokens from a bracket on, and returns the parts after it. */
+  #takeLabel({ tokenIndex }: Bracket, isUnfinished: boolean): Part[] {
+    return removeLinks(pairRuns(this.#tokens.splice(tokenIndex).slice(1), isUnfinished));
   }
 
   /** Returns the token that begins with a sign, or nothing if the sign is only text. */
@@ -132,15 +146,13 @@ class InlineParser {
       return undefined;
     }
     const { definitions, placeholders } = this.#shared;
-    const target = readTarget(this.#text, [bracket.offset, offset], definitions) ?? this.#readPendingTarget();
+    const target =
+      readTarget(this.#text, [bracket.offset, offset], placeholders, (label) => definitions?.use(label)) ??
+      this.#readPendingTarget(bracket);
     if (!target) {
-      // The next character decides whether this is a link.
-      if (this.#position === this.#text.length) {
-        this.#brackets.push(bracket);
-      }
       return undefined;
     }
-    const parts = removeLinks(pairRuns(this.#tokens.splice(bracket.tokenIndex).slice(1), false));
+    const parts = this.#takeLabel(bracket, false);
     this.#position = target.end;
     for (const outer of this.#brackets) {
       outer.isSpent ||= !bracket.isImage && !outer.isImage;
@@ -149,8 +161,10 @@ class InlineParser {
   }
 
   /** Half of an address would lead elsewhere, so the link has none yet. */
-  #readPendingTarget(): { address: string; end: number } | undefined {
-    const isPending = this.#isUnfinished && isPendingTarget(this.#text.slice(this.#position));
+  #readPendingTarget(bracket: Bracket): { address: string; end: number } | undefined {
+    const rest = this.#text.slice(this.#position);
+    const isPending =
+      this.#isUnfinished && (rest ? isPendingTarget(rest, this.#shared.placeholders) : this.#mayBeginLink(bracket));
     return isPending ? { address: "", end: this.#text.length } : undefined;
   }
 

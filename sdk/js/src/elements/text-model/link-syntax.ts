@@ -1,5 +1,6 @@
 /** Markdown's syntax for the targets of links, and its escapes. Each pattern fails within a bounded distance. */
 import { ADDRESS_LIMIT_CHARS } from "./links.js";
+import type { Placeholders } from "./placeholders.js";
 
 const LABEL_LIMIT_CHARS = 999;
 /** HTML has over 2,000 names, whose table would be larger than the parser. Others stay as they are written. */
@@ -34,9 +35,6 @@ const INLINE_TARGET = new RegExp(String.raw`\(${GAP}(?:(?:${ADDRESS})(?:${TITLE}
 const REFERENCE = new RegExp(LABEL, "y");
 const DEFINITION = new RegExp(String.raw`${LABEL}:${GAP}(?:${ADDRESS})(?:${TITLE})?[ \t]*(?:\n|$)`, "y");
 
-/** The addresses that lines such as `[name]: https://example.com` define, by their normalized label. */
-export type Definitions = Map<string, string>;
-
 export function matchAt(pattern: RegExp, text: string, position: number): RegExpExecArray | null {
   pattern.lastIndex = position;
   return pattern.exec(text);
@@ -57,7 +55,7 @@ export function decodeEscapes(text: string): string {
   });
 }
 
-function normalizeLabel(label: string): string {
+export function normalizeLabel(label: string): string {
   return label.trim().replace(/\s+/g, " ").toLowerCase().toUpperCase();
 }
 
@@ -65,34 +63,38 @@ function normalizeLabel(label: string): string {
 export function readTarget(
   text: string,
   [open, close]: [number, number],
-  definitions: Definitions,
+  placeholders: Placeholders,
+  findAddress: (label: string) => string | undefined,
 ): { address: string; end: number } | undefined {
-  const inline = matchAt(INLINE_TARGET, text, close + 1);
+  const inline = matchWritten(INLINE_TARGET, text, close + 1, placeholders);
   if (inline) {
     return { address: decodeEscapes(inline[1] ?? inline[2] ?? ""), end: close + 1 + inline[0].length };
   }
   const [written = "", reference] = matchAt(REFERENCE, text, close + 1) ?? [];
   const label = reference || text.slice(open + 1, close);
-  const address = label.length <= LABEL_LIMIT_CHARS ? definitions.get(normalizeLabel(label)) : undefined;
+  const address = label.length <= LABEL_LIMIT_CHARS ? findAddress(label) : undefined;
   return address === undefined ? undefined : { address, end: close + 1 + written.length };
 }
 
 /** Whether the rest of an unfinished text is the beginning of a target. */
-export function isPendingTarget(rest: string): boolean {
-  const completes = (ending: string) => matchAt(INLINE_TARGET, rest + ending, 0) !== null;
+export function isPendingTarget(rest: string, placeholders: Placeholders): boolean {
+  const completes = (ending: string) => matchWritten(INLINE_TARGET, rest + ending, 0, placeholders) !== null;
   return rest.startsWith("(") && rest.length <= ADDRESS_LIMIT_CHARS && [")", "))", '")', "')", ">)"].some(completes);
 }
 
-/** Adds the definitions at the beginning of a paragraph, and returns the rest of it. */
-export function takeDefinitions(paragraph: string, definitions: Definitions): string {
-  let position = 0;
-  for (;;) {
-    const [written = "", label = "", enclosed, plain] = matchAt(DEFINITION, paragraph, position) ?? [];
-    const key = normalizeLabel(label);
-    if (!key) {
-      return paragraph.slice(position);
-    }
-    definitions.set(key, definitions.get(key) ?? decodeEscapes(enclosed ?? plain ?? ""));
-    position += written.length;
-  }
+/** Its groups are the label, an address in angle brackets, and one without them. */
+export function matchDefinition(text: string, position: number, placeholders: Placeholders): RegExpExecArray | null {
+  return matchWritten(DEFINITION, text, position, placeholders);
+}
+
+/** Matches only what also matches as it was written, because the placeholder of several words looks like an address. */
+function matchWritten(
+  pattern: RegExp,
+  text: string,
+  position: number,
+  placeholders: Placeholders,
+): RegExpExecArray | null {
+  const found = matchAt(pattern, text, position);
+  const written = placeholders.restore(found?.[0] ?? "");
+  return found && (written === found[0] || matchAt(pattern, written, 0)?.[0] === written) ? found : null;
 }

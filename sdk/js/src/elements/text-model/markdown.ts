@@ -1,6 +1,5 @@
 /** The parser of Markdown: CommonMark without HTML, and with tables and `~~`. Its time is linear in the text's length. */
 import { BlockParser } from "./blocks.js";
-import { findFormulas } from "./formulas.js";
 import { parseInlines, type Shared } from "./inlines.js";
 import type { Mention } from "./mentions.js";
 import { type Group, type Part, toPlainText } from "./parts.js";
@@ -20,6 +19,8 @@ export interface MarkdownOptions {
   mentions: readonly Mention[];
   /** More text may follow. Open syntax is then shown as if it were closed, or held back, so that nothing flickers. */
   isUnfinished: boolean;
+  /** The unfinished text will never go on, so no word is held back. */
+  isBrokenOff?: boolean;
   /** Of blocks, and again of signs within them. The text beyond stays as it is written. */
   limitCount: number;
 }
@@ -30,21 +31,25 @@ export interface Markdown {
   isLimited: boolean;
 }
 
-export function parseMarkdown(text: string, { mentions, isUnfinished, limitCount }: MarkdownOptions): Markdown {
-  const placeholders = new Placeholders(text, mentions, findFormulas(text, isUnfinished));
+export function parseMarkdown(text: string, options: MarkdownOptions): Markdown {
+  const { mentions, isUnfinished, isBrokenOff, limitCount } = options;
+  const placeholders = new Placeholders(text, mentions, isUnfinished);
   const lines = placeholders.text.split(/\r\n?|\n/);
-  const lastLine = isUnfinished ? removeUndecided(lines.pop() ?? "") : lines.pop();
+  const written = lines.pop() ?? "";
+  const decided = isUnfinished ? removeUndecided(written) : written;
+  const lastLine = isBrokenOff && /[\p{L}\p{N}]/u.test(written.slice(decided.length)) ? written : decided;
   if (lastLine) {
     lines.push(lastLine);
   }
-  const parser = new BlockParser();
+  const parser = new BlockParser(placeholders);
   let readCount = 0;
   while (readCount < Math.min(lines.length, limitCount * LINES_PER_BLOCK_COUNT) && parser.blocksCount < limitCount) {
     parser.addLine(lines[readCount++] as string);
   }
   const blocks = parser.finish(isUnfinished);
-  const shared = { definitions: parser.definitions, placeholders, signsLeftCount: limitCount };
+  const shared: Shared = { definitions: parser.definitions, placeholders, signsLeftCount: limitCount };
   fillBlocks(blocks, shared, isUnfinished ? parser.openBlock : undefined);
+  showDefinitions(parser, shared);
   const rest = placeholders.restore(lines.slice(readCount).join("\n"));
   return {
     parts: rest ? [...blocks, { kind: "paragraph", parts: [rest] }] : blocks,
@@ -56,6 +61,19 @@ function removeUndecided(line: string): string {
   const head = line.slice(0, -UNDECIDED_LIMIT_CHARS);
   const tail = line.slice(head.length);
   return !head && UNDECIDED_LINE.test(tail) ? "" : head + tail.replace(UNDECIDED_END, "");
+}
+
+/** Fills the paragraphs of definitions with those that are not hidden, and removes the empty ones. */
+function showDefinitions({ definitionBlocks }: BlockParser, shared: Shared): void {
+  // Otherwise the label of each would be a link to its own address.
+  shared.definitions = undefined;
+  for (const { block, siblings, taken } of definitionBlocks) {
+    const shown = taken.filter((each) => !each.isHidden).map((each) => each.written);
+    block.parts = parseInlines(shown.join("").trimEnd(), shared, false);
+    if (shown.length === 0) {
+      siblings.splice(siblings.indexOf(block), 1);
+    }
+  }
 }
 
 /** Parses the texts of the blocks. That comes last, because a link may use a definition further down. */

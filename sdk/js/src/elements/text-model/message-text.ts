@@ -74,12 +74,11 @@ function parseText(source: Source, isMarkdown: boolean, isExpanded: boolean, all
   if (!isMarkdown) {
     return { parts: parsePlain(text, mentions), isMarkdown, isFolded };
   }
-  // A stream that has broken off looks as it did while it ran.
-  const isUnfinished = Boolean(
-    isFolded || source.isCut || source.isStreaming || source.streamError || source.isStopped,
-  );
+  // A stream that has broken off keeps the formatting that it had while it ran.
+  const isBrokenOff = Boolean(source.streamError || source.isStopped);
+  const isUnfinished = Boolean(isFolded || source.isCut || source.isStreaming || isBrokenOff);
   const limitCount = isExpanded ? EXPANDED_SYNTAX_LIMIT_COUNT : FOLDED_SYNTAX_LIMIT_COUNT;
-  const { parts, isLimited } = parseMarkdown(text, { mentions, isUnfinished, limitCount });
+  const { parts, isLimited } = parseMarkdown(text, { mentions, isUnfinished, isBrokenOff, limitCount });
   return { parts, isMarkdown, isFolded: isFolded || (isLimited && !isExpanded) };
 }
 

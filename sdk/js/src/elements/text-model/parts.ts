@@ -9,7 +9,9 @@ type Details =
   | { kind: "mention"; uid: string }
   /** The address is unchecked. `checkLink` decides whether it is offered. */
   | { kind: "link"; address: string }
-  | { kind: "paragraph" | "quote" | "item" | "rule" | "table" | "row" }
+  | { kind: "paragraph" | "quote" | "rule" | "table" | "row" }
+  /** Without a number, an item of a numbered list counts on from the one before. */
+  | { kind: "item"; number: number | undefined }
   | { kind: "heading"; level: number }
   /** Only a numbered list has a start. */
   | { kind: "list"; start: number | undefined }
