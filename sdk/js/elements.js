@@ -499,7 +499,7 @@ h2 {
 `;
 
 // src/elements/styles/markdown.css
-var markdown_default = '/* The blocks of a text in Markdown. */\n.markdown {\n  --_rule: color-mix(in srgb, var(--_ink) 22%, transparent);\n  display: block;\n}\n:is(.markdown, .markdown blockquote) > * + * {\n  margin-top: 8px;\n}\n.markdown li {\n  list-style: inherit;\n}\n.markdown li + li,\n.markdown li > * + * {\n  margin-top: 3px;\n}\n/* The time stands beside a short text, as it does without Markdown. */\n.markdown:has(> p:only-child),\n.markdown > p:only-child {\n  display: inline;\n}\n.headline {\n  font-size: 1em;\n  font-weight: 650;\n}\n.markdown > * + .headline {\n  margin-top: 12px;\n}\n.level-1 {\n  font-size: 1.25em;\n  line-height: 1.35;\n}\n.level-2 {\n  font-size: 1.12em;\n}\n.markdown ul {\n  list-style: disc;\n}\n.markdown :is(ul, ol) {\n  padding-inline-start: 1.7em;\n}\n.markdown ol:has(> :nth-child(100)) {\n  padding-inline-start: 2.5em;\n}\n.markdown blockquote {\n  padding-inline-start: 10px;\n  border-inline-start: 3px solid var(--_rule);\n  color: var(--_soft-ink);\n}\n.markdown hr {\n  border: 0;\n  border-top: 1px solid var(--_rule);\n}\n.markdown code {\n  font-family: ui-monospace, SFMono-Regular, Menlo, Consolas, "Liberation Mono", monospace;\n  font-size: 0.9em;\n}\n.markdown :not(pre) > code {\n  padding: 1px 4px;\n  border-radius: 4px;\n  background: var(--_inset);\n}\n.code {\n  border-radius: calc(var(--_radius) * 0.5);\n  background: var(--_inset);\n}\n.code-bar {\n  --_icon-size: 16px;\n  display: flex;\n  align-items: center;\n  justify-content: space-between;\n  min-height: 8px;\n  padding-inline: 10px 2px;\n  color: var(--_soft-ink);\n  font-size: 12px;\n  user-select: none;\n}\n.code-bar .round {\n  width: 28px;\n  height: 28px;\n  color: inherit;\n}\n.code pre {\n  padding: 0 10px 8px;\n  overflow: auto hidden;\n  font: inherit;\n  line-height: 19px;\n  tab-size: 4;\n}\n.table {\n  overflow: auto hidden;\n}\n.table table {\n  border-collapse: collapse;\n  font-size: 13px;\n  /* A wide table scrolls, and keeps its words whole. */\n  overflow-wrap: normal;\n}\n.table :is(th, td) {\n  min-width: 4.5em;\n  padding: 3px 9px;\n  border: 1px solid var(--_rule);\n  text-align: start;\n  vertical-align: top;\n}\n.table thead {\n  background: var(--_inset);\n}\n.table th {\n  font-weight: 600;\n}\n.table .align-left {\n  text-align: left;\n}\n.table .align-center {\n  text-align: center;\n}\n.table .align-right {\n  text-align: right;\n}\n';
+var markdown_default = '/* The blocks of a text in Markdown. */\n.markdown {\n  --_rule: color-mix(in srgb, var(--_ink) 22%, transparent);\n  display: block;\n}\n:is(.markdown, .markdown blockquote) > * + * {\n  margin-top: 8px;\n}\n.markdown li {\n  list-style: inherit;\n}\n.markdown li + li,\n.markdown li > * + * {\n  margin-top: 3px;\n}\n/* The time stands beside a short text, as it does without Markdown. */\n.markdown:has(> p:only-child),\n.markdown > p:only-child {\n  display: inline;\n}\n.headline {\n  font-size: 1em;\n  font-weight: 650;\n}\n.markdown > * + .headline {\n  margin-top: 12px;\n}\n.level-1 {\n  font-size: 1.25em;\n  line-height: 1.35;\n}\n.level-2 {\n  font-size: 1.12em;\n}\n.markdown ul {\n  list-style: disc;\n}\n.markdown blockquote {\n  padding-inline-start: 10px;\n  border-inline-start: 3px solid var(--_rule);\n  color: var(--_soft-ink);\n}\n.markdown hr {\n  border: 0;\n  border-top: 1px solid var(--_rule);\n}\n.markdown code {\n  font-family: ui-monospace, SFMono-Regular, Menlo, Consolas, "Liberation Mono", monospace;\n  font-size: 0.9em;\n}\n.markdown :not(pre) > code {\n  padding: 1px 4px;\n  border-radius: 4px;\n  background: var(--_inset);\n}\n.code {\n  border-radius: calc(var(--_radius) * 0.5);\n  background: var(--_inset);\n}\n.code-bar {\n  --_icon-size: 16px;\n  display: flex;\n  align-items: center;\n  justify-content: space-between;\n  min-height: 8px;\n  padding-inline: 10px 2px;\n  color: var(--_soft-ink);\n  font-size: 12px;\n  user-select: none;\n}\n.code-bar .round {\n  width: 28px;\n  height: 28px;\n  color: inherit;\n}\n.code pre {\n  padding: 0 10px 8px;\n  overflow: auto hidden;\n  font: inherit;\n  line-height: 19px;\n  tab-size: 4;\n}\n.table {\n  overflow: auto hidden;\n}\n.table table {\n  border-collapse: collapse;\n  font-size: 13px;\n  /* A wide table scrolls, and keeps its words whole. */\n  overflow-wrap: normal;\n}\n.table :is(th, td) {\n  box-sizing: content-box;\n  padding: 3px 9px;\n  border: 1px solid var(--_rule);\n  text-align: start;\n  vertical-align: top;\n}\n.table thead {\n  background: var(--_inset);\n}\n.table th {\n  font-weight: 600;\n}\n.table .align-left {\n  text-align: left;\n}\n.table .align-center {\n  text-align: center;\n}\n.table .align-right {\n  text-align: right;\n}\n';
 
 // src/elements/styles/menu.css
 var menu_default = '/* The pop-up menu, and the suggestions for a mention. */\n.backdrop {\n  position: absolute;\n  inset: 0;\n  z-index: 2;\n}\n.menu,\n.suggestions {\n  position: absolute;\n  z-index: 4;\n  width: max-content;\n  min-width: 208px;\n  max-width: min(300px, 100% - 16px);\n  padding: 6px;\n  border: 1px solid light-dark(var(--_line), color-mix(in srgb, var(--_muted) 40%, var(--_raised)));\n  border-radius: calc(var(--_radius) * 0.85);\n  background: var(--_raised);\n  box-shadow: var(--_shadow-raised);\n}\n.menu {\n  max-height: calc(100% - 16px);\n  overflow: hidden auto;\n}\n.menu p {\n  padding: 8px 10px;\n  font-weight: 600;\n  overflow-wrap: anywhere;\n}\n.menu button,\n.suggestions li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  width: 100%;\n  padding: 8px 10px;\n  border-radius: calc(var(--_radius) * 0.5);\n  line-height: 20px;\n  cursor: pointer;\n}\n.choices {\n  display: flex;\n  flex-wrap: wrap;\n  margin-bottom: 4px;\n  padding-bottom: 4px;\n  border-bottom: 1px solid var(--_line);\n}\n.choices button {\n  flex: 1 0 auto;\n  width: auto;\n  max-width: 100%;\n  overflow-wrap: anywhere;\n  justify-content: center;\n  padding-inline: 8px;\n  font-size: 19px;\n}\n.suggestions {\n  --_avatar-size: 24px;\n  inset-inline-start: 14px;\n  bottom: calc(100% + 4px);\n}\n[aria-checked="true"],\n[aria-selected="true"] {\n  background: var(--_accent-bg);\n}\n\n@media (pointer: coarse) {\n  .backdrop {\n    background: rgb(0 0 0 / 25%);\n  }\n  .menu {\n    font-size: 15px;\n  }\n  .menu button {\n    padding-block: 12px;\n  }\n}\n';
@@ -1524,52 +1524,6 @@ function toSummary(parts) {
   return isolate((direction === "rtl" ? "\u200F" : "\u200E") + line);
 }
 
-// src/elements/text-model/line.ts
-var TAB_COLUMNS = 4;
-var Line = class {
-  /** The text that the parser has not taken yet. */
-  rest;
-  /** The rest after its indentation. */
-  content = "";
-  indentColumns = 0;
-  #column = 0;
-  constructor(text) {
-    this.rest = text;
-    this.#measure();
-  }
-  /** Takes the indentation and a marker of this length, and returns their width in columns. */
-  takeMarker(length) {
-    const widthColumns = this.indentColumns + length;
-    this.#column += widthColumns;
-    this.rest = this.content.slice(length);
-    this.#measure();
-    return widthColumns;
-  }
-  /** Takes at most this much of the indentation. What remains of a tab becomes spaces. */
-  takeIndent(columns) {
-    const takenColumns = Math.min(columns, this.indentColumns);
-    const goal = this.#column + takenColumns;
-    let [column, index] = [this.#column, 0];
-    while (column < goal) {
-      column = advance(column, this.rest[index++]);
-    }
-    this.rest = " ".repeat(column - goal) + this.rest.slice(index);
-    this.#column = goal;
-    this.indentColumns -= takenColumns;
-  }
-  #measure() {
-    let [column, index] = [this.#column, 0];
-    while (this.rest[index] === " " || this.rest[index] === "	") {
-      column = advance(column, this.rest[index++]);
-    }
-    this.content = this.rest.slice(index);
-    this.indentColumns = column - this.#column;
-  }
-};
-function advance(column, character) {
-  return column + (character === "	" ? TAB_COLUMNS - column % TAB_COLUMNS : 1);
-}
-
 // src/elements/text-model/links.ts
 var ADDRESS_LIMIT_CHARS = 4096;
 var LINKS_LIMIT_COUNT = 100;
@@ -1694,45 +1648,155 @@ function decodeEscapes(text) {
 function normalizeLabel(label) {
   return label.trim().replace(/\s+/g, " ").toLowerCase().toUpperCase();
 }
-function readTarget(text, [open, close], definitions) {
-  const inline = matchAt(INLINE_TARGET, text, close + 1);
+function readTarget(text, [open, close], placeholders, findAddress) {
+  const inline = matchWritten(INLINE_TARGET, text, close + 1, placeholders);
   if (inline) {
     return { address: decodeEscapes(inline[1] ?? inline[2] ?? ""), end: close + 1 + inline[0].length };
   }
   const [written = "", reference] = matchAt(REFERENCE, text, close + 1) ?? [];
   const label = reference || text.slice(open + 1, close);
-  const address = label.length <= LABEL_LIMIT_CHARS ? definitions.get(normalizeLabel(label)) : void 0;
+  const address = label.length <= LABEL_LIMIT_CHARS ? findAddress(label) : void 0;
   return address === void 0 ? void 0 : { address, end: close + 1 + written.length };
 }
-function isPendingTarget(rest) {
-  const completes = (ending) => matchAt(INLINE_TARGET, rest + ending, 0) !== null;
+function isPendingTarget(rest, placeholders) {
+  const completes = (ending) => matchWritten(INLINE_TARGET, rest + ending, 0, placeholders) !== null;
   return rest.startsWith("(") && rest.length <= ADDRESS_LIMIT_CHARS && [")", "))", '")', "')", ">)"].some(completes);
 }
-function takeDefinitions(paragraph, definitions) {
-  let position = 0;
-  for (; ; ) {
-    const [written = "", label = "", enclosed, plain] = matchAt(DEFINITION, paragraph, position) ?? [];
-    const key = normalizeLabel(label);
-    if (!key) {
-      return paragraph.slice(position);
-    }
-    definitions.set(key, definitions.get(key) ?? decodeEscapes(enclosed ?? plain ?? ""));
-    position += written.length;
+function matchDefinition(text, position, placeholders) {
+  return matchWritten(DEFINITION, text, position, placeholders);
+}
+function matchWritten(pattern, text, position, placeholders) {
+  const found = matchAt(pattern, text, position);
+  const written = placeholders.restore(found?.[0] ?? "");
+  return found && (written === found[0] || matchAt(pattern, written, 0)?.[0] === written) ? found : null;
+}
+
+// src/elements/text-model/definitions.ts
+var URL_OR_PATH = /^(?:[a-z][a-z\d+.-]+:|\/)/i;
+var Definitions = class {
+  #placeholders;
+  /** The first one for each normalized label. */
+  #byLabel = /* @__PURE__ */ new Map();
+  constructor(placeholders) {
+    this.#placeholders = placeholders;
   }
+  /** Adds the definitions at the beginning of a paragraph, and returns them and the rest of it. */
+  take(paragraph) {
+    const taken = [];
+    let position = 0;
+    for (; ; ) {
+      const [written = "", label = "", enclosed, plain] = matchDefinition(paragraph, position, this.#placeholders) ?? [];
+      const key = normalizeLabel(label);
+      if (!key || key.startsWith("^")) {
+        return { taken, rest: paragraph.slice(position).trimEnd() };
+      }
+      const definition = { address: decodeEscapes(enclosed ?? plain ?? ""), written };
+      taken.push(definition);
+      this.#byLabel.set(key, this.#byLabel.get(key) ?? definition);
+      position += written.length;
+    }
+  }
+  /** Returns the address for a link with this label. */
+  use(label) {
+    const definition = this.#byLabel.get(normalizeLabel(label));
+    if (definition) {
+      definition.isHidden = URL_OR_PATH.test(definition.address);
+    }
+    return definition?.address;
+  }
+};
+
+// src/elements/text-model/line.ts
+var TAB_COLUMNS = 4;
+var Line = class {
+  /** The text that the parser has not taken yet. */
+  rest;
+  /** The rest after its indentation. */
+  content = "";
+  indentColumns = 0;
+  #column = 0;
+  constructor(text) {
+    this.rest = text;
+    this.#measure();
+  }
+  /** Takes the indentation and a marker of this length, and returns their width in columns. */
+  takeMarker(length) {
+    const widthColumns = this.indentColumns + length;
+    this.#column += widthColumns;
+    this.rest = this.content.slice(length);
+    this.#measure();
+    return widthColumns;
+  }
+  /** Takes at most this much of the indentation. What remains of a tab becomes spaces. */
+  takeIndent(columns) {
+    const takenColumns = Math.min(columns, this.indentColumns);
+    const goal = this.#column + takenColumns;
+    let [column, index] = [this.#column, 0];
+    while (column < goal) {
+      column = advance(column, this.rest[index++]);
+    }
+    this.rest = " ".repeat(column - goal) + this.rest.slice(index);
+    this.#column = goal;
+    this.indentColumns -= takenColumns;
+  }
+  #measure() {
+    let [column, index] = [this.#column, 0];
+    while (this.rest[index] === " " || this.rest[index] === "	") {
+      column = advance(column, this.rest[index++]);
+    }
+    this.content = this.rest.slice(index);
+    this.indentColumns = column - this.#column;
+  }
+};
+function advance(column, character) {
+  return column + (character === "	" ? TAB_COLUMNS - column % TAB_COLUMNS : 1);
 }
 
 // src/elements/text-model/tables.ts
 var COLUMNS_LIMIT_COUNT = 50;
-function splitRow(row) {
-  const inner = row.trim().replace(/^\||(?<!\\)\|$/g, "");
-  const cells = inner.split(/(?<!\\)\|/, COLUMNS_LIMIT_COUNT + 1);
-  const breakLines = (cell) => cell.replace(/(`[^`]*`)|<br ?\/?>/gi, (_, code) => code ?? "\n");
-  return cells.map((cell) => breakLines(cell.trim().replaceAll("\\|", "|")));
+var CODE = /(?<![`\\])(`{1,3})(?!`).+?(?<!`)\1(?!`)/.source;
+var PIPE = /(?<!\\)\|/g;
+var PIPE_OR_CODE = new RegExp(`${CODE}|${PIPE.source}`, "gs");
+var BREAK_OR_CODE = new RegExp(`${CODE}|<br ?/?>`, "gis");
+function splitRow(row, columnsCount, placeholders) {
+  const cells = findCells(row, columnsCount, placeholders);
+  const rest = cells.splice(columnsCount - 1);
+  const filled = rest.slice(0, rest.findLastIndex((cell) => cell.trim()) + 1);
+  return (filled.length > 0 ? [...cells, filled.join("|")] : cells).map(decodeCell);
 }
-function readAlignments(header, line) {
-  const cells = /^[-:| \t]+$/.test(line) && line.includes("|") ? splitRow(line) : [];
-  const isValid = cells.length > 0 && cells.length <= COLUMNS_LIMIT_COUNT && cells.every((each) => /^:?-+:?$/.test(each));
-  return isValid && cells.length === splitRow(header).length ? cells.map(toAlignment) : void 0;
+function findCells(row, columnsCount, placeholders) {
+  const usual = splitAt(row, PIPE_OR_CODE);
+  if (usual.length >= columnsCount) {
+    return usual;
+  }
+  const written = placeholders.restoreFormulas(row);
+  const others = [splitAt(written, PIPE_OR_CODE), splitAt(written, PIPE)];
+  const fitting = others.find((cells) => cells.length === columnsCount);
+  return fitting?.map((cell) => placeholders.replaceFormulas(cell, false)) ?? usual;
+}
+function splitAt(row, pattern) {
+  const inner = row.trim().replace(/^\||(?<!\\)\|$/g, "");
+  const cells = [];
+  let start = 0;
+  for (const { 0: written, index } of inner.matchAll(pattern)) {
+    if (written === "|" && cells.length < COLUMNS_LIMIT_COUNT) {
+      cells.push(inner.slice(start, index));
+      start = index + 1;
+    }
+  }
+  return [...cells, inner.slice(start)];
+}
+function decodeCell(cell) {
+  return cell.trim().replaceAll("\\|", "|").replace(BREAK_OR_CODE, (written, backticks) => backticks ? written : "\n");
+}
+function readAlignments(header, line, placeholders) {
+  const cells = /^[-:| \t]+$/.test(line) && line.includes("|") ? splitAt(line, PIPE).map((each) => each.trim()) : [];
+  const { length } = cells;
+  const isValid = length > 0 && length <= COLUMNS_LIMIT_COUNT && cells.every((each) => /^:?-+:?$/.test(each));
+  return isValid && findCells(header, length, placeholders).length === length ? cells.map(toAlignment) : void 0;
+}
+function guessAlignments(header) {
+  return splitAt(header, PIPE_OR_CODE).slice(0, COLUMNS_LIMIT_COUNT).map(() => void 0);
 }
 function toAlignment(cell) {
   if (cell.endsWith(":")) {
@@ -1749,16 +1813,23 @@ var UNDERLINE = /^(?:=+|-+)[ \t]*$/;
 var FENCE = /^(?:`{3,}(?=[^`]*$)|~{3,})/;
 var ITEM = /^(?:[-+*]|(\d{1,9})[.)])(?=[ \t]|$)/;
 var BlockParser = class {
-  definitions = /* @__PURE__ */ new Map();
+  definitions;
+  /** The empty paragraphs that stand where definitions were, in case those must be shown. */
+  definitionBlocks = [];
   /** Of all blocks and cells so far. */
   blocksCount = 0;
   /** The paragraph, heading or cell that more text would continue. */
   openBlock;
+  #placeholders;
   #root = [];
   #containers = [];
   #leaf;
-  /** The last character of each list's markers. Another one begins a new list. */
-  #listSigns = /* @__PURE__ */ new Map();
+  /** The latest marker of each list. One with another last character begins a new list. */
+  #listMarkers = /* @__PURE__ */ new Map();
+  constructor(placeholders) {
+    this.#placeholders = placeholders;
+    this.definitions = new Definitions(placeholders);
+  }
   addLine(text) {
     const line = new Line(text);
     const unmatched = this.#containers.findIndex((each) => !this.#takePrefix(each, line));
@@ -1782,15 +1853,13 @@ var BlockParser = class {
   finish(isUnfinished) {
     const header = this.#findParagraph(this.#containers.length)?.at(-1);
     if (isUnfinished && header?.startsWith("|")) {
-      const cells = splitRow(header).slice(0, COLUMNS_LIMIT_COUNT);
-      this.#startTable(cells.map(() => void 0));
+      this.#startTable(guessAlignments(header));
     }
     const isInParagraph = this.#leaf?.kind === "paragraph";
     const siblings = this.#siblings;
-    const count = siblings.length;
     this.#close(0);
     if (isInParagraph) {
-      this.openBlock = siblings[count];
+      this.openBlock = siblings.at(-1);
     }
     return this.#root;
   }
@@ -1831,14 +1900,14 @@ var BlockParser = class {
       return false;
     }
     if (UNDERLINE.test(content)) {
-      const text = takeDefinitions(lines.splice(0).join("\n"), this.definitions).trimEnd();
+      const text = this.#takeDefinitions(lines.splice(0));
       this.#close(depth);
       if (text) {
         this.#add({ kind: "heading", level: content.startsWith("=") ? 1 : 2, parts: [text] });
       }
       return text !== "";
     }
-    const alignments = readAlignments(lines.at(-1) ?? "", content);
+    const alignments = readAlignments(lines.at(-1) ?? "", content, this.#placeholders);
     if (alignments) {
       this.#startTable(alignments);
     }
@@ -1855,7 +1924,7 @@ var BlockParser = class {
     rows.push(this.#createRow(header, alignments));
   }
   #createRow(text, alignments) {
-    const texts = splitRow(text);
+    const texts = splitRow(text, alignments.length, this.#placeholders);
     const parts = alignments.map(
       (alignment, index) => ({ kind: "cell", alignment, parts: [texts[index] ?? ""] })
     );
@@ -1897,16 +1966,18 @@ var BlockParser = class {
     const parts = [];
     line.takeIndent(gapColumns);
     this.#close(depth);
-    this.#findOrAddList(marker.slice(-1), start).parts.push({ kind: "item", parts });
+    this.#addItem(marker, start, parts);
     this.#containers.push({ parts, indentColumns: markerColumns + gapColumns });
     this.blocksCount++;
     return true;
   }
-  #findOrAddList(sign, start) {
+  /** CommonMark would renumber a countdown or a list of years. Here only a repeated number, as in "1. 1. 1.", counts on. */
+  #addItem(marker, start, parts) {
     const last = this.#siblings.at(-1);
-    const list = this.#listSigns.get(last) === sign ? last : this.#add({ kind: "list", start, parts: [] });
-    this.#listSigns.set(list, sign);
-    return list;
+    const previous = this.#listMarkers.get(last);
+    const list = previous?.endsWith(marker.slice(-1)) ? last : this.#add({ kind: "list", start, parts: [] });
+    list.parts.push({ kind: "item", number: marker === previous ? void 0 : start, parts });
+    this.#listMarkers.set(list, marker);
   }
   #addText(line, depth) {
     const leaf = this.#leaf;
@@ -1929,7 +2000,7 @@ var BlockParser = class {
   #close(depth) {
     const leaf = this.#leaf;
     if (leaf?.kind === "paragraph") {
-      const text = takeDefinitions(leaf.lines.join("\n"), this.definitions).trimEnd();
+      const text = this.#takeDefinitions(leaf.lines);
       if (text) {
         this.#add({ kind: "paragraph", parts: [text] });
       }
@@ -1941,6 +2012,18 @@ var BlockParser = class {
     }
     this.#leaf = void 0;
     this.#containers.length = depth;
+  }
+  /** Returns the text of a paragraph after its definitions. */
+  #takeDefinitions(lines) {
+    const { taken, rest } = this.definitions.take(lines.join("\n"));
+    if (taken.length > 0) {
+      this.definitionBlocks.push({
+        block: this.#add({ kind: "paragraph", parts: [] }),
+        siblings: this.#siblings,
+        taken
+      });
+    }
+    return rest;
   }
   get #siblings() {
     return this.#containers.at(-1)?.parts ?? this.#root;
@@ -1964,31 +2047,6 @@ function closesFence(content, fence) {
 }
 function isRule(content) {
   return /^[-*_][-*_ \t]*$/.test(content) && /^(?:-{3,}|\*{3,}|_{3,})$/.test(content.replace(/[ \t]/g, ""));
-}
-
-// src/elements/text-model/formulas.ts
-var FORMULA_LIMIT_CHARS = 2e3;
-var MANY2 = `{0,${FORMULA_LIMIT_CHARS}}?`;
-var LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60])${MANY2}`;
-var LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60])${MANY2}`;
-function createPattern(orEnd) {
-  const forms = [
-    // An unfinished text may end in the first half of this closer.
-    String.raw`\$\$(?:${LINE}|${LINES})\$?(?:\$\$${orEnd})`,
-    String.raw`\\\[(?:${LINE}|${LINES})(?:\\\]${orEnd})`,
-    // In an address such as /wiki/Go_\(game\), the backslashes are escapes.
-    String.raw`(?<!\w|\]\()\\\(${LINE}(?:\\\)${orEnd})`,
-    // In "$5 or $6" and "5$ or 6$", the signs are those of prices.
-    String.raw`(?<!\w)\$(?!\s)${LINE}(?<!\s)\$(?!\w)`,
-    ...orEnd ? [String.raw`(?<!\w)\$(?![\s\d])${LINE}$`] : []
-  ];
-  return new RegExp(String.raw`(?<!\\)(?:${forms.join("|")})`, "g");
-}
-var WHOLE = createPattern("");
-var WHOLE_OR_OPEN = createPattern("|$");
-function findFormulas(text, isUnfinished) {
-  const found = text.matchAll(isUnfinished ? WHOLE_OR_OPEN : WHOLE);
-  return Array.from(found, ({ 0: written, index }) => ({ offset: index, length: written.length }));
 }
 
 // src/elements/text-model/emphasis.ts
@@ -2144,10 +2202,21 @@ var InlineParser = class {
       this.#tokens.push(token ?? found[0]);
     }
     this.#tokens.push(this.#shared.placeholders.restore(text.slice(this.#position)));
-    const pending = this.#brackets.find(
-      ({ offset, isSpent }) => !isSpent && text.length - offset <= PENDING_LABEL_LIMIT_CHARS
-    );
-    return pairRuns(this.#tokens.slice(0, this.#isUnfinished ? pending?.tokenIndex : void 0), this.#isUnfinished);
+    const pending = this.#isUnfinished && this.#brackets.find((each) => this.#mayBeginLink(each));
+    if (pending) {
+      const parts = this.#takeLabel(pending, true);
+      this.#tokens.push(parts.length > 0 ? { kind: "link", address: "", parts } : "");
+    }
+    return pairRuns(this.#tokens, this.#isUnfinished);
+  }
+  /** Whether the end of an unfinished text may be the label of a link. In "items[i", it is an index. */
+  #mayBeginLink({ offset, isSpent }) {
+    const text = this.#text;
+    return !isSpent && text.length - offset <= PENDING_LABEL_LIMIT_CHARS && !/\w/.test(text.charAt(offset - 1));
+  }
+  /** Removes the tokens from a bracket on, and returns the parts after it. */
+  #takeLabel({ tokenIndex }, isUnfinished) {
+    return removeLinks(pairRuns(this.#tokens.splice(tokenIndex).slice(1), isUnfinished));
   }
   /** Returns the token that begins with a sign, or nothing if the sign is only text. */
   #readToken(sign, offset) {
@@ -2204,14 +2273,11 @@ var InlineParser = class {
       return void 0;
     }
     const { definitions, placeholders } = this.#shared;
-    const target = readTarget(this.#text, [bracket.offset, offset], definitions) ?? this.#readPendingTarget();
+    const target = readTarget(this.#text, [bracket.offset, offset], placeholders, (label) => definitions?.use(label)) ?? this.#readPendingTarget(bracket);
     if (!target) {
-      if (this.#position === this.#text.length) {
-        this.#brackets.push(bracket);
-      }
       return void 0;
     }
-    const parts = removeLinks(pairRuns(this.#tokens.splice(bracket.tokenIndex).slice(1), false));
+    const parts = this.#takeLabel(bracket, false);
     this.#position = target.end;
     for (const outer of this.#brackets) {
       outer.isSpent ||= !bracket.isImage && !outer.isImage;
@@ -2219,8 +2285,9 @@ var InlineParser = class {
     return { kind: "link", address: placeholders.restore(target.address), parts };
   }
   /** Half of an address would lead elsewhere, so the link has none yet. */
-  #readPendingTarget() {
-    const isPending = this.#isUnfinished && isPendingTarget(this.#text.slice(this.#position));
+  #readPendingTarget(bracket) {
+    const rest = this.#text.slice(this.#position);
+    const isPending = this.#isUnfinished && (rest ? isPendingTarget(rest, this.#shared.placeholders) : this.#mayBeginLink(bracket));
     return isPending ? { address: "", end: this.#text.length } : void 0;
   }
   #readAutolink(offset) {
@@ -2264,20 +2331,44 @@ function removeLinks(parts) {
   });
 }
 
+// src/elements/text-model/formulas.ts
+var FORMULA_LIMIT_CHARS = 2e3;
+var MANY2 = `{0,${FORMULA_LIMIT_CHARS}}?`;
+var LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60\0])${MANY2}`;
+var LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60\0])${MANY2}`;
+function createPattern(orEnd) {
+  const forms = [
+    // An unfinished text may end in the first half of this closer.
+    String.raw`\$\$(?:${LINE}|${LINES})\$?(?:\$\$${orEnd})`,
+    String.raw`\\\[(?:${LINE}|${LINES})(?:\\\]${orEnd})`,
+    // In an address such as /wiki/Go_\(game\), the backslashes are escapes.
+    String.raw`(?<!\w)\\\(${LINE}(?:\\\)${orEnd})`,
+    // In "$5 or $6", "5$ or 6$" and "Cost ($)", the signs are those of prices.
+    String.raw`(?<!\w)\$(?![\s)）])${LINE}(?<!\s)\$(?!\w)`,
+    ...orEnd ? [String.raw`(?<!\w)\$(?![\s)）\d])${LINE}$`] : []
+  ];
+  return new RegExp(String.raw`(?<target>\]\([^\s)]*)|(?<!\\)(?:${forms.join("|")})`, "g");
+}
+var WHOLE = createPattern("");
+var WHOLE_OR_OPEN = createPattern("|$");
+function findFormulas(text, isUnfinished) {
+  const found = text.matchAll(isUnfinished ? WHOLE_OR_OPEN : WHOLE);
+  const formulas = [...found].filter(({ groups }) => !groups?.target);
+  return formulas.map(({ 0: written, index }) => ({ offset: index, length: written.length }));
+}
+
 // src/elements/text-model/placeholders.ts
+var PLACEHOLDER = /\0\d+\0/g;
 var Placeholders = class {
   /** The text with a placeholder for each mention and formula. */
   text;
   #originals = /* @__PURE__ */ new Map();
-  constructor(text, mentions, formulas) {
-    const apart = formulas.filter((formula) => !mentions.some((each) => overlaps(each, formula)));
-    const spans = [...mentions, ...apart];
-    const pieces = replaceSpans(text.replaceAll("\0", "\uFFFD"), spans, (written, { uid }) => {
-      const placeholder = `\0${this.#originals.size}\0`;
-      this.#originals.set(placeholder, { uid, written });
-      return placeholder;
-    });
-    this.text = pieces.join("");
+  /** isUnfinished: more text may follow, so a formula may still lack its closer. */
+  constructor(text, mentions, isUnfinished) {
+    this.text = this.replaceFormulas(this.#replace(text.replaceAll("\0", "\uFFFD"), mentions), isUnfinished);
+  }
+  replaceFormulas(piece, isUnfinished) {
+    return this.#replace(piece, findFormulas(piece, isUnfinished));
   }
   findPart(placeholder) {
     const { uid, written = "" } = this.#originals.get(placeholder) ?? {};
@@ -2285,7 +2376,21 @@ var Placeholders = class {
   }
   /** Returns a piece of the text as it was written, for code and addresses. */
   restore(piece) {
-    return piece.replace(/\0\d+\0/g, (placeholder) => this.#originals.get(placeholder)?.written ?? "");
+    return piece.replace(PLACEHOLDER, (placeholder) => this.#originals.get(placeholder)?.written ?? "");
+  }
+  restoreFormulas(piece) {
+    return piece.replace(PLACEHOLDER, (placeholder) => {
+      const part = this.findPart(placeholder);
+      return typeof part === "string" ? part : placeholder;
+    });
+  }
+  #replace(piece, spans) {
+    const pieces = replaceSpans(piece, spans, (written, { uid }) => {
+      const placeholder = `\0${this.#originals.size}\0`;
+      this.#originals.set(placeholder, { uid, written });
+      return placeholder;
+    });
+    return pieces.join("");
   }
 };
 
@@ -2295,14 +2400,17 @@ var INLINE_HOLDERS = ["paragraph", "heading", "cell"];
 var UNDECIDED_LIMIT_CHARS = 1e3;
 var UNDECIDED_LINE = /^(?:[\s#>*+=_`~|:-]|\d{1,3}[.)]\s)*(?:\d{1,3}[.)]?)?$/;
 var UNDECIDED_END = /(?:[*_~`\\]{1,8}|(?<!\S)!|&#?\w{0,7}|<(?:[a-z]{0,6}|(?:https?|mailto):[^\s<>]*))$/;
-function parseMarkdown(text, { mentions, isUnfinished, limitCount }) {
-  const placeholders = new Placeholders(text, mentions, findFormulas(text, isUnfinished));
+function parseMarkdown(text, options) {
+  const { mentions, isUnfinished, isBrokenOff, limitCount } = options;
+  const placeholders = new Placeholders(text, mentions, isUnfinished);
   const lines = placeholders.text.split(/\r\n?|\n/);
-  const lastLine = isUnfinished ? removeUndecided(lines.pop() ?? "") : lines.pop();
+  const written = lines.pop() ?? "";
+  const decided = isUnfinished ? removeUndecided(written) : written;
+  const lastLine = isBrokenOff && /[\p{L}\p{N}]/u.test(written.slice(decided.length)) ? written : decided;
   if (lastLine) {
     lines.push(lastLine);
   }
-  const parser = new BlockParser();
+  const parser = new BlockParser(placeholders);
   let readCount = 0;
   while (readCount < Math.min(lines.length, limitCount * LINES_PER_BLOCK_COUNT) && parser.blocksCount < limitCount) {
     parser.addLine(lines[readCount++]);
@@ -2310,6 +2418,7 @@ function parseMarkdown(text, { mentions, isUnfinished, limitCount }) {
   const blocks = parser.finish(isUnfinished);
   const shared = { definitions: parser.definitions, placeholders, signsLeftCount: limitCount };
   fillBlocks(blocks, shared, isUnfinished ? parser.openBlock : void 0);
+  showDefinitions(parser, shared);
   const rest = placeholders.restore(lines.slice(readCount).join("\n"));
   return {
     parts: rest ? [...blocks, { kind: "paragraph", parts: [rest] }] : blocks,
@@ -2320,6 +2429,16 @@ function removeUndecided(line) {
   const head = line.slice(0, -UNDECIDED_LIMIT_CHARS);
   const tail = line.slice(head.length);
   return !head && UNDECIDED_LINE.test(tail) ? "" : head + tail.replace(UNDECIDED_END, "");
+}
+function showDefinitions({ definitionBlocks }, shared) {
+  shared.definitions = void 0;
+  for (const { block, siblings, taken } of definitionBlocks) {
+    const shown = taken.filter((each) => !each.isHidden).map((each) => each.written);
+    block.parts = parseInlines(shown.join("").trimEnd(), shared, false);
+    if (shown.length === 0) {
+      siblings.splice(siblings.indexOf(block), 1);
+    }
+  }
 }
 function fillBlocks(blocks, shared, openBlock) {
   for (const block of blocks) {
@@ -2553,11 +2672,10 @@ function parseText(source, isMarkdown2, isExpanded, all) {
   if (!isMarkdown2) {
     return { parts: parsePlain(text, mentions), isMarkdown: isMarkdown2, isFolded };
   }
-  const isUnfinished = Boolean(
-    isFolded || source.isCut || source.isStreaming || source.streamError || source.isStopped
-  );
+  const isBrokenOff = Boolean(source.streamError || source.isStopped);
+  const isUnfinished = Boolean(isFolded || source.isCut || source.isStreaming || isBrokenOff);
   const limitCount = isExpanded ? EXPANDED_SYNTAX_LIMIT_COUNT : FOLDED_SYNTAX_LIMIT_COUNT;
-  const { parts, isLimited } = parseMarkdown(text, { mentions, isUnfinished, limitCount });
+  const { parts, isLimited } = parseMarkdown(text, { mentions, isUnfinished, isBrokenOff, limitCount });
   return { parts, isMarkdown: isMarkdown2, isFolded: isFolded || isLimited && !isExpanded };
 }
 var MessageTexts = class {
@@ -7033,6 +7151,9 @@ var INLINE_TAGS = { emphasis: "em", strong: "strong", struck: "s" };
 var BLOCK_TAGS = { paragraph: "p", quote: "blockquote" };
 var FIRST_HEADING_LEVEL = 3;
 var LAST_HEADING_LEVEL = 6;
+var CELL_WIDTH_EM = 8;
+var NARROW_CELL_WIDTH_EM = 3;
+var LONG_CELL_CHARS = 40;
 function drawParts(context, parts, isFolded, message) {
   const toTarget = (href) => message ? context.client.chat(message.channelId, message.channelType).keyed.toLink(message, href) : href;
   return new TextDrawing(context, isFolded ? findLastGroup(parts) : void 0, toTarget).drawAll(parts);
@@ -7040,6 +7161,15 @@ function drawParts(context, parts, isFolded, message) {
 function findLastGroup(parts) {
   const last = parts.at(-1);
   return typeof last === "object" ? findLastGroup(last.parts) ?? last : void 0;
+}
+function findMinWidth(cell) {
+  const widthEm = cell.length >= LONG_CELL_CHARS ? CELL_WIDTH_EM : [...cell].filter((each) => UNSPACED_LETTER.test(each)).length;
+  return `${Math.min(Math.max(widthEm, NARROW_CELL_WIDTH_EM), CELL_WIDTH_EM)}em`;
+}
+function findIndent({ start = 0, parts }) {
+  const numbers = parts.map((item) => item.number ?? 0);
+  const digitsCount = `${Math.max(10, start && start + parts.length - 1, ...numbers)}`.length;
+  return `${0.3 + 0.7 * digitsCount}em`;
 }
 var TextDrawing = class {
   #context;
@@ -7075,11 +7205,11 @@ var TextDrawing = class {
       case "heading":
         return this.#drawHeading(part.level, parts);
       case "list": {
-        const props = { start: part.start, dir: findDirection(parts) };
+        const props = { start: part.start, dir: findDirection(parts), style: { paddingInlineStart: findIndent(part) } };
         return h(part.start === void 0 ? "ul" : "ol", props, ...this.drawAll(parts));
       }
       case "item":
-        return h("li", {}, ...this.drawAll(parts));
+        return h("li", { value: part.number }, ...this.drawAll(parts));
       case "codeBlock":
         return this.#drawCode(part.language, toPlainText(parts), part === this.#cutGroup);
       case "table":
@@ -7122,7 +7252,8 @@ var TextDrawing = class {
       const cells = row.parts;
       const drawn = cells.map(({ alignment, parts }) => {
         const tag = index === 0 && parts.length > 0 ? "th" : "td";
-        return h(tag, { class: alignment && `align-${alignment}` }, ...this.drawAll(parts));
+        const style = { minWidth: findMinWidth(toPlainText(parts)) };
+        return h(tag, { class: alignment && `align-${alignment}`, style }, ...this.drawAll(parts));
       });
       return h("tr", {}, ...drawn);
     });
@@ -8376,6 +8507,7 @@ var View = class {
 };
 
 // src/elements/chat-element.ts
+var ATTRIBUTES = ["channel", "channel-type", "lang", "markdown", "features"];
 var PROPERTIES = [
   "client",
   "channel",
@@ -8391,7 +8523,7 @@ var PROPERTIES = [
 var Base = globalThis.HTMLElement ?? Object;
 var WukongChatElement = class extends Base {
   /** @internal */
-  static observedAttributes = ["channel", "channel-type", "lang", "markdown", "features"];
+  static observedAttributes = ATTRIBUTES;
   #root = this.attachShadow({ mode: "open" });
   #client;
   #texts;

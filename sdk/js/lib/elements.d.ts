@@ -2,7 +2,7 @@
 /** The custom elements <wukong-chat> and <wukong-inbox>. Importing this module in a browser registers them. */
 import { WukongChatElement } from "./elements/chat-element.js";
 import { WukongInboxElement } from "./elements/inbox-element.js";
-import type { ChatChangeEvent, MessageMenuEvent } from "./elements/options.js";
+import type { ChatChangeEvent, ElementEvents, MessageMenuEvent } from "./elements/options.js";
 export type { Action, Texts } from "./elements/options.js";
 export { type ChatChangeEvent, type MessageMenuEvent, WukongChatElement, WukongInboxElement };
 declare global {
@@ -10,8 +10,6 @@ declare global {
         "wukong-chat": WukongChatElement;
         "wukong-inbox": WukongInboxElement;
     }
-    interface HTMLElementEventMap {
-        chatchange: ChatChangeEvent;
-        messagemenu: MessageMenuEvent;
+    interface HTMLElementEventMap extends ElementEvents {
     }
 }

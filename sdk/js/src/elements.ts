@@ -1,7 +1,7 @@
 /** The custom elements <wukong-chat> and <wukong-inbox>. Importing this module in a browser registers them. */
 import { WukongChatElement } from "./elements/chat-element.js";
 import { WukongInboxElement } from "./elements/inbox-element.js";
-import type { ChatChangeEvent, MessageMenuEvent } from "./elements/options.js";
+import type { ChatChangeEvent, ElementEvents, MessageMenuEvent } from "./elements/options.js";
 
 export type { Action, Texts } from "./elements/options.js";
 export { type ChatChangeEvent, type MessageMenuEvent, WukongChatElement, WukongInboxElement };
@@ -11,10 +11,7 @@ declare global {
     "wukong-chat": WukongChatElement;
     "wukong-inbox": WukongInboxElement;
   }
-  interface HTMLElementEventMap {
-    chatchange: ChatChangeEvent;
-    messagemenu: MessageMenuEvent;
-  }
+  interface HTMLElementEventMap extends ElementEvents {}
 }
 
 // A server has no registry, and a page may load two copies of this file.

@@ -23,6 +23,10 @@ export type MessageMenuEvent = CustomEvent<{
         run: () => unknown;
     }[];
 }>;
+export interface ElementEvents {
+    chatchange: ChatChangeEvent;
+    messagemenu: MessageMenuEvent;
+}
 /** The names of the items in the menus of a message, a chat and a member. */
 export type ActionName = "react" | "reply" | "copy" | "edit" | "pin" | "unpin" | "discard" | "report" | "recall" | "markUnread" | "mute" | "unmute" | "pinChat" | "unpinChat" | "blockedUsers" | "openChat" | "block" | "unblock";
 /** An item that a menu is about to offer. Later versions may add names. */

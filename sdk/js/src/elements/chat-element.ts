@@ -5,7 +5,9 @@ import type { ActionFilter, MarkdownScope, MessageRenderer, Texts, UrlFilter } f
 import { getStyleSheets } from "./styles/sheet.js";
 import { View } from "./view.js";
 
-const PROPERTIES = [
+export const ATTRIBUTES = ["channel", "channel-type", "lang", "markdown", "features"] as const;
+/** Those that apps set. */
+export const PROPERTIES = [
   "client",
   "channel",
   "channelType",
@@ -24,7 +26,7 @@ const Base: typeof HTMLElement = globalThis.HTMLElement ?? Object;
 /** Shows one chat of a client. */
 export class WukongChatElement extends Base {
   /** @internal */
-  static observedAttributes = ["channel", "channel-type", "lang", "markdown", "features"];
+  static observedAttributes = ATTRIBUTES;
   #root = this.attachShadow({ mode: "open" });
   #client: WukongClient | null | undefined;
   #texts: Texts | null | undefined;

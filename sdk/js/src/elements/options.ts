@@ -20,6 +20,11 @@ export type ChatChangeEvent = CustomEvent<{ chat: Chat | null }>;
 /** The menu of a message is about to open. It also shows the items that a listener adds to `items`. */
 export type MessageMenuEvent = CustomEvent<{ message: Message; items: { label: string; run: () => unknown }[] }>;
 
+export interface ElementEvents {
+  chatchange: ChatChangeEvent;
+  messagemenu: MessageMenuEvent;
+}
+
 /** The names of the items in the menus of a message, a chat and a member. */
 export type ActionName =
   | "react"
