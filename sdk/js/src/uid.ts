@@ -1,5 +1,4 @@
 /** The server's rule for the uids of users who log in, as clients and back ends check it. */
-import { encodeUtf8 } from "./client/encodings.js";
 
 const UID_LIMIT_BYTES = 32_767;
 
@@ -11,5 +10,11 @@ export function findUidProblem(uid: unknown): string | undefined {
   if (/[@#&]/.test(uid)) {
     return "a uid can't contain @, # or &; use the user's id in your database, not an e-mail address";
   }
-  return encodeUtf8(uid).length > UID_LIMIT_BYTES ? `a uid has at most ${UID_LIMIT_BYTES} bytes` : undefined;
+  return countUtf8Bytes(uid) > UID_LIMIT_BYTES ? `a uid has at most ${UID_LIMIT_BYTES} bytes` : undefined;
+}
+
+/** Mini programs have no TextEncoder. */
+function countUtf8Bytes(text: string): number {
+  const points = Array.from(text, (character) => character.codePointAt(0) ?? 0);
+  return points.reduce((sum, point) => sum + (point < 0x80 ? 1 : point < 0x800 ? 2 : point < 0x10000 ? 3 : 4), 0);
 }

@@ -15,7 +15,7 @@ export async function signToken(secret, uid, options = {}) {
     checkSecret(secret);
     const problem = findUidProblem(uid);
     if (problem) {
-        throw new TypeError(`signToken(secret, uid): ${problem}`);
+        throw new TypeError(`signToken(secret, uid) needs the uid of a user who can log in: ${problem}`);
     }
     if (!Number.isFinite(lifetimeS) || lifetimeS <= 0) {
         throw new TypeError("lifetimeS must be a positive number of seconds");
