@@ -2,9 +2,11 @@
 
 import asyncio
 import json
+import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -23,6 +25,7 @@ from wukong.cli.container.entrypoint import add_published_defaults
 from wukong.client import connect, text_payload
 from wukong.config import load_config
 from wukong.constants import OPEN_CHANNEL_TYPES, ChannelType
+from wukong.protocol import native
 from wukong.limits import MIB
 
 TOKEN = "an-operator-s-token"
@@ -128,10 +131,22 @@ def test_the_workflow_tests_the_oldest_and_the_newest_python_of_the_readme() -> 
     assert step["env"] == {"PYTHON": "python${{ matrix.python }}"}
 
 
-def test_only_one_job_of_the_release_builds_source_packages() -> None:
-    steps = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())["jobs"]["packages"]["steps"]
-    in_every_job = [step["run"] for step in steps if "if" not in step and "-m build" in step.get("run", "")]
-    assert all("--wheel" in command for command in in_every_job)
+def test_a_release_is_drafted_after_its_checks_and_pushes_nothing_before_it_is_published() -> None:
+    jobs = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())["jobs"]
+    assert jobs["check"]["uses"].endswith("check.yml") and {"check", "wheels"} <= set(jobs["release"]["needs"])
+    assert jobs["checked"]["if"] == "github.event_name == 'release'"
+    writers = {name: job["needs"] for name, job in jobs.items() if "write" in job.get("permissions", {}).values()}
+    assert writers == {"release": jobs["release"]["needs"], "npm": "checked", "image": "checked"}
+
+
+@pytest.mark.parametrize("is_plain", [False, True])
+def test_a_release_refuses_a_package_without_the_compiled_codec(is_plain: bool) -> None:
+    workflow = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())
+    assert all("$REQUIRE_CODEC" in str(workflow["jobs"][name]) for name in ("wheels", "image"))
+    environment = {**os.environ, native.PLAIN_ENV: "1"} if is_plain else None
+    command = [sys.executable, "-c", workflow["env"]["REQUIRE_CODEC"]]
+    done = subprocess.run(command, env=environment, capture_output=True, check=False)
+    assert (done.returncode == 0) == (native.codec is not None and not is_plain), done.stderr
 
 
 def test_the_release_publishes_to_npm_without_a_stored_token() -> None:
@@ -162,7 +177,7 @@ def test_no_workflow_uses_an_action_that_needs_node_20() -> None:
     }
     text = "".join(path.read_text() for path in (ROOT / ".github/workflows").iterdir())
     used = re.findall(r"uses: (\S+)@v(\d+)", text)
-    assert len(used) == text.count("uses:")
+    assert len(used) == text.count("uses:") - text.count("uses: ./")
     assert [name for name, major in used if int(major) < first_with_node_24[name]] == []
 
 

@@ -1,5 +1,5 @@
-# A tag such as v0.3.0 gets the packages, the API's page and the image. The release stays a draft until somebody publishes it.
-# Publishing it sends the JavaScript package to npm. CONTRIBUTING.md says what npm needs once.
+# A tag such as v0.3.0 runs all checks, and then drafts a release with the wheels, the other packages and the API's page.
+# Publishing the draft pushes the image, and sends the JavaScript package to npm. CONTRIBUTING.md says what npm needs once.
 name: release
 
 on:
@@ -11,24 +11,57 @@ on:
 permissions:
   contents: read
 
+env:
+  # Wukong falls back to plain Python if its codec is missing or doesn't load.
+  REQUIRE_CODEC: from wukong.protocol.native import CODEC_KIND; assert CODEC_KIND == "compiled", "the codec is not compiled"
+
 jobs:
-  packages:
+  check:
+    if: github.event_name == 'push'
+    uses: ./.github/workflows/check.yml
+
+  wheels:
     if: github.event_name == 'push'
     strategy:
       matrix:
-        os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest]
+        # Debian 12, because a codec that is built on a newer system may need a newer C library than a server has.
+        include:
+          - { os: ubuntu-latest, container: "rust:1-bookworm" }
+          - { os: ubuntu-24.04-arm, container: "rust:1-bookworm" }
+          - { os: macos-latest, container: "" }
     runs-on: ${{ matrix.os }}
+    container: ${{ matrix.container }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+      - if: matrix.container
+        run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
+      - if: ${{ !matrix.container }}
+        uses: actions/setup-python@v7
+        with:
+          python-version: "3.11"
+      - run: scripts/build-wheel
+      - name: Check that the wheel has the tag's version and the compiled codec
+        run: |
+          python3 -m venv installed
+          installed/bin/pip install --no-deps dist/wukong_im-"${GITHUB_REF_NAME#v}"-*.whl
+          installed/bin/python -I -c "$REQUIRE_CODEC"
+      - uses: actions/upload-artifact@v7
+        with:
+          name: packages-${{ matrix.os }}
+          path: dist
+
+  packages:
+    if: github.event_name == 'push'
+    runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
           python-version: "3.11"
-      - run: pip install build
-      - run: python -m build --wheel --outdir dist
-      # One job builds the source packages: files of the same name would overwrite each other in the release.
-      - if: matrix.os == 'ubuntu-latest'
-        run: |
+      - run: |
+          pip install build
           python -m build --sdist --outdir dist
           python -m build --outdir dist sdk
           # npm accepts a package from a workflow only if the package names the workflow's repository.
@@ -37,11 +70,11 @@ jobs:
           scripts/generate-api-docs dist/api.html
       - uses: actions/upload-artifact@v7
         with:
-          name: packages-${{ matrix.os }}
+          name: packages-source
           path: dist
 
   release:
-    needs: packages
+    needs: [check, wheels, packages]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
@@ -49,15 +82,33 @@ jobs:
     steps:
       - uses: actions/download-artifact@v8
         with:
-          pattern: packages-* # not the build record that the job `image` uploads
+          pattern: packages-* # not what the checks may upload
           path: dist
           merge-multiple: true
       - run: gh release create "$GITHUB_REF_NAME" --draft --generate-notes --repo "$GITHUB_REPOSITORY" dist/*
         env:
           GH_TOKEN: ${{ github.token }}
 
-  npm:
+  # A release can also be written by hand, for any commit.
+  checked:
     if: github.event_name == 'release'
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    permissions:
+      actions: read
+    steps:
+      - run: |
+          passed="$(gh run list --repo "$GITHUB_REPOSITORY" --workflow release.yml --event push --commit "$GITHUB_SHA" \
+            --status success --json databaseId --jq length)"
+          if [ "$passed" = 0 ]; then
+            echo "::error::The run for this tag has not passed. Once it has, run this workflow again."
+            exit 1
+          fi
+        env:
+          GH_TOKEN: ${{ github.token }}
+
+  npm:
+    needs: checked
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
@@ -82,7 +133,7 @@ jobs:
           CHANNEL: ${{ github.event.release.prerelease && 'next' || 'latest' }}
 
   image:
-    if: github.event_name == 'push'
+    needs: checked
     runs-on: ubuntu-latest
     timeout-minutes: 60
     permissions:
@@ -92,6 +143,12 @@ jobs:
       - uses: actions/checkout@v7
       - uses: docker/setup-qemu-action@v4
       - uses: docker/setup-buildx-action@v4
+      - name: Check that the images have the compiled codec
+        run: |
+          for platform in linux/amd64 linux/arm64; do
+            docker buildx build --platform "$platform" --load --tag wukong .
+            docker run --rm --platform "$platform" --entrypoint /opt/wukong/bin/python wukong -c "$REQUIRE_CODEC"
+          done
       - uses: docker/login-action@v4
         with:
           registry: ghcr.io
@@ -101,6 +158,8 @@ jobs:
         id: names
         with:
           images: ghcr.io/${{ github.repository }}
+          tags: type=raw,value=${{ github.event.release.tag_name }}
+          flavor: latest=${{ !github.event.release.prerelease }}
       - uses: docker/build-push-action@v7
         with:
           context: .
