@@ -218,7 +218,7 @@ def test_the_service_can_write_to_the_directories_of_the_configuration(machine: 
     machine.configure({"rootDir": "/home/op/im", "logger.dir": "/var/log/im", "wukong.files.dir": "/mnt/my 100%h"})
     machine.set_up()
     assert directives(machine.files()[UNIT]) >= {
-        'ReadWritePaths="-/mnt/my 100%%h" /home/op/im /var/log/im',
+        'ReadWritePaths=/home/op/im "-/mnt/my 100%%h" /var/log/im',
         "RequiresMountsFor=/home/op/im/data",
         "ProtectHome=read-only",
     }

@@ -57,7 +57,7 @@ def _read_settings(unit: Path) -> Settings:
         for line in path.read_text(encoding="utf-8").replace("\\\n", " ").splitlines():
             name, _, value = (part.strip() for part in line.partition("="))
             if name in _SETTINGS:
-                settings[name] = [*settings[name], *shlex.split(value)] if value else []
+                settings[name] = [*settings[name], *shlex.split(value.replace("%%", "%"))] if value else []
     return settings
 
 
@@ -71,9 +71,9 @@ def _find_faults(unit: str, settings: Settings, config: Config) -> Iterator[Chec
         path = Path("/", *settings["WorkingDirectory"][-1:], directory).resolve()
         if has_value("ProtectHome", _TRUE) and any(map(path.is_relative_to, _HOMES)):
             text = f"{unit} cannot reach {path} ({key}), because ProtectHome hides home directories"
-            yield CheckResult(CHECK, ERROR, text, "move the directory, and add its new path to ReadWritePaths")
+            yield CheckResult(CHECK, ERROR, text, "run `wukong setup` as root, and restart the service")
         elif has_value("ProtectSystem", {"strict"}) and not any(
             path.is_relative_to(each.resolve()) for each in writable
         ):
-            advice = f"create it for the server's user, add ReadWritePaths=-{path} to the unit, and restart the service"
+            advice = f"run `wukong setup` as root, or add ReadWritePaths=-{path} to the unit; then restart the service"
             yield CheckResult(CHECK, ERROR, f"{path} ({key}) is read-only for {unit}", advice)

@@ -22,15 +22,11 @@ _FIRST_UNPRIVILEGED_PORT: Final = 1_024
 
 def server_directories(config: Config) -> dict[str, Path]:
     """Return the directories outside HOME to which the server writes, by key, without those inside another."""
-    named = {
-        "rootDir": config.root_dir,
-        "dataDir": config.data_dir,
-        "logger.dir": config.logger.dir,
-        "wukong.files.dir": config.files_dir,
-    }
-    paths = {key: _check_path(key, path) for key, path in named.items() if path is not None}
+    # Operators can install plugins into rootDir at any time. The directory of their socket belongs to others too.
+    named = config.written_directories() | {"rootDir": _check_path("rootDir", config.root_dir)}
+    paths = {key: _check_path(key, path) for key, path in named.items() if key != "plugin.socketPath"}
     found: dict[str, Path] = {}
-    for key, path in sorted(paths.items(), key=lambda item: len(item[1].parts)):
+    for key, path in sorted(paths.items(), key=lambda item: item[1]):
         if not any(map(path.is_relative_to, (HOME, *found.values()))):
             found[key] = path
     return found
@@ -46,7 +42,7 @@ def render_server_unit(config: Config, config_file: Path) -> str:
     return render(
         SERVER_UNIT.name,
         config=_quote(_check_path("--config", config_file)).replace("$", "$$"),
-        data_dir=_quote(config.data_dir),
+        data_dir=_quote(_check_path("dataDir", config.data_dir)),
         writable=" ".join(writable),
         capability="CAP_NET_BIND_SERVICE" if has_low_port else "",
         **_sandbox_showing([config_file, *directories.values()]),
