@@ -4,17 +4,22 @@ The log keeps Raft's promises, and lets nodes lag or take themselves for the lea
 minutes until files expire are cheap.
 """
 
+import argparse
 import asyncio
+import contextlib
+import logging
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from random import Random
+from typing import Any
+from unittest.mock import patch
 
 from aiohttp import web
 
 from tests.simulation.files.connection import TOKEN, Connection, Response
 from tests.simulation.files.store import SharedStore, StoreClient
-from tests.simulation.loop import DEAD, ProcessClock, ProcessLoop, Scheduler
+from tests.simulation.loop import DEAD, ProcessClock, ProcessLoop, Scheduler, Stopped
 from tests.support.clock import START_MS
 from tests.support.memory_store import MemoryStore
 from tests.support.stack import Stack
@@ -44,8 +49,9 @@ _CONFIG = FilesConfig(url="http://files", keep_deleted_ms=KEEP_DELETED_MS)
 class Cluster:
     """The log, the store of files, and the present process of each node."""
 
-    def __init__(self, random: Random) -> None:
-        self.random, self.scheduler = random, Scheduler()
+    def __init__(self, random: Random, run_services: "Callable[[Stack], Awaitable[None]] | None" = None) -> None:
+        """run_services: further components of each node."""
+        self.random, self.scheduler, self.run_services = random, Scheduler(), run_services
         self.store = SharedStore(self.scheduler, random)
         self.entries: list[Committed] = []
         self.leader, self.term = NODE_IDS[0], 1
@@ -75,10 +81,19 @@ class Cluster:
         self.loops.append(ProcessLoop(self.scheduler, name, self.report))
         return self.loops[-1]
 
-    def close(self) -> None:
-        """End all tasks now, rather than during some later garbage collection."""
-        for loop in self.loops:
-            loop.close_tasks()
+    def run(self, main: Coroutine[Any, Any, None], limit_s: float) -> None:
+        """Run the clients' coroutine until it stops the scheduler. A logged error is a violation."""
+        product = logging.getLogger("wukong")
+        with patch.multiple(product, handlers=[_ErrorCatcher(self)], propagate=False):
+            task = self.create_loop("clients").create_task(main)
+            with contextlib.suppress(Stopped):
+                self.scheduler.run(limit_s)
+            # All tasks end now, rather than during some later garbage collection.
+            product.handlers = [logging.NullHandler()]
+            for loop in self.loops:
+                loop.close_tasks()
+        if not self.violations:
+            task.result()
 
     def start(self, node_id: int) -> None:
         """Start a node. After a kill, it has lost some of its last writes, and applies their entries again."""
@@ -87,6 +102,15 @@ class Cluster:
             old.rows.lose(self.random.randint(0, min(5, old.rows.unflushed)))
             rows = old.rows.reopen()
         self.processes[node_id] = Process(self, node_id, rows)
+
+    def restore(self, entries: list[Committed]) -> None:
+        """Replace all nodes by new ones, which start from a backup of the log."""
+        for process in self.processes.values():
+            process.kill()
+        self.entries, self.processes, self.term = list(entries), {}, self.term + 1
+        self._indexes = Counter({entry.group: entry.index for entry in entries})
+        for node_id in NODE_IDS:
+            self.start(node_id)
 
     def elect(self, leader: int) -> None:
         self.leader, self.term = leader, self.term + 1
@@ -106,6 +130,15 @@ class Cluster:
             if node_id not in self.isolated:
                 lag_s = self.random.uniform(0, 1.0 if self.random.random() < 0.03 else 0.005)
                 process.loop.call_later(lag_s, process.catch_up, len(self.entries), self.leader, self.term)
+
+
+class _ErrorCatcher(logging.Handler):
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__(logging.ERROR)
+        self._cluster = cluster
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self._cluster.report(f"logged: {self.format(record)}")
 
 
 class Process:
@@ -146,7 +179,8 @@ class Process:
             app[HTTP_CONNECTIONS] = HttpConnections()
             await (runner := web.AppRunner(app, access_log=None)).setup()
             self._servers.append(runner.server)
-        await asyncio.gather(files.ownership.run(), sweeper.run())
+        services = [cluster.run_services(stack)] if cluster.run_services else []
+        await asyncio.gather(files.ownership.run(), sweeper.run(), *services)
 
     def kill(self) -> None:
         self.loop.kill()
@@ -214,3 +248,19 @@ class Process:
 
     def status(self) -> tuple[str, str]:
         return "done", ""
+
+
+def run_command_line(run_seed: Callable[[int, int], Cluster], episodes: int, description: str) -> int:
+    """Run the seeds that the command line names, and return the exit status."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--first", type=int, default=1)
+    parser.add_argument("--count", type=int, default=1)
+    parser.add_argument("--episodes", type=int, default=episodes)
+    chosen, failed_count, counts = parser.parse_args(), 0, Counter[str]()
+    for seed in range(chosen.first, chosen.first + chosen.count):
+        cluster = run_seed(seed, chosen.episodes)
+        print(f"seed {seed}:", *cluster.violations[:1] or ["no violation"], flush=True)
+        failed_count += bool(cluster.violations)
+        counts += cluster.counts
+    print(dict(sorted(counts.items())))
+    return 1 if failed_count else 0

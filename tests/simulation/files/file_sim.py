@@ -3,22 +3,17 @@
 python -m tests.simulation.files.file_sim --first 1 --count 100 [--episodes 10]
 """
 
-import argparse
 import asyncio
-import contextlib
 import json
-import logging
 import sys
-from collections import Counter
 from collections.abc import Callable
 from math import inf
 from random import Random
 from unittest.mock import patch
 
 from tests.simulation.files.clients import Clients
-from tests.simulation.files.cluster import KEEP_DELETED_MS, NODE_IDS, UNSENT_MS, Cluster
+from tests.simulation.files.cluster import KEEP_DELETED_MS, NODE_IDS, UNSENT_MS, Cluster, run_command_line
 from tests.simulation.files.ledger import SLACK_MS, Ledger
-from tests.simulation.loop import Stopped
 from wukong.api.files import deletion, uploads
 
 EPISODES = 3
@@ -160,50 +155,18 @@ class Simulation:
         await asyncio.sleep(1)
 
 
-class _ErrorCatcher(logging.Handler):
-    def __init__(self, cluster: Cluster) -> None:
-        super().__init__(logging.ERROR)
-        self._cluster = cluster
-
-    def emit(self, record: logging.LogRecord) -> None:
-        self._cluster.report(f"logged: {self.format(record)}")
-
-
 def run_seed(seed: int, episodes: int = EPISODES) -> Cluster:
     """Run one simulation. The result has its `violations` and `counts`."""
     random = Random(seed)
     simulation = Simulation(random)
-    cluster, product = simulation.cluster, logging.getLogger("wukong")
     with (
         patch("secrets.token_bytes", lambda count=32: random.randbytes(count)),
         patch.object(uploads, "MIN_UNSENT_FILE_MS", UNSENT_MS),
         patch.object(deletion, "REWIND_INTERVAL_MS", 15_000),
-        patch.multiple(product, handlers=[_ErrorCatcher(cluster)], propagate=False),
     ):
-        main = cluster.create_loop("clients").create_task(simulation.run(episodes))
-        with contextlib.suppress(Stopped):
-            cluster.scheduler.run(1_000 + episodes * 300)
-        product.handlers = [logging.NullHandler()]
-        cluster.close()
-    if not cluster.violations:
-        main.result()
-    return cluster
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--first", type=int, default=1)
-    parser.add_argument("--count", type=int, default=1)
-    parser.add_argument("--episodes", type=int, default=EPISODES)
-    chosen, failed_count, counts = parser.parse_args(), 0, Counter[str]()
-    for seed in range(chosen.first, chosen.first + chosen.count):
-        cluster = run_seed(seed, chosen.episodes)
-        print(f"seed {seed}:", *cluster.violations[:1] or ["no violation"], flush=True)
-        failed_count += bool(cluster.violations)
-        counts += cluster.counts
-    print(dict(sorted(counts.items())))
-    return 1 if failed_count else 0
+        simulation.cluster.run(simulation.run(episodes), 1_000 + episodes * 300)
+    return simulation.cluster
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run_command_line(run_seed, EPISODES, __doc__))
