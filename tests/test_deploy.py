@@ -25,8 +25,8 @@ from wukong.cli.container.entrypoint import add_published_defaults
 from wukong.client import connect, text_payload
 from wukong.config import load_config
 from wukong.constants import OPEN_CHANNEL_TYPES, ChannelType
-from wukong.protocol import native
 from wukong.limits import MIB
+from wukong.protocol import native
 
 TOKEN = "an-operator-s-token"
 

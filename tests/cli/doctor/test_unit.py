@@ -7,7 +7,8 @@ import pytest
 
 from tests.support.server import ROOT
 from wukong.cli.doctor import unit
-from wukong.config import load_config
+from wukong.cli.setup.services import render_server_unit
+from wukong.config import Config, load_config
 
 CONFIG_PATH = Path("/var/lib/wukong/wk.yaml")
 FILES = {"WK_WUKONG_FILES_URL": "https://im.example.com", "WK_WUKONG_FILES_DIR": "/mnt/shared files"}
@@ -22,10 +23,12 @@ def drop_in(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "wukong.service.d/override.conf"
 
 
+def config_of(variables: dict[str, str]) -> Config:
+    return load_config(None, {"WK_ROOTDIR": "/var/lib/wukong/wukongdata", **variables}, local_defaults=True)[0]
+
+
 def check(path: Path = CONFIG_PATH, **variables: str) -> list[str]:
-    environ = {"WK_ROOTDIR": "/var/lib/wukong/wukongdata", **variables}
-    config, _ = load_config(None, environ, local_defaults=True)
-    return [f"{each.level} {each.text}: {each.advice}" for each in unit.check_units(path, config)]
+    return [f"{each.level} {each.text}: {each.advice}" for each in unit.check_units(path, config_of(variables))]
 
 
 @pytest.mark.parametrize(
@@ -44,11 +47,18 @@ def test_a_directory_outside_the_sandbox_is_an_error_until_the_unit_names_it(
     drop_in: Path, variables: dict[str, str], path: str
 ) -> None:
     (error,) = check(**variables)
-    assert error.startswith(f"error {path} (") and "ReadWritePaths=" in error
+    assert error.startswith(f"error {path} (") and "ReadWritePaths" in error
     drop_in.write_text(f'[Service]\nReadWritePaths=/other \\\n  "-{path}"\n')
     assert check(**variables)[0].startswith("ok")
     drop_in.with_name("reset.conf").write_text("[Service]\nReadWritePaths=\n")
     assert check(**variables) == [error]
+
+
+def test_the_advised_command_opens_every_directory(tmp_path: Path) -> None:
+    variables = FILES | {"WK_DATADIR": "/home/op/data", "WK_LOGGER_DIR": "/var/log/100%"}
+    assert ["wukong setup" in each for each in check(**variables)] == [True] * 3
+    (tmp_path / "wukong.service").write_text(render_server_unit(config_of(variables), CONFIG_PATH))
+    assert check(**variables)[0].startswith("ok")
 
 
 def test_a_home_directory_stays_hidden(drop_in: Path) -> None:
