@@ -39,12 +39,13 @@ CHROMIUM_OPTIONS = [
 ]
 
 
-def chromium_path() -> str:
+def chromium_path(*, has_notifications: bool = False) -> str:
     """Return the browser's path. Skips the test if there is none."""
     candidates = [os.environ.get("WUKONG_CHROMIUM", ""), "chromium", "chromium-browser", "google-chrome"]
     for candidate in filter(None, candidates):
         found = shutil.which(candidate)
-        if found:
+        # The headless shell denies notifications whatever the permission is.
+        if found and not (has_notifications and "headless" in os.path.basename(found)):
             return found
     text = "no Chromium: install Debian's package `chromium`, or name a binary in WUKONG_CHROMIUM"
     if os.environ.get("WUKONG_BROWSER_TESTS") == "required":
@@ -53,9 +54,9 @@ def chromium_path() -> str:
 
 
 @contextlib.asynccontextmanager
-async def browsing() -> AsyncIterator[Browser]:
+async def browsing(*, has_notifications: bool = False) -> AsyncIterator[Browser]:
     """Start a browser process. Tests share one through the fixture `browser`."""
-    path = chromium_path()
+    path = chromium_path(has_notifications=has_notifications)
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=path, args=CHROMIUM_OPTIONS)
         try:

@@ -313,16 +313,20 @@ class Sandbox:
 
     def end(self) -> None:
         """Send SIGINT to all started processes, in reverse order."""
-        started, self._started = self._started, []
-        for process, _ in reversed(started):
-            if process.poll() is None:
-                process.send_signal(signal.SIGINT)
-                with contextlib.suppress(subprocess.TimeoutExpired):
-                    process.wait(_STOP_TIMEOUT_S)
-            # This also stops their remaining children.
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+        while self._started:
+            self.end_last()
+
+    def end_last(self) -> None:
+        """Send SIGINT to the process that was started last."""
+        process, _ = self._started.pop()
+        if process.poll() is None:
+            process.send_signal(signal.SIGINT)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(_STOP_TIMEOUT_S)
+        # This also stops its remaining children.
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
 
 
 @contextlib.contextmanager

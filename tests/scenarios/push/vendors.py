@@ -367,7 +367,10 @@ class WebPushServer(VendorServer):
         assert headers["Content-Encoding"] == "aes128gcm"
         assert len(body) <= PAYLOAD_LIMIT_BYTES
         content = json.loads(decrypt(body, *self._subscriptions[path]))
-        return self.url + path, show_in_browser(headers, content)
+        return self.url + path, self.show(headers, content)
+
+    def show(self, headers: Mapping[str, str], content: dict[str, Any]) -> Shown:
+        return show_in_browser(headers, content)
 
 
 def decrypt(body: bytes, key: ec.EllipticCurvePrivateKey, auth_secret: bytes) -> bytes:
