@@ -12,7 +12,7 @@ from wukong.util.printable import printable
 log = logging.getLogger("wukong")
 
 # Opening the database and the log blocks the event loop, and native code can block all other threads too. So one
-# extension outlasts the longest such step, and a start that hangs for longer still times out.
+# extension outlasts the longest such step, and an event loop that hangs for longer still times out.
 _EXTENSION_S: Final = 3600
 _INTERVAL_S: Final = 1.0
 # systemd drops a message of over 4,096 bytes.
