@@ -53,4 +53,8 @@ export declare class WukongApi {
     uploadFile(file: File, { from_uid, channel_id, channel_type }: Pick<SendBody, "from_uid" | "channel_id" | "channel_type">, { signal }?: Pick<CallOptions, "signal">): Promise<{
         url: string;
     }>;
+    /** Resolves to the response with a file's bytes, also before its message is sent. `signal` also ends its body. */
+    downloadFile(url: string, { signal }?: Pick<CallOptions, "signal">): Promise<Response>;
+    /** Resolves to all members of a channel. It reads pages, so those who join or leave meanwhile may be included or not. */
+    listSubscribers(channel: Pick<SendBody, "channel_id" | "channel_type">, { signal }?: Pick<CallOptions, "signal">): Promise<string[]>;
 }

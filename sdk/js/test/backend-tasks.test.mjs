@@ -31,6 +31,27 @@ test("forgetting follows the cursor, and names the nodes of the first response",
   assert.equal(requests.length, 2);
 });
 
+test("the list of members has all pages", async (context) => {
+  const { api } = serve(context, ({ path }) => {
+    return path.includes("cursor=ben")
+      ? { subscribers: ["cy"], next: "" }
+      : { subscribers: ["ann", "ben"], next: "ben" };
+  });
+  assert.deepEqual(await api.listSubscribers(group("team")), ["ann", "ben", "cy"]);
+});
+
+test("a download ends with its signal, takes no other server's page, and keeps the URL out of errors", async (context) => {
+  const server = serve(context, () => new Response(new ReadableStream(), { headers: { ETag: '"wkfile1"' } }));
+  const controller = new AbortController();
+  const response = await server.api.downloadFile("secret", controller);
+  controller.abort();
+  await assert.rejects(response.text(), { name: "AbortError" });
+  server.answer = () => "<html>";
+  await assert.rejects(server.api.downloadFile("secret"), { status: 502 });
+  server.answer = () => Promise.reject(new TypeError("fetch failed", { cause: { code: "ECONNREFUSED" } }));
+  await assert.rejects(server.api.downloadFile("secret"), { message: /^(?!.*secret)no answer/ });
+});
+
 test("an edit has the version and epoch of an unchecked read, and gives up after ten conflicts", async (context) => {
   const page = { start_message_seq: 0, messages: [{ version: "4" }] };
   const { api, requests } = serve(context, ({ path }) => {

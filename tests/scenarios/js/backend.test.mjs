@@ -53,7 +53,7 @@ test("a back end edits a message with one call, also beside other edits, and era
 
   assert.deepEqual(await api.eraseAccount("zoe"), { erased: 1, pending_nodes: [] });
   assert.deepEqual((await api.message(card)).payload, { type: 0 });
-  assert.deepEqual((await api.getChannelSubscribers(group("orders"))).subscribers, ["shop"]);
+  assert.deepEqual(await api.listSubscribers(group("orders")), ["shop"]);
 });
 
 test("allow and isMember also hide a chat from lists, commands and search", async () => {

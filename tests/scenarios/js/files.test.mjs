@@ -131,9 +131,10 @@ scenario("a back end sends a file once per number, and learns its URL", ["connec
   for (const each of results) {
     assert.deepEqual([each.message_id, each.url], [message_id, payload.url]);
   }
-  assert.equal(`${await download(payload)}`, "invoice");
+  assert.equal(await (await api.downloadFile(payload.url)).text(), "invoice");
   await api.messageRevoke({ ...team, message_id });
   assert.equal((await task()).url, "");
+  await assert.rejects(api.downloadFile(payload.url), { status: 404, code: "file_not_found" });
 });
 
 scenario("a back end sends a file to a group and to a user", ["connection"], async ({ ann, ben, team, logIn }) => {

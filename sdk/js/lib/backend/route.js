@@ -72,7 +72,10 @@ function hasForm(answer, form) {
     }
     return form === typeof answer;
 }
-function foreignAnswerError({ url }) {
+export function foreignAnswerError({ url = "" }) {
     const advice = "check that url leads to Wukong's HTTP API, and not to a proxy's login page or another server";
-    return new ApiError(`${url} does not answer as Wukong does: ${advice}`, { status: 502, isOutcomeUnknown: true });
+    return new ApiError(`${url.split("?")[0]} does not answer as Wukong does: ${advice}`, {
+        status: 502,
+        isOutcomeUnknown: true,
+    });
 }

@@ -8,6 +8,8 @@ export interface HttpRequest {
     canRepeat: boolean;
     signal: AbortSignal | undefined;
     headers?: Record<string, string> | undefined;
+    /** The caller reads the body of a successful response, without a time limit. */
+    isStreamed?: boolean | undefined;
 }
 export interface HttpAnswer {
     response: Response;

@@ -107,7 +107,7 @@ export class Transport {
                 ...request.headers,
                 ...(this.#token && { token: this.#token }),
             };
-            const answer = await this.#fetch(url, { method, body, headers }, this.#timeoutMs, signal);
+            const answer = await this.#fetch(url, { method, body, headers }, this.#timeoutMs, signal, request.isStreamed);
             return answer.response.ok ? answer : { error: this.#explainStatus(request.path, answer), isSent: true };
         }
         catch (error) {
@@ -115,7 +115,7 @@ export class Transport {
             return explainNoAnswer(url, error);
         }
     }
-    async #fetch(url, init, limitMs, signal) {
+    async #fetch(url, init, limitMs, signal, isStreamed = false) {
         signal?.throwIfAborted();
         const controller = new AbortController();
         const abort = () => controller.abort();
@@ -124,7 +124,7 @@ export class Transport {
         try {
             // A redirect would take the token to another address.
             const response = await fetch(url, { ...init, redirect: "manual", signal: controller.signal });
-            return { response, text: await response.text() };
+            return { response, text: isStreamed && response.ok ? "" : await response.text() };
         }
         finally {
             clearTimeout(timer);
@@ -163,5 +163,8 @@ function explainNoAnswer(url, error) {
     const cause = outer.errors?.[0] ?? outer;
     const isSent = !NOT_SENT_CODES.includes(cause.code ?? "") && cause.syscall !== "connect";
     const advice = isSent ? "" : "; is the server running, and is this its httpAddr?";
-    return { error: new ApiError(`no answer from ${url}: ${cause.message}${advice}`, { cause: error }), isSent };
+    return {
+        error: new ApiError(`no answer from ${url.split("?")[0]}: ${cause.message}${advice}`, { cause: error }),
+        isSent,
+    };
 }

@@ -20,6 +20,8 @@ export interface HttpRequest {
   canRepeat: boolean;
   signal: AbortSignal | undefined;
   headers?: Record<string, string> | undefined;
+  /** The caller reads the body of a successful response, without a time limit. */
+  isStreamed?: boolean | undefined;
 }
 
 export interface HttpAnswer {
@@ -150,7 +152,7 @@ export class Transport {
         ...request.headers,
         ...(this.#token && { token: this.#token }),
       };
-      const answer = await this.#fetch(url, { method, body, headers }, this.#timeoutMs, signal);
+      const answer = await this.#fetch(url, { method, body, headers }, this.#timeoutMs, signal, request.isStreamed);
       return answer.response.ok ? answer : { error: this.#explainStatus(request.path, answer), isSent: true };
     } catch (error) {
       request.signal?.throwIfAborted();
@@ -158,7 +160,13 @@ export class Transport {
     }
   }
 
-  async #fetch(url: string, init: RequestInit, limitMs: number, signal: AbortSignal | undefined): Promise<HttpAnswer> {
+  async #fetch(
+    url: string,
+    init: RequestInit,
+    limitMs: number,
+    signal: AbortSignal | undefined,
+    isStreamed = false,
+  ): Promise<HttpAnswer> {
     signal?.throwIfAborted();
     const controller = new AbortController();
     const abort = () => controller.abort();
@@ -167,7 +175,7 @@ export class Transport {
     try {
       // A redirect would take the token to another address.
       const response = await fetch(url, { ...init, redirect: "manual", signal: controller.signal });
-      return { response, text: await response.text() };
+      return { response, text: isStreamed && response.ok ? "" : await response.text() };
     } finally {
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
@@ -214,5 +222,8 @@ function explainNoAnswer(url: string, error: Error): Failure {
   const cause = outer.errors?.[0] ?? outer;
   const isSent = !NOT_SENT_CODES.includes(cause.code ?? "") && cause.syscall !== "connect";
   const advice = isSent ? "" : "; is the server running, and is this its httpAddr?";
-  return { error: new ApiError(`no answer from ${url}: ${cause.message}${advice}`, { cause: error }), isSent };
+  return {
+    error: new ApiError(`no answer from ${url.split("?")[0]}: ${cause.message}${advice}`, { cause: error }),
+    isSent,
+  };
 }
