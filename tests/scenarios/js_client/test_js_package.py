@@ -106,7 +106,7 @@ def test_a_packed_archive_has_all_that_programs_import_and_no_sources(tmp_path: 
     run(tmp_path, "npm", "install", "--install-links", str(PACKAGE))
     run(tmp_path, "node", "--eval", 'import("wukong-im-client"); import("wukong-im-client/backend")')
     run(tmp_path, "node", "--eval", 'import("wukong-im-client/indexeddb").then((m) => m.createIndexedDbStorage())')
-    run(tmp_path, "node", "--eval", 'import("wukong-im-client/elements")')
+    run(tmp_path, "node", "--eval", 'import("wukong-im-client/elements"); import("wukong-im-client/jsx")')
     installed = tmp_path / "node_modules/wukong-im-client"
     assert [each.name for each in installed.parent.glob("[!.]*")] == [installed.name]
     assert not (installed / "src").exists()
@@ -143,7 +143,6 @@ def test_the_examples_compile_with_the_settings_of_tsc_init_and_wrong_calls_do_n
 
 @pytest.mark.slow
 def test_the_example_for_react_builds_with_vite_and_renders_on_a_server(project: Path) -> None:
-    """scripts/test-next builds it with Next.js, which is too large for every run."""
     (project / "index.html").write_text("""<div id="root"></div><script type="module" src="./main.jsx"></script>""")
     (project / "main.jsx").write_text("""
         import { createRoot } from "react-dom/client";
