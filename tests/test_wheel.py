@@ -70,7 +70,7 @@ def test_the_wheel_of_the_sdk_has_no_leftovers(clone: Path) -> None:
 @pytest.mark.slow
 def test_a_build_that_requires_the_codec_fails_without_cargo(clone: Path) -> None:
     built = build_without_cargo(clone, WUKONG_REQUIRE_CODEC="1")
-    assert built.returncode != 0 and "Rust compiler" in built.stderr
+    assert built.returncode != 0 and "/missing" in built.stderr
 
 
 def test_the_script_that_builds_a_wheel_refuses_the_cargo_of_debian_12(tmp_path: Path) -> None:

@@ -1,0 +1,89 @@
+"""Users of the guide's app, who reach it over TLS. This program runs inside the test's machine.
+
+Usage: chat.py send NAME | find NAME | connect COUNT
+"""
+
+import asyncio
+import base64
+import json
+import os
+import resource
+import ssl
+import sys
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import aiohttp
+from wukong_client import ChannelType, Client, connect, sign_token, text_payload
+
+HOST = "im.example.com"
+LUNCH = "lunch", ChannelType.GROUP
+TIMEOUT_S = 300
+
+
+def content_of(name: str) -> bytes:
+    return name.encode() * 500_000
+
+
+@asynccontextmanager
+async def logged_in(site: aiohttp.ClientSession, uid: str, url: str = f"wss://{HOST}/ws") -> AsyncIterator[Client]:
+    async with site.post(f"https://{HOST}/token", params={"me": uid}) as response:
+        token = await response.text()
+    async with connect(url, uid, token=token, calls=True) as client:
+        yield client
+
+
+async def send(site: aiohttp.ClientSession, name: str) -> None:
+    """Send a file, and a question that the bot answers to a member who is connected over TCP."""
+    async with site.get(f"http://{HOST}/") as page:
+        assert page.url.scheme == "https" and f"wss://{HOST}/ws" in await page.text()
+    async with logged_in(site, "alice") as alice, logged_in(site, "bob", f"{HOST}:5100") as bob:
+        sent = await alice.send_file(*LUNCH, content_of(name), name=name)
+        await alice.send(*LUNCH, text_payload("Where do we eat?"))
+        async for message in bob:
+            if message.message_seq > sent.message_seq and message.text == "Good question, Alice Adams.":
+                break
+    await find(site, name)
+
+
+async def find(site: aiohttp.ClientSession, name: str) -> None:
+    """Download the file with this name from the group's history."""
+    async with logged_in(site, "bob") as bob:
+        chat = {"channel_id": "lunch", "channel_type": 2}
+        history = await bob.call("history", chat)
+        payloads = [json.loads(base64.b64decode(message["payload"])) for message in history["messages"]]
+        (url,) = [each["url"] for each in payloads if each.get("name") == name]
+        async with site.get(url, raise_for_status=False) as response:
+            is_private = response.status != 200
+        if is_private:
+            (url,) = (await bob.call("file_urls", {**chat, "urls": [url]}))["urls"]
+    async with site.get(url) as response:
+        assert await response.read() == content_of(name)
+
+
+async def connect_many(count: int) -> None:
+    """Keep this many clients connected at once, and send a message to each."""
+    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
+    secret, tls = os.environ["WK_WUKONG_TOKENSECRET"], ssl.create_default_context()
+    async with AsyncExitStack() as stack:
+        clients = [
+            await stack.enter_async_context(connect(f"wss://{HOST}/ws", uid, token=sign_token(secret, uid), tls=tls))
+            for uid in map("user{}".format, range(count))
+        ]
+        for number, client in enumerate(clients):
+            following = (number + 1) % count
+            await client.send(f"user{following}", ChannelType.PERSON, text_payload("hello"))
+            assert (await anext(clients[following])).text == "hello"
+
+
+async def main(action: str, argument: str) -> None:
+    async with asyncio.timeout(TIMEOUT_S), aiohttp.ClientSession(raise_for_status=True) as site:
+        if action == "connect":
+            await connect_many(int(argument))
+        else:
+            await {"send": send, "find": find}[action](site, argument)
+
+
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:]))

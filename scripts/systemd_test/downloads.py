@@ -1,0 +1,74 @@
+"""The base system and all packages of the test, fetched with this machine's settings of apt, pip and cargo."""
+
+import shutil
+import subprocess
+import sys
+import tomllib
+import zlib
+from pathlib import Path
+
+SUITE = "bookworm"
+BASE_PACKAGES = "systemd,systemd-sysv,dbus,ca-certificates,curl,openssl,iproute2,procps"
+"""What the image of a cloud server has."""
+
+
+class Downloads:
+    """A directory that can be kept between runs. Each method fetches only what is missing."""
+
+    def __init__(self, directory: Path) -> None:
+        self.base = directory / "debian"
+        self.debs = directory / "debs"
+        self.wheels = directory / "wheels"
+        self.crates = directory / "crates"
+        self.log = directory / "downloads.log"
+        directory.mkdir(parents=True, exist_ok=True)
+
+    def _run(self, *command: str | Path) -> None:
+        with self.log.open("a") as log:
+            if subprocess.run(command, stdout=log, stderr=log, check=False).returncode:
+                raise RuntimeError(f"{command[0]} has failed:\n{self.log.read_text()[-2000:]}")
+
+    def fetch_base(self) -> None:
+        if not self.base.exists():
+            unfinished = self.base.with_suffix(".unfinished")
+            shutil.rmtree(unfinished, ignore_errors=True)
+            self._run("debootstrap", "--variant=minbase", f"--include={BASE_PACKAGES}", SUITE, unfinished)
+            unfinished.rename(self.base)
+        for deb in (self.base / "var/cache/apt/archives").glob("*.deb"):
+            deb.unlink()
+        (self.base / "etc/apt/sources.list.d/security.list").write_text(
+            f"deb http://deb.debian.org/debian-security {SUITE}-security main\n"
+        )
+
+    def fetch_debs(self, groups: list[list[str]]) -> None:
+        """Fetch what `apt install` needs on the base system for each group of packages."""
+        (self.debs / "partial").mkdir(parents=True, exist_ok=True)
+        settings = {
+            "Dir": self.base,
+            "Dir::State::status": self.base / "var/lib/dpkg/status",
+            "Dir::Cache::archives": self.debs,
+            "APT::Sandbox::User": "root",
+            "APT::Install-Recommends": "true",
+        }
+        apt = ["apt-get", "--yes", *(f"--option={name}={value}" for name, value in settings.items())]
+        self._run(*apt, "update")
+        for packages in groups:
+            self._run(*apt, "install", "--download-only", *packages)
+
+    def fetch_wheels(self, project: Path, *further: str) -> None:
+        """Fetch the locked dependencies of a checkout, and the tools that build it."""
+        settings = tomllib.loads((project / "pyproject.toml").read_text())
+        extras = settings["project"]["optional-dependencies"]
+        wanted = [*settings["project"]["dependencies"], *extras.get("locked", ()), *further]
+        inputs = repr([wanted, settings["build-system"], (project / "requirements.lock").read_text()])
+        stamp = self.wheels / f".fetched-{zlib.crc32(inputs.encode()):x}"
+        if stamp.exists():
+            return
+        pip = [sys.executable, "-m", "pip", "download", "--quiet", "--dest", str(self.wheels)]
+        self._run(*pip, "--constraint", project / "requirements.lock", *wanted)
+        self._run(*pip, "wheel", *settings["build-system"]["requires"])
+        stamp.touch()
+
+    def fetch_crates(self, project: Path) -> None:
+        manifest = project / "native/Cargo.toml"
+        self._run("cargo", "vendor", "--locked", "--respect-source-config", "--manifest-path", manifest, self.crates)

@@ -1,0 +1,261 @@
+"""Follows the guide to production on fresh Debian systems: one builds the wheel, one installs it, one upgrades."""
+
+import argparse
+import json
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+import traceback
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from scripts.systemd_test.downloads import Downloads
+from scripts.systemd_test.guide import Guide
+from scripts.systemd_test.machine import Failed, Machine, fresh_machine
+from scripts.systemd_test.surroundings import (
+    APP_PACKAGES,
+    chat,
+    move_app,
+    start_certificate_authority,
+    trust_own_certificate,
+)
+
+ROOT = Path(__file__).parents[2]
+EARLIER_COMMIT, EARLIER_VERSION = "2b934920", "0.8.0"
+"""The last release whose guide installs a clone."""
+CONNECTIONS = 2_000
+EXIT_SKIPPED = 77
+_OTHER_SITE = 'server { listen 80; server_name other.example.com; return 200 "another site"; }\n'
+
+
+def say(text: str) -> None:
+    print(time.strftime("%H:%M:%S"), text, flush=True)
+
+
+def expect(text: str, output: str) -> None:
+    if text not in output:
+        raise Failed(f"expected {text!r} in:\n{output}")
+
+
+def build_wheel(machine: Machine, guide: Guide, wheels: Path) -> Path:
+    clone = machine.copy_in(guide.checkout, "clone")
+    expect("apt install cargo-web", machine.run("scripts/build-wheel", clone, succeeds=False))
+    # Both builds share the compiled crates.
+    shared = "export CARGO_TARGET_DIR=/srv/target\n"
+    name = machine.run(shared + guide.block("install.md", "Get a wheel"), clone).splitlines()[-1]
+    wheel = Path(shutil.copy(machine.root / "srv/clone" / name, wheels))
+    say(f"ok: {machine.run('cargo --version').strip()} builds {wheel.name}")
+
+    commands = guide.block("install.md", "From a git URL")
+    url = commands[commands.index("git+https") :].partition("'")[0]
+    machine.run(f"python3 -m venv /opt/wukong-first\n{shared}{commands.replace(url, f'git+file://localhost{clone}')}")
+    expect("compiled", machine.run("/opt/wukong-first/bin/wukong version --json"))
+    say("ok: a git URL gives the compiled codec")
+    return wheel
+
+
+def take_backup(machine: Machine) -> None:
+    before = int(machine.run("ls /backups | wc -l"))
+    machine.run("systemctl start wukong-backup")
+    expect(str(before + 1), machine.run("ls /backups | wc -l"))
+    machine.run("wukong backup verify /backups")
+
+
+def install(machine: Machine, guide: Guide, wheel: Path) -> None:
+    machine.copy_in(wheel, f"release/{wheel.name}")
+    start_certificate_authority(machine)
+    machine.write("etc/nginx/sites-enabled/other", _OTHER_SITE)
+    for heading in ("Get a certificate", "Install the command", "Create a configuration"):
+        machine.run(guide.block("install.md", heading), "/srv/release")
+    print(machine.run_and_agree(guide.block("install.md", "Start the server")))
+    machine.run(guide.block("install.md", "Put nginx in front"))
+    expect("the codec for messages is compiled", machine.run("su - wukong -c 'wukong doctor'"))
+    say("ok: the server is installed, and the doctor finds the codec")
+
+    move_app(machine, guide)
+    chat(machine, "send", "first.txt")
+    machine.run("curl -fsS --tlsv1.3 https://im.example.com/; ! grep -r wukong-files /var/log/nginx")
+    expect("another site", machine.run("curl -fsS http://other.example.com/"))
+    machine.run("certbot renew --force-renewal --no-random-sleep-on-renew")
+    say("ok: the app sends a file over TLS; TLS 1.3, another site and certbot's renewal work")
+
+
+def operate(machine: Machine, guide: Guide) -> None:
+    machine.run(guide.block("backup.md", "Install the job"))
+    machine.reboot()
+    chat(machine, "find", "first.txt")
+    chat(machine, "send", "second.txt")
+    say("ok: all runs again after a reboot")
+
+    expect("wukong-backup.service", machine.run("systemctl list-timers"))
+    before = machine.run("ls /backups | wc -l").strip()
+    soon = "/run/systemd/system/wukong-backup.timer.d"
+    machine.run(f"""
+        mkdir {soon}; printf '[Timer]\\nOnActiveSec=1\\nAccuracySec=1\\n' >{soon}/soon.conf
+        systemctl daemon-reload; systemctl restart wukong-backup.timer
+        for _ in $(seq 120); do [ $(ls -d /backups/*Z | wc -l) -gt {before} ] && break; sleep 1; done
+        while [ $(systemctl is-active wukong-backup) = activating ]; do sleep 1; done
+        rm -r {soon}; systemctl daemon-reload
+        [ $(ls -d /backups/*Z | wc -l) -gt {before} ] && ! systemctl is-failed wukong-backup
+    """)
+    say("ok: the timer takes a backup")
+
+    chat(machine, "connect", str(CONNECTIONS))
+    say(f"ok: {CONNECTIONS:,} clients are connected through nginx at once, and each gets a message")
+
+    machine.run("sed -i 's/Timeout: 15s/Timeout: 15x/' /var/lib/wukong/wk.yaml")
+    expect("Job for wukong.service failed", machine.run("systemctl restart wukong", succeeds=False))
+    machine.run("sed -i 's/Timeout: 15x/Timeout: 15s/' /var/lib/wukong/wk.yaml; systemctl restart wukong")
+    say("ok: a typo fails `systemctl restart`")
+
+
+def restore(machine: Machine, guide: Guide) -> None:
+    machine.run("systemctl stop wukong; rm -r /var/lib/wukong/wukongdata")
+    headings = ("Prepare a shell", "I have lost the machine", "Create the new cluster", "On one machine")
+    steps = [block for heading in (*headings, "Finish a restore") for block in guide.blocks("restoring.md", heading)]
+    machine.run("".join(steps))
+    chat(machine, "find", "first.txt")
+    chat(machine, "find", "second.txt")
+    say("ok: a restore brings back the messages and files")
+
+
+def move_directories(machine: Machine) -> None:
+    """Check that systemd reads unusual paths as `wukong setup` means them."""
+    files, backups = "/mnt/shared 100%h $HOME", "/srv/old 100%h ${HOME} `id`"
+    machine.run(f"""
+        systemctl stop wukong
+        cp -a /var/lib/wukong/wukongdata/files '{files}'
+        sed -i 's|^  files:|&\\n    dir: {files}|' /var/lib/wukong/wk.yaml
+        wukong setup --yes --backups '{backups}'
+        systemctl daemon-reload; systemctl start wukong; systemctl start wukong-backup
+        wukong backup verify '{backups}'
+    """)
+    chat(machine, "send", "third.txt")
+    if changed := json.loads(machine.run("wukong setup --json"))["changed"]:
+        raise Failed(f"a second run changes {changed}")
+    say("ok: files and backups work in other directories")
+
+
+def install_earlier(machine: Machine, earlier: Guide) -> None:
+    """Follow the earlier release's own guide, with the edits that it asks for."""
+    clone = machine.copy_in(earlier.checkout, "earlier")
+    trust_own_certificate(machine, "im.example.com", "/etc/nginx/im.example.com.pem", "/etc/nginx/im.example.com.key")
+    machine.run("apt install python3-venv")
+    machine.run(earlier.block("install.md", "Install the command"), clone)
+    machine.run(f"su - wukong -c '{earlier.block('install.md', 'Create a configuration')}'")
+    # Its last line follows the log until Ctrl-C.
+    machine.run(earlier.block("install.md", "Start the server").partition("journalctl")[0], clone)
+    machine.run("until journalctl -u wukong --grep ready: >/dev/null; do sleep 1; done")
+    machine.run(earlier.block("install.md", "Put nginx in front").replace("YOUR_HOST_NAME", "im.example.com"), clone)
+    prepare, start = earlier.blocks("backup.md", "Install the job")
+    machine.run(prepare, clone)
+    token = machine.run("sed -n 's/^managerToken: //p' /var/lib/wukong/wk.yaml").strip()
+    settings = earlier.block("backup.md", "Install the job", "ini")
+    machine.write("etc/wukong/backup.env", settings.replace("the managerToken", token))
+    machine.run(start, clone)
+    move_app(machine, earlier)
+    chat(machine, "send", "before.txt")
+    say(f"ok: {EARLIER_VERSION} is installed by its own guide")
+
+
+def upgrade(machine: Machine, guide: Guide, wheel: Path) -> None:
+    copied = machine.copy_in(wheel, wheel.name)
+    switch, restart = guide.blocks("upgrading.md", "Upgrade node by node")
+
+    def check(version: str, unit_type: str, name: str) -> None:
+        expect(version, machine.run("wukong version"))
+        expect(f'"version":"{version}"', machine.run("wukong cluster status --json"))
+        expect(f"Type={unit_type}", machine.run("systemctl show wukong --property Type"))
+        chat(machine, "find", "before.txt")
+        chat(machine, "send", name)
+        take_backup(machine)
+
+    machine.run(f"RELEASE=missing.whl\n{switch}", succeeds=False)
+    machine.run("systemctl is-active wukong && [ ! -L /opt/wukong ]")
+    say("ok: a failed installation stops nothing")
+
+    version = wheel.name.split("-")[1]
+    machine.run(f"RELEASE='{copied}[locked]'\n{switch}")
+    print(machine.run_and_agree(restart))
+    check(version, "notify", "upgraded.txt")
+    say(f"ok: the upgrade to {version}, and a backup")
+
+    machine.run(guide.block("upgrading.md", "Go back"))
+    check(EARLIER_VERSION, "exec", "back.txt")
+    chat(machine, "find", "upgraded.txt")
+    say(f"ok: the way back to {EARLIER_VERSION}, and a backup")
+
+    machine.run(f"RELEASE='{copied}[locked]'\n{switch}")
+    machine.run_and_agree(restart)
+    machine.run(guide.block("upgrading.md", "From 0.8 or older"))
+    machine.run("curl -fsS --tlsv1.3 https://im.example.com/")
+    # From one link to the next, the server goes on in its own venv.
+    machine.run(f"RELEASE='{copied}[locked]'\n{switch}")
+    pinned = "grep -a $(readlink /opt/wukong-previous)/bin/python /proc/$(systemctl show wukong -P MainPID)/cmdline"
+    machine.run(pinned)
+    machine.run(restart)
+    check(version, "notify", "again.txt")
+    say("ok: two further upgrades, and the new configuration of nginx")
+
+
+def check_out(directory: Path, commit: str) -> Guide:
+    subprocess.run(["git", "init", "--quiet", directory], check=True)
+    commit = subprocess.check_output(["git", "-C", ROOT, "rev-parse", commit], text=True).strip()
+    for command in (["fetch", "--depth=1", ROOT, commit], ["checkout", "-B", "main", "FETCH_HEAD"]):
+        subprocess.run(["git", "-C", directory, command[0], "--quiet", *command[1:]], check=True)
+    return Guide(directory)
+
+
+def run(work: Path, downloads: Downloads, wheel: Path | None, only: str | None) -> None:
+    guide, earlier = check_out(work / "clone", "HEAD"), check_out(work / "earlier", EARLIER_COMMIT)
+    say("fetching the base system and the packages")
+    downloads.fetch_base()
+    for_building = guide.packages("Get a wheel", "From a git URL")
+    downloads.fetch_debs([guide.packages("Get a certificate"), ["pebble"], *([] if wheel else [for_building])])
+    for each in (guide, earlier):
+        downloads.fetch_wheels(each.checkout, *APP_PACKAGES)
+    if wheel is None:
+        downloads.fetch_crates(guide.checkout)
+        with fresh_machine(work / "builder", downloads) as machine:
+            wheel = build_wheel(machine, guide, downloads.base.parent)
+    if only != "upgrade":
+        with fresh_machine(work / "server", downloads) as machine:
+            install(machine, guide, wheel)
+            operate(machine, guide)
+            restore(machine, guide)
+            move_directories(machine)
+    if only != "install":
+        with fresh_machine(work / "upgraded", downloads) as machine:
+            install_earlier(machine, earlier)
+            upgrade(machine, guide, wheel)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="scripts/test-systemd", description=f"{__doc__} It tests the last commit.")
+    parser.add_argument("--cache", type=Path, help="keep the base system, the packages and the wheel in this directory")
+    parser.add_argument("--wheel", type=Path, help="install this wheel instead of building one")
+    parser.add_argument("--only", choices=["install", "upgrade"], help="leave out the other server")
+    options = parser.parse_args()
+    if os.geteuid() != 0 or not all(map(shutil.which, ["debootstrap", "systemd-nspawn", "cargo"])):
+        say("skipped: this needs root, cargo, and on Debian: apt install debootstrap systemd-container")
+        return EXIT_SKIPPED
+    if sys.version_info[:2] != (3, 11):
+        say("skipped: the packages for Debian 12 have to be fetched by a .venv with Python 3.11 (PYTHON=python3.11)")
+        return EXIT_SKIPPED
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the machines are stopped and deleted
+    # /tmp may be too small, or forbid devices.
+    with TemporaryDirectory(prefix="wukong-systemd-", dir="/var/tmp") as work:
+        try:
+            run(Path(work), Downloads((options.cache or Path(work, "cache")).absolute()), options.wheel, options.only)
+        except Failed as failure:
+            say(f"FAILED: {''.join(traceback.format_exception(failure))}")
+            return 1
+    say("passed")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

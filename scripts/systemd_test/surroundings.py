@@ -1,0 +1,71 @@
+"""What the guide expects around a server: a certificate authority, the operator's app, and its users."""
+
+import json
+import shutil
+from pathlib import Path
+
+from scripts.systemd_test.guide import Guide
+from scripts.systemd_test.machine import Machine
+
+APP_PACKAGES = ("fastapi", "uvicorn", "python-dotenv")
+_APP_UNIT = """\
+[Unit]
+After=wukong.service
+[Service]
+User=app
+WorkingDirectory=/srv/app
+ExecStart=/srv/app/venv/bin/python -m uvicorn backend:app --port 5480 --env-file backend.env
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def trust_own_certificate(machine: Machine, host: str, certificate: str, key: str) -> None:
+    machine.run(f"""
+        mkdir -p $(dirname {certificate})
+        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={host} -addext subjectAltName=DNS:{host} \\
+            -out {certificate} -keyout {key}
+        cp {certificate} /usr/local/share/ca-certificates/{host}.crt
+        update-ca-certificates
+    """)
+
+
+def start_certificate_authority(machine: Machine) -> None:
+    """Let certbot use Pebble, which checks requests on port 80 as Let's Encrypt does."""
+    files = {"certificate": "/etc/pebble/certificate.pem", "privateKey": "/etc/pebble/key.pem"}
+    addresses = {"listenAddress": "localhost:14000", "managementListenAddress": "localhost:15000", "httpPort": 80}
+    machine.write("etc/pebble/config.json", json.dumps({"pebble": files | addresses}))
+    options = "server = https://localhost:14000/dir\nagree-tos = true\nregister-unsafely-without-email = true\n"
+    machine.write("root/.config/letsencrypt/cli.ini", options)
+    trust_own_certificate(machine, "localhost", *files.values())
+    machine.run("""
+        apt install pebble
+        systemd-run -E PEBBLE_VA_NOSLEEP=1 -E PEBBLE_WFE_NONCEREJECT=0 -E PEBBLE_AUTHZREUSE=0 \\
+            pebble -config /etc/pebble/config.json
+        curl -sS --retry 20 --retry-all-errors https://localhost:15000/roots/0 \\
+            -o /usr/local/share/ca-certificates/pebble.crt
+        update-ca-certificates
+    """)
+
+
+def move_app(machine: Machine, guide: Guide) -> None:
+    """Install the app of building.md as "Move your app" says, and start it as a service."""
+    back_end = guide.block("building.md", "Write the back end", "python")
+    page = guide.block("building.md", "Connect the page", "html")
+    machine.write("srv/app/backend.py", back_end.replace("wukong.client", "wukong_client"))
+    machine.write("srv/app/static/index.html", page.replace("ws://127.0.0.1:5200", "wss://im.example.com/ws"))
+    machine.write("etc/systemd/system/app.service", _APP_UNIT)
+    shutil.copy(Path(__file__).with_name("chat.py"), machine.root / "srv/app")
+    machine.run(f"""
+        python3 -m venv /srv/app/venv
+        /srv/app/venv/bin/pip install {" ".join(APP_PACKAGES)} {machine.copy_in(guide.checkout, "laptop")}/sdk
+        useradd --system app
+        mv /var/lib/wukong/backend.env /srv/app/ && chown app /srv/app/backend.env
+        systemctl enable --now app
+    """)
+
+
+def chat(machine: Machine, *arguments: str) -> None:
+    """Run chat.py once the app responds."""
+    machine.run("curl -fsS --retry 60 --retry-delay 1 --retry-all-errors https://im.example.com/")
+    machine.run(f"set -a; . ./backend.env; venv/bin/python chat.py {' '.join(arguments)}", "/srv/app")
