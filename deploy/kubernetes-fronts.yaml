@@ -39,6 +39,7 @@ spec:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
+        fsGroup: 10001
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: wukong
@@ -77,4 +78,4 @@ spec:
         - name: tmp
           emptyDir: {medium: Memory, sizeLimit: 16Mi}
         - name: config
-          secret: {secretName: wukong-config, optional: true}
+          secret: {secretName: wukong-config, optional: true, defaultMode: 0440}

@@ -42,6 +42,6 @@ spec:
     - name: tmp
       emptyDir: {sizeLimit: 10Gi}
     - name: config
-      secret: {secretName: wukong-config, optional: true}
+      secret: {secretName: wukong-config, optional: true, defaultMode: 0440}
     # For the restore of a whole cluster: the volume of one stopped node.
     # - {name: data, persistentVolumeClaim: {claimName: data-wukong-1}}

@@ -67,6 +67,8 @@ metadata:
   annotations:
     traefik.ingress.kubernetes.io/router.entrypoints: websecure
     traefik.ingress.kubernetes.io/router.tls: "true"
+    # Traefik prefers the longer rule, and that of your app's path / is longer than that of /ws.
+    traefik.ingress.kubernetes.io/router.priority: "1000"
     # A file's URL lets anyone download the file.
     traefik.ingress.kubernetes.io/router.observability.accesslogs: "false"
     traefik.ingress.kubernetes.io/router.observability.tracing: "false"
@@ -204,7 +206,7 @@ spec:
         - name: tmp
           emptyDir: {sizeLimit: 10Gi}
         - name: config
-          secret: {secretName: wukong-config, optional: true}
+          secret: {secretName: wukong-config, optional: true, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -281,4 +283,4 @@ spec:
             - name: tmp
               emptyDir: {sizeLimit: 10Gi}
             - name: config
-              secret: {secretName: wukong-config, optional: true}
+              secret: {secretName: wukong-config, optional: true, defaultMode: 0440}

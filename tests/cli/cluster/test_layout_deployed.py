@@ -202,6 +202,15 @@ def test_the_ingress_leads_only_to_the_ports_of_websockets_and_files_and_has_tls
     assert reached == {"/ws": config.ws_addr.port, "/wukong-files/": config.wukong.files.addr.port}
 
 
+def test_traefik_logs_no_request_of_the_ingress_and_prefers_it_to_that_of_the_app() -> None:
+    documents = yaml.safe_load_all((ROOT / "deploy/kubernetes.yaml").read_text())
+    (annotations,) = [each["metadata"]["annotations"] for each in documents if each["kind"] == "Ingress"]
+    router = {name.removeprefix("traefik.ingress.kubernetes.io/router."): text for name, text in annotations.items()}
+    assert (router["observability.accesslogs"], router["observability.tracing"]) == ("false", "false")
+    # Without a priority, a route has that of its rule's length.
+    assert int(router["priority"]) > len(f"Host(`{'a' * 253}`) && PathPrefix(`/`)")
+
+
 @pytest.mark.slow
 def test_pods_form_one_cluster_of_any_size(tmp_path: Path) -> None:
     nodes = {number: NodeProcess(tmp_path / str(number), number) for number in (1, 2, 3, 4)}
