@@ -23,6 +23,13 @@ _PUSH_MANAGER = """(() => {
     return subscription
   }
 })()"""
+# Chromium forgets a notification if getNotifications() runs while it appears, so `deliver` waits for this report.
+# Without requireInteraction, Chromium would close it by itself while a test waits for the page to do so.
+_REPORT_SHOWING = """() => {
+  const show = registration.showNotification.bind(registration)
+  registration.showNotification = (title, options) =>
+    show(title, { ...options, requireInteraction: true }).then(() => console.debug('shown'))
+}"""
 _SHOWN = "async () => (await registration.getNotifications()).map((each) => [each.title, each.body])"
 # Only a real click may open a window, or extend its event.
 _CLICK = """async (body) => {
@@ -41,6 +48,7 @@ class SubscribedBrowser:
         self._app, self.page, self.devtools = app, page, devtools
         self.device = app.push.create_device()
         self._registration_ids: list[str] = []
+        self._has_shown = False
 
     async def subscribe(self, uid: str) -> None:
         subscription = json.dumps({"endpoint": self.device["address"], "keys": self.device["keys"]})
@@ -65,10 +73,13 @@ class SubscribedBrowser:
         [self._worker] = context.service_workers
         self._worker.on("console", lambda message: self._on_console(message.text))
         await self._worker.evaluate(script)
+        await self._worker.evaluate(_REPORT_SHOWING)
 
     def _on_console(self, text: str) -> None:
         if text == "unsubscribed":
             self._app.push.replies[self.device["address"]].append(Reply(410))
+        elif text == "shown":
+            self._has_shown = True
 
     async def log_in(self, uid: str) -> None:
         await self.page.context.add_cookies([{"name": "login", "value": uid, "url": self._app.url}])
@@ -79,7 +90,9 @@ class SubscribedBrowser:
     async def deliver(self, content: object, *expected: tuple[str, str]) -> None:
         """Pass a push to the service worker, and wait until the browser shows the expected notifications."""
         push = {"origin": self._app.url, "registrationId": self._registration_ids[0], "data": json.dumps(content)}
+        self._has_shown = False
         await self.devtools.send("ServiceWorker.deliverPushMessage", push)
+        await until(lambda: self._has_shown)
         await self.expect_shown(*expected)
 
     async def expect_shown(self, *expected: tuple[str, str]) -> None:
