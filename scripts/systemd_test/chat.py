@@ -35,8 +35,8 @@ async def logged_in(site: aiohttp.ClientSession, uid: str, url: str = f"wss://{H
 
 async def send(site: aiohttp.ClientSession, name: str) -> None:
     """Send a file, and a question that the bot answers to a member who is connected over TCP."""
-    async with site.get(f"http://{HOST}/") as page:
-        assert page.url.scheme == "https" and f"wss://{HOST}/ws" in await page.text()
+    async with site.get(f"https://{HOST}/") as page:
+        assert f"wss://{HOST}/ws" in await page.text()
     async with logged_in(site, "alice") as alice, logged_in(site, "bob", f"{HOST}:5100") as bob:
         sent = await alice.send_file(*LUNCH, content_of(name), name=name)
         await alice.send(*LUNCH, text_payload("Where do we eat?"))

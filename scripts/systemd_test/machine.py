@@ -1,5 +1,6 @@
 """A fresh Debian system that runs under systemd-nspawn, without a network."""
 
+import os
 import resource
 import shlex
 import shutil
@@ -36,12 +37,22 @@ class Failed(Exception):
     """A command or a check has failed."""
 
 
+def _own_cgroups() -> list[Path]:
+    """Return this process's control groups in the hierarchies in which systemd keeps track of processes."""
+    top = Path("/sys/fs/cgroup")
+    mounts = {"": top / "unified" if (top / "unified").exists() else top, "name=systemd": top / "systemd"}
+    rows = [line.split(":", 2) for line in Path("/proc/self/cgroup").read_text().splitlines()]
+    return [mounts[name] / path.lstrip("/") for _, name, path in rows if name in mounts]
+
+
 class Machine:
     def __init__(self, root: Path, downloads: Downloads) -> None:
         self.root = root
         self._downloads = downloads
         self._nspawn: subprocess.Popen[bytes] | None = None
         self._init_pid = 0
+        # Otherwise the systems of two runs would share their services' groups, and stop each other's processes.
+        self._cgroups = [each / f"wukong-{root.name}-{os.getpid()}" for each in _own_cgroups()]
 
     def write(self, name: str, text: str) -> None:
         """Append to a file, whose name is relative to the system's root."""
@@ -57,7 +68,10 @@ class Machine:
 
     def boot(self) -> None:
         downloads, log = self._downloads, self.root.with_suffix(".log")
+        paths = [shlex.quote(str(each)) for each in self._cgroups]
+        joins = "".join(f"mkdir -p {path}; echo $$ >{path}/cgroup.procs; " for path in paths)
         command = [
+            *("bash", "-ec", f'{joins}exec "$@"', "bash"),
             *("systemd-nspawn", "--boot", "--directory", str(self.root), "--private-network", "--console=read-only"),
             # These let it run on a host without systemd.
             *("--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off", "--timezone=off"),
@@ -114,6 +128,10 @@ class Machine:
             except subprocess.TimeoutExpired:
                 psutil.Process(self._init_pid).kill()
                 self._nspawn.wait()
+        for cgroup in self._cgroups:
+            for directory, _, _ in os.walk(cgroup, topdown=False):
+                with suppress(OSError):
+                    os.rmdir(directory)
 
 
 @contextmanager

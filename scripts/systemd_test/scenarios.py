@@ -70,17 +70,22 @@ def install(machine: Machine, guide: Guide, wheel: Path) -> None:
     machine.write("etc/nginx/sites-enabled/other", _OTHER_SITE)
     for heading in ("Get a certificate", "Install the command", "Create a configuration"):
         machine.run(guide.block("install.md", heading), "/srv/release")
-    print(machine.run_and_agree(guide.block("install.md", "Start the server")))
+    machine.run_and_agree(guide.block("install.md", "Start the server"))
     machine.run(guide.block("install.md", "Put nginx in front"))
-    expect("the codec for messages is compiled", machine.run("su - wukong -c 'wukong doctor'"))
-    say("ok: the server is installed, and the doctor finds the codec")
+    say("ok: the server is installed")
 
+
+def use(machine: Machine, guide: Guide) -> None:
     move_app(machine, guide)
     chat(machine, "send", "first.txt")
-    machine.run("curl -fsS --tlsv1.3 https://im.example.com/; ! grep -r wukong-files /var/log/nginx")
+    expect("<wukong-inbox", machine.run("curl -fsS --location --tlsv1.3 http://im.example.com/"))
+    machine.run("grep -r /token /var/log/nginx; ! grep -r wukong-files /var/log/nginx")
     expect("another site", machine.run("curl -fsS http://other.example.com/"))
     machine.run("certbot renew --force-renewal --no-random-sleep-on-renew")
-    say("ok: the app sends a file over TLS; TLS 1.3, another site and certbot's renewal work")
+    say("ok: the app sends a file over TLS; the redirect, TLS 1.3, another site and certbot's renewal work")
+
+    expect("the codec for messages is compiled", machine.run("su - wukong -c 'wukong doctor'"))
+    say("ok: the doctor finds the codec, and no error")
 
 
 def operate(machine: Machine, guide: Guide) -> None:
@@ -179,7 +184,7 @@ def upgrade(machine: Machine, guide: Guide, wheel: Path) -> None:
 
     version = wheel.name.split("-")[1]
     machine.run(f"RELEASE='{copied}[locked]'\n{switch}")
-    print(machine.run_and_agree(restart))
+    machine.run_and_agree(restart)
     check(version, "notify", "upgraded.txt")
     say(f"ok: the upgrade to {version}, and a backup")
 
@@ -224,6 +229,7 @@ def run(work: Path, downloads: Downloads, wheel: Path | None, only: str | None) 
     if only != "upgrade":
         with fresh_machine(work / "server", downloads) as machine:
             install(machine, guide, wheel)
+            use(machine, guide)
             operate(machine, guide)
             restore(machine, guide)
             move_directories(machine)
