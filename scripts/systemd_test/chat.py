@@ -66,15 +66,23 @@ async def connect_many(count: int) -> None:
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (limit, limit))
     secret, tls = os.environ["WK_WUKONG_TOKENSECRET"], ssl.create_default_context()
-    async with AsyncExitStack() as stack:
-        clients = [
-            await stack.enter_async_context(connect(f"wss://{HOST}/ws", uid, token=sign_token(secret, uid), tls=tls))
-            for uid in map("user{}".format, range(count))
-        ]
-        for number, client in enumerate(clients):
-            following = (number + 1) % count
-            await client.send(f"user{following}", ChannelType.PERSON, text_payload("hello"))
-            assert (await anext(clients[following])).text == "hello"
+    logins = asyncio.Semaphore(50)
+    all_connected = asyncio.Barrier(count)
+
+    async def take_part(number: int) -> None:
+        uid = f"user{number}"
+        async with AsyncExitStack() as stack:
+            async with logins:
+                token = sign_token(secret, uid)
+                client = await stack.enter_async_context(connect(f"wss://{HOST}/ws", uid, token=token, tls=tls))
+            await all_connected.wait()
+            await client.send(
+                f"user{(number + 1) % count}", ChannelType.PERSON, text_payload("hello"), timeout=TIMEOUT_S
+            )
+            assert (await anext(client)).text == "hello"
+            await all_connected.wait()
+
+    await asyncio.gather(*map(take_part, range(count)))
 
 
 async def main(action: str, argument: str) -> None:
