@@ -17,6 +17,7 @@ from tests.support.waiting import until
 
 GROUP = "photos"
 SIZES_BYTES = (1, 5_000, 5_000, 300_000)
+PARALLEL_CHECKS = 16
 
 
 def on_node(url: str, node: ServerProcess) -> str:
@@ -65,8 +66,10 @@ class FileTraffic:
         async with open_api(server.http_url) as api:
             urls = [json.loads(payload_of(each))["url"] for each in await api.history("ann", GROUP)]
         assert set(required) <= set(urls) and len(urls) == len(set(urls))
-        for url in urls:
-            assert await download(on_node(url, server)) == self._contents[url]
+        for start in range(0, len(urls), PARALLEL_CHECKS):
+            batch = urls[start : start + PARALLEL_CHECKS]
+            found = await asyncio.gather(*(download(on_node(url, server)) for url in batch))
+            assert [url for url, data in zip(batch, found, strict=True) if data != self._contents[url]] == []
 
     async def _run(self, is_over: asyncio.Event) -> None:
         async for _ in ticks(is_over, per_second=self.rounds_per_second, fast=30 * self.rounds_per_second):
