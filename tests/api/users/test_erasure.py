@@ -176,6 +176,15 @@ async def test_the_back_end_needs_the_setting_and_its_requests_are_recorded(stac
     ]
 
 
+async def test_an_erasure_is_recorded_as_done_only_by_its_last_request(stack: Stack, small_pages: None) -> None:
+    changes = AuditLog(NODE_ID, None, stack.clock)
+    async with Api(stack, ApiOptions(operators=OperatorTokens(local_token=OWN_TOKEN), audit_log=changes)) as api:
+        await write_everywhere(api)
+        pages = [page async for page in erase_pages(api)]
+    recorded = [(each.outcome, each.count) for each in changes.newest(99) if each.what == "/user/erase"]
+    assert recorded == [("done", 1), ("unfinished", len(pages) - 1)]
+
+
 @pytest.mark.parametrize(
     ("body", "text"),
     [

@@ -20,7 +20,7 @@ from wukong.api.access.auth import is_change
 from wukong.api.data.node_rpc import NodeRpc
 from wukong.api.http.body import BodyError, Int, read_strict_body
 from wukong.api.http.request import Handler, page_size, read_raw_body
-from wukong.api.http.route import get, operation_at_path
+from wukong.api.http.route import IS_UNFINISHED, get, operation_at_path
 from wukong.errors import RequestRefused
 from wukong.limits import KIB, MIB
 from wukong.util.clock import Clock
@@ -62,7 +62,11 @@ class AuditEntry(msgspec.Struct):
     address: Annotated[str, "IP address that the request came from"]
     what: Annotated[str, "Route that was called"]
     of: Annotated[dict[str, Any], "Ids and numbers of the request"]
-    outcome: Annotated[str, "done; refused: nothing was changed; failed: it may have been changed in part"]
+    outcome: Annotated[
+        str,
+        "done; unfinished: a further request has to continue it; refused: nothing was changed; failed: it may have "
+        "been changed in part",
+    ]
     count: Annotated[int, "Number of equal requests"] = 1
 
 
@@ -159,7 +163,7 @@ class AuditLog:
             outcome = "failed"
             try:
                 response = await handler(request)
-                outcome = "done" if response.status < 400 else "refused"
+                outcome = "refused" if response.status >= 400 else "unfinished" if IS_UNFINISHED in request else "done"
                 return response
             except (RequestRefused, BodyError, web.HTTPException):
                 outcome = "refused"

@@ -79,7 +79,7 @@ const describeFields = ({ of, who }) => Object.entries(of).filter(([name, value]
   return name === "channel_type" ? typeName(value) : /^(channel_id|uid|uids|subscribers)$/.test(name) ? text : `${name} ${text}`;
 }).join(" · ");
 
-const OUTCOME = { done: "good", refused: "warn", failed: "bad" };
+const OUTCOME = { done: "good", unfinished: "warn", refused: "warn", failed: "bad" };
 
 export function Changes() {
   const [limit, setLimit] = useState(50);
