@@ -18,6 +18,7 @@ from collections.abc import AsyncGenerator
 from typing import Any
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, web
+from aiohttp.http_exceptions import LineTooLong
 
 try:
     import wukong.client as im
@@ -28,6 +29,7 @@ ROLE = "You are {uid}, a member of this chat. Answer briefly."
 CONTEXT_MESSAGES = 20
 CONTEXT_CHARS = 8_000  # of all messages; choose what fits into your model's context
 EARLIER_MESSAGE_CHARS = 2_000  # of each message before the question
+LINE_BYTES = 2**20  # of the model's stream; the server takes no longer event
 KEEP_ALIVE_S = 20  # the server gives up after 60 s of silence
 REFUSED = "Sorry, I cannot answer that."
 ERROR_EVENT = b"event: error\ndata: the model has failed\n\n"
@@ -55,9 +57,10 @@ async def talk(admin: im.AdminClient, question: dict[str, Any]) -> list[dict[str
     """The last messages up to this one. Many models want the roles to alternate, beginning with the user."""
     uid = question["to_uid"]
     is_group = question["channel_type"] != im.ChannelType.PERSON
+    # As the asker, so that the model can't tell them of messages that are hidden from them.
     page = await admin.sync_messages(
-        uid,
-        question["channel_id"] if is_group else question["from_uid"],
+        question["from_uid"] or uid,
+        question["channel_id"] if is_group else uid,
         question["channel_type"],
         start_message_seq=question["message_seq"],
         limit=CONTEXT_MESSAGES,
@@ -102,7 +105,7 @@ async def main(api: str, token: str | None, secret: str, url: str, model: str, k
     timeout = ClientTimeout(total=None, sock_connect=10, sock_read=300)
     async with (
         im.AdminClient(api, token, api_version=2) as admin,
-        ClientSession(timeout=timeout, headers=headers) as session,
+        ClientSession(timeout=timeout, headers=headers, read_bufsize=LINE_BYTES) as session,
     ):
 
         async def ask_model(question: dict[str, Any]) -> AsyncGenerator[bytes]:
@@ -117,7 +120,7 @@ async def main(api: str, token: str | None, secret: str, url: str, model: str, k
                     print(f"the model responds with HTTP {words.status}: {(await words.text())[:500]}", flush=True)
                     can_retry_help = words.status in (408, 429) or words.status >= 500
                     yield ERROR_EVENT if can_retry_help else f"data: {REFUSED}\n\n".encode()
-            except (ClientError, TimeoutError, im.ApiError) as error:
+            except (ClientError, LineTooLong, TimeoutError, im.ApiError) as error:
                 print(f"no answer: {type(error).__name__} {error}", flush=True)
                 yield b"\n" + ERROR_EVENT
 

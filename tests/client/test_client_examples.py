@@ -395,6 +395,21 @@ async def test_ai_bot_gives_its_model_no_urls_no_recalled_messages_and_no_long_h
     assert prompts[-1][-2:] == ["answer \nanswer ", "ann: [a file: cat.png]"]
 
 
+async def test_ai_bot_hides_a_forgotten_users_questions_from_the_next_holder_of_the_uid(node: ServerProcess) -> None:
+    prompts: list[list[str]] = []
+
+    async def complete(request: web.Request) -> web.StreamResponse:
+        prompts.append([each["content"] for each in (await request.json())["messages"][1:]])
+        return await stream_words(request, "answer ")
+
+    async with ai_bot(node, complete) as admin:
+        for text in ("my diagnosis", "what did I say?"):
+            await admin.forget_user("ann")
+            await admin.send_message("helper", 1, text_payload(text), from_uid="ann")
+            await until_written(admin, ("helper", 1), 2)
+    assert prompts == [["my diagnosis"], ["what did I say?"]]
+
+
 async def test_ai_bot_refuses_a_question_without_a_signature(node: ServerProcess) -> None:
     async def complete(request: web.Request) -> web.StreamResponse:
         raise AssertionError("the model is asked")

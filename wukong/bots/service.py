@@ -448,6 +448,8 @@ class Bots:
         except (WukongError, BadResponse):
             self._retry_later(bot, queue, _LOG_PAUSE_S)
             return
+        if self._log_throttle(f"{bot.uid} given up"):
+            log.warning("giving up a question to the bot %s after %d attempts", printable(bot.uid), first.failures)
         self.counts[FAILED] += 1
         bot.finish(queue)
 
