@@ -237,7 +237,7 @@ async def test_messages_that_caused_no_event_do_not_cost_the_first_one(site: Sit
         ({"type": 8, "name": "Invoice1041.pdf", "url": "https://files.example/secret"}, "Invoice1041.pdf"),
         ({"type": 2, "name": "a.png", "content": "Look"}, "Look"),
         ({"type": 100, "name": "internal", "content": {"a": 1}}, ""),
-        ({"type": 1, "content": "\ud800"}, ""),
+        ({"type": 1, "content": "cut \ud83d"}, "cut "),
         ([1], ""),
     ],
 )

@@ -4,6 +4,7 @@ Each attempt reads the state anew, so an event that has waited respects the read
 """
 
 import hashlib
+import json
 from collections.abc import Iterator
 from functools import partial
 from itertools import islice
@@ -171,17 +172,11 @@ def _shown_text(state: State, channel: ChannelId, message: Message, uid: str) ->
     if streamed := stream_text(state, channel, message, uid):
         return streamed.decode(errors="ignore")
     try:
-        fields = _decode_fields(message.payload)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        # Unlike msgspec, this accepts half an emoji, which apps leave when they shorten a text.
+        fields = json.loads(message.payload)
+    except (ValueError, RecursionError):
         return ""
-    texts = (fields.content, fields.name if fields.type in FILE_PAYLOAD_TYPES else None)
-    return next((text for text in texts if text and isinstance(text, str)), "")
-
-
-class _Fields(msgspec.Struct):
-    type: object = None
-    content: object = None
-    name: object = None
-
-
-_decode_fields = msgspec.json.Decoder(_Fields).decode
+    if not isinstance(fields, dict):
+        return ""
+    texts = (fields.get("content"), fields.get("name") if fields.get("type") in FILE_PAYLOAD_TYPES else None)
+    return next((text.encode(errors="ignore").decode() for text in texts if text and isinstance(text, str)), "")
