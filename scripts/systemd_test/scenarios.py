@@ -207,10 +207,13 @@ def upgrade(machine: Machine, guide: Guide, wheel: Path) -> None:
 
 
 def check_out(directory: Path, commit: str) -> Guide:
-    subprocess.run(["git", "init", "--quiet", directory], check=True)
-    commit = subprocess.check_output(["git", "-C", ROOT, "rev-parse", commit], text=True).strip()
-    for command in (["fetch", "--depth=1", ROOT, commit], ["checkout", "-B", "main", "FETCH_HEAD"]):
-        subprocess.run(["git", "-C", directory, command[0], "--quiet", *command[1:]], check=True)
+    """Make a repository with only this commit's files. pip's clone of a shallow one would never end."""
+    directory.mkdir()
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
+    subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
+    git = ["git", "-C", str(directory), "-c", "user.name=test", "-c", "user.email=test@example.com"]
+    for command in (["init", "--quiet"], ["add", "--force", "."], ["commit", "--quiet", "--message", commit]):
+        subprocess.run([*git, *command], check=True)
     return Guide(directory)
 
 
