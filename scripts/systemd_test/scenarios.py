@@ -84,7 +84,10 @@ def use(machine: Machine, guide: Guide) -> None:
     machine.run("certbot renew --force-renewal --no-random-sleep-on-renew")
     say("ok: the app sends a file over TLS; the redirect, TLS 1.3, another site and certbot's renewal work")
 
-    expect("the codec for messages is compiled", machine.run("su - wukong -c 'wukong doctor'"))
+    # The server has found the webhook unreachable before the app's start, and reports that until its next check.
+    doctor = "su - wukong -c 'wukong doctor'"
+    machine.run(f"for _ in $(seq 30); do {doctor} && break; sleep 5; done")
+    expect("the codec for messages is compiled", machine.run(doctor))
     say("ok: the doctor finds the codec, and no error")
 
 
