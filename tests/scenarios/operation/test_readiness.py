@@ -156,6 +156,21 @@ def test_a_node_is_ready_before_it_waits_for_others_but_only_with_good_ports_and
 
 
 @pytest.mark.cluster
+def test_a_server_that_has_grown_into_a_cluster_is_ready_without_the_others(
+    nodes: ClusterProcesses, systemd: Systemd
+) -> None:
+    first, second = nodes
+    del first.settings["cluster"]["initNodes"]
+    second.settings["cluster"]["seed"] = second.settings["cluster"].pop("initNodes")[:1]
+    first.start()
+    second.start()
+    nodes.wait_taken_in(second, old_disk="")
+    assert nodes.stop() == [0, 0]
+    systemd.launch(first)
+    systemd.wait_for("READY=1")
+
+
+@pytest.mark.cluster
 def test_a_front_is_ready_without_its_nodes_but_only_with_good_ports(nodes: ClusterProcesses, systemd: Systemd) -> None:
     (front,) = nodes.fronts
     check_taken_ports(front, systemd)
