@@ -187,6 +187,33 @@ def test_nginx_accepts_a_main_file_with_the_changes(machine: Machine, main: str,
     assert "proxy_protocol on;" in tested.stdout and "location = /ws" in tested.stdout
 
 
+@pytest.mark.parametrize(
+    ("other", "ours", "has_note"),
+    [
+        ("listen 80; # listen [::]:80;", {"80", "443 ssl sndbuf=256k"}, False),
+        ("listen [::]:80;", {"80", "[::]:80", "443 ssl sndbuf=256k", "[::]:443 ssl sndbuf=256k"}, False),
+        ("listen *:443 ssl default_server reuseport;", {"80", "443 ssl"}, True),
+        ("listen 443 ssl sndbuf=1m;", {"80", "443 ssl"}, False),
+        ("listen [::]:443 ssl ipv6only=on;", {"80", "[::]:80", "443 ssl sndbuf=256k", "[::]:443 ssl"}, True),
+    ],
+)
+def test_the_site_shares_its_addresses_with_other_sites(
+    machine: Machine, other: str, ours: set[str], has_note: bool
+) -> None:
+    machine.write("etc/nginx/sites-enabled/other", f"server {{\n{other}\n}}")
+    notes = machine.set_up("--only", "nginx")["notes"]
+    assert set(re.findall("listen (.*);", machine.files()[SITE])) == ours
+    assert any("add sndbuf" in note for note in notes) == has_note
+    assert machine.set_up("--only", "nginx")["changed"] == []
+
+
+def test_the_job_follows_the_port_of_the_api(machine: Machine) -> None:
+    machine.set_up()
+    machine.configure({"httpAddr": "127.0.0.1:6001"})
+    machine.set_up()
+    assert re.findall("WUKONG_API=.*", machine.files()[JOB_SETTINGS]) == ["WUKONG_API=http://127.0.0.1:6001"]
+
+
 def test_a_main_file_that_already_serves_wukong_stays(machine: Machine) -> None:
     machine.write(MAIN, (DEPLOY / "nginx.conf").read_text())
     result = machine.set_up("--only", "nginx")

@@ -63,7 +63,7 @@ def setup(
     but prints the commands that do.
 
     In nginx's main file, it only raises the limits of connections and includes its own files, so other sites stay. In
-    the job's settings, it only replaces the token.
+    the job's settings, it only replaces the token and a URL of this machine.
 
     Example: wukong setup
 
@@ -76,6 +76,8 @@ def setup(
     from wukong.errors import ConfigError
 
     plan, parts = Plan(root), set(only or Part)
+    if plan.is_for_this_machine and not dry_run and os.geteuid() != 0:
+        raise ValueError("only root can write the services: run this as root, or write the files elsewhere with --root")
     config_file = config_file.absolute() if config_file else find_config_file(plan)
     if is_update:
         parts &= _installed_units(plan)
@@ -164,10 +166,12 @@ def _next_commands(plan: "Plan") -> list[str]:
         is_new.get(plan.locate(unit)) for unit in (services.SERVER_UNIT, services.BACKUP_UNIT, services.BACKUP_TIMER)
     )
     new_units = ["wukong"] * bool(server) + ["wukong-backup.timer"] * bool(timer)
+    # A new token or port in the job's settings is one that the server has yet to read.
+    has_new_settings = is_new.get(plan.locate(services.BACKUP_SETTINGS)) is False
     is_needed = {
         "systemctl daemon-reload": False in (server, job, timer),
         f"systemctl enable --now {' '.join(new_units)}": bool(new_units),
-        "systemctl restart wukong": server is False,
+        "systemctl restart wukong": server is False or (server is None and has_new_settings),
         "systemctl start wukong-backup": bool(job),
         "systemctl reload-or-restart nginx": any(each.is_relative_to(plan.locate(nginx.DIRECTORY)) for each in is_new),
     }

@@ -20,6 +20,9 @@ CONNECTIONS: Final = 50_000
 OPEN_FILES: Final = 100_000
 _CERTBOT_DIRECTORY: Final = Path("/etc/letsencrypt/live")
 _HEADER: Final = "# Written by `wukong setup`, which asks before it replaces your changes.\n"
+_OTHER_FILES: Final = ("nginx.conf", "conf.d/*.conf", "sites-enabled/*")
+_SOCKET_OPTION: Final = r"reuseport|deferred|bind|(backlog|fastopen|ipv6only|rcvbuf|sndbuf|so_keepalive)=.*"
+_SEND_BUFFER: Final = "sndbuf=256k"
 _HOST: Final = r"[\w.-]+|\[[0-9a-fA-F:.]+\]"
 
 
@@ -65,10 +68,14 @@ def render_site(plan: Plan, config: Config, url: SplitResult, back_end: str | No
     if console_path in ("", "/wukong"):
         raise ValueError(f"manager.url: needs a path of its own behind nginx, such as https://{host}/console")
     certificate, key_file = _find_certificate(plan, host)
+    others = _read_other_listeners(plan)
+    # nginx doesn't start with an IPv6 address on a system without IPv6, and another site shows that there is one.
+    has_ipv6 = any(words[0].startswith("[") for words in others)
     return render(
         "nginx-site.conf",
         host=host,
-        https_port=port,
+        https=_listen_with_buffer(plan, others, str(port)),
+        https_ipv6=_listen_with_buffer(plan, others, f"[::]:{port}") if has_ipv6 else "",
         authority=host if port == 443 else f"{host}:{port}",
         certificate=certificate,
         key=key_file,
@@ -83,6 +90,26 @@ def render_site(plan: Plan, config: Config, url: SplitResult, back_end: str | No
         back_end=back_end and _check("the back end", back_end, rf"({_HOST})(:\d+)?"),
         lacks_back_end=not back_end,
     )
+
+
+def _read_other_listeners(plan: Plan) -> list[list[str]]:
+    """Return the arguments of each `listen` of other sites, with only the port for all IPv4 addresses."""
+    paths = [path for pattern in _OTHER_FILES for path in plan.locate(DIRECTORY).glob(pattern)]
+    texts = [path.read_text(errors="replace") for path in paths if path.is_file() and path != plan.locate(SITE_FILE)]
+    pattern = r"(?<![^\s{;])listen\s+(?:\*:|0\.0\.0\.0:)?([^;\s][^;]*);"
+    return [found.split() for text in texts for found in re.findall(pattern, re.sub("#.*", "", text))]
+
+
+def _listen_with_buffer(plan: Plan, others: list[list[str]], address: str) -> str:
+    """Return the arguments of our `listen`. nginx lets only one site set the options of an address's socket."""
+    options = [
+        each for first, *rest in others if first == address for each in rest if re.fullmatch(_SOCKET_OPTION, each)
+    ]
+    if not options:
+        return f"{address} ssl {_SEND_BUFFER}"
+    if not any(each.startswith("sndbuf=") for each in options):
+        plan.notes.append(f"another site has `listen {address}` with {options[0]}: add {_SEND_BUFFER} to that line")
+    return f"{address} ssl"
 
 
 def render_stream(plan: Plan, config: Config) -> str:

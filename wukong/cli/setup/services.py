@@ -18,6 +18,7 @@ BACKUP_TIMER: Final = SERVER_UNIT.with_name("wukong-backup.timer")
 BACKUP_SETTINGS: Final = Path("/etc/wukong/backup.env")
 DEFAULT_BACKUPS: Final = Path("/backups")
 _FIRST_UNPRIVILEGED_PORT: Final = 1_024
+_LOCAL_URL: Final = r"""=["']?http://(127\.[\d.]+|localhost|\[::1\]):\d+/?["']?\s*$"""
 
 
 def server_directories(config: Config) -> dict[str, Path]:
@@ -77,10 +78,13 @@ def _find_argument(plan: Plan, unit: Path, before: str, option: str) -> Path | N
 
 
 def update_backup_settings(config: Config, old: str) -> str:
-    """Return the job's settings with the present token. Other lines stay, such as a cluster's URLs and restic's."""
+    """Return the job's settings with the present token and local port. Other lines stay, such as a cluster's URLs."""
     lines = old.splitlines(keepends=True)
-    if not _find_assignments(lines, "WUKONG_API"):
-        lines.insert(0, f"WUKONG_API={shlex.quote(f'http://{config.http_addr.from_here}')}\n")
+    url = f"http://{config.http_addr.from_here}"
+    if not (numbers := _find_assignments(lines, "WUKONG_API")):
+        lines.insert(0, f"WUKONG_API={shlex.quote(url)}\n")
+    elif re.search(_LOCAL_URL, lines[numbers[-1]]) and not _assigns(lines[numbers[-1]], f"WUKONG_API={url}"):
+        lines[numbers[-1]] = f"WUKONG_API={shlex.quote(url)}\n"
     if not (token := config.manager_token):
         return "".join(lines)
     if not token.isprintable():
