@@ -33,6 +33,7 @@ NOT_READ = {
         *(
             "/message/revoke",
             "/user/forget",
+            "/user/erase",
             "POST /.*/send_ban",
             "/web/log",
             "/cluster/.*/(migrate|election|start|stop)",
