@@ -1,4 +1,4 @@
-"""Who gets msg.unread, about which message, and when. tests/simulation/unread adds failures of nodes."""
+"""Recipients, content and timing of msg.unread. tests/simulation/unread adds failures of nodes."""
 
 import json
 from base64 import b64encode
@@ -18,6 +18,7 @@ from wukong.channel.integrations import bot_queue
 from wukong.channel.integrations.unread_checks import due_checks
 from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.state import State
+from wukong.limits import MAX_STRING_BYTES
 from wukong.webhook.transport import Outcome
 
 UNREAD = "msg.unread"
@@ -302,3 +303,12 @@ async def test_nothing_is_queued_before_the_upgrade_or_by_default(make: Make, se
     await env.send()
     await run_pending()
     assert not any(state.slot_row.next_check_s for state in env.node.states)
+
+
+@pytest.mark.parametrize(("id_bytes", "uid_bytes"), [(MAX_STRING_BYTES, 3), (1, MAX_STRING_BYTES)])
+async def test_a_group_of_200_with_the_longest_ids_gets_its_events(site: Site, id_bytes: int, uid_bytes: int) -> None:
+    chat, members = {"channel_id": "h" * id_bytes}, [str(number).zfill(uid_bytes) for number in range(200)]
+    for start in range(0, len(members), 2):
+        await site.post("/channel/subscriber_add", **chat, subscribers=members[start : start + 2])
+    await site.say(**chat)
+    assert [uid for uid, _ in await site.events()] == members

@@ -22,7 +22,7 @@ from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import PERSON
 from wukong.errors import WukongError
-from wukong.limits import MAX_UNREAD_EVENT_UIDS, MENTIONING_PAYLOAD_BYTES, SECOND_MS
+from wukong.limits import KIB, MAX_UNREAD_EVENT_UIDS, MENTIONING_PAYLOAD_BYTES, SECOND_MS
 from wukong.node.node import Node
 from wukong.util.work_queue import TimeSlice
 from wukong.webhook.unread_events import UnreadChat, is_large
@@ -33,6 +33,7 @@ _CHECKS_PER_ROUND: Final = 50
 """Of one slot. Its next round begins when their commands are applied."""
 _ROUND_PAUSE_S: Final = 0.05
 _MEMBERS_PER_READ: Final = 200
+_IDS_PER_COMMAND_BYTES: Final = 256 * KIB
 
 
 class UnreadChecker:
@@ -62,13 +63,10 @@ class UnreadChecker:
     async def _run_round(self, slot: int, now_s: int) -> None:
         pace = TimeSlice()
         for check in due_checks(self._node.states[slot], now_s, limit=_CHECKS_PER_ROUND):
-            uids = await self._find_users(slot, check, pace)
+            commands = _build_commands(check, await self._find_users(slot, check, pace))
             # Without a pause, so that the command that deletes the check is applied only after the others.
-            for start in range(0, len(uids) or 1, MAX_UNREAD_EVENT_UIDS):
-                end = start + MAX_UNREAD_EVENT_UIDS
-                self._replies[slot] = self._node.submit(
-                    slot, AddUnreadEvents(*check, uids[start:end], end >= len(uids))
-                )
+            for command in commands:
+                self._replies[slot] = self._node.submit(slot, command)
             await pace.yield_if_expired()
 
     async def _find_users(self, slot: int, check: UnreadCheck, pace: TimeSlice) -> list[str]:
@@ -102,3 +100,11 @@ class UnreadChecker:
             uids = [key.removeprefix(prefix) for key, _ in rows]
             start = uids[-1] + b"\x00" if uids else b""
             yield [uid.decode() for uid in uids]
+
+
+def _build_commands(check: UnreadCheck, uids: list[str]) -> list[AddUnreadEvents]:
+    """Divide a check's users among commands that the log accepts, at least one. Each event stores both ids."""
+    event_bytes = len(check.channel.id.encode()) + max((len(uid.encode()) for uid in uids), default=1)
+    count = min(MAX_UNREAD_EVENT_UIDS, _IDS_PER_COMMAND_BYTES // event_bytes)
+    starts = range(0, len(uids) or 1, count)
+    return [AddUnreadEvents(*check, uids[start : start + count], start == starts[-1]) for start in starts]
