@@ -9,7 +9,7 @@ from pathlib import Path
 
 SUITE = "bookworm"
 BASE_PACKAGES = "systemd,systemd-sysv,dbus,ca-certificates,curl,openssl,iproute2,procps"
-"""What the image of a cloud server has."""
+"""The packages that the image of a cloud server has."""
 
 
 class Downloads:

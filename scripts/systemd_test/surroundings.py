@@ -1,4 +1,4 @@
-"""What the guide expects around a server: a certificate authority, the operator's app, and its users."""
+"""The surroundings of a server in the guide: a certificate authority, the operator's app, and its users."""
 
 import json
 import shutil

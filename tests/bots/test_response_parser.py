@@ -1,4 +1,4 @@
-"""What programs answer without a stream."""
+"""Responses of programs that are not streams."""
 
 import pytest
 

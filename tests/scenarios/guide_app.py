@@ -1,4 +1,4 @@
-"""What two readers do in the app of docs/building.md, whichever deployment serves it."""
+"""The steps of two users in the app of docs/building.md, whichever deployment serves it."""
 
 from collections.abc import Callable, Iterable
 

@@ -124,7 +124,7 @@ class FrontServer:
         log.info("ready: tcp %s, websocket %s, for nodes %s", addresses.tcp, addresses.ws, self._seeds)
 
     def describe_state(self) -> str:
-        """What the front is doing, for `systemctl status`."""
+        """Describe the front's state, for `systemctl status`."""
         return self._health(by_balancer=False) or "serving clients"
 
     def _health(self, by_balancer: bool) -> str:

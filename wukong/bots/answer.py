@@ -16,7 +16,7 @@ FAILED: Final = "failed"
 
 @dataclass(eq=False)
 class Answer:
-    """What a program has responded to one question. If it cannot be stored at once, `store` can be called again."""
+    """A program's response to one question. If it cannot be stored at once, `store` can be called again."""
 
     reply: ReplyWriter
     """Has the text of a stream."""

@@ -1,4 +1,4 @@
-"""What a server reports to systemd through NOTIFY_SOCKET."""
+"""A server's notifications to systemd through NOTIFY_SOCKET."""
 
 import os
 import socket

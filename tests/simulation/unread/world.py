@@ -1,4 +1,4 @@
-"""What the confirmed requests say about some groups, from which follows who is due for msg.unread."""
+"""A model of some groups, built from the confirmed requests. It decides who is due for msg.unread."""
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
