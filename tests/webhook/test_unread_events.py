@@ -17,6 +17,7 @@ from wukong.channel.commands import OP_SET, AddUnreadEvents, AnswerQuestion, Bin
 from wukong.channel.integrations import bot_queue
 from wukong.channel.integrations.unread_checks import due_checks
 from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.limits import MAX_STRING_BYTES
 from wukong.webhook.transport import Outcome
@@ -179,11 +180,14 @@ async def test_in_a_muted_chat_only_mentions_count_and_a_mention_is_named_before
     assert await site.events() == [("b", 4), ("c", 4)]
 
 
+@pytest.mark.parametrize("count", [500, pytest.param(100_000, marks=pytest.mark.slow)])
 async def test_in_a_large_group_only_mentions_by_name_count_and_no_member_list_is_read(
-    site: Site, monkeypatch: pytest.MonkeyPatch
+    site: Site, monkeypatch: pytest.MonkeyPatch, count: int
 ) -> None:
-    members = [f"u{number:03}" for number in range(500)]
-    await site.env.execute("g", PutChannel(CHANNEL, None, members))
+    members = [f"u{number:05}" for number in range(count)]
+    for start in range(0, count, 500):
+        await site.env.execute("g", PutChannel(CHANNEL, None, members[start : start + 500]))
+    assert site.state.peek_head(channel_part(CHANNEL)).members == count + 3
     await site.say("hi", "all")
     await site.say("hi", "b", "stranger")
     await site.say("hi", "all")
