@@ -477,6 +477,14 @@ def test_a_removed_node_logs_it_once_and_sends_nothing_until_it_is_added_again(
     assert directory.connected_nodes == {2}
 
 
+def test_a_removal_counts_also_if_it_arrives_before_the_node_knows_its_cluster() -> None:
+    directory = Directory(1, NodeInfo(11, 16), {2: "127.0.0.1:2", 3: "127.0.0.1:3"})
+    directory.receive(2, member(12, removed={1: (11, 1_700_000_000_000)}))
+    directory.receive(3, NodeInfo(13, 16, 78, OURS.members))
+    directory.join_cluster(OURS)
+    assert directory.removed_at == "2023-11-14 at 22:13 UTC"
+
+
 def test_removals_of_another_cluster_are_ignored(directory: Directory) -> None:
     directory.receive(2, NodeInfo(12, 16, 78, OURS.members, removed={1: (11, 5)}))
     assert directory.removed_at == ""

@@ -98,6 +98,8 @@ class PeerDirectory:
         self._announce(cluster=formation.cluster, members=formation.members)
         for info in self.node_infos.values():
             self._log_mismatch(info)
+            if self._is_same_cluster(info):
+                self._update_removal(info)
 
     def set_join_request(self, on: bool) -> None:
         """Set the flag in this node's info that requests to join; cleared for a founder, a member or a node with data.
