@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import random
 import shutil
+import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from pathlib import Path
@@ -16,8 +17,11 @@ from tests.scenarios.conftest import Clients, open_clients
 from tests.scenarios.room import Room, lead, room_in_slot, unread_seqs
 from tests.support.cluster import ClusterProcesses, NodeProcess, running_cluster
 from tests.support.http import NO_ANSWER, Api, ApiError, open_api
+from tests.support.waiting import until
 from tests.support.wire import PERSON, SUCCESS, Client, Unanswered, fence, unique
 from wukong.limits import MIB
+from wukong.node.archive.files import ReadOnlyArchiveFiles
+from wukong.store.datadir import read_info
 from wukong.store.generations import Generations
 from wukong.store.overlay import prefix_end
 from wukong.store.rocks import RocksStore
@@ -292,6 +296,7 @@ async def test_a_node_that_was_away_gets_archived_entries_or_else_a_snapshot(
         await asyncio.to_thread(late.kill)
         snapshots = generation(late, 3)
         await until_it_works(lambda: api.members(room.id))
+        known_index = max(node.slots()[3].applied for node in left)
         gate = asyncio.Semaphore(4)
 
         async def write(number: int) -> None:
@@ -302,6 +307,8 @@ async def test_a_node_that_was_away_gets_archived_entries_or_else_a_snapshot(
         await asyncio.gather(*(write(number) for number in range(LARGE_COUNT)))
         added = unique("added")
         await room.add(added)
+        # The nodes trim their logs in the background, after a flush of the store.
+        await until(lambda: all(archived_index(node, 3) > known_index for node in left))
         for path in (path for node in left for path in node.data_dir.glob("archive/003-*") if is_damaged):
             path.write_bytes(path.read_bytes()[::-1])
         await again(cluster, late)
@@ -474,6 +481,14 @@ def generation(node: NodeProcess, slot: int) -> int:
         return Generations(store).current(slot)
     finally:
         store.close()
+
+
+def archived_index(node: NodeProcess, slot: int) -> int:
+    """Index of the last entry of a slot that a node has saved to its log archive."""
+    info = read_info(node.data_dir)
+    files = ReadOnlyArchiveFiles(node.data_dir / "archive", info.slot_count, info.disk)
+    files.load([sys.maxsize] * info.slot_count)
+    return files.ranges[slot][1]
 
 
 def slot_rows(path: Path, slot_count: int) -> dict[tuple[int, bytes], bytes]:
