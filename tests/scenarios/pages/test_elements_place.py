@@ -66,10 +66,8 @@ async def test_a_long_list_keeps_few_rows_and_its_focus(node: ServerProcess, bro
     async with open_site(node, browser) as site:
         await asyncio.gather(*(site.admin.create_channel(f"g{each}", subscribers=[site.ann]) for each in range(299)))
         ann = await site.visit(site.ann, opens_team=False)
-        ids = await ann.page.evaluate("""async () => {
-            while (client.hasMoreChats) await client.loadMoreChats();
-            return client.chats.map((each) => each.id.replace(/-.*/, ""));
-        }""")
+        await ann.page.wait_for_function("() => client.chats.length === 300")
+        ids = await ann.page.evaluate('client.chats.map((each) => each.id.replace(/-.*/, ""))')
 
         def title(chat_id: str) -> Locator:
             return ann.locator(".row strong").get_by_text(chat_id.title(), exact=True)
