@@ -32,6 +32,13 @@ async def top_of(message: Locator) -> float:
     return float(await message.locator(".bubble").evaluate("(bubble) => bubble.getBoundingClientRect().top"))
 
 
+async def offset_of(message: Locator) -> float:
+    """Distance from the top of the list, which itself moves when the notice about the connection comes or goes."""
+    await wait_for_frames(message)
+    distance = "(each) => each.getBoundingClientRect().top - each.closest('[role=log]').getBoundingClientRect().top"
+    return float(await message.locator(".bubble").evaluate(distance))
+
+
 async def expect_menu(message: Locator, *items: str) -> None:
     await choose(message)
     await expect(message.page.get_by_role("menuitem")).to_have_text(items)
@@ -264,17 +271,17 @@ async def test_the_position_holds_while_pages_pictures_and_messages_arrive(
         while await log.evaluate("(log) => log.scrollTop"):
             await log.evaluate("(log) => log.scrollTo(0, 0)")
             await wait_for_frames(ann)
-        top = await top_of(line(ann, "number 251."))
+        offset = await offset_of(line(ann, "number 251."))
         await go_online(ann)
         picture = await asyncio.wait_for(held.get(), 60)
-        assert await top_of(line(ann, "number 251.")) == top
+        assert await offset_of(line(ann, "number 251.")) == offset
         await picture.continue_()
         await ann.page.unroute("**/late.png")
         await expect(ann.locator(".preview img")).to_have_js_property("naturalWidth", 1280)
         await site.post(site.ben, "news")
         await expect(ann.locator(".to-end")).to_contain_text("1 unread")
         await ann.evaluate("(inbox) => inbox.parentNode.append(inbox)")
-        assert await top_of(line(ann, "number 251.")) == top
+        assert await offset_of(line(ann, "number 251.")) == offset
 
         while not await line(ann, "number 1.").count():
             await log.evaluate("(log) => log.scrollTo(0, 0)")
