@@ -41,6 +41,13 @@ KeyCipher.read_key = lambda self, file_id, key, now_s: read_key(self, file_id, k
 file_urls.period_end_s = lambda uid, lifetime, now_s: period_end_s(uid, lifetime, shift(now_s))
 """
 """Puts the clock of the server's keys ahead by the days in a file."""
+PLAY_FIRST_VIDEO = """void (() => {
+    const play = () => video.play().catch(() => {});
+    window.video = Object.assign(all("video")[0], { muted: true });
+    video.addEventListener("stalled", () => video.currentTime < 1 && (video.load(), play()));
+    play();
+})()"""
+"""On a busy machine, WebKitGTK sometimes stops for good within the first second, although it has the whole file."""
 WAKE_AFTER_A_WEEK = "void (Date.now = ((now) => () => now() + 8 * 86_400_000)(Date.now), client.reconnect())"
 
 
@@ -138,8 +145,8 @@ async def test_a_new_key_interrupts_no_video_and_replaces_one_that_is_refused(
     await site.post(site.ben, *[await upload(site, "ball.webm", "video/webm", VIDEO) for _ in range(2)])
     await ann.click(".chats button", "Team")
     await ann.expect("all('video[src*=key]').length", 2)
-    await ann.evaluate("void Object.assign((window.video = all('video')[0]), { muted: true }).play()")
-    await ann.expect("video.currentTime > 0")
+    await ann.evaluate(PLAY_FIRST_VIDEO)
+    await ann.expect("video.currentTime > 1")
     await ann.evaluate("void ['emptied', 'pause'].map((name) => video.addEventListener(name, () => (window.cut = 1)))")
 
     set_day(node, 7)
