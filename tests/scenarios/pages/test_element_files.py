@@ -25,6 +25,13 @@ from tests.support.webkit import ENTER, HELPERS, KEY_NAMES, WebKitPage, opening_
 pytestmark = pytest.mark.timeout(240)
 PICTURE = (ROOT / "docs/images/demo-light-1280.png").read_bytes()
 VIDEO = Path(__file__).with_name("ball.webm").read_bytes()
+PLAY_FIRST_VIDEO = """void (() => {
+    const play = () => video.play().catch(() => {});
+    window.video = Object.assign(all("video")[0], { muted: true });
+    video.addEventListener("stalled", () => video.currentTime < 1 && (video.load(), play()));
+    play();
+})()"""
+"""On a busy machine, WebKitGTK sometimes stops for good within the first second, although it has the whole file."""
 LIMIT_BYTES = 1 << 20
 PICTURE_WIDTHS = "all('.preview img').map((each) => each.naturalWidth)"
 FILE_REQUESTS = "performance.getEntriesByType('resource').filter((each) => each.name.includes('/wkfile')).length"
@@ -202,9 +209,9 @@ async def test_a_video_seeks_and_plays_through_reactions_and_new_messages_until_
     await ann.expect("texts('.player:has(video) strong')", ["球.webm"])
     assert await ann.evaluate("(window.video = all('video')[0]).readyState") == 0
     address = await ann.evaluate("video.src")
-    await ann.evaluate("void Object.assign(video, { muted: true }).play()")
+    await ann.evaluate(PLAY_FIRST_VIDEO)
     # WebKitGTK loses the duration if `seekable` is read before the video has started.
-    await ann.expect("video.currentTime > 0 && video.seekable.end(0)", 240)
+    await ann.expect("video.currentTime > 1 && video.seekable.end(0)", 240)
     await ann.evaluate("video.currentTime = 100")
     await ann.expect("!video.seeking && video.currentTime > 100 && video.videoWidth", 96)
 

@@ -10,7 +10,14 @@ import pytest_asyncio
 from playwright.async_api import Browser
 
 from tests.scenarios.elements_site import Site, open_site, serving
-from tests.scenarios.pages.test_element_files import PICTURE, PICTURE_WIDTHS, VIDEO, ChromiumPage, upload
+from tests.scenarios.pages.test_element_files import (
+    PICTURE,
+    PICTURE_WIDTHS,
+    PLAY_FIRST_VIDEO,
+    VIDEO,
+    ChromiumPage,
+    upload,
+)
 from tests.support.browser import AWAY, visiting
 from tests.support.files import download, file_settings, request
 from tests.support.server import ServerProcess
@@ -41,13 +48,6 @@ KeyCipher.read_key = lambda self, file_id, key, now_s: read_key(self, file_id, k
 file_urls.period_end_s = lambda uid, lifetime, now_s: period_end_s(uid, lifetime, shift(now_s))
 """
 """Puts the clock of the server's keys ahead by the days in a file."""
-PLAY_FIRST_VIDEO = """void (() => {
-    const play = () => video.play().catch(() => {});
-    window.video = Object.assign(all("video")[0], { muted: true });
-    video.addEventListener("stalled", () => video.currentTime < 1 && (video.load(), play()));
-    play();
-})()"""
-"""On a busy machine, WebKitGTK sometimes stops for good within the first second, although it has the whole file."""
 WAKE_AFTER_A_WEEK = "void (Date.now = ((now) => () => now() + 8 * 86_400_000)(Date.now), client.reconnect())"
 
 
