@@ -11,7 +11,7 @@ from tests.support.cluster import FORM_TIMEOUT_S, ClusterProcesses, running_clus
 from tests.support.forkserver import run_wukong
 from wukong.store.datadir import DataDir, read_info
 
-# The links come up before the node knows its cluster, and the others then have several rounds to act on its info.
+# The links come up before the node opens its data, and the others then have several rounds to act on its info.
 SLOW_START = """
 import asyncio, time
 from wukong.cluster.network import Network
