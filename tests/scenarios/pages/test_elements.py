@@ -475,6 +475,9 @@ async def test_texts_stay_text_and_only_allowed_addresses_load(node: ServerProce
         await ann.page.evaluate(
             "void (inbox.renderMessage = ({ content }) => content.type === 1001 && content.order.id)"
         )
+        # If the client has preloaded the chat before the element opens it, the first page lacks the oldest messages.
+        await expect(line(ann, "www")).to_be_attached()
+        await ann.page.evaluate("inbox.chat.loadOlder()")
         await expect(ann.locator(".message")).to_have_count(len(contents))
         await expect(ann.locator(".words").last).to_have_text(markup)
         await expect(ann.get_by_role("heading")).to_have_text(markup)
