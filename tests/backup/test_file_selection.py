@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tests.backup.backup_files import CHUNK, applied, make
 from tests.support.files import stored_files
 from tests.support.memory_store import MemoryStore
+from tests.support.waiting import until
 from wukong.backup.branch import group_by_branch
 from wukong.backup.files import restoring, saving
 from wukong.backup.files import saved as saved_files
@@ -27,6 +28,7 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.errors import DataError
+from wukong.files.directory import INCOMING_FOLDER
 from wukong.files.store import object_name
 from wukong.limits import GIB, MIB
 from wukong.raft.log import REGULAR
@@ -82,6 +84,12 @@ class Disks:
         return restore
 
 
+async def published_files(restore: FileRestore) -> set[bytes]:
+    """Waits for the store's threads, which delete the part of a refused copy in the background."""
+    await until(lambda: not os.listdir(restore.directory / INCOMING_FOLDER))
+    return stored_files(restore.directory)
+
+
 @pytest.fixture
 def disks(tmp_path: Path) -> Disks:
     return Disks(tmp_path)
@@ -127,14 +135,14 @@ async def test_a_restore_takes_each_file_from_a_backup_that_has_it_intact(disks:
     copy.write_bytes(b"f1le 1")
     restore = await disks.restore()
     assert ([each.id for each in restore.missing], restore.count) == ([id_of(2)], 3)
-    assert stored_files(restore.directory) == {data_of(0), data_of(1)}
+    assert await published_files(restore) == {data_of(0), data_of(1)}
 
 
 async def test_a_restore_takes_no_copy_that_differs_from_the_upload(disks: Disks) -> None:
     disks.back_up(directory=disks.store)
     restore = await disks.restore(digest="0" * 64)
     assert [each.id for each in restore.missing] == [id_of(0)]
-    assert stored_files(restore.directory) == {data_of(1), data_of(2)}
+    assert await published_files(restore) == {data_of(1), data_of(2)}
 
 
 @pytest.mark.parametrize(("state", "expected"), [("erased", 3), ("deleting", 2), ("receiving", 2)])
