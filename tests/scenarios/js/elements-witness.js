@@ -48,11 +48,14 @@
         return;
       }
       const { send } = XMLHttpRequest.prototype;
-      let hasHeld = false;
+      // The photo may be uploaded before its cover has a URL.
+      const [held, uploaded] = [Promise.withResolvers(), Promise.withResolvers()];
+      resolve(Promise.all([held.promise, uploaded.promise]));
       XMLHttpRequest.prototype.send = function (file) {
-        hasHeld ||= file.name === name;
-        if (file.name !== name) {
-          this.addEventListener("load", () => hasHeld && resolve());
+        if (file.name === name) {
+          held.resolve();
+        } else {
+          this.addEventListener("load", uploaded.resolve);
           send.call(this, file);
         }
       };
