@@ -121,6 +121,8 @@ test("messages that wait behind a gap stay unread when the chat is marked as rea
   const rex = await logIn(t, "rex"), chat = rex.chat("sam"), place = { channel_id: "rex", channel_type: PERSON };
   await post(place, "sam", "1");
   await until(() => chat.unread === 1);
+  // The first message of a chat causes a sync a moment later, which would close the gap.
+  await rex.refresh();
   let marked;
   rex.drop = ({ method, params }) => {
     if (method === "recv" && params.messageSeq === 3) queueMicrotask(() => marked = chat.markRead());
