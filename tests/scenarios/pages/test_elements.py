@@ -578,7 +578,17 @@ async def test_the_choice_of_the_user_never_mixes_with_the_channel_of_the_app(
             assert await ann.page.evaluate("inbox.chat && [inbox.chat.id, inbox.chat.type]") == opened
 
 
-@pytest.mark.parametrize("meanwhile", ["open", "closed", "reloaded", "reloaded afterwards"])
+STALL_AFTER_MARK = """() => {
+    const { send } = WebSocket.prototype;
+    let isMarked = false;
+    WebSocket.prototype.send = function (frame) {
+        if (!isMarked) send.call(this, frame);
+        isMarked ||= JSON.parse(frame).params?.name === "unread";
+    };
+}"""
+
+
+@pytest.mark.parametrize("meanwhile", ["open", "closed", "reloaded", "reloaded afterwards", "reloaded before a sync"])
 async def test_messages_that_came_while_an_own_one_waited_stay_new(
     node: ServerProcess, browser: Browser, meanwhile: str
 ) -> None:
@@ -594,11 +604,13 @@ async def test_messages_that_came_while_an_own_one_waited_stay_new(
         elif meanwhile == "reloaded":
             await ann.page.reload()
             await expect(line(ann, "waiting")).to_be_visible()
+        elif meanwhile == "reloaded before a sync":
+            await ann.page.evaluate(STALL_AFTER_MARK)
         await go_online(ann)
-        await expect(chat(ann, "Team")).to_contain_text("Marked as unread")
-        if meanwhile == "reloaded afterwards":
+        if meanwhile in ("reloaded afterwards", "reloaded before a sync"):
             await wait_until_stored(ann, "skipped")
             await ann.page.reload()
+        await expect(chat(ann, "Team")).to_contain_text("Marked as unread")
         await chat(ann, "Team").click()
         await expect(ann.get_by_text("New messages")).to_be_in_viewport()
         await expect(line(ann, "number 1.")).to_be_in_viewport()

@@ -47,8 +47,11 @@ export function saveChat(chat: Chat, entry: Entry, isOutdated: boolean, limitByt
   const page = isCurrent ? toPage(chat, entry, limitBytes, readContent) : undefined;
   const senders = new Set([entry.message?.from_uid, ...(page?.messages ?? []).map((each) => each.fromUid)]);
   const addsNothing = page?.position === entry.last_seq && page.firstSeq >= entry.last_seq && !page.pins && !isEdited;
+  const skipped = chat.isMarkedUnread ? chat.skipped : undefined;
+  // The mark leaves the outbox before a sync brings it. Without it, the next start would drop the skipped seqs.
+  const marked = skipped && !entry.marked_unread ? { ...kept, marked_unread: true, tag: "" } : kept;
   return {
-    entry: toLine({ entry: kept, skipped: chat.isMarkedUnread ? chat.skipped : undefined }),
+    entry: toLine({ entry: marked, skipped }),
     page: page && !addsNothing ? toLine({ page: { id, type, ...page } }) : undefined,
     names: [[id, type], ...[...senders].map((uid): [string, number] => [uid ?? "", PERSON])],
   };
