@@ -1,4 +1,4 @@
-"""Which real nodes ask to join a cluster when they start."""
+"""Which real nodes ask to join a cluster when they start, and how the others learn of them."""
 
 import shutil
 import time
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.cluster import FORM_TIMEOUT_S, ClusterProcesses, running_cluster
+from tests.support.cluster import FORM_TIMEOUT_S, ClusterProcesses, NodeProcess, merged, running_cluster
 from tests.support.forkserver import run_wukong
 from wukong.store.datadir import DataDir, read_info
 
@@ -61,3 +61,19 @@ def test_a_new_node_that_stopped_after_it_had_found_its_cluster_joins_at_its_nex
     directory.close()
     node.start()
     nodes.wait_taken_in(node, f"{old.disk:x}")
+
+
+def test_a_member_that_has_missed_a_join_catches_up_from_the_new_node(starts_cluster: None, tmp_path: Path) -> None:
+    with running_cluster(tmp_path, settings={"wukong": {"slotCount": 2}}, proxied=False) as nodes:
+        nodes[1].kill()
+        new = nodes.nodes[4] = NodeProcess(tmp_path / "node-4", 4)
+        own = {"nodeId": 4, "addr": f"tcp://127.0.0.1:{new.cluster_port}", "apiUrl": new.http_url}
+        new.settings = merged(nodes[2].settings, {"cluster": own})
+        new.start()
+        nodes.wait_taken_in(new, old_disk="")
+        # Only the leader of slot 0 can send the table that lists the new node.
+        deadline = time.monotonic() + FORM_TIMEOUT_S
+        while run_wukong("cluster", "transfer", "4", "--slot", "0", "--api", new.http_url)[0] != 0:
+            assert time.monotonic() < deadline, new.log_tail()
+        nodes[1].start()
+        assert sorted(each["id"] for each in nodes[1].ask("/cluster/status")["nodes"]) == [1, 2, 3, 4]

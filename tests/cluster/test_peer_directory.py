@@ -147,6 +147,16 @@ def test_an_unknown_node_is_connected_at_the_address_in_its_info(directory: Dire
     assert directory.links.peers[9] == ("127.0.0.1", 9)
 
 
+def test_a_member_that_the_table_here_lacks_is_connected_unless_it_was_removed(directory: Directory) -> None:
+    directory.set_removed_nodes({5: (15, 1), 6: (16, 1)})
+    directory.receive(4, member(14, "h:4"))
+    directory.receive(5, member(15, "h:5"))
+    directory.receive(6, member(26, "h:6"))
+    directory.receive(7, NodeInfo(17, 16, addr="h:7"))
+    directory.receive(8, NodeInfo(18, 16, 78, OURS.members, "h:8"))
+    assert set(directory.links.peers) == {2, 4, 6}
+
+
 def test_a_new_node_gets_all_addresses_from_its_seed() -> None:
     directory = Directory(4, NodeInfo(14, 16, join=True), {1: "127.0.0.1:1"})
     directory.bootstrap = Bootstrap(4, 14, 16, frozenset())

@@ -328,9 +328,11 @@ class PeerDirectory:
         node, addresses = info.node, self._addresses
         if not info.addr or info.cluster not in (0, self.own_info.cluster) or self._mismatch(info):
             return
+        # A node that joined in this one's absence may lead slot 0, and then only it can send the table with its row.
+        is_member = self._is_same_cluster(info) and not self.own_info.removal_time(node, info.disk)
         # A joining node can only be answered over a link from here. Nodes beyond the size of the table cannot join
         # anyway.
-        if node in addresses or (info.join and len(addresses) < MAX_NODES):
+        if node in addresses or ((info.join or is_member) and len(addresses) < MAX_NODES):
             self._set_address(node, info.addr)
             self._update_links()
 
