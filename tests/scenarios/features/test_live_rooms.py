@@ -22,7 +22,7 @@ async def test_devices_share_reads_viewers_leave_by_themselves_and_a_dead_node_f
     with running_cluster(tmp_path, settings=SETTINGS, proxied=False) as cluster:
         first, second, dying = cluster
         async with (
-            open_api(first.http_url) as api,
+            open_api(first.http_url, fence_slots=cluster.slot_count) as api,
             open_clients(first) as here,
             open_clients(second) as there,
             open_clients(dying) as doomed,

@@ -23,7 +23,7 @@ async def test_members_get_hints_on_any_node_and_confirmed_changes_outlive_the_l
     with running_cluster(tmp_path, settings={"wukong": {"slotCount": 3}}, proxied=False) as cluster:
         leader = cluster[cluster.wait_leaders(balanced=True)[cluster.slot("g")]]
         other = next(node for node in cluster if node is not leader)
-        async with open_api(leader.http_url) as api, open_clients(other) as clients:
+        async with open_api(leader.http_url, fence_slots=cluster.slot_count) as api, open_clients(other) as clients:
             await api.create("g", ["alice", "bob", "carol"])
             alice, older, stranger = [await clients.connect(uid) for uid in ("alice", "carol", "dave")]
             assert await switch_hints(alice) and await switch_hints(stranger)
