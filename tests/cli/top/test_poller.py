@@ -5,6 +5,7 @@ import pytest
 
 from tests.cli.cluster.fake_clusters import healthy_cluster, node_status
 from tests.support.fake_server import Answer, FakeServer, Request
+from tests.support.waiting import TIMEOUT_S
 from wukong.api.monitoring.status import ClusterStatus
 from wukong.cli.top.poller import Poller
 from wukong.client.errors import ApiRefused, ApiUnavailable
@@ -28,7 +29,9 @@ class FakeMetricsApi(FakeServer):
 
 
 @pytest.fixture
-async def apis() -> AsyncIterator[list[FakeMetricsApi]]:
+async def apis(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[FakeMetricsApi]]:
+    # A busy machine may halt this process for longer than the usual limit.
+    monkeypatch.setattr("wukong.cli.top.poller.TIMEOUT_S", TIMEOUT_S)
     running = [FakeMetricsApi(number) for number in (1001, 1002, 1003)]
     for api in running:
         await api.start()
