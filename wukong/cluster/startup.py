@@ -1,0 +1,91 @@
+"""The steps of a node's start that involve its cluster, from the open log until the node may serve clients."""
+
+import random
+from collections.abc import Callable
+
+from wukong.channel.cluster import nodes
+from wukong.cluster.controller import Controller, ControllerOptions
+from wukong.cluster.membership import OwnRow
+from wukong.cluster.message_router import MessageRouter
+from wukong.cluster.network import Network
+from wukong.cluster.settings import ClusterSettings
+from wukong.node.disk_monitor import DiskMonitor
+from wukong.node.node import Node
+from wukong.node.snapshot_transfers import Snapshots
+from wukong.raft.log import FIRST_INDEX
+from wukong.raft.runtime import Runtime
+from wukong.raft.wal import Wal
+from wukong.util.clock import Clock
+
+
+class ClusterStartup:
+    """Connects a node's log to the other nodes, and creates its cluster controller. Call `start`, then `catch_up`.
+
+    Create it after `Network.join_cluster`. The arguments from `options` on are those of `Controller`."""
+
+    def __init__(
+        self,
+        *,
+        network: Network,
+        wal: Wal,
+        runtime: Runtime,
+        node: Node,
+        snapshots: Snapshots,
+        settings: ClusterSettings,
+        options: ControllerOptions,
+        clock: Clock,
+        rng: random.Random,
+        disconnect_clients: Callable[[int], object],
+        client_count: Callable[[], int],
+        disk: DiskMonitor | None = None,
+    ) -> None:
+        self._network = network
+        self._runtime = runtime
+        self._node = node
+        self._snapshots = snapshots
+        self._settings = settings
+        peer_directory = network.peer_directory
+        own = peer_directory.own_info
+        self.controller = Controller(
+            node_id=node.node_id,
+            cluster=own.cluster,
+            own_row=OwnRow(own.addr, own.disk, own.api_url),
+            format_since_ms=own.format_since_ms,
+            groups=runtime,
+            replica=node,
+            send=peer_directory.send,
+            clock=clock,
+            cluster_clock=network.cluster_clock,
+            rng=rng,
+            disconnect_clients=disconnect_clients,
+            client_count=client_count,
+            differing_settings=settings.differences,
+            snapshot_progress=lambda: [str(line) for line in snapshots.progress()],
+            on_nodes_changed=lambda table: network.update_nodes(table, nodes.removed_nodes(node.states[0])),
+            options=options,
+            disk=disk,
+        )
+        has_data = bool(node.applied()) or any(slot_log.last_index > FIRST_INDEX for slot_log in wal.logs)
+        is_founder = (node.node_id, own.disk) in own.members
+        self._is_new_cluster = is_founder and not has_data
+        peer_directory.set_join_request(not has_data and not is_founder)
+
+    def start(self) -> None:
+        """Start the Raft log, snapshot transfers and the controller, and pass them the messages of other nodes."""
+        self._runtime.start()
+        self._snapshots.start()
+        router = MessageRouter(self._runtime, self._node, self._snapshots, self.controller)
+        self._network.peer_directory.attach_router(router)
+        self.controller.start()
+
+    async def catch_up(self) -> None:
+        """Wait until all slots are applied here, go live, and publish the cluster's settings if it has none.
+
+        On return, this node has applied everything that was acknowledged before its start."""
+        wait = self._network.wait_for
+        await wait("the log of every slot has a leader and is applied here", self._runtime.ready())
+        await wait("a majority confirms the start of this node", self._node.go_live(None))
+        await wait("the sessions of its earlier workers have ended", self._node.end_workers_except(()))
+        await wait(
+            "the cluster's settings are in force here", self._settings.publish(is_new_cluster=self._is_new_cluster)
+        )
