@@ -35,7 +35,8 @@ HARMLESS_COMMANDS: Final[frozenset[type[commands.Command]]] = frozenset((
     # A restore ends all sessions, and forms a new cluster.
     commands.OpenSession, commands.CloseSession, commands.DeleteEndedSessions,
     commands.StartIncarnation, commands.EndIncarnation,
-    commands.PutNode, commands.StartNodeRemoval, commands.FinishNodeRemoval,
+    commands.PutNode, commands.AdmitNode, commands.RecordDuplicateNode,
+    commands.StartNodeRemoval, commands.FinishNodeRemoval,
     commands.RaiseFormat, commands.RaiseContentEpoch, commands.SetInstallationId, commands.ClaimFileStore,
     commands.RecordBackup, commands.RecordBackupCopy,
 ))  # fmt: skip

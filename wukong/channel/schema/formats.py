@@ -225,3 +225,9 @@ REPEATED_UPLOADS_FORMAT = 13
 """A resent message is recognised also if its files were uploaded again, and so have other ids."""
 UNREAD_FORMAT = 13
 """There is the webhook event `msg.unread`, with its checks and its delay in the settings. Command 102."""
+
+# -- 14: version 0.10 --
+
+ADMISSION_FORMAT = 14
+"""apply checks the admission of a node, each removed disk has a record of its own, and the last node cannot be removed.
+Commands 103 and 104."""

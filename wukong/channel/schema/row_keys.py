@@ -118,7 +118,7 @@ LISTS_COPY = b"l"  # C uid: uid's lists, as far as they concern the other user o
 # -- only in slot 0 --
 
 NODE = b"N"  # node
-REMOVED_NODE = b"D"  # node: its disk, and when its removal began
+REMOVED_NODE = b"D"  # node, since format 14 also kind and disk: a removed or duplicate disk, and since when
 SYSTEM_UIDS = b"Y"
 CONTENT_EPOCH = b"Z"
 RESTORED_MARK = b"Zr"  # a backup was restored, and the epoch has to rise
