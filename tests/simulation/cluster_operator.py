@@ -47,6 +47,7 @@ class Operator:
         self.world, self.rng, self.only = world, world.rng, only or TASKS
         self.faults = Faults(world, FAULTS)
         self.count = 0
+        self._has_faults = False
         self._down: int | None = None  # a member that is switched off for the whole task
 
     def episode(self, world: OperatedWorld) -> Task:
@@ -64,6 +65,7 @@ class Operator:
             if world.scheduler.now >= faults_until:
                 self._heal()
             else:
+                world.disturbed_at = world.scheduler.now
                 # Half of the steps that change a slot's members are followed by a fault.
                 members, earlier_members = self._members(), members
                 if rng.random() < (0.5 if members != earlier_members else pause_s / 2):
@@ -75,6 +77,8 @@ class Operator:
             world.switch_on(self._down)
             self._down = None
         self._heal()
+        for node in world.ids:
+            world.start(node)
         yield 0.1
 
     def _members(self) -> list[object]:
@@ -83,16 +87,16 @@ class Operator:
     def _strike(self) -> None:
         world = self.world
         kind = self.rng.choice([kind for kind in FAULTS if Faults.KINDS[kind][1](self.faults)])
-        world.fault_at, world.healed_at = world.scheduler.now, None
+        world.fault_at, self._has_faults = world.scheduler.now, True
         if getattr(self.faults, kind.replace(" ", "_"))():
             self.count += 1
             world.counts[f"fault: {kind}"] += 1
             world.trace(kind, 0, 0, self.count)
 
     def _heal(self) -> None:
-        if self.world.healed_at is None:
+        if self._has_faults:
             self.faults.heal()
-            self.world.healed_at = self.world.scheduler.now
+            self._has_faults = False
 
     def _audit(self) -> Task:
         world = self.world
@@ -286,34 +290,49 @@ class Operator:
 
     @task(3, smallest=3)
     def new_disk(self) -> Task:
-        """A node gets a new disk once or twice. Its file may be as old as the node."""
-        world, node = self.world, self._any_node()
+        """A node gets a new disk once or twice. Its file may be as old as the node, and its network may be down."""
+        world = self.world
+        node = self.rng.choice((world.ids[0], self._any_node()))
         if self.rng.random() < 0.3:
             self._update_file(node)
         for _ in range(self.rng.choice((1, 1, 2))):
             self._wipe(node)
+            if self.rng.random() < 0.3:
+                yield from self._cut([(node, other) for other in world.ids if other != node], 8, 4)
             yield from self._wait_until("it finds a cluster", lambda: self._has_cluster(node))
-            while node in world.strays:
-                yield from self._resolve_second_cluster(world.strays[node])
+            while node in world.strays or node in world.switched_off:
+                yield from self._end_second_cluster(node)
+                self._wipe(node)
+                yield from self._wait_until("it finds a cluster", lambda: self._has_cluster(node))
             yield from self._wait(10)
 
     def _has_cluster(self, node: int) -> bool:
-        server = self.world.strays.get(node) or self.world.servers.get(node)
-        return server is not None and server.controller is not None
+        world = self.world
+        return node in world.switched_off or (node in world.servers and world.servers[node].controller is not None)
 
-    def _resolve_second_cluster(self, stray: Server) -> Task:
-        """Expect that a node of a second cluster stops or reports the conflict, and start it over."""
-        world, node = self.world, stray.node_id
+    def _end_second_cluster(self, node: int) -> Task:
+        """Expect that a node of a second cluster stops itself or reports the conflict, and then stop it."""
+        world = self.world
         end = world.scheduler.now + COMMAND_BOUND_S
-        while stray.is_up:
+        while (stray := world.strays.get(node)) is not None:
             status = yield from self._status(stray)
             if status is not None and any(problem.name == "other_cluster" for problem in status.troubles):
-                break
-            if world.scheduler.now > end:
+                world.counts["second cluster reported"] += 1
+                world.end_stray(stray)
+            elif world.scheduler.now > end:
                 world.violations.report("one cluster", f"node {node} serves a second cluster, and reports nothing")
-        world.end_stray(stray)
-        self._wipe(node)
-        yield from self._wait_until("it finds a cluster", lambda: self._has_cluster(node))
+
+    def _cut(self, pairs: list[tuple[int, int]], most_s: float, least_s: float) -> Task:
+        """Keep the links between these machines cut for a while, whatever else heals."""
+        world = self.world
+        directions = [direction for pair in pairs for direction in (pair, pair[::-1])]
+        for pause_s in self._wait(most_s, least_s):
+            if [direction for direction in directions if world.network.cut_direction(*direction)]:
+                world.fault_at = world.scheduler.now
+            world.disturbed_at = world.scheduler.now
+            yield pause_s
+        for direction in directions:
+            world.network.heal_link(*direction)
 
     @task(1, smallest=3)
     def new_disk_and_address(self) -> Task:
@@ -388,7 +407,6 @@ class Operator:
         self._update_file(node)
         world.end(node, notify=True)
         volume, world.disks[node] = world.disks[node], world.new_disk(node)
-        world.disks_lost += 1
         world.start(node)
         yield from self._wait(16)
         world.end(node, notify=True)
@@ -402,6 +420,30 @@ class Operator:
         for node in sorted(self.world.switched_off):
             self.world.switch_on(node)
         yield from self._wait(12)
+
+    @task(3)
+    def empty_founders(self) -> Task:
+        """The founders were all removed, and are started empty with their old files, which name no member."""
+        world = self.world
+        founders = [node for node, _ in world.servers[world.ids[0]].mesh.own_info.members]
+        addresses = set(world.listed(founders))
+        if set(founders) & set(world.ids) or any(
+            set().union(*world.files[node].values()) - addresses for node in founders
+        ):
+            return
+        # A member dials them while its own configuration names them.
+        if not any(addresses <= set().union(*world.files[node].values()) for node in world.ids):
+            return
+        yield from self._wait_until("the faults end", lambda: world.is_calm)
+        volumes = {node: world.disks[node] for node in founders}
+        for node in founders:
+            world.disks[node] = world.new_disk(node)
+            world.switch_on(node)
+        world.counts["empty founders started"] += 1
+        yield from self._wait(12, 6)
+        for node in founders:
+            world.switch_off(node)
+        world.disks |= volumes
 
     @task(3, smallest=3, largest=3)
     def start_over(self) -> Task:
@@ -447,27 +489,21 @@ class Operator:
     @task(1, smallest=3)
     def partial_partition(self) -> Task:
         """A firewall separates two nodes."""
-        world, (one, other) = self.world, self.rng.sample(self.world.ids, 2)
-        for pause_s in self._wait(30, 10):
-            if not ((one, other) in world.network.cut and (other, one) in world.network.cut):
-                world.fault_at = world.scheduler.now
-                world.network.cut_direction(one, other)
-                world.network.cut_direction(other, one)
-            yield pause_s
-        world.healed_at = None
+        yield from self._cut([tuple(self.rng.sample(self.world.ids, 2))], 30, 10)
 
     @task(3, smallest=3)
     def second_process(self) -> Task:
         """Another machine starts with a member's id, and that member reboots. The operator may keep the new machine."""
         world, node = self.world, self._any_node()
         claims_address = self.rng.random() < 0.3
-        yield from self._wait_until("the faults end", lambda: world.healed_at is not None or self.rng.random() < 0.1)
         second = world.start_second_process(node, claims_address=claims_address)
-        yield from self._wait(12)
-        was_seen = world.healed_at is not None and max(world.healed_at, second.started_at) + 10 < world.scheduler.now
-        if not was_seen:
-            yield from self._wait_until("the faults end", lambda: world.healed_at is not None and world.all_serve())
-            yield from self._wait(2, 2)
+        yield from self._wait_until("the faults end", lambda: world.is_calm)
+        was_seen = self.rng.random() < 0.7
+        if was_seen:
+            yield from self._wait(8, 5)
+        else:
+            world.end_stray(second)
+            second = world.start_second_process(node, claims_address=claims_address)
         world.switch_off(node)
         # A process that was seen beside the member stays out however long the member is away.
         yield from self._wait(2 * ABSENCE_S if was_seen else ABSENCE_S - 8)

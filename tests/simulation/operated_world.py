@@ -28,6 +28,8 @@ ABSENCE_S = 25.0
 """Stands for the five minutes after which a silent member's id may go to a new disk at another address."""
 _FORMAT_WITHOUT_ADMISSION = 13
 _NODE_GONE_AFTER_S = 1.5
+_RECOVERY_S = 4.0
+"""Time after the last fault until all nodes have started and connected again."""
 _SECOND_MACHINE = 100
 """Added to a node's id for the machine of a second process."""
 
@@ -50,19 +52,23 @@ class OperatedWorld(World):
         """Disks that must not be admitted without a command, each with the name of its invariant."""
         self.fault_at = 0.0
         """When the last fault began, or a process ended."""
-        self.healed_at: float | None = None
-        """Since when no fault has been injected; None while there are faults."""
+        self.disturbed_at = 0.0
+        """The last moment at which faults were possible."""
         self.format = self.rng.choice((NEWEST_FORMAT, NEWEST_FORMAT, _FORMAT_WITHOUT_ADMISSION))
         self._settings = replace(self.tunings[1].settings, format=self.format)
         self.tunings = {node: replace(tuning, settings=self._settings) for node, tuning in self.tunings.items()}
         control = replace(
             self.options.control,
-            membership=replace(self.options.control.membership, disk_conflict_s=ABSENCE_S),
+            absence_s=ABSENCE_S,
             failure_detector=FailureDetectorOptions(node_gone_after_ms=int(1000 * _NODE_GONE_AFTER_S)),
         )
         # Light traffic, because most of a run's cost is in the clients.
         self.options = self.options._replace(write_every_s=3.0, backend_every_s=1.0, control=control)
         del self.backends[1:]
+
+    @property
+    def is_calm(self) -> bool:
+        return self.scheduler.now > self.disturbed_at + _RECOVERY_S and self.all_serve()
 
     # -- machines
 
@@ -113,7 +119,6 @@ class OperatedWorld(World):
         server = self.strays[machine] = Server(self, config, disk, machine)
         server.is_stray = True
         self.forbidden_disks[disk.number] = "second process"
-        self.counts["fault: second process"] += 1
         return server
 
     def end_stray(self, server: Server) -> None:
@@ -125,7 +130,7 @@ class OperatedWorld(World):
         """Set aside a node that has founded a second cluster. Only a fault can excuse that."""
         if self.cluster in (0, cluster):
             return
-        if self.healed_at is not None and self.healed_at + NOTICED_AFTER_S < server.started_at:
+        if self.disturbed_at + _RECOVERY_S < server.started_at:
             self.violations.report("one cluster", f"node {server.node_id} founds a second cluster; {self.describe()}")
         self.counts["fault: second cluster"] += 1
         server.is_stray = True
@@ -176,17 +181,13 @@ class OperatedWorld(World):
 
     def _sweep(self) -> None:
         super()._sweep()
-        # A node that is starting or was removed may have a table from before the removal.
-        if any(self.servers[node].state == "serving" for node in self.ids if node in self.servers):
-            for node, row in self.table().items():
-                if row.disk in self.forbidden_disks and not row.leaving and self._is_table_current():
-                    text = f"disk {row.disk:x} was admitted as node {node}; {self.describe()}"
-                    self.violations.report(self.forbidden_disks[row.disk], text)
-
-    def _is_table_current(self) -> bool:
-        return any(
-            runtime.is_leader(0) and self.servers[node].state == "serving" for node, runtime in self._started().items()
-        )
+        # Other nodes may have a table from before the removal.
+        for node, runtime in self._started().items():
+            if runtime.is_leader(0) and self.servers[node].state == "serving" and node in self.ids:
+                for member, row in self.servers[node].controller.membership.table().items():
+                    if row.disk in self.forbidden_disks and not row.leaving:
+                        text = f"disk {row.disk:x} was admitted as node {member}; {self.describe()}"
+                        self.violations.report(self.forbidden_disks[row.disk], text)
 
     def members_complete(self) -> bool:
         """Whether the expected nodes serve, and have exactly each other as voters, with their present disks."""

@@ -23,7 +23,7 @@ _PAGE = """<!doctype html>
 <html lang="en"><meta charset="utf-8"><title>Wukong</title>
 <style>:root {{ color-scheme: light dark; font: 1rem/1.5 system-ui, sans-serif }}
 body {{ max-width: 46rem; margin: 15vh auto; padding: 0 1rem }}</style>
-<h1>Node {node} does not serve yet</h1>
+<h1>Node {node} {state}</h1>
 <ul role="status">{troubles}</ul>
 <p><small>The console comes by itself when it does. 节点就绪后，控制台会自动打开。</small></p>
 <script src="waiting.js"></script>
@@ -45,10 +45,12 @@ def build_startup_app(
     wait_reason: Callable[[], str],
     status: Status,
     metrics: Iterable[MetricSpec],
+    is_outside: Callable[[], bool] = bool,
 ) -> web.Application:
     """Build the HTTP application that a node serves until it is ready: health, metrics, status and a waiting page.
 
-    wait_reason: what the node is waiting for, in a sentence.
+    wait_reason: what the node is waiting for, in a sentence. is_outside: whether the cluster has removed or rejected
+    the node, so that waiting does not help.
     """
     request_handler = RequestHandler(options, access)
     app = request_handler.create_app()
@@ -58,7 +60,8 @@ def build_startup_app(
 
     async def page(request: web.Request) -> web.Response:
         cluster = msgspec.json.decode(await status(), type=ClusterStatus)
-        text = _PAGE.format(node=node, troubles="".join(map(_item, cluster.troubles or ())))
+        state = "is not a member of the cluster" if is_outside() else "does not serve yet"
+        text = _PAGE.format(node=node, state=state, troubles="".join(map(_item, cluster.troubles or ())))
         return _file(text, "text/html")
 
     async def script(request: web.Request) -> web.Response:
@@ -68,7 +71,8 @@ def build_startup_app(
         return web.Response(status=307, headers={"Location": "web/"})
 
     async def refuse(request: web.Request) -> web.Response:
-        return responses.error_response(f"this node does not serve yet: {wait_reason()}", http_status=503)
+        reason = wait_reason() if is_outside() else f"this node does not serve yet: {wait_reason()}"
+        return responses.error_response(reason, http_status=503)
 
     handlers: dict[str, Handler] = {
         "/web/": page,

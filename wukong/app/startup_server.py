@@ -22,6 +22,7 @@ from wukong.api.request_handler import AccessPolicy
 from wukong.api.startup_app import build_startup_app
 from wukong.cluster.controller import leaderless_gauge
 from wukong.cluster.network import Network
+from wukong.cluster.refusals import Refusal
 from wukong.config import Address, Config
 from wukong.console.manager import ManagerAccess
 from wukong.errors import ListenError, wrap_listen_errors
@@ -115,6 +116,7 @@ class StartupServer:
             wait_reason=self._wait_reason,
             status=self._current_status,
             metrics=self._metrics(),
+            is_outside=lambda: bool(self._network.removal) or self._network.refusal not in (None, Refusal.NEW_DISK),
         )
         server = ApiServer(app)
         with wrap_listen_errors(key, addr), ExitStack() as close_on_error:

@@ -1,12 +1,13 @@
 """Directory of the other nodes: their addresses, which of them are connected, and which belong to this cluster.
 
-Messages are accepted only from nodes of the same cluster; from others only their node info is read. A node counts as
-connected when the link to it is up and its info names this cluster.
+A node counts as connected when the link to it is up and its info names this cluster. Only then are its messages
+accepted.
 
-A node id belongs to the process that used it last. Another process with the same id but a different disk is rejected
-until the old one has been silent for DUPLICATE_ID_SILENCE_S. One with the same disk is either a restart, which follows
-the end of the old process, or a copy of the data directory. Both copies are then ignored, because two voters with one
-identity could break the consensus.
+The links of a node id belong to one process. Others are closed after the exchange of node infos, and recorded as
+`Outsiders`. This is no admission: a member whose table lags must hear a leader that the table lacks, so a process with
+data may have the links although its disk is unknown here. A second process with the same disk is either a restart,
+which follows the end of the old process, or a copy of the data directory. Both copies are then ignored, because two
+voters with one identity could break the consensus.
 
 The newest address of a node counts, whether from its own info or from the node table. If this node's configuration
 names another one, both are tried in turn, because the configured address may be a private route or an outdated one. See
@@ -14,16 +15,19 @@ docs/design/links.md.
 """
 
 import logging
-from collections.abc import Callable, Mapping
+import math
+from collections.abc import Callable, Container, Mapping
 from typing import Protocol
 
 import msgspec
 
 from wukong.channel.cluster.nodes import MAX_NODES
-from wukong.cluster.bootstrap import OTHER_RESTORE, OTHER_RESTORE_ADVICE, Bootstrap, NodeInfo, read_node_info
+from wukong.cluster.bootstrap import Bootstrap, NodeInfo, read_node_info
 from wukong.cluster.links.addresses import split_address
 from wukong.cluster.links.kinds import FORWARD, RAFT, SNAPSHOT
 from wukong.cluster.message_router import MessageRouter
+from wukong.cluster.outsiders import Outsiders
+from wukong.cluster.refusals import Refusal
 from wukong.store.datadir import Formation
 from wukong.util.clock import Clock
 from wukong.util.log_throttle import LogThrottle
@@ -31,8 +35,7 @@ from wukong.util.log_throttle import LogThrottle
 log = logging.getLogger(__name__)
 
 DUPLICATE_ID_SILENCE_S = 10.0
-"""How long the last process with a node id must be silent before one with another disk may use the id. That is a second
-process by mistake, or the same node after the loss of its disk."""
+"""How long the last process with a node id must be silent before one with an unknown disk gets the id's links."""
 _RESTART_SILENCE_S = 3.0
 """How long a process must be silent, if its link did not break, before another one with the same disk counts as its
 restart."""
@@ -42,7 +45,14 @@ _ERROR_INTERVAL_S = 10.0
 class Links(Protocol):
     """Interface of the connections between nodes as `PeerDirectory` uses it: set peers and node info, and send."""
 
-    def set_peers(self, peers: Mapping[int, tuple[str, int]], alternatives: Mapping[int, tuple[str, int]]) -> None: ...
+    def set_peers(
+        self,
+        peers: Mapping[int, tuple[str, int]],
+        alternatives: Mapping[int, tuple[str, int]],
+        optional: Container[int],
+    ) -> None: ...
+
+    def disconnect(self, node: int) -> None: ...
 
     def set_node_info(self, info: object) -> None: ...
 
@@ -62,7 +72,10 @@ class PeerDirectory:
         self.node_infos: dict[int, NodeInfo] = {}
         self.bootstrap: Bootstrap | None = None
         self.on_change: Callable[[], None] = lambda: None
-        """Called after a node info or link has changed, while the cluster is being formed."""
+        """Called after a node info has arrived or a link has opened."""
+        self.outsiders = Outsiders(clock)
+        self.refusal: Refusal | None = None
+        """Why the cluster rejects this process, according to the last info of a member."""
         self.removed_at = ""
         """When this node was removed from its cluster, as other nodes report. Empty if it was not. A removed node sends
         nothing, but still receives, since an operator may add it again."""
@@ -71,6 +84,7 @@ class PeerDirectory:
         self._router: MessageRouter | None = None
         self._configured_nodes = frozenset(addresses)
         self._configured_addresses = dict(addresses)
+        self._removed_addresses: dict[int, str] = {}  # the configured addresses of removed nodes
         self._current_addresses: dict[int, str] = {}  # node -> its newest address
         self._table_rows: dict[int, tuple[str, int]] = {}  # node -> (address, disk) in the node table
         self._linked: set[int] = set()  # nodes to which the link is up
@@ -95,11 +109,18 @@ class PeerDirectory:
     def join_cluster(self, formation: Formation) -> None:
         """At every start, announce to the other nodes which cluster this node belongs to, as soon as that is known."""
         self.bootstrap = None
-        self._announce(cluster=formation.cluster, members=formation.members)
-        for info in self.node_infos.values():
-            self._log_mismatch(info)
-            if self._is_same_cluster(info):
-                self._update_removal(info)
+        self._announce(cluster=formation.cluster, members=formation.members, is_listening=False)
+        self._disconnect_outsiders()
+        for info in filter(self._is_same_cluster, self.node_infos.values()):
+            self._update_own_standing(info)
+            known_nodes = {self.node_id, *self._addresses}
+            self._current_addresses |= {other: addr for other, addr in info.nodes.items() if other not in known_nodes}
+        self._update_links()
+
+    def set_listening(self, on: bool) -> None:
+        """Set the flag in this node's info that keeps the other founders from forming a cluster with it."""
+        if self.own_info.is_listening != on:
+            self._announce(is_listening=on)
 
     def set_join_request(self, on: bool) -> None:
         """Set the flag in this node's info that requests to join; cleared for a founder, a member or a node with data.
@@ -129,21 +150,28 @@ class PeerDirectory:
             # changed, the address in the node's own info is newer.
             if addr != old_addr or (disk == 0 and old_disk > 0):
                 self._set_address(node, addr)
+        self._disconnect_outsiders()
+        self._update_links()
         if self._current_addresses != old_addresses:
-            self._update_links()
             self._announce()
 
     def remove_node(self, node: int) -> None:
         """Stop connecting to a node that was removed from the cluster."""
         self._table_rows.pop(node, None)
-        was_named = self._configured_addresses.pop(node, None) is not None
-        if self._current_addresses.pop(node, None) is not None or was_named:
-            self._update_links()
+        self._current_addresses.pop(node, None)
+        if node in self._configured_addresses:
+            self._removed_addresses[node] = self._configured_addresses.pop(node)
+        self._update_links()
 
     def set_removed_nodes(self, removed: Mapping[int, tuple[int, int]]) -> None:
         """Tell the other nodes which nodes were removed and when, so that a removed node learns of its removal."""
         if removed != self.own_info.removed:
             self._announce(removed=dict(removed))
+
+    def set_refusals(self, refusals: dict[int, str]) -> None:
+        """Tell the rejected processes why they are. refusals: see `NodeInfo`."""
+        if refusals != self.own_info.refusals:
+            self._announce(refusals=refusals)
 
     # -- sending
 
@@ -176,16 +204,18 @@ class PeerDirectory:
             self.bootstrap.handle_disconnect(node)
         self._update_connected(node)
 
-    def node_info_received(self, node: int, info: object) -> bool:
+    def node_info_received(self, node: int, info: object, is_answer: bool = False) -> bool:
         """Process another node's self-description: check its identity, store its address and note its cluster.
 
-        Returns False if it is malformed or comes from another process than the one to which the node id belongs; it is
-        ignored then."""
+        Returns False if it is malformed, or comes from a process that does not get the links of this node id."""
         new = read_node_info(node, info)
         if new is None:
             self._log_once(node, logging.WARNING, "sent a node info that cannot be read; it may run another version")
             return False
-        if self._is_duplicate_id(new) or self._is_copy(new):
+        if self._is_outsider(new) or self._is_id_in_use(new):
+            self._record_outsider(new, is_answer=is_answer)
+            return False
+        if self._is_copy(new):
             return False
         previous = self.node_infos.get(node)
         if previous is not None and previous.cluster and not new.cluster and previous.disk == new.disk:
@@ -193,11 +223,13 @@ class PeerDirectory:
         self._disconnected_since_info.discard(node)
         self._contact_at[node] = self._clock.monotonic()
         self.node_infos[node] = new
-        self._log_mismatch(new)
+        self._logged.pop(node, None)
+        if new.disk == self._table_disk(node):
+            self.outsiders.forget(new)
         self._update_address(new)
         self._update_bootstrap(node)
         if self._is_same_cluster(new):
-            self._update_removal(new)
+            self._update_own_standing(new)
             self._cluster_nodes.add(node)
             if self._router is not None:
                 self._router.node_info_received(node, new)
@@ -219,45 +251,60 @@ class PeerDirectory:
     def _is_same_cluster(self, info: NodeInfo) -> bool:
         return bool(info.cluster and self.own_info.cluster) and not self._mismatch(info)
 
-    def _mismatch(self, info: NodeInfo) -> str:
-        """Why a node's data does not fit this node's, for the log. Empty if it does, or if either has no cluster."""
+    def _mismatch(self, info: NodeInfo) -> Refusal | None:
+        """Why a node's data does not fit this node's. None if it does, or if either has no cluster."""
         own = self.own_info
         if not info.cluster or not own.cluster:
-            return ""
-        if info.cluster != own.cluster:
-            return "belongs to another cluster"
+            return None
         # Channels are spread over the slots, so a different slot count would map them to other slots.
-        if info.slots != own.slots:
-            return f"has {info.slots} slots, this cluster {own.slots}"
-        if info.is_of_other_restore(Formation(own.cluster, own.members)):
-            return f"{OTHER_RESTORE} ({OTHER_RESTORE_ADVICE})"
-        return ""
+        if (info.cluster, info.slots) != (own.cluster, own.slots):
+            return Refusal.OTHER_CLUSTER
+        return Refusal.OTHER_RESTORE if info.is_of_other_restore(Formation(own.cluster, own.members)) else None
 
-    def _log_mismatch(self, info: NodeInfo) -> None:
-        if mismatch := self._mismatch(info):
-            self._log_once(info.node, logging.ERROR, f"{mismatch}; its messages are ignored")
-        else:
-            self._logged.pop(info.node, None)
+    def _table_disk(self, node: int) -> int:
+        """The disk that the node table lists for a node id; 0 if it lists none."""
+        return max(0, self._table_rows.get(node, ("", 0))[1])
 
-    def _is_duplicate_id(self, info: NodeInfo) -> bool:
-        """Whether a node info must be rejected because a process with another disk used its node id a moment ago.
+    def _is_outsider(self, info: NodeInfo) -> bool:
+        """Whether a process belongs to another cluster, was removed, or has no data and a member's id."""
+        has_taken_id = self._table_disk(info.node) not in (0, info.disk)
+        is_removed = self.own_info.removal_time(info.node, info.disk)
+        return bool(self._mismatch(info) or is_removed or (info.join and has_taken_id))
+
+    def _is_id_in_use(self, info: NodeInfo) -> bool:
+        """Whether a process with another disk used a node info's id a moment ago.
 
         The process with the disk in the node table is always accepted, because the other one may have come during its
         absence."""
-        node, previous = info.node, self.node_infos.get(info.node)
-        _, disk = self._table_rows.get(node, ("", 0))
-        if previous is None or node not in self._cluster_nodes or info.disk in (previous.disk, disk or previous.disk):
+        node = info.node
+        if node not in self._cluster_nodes or info.disk in (self.node_infos[node].disk, self._table_disk(node)):
             return False
-        silent_s = self._clock.monotonic() - self._contact_at[node]
-        if silent_s >= DUPLICATE_ID_SILENCE_S:
-            return False
-        self._log_error(
-            node,
-            f"node {node} uses disk {info.disk:x}, but disk {previous.disk:x} was active under that id {silent_s:.0f} "
-            f"s ago. If two processes run with nodeId {node}, stop one of them; otherwise the new disk is accepted "
-            f"when the old one has been silent for {DUPLICATE_ID_SILENCE_S:.0f} s",
-        )
-        return True
+        return self._clock.monotonic() - self._contact_at[node] < DUPLICATE_ID_SILENCE_S
+
+    def _record_outsider(self, info: NodeInfo, *, is_answer: bool) -> None:
+        node, mismatch = info.node, self._mismatch(info)
+        if mismatch:
+            self._log_once(node, logging.ERROR, mismatch.explain(node, info.addr).removeprefix(f"node {node} "))
+        is_member_known = node in self.node_infos and self.node_infos[node].disk == self._table_disk(node)
+        heard_at = self._contact_at[node] if is_member_known else -math.inf
+        self.outsiders.record(info, is_answer=is_answer, finding=mismatch, member_heard_at=heard_at)
+        # It is admitted only if it answers at the table's address, from which another process may have led away.
+        if not mismatch and node not in self._linked and info.addr == self._table_rows.get(node, ("", 0))[0]:
+            self._set_address(node, info.addr)
+            self._update_links()
+        self.on_change()
+
+    def _disconnect_outsiders(self) -> None:
+        """Close the links of processes that were accepted before this node knew its cluster or the present table."""
+        for info in [info for info in self.node_infos.values() if self._is_outsider(info)]:
+            node = info.node
+            del self.node_infos[node]
+            self._cluster_nodes.discard(node)
+            self._update_connected(node)
+            if node in self._table_rows:
+                self._set_address(node, self._table_rows[node][0])
+            if self._links is not None:
+                self._links.disconnect(node)
 
     def _is_copy(self, info: NodeInfo) -> bool:
         """Check a received node info for two processes on copies of one data directory. True: ignore the info.
@@ -296,17 +343,16 @@ class PeerDirectory:
                 self._confirmed_copies[node] = info.boot, now
                 self._cluster_nodes.discard(node)
                 self._update_connected(node)
-        self._log_error(
-            node,
-            f"two processes run as node {node} with copies of one data directory (disk {info.disk:x}), which is never "
-            "allowed. Stop the copy, and start it with an empty data directory and its own nodeId",
-        )
+        self.outsiders.record(info, is_answer=False, finding=Refusal.COPY)
+        if self._may_log_error(node):
+            log.error("%s", Refusal.COPY.explain(node, info.addr))
         return True
 
-    def _update_removal(self, info: NodeInfo) -> None:
-        """Set `removed_at` from another node's report of whether this node was removed from the cluster.
+    def _update_own_standing(self, info: NodeInfo) -> None:
+        """Set `refusal` and `removed_at` from a member's report about this process.
 
         The last info counts: a node that lags behind sends it again when it has caught up."""
+        self.refusal = next((each for each in Refusal if each == info.refusals.get(self.own_info.boot)), None)
         removed = info.removal_time(self.node_id, self.own_info.disk)
         if removed != self.removed_at:
             self.removed_at = removed
@@ -319,17 +365,13 @@ class PeerDirectory:
             for node in list(self._linked):
                 self._update_connected(node)
 
-    def _log_error(self, node: int, text: str) -> None:
-        if self._may_log_error(node):
-            log.error("%s", text)
-
     def _update_address(self, info: NodeInfo) -> None:
         """Store the address that a node reports for itself, which is right even after a move."""
         node, addresses = info.node, self._addresses
-        if not info.addr or info.cluster not in (0, self.own_info.cluster) or self._mismatch(info):
+        if not info.addr or info.cluster not in (0, self.own_info.cluster):
             return
         # A node that joined in this one's absence may lead slot 0, and then only it can send the table with its row.
-        is_member = self._is_same_cluster(info) and not self.own_info.removal_time(node, info.disk)
+        is_member = self._is_same_cluster(info)
         # A joining node can only be answered over a link from here. Nodes beyond the size of the table cannot join
         # anyway.
         if node in addresses or ((info.join or is_member) and len(addresses) < MAX_NODES):
@@ -353,12 +395,7 @@ class PeerDirectory:
         info = self.node_infos.get(node)
         if self.bootstrap is None or info is None or not (info.cluster or node in self._linked):
             return
-        is_named = node in self._configured_nodes
-        self.bootstrap.handle_node_info(node, info, named=is_named)
-        if is_named and info.cluster:
-            known_nodes = {self.node_id, *self._addresses}
-            self._current_addresses |= {other: addr for other, addr in info.nodes.items() if other not in known_nodes}
-            self._update_links()
+        self.bootstrap.handle_node_info(node, info, named=node in self._configured_nodes)
 
     def _log_once(self, node: int, level: int, text: str) -> None:
         """Log a problem with a node's info unless it was the last one logged, as every connection repeats the info."""
@@ -385,9 +422,27 @@ class PeerDirectory:
         """Send this node's info to all other nodes, after changing the given fields of it."""
         self.own_info = msgspec.structs.replace(self.own_info, **changes)
         if self._links is not None:
-            nodes = {**self._addresses, self.node_id: self.own_info.addr}
+            # An empty node joins a cluster that lists its id here.
+            removed = self._removed_ids()
+            nodes = {node: addr for node, addr in self._addresses.items() if node not in removed}
+            nodes[self.node_id] = self.own_info.addr
             info = msgspec.structs.replace(self.own_info, nodes=nodes, clock_ms=self._clock.now_ms())
             self._links.set_node_info(msgspec.to_builtins(info))
+
+    def _removed_ids(self) -> set[int]:
+        """Ids that were removed from the cluster, and are not in use again."""
+        return self.own_info.removed.keys() - self._table_rows.keys()
+
+    def _removed_founders(self) -> dict[int, str]:
+        """The configured addresses of the founders once all of them are removed, except those in use by members.
+
+        Their configurations may name no member, so if they are started empty, only being dialed keeps them from
+        founding a second cluster."""
+        founders = {node for node, _ in self.own_info.members}
+        if not founders <= self._removed_ids():
+            return {}
+        in_use = {self.own_info.addr, *self._addresses.values()}
+        return {node: addr for node, addr in self._removed_addresses.items() if node in founders and addr not in in_use}
 
     def _update_links(self) -> None:
         def split(addresses: Mapping[int, str]) -> dict[int, tuple[str, int]]:
@@ -395,4 +450,5 @@ class PeerDirectory:
             return {node: at for node, at in found.items() if at is not None}
 
         if self._links is not None:
-            self._links.set_peers(split(self._addresses), split(self._configured_addresses))
+            addresses = self._removed_founders() | self._addresses
+            self._links.set_peers(split(addresses), split(self._configured_addresses), self._removed_ids())

@@ -1,11 +1,10 @@
 """The steps of a node's start that involve its cluster, from the open log until the node may serve clients."""
 
+import asyncio
 import random
 from collections.abc import Callable
 
-from wukong.channel.cluster import nodes
 from wukong.cluster.controller import Controller, ControllerOptions
-from wukong.cluster.membership import OwnRow
 from wukong.cluster.message_router import MessageRouter
 from wukong.cluster.network import Network
 from wukong.cluster.settings import ClusterSettings
@@ -16,12 +15,14 @@ from wukong.raft.log import FIRST_INDEX
 from wukong.raft.runtime import Runtime
 from wukong.raft.wal import Wal
 from wukong.util.clock import Clock
+from wukong.util.tasks import cancel_and_wait
 
 
 class ClusterStartup:
     """Connects a node's log to the other nodes, and creates its cluster controller. Call `start`, then `catch_up`.
 
-    Create it after `Network.join_cluster`. The arguments from `options` on are those of `Controller`."""
+    Create it after `Network.join_cluster`. on_fatal: gets the error if this node turns out to have founded a second
+    cluster. The arguments from `options` on are those of `Controller`."""
 
     def __init__(
         self,
@@ -32,6 +33,7 @@ class ClusterStartup:
         node: Node,
         snapshots: Snapshots,
         settings: ClusterSettings,
+        on_fatal: Callable[[BaseException], None],
         options: ControllerOptions,
         clock: Clock,
         rng: random.Random,
@@ -44,13 +46,12 @@ class ClusterStartup:
         self._node = node
         self._snapshots = snapshots
         self._settings = settings
+        self._on_fatal = on_fatal
+        self._watch_task: asyncio.Task[None] | None = None
         peer_directory = network.peer_directory
         own = peer_directory.own_info
         self.controller = Controller(
-            node_id=node.node_id,
-            cluster=own.cluster,
-            own_row=OwnRow(own.addr, own.disk, own.api_url),
-            format_since_ms=own.format_since_ms,
+            own_info=own,
             groups=runtime,
             replica=node,
             send=peer_directory.send,
@@ -61,7 +62,9 @@ class ClusterStartup:
             client_count=client_count,
             differing_settings=settings.differences,
             snapshot_progress=lambda: [str(line) for line in snapshots.progress()],
-            on_nodes_changed=lambda table: network.update_nodes(table, nodes.removed_nodes(node.states[0])),
+            on_nodes_changed=network.update_nodes,
+            outsiders=peer_directory.outsiders,
+            announce_refusals=peer_directory.set_refusals,
             options=options,
             disk=disk,
         )
@@ -89,3 +92,17 @@ class ClusterStartup:
         await wait(
             "the cluster's settings are in force here", self._settings.publish(is_new_cluster=self._is_new_cluster)
         )
+        self._watch_task = asyncio.create_task(self._stop_if_second_cluster(), name="cluster-watch")
+
+    async def stop(self) -> None:
+        """Stop the controller, before the log stops."""
+        await cancel_and_wait([self._watch_task])
+        await self.controller.stop()
+
+    async def _stop_if_second_cluster(self) -> None:
+        try:
+            error: Exception | None = await self._network.wait_for_earlier_cluster(self.controller.membership.table)
+        except OSError as disk_error:
+            error = disk_error
+        if error is not None:
+            self._on_fatal(error)

@@ -7,7 +7,7 @@ repeated.
 from collections.abc import Callable
 from typing import NamedTuple
 
-from wukong.api.monitoring.status import ClusterStatus, SlotStatus
+from wukong.api.monitoring.status import ClusterStatus, NodeStatus, SlotStatus
 
 ALL_SLOTS = -1
 
@@ -19,6 +19,8 @@ class Progress(NamedTuple):
     total: int
     text: str
     """Shown to the user, in one line."""
+    note: str = ""
+    """Replaces the command's usual message when the change is done."""
 
     @property
     def is_done(self) -> bool:
@@ -28,44 +30,61 @@ class Progress(NamedTuple):
 Condition = Callable[[ClusterStatus], Progress]
 
 
-def has_joined(node: int) -> Condition:
-    """Return the condition that the node is a voter in every slot."""
+def has_joined(node: int, *, must_vote: bool = False) -> Condition:
+    """Return the condition that the node is a voter in every slot, or a standby unless it must vote."""
 
     def check(status: ClusterStatus) -> Progress:
+        total = _slot_count(status)
+        node_status = next((candidate for candidate in status.nodes if candidate.id == node), None)
+        if node_status is not None and node_status.standby and not must_vote:
+            note = _explain(status, "standby", node)
+            return Progress(total, total, f"node {node} is a standby", note)
+        # The slots may still list the disk that the node had before.
+        has_old_disk = node in status.new_disks or (node_status is not None and node_status.state == "joining")
         roles = [_role(slot, node) for slot in status.slots]
         voter_count, learner_count = roles.count("voter"), roles.count("learner")
         text = f"node {node} votes in {voter_count} of {len(roles)} slots"
         if learner_count:
             text += f", learns in {learner_count}"
-        node_status = next((candidate for candidate in status.nodes if candidate.id == node), None)
-        if voter_count < len(roles) and (node_status is None or not node_status.connected):
-            text += "; it is not connected yet: start it with cluster.seed set to a member"
+        is_absent = node_status is None or not node_status.connected
+        if is_absent and (rejection := _explain(status, "rejected", node)):
+            return Progress(0, total, rejection)
+        if voter_count < len(roles) and is_absent:
+            text += "; it is not connected yet: start it with the other nodes in its cluster.initNodes"
         elif node_status is not None and node_status.lag_entries:
             text += f", {node_status.lag_entries:,} entries behind"
-        return Progress(voter_count, _slot_count(status), text)
+        return Progress(min(voter_count, total - has_old_disk), total, text)
 
     return check
 
 
 def has_left(node: int) -> Condition:
-    """Return the condition that the node is no member of any slot."""
+    """Return the condition that the node is no member of any slot, and that its removal is committed."""
 
     def check(status: ClusterStatus) -> Progress:
+        total = _slot_count(status)
+        if _is_answer_of_removed(status, node):
+            return Progress(total, total, f"node {node} was removed")
         left_count = sum(not _role(slot, node) for slot in status.slots)
         text = f"node {node} is out of {left_count} of {len(status.slots)} slots"
         if node in (voters := status.voters()) and not status.has_majority(voters - {node}):
             text += "; it stays until most of the other voters are available"
-        return Progress(left_count, _slot_count(status), text)
+        elif node in voters and (absent := [each.id for each in status.members() if _is_awaited(each)]):
+            text += f"; it stays until node {absent[0]} has joined or is removed"
+        is_listed = any(each.id == node and each.state == "leaving" for each in status.nodes)
+        return Progress(min(left_count, total - is_listed), total, text)
 
     return check
 
 
 def has_replaced(old: int, new: int) -> Condition:
     """Return the condition that the new node is a voter in every slot, and the old one has left."""
-    joining, leaving = has_joined(new), has_left(old)
+    joining, leaving = has_joined(new, must_vote=True), has_left(old)
 
     def check(status: ClusterStatus) -> Progress:
         joined, left = joining(status), leaving(status)
+        if _is_answer_of_removed(status, old):
+            return left  # a running voter leaves only after its successor votes
         text = left.text if joined.is_done else joined.text
         return Progress(joined.done + left.done, joined.total + left.total, text)
 
@@ -89,6 +108,21 @@ def leads_slots(node: int, slot: int) -> Condition:
         return Progress(len(led_slots), max(1, len(slots)), text)
 
     return check
+
+
+def _is_answer_of_removed(status: ClusterStatus, node: int) -> bool:
+    """Whether a node reports its own removal. Its logs end before that, so its slots still list it."""
+    return status.node == node and bool(status.removed)
+
+
+def _is_awaited(node: NodeStatus) -> bool:
+    return node.state in ("joining", "learner") and not node.connected
+
+
+def _explain(status: ClusterStatus, rule: str, node: int) -> str:
+    """Return a health rule's problem about a node, with its advice; "" if there is none."""
+    problems = (each for each in status.troubles or () if each.name == rule and each.of == f"node {node}")
+    return next((f"{each.text}; {each.advice}" for each in problems), "")
 
 
 def _role(slot: SlotStatus, node: int) -> str:

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from wukong.api.monitoring.backend_checks import describe_error
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, CheckResult
-from wukong.cluster.bootstrap import OTHER_RESTORE, OTHER_RESTORE_ADVICE, NodeInfo, read_node_info
+from wukong.cluster.bootstrap import NodeInfo, read_node_info
 from wukong.cluster.links.frames import FrameReader, Opener, frame, split_messages
 from wukong.cluster.links.handshake import (
     FRAME_LIMIT_BYTES,
@@ -22,6 +22,7 @@ from wukong.cluster.links.handshake import (
 )
 from wukong.cluster.links.kinds import NODE_INFO
 from wukong.cluster.links.options import LinkOptions
+from wukong.cluster.refusals import OTHER_RESTORE, OTHER_RESTORE_ADVICE
 from wukong.errors import ProtocolError
 from wukong.limits import MAX_NODE_ID
 from wukong.store.datadir import Formation
