@@ -6,6 +6,7 @@ from wukong.channel.commands import Command, Pack, PutSettings, decode_entry, en
 from wukong.channel.machine import Outcome, apply_pack
 from wukong.channel.messages.messages import messages_between
 from wukong.channel.schema.effects import Effect, FanOut, Propagate
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import channel_part
@@ -15,9 +16,12 @@ from wukong.store.overlay import Overlay
 
 
 class Slot:
-    """One slot and one origin (node 1) with the clock now_ms."""
+    """One slot and one origin (node 1) with the clock now_ms.
 
-    def __init__(self, slot: int = 1, **settings: object) -> None:
+    Its first two commands store the settings, with the newest log format unless `format` is given. With
+    `has_settings=False` it is empty and in format 1, like a slot of a cluster that is being created."""
+
+    def __init__(self, slot: int = 1, *, has_settings: bool = True, **settings: object) -> None:
         self.slot = slot
         self.store = MemoryStore()
         self.overlay = Overlay(self.store)
@@ -25,7 +29,8 @@ class Slot:
         self.index = 0
         self.now_ms = START_MS
         self._counters: dict[tuple[int, int], int] = {}
-        if settings:
+        if has_settings:
+            settings.setdefault("format", NEWEST_FORMAT)
             self.do(PutSettings(encode(Settings(**settings))))  # type: ignore[arg-type]
             self.deliver()
 

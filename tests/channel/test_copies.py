@@ -22,7 +22,8 @@ def test_scans_of_the_outbox_skip_deleted_rows() -> None:
         return scan(start, end, **limits)
 
     slot.state.scan = watched  # type: ignore[method-assign, assignment]
-    for n in range(5):
+    # The slot's settings are record 1.
+    for n in range(4):
         slot.do(UpdateSystemUids(ADD, [f"robot {n}"]))
     slot.do(DeleteOutboxRecords([1, 2, 4]))
     starts.clear()
@@ -35,26 +36,27 @@ def test_scans_of_the_outbox_skip_deleted_rows() -> None:
     assert pending_copies(slot.state) == pending_copies(slot.state) == []
     slot.do(UpdateSystemUids(ADD, ["another"]))
     assert [record.outbox_id for record in pending_copies(slot.state)] == [6]
-    assert [int.from_bytes(start[1:], "big") for start in starts if start[:1] == b"x"] == [0, 0, 3, 3, 6, 6]
+    assert [int.from_bytes(start[1:], "big") for start in starts if start[:1] == b"x"] == [1, 1, 3, 3, 6, 6]
     slot.restart()
     assert [record.outbox_id for record in pending_copies(slot.state)] == [6]
 
 
 def test_a_slot_reports_the_version_of_its_settings() -> None:
+    assert settings_version(Slot(has_settings=False).state) == 0
     slot = Slot()
     slot.do(UpdateSystemUids(ADD, ["robot"]))
     version = slot.do(PutSettings(encode(Settings(system_uid="root")))).version
-    assert (version, settings_version(slot.state)) == (2, 0)
+    assert (version, settings_version(slot.state)) == (3, 1)
     slot.deliver()
-    assert settings_version(slot.state) == 2
+    assert settings_version(slot.state) == 3
     slot.restart()
-    assert settings_version(slot.state) == 2
+    assert settings_version(slot.state) == 3
 
 
 def test_settings_of_another_version_get_defaults_and_lose_unknown_fields() -> None:
     slot = Slot()
     value = encode({"token_auth_on": True, "of_a_later_version": 1})
-    assert slot.do(PutCopy(COPY_SETTINGS, 1, [], value)).reason == 1
+    assert slot.do(PutCopy(COPY_SETTINGS, 2, [], value)).reason == 1
     assert slot.state.settings == Settings(token_auth_on=True)
 
 

@@ -129,7 +129,7 @@ class FakeReplica:
     """State of every slot. While `hold` is True, commands wait, as without a majority."""
 
     def __init__(self, count: int) -> None:
-        self.slots = [Slot(slot) for slot in range(count)]
+        self.slots = [Slot(slot, has_settings=False) for slot in range(count)]
         self.live = True
         self.hold = False
         self.proposed: list[tuple[int, Command]] = []

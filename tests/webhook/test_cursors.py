@@ -12,6 +12,7 @@ from wukong.channel.commands import AdvanceWebhooks, PutChannel, SendMessage
 from wukong.channel.integrations.webhooks import NOTIFY, ROWS_PER_COMMAND, cursor
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
+from wukong.channel.schema.rows import rows_per_command
 from wukong.webhook import cursors
 from wukong.webhook.cursors import Cursors
 
@@ -58,14 +59,15 @@ async def test_one_position_is_proposed_at_once_and_the_newest_after_the_interva
 
 
 async def test_a_position_over_the_limit_of_a_command_is_proposed_again() -> None:
-    replica = Replica(ROWS_PER_COMMAND + 200)
+    position = rows_per_command(Slot().state.settings, ROWS_PER_COMMAND) + 100
+    replica = Replica(position + 100)
     moved = Cursors(replica, lambda kind: 0)  # type: ignore[arg-type]
-    moved.advance(0, NOTIFY, ROWS_PER_COMMAND + 100)
+    moved.advance(0, NOTIFY, position)
     replica.settle()
-    assert upto(replica) == [ROWS_PER_COMMAND + 100]
+    assert upto(replica) == [position]
     replica.settle()
     assert upto(replica) == []
-    assert cursor(replica.states[0], NOTIFY) == ROWS_PER_COMMAND + 100
+    assert cursor(replica.states[0], NOTIFY) == position
 
 
 async def test_a_position_with_an_unknown_outcome_is_proposed_again(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,5 +1,7 @@
 """Values out of range get reason 15, and values at the limit are accepted."""
 
+from copy import deepcopy
+
 import msgspec
 import pytest
 
@@ -119,8 +121,8 @@ LARGEST_MESSAGE = Message(
         commands.PutCopy(COPY_SYSTEM_UIDS, 1, [], encode("a")),
         commands.PutCopy(COPY_SYSTEM_UIDS, 1, [], encode([LONG])),
         commands.DeleteOutboxRecords([1, -1]),
-        commands.PutChannel(CHANNEL, None, [], True, 1, True, -1),
-        commands.PutChannel(CHANNEL, None, [], True, 1, True, 1 << 32),
+        commands.PutChannel(CHANNEL, None, [], True, parts=-1),
+        commands.PutChannel(CHANNEL, None, [], True, parts=1 << 32),
         commands.StageMembers(CHANNEL, 1, ["a"], -1),
         commands.StageMembers(CHANNEL, 1, ["a"], 1 << 32),
         commands.PutSettings(b"", True),
@@ -185,7 +187,7 @@ def test_a_command_out_of_bounds_is_answered_with_reason_15_and_changes_nothing(
             ChannelId(255, LONGEST), True, LONGEST, b"", LONGEST, 15, 255, (1 << 32) - 1, LONGEST, (1 << 63) - 1, True
         ),
         commands.SendMessage(CHANNEL, False, "", b"", recipients=[LONGEST, ""], trusted=True),
-        commands.PutChannel(ChannelId(0, ""), None, [LONGEST], True, (1 << 63) - 1),
+        commands.PutChannel(ChannelId(0, ""), None, [LONGEST], True),
         commands.RemoveMembers(CHANNEL, ["y" * 32_767]),
         commands.DeleteOutboxRecords([0, (1 << 63) - 1]),
         commands.RememberSync("a", [(ChannelId(255, PAIR), (1 << 63) - 1), (CHANNEL, 0)]),
@@ -223,12 +225,19 @@ def test_a_command_at_its_limits_is_applied(command: commands.Command) -> None:
     slot.restart()
 
 
+def test_a_reset_uses_parts_that_were_staged_under_the_largest_number() -> None:
+    slot, staged = Slot(), (1 << 63) - 1
+    slot.do(commands.StageMembers(CHANNEL, staged, [LONGEST], part=1))
+    assert slot.do(commands.PutChannel(CHANNEL, reset=True, staged=staged, parts=1)).reason == 1
+    slot.restart()
+
+
 @pytest.mark.parametrize(
     ("node", "incarnation", "first"), [(-1, 1, 1), (65_536, 1, 1), (1, -1, 1), (1, 1 << 63, 1), (1, 1, 0), (1, 1, -5)]
 )
 def test_a_pack_out_of_bounds_is_invalid_and_changes_nothing(node: int, incarnation: int, first: int) -> None:
     slot = Slot()
-    before = slot.rows()
+    before = slot.rows(), deepcopy(slot.state.origins)
     outcome = slot.apply(commands.Pack(node, incarnation, first, 0, START_MS, [commands.PutChannel(CHANNEL)]))
     assert outcome.invalid and not outcome.fenced and not outcome.replies
-    assert slot.rows() == before and not slot.state.origins
+    assert (slot.rows(), slot.state.origins) == before

@@ -1,11 +1,14 @@
 """Restoring messages and their streams from a backup."""
 
+from copy import deepcopy
 from typing import Any
+from unittest.mock import ANY
 
 import msgspec
 import pytest
 
 from tests.channel.messages.deletion.test_retention import ALL, GROUP, PART, append, chat, fill
+from tests.channel.model_state import as_sent
 from tests.channel.slot import Slot
 from wukong.backup.channel_backup import event_batches
 from wukong.channel.commands import (
@@ -22,7 +25,9 @@ from wukong.channel.commands import (
 from wukong.channel.messages.idempotency import message_by_client_number
 from wukong.channel.messages.messages import message_by_id, messages_between, stored_message
 from wukong.channel.messages.streams import read_event_meta
-from wukong.channel.schema.effects import Change, Message
+from wukong.channel.schema import row_keys
+from wukong.channel.schema.effects import Change, Message, MessageRestored
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.lanes import Lane
 from wukong.channel.schema.row_keys import channel_part
@@ -30,7 +35,7 @@ from wukong.channel.schema.row_keys import channel_part
 
 @pytest.fixture
 def slot() -> Slot:
-    slot = Slot(format=3)
+    slot = Slot()
     slot.do(PutChannel(GROUP, None, ["alice", "bob"]))
     return slot
 
@@ -39,22 +44,30 @@ def log(slot: Slot) -> list[Message]:
     return messages_between(slot.state, PART, is_cmd=False, first=1, last=ALL, limit=999)
 
 
-def without_stream(slot: Slot) -> dict[bytes, bytes]:
-    return {key: value for key, value in slot.rows().items() if key[:1] not in (b"S", b"z")}
+def index_rows(slot: Slot) -> dict[bytes, bytes]:
+    """The rows that a restore must bring back byte for byte. The others record the deletion and the restore."""
+    counters = row_keys.SLOT, row_keys.ORIGIN, row_keys.HEAD
+    of_deletion = row_keys.TRIMS, row_keys.TOMBSTONE, row_keys.EXPIRY_QUEUE
+    of_feed = row_keys.CHANGES, row_keys.MESSAGE
+    return {key: row for key, row in slot.rows().items() if not key.startswith(counters + of_deletion + of_feed)}
 
 
 @pytest.mark.parametrize("upto", [3, ALL])
 def test_deleted_messages_are_restored_with_all_their_rows(slot: Slot, upto: int) -> None:
     fill(slot, 9)
     slot.do(UpdateConversation(GROUP, "bob", 1, 4))
-    before, was, chats = log(slot), without_stream(slot), [chat(slot, uid) for uid in ("alice", "bob")]
+    before, was, chats = log(slot), index_rows(slot), [chat(slot, uid) for uid in ("alice", "bob")]
+    head = deepcopy(slot.state.head(PART))
     slot.do(TrimMessages(GROUP, False, upto))
     slot.effects()
     # In any order, some of them twice.
     for some in (before[5:], before[:7], before):
         slot.do(RestoreMessages(GROUP, some))
-    assert slot.effects() == [], "no client is notified"
-    assert without_stream(slot) == was
+    assert {type(effect) for effect in slot.effects()} == {MessageRestored}, "only the search index is notified"
+    assert list(map(as_sent, log(slot))) == before
+    assert {message.version for message in log(slot)} == {0}
+    assert slot.state.head(PART) == msgspec.structs.replace(head, tombstones_until_ms=ANY)
+    assert index_rows(slot) == was
     assert [chat(slot, uid) for uid in ("alice", "bob")] == chats
     assert append(slot, "next").message_seq == 10
 
@@ -87,7 +100,7 @@ def test_retention_works_across_messages_that_no_backup_has(slot: Slot) -> None:
     assert slot.do(RestoreMessages(GROUP, before[:4])).message_seq == 4
     assert [message.message_seq for message in log(slot)] == [1, 2, 3, 4, 9]
     for message in (before[1], before[8]):
-        assert message_by_id(slot.state, PART, message.message_id) == message
+        assert as_sent(message_by_id(slot.state, PART, message.message_id)) == message
     assert message_by_id(slot.state, PART, before[5].message_id) is None
     while slot.do(TrimMessages(GROUP, False, 8)).message_seq < 8:
         pass
@@ -142,7 +155,7 @@ def test_present_events_are_not_replaced(slot: Slot) -> None:
     assert slot.do(msgspec.structs.replace(events, lanes=[RestoredLane("main", Lane(), data=b"\xff")])).reason == 15
 
 
-@pytest.mark.parametrize(("log_format", "version"), [(5, 1), (6, 0)])
+@pytest.mark.parametrize(("log_format", "version"), [(5, 1), (6, 0), (NEWEST_FORMAT, 0)])
 def test_a_message_that_was_only_pinned_gets_a_version_only_in_format_5(log_format: int, version: int) -> None:
     slot = Slot(format=log_format)
     slot.do(SendMessage(GROUP, False, "alice", b"hi", trusted=True))

@@ -18,7 +18,8 @@ from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND, pol
 from wukong.channel.messages.idempotency import message_by_client_number
 from wukong.channel.messages.messages import message_by_id, messages_between, stored_message
 from wukong.channel.messages.streams import read_event_meta
-from wukong.channel.schema.effects import Message
+from wukong.channel.schema.effects import Change, ChangedMessage
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import channel_part
@@ -66,7 +67,8 @@ def test_one_command_deletes_a_limited_number_of_messages(slot: Slot) -> None:
 
 
 @pytest.mark.parametrize(
-    ("version", "named", "done"), [(1, 10, [5, 6]), (2, 10, [2, 4, 6]), (1, 100, [1, 2, 3, 4, 5, 6])]
+    ("version", "named", "done"),
+    [(1, 10, [5, 6]), (NEWEST_FORMAT, 10, [2, 4, 6]), (NEWEST_FORMAT, 100, [1, 2, 3, 4, 5, 6])],
 )
 def test_one_command_deletes_a_limited_number_of_rows_but_always_a_message(
     monkeypatch: pytest.MonkeyPatch, version: int, named: int, done: list[int]
@@ -114,7 +116,8 @@ def test_an_erased_message_loses_its_content_and_keeps_its_seq(slot: Slot) -> No
     slot.do(PostEvent(GROUP, "n", "main", "e", "stream.delta", 2, "g", text="secret too"))
     assert slot.do(EraseMessages(GROUP, False, "alice", [1])).message_seq == 1
     found = stored_message(slot.state, PART, False, 1)
-    assert found == Message(reply.message_id, 1, 0x12, 0, "alice", "", reply.timestamp, b'{"type":0}', 60, "")
+    emptied = reply.message_id, 1, 0x12, 0, "alice", "", reply.timestamp, b'{"type":0}', 60, ""
+    assert found == ChangedMessage(*emptied, change=Change(number=1, version=1, at_ms=slot.now_ms))
     everything = b"".join(key + value for key, value in slot.rows().items() if key[:1] != b"S")
     assert b"secret" not in everything and b"topic" not in everything
     assert message_by_client_number(slot.state, PART, "n") is None and read_event_meta(slot.state, PART, "n") is None
