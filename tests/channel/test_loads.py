@@ -31,7 +31,9 @@ from wukong.channel.commands import (
 from wukong.channel.messages.messages import last_seq
 from wukong.channel.rule_table import bound_of
 from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Settings, encode
 from wukong.constants import NO_PERSIST
 from wukong.errors import TooMuchToWrite
@@ -43,6 +45,8 @@ from wukong.raft.statemachine import Committed
 GROUP, LONG = ChannelId(2, "g"), ChannelId(2, "g" * MAX_STRING_BYTES)
 LONG_FIELDS = {"channel_id": LONG.id, "channel_type": 2}
 UIDS = [f"u{number}" for number in range(100)]
+LARGE_JOINS = [PutChannel(LONG, add=UIDS[at : at + 25]) for at in range(0, 100, 25)]
+"""Each command writes over 2 MiB, because the channel's id is in three keys per member."""
 
 
 def mentioning(count: int, channel: ChannelId = LONG) -> SendMessage:
@@ -67,7 +71,7 @@ def commands_per_entry(stack: Stack, start: int) -> list[int]:
     return [sum(len(pack.commands) for pack in decode_entry(entry.data)) for entry in stack.log.entries[start:]]
 
 
-@pytest.mark.parametrize("log_format", [7, 8])
+@pytest.mark.parametrize("log_format", [7, NEWEST_FORMAT])
 @pytest.mark.parametrize(("mentions", "most"), [(0, 200), (100, 10)])
 async def test_a_burst_is_packed_by_the_rows_that_it_writes(log_format: int, mentions: int, most: int) -> None:
     stack = await Stack(slot_count=1).start(Settings(format=log_format))
@@ -80,21 +84,21 @@ async def test_a_burst_is_packed_by_the_rows_that_it_writes(log_format: int, men
 
 
 async def test_the_leader_divides_a_forwarded_pack_that_would_write_too_much() -> None:
-    stack = await Stack(slot_count=1, store=(store := MeasuredStore())).start(Settings(format=7))
-    stack.node.receive_forward(0, NODE_ID + 1, encode(Pack(NODE_ID + 1, 1, 1, 0, 0, [mentioning(100)] * 7)))
-    await until(lambda: last_seq(stack.node.states[0], LONG) == 7)
+    stack = await Stack(slot_count=1, store=(store := MeasuredStore())).start()
+    stack.node.receive_forward(0, NODE_ID + 1, encode(Pack(NODE_ID + 1, 1, 1, 0, 0, LARGE_JOINS)))
+    await until(lambda: stack.node.states[0].is_member(channel_part(LONG), UIDS[-1]))
     assert store.largest_bytes < 8 * MIB
 
 
 async def test_the_store_is_written_between_entries_that_write_much() -> None:
-    stack = await Stack(slot_count=1, store=(store := MeasuredStore())).start(Settings(format=7))
-    packs = [encode(Pack(NODE_ID + 1, 1, number, 0, 0, [mentioning(100)])) for number in range(1, 8)]
-    stack.node.apply(Committed(0, 100 + at, 1, encode_entry([pack], 7)) for at, pack in enumerate(packs))
-    assert last_seq(stack.node.states[0], LONG) == 7
+    stack = await Stack(slot_count=1, store=(store := MeasuredStore())).start()
+    packs = [encode(Pack(NODE_ID + 1, 1, number, 0, 0, [join])) for number, join in enumerate(LARGE_JOINS, 1)]
+    stack.node.apply(Committed(0, 100 + at, 1, encode_entry([pack], NEWEST_FORMAT)) for at, pack in enumerate(packs))
+    assert stack.node.states[0].is_member(channel_part(LONG), UIDS[-1])
     assert store.largest_bytes < 8 * MIB
 
 
-@pytest.mark.parametrize(("log_format", "reason"), [(5, 1), (6, 91), (7, 91), (8, 1)])
+@pytest.mark.parametrize(("log_format", "reason"), [(5, 1), (6, 91), (7, 91), (8, 1), (NEWEST_FORMAT, 1)])
 async def test_a_client_is_told_of_too_many_mentions_and_stays_connected(log_format: int, reason: int) -> None:
     stack = await SessionStack().start(Settings(format=log_format))
     number = await stack.log_in("alice")

@@ -24,6 +24,7 @@ from wukong.channel.integrations.bot_queue import bots_with_questions, find_ques
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.permissions import IN_DENYLIST, NOT_SUBSCRIBER
 from wukong.channel.schema.effects import QuestionAdded
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.channel.schema.row_keys import channel_part, seq_part
 from wukong.constants import AGENT, GROUP, NO_PERSIST, PERSON, SETTING_STREAM, SYNC_ONCE
@@ -33,7 +34,7 @@ LUNCH = ChannelId(GROUP, "lunch")
 CHAT = ChannelId(PERSON, person_id("alice", "helper"))
 
 
-def with_bots(*uids: str, webhook_on: bool = False, log_format: int = 3) -> Slot:
+def with_bots(*uids: str, webhook_on: bool = False, log_format: int = NEWEST_FORMAT) -> Slot:
     slot = Slot(format=log_format, webhook_on=webhook_on)
     for uid in uids:
         slot.do(BindBot(uid, OP_SET, url="http://10.0.0.5/answer"))
@@ -176,14 +177,6 @@ def test_an_answer_that_is_deleted_while_it_is_written_stays_deleted() -> None:
     assert webhook_payloads(slot) == [b"noon?"]
 
 
-def test_a_bot_that_was_removed_meanwhile_does_not_answer() -> None:
-    slot = with_bots("helper")
-    number = slot.do(SendMessage(LUNCH, False, "alice", b"noon?")).message_id
-    slot.do(RemoveMembers(LUNCH, ["helper"]))
-    assert slot.do(AnswerQuestion("helper", number, b"yes", "n")).reason == 3
-    assert slot.texts(LUNCH) == ["noon?"] and bots_with_questions(slot.state) == []
-
-
 def test_questions_are_discarded_oldest_first() -> None:
     slot = with_bots("helper")
     numbers = [slot.do(SendMessage(LUNCH, False, "alice", b"%d" % n)).message_id for n in range(5)]
@@ -196,7 +189,7 @@ def test_questions_are_discarded_oldest_first() -> None:
 
 @pytest.mark.parametrize("is_partial", [False, True])
 def test_a_bot_that_is_removed_while_it_answers_still_answers_that_question(is_partial: bool) -> None:
-    slot = with_bots("helper", log_format=4)
+    slot = with_bots("helper")
     question = slot.do(SendMessage(LUNCH, False, "alice", b"a human, please")).message_id
     slot.do(RemoveMembers(LUNCH, ["helper"]))
     assert slot.do(AnswerQuestion("helper", question, b"a colleague comes", "n", is_partial)).reason == 1
@@ -205,11 +198,12 @@ def test_a_bot_that_is_removed_while_it_answers_still_answers_that_question(is_p
 
 
 def test_a_bot_that_is_denied_while_it_answers_does_not_answer() -> None:
-    slot = with_bots("helper", log_format=4)
+    slot = with_bots("helper")
     question = slot.do(SendMessage(LUNCH, False, "alice", b"hm?")).message_id
     slot.do(UpdateList(LUNCH, LIST_DENY, OP_ADD, ["helper"]))
     slot.do(RemoveMembers(LUNCH, ["helper"]))
     assert slot.do(AnswerQuestion("helper", question, b"spam", "n")).reason == IN_DENYLIST
+    assert slot.texts(LUNCH) == ["hm?"] and bots_with_questions(slot.state) == []
 
 
 def test_a_restored_answer_that_is_completed_keeps_the_bytes_of_format_5() -> None:

@@ -20,8 +20,10 @@ from wukong.channel.integrations.webhooks import (
     pending_ids,
     pending_records,
 )
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import seq_part
+from wukong.constants import TEMP
 
 GROUP = ChannelId(2, "g")
 AGENT = ChannelId(11, "alice@bot")
@@ -71,22 +73,22 @@ def test_a_message_for_two_kinds_is_one_row() -> None:
     assert pending_records(slot.state, NOTIFY, limit=5) == pending_records(slot.state, OFFLINE, limit=5)
 
 
-@pytest.mark.parametrize(("version", "rows"), [(1, [8, 4, 0]), (2, list(range(8, -1, -1)))])
+@pytest.mark.parametrize(("version", "rows"), [(1, [8, 4, 0]), (NEWEST_FORMAT, list(range(8, -1, -1)))])
 def test_one_command_releases_a_limited_number_of_former_members(
     monkeypatch: pytest.MonkeyPatch, version: int, rows: list[int]
 ) -> None:
-    """Their rows were kept for the recipients of a message."""
+    """Their rows were kept for the recipients of a message. In channels with conversations, the rows stay for good."""
     monkeypatch.setattr(webhooks, "ROWS_PER_COMMAND", 4)
-    slot = Slot(webhook_on=True, format=version)
+    slot, channel = Slot(webhook_on=True, format=version), ChannelId(TEMP, "t")
     uids = [f"u{n}" for n in range(8)]
     for command in (
-        PutChannel(GROUP, None, uids, create_conversations=False),
-        message("x", trusted=True),
-        RemoveMembers(GROUP, uids),
+        PutChannel(channel, None, uids, create_conversations=False),
+        message("x", channel, trusted=True),
+        RemoveMembers(channel, uids),
     ):
         slot.do(command)
     left = []
-    while not left or left[-1]:
+    for _ in rows:
         left.append(len(slot.state.scan(b"m", b"n")))
         slot.do(AdvanceWebhooks(OFFLINE, 1))
     assert left == rows

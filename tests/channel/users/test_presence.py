@@ -16,12 +16,14 @@ from wukong.channel.commands import (
 from wukong.channel.integrations.webhooks import ONLINE, pending_records
 from wukong.channel.permissions import AUTH_FAIL, SUCCESS
 from wukong.channel.queries import devices
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.replies import IMPORT_CONFLICT
+from wukong.channel.schema.row_keys import LAST_SESSION_END
 from wukong.channel.users import presence
 from wukong.channel.users.presence import is_session_sweep_due
 
 
-@pytest.mark.parametrize(("version", "expected"), [(1, 3), (2, 11)])
+@pytest.mark.parametrize(("version", "expected"), [(1, 3), (NEWEST_FORMAT, 11)])
 def test_one_command_checks_a_limited_number_of_ended_sessions(
     monkeypatch: pytest.MonkeyPatch, version: int, expected: int
 ) -> None:
@@ -41,19 +43,19 @@ def test_one_command_checks_a_limited_number_of_ended_sessions(
     assert len(slot.state.scan(b"s", b"t")) == 5
 
 
-def test_a_device_that_was_logged_out_is_forgotten() -> None:
-    slot = Slot(format=4)
+def test_a_device_that_was_logged_out_leaves_only_the_time_when_its_user_was_last_seen() -> None:
+    slot = Slot()
     slot.do(SetToken("guest", 0, b"new", 1))
     slot.do(OpenSession("guest", 1, 0, "d", b"new"))
     slot.do(StartIncarnation(), incarnation=2)
     slot.do(OpenSession("guest", 1, 0, "e", b"new"), incarnation=2)
     slot.do(QuitDevices("guest", [0, 1, 2]), incarnation=2)
-    assert not [key for key in slot.rows() if b"guest" in key]
+    assert [key for key in slot.rows() if b"guest" in key] == [LAST_SESSION_END + b"guest"]
 
 
 @pytest.mark.parametrize("is_imported_first", [True, False])
 def test_an_import_does_not_log_a_device_in_again(is_imported_first: bool) -> None:
-    slot = Slot(format=4, token_auth_on=True)
+    slot = Slot(token_auth_on=True)
     token = b"o" * 32
     for command in (ImportToken("alice", 0, token, 1), SetToken("alice", 0, b"new", 1))[
         :: 1 if is_imported_first else -1
@@ -74,7 +76,7 @@ def accepted(slot: Slot, *tokens: bytes) -> list[bytes]:
     return [each for each in tokens if slot.do(OpenSession("alice", 1, 1, "d", each)).reason == SUCCESS]
 
 
-@pytest.mark.parametrize(("version", "expected"), [(8, [b"c"]), (9, [b"a", b"b", b"c"])])
+@pytest.mark.parametrize(("version", "expected"), [(8, [b"c"]), (NEWEST_FORMAT, [b"a", b"b", b"c"])])
 def test_a_token_can_leave_the_earlier_ones_valid(version: int, expected: list[bytes]) -> None:
     slot = Slot(format=version, token_auth_on=True)
     set_tokens(slot, b"a", b"b", b"c")
@@ -82,7 +84,7 @@ def test_a_token_can_leave_the_earlier_ones_valid(version: int, expected: list[b
 
 
 def test_earlier_tokens_are_limited_in_number_and_time() -> None:
-    slot = Slot(format=9, token_auth_on=True)
+    slot = Slot(token_auth_on=True)
     tokens = [b"%d" % number for number in range(presence.EARLIER_TOKENS_COUNT + 2)]
     set_tokens(slot, *tokens)
     slot.now_ms += presence.EARLIER_TOKEN_MS - 1
@@ -93,7 +95,7 @@ def test_earlier_tokens_are_limited_in_number_and_time() -> None:
 
 @pytest.mark.parametrize("ending", [QuitDevices("alice", [1]), ForgetUser("alice")])
 def test_no_earlier_token_comes_back_after_a_logout(ending: Command) -> None:
-    slot = Slot(format=9, token_auth_on=True)
+    slot = Slot(token_auth_on=True)
     slot.do(ImportToken("alice", 1, b"i" * 32, 2))
     set_tokens(slot, b"a", b"b")
     slot.do(ending)
@@ -103,7 +105,7 @@ def test_no_earlier_token_comes_back_after_a_logout(ending: Command) -> None:
 
 
 def test_a_plain_token_ends_the_earlier_ones() -> None:
-    slot = Slot(format=9, token_auth_on=True)
+    slot = Slot(token_auth_on=True)
     set_tokens(slot, b"a", b"b")
     slot.do(SetToken("alice", 1, b"c", 2))
     assert accepted(slot, b"a", b"b", b"c") == [b"c"]
