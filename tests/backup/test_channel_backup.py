@@ -20,7 +20,7 @@ def batches_of(slot: Slot) -> list[MessageBatch]:
 
 @pytest.mark.parametrize(("payload_bytes", "topic_bytes"), [(75_000, 0), (1, MAX_STRING_BYTES)])
 def test_large_messages_before_short_ones_make_small_batches(payload_bytes: int, topic_bytes: int) -> None:
-    slot = Slot(format=7)
+    slot = Slot()
     large = SendMessage(GROUP, False, "a", bytes(payload_bytes), topic="t" * topic_bytes, trusted=True)
     for command in [large] * 60 + [SendMessage(GROUP, False, "a", b"ok", trusted=True)] * 4:
         slot.do(command)
@@ -30,7 +30,7 @@ def test_large_messages_before_short_ones_make_small_batches(payload_bytes: int,
 
 
 def test_short_messages_with_large_streams_make_small_batches() -> None:
-    slot = Slot(format=7)
+    slot = Slot()
     for number in map(str, range(30)):
         slot.do(SendMessage(GROUP, False, "a", b"{}", number, trusted=True))
         slot.do(PostEvent(GROUP, number, "main", "e", "stream.error", EVENT_ERROR, "g", error="x" * 200 * KIB))

@@ -12,6 +12,7 @@ from wukong.backup.framing import entry_pair
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup
 from wukong.channel.commands import EditMessage, SendMessage, TrimMessages, encode_command, encode_entry, encode_pack
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.raft.log import REGULAR
@@ -19,7 +20,7 @@ from wukong.raft.log import REGULAR
 GROUP = ChannelId(2, "g")
 
 
-@pytest.mark.parametrize(("log_format", "is_verified"), [(10, False), (11, True)])
+@pytest.mark.parametrize(("log_format", "is_verified"), [(10, False), (NEWEST_FORMAT, True)])
 def test_an_edit_in_the_pack_of_the_deletion_counts(tmp_path: Path, log_format: int, is_verified: bool) -> None:
     slot = Slot(0, format=log_format)
     message_id = slot.do(SendMessage(GROUP, False, "ann", b"old", trusted=True)).message_id
@@ -36,7 +37,7 @@ class Chat:
     """A slot with a group, of which each backup is a full one after a gap."""
 
     def __init__(self, directory: Path) -> None:
-        self.directory, self.slot = directory, Slot(0, format=12)
+        self.directory, self.slot = directory, Slot(0)
 
     def send(self, *payloads: bytes) -> list[int]:
         return [self.slot.do(SendMessage(GROUP, False, "ann", each, trusted=True)).message_id for each in payloads]

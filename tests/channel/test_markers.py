@@ -9,10 +9,14 @@ from tests.channel.steps import Step
 from wukong.channel.commands import PutSettings
 from wukong.channel.messages import edits
 from wukong.channel.messages.deletion import retention
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.rows import Settings, encode
 
 STEPS = [
-    Step("do", command=PutSettings(encode(Settings(format=8, webhook_on=True, webhook_events=["msg.change"])))),
+    Step(
+        "do",
+        command=PutSettings(encode(Settings(format=NEWEST_FORMAT, webhook_on=True, webhook_events=["msg.change"]))),
+    ),
     Step("deliver"),
     *(Step("markers", number=number) for number in range(60)),
 ]

@@ -43,7 +43,7 @@ def test_a_chat_of_two_is_named_by_the_bot() -> None:
     ("channel", "members_count", "expected"), [(GROUP, 100, [0, 1]), (GROUP, 101, [0]), (ChannelId(LIVE, "l"), 2, [0])]
 )
 def test_in_large_chats_only_the_asker_gets_them(channel: ChannelId, members_count: int, expected: list[int]) -> None:
-    env, slot = connect_all("ann", "ben"), Slot(format=12)
+    env, slot = connect_all("ann", "ben"), Slot()
     env.dispatcher._state_of = lambda _: slot.state
     slot.do(PutChannel(channel, None, [f"u{number}" for number in range(members_count)]))
     env.dispatcher.run([MembersChanged(channel, ["ann", "ben"], [])])

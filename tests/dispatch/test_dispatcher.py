@@ -17,6 +17,7 @@ from wukong.channel.commands import (
     SetChatRules,
 )
 from wukong.channel.schema.effects import EventPush, ExtraChanged, FanOut, MembersChanged, Message
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.constants import SETTING_STREAM
 
@@ -49,7 +50,7 @@ def test_an_event_in_a_chat_of_two_is_delivered_to_both(env: DispatchEnvironment
 
 
 def test_with_the_api_of_v3_public_events_have_the_other_users_uid_and_their_offset(env: DispatchEnvironment) -> None:
-    slot, chat = Slot(format=10, api_version=3), ChannelId(1, "a@b")
+    slot, chat = Slot(api_version=3), ChannelId(1, "a@b")
     env.dispatcher._state_of = lambda _: slot.state
     env.connect(0, "a")
     env.connect(1, "b")
@@ -68,7 +69,7 @@ def test_with_the_api_of_v3_public_events_have_the_other_users_uid_and_their_off
     ]
 
 
-@pytest.mark.parametrize(("log_format", "offsets"), [(10, [None, None]), (11, [0, 2])])
+@pytest.mark.parametrize(("log_format", "offsets"), [(10, [None, None]), (NEWEST_FORMAT, [0, 2])])
 def test_only_clients_of_json_rpc_get_the_offsets_of_deltas(
     env: DispatchEnvironment, log_format: int, offsets: list[int | None]
 ) -> None:
@@ -84,7 +85,7 @@ def test_only_clients_of_json_rpc_get_the_offsets_of_deltas(
 
 
 def test_the_next_holder_of_a_uid_gets_no_events_of_an_earlier_stream(env: DispatchEnvironment) -> None:
-    slot, chat = Slot(format=8), ChannelId(1, "a@b")
+    slot, chat = Slot(), ChannelId(1, "a@b")
     env.dispatcher._state_of = lambda _: slot.state
     env.connect(0, "a")
     env.connect(1, "b")
@@ -101,7 +102,7 @@ def test_the_next_holder_of_a_uid_gets_no_events_of_an_earlier_stream(env: Dispa
 def test_under_the_rule_on_history_events_and_hints_reach_only_members_who_may_read_their_message(
     env: DispatchEnvironment,
 ) -> None:
-    slot = Slot(format=10)
+    slot = Slot()
     env.dispatcher._state_of = lambda _: slot.state
     for number, uid in enumerate("abc"):
         env.connect(number, uid)
@@ -129,7 +130,7 @@ def test_under_the_rule_on_history_events_and_hints_reach_only_members_who_may_r
 
 
 def test_the_gateway_gets_no_event_or_hint_that_is_hidden_from_all_sessions(env: DispatchEnvironment) -> None:
-    slot, chat = Slot(format=8), ChannelId(1, "a@b")
+    slot, chat = Slot(), ChannelId(1, "a@b")
     env.dispatcher._state_of = lambda _: slot.state
     env.connect(1, "b")
     env.registry.by_number[1].wants_hints = True

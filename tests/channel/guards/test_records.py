@@ -14,7 +14,7 @@ from wukong.channel.rule_table import RECORD_BOUND, RULES, subjects_of
 from wukong.channel.rules.registry import NoSubjects
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
-from wukong.channel.schema.formats import CHANGE_RECORDS_FORMAT, GUARDS_FORMAT
+from wukong.channel.schema.formats import CHANGE_RECORDS_FORMAT, GUARDS_FORMAT, NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import DEFERRED, OVERTAKEN
 from wukong.channel.schema.row_keys import channel_part
@@ -95,7 +95,7 @@ OPPOSITES = [
     ],
 )
 @pytest.mark.parametrize("node", [1, 2])
-@pytest.mark.parametrize("log_format", [GUARDS_FORMAT, CHANGE_RECORDS_FORMAT])
+@pytest.mark.parametrize("log_format", [GUARDS_FORMAT, NEWEST_FORMAT])
 def test_a_late_command_does_not_undo_a_confirmed_one(late, confirmed, node, log_format):
     slot = Slot(format=log_format)
     seen = slot.index
@@ -108,17 +108,13 @@ def test_a_late_command_does_not_undo_a_confirmed_one(late, confirmed, node, log
     assert guarded(slot, late, node=1, request=1) not in (OVERTAKEN, DEFERRED)
 
 
-def new_slot():
-    return Slot(format=CHANGE_RECORDS_FORMAT)
-
-
 def rows_with(slot, prefix):
     return dict(slot.state.scan(prefix, row_keys.prefix_end(prefix)))
 
 
 @pytest.mark.parametrize("command", [command for pair in OPPOSITES for command in pair])
 def test_a_late_command_does_not_follow_its_own_repetition(command):
-    slot = new_slot()
+    slot = Slot()
     seen = slot.index
     guarded(slot, command, node=2)
     assert guarded(slot, command, node=1, seen=seen) == OVERTAKEN
@@ -141,14 +137,14 @@ def test_a_late_command_does_not_follow_its_own_repetition(command):
 )
 def test_changes_of_different_things_do_not_overtake_each_other(one, other):
     for late, confirmed in ((one, other), (other, one)):
-        slot = new_slot()
+        slot = Slot()
         seen = slot.index
         guarded(slot, confirmed, node=2)
         assert guarded(slot, late, node=1, seen=seen) not in (OVERTAKEN, DEFERRED)
 
 
 def test_thousands_of_users_join_and_leave_through_three_nodes_without_a_hand_back():
-    slot = new_slot()
+    slot = Slot()
     seen = slot.index
     for number in range(1_500):
         uids = [f"user {number} {each}" for each in range(250 if number % 100 == 0 else 1)]
@@ -157,7 +153,7 @@ def test_thousands_of_users_join_and_leave_through_three_nodes_without_a_hand_ba
 
 
 def test_a_request_follows_earlier_ones_of_its_node_even_if_their_records_have_expired():
-    slot = new_slot()
+    slot = Slot()
     for number in range(20):
         slot.now_ms += GUARD_RECORD_MS // 3
         assert guarded(slot, (ADD, REMOVE)[number % 2], node=1, seen=0, request=1 + number // 2) == 1
@@ -166,14 +162,14 @@ def test_a_request_follows_earlier_ones_of_its_node_even_if_their_records_have_e
 
 @pytest.mark.parametrize(("first", "second"), [(0, 5), (5, 0), (0, 0)])
 def test_a_request_without_a_number_is_not_ordered_by_its_node(first, second):
-    slot = new_slot()
+    slot = Slot()
     assert guarded(slot, REMOVE, node=1, seen=0, request=first) == 1
     assert guarded(slot, ADD, node=1, seen=0, request=second) == OVERTAKEN
 
 
 @pytest.mark.parametrize("node", [1, 2])
 def test_a_claim_defers_what_would_overtake_it_until_it_is_applied_or_ends(node):
-    slot = new_slot()
+    slot = Slot()
     guarded(slot, ADD, node=2)
     assert guarded(slot, RESET, node=1, seen=0, claims=True) == OVERTAKEN
     slot.restart()
@@ -189,7 +185,7 @@ def test_a_claim_defers_what_would_overtake_it_until_it_is_applied_or_ends(node)
 
 
 def test_the_claim_of_one_member_defers_no_other():
-    slot = new_slot()
+    slot = Slot()
     guarded(slot, REMOVE, node=2)
     assert guarded(slot, ADD, node=1, seen=0, claims=True) == OVERTAKEN
     assert guarded(slot, RemoveMembers(TEAM, ["ann"]), node=2) == 1
@@ -214,7 +210,7 @@ def test_a_command_from_before_the_upgrade_is_handed_back_and_the_old_rows_are_d
 
 @pytest.mark.parametrize("shift_ms", [GUARD_RECORD_MS + 1, -DAY_MS])
 def test_the_records_are_limited_expire_and_contain_no_ids(shift_ms):
-    slot = new_slot()
+    slot = Slot()
     for count in (*[250] * 80, 5_000, *[1] * 50):
         guarded(slot, RemoveMembers(TEAM, [f"user {slot.index} {n}" for n in range(count)]), node=1)
         assert len(slot.state.change_records.newest) <= GUARD_RECORD_KEYS
@@ -229,7 +225,7 @@ def test_the_records_are_limited_expire_and_contain_no_ids(shift_ms):
 
 
 def test_the_largest_record_is_within_the_bound():
-    slot, uids = new_slot(), [f"user {number}" for number in range(ITEMS_LIMIT_COUNT)]
+    slot, uids = Slot(), [f"user {number}" for number in range(ITEMS_LIMIT_COUNT)]
     assert guarded(slot, PutChannel(TEAM, commands.ChannelInfo(), uids), node=1, claims=True) == 1
     size = sum(len(key + row) for key, row in rows_with(slot, row_keys.CHANGE_RECORD).items())
     assert RECORD_BOUND.size_bytes // 2 < size <= RECORD_BOUND.size_bytes
@@ -242,7 +238,7 @@ def test_random_commands_are_handed_back_as_by_a_model_that_keeps_every_change(s
     """A second slot restarts all the time, and must write the same rows."""
     if has_expiry:
         monkeypatch.setattr(records, "GUARD_RECORD_KEYS", 60)
-    random, slot, restarted = Random(seed), new_slot(), new_slot()
+    random, slot, restarted = Random(seed), Slot(), Slot()
     observations, applied = [], []
     for number in range(1, 500):
         observations.append((slot.index, number))

@@ -7,7 +7,6 @@ from tests.channel.slot import Slot
 from tests.channel.stored_lists import indexed_members, member_uids
 from wukong.channel.commands import PutChannel, RemoveMembers, SendMessage, SetChat
 from wukong.channel.indexes.member_pages import MemberPages
-from wukong.channel.schema.formats import USER_CALLS_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 
@@ -32,7 +31,7 @@ def scanned_rows(slot: Slot) -> int:
 
 
 def test_only_the_page_of_a_user_who_joins_leaves_or_mutes_is_read_again() -> None:
-    slot = Slot(format=USER_CALLS_FORMAT)
+    slot = Slot()
     slot.do(PutChannel(GROUP, None, UIDS))
     assert [scanned_rows(slot), scanned_rows(slot)] == [200, 0]
     for command, rows in (
@@ -46,7 +45,7 @@ def test_only_the_page_of_a_user_who_joins_leaves_or_mutes_is_read_again() -> No
 
 
 def test_pages_that_grow_and_shrink_have_the_members_of_the_rows() -> None:
-    slot, random = Slot(format=USER_CALLS_FORMAT), Random(1)
+    slot, random = Slot(), Random(1)
     for _ in range(300):
         uids = random.sample(UIDS, random.choice((1, 3, 30)))
         slot.do(PutChannel(GROUP, None, uids) if random.random() < 0.5 else RemoveMembers(GROUP, uids))
@@ -59,7 +58,7 @@ def test_pages_that_grow_and_shrink_have_the_members_of_the_rows() -> None:
 
 
 def test_the_index_keeps_its_limit_and_the_channel_that_was_read_last() -> None:
-    slot = Slot(format=USER_CALLS_FORMAT)
+    slot = Slot()
     index = slot.state.member_pages = MemberPages(limit_bytes=5_000)
     slot.do(PutChannel(GROUP, None, UIDS[:15]))
     scanned_rows(slot)

@@ -9,7 +9,7 @@ URL = "http://10.0.0.5/answer"
 
 
 def test_a_url_replaces_plugins_and_a_plugin_replaces_the_url() -> None:
-    slot = Slot(format=3)
+    slot = Slot()
     for plugin in ("one", "two"):
         slot.do(BindBot("helper", OP_ADD, plugin=plugin))
     assert [each.number for each in all_bots(slot.state)["helper"].plugins] == ["one", "two"]
@@ -23,7 +23,7 @@ def test_a_url_replaces_plugins_and_a_plugin_replaces_the_url() -> None:
 
 
 def test_every_slot_has_a_copy_also_after_a_restart() -> None:
-    slot = Slot(format=3)
+    slot = Slot()
     slot.do(BindBot("helper", OP_SET, url=URL))
     assert slot.state.bots == set(), "before the copy has come"
     slot.deliver()
@@ -37,7 +37,7 @@ def test_every_slot_has_a_copy_also_after_a_restart() -> None:
 
 
 def test_bots_and_plugins_per_bot_are_limited() -> None:
-    slot = Slot(format=3)
+    slot = Slot()
     for number in range(MAX_BOTS):
         assert slot.do(BindBot(f"bot{number}", OP_SET, url=URL)).reason == 1
     assert slot.do(BindBot("another", OP_SET, url=URL)).reason == 15

@@ -11,7 +11,7 @@ NO_LIMIT = 1 << 40
 
 
 def a_slot() -> Slot:
-    slot = Slot(webhook_on=True, format=2)
+    slot = Slot(webhook_on=True)
     slot.do(PutChannel(GROUP, None, ["alice", "bob", "carol"]))
     return slot
 

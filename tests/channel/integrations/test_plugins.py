@@ -36,7 +36,7 @@ GROUP = ChannelId(2, "g")
 
 @pytest.fixture
 def slot() -> Slot:
-    slot = Slot(format=3)
+    slot = Slot()
     slot.do(PutChannel(GROUP, None, ["alice"]))
     return slot
 
@@ -139,7 +139,7 @@ def test_random_commands_never_fail_and_no_follower_misses_a_message() -> None:
     seed = Random().randrange(1 << 32)
     print("seed", seed)
     random = Random(seed)
-    slot = Slot(format=3)
+    slot = Slot()
     slot.do(PutChannel(GROUP, None, ["alice"]))
     names = [follower_name("a"), follower_name("a", 1), follower_name("b")]
     expected: dict[str, list[str]] = {}

@@ -8,14 +8,14 @@ from wukong.channel.commands import AddDeadLetter, AdvanceWebhooks, Command, Put
 from wukong.channel.integrations.dead_letters import dead_letter_count
 from wukong.channel.integrations.webhooks import CHANGE, NOTIFY, Backlog, add_change_event, backlog, pending_records
 from wukong.channel.permissions import SYSTEM_ERROR
-from wukong.channel.schema.formats import EXTRAS_FORMAT
+from wukong.channel.schema.formats import EXTRAS_FORMAT, NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 
 GROUP = ChannelId(2, "g")
 NO_LIMIT = 1 << 40
 
 
-def slot_with_a_change(events: list[str], log_format: int = EXTRAS_FORMAT) -> Slot:
+def slot_with_a_change(events: list[str], log_format: int = NEWEST_FORMAT) -> Slot:
     slot = Slot(webhook_on=True, webhook_events=events, format=log_format)
     slot.do(PutChannel(GROUP, None, ["alice", "bob"]))
     slot.do(SendMessage(GROUP, False, "alice", b"hi", trusted=True))
@@ -26,9 +26,9 @@ def slot_with_a_change(events: list[str], log_format: int = EXTRAS_FORMAT) -> Sl
 @pytest.mark.parametrize(
     ("events", "log_format", "counts"),
     [
-        ([], EXTRAS_FORMAT, [1, 0]),
-        (["msg.change"], EXTRAS_FORMAT, [0, 1]),
-        (["msg.change", "msg.notify"], EXTRAS_FORMAT, [1, 1]),
+        ([], NEWEST_FORMAT, [1, 0]),
+        (["msg.change"], NEWEST_FORMAT, [0, 1]),
+        (["msg.change", "msg.notify"], NEWEST_FORMAT, [1, 1]),
         (["msg.change"], EXTRAS_FORMAT - 1, [0, 0]),
     ],
 )

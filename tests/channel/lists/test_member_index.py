@@ -14,7 +14,7 @@ from wukong.channel.commands import (
     RemoveMembers,
 )
 from wukong.channel.queries import member_page
-from wukong.channel.schema.formats import MEMBER_INDEX_FORMAT
+from wukong.channel.schema.formats import MEMBER_INDEX_FORMAT, NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.limits import LIST_SLICE_ROWS
@@ -37,7 +37,7 @@ def members(slot: Slot) -> list[str]:
     return member_page(slot.state, channel_part(CHANNEL), cursor="", limit=2 * len(UIDS))[0]
 
 
-def with_former_members(log_format: int) -> Slot:
+def with_former_members(log_format: int = NEWEST_FORMAT) -> Slot:
     slot = Slot(format=log_format)
     slot.do(PutChannel(CHANNEL, None, UIDS))
     count_slices(slot, PutChannel(CHANNEL, None, UIDS[-2:], reset=True))
@@ -46,14 +46,14 @@ def with_former_members(log_format: int) -> Slot:
 
 @pytest.mark.parametrize("uids", [[], [UIDS[-1]], [UIDS[0], "zoe"]])
 def test_few_members_are_replaced_in_one_command_despite_many_former_ones(uids: list[str]) -> None:
-    slot = with_former_members(MEMBER_INDEX_FORMAT)
+    slot = with_former_members()
     slot.do(ImportMembers(CHANNEL, ["imported"]))
     assert count_slices(slot, PutChannel(CHANNEL, None, uids, reset=True) if uids else RemoveAllMembers(CHANNEL)) == 0
     assert members(slot) == uids
 
 
 def test_the_slices_of_a_long_list_skip_the_former_members() -> None:
-    slot, spread = with_former_members(MEMBER_INDEX_FORMAT), UIDS[::6]
+    slot, spread = with_former_members(), UIDS[::6]
     slot.do(PutChannel(CHANNEL, None, spread))
     # Two slices, and one command that deletes the new list's temporary rows.
     assert count_slices(slot, PutChannel(CHANNEL, None, spread[1:], reset=True)) == 3

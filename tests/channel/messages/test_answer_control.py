@@ -53,7 +53,7 @@ def stop(slot: Slot, question: int, asker: str = "alice") -> Reply:
 
 
 def test_a_stop_keeps_the_text_ends_the_stream_and_causes_no_push_notification() -> None:
-    slot = with_bots("helper", log_format=12, webhook_on=True)
+    slot = with_bots("helper", webhook_on=True)
     question = begin_answer(slot, "so far")
     assert stop(slot, question) == Reply()
     assert json.loads(stored(slot, 2).payload) == {"type": 1, "content": "so far"}
@@ -67,7 +67,7 @@ def test_a_stop_keeps_the_text_ends_the_stream_and_causes_no_push_notification()
 
 
 def test_what_is_on_its_way_during_a_stop_changes_nothing() -> None:
-    slot = with_bots("helper", log_format=12)
+    slot = with_bots("helper")
     stop(slot, question := begin_answer(slot, "so far"))
     slot.effects()
     assert write(slot, " and more").reason == write(slot, "all", EVENT_SNAPSHOT).reason == EVENT_LATE
@@ -78,14 +78,14 @@ def test_what_is_on_its_way_during_a_stop_changes_nothing() -> None:
 
 
 def test_a_stop_after_the_end_leaves_the_whole_answer() -> None:
-    slot = with_bots("helper", log_format=12)
+    slot = with_bots("helper")
     slot.do(AnswerQuestion("helper", question := begin_answer(slot, "so far"), b"all", "n"))
     assert stop(slot, question).duplicate
     assert stored(slot, 2).payload == b"all"
 
 
 def test_only_the_asker_stops_an_answer_and_only_that_of_the_named_bot() -> None:
-    slot = with_bots("helper", "parrot", log_format=12)
+    slot = with_bots("helper", "parrot")
     question = ask(slot)
     assert stop(slot, question, "bob").reason == NOT_THE_AUTHOR
     assert slot.do(StopAnswer(LUNCH, "helper", question, "bob", CHECK_NONE)).reason == SYSTEM_ERROR
@@ -98,7 +98,7 @@ def test_only_the_asker_stops_an_answer_and_only_that_of_the_named_bot() -> None
 
 
 def test_a_muted_user_stops_the_answers_to_a_recalled_question_and_to_one_that_is_not_stored() -> None:
-    slot = with_bots("helper", log_format=12)
+    slot = with_bots("helper")
     recalled, unstored = ask(slot), slot.do(SendMessage(LUNCH, False, "alice", b"?", flags=NO_PERSIST)).message_id
     slot.do(RecallMessage(LUNCH, 1, recalled, "alice"))
     slot.do(MuteInChannel(LUNCH, "alice", True, 0))
@@ -107,7 +107,7 @@ def test_a_muted_user_stops_the_answers_to_a_recalled_question_and_to_one_that_i
 
 
 def test_a_stop_does_not_bring_a_recalled_answer_back() -> None:
-    slot = with_bots("helper", log_format=12)
+    slot = with_bots("helper")
     question = begin_answer(slot, "secret")
     slot.do(RecallMessage(LUNCH, 2, stored(slot, 2).message_id, "helper"))
     assert stop(slot, question) == Reply()
@@ -116,14 +116,14 @@ def test_a_stop_does_not_bring_a_recalled_answer_back() -> None:
 
 @pytest.mark.parametrize("character", ["\x01", "é"])
 def test_the_payload_of_a_stopped_answer_has_the_size_of_a_message(character: str) -> None:
-    slot = with_bots("helper", log_format=12)
+    slot = with_bots("helper")
     stop(slot, begin_answer(slot, "x" + character * (MAX_BOT_TEXT_BYTES - 1)))
     payload = stored(slot, 2).payload
     assert len(payload) <= MAX_PAYLOAD_BYTES and json.loads(payload)["content"].endswith(character)
 
 
 def test_a_bot_that_may_not_write_shows_no_state() -> None:
-    slot = with_bots("helper", log_format=12)
+    slot = with_bots("helper")
     command = ShowAnswerState(LUNCH, "helper", ask(slot), "alice", ANSWER_THINKING)
     slot.do(command)
     slot.do(MuteInChannel(LUNCH, "helper", True, 0))

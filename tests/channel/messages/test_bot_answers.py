@@ -30,7 +30,7 @@ def stored(slot: Slot, seq: int) -> Message:
 
 
 def test_only_what_a_bot_writes_without_a_login_is_flagged_and_stays_so_after_its_removal() -> None:
-    slot = with_bots("helper", log_format=12)
+    slot = with_bots("helper")
     slot.do(AnswerQuestion("helper", ask(slot), b"whole", "n1"))
     question = ask(slot)
     slot.do(AnswerQuestion("helper", question, b"", "n2", is_partial=True))

@@ -35,7 +35,7 @@ A, B, C, D = FILE_IDS[:4]
 
 @pytest.fixture
 def slot() -> Slot:
-    return Slot(format=NEWEST_FORMAT)
+    return Slot()
 
 
 def upload(slot: Slot, file_id: str, uid: str = "ann", channel: ChannelId = GROUP) -> None:

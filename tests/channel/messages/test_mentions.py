@@ -8,7 +8,7 @@ from tests.channel.slot import Slot
 from wukong.channel.commands import RaiseFormat, RecallMessage, SendMessage, TrimMessages
 from wukong.channel.messages.mentions import newest_mention
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.formats import EXACT_MENTIONS_FORMAT, EXTRAS_FORMAT
+from wukong.channel.schema.formats import EXACT_MENTIONS_FORMAT, EXTRAS_FORMAT, NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import UserRow
@@ -16,7 +16,7 @@ from wukong.limits import MAX_MENTIONS_PER_MESSAGE, MAX_STRING_BYTES, MENTIONING
 
 GROUP = ChannelId(2, "g")
 BOB = b'{"mention":{"uids":["bob"]}}'
-BOTH_INDEXES = pytest.mark.parametrize("log_format", [EXTRAS_FORMAT, EXACT_MENTIONS_FORMAT])
+BOTH_INDEXES = pytest.mark.parametrize("log_format", [EXTRAS_FORMAT, NEWEST_FORMAT])
 
 
 def after_others(count: int) -> bytes:
@@ -51,7 +51,7 @@ def test_a_mention_counts_in_valid_json_within_the_limits(payload: bytes, is_men
     assert newest_mention(slot.state, channel_part(GROUP), "bob", UserRow(), 1) == is_mentioned
 
 
-@pytest.mark.parametrize(("log_format", "count"), [(EXTRAS_FORMAT - 1, 3), (EXTRAS_FORMAT, 1)])
+@pytest.mark.parametrize(("log_format", "count"), [(EXTRAS_FORMAT - 1, 3), (EXTRAS_FORMAT, 1), (NEWEST_FORMAT, 1)])
 def test_retention_searches_one_large_payload_per_command(log_format: int, count: int) -> None:
     slot = Slot(format=log_format)
     for _ in range(3):
@@ -74,7 +74,7 @@ def index_keys(slot: Slot, channel: ChannelId = GROUP) -> list[bytes]:
     return [key for key in slot.rows() if key.startswith((row_keys.EXACT_MENTION, of_channel)) and key != of_channel]
 
 
-@pytest.mark.parametrize(("log_format", "count"), [(EXTRAS_FORMAT, 500), (EXACT_MENTIONS_FORMAT, 2_000)])
+@pytest.mark.parametrize(("log_format", "count"), [(EXTRAS_FORMAT, 500), (NEWEST_FORMAT, 2_000)])
 def test_quotations_do_not_hide_a_mention(log_format: int, count: int) -> None:
     slot = Slot(format=log_format)
     send(slot, b'{"mention":{"all":1}}')
@@ -92,14 +92,14 @@ def test_a_users_own_mentions_do_not_hide_that_of_another(log_format: int) -> No
 
 
 def test_odd_items_and_quoted_lists_before_a_uid_do_not_hide_it() -> None:
-    slot = Slot(format=EXACT_MENTIONS_FORMAT)
+    slot = Slot()
     odd = [1, None, "", ["a"], {"b": "c"}, "again", "\ud800"] * 200
     send(slot, json.dumps({"replies": [{"uids": ["x"]}] * 9, "mention": {"uids": [*odd, "bob"]}}).encode())
     assert newest_for_bob(slot) == 1
 
 
 def test_a_message_has_at_most_the_documented_mentions_under_short_keys() -> None:
-    slot, channel = Slot(format=EXACT_MENTIONS_FORMAT), ChannelId(2, "g" * MAX_STRING_BYTES)
+    slot, channel = Slot(), ChannelId(2, "g" * MAX_STRING_BYTES)
     lists = {name: {"uids": [f"{name}{number}" for number in range(150)]} for name in ("mention", "a", "b", "c")}
     send(slot, json.dumps(lists).encode(), channel=channel)
     assert [len(key) for key in index_keys(slot, channel)] == [34] * MAX_MENTIONS_PER_MESSAGE

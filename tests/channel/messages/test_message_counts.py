@@ -23,7 +23,7 @@ def rows(slot: Slot) -> list[bytes]:
 
 
 def test_messages_are_counted_per_hour_and_counts_survive_a_restart() -> None:
-    slot = Slot(format=3)
+    slot = Slot()
     first = BEGIN_MS // HOUR_MS
     send(slot, BEGIN_MS, 2)
     send(slot, BEGIN_MS + HOUR_MS - 1)
@@ -41,7 +41,7 @@ def test_messages_are_counted_per_hour_and_counts_survive_a_restart() -> None:
 
 
 def test_an_hour_that_repeats_after_a_clock_change_keeps_its_count() -> None:
-    slot = Slot(format=3)
+    slot = Slot()
     send(slot, BEGIN_MS, 2)
     # A wrong clock that was corrected.
     send(slot, BEGIN_MS + 900 * DAY_MS)
@@ -52,7 +52,7 @@ def test_an_hour_that_repeats_after_a_clock_change_keeps_its_count() -> None:
 
 
 def test_old_days_are_deleted() -> None:
-    slot = Slot(format=3)
+    slot = Slot()
     for day in range(KEPT_DAYS + 5):
         send(slot, BEGIN_MS + day * DAY_MS)
     assert len(rows(slot)) == KEPT_DAYS + 1

@@ -51,7 +51,7 @@ def test_a_number_is_remembered_for_its_retention_by_the_logs_time(flags: int, a
 
 @pytest.mark.parametrize("flags", [0, NO_PERSIST])
 def test_a_resent_message_is_recognised_if_a_hook_changed_its_payload_each_time(flags: int) -> None:
-    slot = group_slot(format=3)
+    slot = group_slot()
 
     def changed(wrote: str, text: str) -> Reply:
         state = slot.state
@@ -68,14 +68,14 @@ def test_a_resent_message_is_recognised_if_a_hook_changed_its_payload_each_time(
 
 
 def test_an_unchanged_message_is_recognised_if_a_hook_changes_it_when_resent() -> None:
-    slot = group_slot(format=3)
+    slot = group_slot()
     first = send(slot, "hi", "n1")
     again = slot.do(replace_payload(slot.state, SendMessage(GROUP, False, "u", b"hi", "n1"), b"***"))
     assert (again.duplicate, again.message_seq) == (True, first.message_seq)
 
 
 def test_a_message_stays_findable_by_its_number_when_its_payload_was_changed() -> None:
-    slot = group_slot(format=3, no_persist_idempotency_retention_ms=10_000)
+    slot = group_slot(no_persist_idempotency_retention_ms=10_000)
     slot.do(replace_payload(slot.state, SendMessage(GROUP, False, "u", b"hi", "n1"), b"***"))
     send(slot, "typing", "n1", flags=NO_PERSIST)
     found = message_by_client_number(slot.state, PART, "n1")

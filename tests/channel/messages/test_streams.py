@@ -18,7 +18,7 @@ from wukong.channel.commands import (
     SetChatRules,
 )
 from wukong.channel.messages.streams import LaneView, read_event_meta, stored_lanes
-from wukong.channel.schema.formats import OWN_STREAMS_FORMAT
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import NO_PERSIST, SETTING_STREAM
@@ -53,13 +53,13 @@ def rows(slot: Slot, letter: bytes) -> list[bytes]:
     return [key for key in slot.rows() if key[:1] == letter]
 
 
-@pytest.mark.parametrize(("version", "uid"), [(1, "____system"), (2, "bot")])
+@pytest.mark.parametrize(("version", "uid"), [(1, "____system"), (NEWEST_FORMAT, "bot")])
 def test_events_of_an_unstored_message_get_its_sender(version: int, uid: str) -> None:
     slot = Slot(format=version)
     sent = slot.do(SendMessage(GROUP, False, "bot", b"?", flags=NO_PERSIST, client_msg_no=NO, trusted=True))
     posted = slot.do(delta("x")).event
     assert posted is not None
-    assert (posted.from_uid, posted.message_id) == (uid, sent.message_id if version == 2 else 0)
+    assert (posted.from_uid, posted.message_id) == (uid, 0 if version == 1 else sent.message_id)
 
 
 # -- reading stored lanes --
@@ -72,7 +72,9 @@ def page(slot: Slot, **options: Any) -> tuple[list[tuple[int, str]], bool]:
 
 
 @pytest.mark.parametrize("kind", [EVENT_SNAPSHOT, EVENT_CLOSE])
-@pytest.mark.parametrize(("version", "visibility", "is_shown"), [(8, "", True), (9, "", False), (9, "public", True)])
+@pytest.mark.parametrize(
+    ("version", "visibility", "is_shown"), [(8, "", True), (NEWEST_FORMAT, "", False), (NEWEST_FORMAT, "public", True)]
+)
 def test_a_private_lane_stays_hidden_until_an_event_names_another_visibility(
     kind: int, version: int, visibility: str, is_shown: bool
 ) -> None:
@@ -119,7 +121,7 @@ def test_contents_beyond_the_limit_are_left_out_of_a_messages_lanes() -> None:
     assert read_event_meta(slot.state, PART, "unknown") is None
 
 
-@pytest.mark.parametrize(("format_", "shown"), [(1, b'{"kind":"tool"}'), (2, b"It rains")])
+@pytest.mark.parametrize(("format_", "shown"), [(1, b'{"kind":"tool"}'), (NEWEST_FORMAT, b"It rains")])
 def test_a_tool_snapshot_does_not_replace_the_text_of_an_open_lane(format_: int, shown: bytes) -> None:
     slot = Slot(format=format_)
     for kind, more in ((EVENT_DELTA, {"text": "It rains"}), (EVENT_SNAPSHOT, {"payload": b'{"kind":"tool"}'})):
@@ -192,7 +194,7 @@ def test_each_event_closes_up_to_two_idle_lanes() -> None:
     assert left == [8, 6, 4, 2, 0, 0]
 
 
-@pytest.mark.parametrize(("version", "is_named"), [(8, True), (9, False)])
+@pytest.mark.parametrize(("version", "is_named"), [(8, True), (NEWEST_FORMAT, False)])
 def test_the_position_in_the_queue_names_no_message(version: int, is_named: bool) -> None:
     slot = Slot(format=version)
     for number in range(3):
@@ -221,7 +223,7 @@ def test_beyond_the_limit_the_lane_unused_for_longest_is_closed(monkeypatch: pyt
 # -- ids of events --
 
 
-@pytest.mark.parametrize(("version", "text"), [(8, "xx"), (9, "x")])
+@pytest.mark.parametrize(("version", "text"), [(8, "xx"), (NEWEST_FORMAT, "x")])
 def test_a_repeated_event_is_ignored_if_it_asks_for_that(version: int, text: str) -> None:
     slot = Slot(format=version)
     for _ in range(2):
@@ -231,7 +233,7 @@ def test_a_repeated_event_is_ignored_if_it_asks_for_that(version: int, text: str
 
 def test_a_lane_keeps_only_the_newest_ids_and_none_after_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EVENT_IDS_PER_ROW", 1)
-    slot = Slot(format=9)
+    slot = Slot()
     events = [event(EVENT_DELTA, str(number), text="x", once=True) for number in range(200)]
     assert not any(slot.do(each).duplicate for each in events)
     assert [slot.do(events[at]).duplicate for at in (-1, 0)] == [True, False]
@@ -240,7 +242,7 @@ def test_a_lane_keeps_only_the_newest_ids_and_none_after_its_end(monkeypatch: py
 
 
 def group_with_troll() -> Slot:
-    slot = Slot(format=OWN_STREAMS_FORMAT)
+    slot = Slot()
     slot.do(PutChannel(GROUP, add=["writer", "troll"]))
     return slot
 

@@ -31,7 +31,7 @@ deletions = pytest.mark.parametrize("deletion", [ERASE, TRIM], ids=["erasure", "
 
 @pytest.fixture
 def slot() -> Slot:
-    return Slot(format=8)
+    return Slot()
 
 
 def has_text(slot: Slot, text: bytes) -> bool:
@@ -127,7 +127,7 @@ def test_a_repeated_import_brings_nothing_back(slot: Slot, deletion: Command) ->
 
 def test_a_recall_is_final_in_every_order() -> None:
     for order in permutations(("erase", "recall", "trim", "restore", "restore erased")):
-        check_order(Slot(format=8), order)
+        check_order(Slot(), order)
 
 
 def check_order(slot: Slot, order: tuple[str, ...]) -> None:

@@ -20,6 +20,7 @@ from wukong.channel.commands import (
 from wukong.channel.integrations import webhooks
 from wukong.channel.integrations.bot_queue import bots_with_questions
 from wukong.channel.schema.effects import AnswerStateShown
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.constants import CUSTOMER_SERVICE, LIVE, VISITORS
 
@@ -41,7 +42,7 @@ def forget(slot: Slot, channel: ChannelId, uid: str = "alice") -> None:
 @pytest.mark.parametrize("is_partial", [False, True])
 @pytest.mark.parametrize("channel", CHANNELS)
 def test_a_forgotten_user_gets_no_answer_but_the_next_holder_does(channel: ChannelId, is_partial: bool) -> None:
-    slot = with_bots("helper", log_format=12)
+    slot = with_bots("helper")
     former = ask(slot, channel)
     forget(slot, channel)
     later = ask(slot, channel)
@@ -58,14 +59,14 @@ def test_a_forgotten_user_gets_no_answer_but_the_next_holder_does(channel: Chann
 def test_the_question_of_another_user_is_dropped_only_in_the_forgotten_ones_own_chat(
     channel: ChannelId, answers: list[str]
 ) -> None:
-    slot = with_bots("helper", log_format=12)
+    slot = with_bots("helper")
     question = ask(slot, channel, "bob")
     forget(slot, channel)
     slot.do(AnswerQuestion("helper", question, b"because", "n"))
     assert slot.texts(channel)[1:] == answers
 
 
-@pytest.mark.parametrize(("log_format", "is_answered"), [(11, True), (12, False)])
+@pytest.mark.parametrize(("log_format", "is_answered"), [(11, True), (12, False), (NEWEST_FORMAT, False)])
 @pytest.mark.parametrize("how", ["forget", "erase", "recall", "trim"])
 def test_from_format_12_on_no_answer_begins_to_a_withdrawn_question(
     how: str, log_format: int, is_answered: bool
@@ -87,9 +88,9 @@ def test_from_format_12_on_no_answer_begins_to_a_withdrawn_question(
     ("log_format", "commands", "is_pushed"),
     [
         (11, [ForgetUser("alice")], True),
-        (12, [ForgetUser("alice")], False),
-        (12, [TrimMessages(CHAT, False, 1), ForgetUser("alice")], False),
-        (12, [EraseMessages(CHAT, False, "alice", [1])], True),
+        (NEWEST_FORMAT, [ForgetUser("alice")], False),
+        (NEWEST_FORMAT, [TrimMessages(CHAT, False, 1), ForgetUser("alice")], False),
+        (NEWEST_FORMAT, [EraseMessages(CHAT, False, "alice", [1])], True),
     ],
 )
 def test_an_answer_that_has_begun_is_completed_but_not_pushed_to_the_next_holder(

@@ -23,7 +23,7 @@ from wukong.channel.rule_table import RULES, bound_of
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import LONGEST_IDS_BYTES, NOTHING
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.formats import FILES_FORMAT, SLICE_BYTES_FORMAT
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import channel_part
@@ -133,7 +133,9 @@ def run_stretched(applied: list[tuple[Command, int]], log_format: int, seed: int
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("log_format", "seed"), [(1, 0), (5, 1), (7, 2), (8, 3), (9, 4), (10, 5), (12, 6)])
+@pytest.mark.parametrize(
+    ("log_format", "seed"), [(1, 0), (5, 1), (7, 2), (8, 3), (9, 4), (10, 5), (12, 6), (NEWEST_FORMAT, 7)]
+)
 def test_random_commands_stay_within_their_bounds(
     applied: list[tuple[Command, int]], log_format: int, seed: int
 ) -> None:
@@ -152,11 +154,11 @@ def test_the_random_commands_find_a_bound_that_is_too_low(
         # Long lists are rare, so one run may have none.
         for seed in range(2, 10):
             applied.clear()
-            run_stretched(applied, 7, seed)
+            run_stretched(applied, NEWEST_FORMAT, seed)
 
 
 def test_messages_with_the_most_files_stay_within_their_bounds(applied: list[tuple[Command, int]]) -> None:
-    slot, channel = Slot(format=FILES_FORMAT), ChannelId(2, "g" * MAX_STRING_BYTES)
+    slot, channel = Slot(), ChannelId(2, "g" * MAX_STRING_BYTES)
     file_ids = [f"wkfile{number:036x}" for number in range(2 * MAX_FILES_PER_MESSAGE)]
     for file_id in file_ids:
         slot.do(commands.ReserveFile(file_id, channel, "a", 1, "t" * MAX_MEDIA_TYPE_BYTES))
@@ -179,7 +181,7 @@ def test_messages_with_the_most_files_stay_within_their_bounds(applied: list[tup
 
 
 def test_lists_with_long_ids_are_replaced_in_small_slices(applied: list[tuple[Command, int]]) -> None:
-    slot, channel = Slot(format=SLICE_BYTES_FORMAT), ChannelId(2, "g" * MAX_STRING_BYTES)
+    slot, channel = Slot(), ChannelId(2, "g" * MAX_STRING_BYTES)
     slot.do(PutChannel(channel, add=MANY[:100]))
     for command, members in (
         (PutChannel(channel, None, MANY[95:102], True), MANY[95:102]),

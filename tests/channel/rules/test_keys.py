@@ -19,7 +19,6 @@ from wukong.channel.commands import (
 )
 from wukong.channel.rule_table import RULES, keys_of
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.channel.users.presence import hash_token
 from wukong.constants import GROUP, PERSON
@@ -48,7 +47,7 @@ COMMANDS = [
 
 @pytest.mark.parametrize("command", COMMANDS, ids=lambda command: type(command).__name__)
 def test_a_common_command_reads_exactly_its_declared_keys(command: Command, monkeypatch: pytest.MonkeyPatch) -> None:
-    slot = Slot(format=NEWEST_FORMAT, token_auth_on=True, whitelist_off_of_person=True, webhook_on=True)
+    slot = Slot(token_auth_on=True, whitelist_off_of_person=True, webhook_on=True)
     slot.do(Guarded(TOKEN, slot.index, 1, 0))
     slot.do(PutChannel(LUNCH, None, ["ann", "bob"]))
     for chat in (LUNCH, PAIR):

@@ -45,7 +45,7 @@ def test_a_contiguous_acknowledgement_checks_at_most_64_earlier_commands(between
 
 @pytest.mark.parametrize(("kind", "has_chat"), [(TEMP, False), (LIVE, False), (CUSTOMER_SERVICE, True)])
 def test_lifting_a_denial_creates_no_conversation_in_channel_types_without_any(kind: int, has_chat: bool) -> None:
-    slot, channel = Slot(format=3), ChannelId(kind, "c")
+    slot, channel = Slot(), ChannelId(kind, "c")
     slot.do(PutChannel(channel, None, ["u"], create_conversations=has_chat))
     slot.do(SendMessage(channel, False, "boss", b"hello", trusted=True))
     for op in (OP_ADD, OP_REMOVE):
@@ -66,7 +66,7 @@ def unread_counts(slot: Slot, channel: ChannelId, *uids: str) -> list[int | None
 @pytest.mark.parametrize("anyone_may_write", [True, False])
 @pytest.mark.parametrize("sender", ["system account", "back end", "one-sided friend"])
 def test_the_first_message_of_a_chat_of_two_lists_it_for_both(sender: str, anyone_may_write: bool) -> None:
-    slot = Slot(format=4, whitelist_off_of_person=anyone_may_write)
+    slot = Slot(whitelist_off_of_person=anyone_may_write)
     if sender == "system account":
         slot.do(UpdateSystemUids(OP_ADD, ["shop"]))
     if sender == "one-sided friend":
@@ -88,7 +88,7 @@ def test_a_chat_that_an_older_format_did_not_list_appears_with_its_next_message(
 
 @pytest.mark.parametrize(("channel", "uid"), [(CHAT, "bob"), (DESK, "visitor")])
 def test_an_imported_chat_without_conversations_appears_with_its_next_message(channel: ChannelId, uid: str) -> None:
-    slot = Slot(format=4)
+    slot = Slot()
     slot.do(ImportMessages(channel, False, [message(seq) for seq in range(1, 6)]))
     assert unread_counts(slot, channel, uid) == [None]
     slot.do(SendMessage(channel, False, "shop", b"new"))
@@ -96,7 +96,7 @@ def test_an_imported_chat_without_conversations_appears_with_its_next_message(ch
 
 
 def test_a_message_in_an_existing_chat_reads_no_rows_of_its_members(monkeypatch: pytest.MonkeyPatch) -> None:
-    slot = Slot(format=4)
+    slot = Slot()
     slot.do(SendMessage(CHAT, False, "shop", b"1"))
     slot.restart()
     read: list[bytes] = []
@@ -107,7 +107,7 @@ def test_a_message_in_an_existing_chat_reads_no_rows_of_its_members(monkeypatch:
 
 
 def test_adding_a_member_whom_an_import_left_without_a_conversation_creates_it() -> None:
-    slot = Slot(format=4)
+    slot = Slot()
     slot.do(ImportMessages(GROUP, False, [message(1)]))
     slot.do(ImportMembers(GROUP, ["alice"]))
     slot.effects()

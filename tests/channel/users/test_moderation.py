@@ -17,6 +17,7 @@ from wukong.channel.commands import (
 )
 from wukong.channel.queries import restricted_users
 from wukong.channel.schema.effects import SessionEnded
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.channel.users.presence import QUIT_SESSIONS, sessions_of
@@ -26,7 +27,7 @@ MINUTE_MS = 60_000
 
 
 def a_slot() -> Slot:
-    slot = Slot(format=3)
+    slot = Slot()
     slot.do(PutChannel(ROOM, None, ["troll", "alice"]))
     return slot
 
@@ -118,7 +119,7 @@ def test_lifting_a_missing_restriction_changes_nothing() -> None:
     assert changed <= {b"S", b"z"}
 
 
-@pytest.mark.parametrize("log_format", [7, 8])
+@pytest.mark.parametrize("log_format", [7, 8, NEWEST_FORMAT])
 @pytest.mark.parametrize(
     "endless",
     [RestrictUser("troll", BAN_USER, True), RestrictUser("troll", MUTE_USER, True), MuteInChannel(ROOM, "troll", True)],

@@ -19,7 +19,7 @@ from wukong.channel.commands import (
 )
 from wukong.channel.permissions import SYSTEM_ERROR
 from wukong.channel.schema.effects import ChatChanged
-from wukong.channel.schema.formats import CHAT_SWITCHES_FORMAT, USER_CALLS_FORMAT
+from wukong.channel.schema.formats import CHAT_SWITCHES_FORMAT, NEWEST_FORMAT, USER_CALLS_FORMAT
 from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.channel.schema.replies import NOT_FOUND, OVERTAKEN, Reply
 from wukong.channel.schema.row_keys import channel_part
@@ -32,7 +32,7 @@ JOIN, SAY = commands.PutChannel(GROUP, None, ["ann", "bob"]), commands.SendMessa
 READ, DELETE = (commands.UpdateConversation(GROUP, "bob", op) for op in (0, commands.CONVERSATION_OP_DELETE))
 
 
-def slot_with_group(log_format: int = CHAT_SWITCHES_FORMAT) -> Slot:
+def slot_with_group(log_format: int = NEWEST_FORMAT) -> Slot:
     slot = Slot(format=log_format, webhook_on=True)
     slot.do(JOIN)
     slot.do(SAY)
@@ -151,7 +151,7 @@ def changed(slot: Slot, command: Command) -> list[list[str] | None]:
     return [effect.uids for effect in slot.effects() if isinstance(effect, ChatChanged)]
 
 
-@pytest.mark.parametrize("log_format", [7, USER_CALLS_FORMAT])
+@pytest.mark.parametrize("log_format", [7, NEWEST_FORMAT])
 def test_each_change_of_a_list_has_an_effect_and_a_repeat_has_none(log_format: int) -> None:
     slot = slot_with_group(log_format)
     for command, uids in (

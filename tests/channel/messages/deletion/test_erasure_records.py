@@ -29,7 +29,7 @@ def trim(slot: Slot) -> list[Message]:
 @pytest.mark.parametrize("clock_step_ms", [0, -DAY_MS])
 @pytest.mark.parametrize("scope", [b"", PART])
 def test_an_erasure_covers_only_earlier_messages_of_its_user(scope: bytes, clock_step_ms: int) -> None:
-    slot = Slot(format=11)
+    slot = Slot()
     send(slot, "bob", "other")
     send(slot, "alice", "before")
     deleted = trim(slot)
@@ -43,7 +43,7 @@ def test_an_erasure_covers_only_earlier_messages_of_its_user(scope: bytes, clock
 
 
 def test_a_message_whose_erasure_was_undone_returns_until_the_next_erasure() -> None:
-    slot, erasure = Slot(format=11), RecordErasure(erasure_digest("alice"))
+    slot, erasure = Slot(), RecordErasure(erasure_digest("alice"))
     send(slot, "alice", "text")
     deleted = trim(slot)
     slot.do(erasure)
@@ -56,7 +56,7 @@ def test_a_message_whose_erasure_was_undone_returns_until_the_next_erasure() -> 
 
 
 def test_nothing_returns_from_a_backup_that_lacks_a_deletion() -> None:
-    slot = Slot(format=11)
+    slot = Slot()
     send(slot, "alice", "text")
     command = UndeleteMessages(GROUP, trim(slot), [], 1)
     assert slot.do(command).count == 1

@@ -13,7 +13,7 @@ from wukong.channel.messages.views.access import Action, access_of
 from wukong.channel.permissions import ONLY_MODERATORS_POST, SUCCESS
 from wukong.channel.schema import replies
 from wukong.channel.schema.effects import Message
-from wukong.channel.schema.formats import CHAT_RULES_FORMAT, NEWEST_FORMAT, USER_CALLS_FORMAT
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.channel.state import State
 
@@ -32,7 +32,7 @@ BOB = {1: ALL - OTHERS | {Action.SEE_PRESENCE}, 2: ALL, 3: ALL - OTHERS, 6: ALL,
 BOB |= {10: ALL - OTHERS, 11: ALL - OTHERS}
 
 
-def chat_of_ann_and_bob(channel: ChannelId, log_format: int = USER_CALLS_FORMAT) -> Slot:
+def chat_of_ann_and_bob(channel: ChannelId, log_format: int = NEWEST_FORMAT) -> Slot:
     """A slot in which ann and then bob have sent a message to the channel."""
     slot = Slot(format=log_format)
     if channel.type not in (1, 11):
@@ -120,7 +120,7 @@ def test_the_history_begins_after_retention_deleting_and_forgetting() -> None:
 
 
 def test_an_empty_group_is_listed_until_it_is_deleted_and_again_with_its_first_message() -> None:
-    slot = Slot(format=USER_CALLS_FORMAT)
+    slot = Slot()
     for command, is_listed in (
         (commands.PutChannel(GROUP, None, ["bob"]), True),
         (commands.UpdateConversation(GROUP, "bob", commands.CONVERSATION_OP_DELETE), False),
@@ -146,7 +146,7 @@ GROUPS = [channel for channel in CHANNELS if channel.type not in (1, 11)]
 
 
 def moderated_by_ann(channel: ChannelId = GROUP, **rules: int) -> Slot:
-    slot = chat_of_ann_and_bob(channel, NEWEST_FORMAT)
+    slot = chat_of_ann_and_bob(channel)
     assert slot.do(commands.SetModerators(channel, ["ann"], True)).reason == SUCCESS
     assert slot.do(commands.SetChatRules(channel, **rules)).reason == SUCCESS
     return slot
@@ -171,7 +171,7 @@ def test_a_moderator_has_three_more_rows_and_rules_take_rows_only_from_others(
 
 @pytest.mark.parametrize("channel", [PAIR, AGENT])
 def test_a_chat_of_two_has_no_moderators_and_only_time_limits(channel: ChannelId) -> None:
-    slot = chat_of_ann_and_bob(channel, CHAT_RULES_FORMAT)
+    slot = chat_of_ann_and_bob(channel)
     changes = commands.SetModerators(channel, ["bob"], True), commands.SetChatRules(channel, True)
     assert reasons(slot, [*changes, commands.SetChatRules(channel, False, edit_s=5)]) == [15, 15, SUCCESS]
 
@@ -197,7 +197,7 @@ def test_a_muted_moderator_does_not_pin_and_a_denied_one_does_not_moderate() -> 
     ids=lambda command: type(command).__name__,
 )
 def test_nothing_that_needs_the_role_is_stored_after_it_has_ended(ending: Command) -> None:
-    slot = Slot(format=CHAT_RULES_FORMAT)
+    slot = Slot()
     slot.do(commands.AddTemporaryMembers(ROOM, ["ann", "bob"]))
     slot.do(commands.SetModerators(ROOM, ["ann"], True))
     slot.do(commands.SetChatRules(ROOM, only_moderators_post=True))
@@ -254,7 +254,7 @@ def test_a_member_changes_no_message_from_before_their_last_joining() -> None:
 
 
 def test_visitors_and_imported_members_keep_the_whole_history_but_later_members_do_not() -> None:
-    slot = Slot(format=CHAT_RULES_FORMAT)
+    slot = Slot()
     slot.do(commands.SetChatRules(VISIT, history_from_joining=True))
     slot.do(commands.ImportMessages(VISIT, False, [Message(7, 1, 0, 0, "bob", "", 0, b"old")]))
     slot.do(commands.ImportMembers(VISIT, ["ann"]))
@@ -278,7 +278,7 @@ def test_a_message_in_a_chat_without_rules_reads_and_writes_the_same_rows_as_in_
     slot.do(commands.SetChatRules(GROUP, only_moderators_post=False))
     slot.do(commands.SetChatData(GROUP, b'{"name": "g"}'))
     found = accesses(slot)
-    assert found == accesses(chat_of_ann_and_bob(GROUP))
+    assert found == accesses(chat_of_ann_and_bob(GROUP, log_format=9))
     # The head and the sender's row; with a mention, also the kind of the channel's index.
     assert [key[:1] for name, key in found if name != "put"] == [b"h", b"m", *[b"X"] * (payload != b"hi")]
 
@@ -304,7 +304,13 @@ def reasons(slot: Slot, changes: list[Command]) -> list[int]:
 
 @pytest.mark.parametrize(
     ("log_format", "check", "reason"),
-    [(9, CHECK_USER, replies.NOT_A_MEMBER), (9, CHECK_VOUCHED, 1), (9, CHECK_NONE, 1), (8, CHECK_USER, 1)],
+    [
+        (8, CHECK_USER, 1),
+        (9, CHECK_USER, replies.NOT_A_MEMBER),
+        (NEWEST_FORMAT, CHECK_USER, replies.NOT_A_MEMBER),
+        (NEWEST_FORMAT, CHECK_VOUCHED, 1),
+        (NEWEST_FORMAT, CHECK_NONE, 1),
+    ],
 )
 def test_apply_judges_only_a_users_own_commands_from_format_9_on(log_format: int, check: int, reason: int) -> None:
     slot = chat_of_ann_and_bob(GROUP, log_format)

@@ -60,7 +60,7 @@ STATES = {
 @pytest.mark.parametrize("name", STATES)
 def test_each_dialect_lists_a_chat_and_begins_its_history_as_the_table_says(name: str) -> None:
     steps, is_listed, first_seqs = STATES[name]
-    slot = Slot(format=9)
+    slot = Slot()
     for command in steps:
         slot.do(command)
     views = [view_of(slot.state, steps[0].channel, "bob", dialect) for dialect in DIALECTS]

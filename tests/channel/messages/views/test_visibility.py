@@ -17,6 +17,7 @@ from wukong.channel.commands import (
 )
 from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.messages.views.visibility import visibility_of
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Settings, encode
@@ -30,7 +31,7 @@ def send(slot: Slot, channel: ChannelId, *, is_cmd: bool = False) -> None:
     slot.now_ms += 5
 
 
-@pytest.mark.parametrize("log_format", [7, 8])
+@pytest.mark.parametrize("log_format", [7, NEWEST_FORMAT])
 @pytest.mark.parametrize(
     "channel",
     [stored_channel("doctor", 1, UID), ChannelId(3, f"{UID}|s"), ChannelId(10, UID), ChannelId(11, f"{UID}@a")],
@@ -66,7 +67,7 @@ def test_a_user_who_was_forgotten_under_format_7_gets_the_mark_with_the_next_mes
 
 @pytest.mark.parametrize("has_left", [False, True])
 def test_a_late_read_gives_a_forgotten_user_no_row_and_a_stranger_one_that_grants_nothing(has_left: bool) -> None:
-    slot = Slot(format=8)
+    slot = Slot()
     slot.do(PutChannel(GROUP, None, [UID]))
     send(slot, GROUP)
     slot.do(RemoveMembers(GROUP, [UID] * has_left))
@@ -83,7 +84,7 @@ def test_a_late_read_gives_a_forgotten_user_no_row_and_a_stranger_one_that_grant
 
 
 def test_no_request_moves_the_time_when_a_member_left() -> None:
-    slot = Slot(format=8)
+    slot = Slot()
     slot.do(PutChannel(GROUP, None, [UID]))
     send(slot, GROUP)
     slot.do(RemoveAllMembers(GROUP))
@@ -95,7 +96,7 @@ def test_no_request_moves_the_time_when_a_member_left() -> None:
 
 
 def test_a_viewer_who_has_read_a_live_room_leaves_no_row() -> None:
-    slot, room = Slot(format=8), ChannelId(9, "show")
+    slot, room = Slot(), ChannelId(9, "show")
     slot.do(PutChannel(room, None, [UID]))
     send(slot, room)
     slot.do(UpdateConversation(room, UID, CONVERSATION_OP_CLEAR))
