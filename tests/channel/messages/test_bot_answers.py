@@ -15,6 +15,7 @@ from wukong.channel.commands import (
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.permissions import SUCCESS, SYSTEM_ERROR
 from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import FROM_BOT
 
@@ -45,10 +46,10 @@ def test_only_what_a_bot_writes_without_a_login_is_flagged_and_stays_so_after_it
 
 
 def test_format_11_neither_sets_the_flag_nor_restores_it() -> None:
-    for log_format, reason in ((11, SYSTEM_ERROR), (12, SUCCESS)):
+    for log_format, reason in ((11, SYSTEM_ERROR), (12, SUCCESS), (NEWEST_FORMAT, SUCCESS)):
         slot = with_bots("helper", log_format=log_format)
         slot.do(AnswerQuestion("helper", ask(slot), b"whole", "n1"))
-        assert bool(stored(slot, 2).flags & FROM_BOT) == (log_format == 12)
+        assert bool(stored(slot, 2).flags & FROM_BOT) == (log_format >= 12)
         flagged = [replace(stored(slot, 2), flags=FROM_BOT)]
         assert slot.do(RestoreMessages(LUNCH, flagged)).reason == reason
         assert slot.do(UndeleteMessages(LUNCH, flagged, [], 5)).reason == reason

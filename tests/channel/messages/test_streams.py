@@ -18,8 +18,9 @@ from wukong.channel.commands import (
     SetChatRules,
 )
 from wukong.channel.messages.streams import LaneView, read_event_meta, stored_lanes
-from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.formats import FINAL_DELETION_FORMAT, NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.replies import EVENT_LATE, EVENT_TOO_MANY_LANES
 from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import NO_PERSIST, SETTING_STREAM
 
@@ -60,6 +61,15 @@ def test_events_of_an_unstored_message_get_its_sender(version: int, uid: str) ->
     posted = slot.do(delta("x")).event
     assert posted is not None
     assert (posted.from_uid, posted.message_id) == (uid, 0 if version == 1 else sent.message_id)
+
+
+@pytest.mark.parametrize("log_format", [FINAL_DELETION_FORMAT - 1, NEWEST_FORMAT])
+def test_a_recall_deletes_the_stream_and_refuses_later_events(log_format: int) -> None:
+    slot = Slot(format=log_format)
+    sent = slot.do(SendMessage(GROUP, False, "bot", b"", NO, setting=SETTING_STREAM, trusted=True))
+    assert slot.do(delta("secret")).reason == 1
+    slot.do(RecallMessage(GROUP, sent.message_seq, sent.message_id, "bot"))
+    assert (slot.do(delta("more")).reason, lanes(slot)) == (EVENT_LATE, {})
 
 
 # -- reading stored lanes --
@@ -132,6 +142,13 @@ def test_a_tool_snapshot_does_not_replace_the_text_of_an_open_lane(format_: int,
 
 
 # -- limits --
+
+
+def test_a_message_has_a_limited_number_of_lanes() -> None:
+    slot = Slot()
+    reasons = [slot.do(delta("x", f"lane {number}")).reason for number in range(limits.MAX_EVENT_LANES + 1)]
+    assert reasons == [1] * limits.MAX_EVENT_LANES + [EVENT_TOO_MANY_LANES]
+    assert slot.do(delta("more", "lane 0")).reason == 1
 
 
 @pytest.mark.parametrize("field", ["payload", "content", "text", "error"])

@@ -27,7 +27,7 @@ from wukong.channel.messages.messages import message_by_id, messages_between, st
 from wukong.channel.messages.streams import read_event_meta
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Change, Message, MessageRestored
-from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.formats import FINAL_DELETION_FORMAT, NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.lanes import Lane
 from wukong.channel.schema.row_keys import channel_part
@@ -142,13 +142,20 @@ def test_a_message_stream_is_restored_with_its_text(slot: Slot) -> None:
     assert found.lanes[1].content.data == b"beside and more"
 
 
-def test_present_events_are_not_replaced(slot: Slot) -> None:
+@pytest.mark.parametrize("is_restored", [False, True], ids=["another message", "the same message"])
+@pytest.mark.parametrize("log_format", [FINAL_DELETION_FORMAT - 1, NEWEST_FORMAT])
+def test_present_events_are_not_replaced(log_format: int, is_restored: bool) -> None:
+    slot = Slot(format=log_format)
     append(slot, "question", "n")
     slot.do(delta("old"))
-    events = as_restored(slot)
+    slot.do(delta("beside", "thought"))
+    backup, events = log(slot), as_restored(slot)
     slot.do(TrimMessages(GROUP, False, ALL))
-    slot.do(SendMessage(GROUP, False, "alice", b"again", "n", trusted=True))
-    slot.do(delta("new"))
+    if is_restored:
+        slot.do(RestoreMessages(GROUP, backup))
+    else:
+        append(slot, "again", "n")
+    assert slot.do(delta("new")).reason == 1
     now = read_event_meta(slot.state, PART, "n")
     slot.do(events)
     assert read_event_meta(slot.state, PART, "n") == now
