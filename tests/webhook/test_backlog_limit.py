@@ -61,7 +61,7 @@ async def test_over_the_limit_the_oldest_dead_letters_are_dropped(make: Make) ->
         main := FakeBackEnd(lambda event, data: data[0]["channel_id"] == "g"),
         count_per_push=1,
         dead_letters_bytes=1_000,
-    ).start(webhook_events=[NOTIFY], format=2)
+    ).start(webhook_events=[NOTIFY])
     for number in range(30):
         await env.send(ChannelId(2, f"odd{number}"))
     await env.send_until_delivered()

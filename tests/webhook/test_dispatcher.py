@@ -80,7 +80,7 @@ async def test_all_accepted_events_are_delivered_in_order_whatever_the_back_end_
         "count_per_push": draw.choice((1, 3, 100)),
         "requests_limit": draw.choice((1, 4, 64)),
     }
-    env = await make(main := Moody(draw), **options).start(webhook_events=[event], format=draw.choice((2, 3)))
+    env = await make(main := Moody(draw), **options).start(webhook_events=[event])
     sent = await talk(env, main, draw)
     await env.send_until_delivered()
     aside = set()

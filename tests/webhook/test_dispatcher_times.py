@@ -59,7 +59,7 @@ def test_very_many_refused_chats_do_not_delay_others(refused: int) -> None:
         env = WebhookEnvironment(
             backend := Slow(loop), clock=ProcessClock(loop, 1_700_000_000_000), push_interval_ms=500
         )
-        await env.start(format=3)
+        await env.start()
         await env.node.execute(env.node.slot("calm"), PutChannel(CALM, None, ["a", "b"]))
         talks = [loop.create_task(talk(env, *each, TALK_S)) for each in ((GROUP, 30), (CALM, 1))]
         await asyncio.sleep(5)

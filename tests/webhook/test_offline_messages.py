@@ -26,12 +26,11 @@ from wukong.channel.commands import (
     SetToken,
 )
 from wukong.channel.integrations.webhooks import OFFLINE, pending_records
-from wukong.channel.schema.formats import CHAT_RULES_FORMAT, USER_CALLS_FORMAT
 from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.webhook import cursors, dispatcher, offline_messages
 
 PAIR = stored_channel("a", 1, "b")
-SETTINGS = {"webhook_events": [OFFLINE_EVENT], "format": USER_CALLS_FORMAT}
+SETTINGS = {"webhook_events": [OFFLINE_EVENT]}
 
 
 async def test_a_late_event_names_those_who_had_muted_the_chat_when_its_message_was_sent(make: Make) -> None:
@@ -51,7 +50,7 @@ async def test_a_late_event_names_those_who_had_muted_the_chat_when_its_message_
 
 
 async def test_an_event_says_whether_a_mention_of_all_counts_if_a_rule_reserves_that(make: Make) -> None:
-    env = await make(main := FakeBackEnd()).start(**SETTINGS | {"format": CHAT_RULES_FORMAT})
+    env = await make(main := FakeBackEnd()).start(**SETTINGS)
     for command in (
         SetModerators(GROUP, ["b"], True),
         SetChatRules(GROUP, only_moderators_mention_all=True),
@@ -64,7 +63,7 @@ async def test_an_event_says_whether_a_mention_of_all_counts_if_a_rule_reserves_
 
 
 async def test_a_bots_answer_is_not_pushed_to_members_whose_history_begins_during_its_stream(make: Make) -> None:
-    env = await make(main := FakeBackEnd()).start(**SETTINGS | {"format": CHAT_RULES_FORMAT})
+    env = await make(main := FakeBackEnd()).start(**SETTINGS)
     await env.execute(0, BindBot("bot", OP_SET, url="http://bot.example"))
     await env.execute(GROUP.id, PutChannel(GROUP, None, ["a", "b", "bot"], reset=True))
     question = await env.execute(GROUP.id, SendMessage(GROUP, False, "a", b"?"))
@@ -177,7 +176,7 @@ async def test_the_log_gets_the_result_if_the_recipient_leaves_before_the_positi
 async def test_a_new_leader_does_not_name_a_user_who_was_online_until_a_crash(
     make: Make, level: int, named_seqs: list[int]
 ) -> None:
-    env = await make(main := FakeBackEnd()).start(format=USER_CALLS_FORMAT, token_auth_on=True)
+    env = await make(main := FakeBackEnd()).start(token_auth_on=True)
     for slot in range(4):
         env.sender.leadership_changed(slot, False)
     await env.execute("b", SetToken("b", 0, b"h", level))

@@ -7,7 +7,6 @@ from tests.webhook.backend import GROUP, NOTIFY, OFFLINE_EVENT, FakeBackEnd
 from tests.webhook.conftest import Make
 from wukong.channel.commands import AddDeadLetter, AdvanceWebhooks, EraseMessages, ReleaseDeadLetters
 from wukong.channel.integrations import webhooks
-from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.webhook import offline_messages
 from wukong.webhook.delivery import MemoryBudget
 
@@ -33,7 +32,7 @@ async def test_a_message_that_is_erased_while_its_body_waits_for_memory_causes_n
 
 
 async def test_a_repeated_dead_letter_has_no_erased_content(make: Make) -> None:
-    env = await make(main := FakeBackEnd()).start(webhook_events=[NOTIFY, OFFLINE_EVENT], format=NEWEST_FORMAT)
+    env = await make(main := FakeBackEnd()).start(webhook_events=[NOTIFY, OFFLINE_EVENT])
     main.crash()
     await env.send()
     kinds = (webhooks.NOTIFY, webhooks.OFFLINE)

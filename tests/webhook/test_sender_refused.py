@@ -10,6 +10,7 @@ from tests.webhook.backend import GROUP, NOTIFY, OFFLINE_EVENT, FakeBackEnd, Web
 from tests.webhook.conftest import Make
 from wukong.channel.commands import PutChannel, ReleaseDeadLetters
 from wukong.channel.integrations.dead_letters import list_dead_letters
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.webhook import delivery, dispatcher
 from wukong.webhook.transport import Outcome
@@ -62,7 +63,7 @@ async def test_an_event_that_hangs_the_back_end_delays_only_its_chat(make: Make,
     def hangs(event: str, data: Any) -> bool | Outcome:
         return refuse_odd(event, data) or Outcome.UNANSWERED
 
-    env = await make(main := FakeBackEnd(hangs), push_interval_ms=50).start(webhook_events=[event], format=2)
+    env = await make(main := FakeBackEnd(hangs), push_interval_ms=50).start(webhook_events=[event])
     for number in range(30):
         await env.send(ChannelId(1, person_id("a", "odd" if number == 7 else f"p{number}")))
     await env.send(ChannelId(1, person_id("a", "odd")))
@@ -158,7 +159,7 @@ async def test_a_slot_that_moves_during_isolated_delivery_starts_again(make: Mak
 async def test_an_event_at_fault_becomes_a_dead_letter(
     make: Make, event: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[event], format=2)
+    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[event])
     odd = ChannelId(2, "odd")
     await env.execute("odd", PutChannel(odd, None, ["a", "b"]))
     await env.send(odd)
@@ -187,7 +188,7 @@ async def test_only_the_event_that_crashes_the_back_end_becomes_a_dead_letter(
 ) -> None:
     monkeypatch.setattr(dispatcher, "RETRY_FIRST_S", 0.1)
     monkeypatch.setattr(dispatcher, "RETRY_LIMIT_S", 0.1)
-    env = await make(main := FakeBackEnd()).start(webhook_events=[event], format=2)
+    env = await make(main := FakeBackEnd()).start(webhook_events=[event])
     crashes = 0
     people = [ChannelId(1, person_id("a", f"p{number}")) for number in range(30)]
 
@@ -211,7 +212,7 @@ async def test_only_the_event_that_crashes_the_back_end_becomes_a_dead_letter(
 
 
 async def test_refused_events_are_retried_until_all_nodes_are_upgraded(make: Make) -> None:
-    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[NOTIFY])
+    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[NOTIFY], format=1)
     await env.send(ChannelId(2, "odd"))
     for _ in range(20):
         await env.send()
@@ -224,7 +225,7 @@ async def test_refused_events_are_retried_until_all_nodes_are_upgraded(make: Mak
 
 
 async def test_after_an_outage_with_refusals_all_events_are_delivered_in_order(make: Make) -> None:
-    env = await make(main := FakeBackEnd()).start(format=2)
+    env = await make(main := FakeBackEnd()).start()
     channels = [GROUP, *in_other_slots(env, 5)]
     for channel in channels[1:]:
         await env.execute(channel.id, PutChannel(channel, None, ["a", "b"]))
@@ -240,7 +241,7 @@ async def test_after_an_outage_with_refusals_all_events_are_delivered_in_order(m
         assert main.seqs(channel.id) == main.seqs(channel.id, OFFLINE_EVENT) == list(range(1, 41))
 
 
-@pytest.mark.parametrize("log_format", [11, 12])
+@pytest.mark.parametrize("log_format", [11, NEWEST_FORMAT])
 async def test_late_answers_to_requests_from_before_an_outage_cause_no_dead_letter(
     make: Make, log_format: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -271,7 +272,7 @@ async def test_late_answers_to_requests_from_before_an_outage_cause_no_dead_lett
 @pytest.mark.slow
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
 async def test_events_of_many_refused_chats_become_dead_letters_without_delaying_others(make: Make, event: str) -> None:
-    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[event], format=2)
+    env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[event])
     for number in range(600):
         await env.send(ChannelId(1, person_id("a", f"odd{number}")))
         if number % 20 == 0:
@@ -310,7 +311,7 @@ async def test_a_refused_event_does_not_block_its_chat_for_ever(
 ) -> None:
     monkeypatch.setattr(delivery, "BLOCK_S", 0.1)
     main = FakeBackEnd(lambda event, data: "2" not in str(numbers(data)))
-    env = await make(main).start(webhook_events=[event], format=2)
+    env = await make(main).start(webhook_events=[event])
     for _ in range(9):
         await env.send()
     await env.until_delivered()

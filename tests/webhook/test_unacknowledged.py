@@ -11,14 +11,13 @@ from tests.webhook.backend import GROUP, OFFLINE_EVENT, FakeBackEnd
 from tests.webhook.conftest import Make
 from wukong.channel import commands
 from wukong.channel.messages.messages import stored_message
-from wukong.channel.schema.formats import UNACKNOWLEDGED_FORMAT
 from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.channel.schema.row_keys import channel_part
 from wukong.webhook import unacknowledged
 from wukong.webhook.unacknowledged import UnacknowledgedMessages
 
 PAIR = stored_channel("a", 1, "b")
-SETTINGS = {"webhook_events": [OFFLINE_EVENT], "format": UNACKNOWLEDGED_FORMAT, "token_auth_on": True}
+SETTINGS = {"webhook_events": [OFFLINE_EVENT], "token_auth_on": True}
 
 
 class Phones:

@@ -16,7 +16,6 @@ from tests.webhook.conftest import Make
 from wukong.channel.commands import OP_SET, AddUnreadEvents, AnswerQuestion, BindBot, PutChannel
 from wukong.channel.integrations import bot_queue
 from wukong.channel.integrations.unread_checks import due_checks
-from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.limits import MAX_STRING_BYTES
@@ -37,7 +36,7 @@ class Site:
         self.api = Api(self.env)
 
     async def set(self, **settings: Any) -> None:
-        await self.env.set(**{"format": NEWEST_FORMAT, "webhook_events": [UNREAD]} | settings)
+        await self.env.set(**{"webhook_events": [UNREAD]} | settings)
 
     async def say(self, text: str = "hi", *mentioned: str, payload: Any = None, **fields: Any) -> int:
         mention = {"all": 1} if mentioned == ("all",) else {"uids": mentioned}
@@ -76,7 +75,7 @@ class Site:
 @pytest.fixture
 async def site(make: Make) -> AsyncIterator[Site]:
     site = Site(make)
-    await site.env.start(format=NEWEST_FORMAT, webhook_events=[UNREAD])
+    await site.env.start(webhook_events=[UNREAD])
     async with site.api:
         yield site
 
@@ -301,7 +300,7 @@ async def test_checks_end_without_events_once_the_event_is_off(site: Site) -> No
     assert not due_checks(site.state, 1 << 60, limit=1)
 
 
-@pytest.mark.parametrize("settings", [{"format": 12, "webhook_events": [UNREAD]}, {"format": NEWEST_FORMAT}])
+@pytest.mark.parametrize("settings", [{"format": 12, "webhook_events": [UNREAD]}, {}])
 async def test_nothing_is_queued_before_the_upgrade_or_by_default(make: Make, settings: Any) -> None:
     env = await make(FakeBackEnd()).start(**settings)
     await env.send()
