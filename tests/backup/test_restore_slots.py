@@ -8,6 +8,7 @@ from wukong.channel.cluster import nodes
 from wukong.channel.cluster.nodes import NodeRow
 from wukong.channel.commands import PutNode
 from wukong.channel.integrations import webhooks
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.rows import Settings
 from wukong.channel.state import State
 from wukong.channel.users import presence
@@ -16,7 +17,7 @@ from wukong.store.overlay import Overlay
 
 
 async def test_sessions_streams_and_the_node_table_are_cleared() -> None:
-    stack = await Stack().start(Settings(webhook_on=True))
+    stack = await Stack().start(Settings(webhook_on=True, format=NEWEST_FORMAT))
     await stack.connect("alice", 1)
     await stack.execute("", PutNode(NODE_ID, NodeRow("host:1", 5, "")))
     slot = stack.node.slot("alice")

@@ -33,7 +33,7 @@ from wukong.channel.commands import (
 from wukong.channel.integrations.bot_queue import list_questions
 from wukong.channel.integrations.webhooks import NOTIFY, OFFLINE, pending_records
 from wukong.channel.messages.bot_answers import encode_text
-from wukong.channel.schema.formats import CHECKED_ANSWERS_FORMAT
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.channel.schema.rows import Settings, encode
 from wukong.constants import PERSON
@@ -119,7 +119,7 @@ async def test_a_streamed_answer_is_one_message_in_the_end() -> None:
 async def test_the_stream_of_a_bot_that_may_no_longer_post_ends_without_a_push(
     channel: ChannelId, routing_key: str, command: Command, rest: list[str]
 ) -> None:
-    go_on, settings = asyncio.Event(), Settings(format=CHECKED_ANSWERS_FORMAT, webhook_on=True)
+    go_on, settings = asyncio.Event(), Settings(format=NEWEST_FORMAT, webhook_on=True)
 
     async def answer(request: web.Request, question: dict[str, Any]) -> Answer:
         return await stream(request, "rub", go_on, *rest)
@@ -388,7 +388,7 @@ async def test_two_bots_in_one_group_do_not_answer_each_other_for_ever() -> None
 async def test_a_user_with_a_master_device_answers_instead_of_the_bot() -> None:
     async with bot_environment(program := FakeProgram(echo)) as env:
         await env.execute("helper", SetToken("helper", 0, b"t", 1))
-        await env.execute(0, PutSettings(encode(Settings(format=3, token_auth_on=True))))
+        await env.execute(0, PutSettings(encode(Settings(format=NEWEST_FORMAT, token_auth_on=True))))
         await env.execute("helper", OpenSession("helper", 1, 0, "phone", b"t"))
         await env.say(CHAT, "hi")
         await until(lambda: env.bots.counts["silent"] == 1)

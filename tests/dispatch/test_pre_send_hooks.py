@@ -10,7 +10,6 @@ from tests.pre_send_hooks.fake_hooks import FakeHookClient, fail
 from tests.support.clock import FakeClock
 from tests.support.waiting import until
 from wukong.channel.commands import EndIncarnation, PutChannel
-from wukong.channel.schema.rows import Settings
 from wukong.dispatch import pre_send_hooks
 from wukong.dispatch.login import CLIENT_CLOSED
 from wukong.pre_send_hooks.hook import PreSendHook
@@ -32,7 +31,7 @@ class HookStack(SessionStack):
         self.gateway.disconnect = self.dropped.append  # type: ignore[method-assign]
 
     async def begin(self) -> int:
-        await self.start(Settings(format=3))
+        await self.start()
         await self.execute(GROUP.id, PutChannel(GROUP, None, ["alice", "bob"]))
         return await self.log_in("alice")
 

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from tests.dispatch.environment import SessionStack
 from tests.support.clock import FakeClock
 from tests.support.waiting import until
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.rows import Settings
 from wukong.config.token_keys import TokenKey, load_token_keys
 from wukong.dispatch.login import Login
@@ -149,7 +150,7 @@ def test_other_tokens_do_not_look_signed() -> None:
 
 
 async def test_a_session_ends_when_its_token_expires() -> None:
-    stack = await SessionStack(clock=(clock := FakeClock())).start(Settings(token_auth_on=True))
+    stack = await SessionStack(clock=(clock := FakeClock())).start(Settings(token_auth_on=True, format=NEWEST_FORMAT))
     stack.sessions.token_keys = keys_of(SECRET)
     clock.ms = (ENDS_S + CLOCK_SKEW_S) * 1000 - 50
     await stack.log_in("alice", signed())

@@ -11,11 +11,11 @@ from tests.support.stack import Stack
 from wukong.api.admin import webhooks
 from wukong.channel.commands import AddDeadLetter, PutChannel, PutSettings, SendMessage
 from wukong.channel.integrations.webhooks import CHANGE, NOTIFY, OFFLINE, add_change_event, pending_records
-from wukong.channel.schema.formats import EXTRAS_FORMAT
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings, encode
 
-WANTED = Settings(webhook_on=True, format=2)
+WANTED = Settings(webhook_on=True, format=NEWEST_FORMAT)
 GROUPS = [ChannelId(2, f"g{number}") for number in range(6)]
 ALL = {"msg.notify": 6, "msg.offline": 6, "user.onlinestatus": 0, "msg.change": 0, "user.block": 0, "msg.report": 0}
 ALL |= {"msg.unread": 0}
@@ -71,7 +71,7 @@ async def test_refused_events_are_listed_with_their_reason(api: Api) -> None:
 
 
 async def test_a_refused_change_is_listed_with_its_user_and_message_and_can_be_retried(api: Api) -> None:
-    settings = Settings(webhook_on=True, webhook_events=["msg.change"], format=EXTRAS_FORMAT)
+    settings = Settings(webhook_on=True, webhook_events=["msg.change"], format=NEWEST_FORMAT)
     await api.stack.execute(0, PutSettings(encode(settings)))
     state = api.stack.node.states[0]
     add_change_event(state, GROUPS[0], "pin", "bob", 1, 77)
@@ -148,7 +148,7 @@ async def test_an_invalid_list_query_is_refused(api: Api, query: str) -> None:
 
 
 async def test_before_every_node_is_upgraded_nothing_is_proposed(monkeypatch: pytest.MonkeyPatch) -> None:
-    stack = await Stack().start(Settings(webhook_on=True))
+    stack = await Stack().start(Settings(webhook_on=True, format=1))
     proposed: list[object] = []
 
     async def execute(slot: int, command: object) -> None:

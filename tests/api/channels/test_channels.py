@@ -16,6 +16,7 @@ from wukong.api.data.channel_names import fnv1a_64
 from wukong.api.http.times import format_time
 from wukong.channel.commands import StageMembers
 from wukong.channel.schema.effects import MembersChanged
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Settings
@@ -35,7 +36,7 @@ TEMPORARY = "/tmpchannel/subscriber_set"
 
 @pytest.fixture
 async def api() -> AsyncIterator[Api]:
-    async with Api(await Stack().start(Settings(members_per_command=10, format=2))) as api:
+    async with Api(await Stack().start(Settings(members_per_command=10, format=NEWEST_FORMAT))) as api:
         yield api
 
 

@@ -10,6 +10,7 @@ from tests.api.calls import GROUP, OK, PAYLOAD, Api, create_group, history, send
 from tests.api.user_calls.users import User, send_many
 from tests.support.stack import Stack
 from wukong.channel.schema.effects import ChatChanged
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings
 from wukong.client import AdminClient
@@ -164,7 +165,7 @@ async def test_a_mention_of_all_counts_if_its_author_is_a_moderator_when_it_is_s
 
 
 async def test_with_the_rules_of_v3_the_back_end_cannot_post_for_an_ordinary_member() -> None:
-    async with Api(await Stack().start(Settings(format=10, api_version=3))) as api:
+    async with Api(await Stack().start(Settings(format=NEWEST_FORMAT, api_version=3))) as api:
         await create_group(api, "a", "b")
         await api.post("/channel/rules", {**GROUP, "post": "moderators"})
         answer = await api.call("POST", "/message/send", {**GROUP, "from_uid": "a", "payload": PAYLOAD})

@@ -12,6 +12,7 @@ from tests.support.stack import Stack
 from wukong import api as api_package
 from wukong.api.http.route import Ok, Operation, needs_dialect, post
 from wukong.api.messages.history import LogBody, MessagesShape
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.rows import Settings
 from wukong.channel.shapes import ConversationShape
 
@@ -38,7 +39,7 @@ SECRET = "c2VjcmV0"
 async def test_with_api_version_3_every_checked_route_refuses_a_stranger_or_gives_them_no_message(
     operation: Operation,
 ) -> None:
-    async with Api(await Stack().start(Settings(format=9, api_version=3))) as api:
+    async with Api(await Stack().start(Settings(format=NEWEST_FORMAT, api_version=3))) as api:
         await create_group(api, "alice", channel_id="lunch")
         sent = await send(api, channel_id="lunch", from_uid="alice", payload=SECRET, client_msg_no="hello-1")
         request = operation.example | {"login_uid": "eve", "uid": "eve"}

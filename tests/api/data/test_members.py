@@ -16,7 +16,6 @@ from wukong.channel.commands import (
 )
 from wukong.channel.queries import member_page
 from wukong.channel.schema.ids import ChannelId, person_id
-from wukong.channel.schema.rows import Settings
 from wukong.channel.state import State
 from wukong.errors import Unavailable
 from wukong.node.leader_tasks import DutyCycleLimiter, LeaderTasks
@@ -47,7 +46,7 @@ async def test_members_after_many_former_members_are_read_in_pages(
 
 
 async def test_a_long_list_leaves_half_of_the_time_for_other_commands(monkeypatch: pytest.MonkeyPatch) -> None:
-    stack = await Stack().start(Settings(format=2))
+    stack = await Stack().start()
     slots, loop = Slots(stack.node), asyncio.get_running_loop()
     pauses: list[float] = []
     monkeypatch.setattr(
@@ -79,7 +78,7 @@ def never(self: LeaderTasks, first: int = 0) -> None:
 async def test_a_replacement_interrupted_by_a_crash_continues_after_the_restart(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    stack = await Stack().start(Settings(format=2))
+    stack = await Stack().start()
     slots = Slots(stack.node)
     await Members(slots).put_members(GROUP, OLD)
     with monkeypatch.context() as patch:
@@ -93,7 +92,7 @@ async def test_a_replacement_interrupted_by_a_crash_continues_after_the_restart(
 
 
 async def test_a_stalled_replacement_is_unavailable(monkeypatch: pytest.MonkeyPatch) -> None:
-    stack = await Stack().start(Settings(format=2))
+    stack = await Stack().start()
     slots = Slots(stack.node, timeout_ms=50)
     await Members(slots).put_members(GROUP, OLD)
     monkeypatch.setattr(LeaderTasks, "replace_next_slice", never)
@@ -102,7 +101,7 @@ async def test_a_stalled_replacement_is_unavailable(monkeypatch: pytest.MonkeyPa
 
 
 async def test_a_users_long_denylist_applies_to_all_chats_when_it_is_answered() -> None:
-    stack = await Stack().start(Settings(format=2))
+    stack = await Stack().start()
     slots = Slots(stack.node)
     owner = ChannelId(1, "owner")
     for op, uids, reason in ((OP_SET, OLD, 4), (OP_SET, NEW, 1), (OP_SET, OLD, 4), (OP_CLEAR, [], 1)):

@@ -12,6 +12,7 @@ from wukong.api.data.channel_names import ChannelLog, fnv1a_64
 from wukong.api.messages.messages import Messages, new_client_msg_no
 from wukong.channel.commands import ChannelInfo, PutChannel, SendMessage
 from wukong.channel.schema.effects import FanOut
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings
 from wukong.dispatch.latency_probes import LatencyProbes
@@ -242,7 +243,7 @@ async def test_an_unstored_command_to_listed_users_uses_the_online_command_chann
 
 
 async def test_a_command_to_more_users_than_a_command_holds_reaches_each_once() -> None:
-    async with Api(await Stack().start(Settings(members_per_command=10))) as api:
+    async with Api(await Stack().start(Settings(members_per_command=10, format=NEWEST_FORMAT))) as api:
         uids = [f"u{n}" for n in range(25)]
         await command(api, uids)
         assert [uid for effect in api.stack.effects_of(FanOut) for uid in effect.message.recipients or ()] == uids

@@ -11,7 +11,6 @@ from tests.support.stack import START_MS, Stack
 from wukong.api.messages import search
 from wukong.channel.commands import ChannelInfo, PutChannel
 from wukong.channel.schema.ids import ChannelId, person_id
-from wukong.channel.schema.rows import Settings
 from wukong.constants import GROUP, PERSON
 from wukong.limits import HOUR_MS
 
@@ -84,7 +83,7 @@ async def test_a_search_stops_at_its_read_limit_and_continues_with_the_cursor(
 
 @pytest.mark.parametrize("limit", [1, 20])
 async def test_messages_with_times_of_a_wrong_clock_are_found_once(limit: int) -> None:
-    stack = await Stack().start(Settings(format=2))
+    stack = await Stack().start()
     users = [f"user{number}" for number in range(6)]
     await stack.execute("g", PutChannel(ChannelId(GROUP, "g"), ChannelInfo(), users))
     for user, ahead_ms in zip(users, (0, 0, 8 * HOUR_MS, 0, -8 * HOUR_MS, 0), strict=True):

@@ -8,6 +8,7 @@ from tests.api.calls import OK, Api
 from tests.support.stack import Stack
 from wukong.channel.commands import OpenSession, UpdateSystemUids
 from wukong.channel.schema.effects import SessionEnded
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings
 from wukong.channel.users.presence import hash_token
@@ -47,7 +48,7 @@ def kicks(api: Api) -> list[SessionEnded]:
 async def test_a_token_admits_its_device_and_a_banned_users_token_cannot_be_changed(
     flags: dict[str, int], answer: int
 ) -> None:
-    async with Api(await Stack().start(Settings(token_auth_on=True))) as api:
+    async with Api(await Stack().start(Settings(token_auth_on=True, format=NEWEST_FORMAT))) as api:
 
         async def login(token: str, flag: int = 1) -> int:
             return (await api.stack.execute("u", OpenSession("u", 1, flag, "d", hash_token(token)))).reason
@@ -78,7 +79,7 @@ FLAGS = [0, 1, 2, 3, 4, 5, 99, 255]
     [(0, [1]), (1, [2]), (99, [7]), (-1, [*range(1, 9)]), (7, []), (-2, []), (256, []), (99_999, [])],
 )
 async def test_a_device_that_quits_is_logged_out_with_or_without_a_token(flag: int, gone: list[int]) -> None:
-    async with Api(await Stack().start(Settings(format=2))) as api:
+    async with Api(await Stack().start()) as api:
         for number, device_flag in enumerate(FLAGS, start=1):
             if number % 2:
                 await set_token(api, "t", device_flag=device_flag)
@@ -91,7 +92,7 @@ async def test_a_device_that_quits_is_logged_out_with_or_without_a_token(flag: i
 
 
 async def test_a_user_with_hundreds_of_sessions_is_logged_out_of_all_in_slices() -> None:
-    async with Api(await Stack().start(Settings(format=3))) as api:
+    async with Api(await Stack().start()) as api:
         for number in range(1, 251):
             await api.stack.connect("u", number, flag=number % 2)
         commands = api.stack.node.applied_commands

@@ -12,7 +12,6 @@ from tests.search.environment import SearchEnvironment
 from wukong.api.v2_console.search_plugin import highlight
 from wukong.channel.commands import PutChannel
 from wukong.channel.schema.ids import ChannelId
-from wukong.channel.schema.rows import Settings
 
 GROUP = ChannelId(2, "lunch")
 
@@ -20,7 +19,7 @@ GROUP = ChannelId(2, "lunch")
 @pytest.fixture
 async def api(starts_server: None, tmp_path: Path) -> AsyncIterator[Api]:
     env = SearchEnvironment(tmp_path)
-    await env.stack.start(Settings(format=3))
+    await env.stack.start()
     env.stack.use_cases.text_search._indexer = env.feed
     await env.stack.execute("lunch", PutChannel(GROUP, None, ["alice", "bob"]))
     await env.send(GROUP, "alice", "first noodles then words")
