@@ -15,6 +15,7 @@ from tests.cli.conftest import RunWukong
 from tests.released.write import DATA, FILES
 from tests.support.fake_server import FOREIGN_BODIES, FakeServer, in_thread
 from tests.support.files import file_settings
+from tests.support.released import NEWEST
 from tests.support.server import ServerProcess
 from wukong.cli.main import app
 
@@ -178,8 +179,8 @@ def test_examples_work_with_a_server(
     monkeypatch.setenv("WUKONG_TCP", f"127.0.0.1:{new_server.tcp_port}")
     shutil.copy(new_server.directory / "wk.yaml", "wk.yaml")
     shutil.copy(new_server.log_path, "server.log")
-    shutil.copytree(DATA[max(DATA)], "stopped")
-    shutil.copytree(FILES[max(DATA)], "stopped-files")
+    shutil.copytree(DATA[NEWEST], "stopped")
+    shutil.copytree(FILES[NEWEST], "stopped-files")
     Path("menu.png").write_bytes(b"a picture")
     by_name = {verb.name: verb for verb in ALL_COMMANDS}
     failures: dict[str, str] = {}

@@ -135,6 +135,15 @@ CASES = {
         cluster_status(node_status(1), node_status(2, version="2"), node_status(3), slots=[LED]),
         ["mixed versions run: 1, 2"],
     ),
+    "versions whose order as text is wrong": (
+        cluster_status(
+            node_status(1, version="0.10.0"),
+            node_status(2, version="0.9.0"),
+            node_status(3, version="0.10.0.dev0"),
+            slots=[LED],
+        ),
+        ["mixed versions run: 0.9.0, 0.10.0.dev0, 0.10.0"],
+    ),
     "a front that has refused a reload": (
         cluster_status(slots=[], fronts=[replace(front(7, "a:1"), reload_failed=True)]),
         ["front 7 could not reload its configuration or certificate, and uses the previous one"],
