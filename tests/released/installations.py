@@ -1,7 +1,6 @@
 """Today's server on a copy of what a released version has written."""
 
 import shutil
-from datetime import datetime
 from pathlib import Path
 
 from tests.released.write import BACKUPS, DATA, FILES, SETTINGS
@@ -9,18 +8,6 @@ from tests.support.cluster import merged
 from tests.support.files import file_settings
 from tests.support.forkserver import run_wukong
 from tests.support.server import ServerProcess
-
-
-def clock_of(version: str) -> str:
-    """Return code for ServerProcess.before that sets the clock to a minute after the data was written.
-
-    Otherwise a moderator's mute, which lasts 30 days at most, would have ended, and released files would be deleted."""
-    written = datetime.fromisoformat(max(BACKUPS[version].glob("*Z")).name)
-    return f"""
-import time
-time_ns, age_ns = time.time_ns, time.time_ns() - {int(written.timestamp()) + 60} * 10**9
-time.time_ns = lambda: time_ns() - age_ns
-"""
 
 
 def server_for(directory: Path, version: str) -> ServerProcess:

@@ -9,15 +9,27 @@ from typing import Any
 
 import pytest
 
-from tests.released.installations import clock_of, copied_server, restored_server
-from tests.released.write import ANSWERS, BACKUPS, FILE_STATES, FILES, LOGGED, STORED, call_of, content_of
+from tests.released.installations import copied_server, restored_server
+from tests.released.write import (
+    ANSWERS,
+    BACKUPS,
+    DOWNLOAD_KEYS,
+    FILE_STATES,
+    FILES,
+    LOGGED,
+    STORED,
+    call_of,
+    clock_of,
+    content_of,
+)
 from tests.scenarios.backups import started, wukong
 from tests.support.files import download, send_file, stored_files
 from tests.support.http import Api, open_api
+from tests.support.released import FORMATS
 from tests.support.server import ServerProcess
-from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.formats import FILE_DIGEST_FORMAT, NEWEST_FORMAT
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("release", FILES)]
+pytestmark = pytest.mark.slow
 
 NAMES = (STORED, LOGGED)
 
@@ -27,13 +39,32 @@ class Album:
 
     def __init__(self, server: ServerProcess, api: Api, release: str, name: str) -> None:
         self.name, self.group, self.sender = name, f"{name}-album", f"{name}-fay"
+        self.reader = f"{name}-gus"
         self.chat = {"channel_id": self.group, "channel_type": 2}
         self._api, self._url = api, server.settings["wukong"]["files"]["url"]
+        self._store = server.directory / "files"
         by_size = {each["size"]: each for each in json.loads(ANSWERS[release].read_text())[-1]["files"]}
         self._recorded = {fate: by_size[len(content_of(name, fate))] for fate in FILE_STATES}
+        self._keys = json.loads(DOWNLOAD_KEYS[release].read_text()) if release in DOWNLOAD_KEYS else {}
+
+    def id_of(self, fate: str) -> str:
+        return str(self._recorded[fate]["id"])
+
+    def path_of(self, fate: str) -> Path:
+        return next(self._store.rglob(self.id_of(fate)))
 
     def url_of(self, fate: str) -> str:
-        return f"{self._url}/wukong-files/{self._recorded[fate]['id']}/a.png"
+        return f"{self._url}/wukong-files/{self.id_of(fate)}/a.png"
+
+    async def download(self, fate: str) -> bytes | int:
+        """Download a file as a member. A private file has the release's download key, unless it was unsent then."""
+        url = self.url_of(fate)
+        if key := self._keys.get(self.id_of(fate)):
+            return await download(f"{url}?key={key}")
+        if not self._keys:
+            return await download(url)
+        answer = await self._api.post("/user/call", call_of(self.reader, "file_urls", **self.chat, urls=[url]))
+        return await download(answer["urls"][0] or url)
 
     async def list_files(self, field: str) -> dict[str, Any]:
         listed = {each["id"]: each[field] for each in (await self._api.get("/file/list"))["files"]}
@@ -44,7 +75,7 @@ class Album:
         assert await self.list_files("state") == states
         for fate in FILE_STATES:
             expected = content_of(self.name, fate) if states.get(fate) == "live" else 404
-            assert await download(self.url_of(fate)) == expected, fate
+            assert await self.download(fate) == expected, fate
 
     async def recall(self, fate: str) -> None:
         [message, *_] = await self._api.history(self.sender, self.group, first=self._recorded[fate]["message_seq"])
@@ -57,6 +88,11 @@ def contents(*fates: str, names: tuple[str, ...] = NAMES) -> set[bytes]:
     return {content_of(name, fate) for name in names for fate in fates}
 
 
+def digest_of(release: str, content: bytes) -> str:
+    """Return the checksum that a release has stored for a file."""
+    return hashlib.sha256(content).hexdigest() if FORMATS[release] >= FILE_DIGEST_FORMAT else ""
+
+
 async def wait_for_store(api: Api) -> None:
     async with asyncio.timeout(60):
         while (await api.get("/file/status"))["problem"]:
@@ -64,6 +100,7 @@ async def wait_for_store(api: Api) -> None:
 
 
 @pytest.mark.parametrize("make_server", [copied_server, restored_server])
+@pytest.mark.parametrize("release", FILES)
 async def test_files_are_served_released_and_erased_before_and_after_the_switch(
     tmp_path: Path, release: str, make_server: Callable[[Path, str], ServerProcess]
 ) -> None:
@@ -76,7 +113,8 @@ async def test_files_are_served_released_and_erased_before_and_after_the_switch(
             for name in NAMES:
                 album = Album(server, api, release, name)
                 await album.assert_states(FILE_STATES)
-                assert await album.list_files("digest") == dict.fromkeys(FILE_STATES, "")
+                digests = {fate: digest_of(release, content_of(name, fate)) for fate in FILE_STATES}
+                assert await album.list_files("digest") == digests
                 await wukong("files", "check", "--api", server.http_url)
 
                 await album.recall("sent")
@@ -90,17 +128,62 @@ async def test_files_are_served_released_and_erased_before_and_after_the_switch(
 
             await send_file(api, album.sender, album.group, b"new")
             await wukong("purge", "--yes", "--api", server.http_url)
-            digests = sorted(each["digest"] for each in (await api.get("/file/list"))["files"] if each["size"] > 1)
-            assert digests == ["", "", hashlib.sha256(b"new").hexdigest()]
+            listed = [each["digest"] for each in (await api.get("/file/list"))["files"] if each["size"] > 1]
+            kept = [digest_of(release, content) for content in contents("other")]
+            assert sorted(listed) == sorted([*kept, hashlib.sha256(b"new").hexdigest()])
     assert stored_files(tmp_path / "files") == {b"new", *contents("other")}
 
 
+@pytest.mark.parametrize("make_server", [copied_server, restored_server])
+@pytest.mark.parametrize("release", DOWNLOAD_KEYS)
+async def test_files_stay_private_and_their_checksums_reveal_damage_before_and_after_the_switch(
+    tmp_path: Path, release: str, make_server: Callable[[Path, str], ServerProcess]
+) -> None:
+    # Its configuration lacks `access: members`, so only the data makes the files private.
+    server = make_server(tmp_path, release)
+    server.before = clock_of(release)
+    with started(server):
+        async with open_api(server.http_url) as api:
+            await wait_for_store(api)
+            for name in NAMES:
+                album, content = Album(server, api, release, name), content_of(name, "sent")
+                assert (await download(album.url_of("sent")), await album.download("sent")) == (403, content)
+
+                path = album.path_of("sent")
+                path.write_bytes(content[::-1])
+                findings = await wukong("files", "check", "--verify", "--api", server.http_url, status=1)
+                assert [each["id"] for each in findings["damaged"]] == [album.id_of("sent")]
+                path.write_bytes(content)
+
+                await api.remove(album.group, [album.reader])
+                assert await album.download("sent") == 403
+                # The second album meets the newest format.
+                await api.post("/cluster/upgrade", {})
+
+
+@pytest.mark.parametrize("release", DOWNLOAD_KEYS)
+async def test_the_backups_repair_damaged_files(tmp_path: Path, release: str) -> None:
+    # The data directory is older than the last backup, so a repair would refuse it as a rollback.
+    server = restored_server(tmp_path, release)
+    server.before = clock_of(release)
+    with started(server):
+        async with open_api(server.http_url) as api:
+            await wait_for_store(api)
+            await api.post("/cluster/upgrade", {})
+            for album in (albums := [Album(server, api, release, name) for name in NAMES]):
+                album.path_of("sent").write_bytes(content_of(album.name, "sent")[::-1])
+            await wukong("files", "check", "--repair", BACKUPS[release], "--api", server.http_url)
+            assert {await album.download("sent") for album in albums} == contents("sent")
+
+
+@pytest.mark.parametrize("release", FILES)
 async def test_the_full_backup_restores_only_its_own_files(tmp_path: Path, release: str) -> None:
     full = min(BACKUPS[release].glob("*Z"))
     await wukong("restore", full, "--data-dir", tmp_path / "data", "--files-dir", tmp_path / "files")
     assert stored_files(tmp_path / "files") == contents(*FILE_STATES.keys() - {"erased"}, names=(STORED,))
 
 
+@pytest.mark.parametrize("release", FILES)
 async def test_the_backups_bring_a_purged_file_back_with_its_message(tmp_path: Path, release: str) -> None:
     server = copied_server(tmp_path, release)
     server.before = clock_of(release)
@@ -113,4 +196,4 @@ async def test_the_backups_bring_a_purged_file_back_with_its_message(tmp_path: P
             assert not contents("sent") & stored_files(tmp_path / "files")
             for album in albums:
                 await wukong("restore", BACKUPS[release], "--channel", album.group, "--api", server.http_url)
-                assert await download(album.url_of("sent")) == content_of(album.name, "sent")
+                assert await album.download("sent") == content_of(album.name, "sent")
