@@ -17,12 +17,15 @@ from wukong.client import AdminClient, Message, text_payload
 
 VERSIONS = list(COMMITS)[list(COMMITS).index("0.3") :]
 TOKEN = "an-operator-s-token"
+SECRET = "a-secret-that-signs-the-questions"
 STATUSES = {"chat-complete.sse": "closed", "chat-token-limit.sse": "error"}
 
 
 @pytest.fixture(scope="module")
 def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    process = ServerProcess(tmp_path_factory.mktemp("server"), {"managerToken": TOKEN})
+    process = ServerProcess(
+        tmp_path_factory.mktemp("server"), {"managerToken": TOKEN, "wukong": {"webhookSecret": SECRET}}
+    )
     process.start()
     yield process
     assert process.stop() == 0, process.log_tail()
@@ -51,8 +54,9 @@ async def test_a_released_ai_bot_gets_each_question_once(node: ServerProcess, ve
     source, folder = text_of(COMMITS[version], "examples/ai_bot.py"), released_program(version)
     async with TestServer(app) as model, AdminClient(node.http_url, TOKEN) as admin:
         options = ["--model", "m", "--url", str(model.make_url("/v1")), "--port", str(port), "--api", node.http_url]
+        variables = {"WUKONG_TOKEN": TOKEN, "WK_WUKONG_WEBHOOKSECRET": SECRET}
         program = await asyncio.create_subprocess_exec(
-            sys.executable, "-c", source, *options, cwd=folder, env={"WUKONG_TOKEN": TOKEN}, stdout=subprocess.PIPE
+            sys.executable, "-c", source, *options, cwd=folder, env=variables, stdout=subprocess.PIPE
         )
         try:
             assert program.stdout is not None and (await program.stdout.readline()).startswith(b"ready")

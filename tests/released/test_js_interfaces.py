@@ -14,6 +14,7 @@ from tests.compat import js_client
 from tests.released.test_interfaces import breaking_changes
 from tests.scenarios.backups import started
 from tests.scenarios.js_client.test_js_package import SECRET, TOKEN, addresses
+from tests.support.cluster import merged
 from tests.support.files import file_settings
 from tests.support.node import check_result
 from tests.support.pages import blocks_of
@@ -184,12 +185,17 @@ def test_todays_types_can_replace_the_released_ones(project: Path, version: str,
         ("0.6", "package", ["backend", "client"]),
         ("0.6", "server", ["client"]),
         ("0.7", "page", ["package"]),
+        ("0.8", "page", ["package"]),
+        # This server has files, but no call `file_urls`.
+        ("0.8", "server", ["files"]),
         (NEWEST, "nothing", ["backend", "package", "client"]),
         (NEWEST, "page", ["package"]),
         (NEWEST, "package", ["backend", "client", "files"]),
         (NEWEST, "server", ["client", "files"]),
         (NEWEST, "nothing", ["offline", "outbox", "mini-program"]),
         (NEWEST, "server", ["backend", "offline", "outbox"]),
+        (NEWEST, "package", ["private-files"]),
+        (NEWEST, "server", ["private-files"]),
     ],
 )
 def test_the_tests_of_a_released_package_still_pass(
@@ -209,7 +215,10 @@ def test_the_tests_of_a_released_package_still_pass(
     own = {"slotCount": 3, "tokenSecret": SECRET, "userCalls": grants}
     if FORMATS[version] >= 12:
         own |= {"userCalls": [*grants, "upload"], "files": file_settings(maxBytes="100KiB", dailyBytes="1MiB")}
-        shutil.copytree(package_of("0.7"), project / "released-0.7")
+        for earlier in ("0.7", "0.8"):
+            shutil.copytree(package_of(earlier), project / f"released-{earlier}")
+    if "private-files" in scripts:
+        own = merged(own, {"files": {"access": "members"}})
     server = ServerProcess(project / "server", {"tokenAuthOn": True, "managerToken": TOKEN, "wukong": own})
     if released_part == "page":
         shutil.copy(package_of(version) / "wukong-client.js", project / INSTALLED)
