@@ -27,17 +27,21 @@ def on_node(url: str, node: ServerProcess) -> str:
 class FileTraffic:
     """Create it before the cluster starts: it gives the nodes one directory of files.
 
+    is_private: downloads need a key, which any node issues.
     sent: the URLs of the acknowledged messages. counts: successes by step and node id, and failed rounds."""
 
     rounds_per_second = 5
     transfers_per_phase = 2
 
-    def __init__(self, cluster: ClusterProcesses) -> None:
+    def __init__(self, cluster: ClusterProcesses, *, is_private: bool = False) -> None:
         self.sent: list[str] = []
         self.counts: Counter[tuple[str, int]] = Counter()
         self._nodes = list(cluster)
+        self._is_private = is_private
         self._contents: dict[str, bytes] = {}
         shared = {"dir": str(cluster.directory / "files"), "url": file_settings()["url"]}
+        if is_private:
+            shared["access"] = "members"
         for node in cluster:
             node.settings = merged(node.settings, {"wukong": {"files": file_settings(**shared)}})
 
@@ -68,15 +72,25 @@ class FileTraffic:
         assert set(required) <= set(urls) and len(urls) == len(set(urls))
         for start in range(0, len(urls), PARALLEL_CHECKS):
             batch = urls[start : start + PARALLEL_CHECKS]
-            found = await asyncio.gather(*(download(on_node(url, server)) for url in batch))
+            keyed = await self._add_keys(batch, server)
+            found = await asyncio.gather(*(download(on_node(url, server)) for url in keyed))
             assert [url for url, data in zip(batch, found, strict=True) if data != self._contents[url]] == []
+
+    async def _add_keys(self, urls: list[str], server: ServerProcess) -> list[str]:
+        if not self._is_private:
+            return urls
+        body = {"channel_id": GROUP, "channel_type": 2, "urls": urls}
+        async with open_api(server.http_url) as api:
+            keyed: list[str] = (await api.post("/user/call", {"uid": "ann", "call": "file_urls", "body": body}))["urls"]
+        assert all("?key=" in url for url in keyed)
+        return keyed
 
     async def _run(self, is_over: asyncio.Event) -> None:
         async for _ in ticks(is_over, per_second=self.rounds_per_second, fast=30 * self.rounds_per_second):
             try:
                 await self._send(*random.choices(self._nodes, k=3))
                 for url in (self.sent[-1], random.choice(self.sent)):
-                    await self._download(url, random.choice(self._nodes))
+                    await self._download(url, *random.choices(self._nodes, k=2))
             except (*NO_ANSWER, ApiError) as error:
                 # Only a node that stops or starts may fail.
                 assert not isinstance(error, ApiError) or error.status == 503, error
@@ -93,9 +107,10 @@ class FileTraffic:
             await api.send("ann", GROUP, json.dumps({"type": 2, "url": target["url"]}).encode())
         self.sent.append(target["url"])
 
-    async def _download(self, url: str, node: NodeProcess) -> None:
-        assert await self._transfer("GET", url, node) == self._contents[url]
-        self.counts["downloads", node.node_id] += 1
+    async def _download(self, url: str, issuing: NodeProcess, serving: NodeProcess) -> None:
+        [keyed] = await self._add_keys([url], issuing)
+        assert await self._transfer("GET", keyed, serving) == self._contents[url]
+        self.counts["downloads", serving.node_id] += 1
 
     async def _transfer(self, method: str, url: str, node: NodeProcess, data: bytes | None = None) -> bytes:
         status, body = await request(method, on_node(url, node), data=data)

@@ -20,7 +20,7 @@ from tests.support.released import FORMATS, NEWEST, released_program
 from tests.support.server import ROOT, ServerProcess
 from tests.support.waiting import until
 from wukong.backup.manifest import read_backup
-from wukong.channel.schema.formats import FINAL_FORMAT
+from wukong.channel.schema.formats import FINAL_FORMAT, PRIVATE_FILES_FORMAT
 
 SETTINGS = {"wukong": {"slotCount": 2, "upgradeDelay": "1s"}}
 # One in each slot.
@@ -79,8 +79,7 @@ class Timeline:
             await self.files.check(server, point.file_urls)
 
 
-async def upgrade_with_backups(cluster: ClusterProcesses, timeline: Timeline) -> None:
-    old = released_program(NEWEST)
+async def upgrade_with_backups(cluster: ClusterProcesses, timeline: Timeline, old: Path) -> None:
     first, second, third = cluster
 
     async def upgrade(node: NodeProcess) -> None:
@@ -120,20 +119,24 @@ async def upgrade_with_backups(cluster: ClusterProcesses, timeline: Timeline) ->
 
 @pytest.mark.cluster
 @pytest.mark.timeout(420)
-@pytest.mark.parametrize("workers", [0, 1])
-async def test_an_upgrade_loses_no_file_and_its_backups_and_times_can_be_restored(tmp_path: Path, workers: int) -> None:
+# From 0.8, the format switches by itself, and files with checksums join those without.
+@pytest.mark.parametrize(("version", "workers"), [("0.8", 0), (NEWEST, 1)])
+async def test_an_upgrade_loses_no_file_and_its_backups_and_times_can_be_restored(
+    tmp_path: Path, version: str, workers: int
+) -> None:
     cluster = ClusterProcesses(tmp_path, settings=merged(SETTINGS, {"wukong": {"workers": workers}}), proxied=False)
     assert {cluster.slot(group) for group in GROUPS} == {0, 1}
-    timeline = Timeline(tmp_path / "backups", FileTraffic(cluster))
+    files = FileTraffic(cluster, is_private=FORMATS[version] >= PRIVATE_FILES_FORMAT)
+    timeline = Timeline(tmp_path / "backups", files)
     for node in cluster:
-        node.program = released_program(NEWEST)
+        node.program = released_program(version)
     try:
         await asyncio.to_thread(cluster.start)
-        await until(lambda: all(node.ask("/cluster/status")["format"] == FORMATS[NEWEST] for node in cluster))
+        await until(lambda: all(node.ask("/cluster/status")["format"] == FORMATS[version] for node in cluster))
         for node in cluster:
             await asyncio.to_thread(node.wait_workers)
         async with timeline.files.flowing():
-            await upgrade_with_backups(cluster, timeline)
+            await upgrade_with_backups(cluster, timeline, released_program(version))
         assert cluster.complaints() == []
     finally:
         cluster.close()
