@@ -17,7 +17,9 @@ export async function talk(chat: Chat, message: Message): Promise<void> {
   try {
     await chat.sendFile(photo, { media: "small", replyTo: message });
   } catch (error) {
-    if (error instanceof Refused && error.sizes) show<number[]>([error.sizes.fileBytes, error.sizes.limitBytes]);
+    if (error instanceof Refused && error.sizes) {
+      show<number[]>([error.sizes.fileBytes, error.sizes.limitBytes]);
+    }
   }
   show<"upload" | undefined>(message.waitsFor);
   if (message.file) {
