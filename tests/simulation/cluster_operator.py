@@ -60,12 +60,13 @@ class Operator:
         world.counts[f"task: {name}"] += 1
         world.trace(f"task {name} with {world.ids}", 0, 0, 0)
         faults_until = world.scheduler.now + FAULTS_FOR_S * rng.choice((0, 1, 1, 2))
+        if faults_until > world.scheduler.now:
+            world.disturbed_at = faults_until
         members = self._members()
         for pause_s in getattr(self, name)():
             if world.scheduler.now >= faults_until:
                 self._heal()
             else:
-                world.disturbed_at = world.scheduler.now
                 # Half of the steps that change a slot's members are followed by a fault.
                 members, earlier_members = self._members(), members
                 if rng.random() < (0.5 if members != earlier_members else pause_s / 2):
@@ -329,7 +330,7 @@ class Operator:
         for pause_s in self._wait(most_s, least_s):
             if [direction for direction in directions if world.network.cut_direction(*direction)]:
                 world.fault_at = world.scheduler.now
-            world.disturbed_at = world.scheduler.now
+            world.disturbed_at = max(world.disturbed_at, world.scheduler.now)
             yield pause_s
         for direction in directions:
             world.network.heal_link(*direction)

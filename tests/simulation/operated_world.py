@@ -53,7 +53,7 @@ class OperatedWorld(World):
         self.fault_at = 0.0
         """When the last fault began, or a process ended."""
         self.disturbed_at = 0.0
-        """The last moment at which faults were possible."""
+        """Until when faults are possible."""
         self.format = self.rng.choice((NEWEST_FORMAT, NEWEST_FORMAT, _FORMAT_WITHOUT_ADMISSION))
         self._settings = replace(self.tunings[1].settings, format=self.format)
         self.tunings = {node: replace(tuning, settings=self._settings) for node, tuning in self.tunings.items()}
