@@ -15,7 +15,7 @@ from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult
 from wukong.config import Config
 from wukong.errors import DataError
 from wukong.raft.wal import Wal
-from wukong.store.datadir import Formation, read_own_info
+from wukong.store.datadir import Formation, check_second_cluster, read_own_info
 
 PERMISSIONS: Final = "permissions"
 DATA: Final = "data"
@@ -131,6 +131,7 @@ def check_data(config: Config, pid: int) -> tuple[Identity, list[CheckResult]]:
     directory, node, slots = config.data_dir, config.cluster.node_id, config.wukong.slot_count
     wal, identity, results = directory / "wal", Identity(), list[CheckResult]()
     try:
+        check_second_cluster(directory)
         node_info = read_own_info(directory, node_id=node, slot_count=slots)
         if node_info is None:
             return identity, [CheckResult(DATA, OK, "no data yet")]
