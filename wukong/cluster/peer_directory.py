@@ -113,7 +113,7 @@ class PeerDirectory:
         self._disconnect_outsiders()
         for info in filter(self._is_same_cluster, self.node_infos.values()):
             self._update_own_standing(info)
-            known_nodes = {self.node_id, *self._addresses}
+            known_nodes = self._known_nodes()
             self._current_addresses |= {other: addr for other, addr in info.nodes.items() if other not in known_nodes}
         self._update_links()
 
@@ -141,7 +141,7 @@ class PeerDirectory:
 
     def update_addresses(self, addresses: Mapping[int, str], disks: Mapping[int, int] | None = None) -> None:
         """Update addresses and disks from the replicated node table, when it has changed."""
-        old_addresses = dict(self._current_addresses)
+        old_nodes = self._known_nodes()
         for node, addr in addresses.items():
             disk = (disks or {}).get(node, -1)
             old_addr, old_disk = self._table_rows.get(node, ("", -1))
@@ -152,7 +152,7 @@ class PeerDirectory:
                 self._set_address(node, addr)
         self._disconnect_outsiders()
         self._update_links()
-        if self._current_addresses != old_addresses:
+        if self._known_nodes() != old_nodes:
             self._announce()
 
     def remove_node(self, node: int) -> None:
@@ -422,12 +422,14 @@ class PeerDirectory:
         """Send this node's info to all other nodes, after changing the given fields of it."""
         self.own_info = msgspec.structs.replace(self.own_info, **changes)
         if self._links is not None:
-            # An empty node joins a cluster that lists its id here.
-            removed = self._removed_ids()
-            nodes = {node: addr for node, addr in self._addresses.items() if node not in removed}
-            nodes[self.node_id] = self.own_info.addr
-            info = msgspec.structs.replace(self.own_info, nodes=nodes, clock_ms=self._clock.now_ms())
+            info = msgspec.structs.replace(self.own_info, nodes=self._known_nodes(), clock_ms=self._clock.now_ms())
             self._links.set_node_info(msgspec.to_builtins(info))
+
+    def _known_nodes(self) -> dict[int, str]:
+        """The addresses that this node announces. An empty node joins a cluster that lists its id among them."""
+        removed = self._removed_ids()
+        others = {node: addr for node, addr in self._addresses.items() if node not in removed}
+        return others | {self.node_id: self.own_info.addr}
 
     def _removed_ids(self) -> set[int]:
         """Ids that were removed from the cluster, and are not in use again."""
