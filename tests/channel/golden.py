@@ -22,7 +22,6 @@ from wukong.channel.commands import (
 )
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import ChatChanged, ContentErased
-from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
@@ -77,20 +76,23 @@ CHAPTERS = (
     "golden_v13_files.json",
     "golden_v13_access.json",
     "golden_v13_unread.json",
+    "golden_v14_admission.json",
 )
 
 
-_CHAT = ChannelId(2, "unread")
-_SEND = commands.SendMessage(_CHAT, False, "ann", b"hi", trusted=True)
-_SETTINGS = Settings(webhook_on=True, webhook_events=["msg.unread"], format=13, unread_after_s=2)
-_TURN_ON = commands.PutCopy(3, (1 << 59) + 27, [], encode(_SETTINGS))
-_DUE_S = 1_700_000_228
+_UPGRADE = commands.PutCopy(3, (1 << 59) + 28, [], encode(Settings(format=14)))
+_AWAITED, _FIRST, _SECOND = (commands.NodeRow("a:1", disk, "http://a") for disk in (0, 5, 6))
+_ADD, _DUPLICATE = commands.PutNode(21, _AWAITED), commands.RecordDuplicateNode(21, 6)
+_REMOVE = [commands.StartNodeRemoval(21), commands.FinishNodeRemoval(21)]
 
 NEW: list[list[Command]] = [
-    [commands.PutChannel(_CHAT, None, ["ann", "bob"]), _SEND, _TURN_ON, _SEND],
-    [commands.SetChat(_CHAT, "bob", True, None), commands.SetChat(_CHAT, "bob", False, None), _SEND],
-    [_SEND, commands.AddUnreadEvents(_CHAT, _DUE_S, 2, 3, ["bob"], False)],
-    [commands.AddUnreadEvents(_CHAT, _DUE_S, 2, 3, ["ann"], True)],
+    [commands.PutNode(20, _FIRST), commands.AdmitNode(21, _SECOND, None), commands.PutNode(21, _FIRST), _DUPLICATE],
+    [*_REMOVE, _UPGRADE, commands.AdmitNode(21, _FIRST, None), _ADD, commands.AdmitNode(21, _FIRST, _AWAITED)],
+    [_DUPLICATE, commands.StartNodeRemoval(21), _ADD, commands.AdmitNode(21, _SECOND, _FIRST), *_REMOVE],
+    [commands.AdmitNode(21, _FIRST, None), *_REMOVE, commands.AdmitNode(21, _SECOND, None)],
+    [commands.RecordDuplicateNode(20, 6), commands.AdmitNode(20, _SECOND, _FIRST), commands.PutNode(20, _SECOND)],
+    [commands.RecordDuplicateNode(20, 7), commands.PutNode(22, _FIRST)],
+    [commands.StartNodeRemoval(node) for node in (1, 22, 20)],
 ]
 
 

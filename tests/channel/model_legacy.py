@@ -18,6 +18,7 @@ _ADDED_COMMANDS = {
     12: "RecordBackupCopy ShowAnswerState StopAnswer CountUpload ReserveFile ReviveFile BeginUpload FinishUpload "
     "EraseFiles ExpireFiles DeleteFile DropFiles ClaimFileStore",
     13: "SetFileAccess AddUnreadEvents",
+    14: "AdmitNode RecordDuplicateNode",
 }
 _FIRST_FORMATS = {name: log_format for log_format, names in _ADDED_COMMANDS.items() for name in names.split()}
 
@@ -96,3 +97,13 @@ def update_conversation(model: ModelState, channel: Channel, command: commands.U
 def overlooks_copies(model: ModelState) -> bool:
     """Whether the copies of reported messages stay, because the slot has no open report."""
     return model.settings.format < 12 and not any(channel.complaints for channel in model.channels.values())
+
+
+# -- formats 1 to 13 --
+
+
+def put_node(model: ModelState, node: int, row: commands.NodeRow) -> None:
+    """Store the row of a node that stays. A row without a disk ends the removal of any disk."""
+    model.nodes[node] = row
+    if row.disk in (0, model.last_removed_disks.get(node)):
+        model.last_removed_disks.pop(node, None)

@@ -409,6 +409,9 @@ class ModelState:
         self.incarnations: dict[int, int] = {}
         self.ended_incarnations: set[tuple[int, int]] = set()
         self.nodes: dict[int, NodeRow] = {}
+        self.removed_disks: set[tuple[int, int]] = set()  # (node, disk)
+        self.duplicate_disks: set[tuple[int, int]] = set()
+        self.last_removed_disks: dict[int, int] = {}  # node -> its only record of formats 3 to 13
         self.message_streams: dict[tuple[ChannelId, str], MessageStream] = {}
         self.policies: dict[ChannelId, RetentionPolicy | None] = {}
         self.sync_positions: dict[str, list[tuple[ChannelId, int]]] = {}

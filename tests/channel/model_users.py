@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import msgspec
 
+from tests.channel import model_legacy
 from tests.channel.model_state import (
     AGENT,
     AUTH_FAIL,
@@ -291,15 +292,50 @@ class Users(ModelState):
             self._effects.append(("gone", *life))
         return Reply()
 
+    def was_removed(self, node: int, disk: int) -> bool:
+        return (node, disk) in self.removed_disks or self.last_removed_disks.get(node) == disk
+
+    def _keep_node(self, node: int, row: commands.NodeRow) -> None:
+        self.nodes[node] = row
+        self.removed_disks.discard((node, row.disk))
+        if self.last_removed_disks.get(node) == row.disk:
+            del self.last_removed_disks[node]
+
     def _on_PutNode(self, command: commands.PutNode) -> Reply:
-        old = self.nodes.get(command.node)
-        stays_leaving = old is not None and old.leaving and command.row.disk != 0
-        self.nodes[command.node] = msgspec.structs.replace(command.row, leaving=command.row.leaving or stays_leaving)
+        node, row, old = command.node, command.row, self.nodes.get(command.node)
+        if row.leaving or (old is not None and old.leaving and row.disk):
+            self.nodes[node] = msgspec.structs.replace(row, leaving=True)
+        elif self.settings.format < 14:
+            model_legacy.put_node(self, node, row)
+        else:
+            self._keep_node(node, msgspec.structs.replace(row, disk=old.disk) if old and not row.disk else row)
+            self.duplicate_disks -= {each for each in self.duplicate_disks if each[0] == node}
+        return Reply()
+
+    def _on_AdmitNode(self, command: commands.AdmitNode) -> Reply:
+        node, row, old = command.node, command.row, self.nodes.get(command.node)
+        if old != command.expected or row.leaving or (old and old.leaving) or (node, row.disk) in self.duplicate_disks:
+            return Reply()
+        if not self.was_removed(node, row.disk) or (old and (old.addr, old.disk) == (row.addr, 0)):
+            self._keep_node(node, row)
+        return Reply()
+
+    def _on_RecordDuplicateNode(self, command: commands.RecordDuplicateNode) -> Reply:
+        row = self.nodes.get(command.node)
+        if row and row.disk and row.disk != command.disk:
+            self.duplicate_disks.add((command.node, command.disk))
         return Reply()
 
     def _on_StartNodeRemoval(self, command: commands.StartNodeRemoval) -> Reply:
-        if command.node in self.nodes:
-            self.nodes[command.node] = msgspec.structs.replace(self.nodes[command.node], leaving=True)
+        node = command.node
+        staying = [number for number, row in self.nodes.items() if not row.leaving]
+        if node not in staying or (self.settings.format >= 14 and staying == [node]):
+            return Reply()
+        self.nodes[node] = msgspec.structs.replace(self.nodes[node], leaving=True)
+        if self.settings.format >= 14:
+            self.removed_disks.add((node, self.nodes[node].disk))
+        elif self.settings.format >= 3:
+            self.last_removed_disks[node] = self.nodes[node].disk
         return Reply()
 
     def _on_FinishNodeRemoval(self, command: commands.FinishNodeRemoval) -> Reply:

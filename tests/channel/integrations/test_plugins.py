@@ -75,7 +75,8 @@ def test_followers_are_derived_from_the_table(slot: Slot) -> None:
 
 
 def test_removing_a_node_deletes_its_plugins(slot: Slot) -> None:
-    slot.do(PutNode(2, NodeRow("a:1", 7, "")))
+    for node in (1, 2):
+        slot.do(PutNode(node, NodeRow(f"a:{node}", 7, "")))
     slot.do(PutPlugin(2, "search", b"x", ON_EACH_NODE))
     slot.do(PutPlugin(0, "search", b"{}"))
     slot.do(StartNodeRemoval(2))
