@@ -2,7 +2,7 @@
 
 from typing import Any, cast
 
-from tests.cluster.control_fakes import ControllerEnvironment, FakeReplica
+from tests.cluster.control_fakes import ControllerEnvironment, FakeReplica, node_info
 from wukong.api.admin.cluster import (
     AddNodeBody,
     ClusterAdmin,
@@ -20,6 +20,7 @@ from wukong.channel.commands import Command
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.rows import Settings
 from wukong.channel.state import State
+from wukong.cluster.refusals import Refusal
 
 
 class FakeSlots:
@@ -47,12 +48,20 @@ class ClusterEnvironment(ControllerEnvironment):
         super().__init__(count=3, cluster=0xC0FFEE, snapshot_progress=lambda: ["slot 2 to node 3: 40 %"])
         self.groups[1].leader = 2
         self.slots = FakeSlots(self.replica)
+        self.own_refusal: Refusal | None = None
         self.admin = ClusterAdmin(
             slots=cast("Slots", self.slots),
             controller=self.controller,
             groups=self.groups,
             file_settings=Settings(token_auth_on=True),
+            refusal=lambda: self.own_refusal,
         )
+
+    def reject(self, node: int, finding: Refusal | None = None, **fields: Any) -> None:
+        """Let the links reject a process, and the controller judge it."""
+        info = node_info(node, cluster=self.controller.cluster, **fields)
+        self.outsiders.record(info, is_answer=False, finding=finding)
+        self.controller.admission.step(self.replica.table)
 
     def set_report(self, node: int, report: dict[str, Any]) -> None:
         """Let a node answer every request for a report from now on."""

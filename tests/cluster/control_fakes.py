@@ -3,19 +3,20 @@
 import math
 import random
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple
+from typing import Any
 from unittest.mock import Mock
 
 from tests.channel.slot import Slot
 from tests.support.clock import FakeClock
 from wukong.channel.cluster import nodes
 from wukong.channel.commands import Command, NodeRow, PutNode, StartIncarnation
-from wukong.channel.schema.formats import FINAL_FORMAT
+from wukong.channel.schema.formats import FINAL_FORMAT, NEWEST_FORMAT
 from wukong.channel.schema.replies import Reply
 from wukong.channel.state import State
+from wukong.cluster.bootstrap import NodeInfo
 from wukong.cluster.controller import Controller
 from wukong.cluster.led_slots import LedSlots
-from wukong.cluster.membership import OwnRow
+from wukong.cluster.outsiders import Outsiders
 from wukong.cluster.peers import Peers
 from wukong.cluster.proposer import Proposer
 from wukong.cluster.reconciler import Context
@@ -26,15 +27,10 @@ from wukong.raft.log import Change, Member, Snapshot, after_change
 from wukong.util.metrics import Histogram
 
 
-class FakeNodeInfo(NamedTuple):
-    disk: int
-    cluster: int = 77
-    addr: str = "10.0.0.9:11110"
-    api_url: str = ""
-    join: bool = False
-    format: int = 2
-    format_since_ms: int = 0
-    final_format: int = FINAL_FORMAT
+def node_info(node: int, **fields: Any) -> NodeInfo:
+    """Info of a process of this version in cluster 77. By default it matches `row(node)`."""
+    defaults = {"disk": 10 * node, "cluster": 77, "addr": f"10.0.0.{node}:11110"}
+    return NodeInfo(**{**defaults, "format": NEWEST_FORMAT, "final_format": FINAL_FORMAT, **fields}, node=node)
 
 
 class Group:
@@ -126,10 +122,12 @@ class FakeGroups:
 
 
 class FakeReplica:
-    """State of every slot. While `hold` is True, commands wait, as without a majority."""
+    """State of every slot. While `hold` is True, commands wait, as without a majority.
 
-    def __init__(self, count: int) -> None:
-        self.slots = [Slot(slot, has_settings=False) for slot in range(count)]
+    settings: the options of `Slot`."""
+
+    def __init__(self, count: int, **settings: Any) -> None:
+        self.slots = [Slot(slot, **settings) for slot in range(count)]
         self.live = True
         self.hold = False
         self.proposed: list[tuple[int, Command]] = []
@@ -243,10 +241,10 @@ class ReconcilerEnvironment:
     """Node 1 leads every slot of these members and receives from connected ones. Subclasses add the reconciler under
     test."""
 
-    def __init__(self, members: tuple[Member, ...] = voters(1, 2, 3), *, count: int = 2) -> None:
+    def __init__(self, members: tuple[Member, ...] = voters(1, 2, 3), *, count: int = 2, **settings: Any) -> None:
         self.clock = FakeClock()
         self.groups = FakeGroups(1, count, members)
-        self.replica = FakeReplica(count)
+        self.replica = FakeReplica(count, **settings)
         self.peers = Peers(1, self.clock)
         self.led_slots = LedSlots(self.groups, self.clock)
         proposer = Proposer(self.replica, self.clock)
@@ -257,10 +255,10 @@ class ReconcilerEnvironment:
             if member.node != 1:
                 self.link(member.node)
 
-    def link(self, node: int, info: FakeNodeInfo | None = None) -> None:
+    def link(self, node: int, **fields: Any) -> None:
         self.linked.add(node)
         self.peers.connected(node)
-        self.peers.update_info(node, info or FakeNodeInfo(10 * node, addr=f"10.0.0.{node}:11110"))
+        self.peers.update_info(node, node_info(node, **fields))
 
     def disconnect(self, node: int) -> None:
         self.linked.discard(node)
@@ -280,10 +278,10 @@ class ControllerEnvironment:
         self.groups = FakeGroups(1, count, voters(1, 2, 3))
         self.replica = FakeReplica(count)
         self.links = FakeLinks(2, 3)
+        self.outsiders = Outsiders(self.clock)
         self.controller = Controller(
-            node_id=1,
-            cluster=cluster,
-            own_row=OwnRow("10.0.0.1:11110", 10, ""),
+            own_info=node_info(1, cluster=cluster),
+            outsiders=self.outsiders,
             groups=self.groups,
             replica=self.replica,
             send=self.links,
@@ -296,4 +294,4 @@ class ControllerEnvironment:
             self.replica.put_row(node, row(node))
         for node in (2, 3):
             self.controller.connected(node)
-            self.controller.handle_node_info(node, FakeNodeInfo(10 * node, addr=f"10.0.0.{node}:11110"))
+            self.controller.handle_node_info(node, node_info(node, cluster=cluster))

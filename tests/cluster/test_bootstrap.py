@@ -4,8 +4,9 @@ import msgspec
 import pytest
 
 from wukong.channel.cluster.nodes import MAX_NODES
-from wukong.cluster.bootstrap import Bootstrap, NodeInfo, read_node_info
+from wukong.cluster.bootstrap import MAX_OUTSIDERS, Bootstrap, NodeInfo, read_node_info
 from wukong.cluster.links.options import LinkOptions
+from wukong.cluster.refusals import Refusal
 from wukong.errors import DataError
 from wukong.store.datadir import Formation
 
@@ -96,19 +97,49 @@ def test_a_directory_that_does_not_fit_the_cluster_is_refused_with_advice() -> N
 
 
 FOREIGN = Formation(666, ((7, 70), (8, 80)))
+DIALER = msgspec.structs.replace(formed(70, FOREIGN), nodes={1: "h:1", 7: "h:7"})
 
 
-def test_a_formation_from_an_unconfigured_node_is_ignored(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
+def test_an_unconfigured_node_that_does_not_know_this_id_is_ignored() -> None:
     bootstrap = Bootstrap(1, 11, 16, WANTED)
-    for _ in range(3):
-        bootstrap.handle_node_info(7, formed(70, FOREIGN), named=False)
+    bootstrap.handle_node_info(7, formed(70, FOREIGN), named=False)
     bootstrap.handle_node_info(8, blank(80), named=False)
     assert bootstrap.find_formation(78) is None
     assert bootstrap.missing_nodes == [2, 3]
-    assert len(caplog.records) == 1, "logged once"
-    assert "node 7 reports that it belongs to cluster 29a" in caplog.text
+
+
+def test_nothing_is_founded_while_any_founder_listens() -> None:
+    bootstrap = Bootstrap(1, 11, 16, WANTED)
+    bootstrap.handle_node_info(2, blank(12))
+    bootstrap.handle_node_info(3, NodeInfo(13, 16, join=True, is_listening=True))
+    assert bootstrap.find_formation(77) is None
+    bootstrap.handle_node_info(3, blank(13))
+    assert bootstrap.find_formation(77, has_listened=False) is None
+    assert bootstrap.find_formation(77) == FORMED
+
+
+def test_a_single_node_joins_a_cluster_that_dials_it_when_it_has_listened() -> None:
+    bootstrap = Bootstrap(1, 11, 16, frozenset([1]))
+    bootstrap.handle_node_info(7, DIALER, named=False)
+    assert bootstrap.find_formation(78, has_listened=False) is None
+    assert bootstrap.find_formation(78) == FOREIGN
+
+
+@pytest.mark.parametrize("has_listened", [False, True])
+def test_the_cluster_of_a_configured_node_takes_precedence_over_a_dialing_one(has_listened: bool) -> None:
+    bootstrap = Bootstrap(1, 99, 16, WANTED)
+    bootstrap.handle_node_info(7, DIALER, named=False)
+    bootstrap.handle_node_info(2, formed(12))
+    assert bootstrap.find_formation(78, has_listened=has_listened) == FORMED
+
+
+def test_a_node_whose_id_was_removed_neither_founds_nor_joins_until_it_is_added() -> None:
+    bootstrap = Bootstrap(1, 11, 16, frozenset([1]))
+    former = msgspec.structs.replace(formed(70, FOREIGN), removed={1: (10, 5)}, node=7)
+    bootstrap.handle_node_info(7, former, named=False)
+    assert (bootstrap.find_formation(78), bootstrap.former_peer) == (None, former)
+    bootstrap.handle_node_info(7, DIALER, named=False)
+    assert (bootstrap.find_formation(78), bootstrap.former_peer) == (FOREIGN, None)
 
 
 def test_a_formation_with_this_nodes_disk_is_accepted_from_any_node() -> None:
@@ -152,6 +183,9 @@ def test_another_slot_count_is_logged_once_and_forgotten_when_it_is_corrected(
         {"nodes": dict.fromkeys(range(1, 200), "h:1")},
         {"members": [[0, 1]]},
         {"members": [[1, 1]] * 65},
+        {"init_nodes": [1] * 65},
+        {"refusals": dict.fromkeys(range(65), "full")},
+        {"refusals": {1: "r" * 65}},
     ],
 )
 def test_a_node_info_over_a_limit_is_rejected(field: dict[str, object]) -> None:
@@ -170,6 +204,8 @@ def test_the_node_info_of_a_full_table_is_within_all_limits() -> None:
     disk = 1 << 62
     addresses = dict.fromkeys(ids, "h" * 249 + ":11110")
     sent = NodeInfo(disk, 1_024, disk, tuple((node, disk) for node in ids), addresses[1], "u" * 1_024, nodes=addresses)
-    carried = msgspec.to_builtins(sent)
+    refusals = {disk - number: max(Refusal, key=len).value for number in range(MAX_OUTSIDERS)}
+    removed = dict.fromkeys(ids, (disk, disk))
+    carried = msgspec.to_builtins(msgspec.structs.replace(sent, removed=removed, init_nodes=(*ids,), refusals=refusals))
     assert read_node_info(1, carried) is not None
     assert len(msgspec.msgpack.encode(carried)) < LinkOptions().node_info_limit_bytes - 100

@@ -1,19 +1,17 @@
 """Slot members follow the node table: single steps as a table of cases, and the reconciler around them."""
 
 import asyncio
-import logging
 import random
 from typing import NamedTuple
 
 import pytest
 
-from tests.cluster.control_fakes import FakeNodeInfo, ReconcilerEnvironment, row, rows, voters
-from wukong.channel.cluster.nodes import MAX_NODES
-from wukong.channel.commands import FinishNodeRemoval, NodeRow, PutNode, StartNodeRemoval
+from tests.cluster.control_fakes import ReconcilerEnvironment, row, rows, voters
+from wukong.channel.commands import FinishNodeRemoval, NodeRow, StartNodeRemoval
 from wukong.cluster.membership import (
     Membership,
     MembershipOptions,
-    OwnRow,
+    Replication,
     Step,
     Transfer,
     describe_pending,
@@ -24,6 +22,8 @@ from wukong.raft.log import Change, Member, after_change
 LAST = 1_000
 THREE = voters(1, 2, 3)
 WITH_LEARNER = (*THREE, Member(4, 40, False))
+WITH_TWO_LEARNERS = (*WITH_LEARNER, Member(5, 50, False))
+SECOND_LEARNS = (*voters(1), Member(2, 20, False))
 NEW_DISK_3 = rows(1, 2) | {3: row(3, disk=31)}
 NEAR = {2: LAST - 2, 3: LAST - 1, 4: LAST - 1}
 
@@ -39,12 +39,13 @@ class Case(NamedTuple):
     table: dict[int, NodeRow]
     match: dict[int, int | None] = {}
     connected: set[int] = {1, 2, 3, 4, 5}
+    planned: set[int] = set()
 
     def next_step(self, leader: int = 1) -> Step | None:
         indexes = {member.node: LAST for member in self.members} | self.match
         match = {node: index for node, index in indexes.items() if index is not None}
-        options = {"self_node": leader, "last_index": LAST, "max_lag_entries": 10}
-        return next_change(self.members, self.table, match=match, connected=self.connected, **options)
+        replication = Replication(self.connected, match, LAST, max_lag_entries=10)
+        return next_change(self.members, self.table, replication, self_node=leader, planned=self.planned)
 
 
 @pytest.mark.parametrize(
@@ -67,6 +68,19 @@ class Case(NamedTuple):
         (Case(WITH_LEARNER, rows(1, 2, 3, 4), match={4: 0}), None),
         (Case(WITH_LEARNER, rows(1, 2, 3, 4), connected={1, 2, 3}), None),
         (Case((*THREE, Member(4, 41, False)), rows(1, 2, 3, 4)), Change("rem", 4, 41)),
+        # Beside a dead voter, a learner votes only if the majority stays the same, or a second learner is ready.
+        (Case(WITH_LEARNER, rows(1, 2, 3, 4), connected={1, 2, 4}), None),
+        (Case((*voters(1, 2), Member(3, 30, False)), rows(1, 2, 3), connected={1, 3}), Change("add", 3, 30)),
+        (Case(WITH_TWO_LEARNERS, rows(1, 2, 3, 4, 5), connected={1, 2, 4, 5}), Change("add", 4, 40)),
+        (Case(WITH_TWO_LEARNERS, rows(1, 2, 3, 4, 5), match={5: 5}, connected={1, 2, 4, 5}), None),
+        # It also votes if it replaces a running voter. A dead one that it replaces goes first.
+        (Case(WITH_LEARNER, rows(1, 3, 4) | leaving(2), connected={1, 2, 4}), Change("add", 4, 40)),
+        (Case(WITH_LEARNER, rows(1, 2, 4) | leaving(3), connected={1, 2, 4}), Change("rem", 3, 30)),
+        (Case(WITH_LEARNER, rows(1, 2, 4) | leaving(3), match={4: 5}, connected={1, 2, 4}), None),
+        # A second node votes only if no third one is planned or awaited.
+        (Case(SECOND_LEARNS, rows(1, 2), planned={1, 2}), Change("add", 2, 20)),
+        (Case(SECOND_LEARNS, rows(1, 2), planned={1, 2, 3}), None),
+        (Case(SECOND_LEARNS, rows(1, 2) | {3: row(3, disk=0)}), None),
         # A node with a new disk is removed with its old one first, if the others have a majority.
         (Case(THREE, NEW_DISK_3), Change("rem", 3, 30)),
         (Case(voters(1, 2), NEW_DISK_3), Change("learn", 3, 31)),
@@ -94,7 +108,7 @@ def test_the_next_step_follows_from_the_members_and_the_table(case: Case, step: 
 
 
 def test_a_leaving_learner_is_removed_at_once() -> None:
-    case = Case((*WITH_LEARNER, Member(5, 50, False)), rows(1, 2, 3) | leaving(4) | rows(5), match={4: None, 5: None})
+    case = Case(WITH_TWO_LEARNERS, rows(1, 2, 3) | leaving(4) | rows(5), match={4: None, 5: None})
     assert case.next_step() == Change("rem", 4, 40)
 
 
@@ -139,9 +153,12 @@ def test_repeated_steps_reach_the_table_and_are_always_safe() -> None:
         else:
             raise AssertionError("it does not end")
         have = {member.node: member for member in members}
+        # A learner that this table lacks counts as a third node, for which a second one waits.
+        learners = [member.node for member in members if not member.voter]
+        is_waiting = len(members) - len(learners) == 1 and len(table.keys() & learners) == 1 < len(learners)
         for node, each in table.items():
             if not each.leaving:
-                assert have[node] == Member(node, each.disk, True)
+                assert have[node] == Member(node, each.disk, not (is_waiting and node in learners))
             elif any(member.voter and member.node not in table for member in members) or any(
                 not other.leaving for other in table.values()
             ):
@@ -159,15 +176,19 @@ def test_pending_changes_are_described_in_one_line() -> None:
         "node 5 is leaving: still in 1 of 2 slots, waits until nodes 2, 3, 4 vote (not connected)"
     )
     assert describe_pending([voters(1, 2, 3)], rows(1, 2, 3), {1}) == ""
+    assert describe_pending([WITH_LEARNER], rows(1, 2, 3, 4), {1, 2, 4}, standby={4}) == ""
 
 
 class Environment(ReconcilerEnvironment):
     """Membership reconciler of node 1. `run` calls it as the controller does."""
 
-    def __init__(self, members: tuple[Member, ...] = voters(1, 2, 3), *, count: int = 2) -> None:
-        super().__init__(members, count=count)
-        own = OwnRow("10.0.0.1:11110", 10, "")
-        self.membership = Membership(self.context, MembershipOptions(), cluster=77, own_row=own)
+    def __init__(self, members: tuple[Member, ...] = THREE, *, init_nodes: tuple[int, ...] = ()) -> None:
+        super().__init__(members)
+        self.membership = Membership(self.context, MembershipOptions(), init_nodes)
+
+    def admit(self, node: int) -> None:
+        self.link(node)
+        self.replica.put_row(node, row(node))
 
     async def run(self, seconds: float) -> None:
         end = self.clock.monotonic() + seconds
@@ -187,42 +208,8 @@ async def env() -> Environment:
     return Environment()
 
 
-async def test_any_node_can_add_a_joining_node(env: Environment) -> None:
-    env.groups[0].leader = env.groups[1].leader = 2
-    # There is no link to an unknown node; only its info arrived.
-    env.peers.update_info(4, FakeNodeInfo(40, cluster=0, addr="10.0.0.4:11110", join=True))
-    await env.run(1)
-    assert env.replica.table[4] == row(4)
-    assert env.groups[0].changes == [], "the leader is another node"
-
-
-async def test_a_request_to_join_expires(env: Environment) -> None:
-    env.replica.live = False
-    env.peers.update_info(4, FakeNodeInfo(40, addr="10.0.0.4:11110", join=True))
-    await env.run(61)
-    env.replica.live = True
-    await env.run(3)
-    assert 4 not in env.replica.table
-
-
-async def test_a_node_without_a_request_or_of_another_cluster_is_not_added(env: Environment) -> None:
-    env.link(4, FakeNodeInfo(40, join=False))
-    env.link(5, FakeNodeInfo(50, cluster=78, join=True))
-    await env.run(3)
-    assert sorted(env.replica.table) == [1, 2, 3]
-
-
-async def test_a_full_table_accepts_no_node_and_logs_it(env: Environment, caplog: pytest.LogCaptureFixture) -> None:
-    for node in range(100, 100 + MAX_NODES - 3):
-        env.replica.put_row(node, row(node, disk=0))
-    env.link(4, FakeNodeInfo(40, join=True))
-    await env.run(5)
-    assert 4 not in env.replica.table
-    assert caplog.text.count("node 4 wants to join") == 1
-
-
 async def test_a_joined_node_becomes_learner_then_voter_in_every_group(env: Environment) -> None:
-    env.link(4, FakeNodeInfo(40, addr="10.0.0.4:11110", join=True))
+    env.admit(4)
     await env.run(1)
     for group in env.groups.groups:
         assert group.members == WITH_LEARNER
@@ -235,7 +222,7 @@ async def test_a_joined_node_becomes_learner_then_voter_in_every_group(env: Envi
 
 async def test_a_refused_change_is_retried_at_a_limited_rate(env: Environment) -> None:
     env.groups[0].accepts = False
-    env.link(4, FakeNodeInfo(40, addr="10.0.0.4:11110", join=True))
+    env.admit(4)
     await env.run(1)
     assert env.groups[0].changes == []
     env.groups[0].accepts = True
@@ -243,120 +230,35 @@ async def test_a_refused_change_is_retried_at_a_limited_rate(env: Environment) -
     assert env.groups[0].changes == [Change("learn", 4, 40)]
 
 
-async def test_a_row_is_updated_from_the_nodes_info(env: Environment) -> None:
-    env.link(3, FakeNodeInfo(30, addr="10.0.7.3:11110", api_url="http://three"))
-    await env.run(1)
-    assert env.replica.table[3] == NodeRow("10.0.7.3:11110", 30, "http://three")
-    await env.run(5)
-    assert len(env.proposed(PutNode)) == 1, "a correct row is not written again"
-
-
-async def test_the_row_of_a_moved_node_is_updated_before_it_is_reachable(env: Environment) -> None:
-    env.disconnect(3)
-    await env.run(5)
-    env.peers.update_info(3, FakeNodeInfo(30, addr="10.0.7.3:11110"))
-    env.membership.wake()
-    await env.run(1)
-    assert env.replica.table[3] == NodeRow("10.0.7.3:11110", 30, "")
-
-
-async def test_an_outdated_node_info_changes_no_row(env: Environment) -> None:
-    env.disconnect(3)
-    env.replica.live = False
-    env.peers.update_info(3, FakeNodeInfo(30, addr="10.0.7.3:11110"))
-    await env.run(5)
-    env.replica.live = True
-    await env.run(3)
-    assert env.replica.table[3] == row(3)
-
-
-async def test_a_request_to_join_is_valid_without_a_link_to_the_node(env: Environment) -> None:
-    await env.run(70)
-    env.peers.update_info(4, FakeNodeInfo(40, addr="10.0.0.4:11110", join=True))
-    env.membership.wake()
-    await env.run(1)
-    assert env.replica.table[4] == row(4)
-
-
-async def test_only_the_leader_of_slot_0_updates_rows_of_other_nodes(env: Environment) -> None:
-    env.groups[0].leader = 2
-    env.link(3, FakeNodeInfo(30, addr="10.0.7.3:11110"))
-    await env.run(5)
-    assert env.proposed(PutNode) == []
-
-
-async def test_a_lost_disk_is_replaced_after_a_long_silence(env: Environment) -> None:
-    env.disconnect(3)
-    await env.run(11)
-    env.link(3, FakeNodeInfo(31, addr="10.0.0.3:11110"))
+async def test_a_member_with_a_new_disk_leaves_and_joins_again(env: Environment) -> None:
+    env.link(3, disk=31)
+    env.replica.put_row(3, row(3, disk=31))
     await env.run(2)
-    assert env.replica.table[3] == row(3, disk=31)
-    assert [change.kind for change in env.groups[0].changes] == ["rem", "learn"]
-    assert Member(3, 31, False) in env.groups[0].members
+    assert env.groups[0].changes == [Change("rem", 3, 30), Change("learn", 3, 31)]
 
 
-async def test_the_row_of_a_leaving_node_is_not_updated(env: Environment) -> None:
-    env.replica.slots[0].do(StartNodeRemoval(3))
-    env.groups[1].leader = 2
-    env.disconnect(3)
-    await env.run(20)
-    env.link(3, FakeNodeInfo(31, addr="10.0.0.33:11110"))
-    await env.run(3)
-    assert env.replica.table[3].leaving
-    env.replica.put_row(1, NodeRow("old:1", 10, ""))
-    env.replica.slots[0].do(StartNodeRemoval(1))
-    await env.run(3)
-    assert env.proposed(PutNode) == []
+async def test_a_standby_is_reported_until_the_missing_voter_returns() -> None:
+    env = Environment(WITH_LEARNER)
+    env.link(3, disk=31)  # another process with the voter's id does not count
+    await env.run(1)
+    assert env.membership.standby == [(0, 4), (1, 4)]
+    env.link(3)
+    await env.run(1)
+    assert (env.membership.standby, env.groups[1].members) == ([], voters(1, 2, 3, 4))
 
 
-async def test_two_processes_with_one_id_do_not_replace_each_other(
-    env: Environment, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize(("own_list", "other_list"), [((1, 2, 3), ()), ((), (1, 2, 3))])
+async def test_a_second_node_waits_for_a_third_in_any_configuration_unless_it_was_removed(
+    own_list: tuple[int, ...], other_list: tuple[int, ...]
 ) -> None:
+    env = Environment(SECOND_LEARNS, init_nodes=own_list)
+    env.link(2, init_nodes=other_list)
     await env.run(1)
-    for _ in range(20):
-        env.link(3, FakeNodeInfo(31, addr="10.0.0.33:11110"))
-        await env.run(1.2)
-        env.link(3)
-        await env.run(1)
-    assert env.replica.table[3] == row(3)
-    env.link(3, FakeNodeInfo(31))
-    assert "node 3 came with a new disk" in env.membership.pending_changes()
-    errors = [record for record in caplog.records if record.levelno == logging.ERROR]
-    assert 2 <= len(errors) <= 5
-    assert "stop one of them" in errors[0].message
-
-
-async def test_a_row_in_flight_is_not_proposed_again_and_a_failed_one_waits_a_second(env: Environment) -> None:
-    env.replica.hold = True
-    env.link(4, FakeNodeInfo(40, join=True))
-    await env.run(5)
-    assert len(env.proposed(PutNode)) == 1
-    env.replica.release()
-    await env.run(1)
-    assert 4 in env.replica.table
-
-
-async def test_a_live_node_updates_its_own_row(env: Environment) -> None:
-    env.replica.put_row(1, NodeRow("old:1", 10, ""))
-    env.replica.live = False
+    assert env.groups[0].members == SECOND_LEARNS
+    env.replica.put_row(3, row(3, disk=0))
+    env.replica.slots[0].do(StartNodeRemoval(3))
     await env.run(3)
-    assert env.replica.table[1].addr == "old:1"
-    env.replica.live = True
-    await env.run(3)
-    assert env.replica.table[1] == row(1)
-
-
-async def test_a_node_with_a_new_disk_does_not_update_its_own_row(env: Environment) -> None:
-    env.groups[0].leader = 2
-    env.replica.put_row(1, row(1, disk=9))
-    await env.run(5)
-    assert env.replica.table[1] == row(1, disk=9)
-
-
-async def test_a_removed_node_does_not_add_itself_again() -> None:
-    env = Environment(voters(2, 3))
-    await env.run(5)
-    assert 1 not in env.replica.table
+    assert env.groups[0].members == voters(1, 2)
 
 
 def removing_node_4() -> Environment:
@@ -404,29 +306,13 @@ async def test_a_row_stays_while_the_node_is_in_one_slot() -> None:
     assert 4 in env.replica.table
 
 
-async def test_the_row_of_a_node_that_still_requests_to_join_stays_until_it_stops() -> None:
-    env = Environment(voters(1, 2, 3, 4))
-    env.link(4, FakeNodeInfo(40, join=True))
-    env.replica.slots[0].do(StartNodeRemoval(4))
-    await env.run(9)
-    assert env.replica.table[4].leaving
-    assert "stop it" in env.membership.pending_changes()
-    env.disconnect(4)
-    await env.run(5)
-    assert 4 not in env.replica.table
-    env.link(4, FakeNodeInfo(40, addr="10.0.0.4:11110", join=True))
-    await env.run(1)
-    assert env.replica.table[4] == row(4), "after a restart it requests to join again"
-
-
-async def test_a_removed_node_that_still_runs_can_be_added_again() -> None:
+async def test_a_removed_node_that_an_outdated_leader_has_made_a_learner_is_removed_again() -> None:
     env = removing_node_4()
     await env.run(5)
     assert 4 not in env.replica.table
-    env.replica.put_row(4, row(4, disk=0))
-    await env.run(1)
-    assert env.replica.table[4] == row(4)
-    assert Member(4, 40, False) in env.groups[0].members
+    env.groups[1].members = WITH_LEARNER
+    await env.run(3)
+    assert env.groups[1].members == THREE
 
 
 async def test_a_leaving_leader_transfers_its_slots(env: Environment) -> None:

@@ -1,7 +1,7 @@
 """Which nodes count as connected, whose messages are accepted, and at which addresses they are tried."""
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any
 from unittest.mock import Mock
 
@@ -14,6 +14,7 @@ from wukong.cluster.bootstrap import Bootstrap, NodeInfo
 from wukong.cluster.links.kinds import CONTROL, FORWARD, RAFT, SNAPSHOT
 from wukong.cluster.message_router import MessageRouter
 from wukong.cluster.peer_directory import DUPLICATE_ID_SILENCE_S, PeerDirectory
+from wukong.cluster.refusals import Refusal
 from wukong.store.datadir import Formation
 
 OURS = Formation(77, ((1, 11), (2, 12)))
@@ -23,11 +24,21 @@ class FakeLinks:
     def __init__(self) -> None:
         self.peers: dict[int, tuple[str, int]] = {}
         self.alternatives: dict[int, tuple[str, int]] = {}
+        self.optional: Container[int] = ()
+        self.closed: list[int] = []
         self.sent_infos: list[Any] = []
         self.sent: list[tuple[int, int, int, object]] = []
 
-    def set_peers(self, peers: Mapping[int, tuple[str, int]], alternatives: Mapping[int, tuple[str, int]]) -> None:
-        self.peers, self.alternatives = dict(peers), dict(alternatives)
+    def set_peers(
+        self,
+        peers: Mapping[int, tuple[str, int]],
+        alternatives: Mapping[int, tuple[str, int]],
+        optional: Container[int],
+    ) -> None:
+        self.peers, self.alternatives, self.optional = dict(peers), dict(alternatives), optional
+
+    def disconnect(self, node: int) -> None:
+        self.closed.append(node)
 
     def set_node_info(self, info: object) -> None:
         self.sent_infos.append(info)
@@ -62,9 +73,14 @@ class Directory(PeerDirectory):
         super().__init__(node, self.clock, info, configured)
         self.start(self.links)
 
-    def receive(self, node: int, info: NodeInfo) -> bool:
+    def receive(self, node: int, info: NodeInfo, *, is_answer: bool = False) -> bool:
         """Receive a node info in the form in which a link delivers it."""
-        return self.node_info_received(node, msgspec.msgpack.decode(msgspec.msgpack.encode(msgspec.to_builtins(info))))
+        carried = msgspec.msgpack.decode(msgspec.msgpack.encode(msgspec.to_builtins(info)))
+        return self.node_info_received(node, carried, is_answer)
+
+    def findings(self) -> dict[int, Refusal | None]:
+        """What is known about the rejected processes, by their disks."""
+        return {each.info.disk: each.finding for each in self.outsiders.running()}
 
     def connect(self, node: int, info: NodeInfo) -> bool:
         self.connected(node)
@@ -107,10 +123,22 @@ def test_only_node_infos_are_accepted_from_other_clusters(directory: Directory) 
         assert not directory.send(2, CONTROL, 0, {})
 
 
-def test_a_node_that_changes_to_another_cluster_is_disconnected(directory: Directory) -> None:
+@pytest.mark.parametrize(
+    ("info", "finding"),
+    [
+        (NodeInfo(99, 16, 78, OURS.members), Refusal.OTHER_CLUSTER),
+        (NodeInfo(99, 64, 77, OURS.members), Refusal.OTHER_CLUSTER),
+        (NodeInfo(99, 16, 77, ((1, 98), (2, 99))), Refusal.OTHER_RESTORE),
+    ],
+)
+def test_a_process_of_another_cluster_is_rejected_and_the_member_keeps_its_links(
+    directory: Directory, info: NodeInfo, finding: Refusal
+) -> None:
     directory.connect(2, NODE_2)
-    directory.receive(2, NodeInfo(12, 16, 78, OURS.members))
-    assert directory.router.events[-1] == ("disconnected", 2)
+    directory.clock.advance(DUPLICATE_ID_SILENCE_S)
+    assert not directory.receive(2, info)
+    assert directory.findings() == {99: finding}
+    assert (directory.connected_nodes, directory.node_infos[2].disk) == ({2}, 12)
 
 
 def test_node_infos_received_before_the_log_runs_are_used_later() -> None:
@@ -162,8 +190,9 @@ def test_a_new_node_gets_all_addresses_from_its_seed() -> None:
     directory.bootstrap = Bootstrap(4, 14, 16, frozenset())
     nodes = {1: "x:1", 2: "127.0.0.1:2", 4: "127.0.0.1:4"}
     directory.receive(1, member(11, nodes=nodes))
-    assert directory.links.peers == {1: ("127.0.0.1", 1), 2: ("127.0.0.1", 2)}
     assert directory.bootstrap.find_formation(1) == OURS
+    directory.join_cluster(OURS)
+    assert directory.links.peers == {1: ("127.0.0.1", 1), 2: ("127.0.0.1", 2)}
 
 
 def test_a_node_requests_to_join_until_the_request_is_withdrawn() -> None:
@@ -211,10 +240,31 @@ def test_a_moved_node_is_connected_at_its_new_address(directory: Directory) -> N
     assert directory.links.peers[4] == ("newer", 4)
 
 
-def test_a_node_with_a_new_disk_and_address_is_connected_there(directory: Directory) -> None:
+def test_a_new_disk_gets_the_links_of_its_id_only_when_the_table_lists_it(directory: Directory) -> None:
+    new = NodeInfo(99, 16, join=True, addr="new:4")
     directory.update_addresses({4: "old:4"}, {4: 14})
-    directory.receive(4, NodeInfo(99, 16, join=True, addr="new:4"))
-    assert directory.links.peers[4] == ("new", 4)
+    assert not directory.receive(4, new)
+    assert directory.links.peers[4] == ("old", 4)
+    directory.update_addresses({4: "new:4"}, {4: 14})
+    assert not directory.receive(4, new, is_answer=True)
+    assert [each.answers for each in directory.outsiders.running()] == [True]
+    directory.update_addresses({4: "new:4"}, {4: 99})
+    assert directory.receive(4, new)
+    assert directory.findings() == {}
+
+
+def test_a_new_disk_is_dialed_at_the_address_in_the_table_although_its_id_had_moved(directory: Directory) -> None:
+    directory.update_addresses({4: "old:4"}, {4: 14})
+    directory.receive(4, member(14, addr="moved:4"))
+    directory.receive(4, NodeInfo(99, 16, join=True, addr="old:4"))
+    assert directory.links.peers[4] == ("old", 4)
+
+
+def test_a_joining_process_loses_its_links_when_another_disk_gets_its_id(directory: Directory) -> None:
+    directory.connect(4, member(99, addr="loser:4", join=True))
+    directory.update_addresses({4: "winner:4"}, {4: 14})
+    assert (directory.links.closed, directory.connected_nodes) == ([4], set())
+    assert directory.links.peers[4] == ("winner", 4)
 
 
 def test_a_configured_node_is_tried_at_both_addresses(directory: Directory) -> None:
@@ -255,9 +305,7 @@ def test_joining_nodes_beyond_the_table_size_are_not_connected(directory: Direct
 # -- two processes with one node id
 
 
-def test_a_second_process_with_another_disk_is_rejected_while_the_first_responds(
-    directory: Directory, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_second_process_with_another_disk_is_rejected_while_the_first_responds(directory: Directory) -> None:
     directory.update_addresses({4: "h:4"}, {4: 14})
     ours = member(14, addr="h:4")
     assert directory.receive(4, ours)
@@ -272,12 +320,10 @@ def test_a_second_process_with_another_disk_is_rejected_while_the_first_responds
     assert [event for event in directory.router.events if event[0] != CONTROL] == events
     assert directory.links.peers[4] == ("h", 4)
     assert directory.receive(4, ours), "a restart is accepted at once"
-    errors = [record.getMessage() for record in caplog.records if record.levelno == logging.ERROR]
-    assert len(errors) == 3, "one in 10 s"
-    assert "node 4 uses disk 63, but disk e was active under that id 0 s ago" in errors[0]
+    assert directory.findings() == {99: Refusal.DUPLICATE, 98: Refusal.OTHER_CLUSTER}
 
 
-def test_a_node_with_a_new_disk_is_accepted_after_a_long_silence(directory: Directory) -> None:
+def test_a_member_whose_disk_is_unknown_here_is_accepted_after_a_long_silence(directory: Directory) -> None:
     directory.receive(2, NODE_2)
     directory.connected(2)
     directory.clock.advance(4)
@@ -315,6 +361,7 @@ def test_a_copy_of_a_data_directory_is_rejected_while_the_original_responds(
     errors = [record.getMessage() for record in caplog.records if record.levelno == logging.ERROR]
     assert len(errors) == 2, "one in 10 s"
     assert "two processes run as node 2 with copies of one data directory" in errors[0]
+    assert directory.findings() == {12: Refusal.COPY}
 
 
 def test_a_restart_after_a_hang_is_accepted(directory: Directory) -> None:
@@ -404,19 +451,19 @@ def test_problems_of_a_node_info_are_logged_once_until_they_change(
 ) -> None:
     caplog.set_level(logging.INFO)
     for _ in range(3):
-        directory.receive(2, NodeInfo(12, 64, 77, OURS.members))
+        directory.receive(2, NodeInfo(12, 64, 77, OURS.members, "h:2"))
     for _ in range(3):
-        directory.receive(9, NodeInfo(19, 64, 78, OURS.members))
+        directory.receive(9, NodeInfo(19, 64, 78, OURS.members, "h:9"))
     for _ in range(3):
         directory.node_info_received(8, "nonsense")
-    messages = [record.getMessage().partition(";")[0] for record in caplog.records]
+    messages = [record.getMessage().partition(";")[0].partition(",")[0] for record in caplog.records]
     assert messages == [
-        "node 2 has 64 slots, this cluster 16",
-        "node 9 belongs to another cluster",
+        "node 2 at h:2 belongs to another cluster",
+        "node 9 at h:9 belongs to another cluster",
         "node 8 sent a node info that cannot be read",
     ]
     directory.receive(2, NODE_2)
-    directory.receive(2, NodeInfo(12, 64, 77, OURS.members))
+    directory.receive(2, NodeInfo(12, 64, 77, OURS.members, "h:2"))
     assert len(caplog.records) == 4
 
 
@@ -458,10 +505,10 @@ def test_a_formation_is_adopted_only_from_configured_nodes() -> None:
     directory, bootstrap = blank()
     directory.receive(7, NodeInfo(70, 16, 666, ((7, 70), (8, 80)), "x:1", nodes={2: "theirs:2", 8: "theirs:8"}))
     assert bootstrap.find_formation(1) is None
-    assert set(directory._addresses) == {2}
     directory.receive(2, member(12, nodes={3: "h:3"}))
     assert bootstrap.find_formation(1) == OURS
-    assert set(directory._addresses) == {2, 3}
+    directory.join_cluster(OURS)
+    assert (set(directory.links.peers), directory.links.closed) == ({2, 3}, [7])
 
 
 # -- removed nodes
@@ -498,3 +545,29 @@ def test_a_removal_counts_also_if_it_arrives_before_the_node_knows_its_cluster()
 def test_removals_of_another_cluster_are_ignored(directory: Directory) -> None:
     directory.receive(2, NodeInfo(12, 16, 78, OURS.members, removed={1: (11, 5)}))
     assert directory.removed_at == ""
+
+
+def test_removed_founders_are_dialed_without_being_announced_once_none_is_left() -> None:
+    directory = Directory(3, NodeInfo(13, 16, addr="h:3"), {1: "h:1", 2: "h:2"})
+    directory.join_cluster(OURS)
+    directory.remove_node(1)
+    directory.set_removed_nodes({1: (11, 5)})
+    directory.update_addresses({2: "h:2", 3: "h:3"})
+    assert set(directory.links.peers) == {2}
+    directory.remove_node(2)
+    directory.set_removed_nodes({1: (11, 5), 2: (12, 6)})
+    directory.update_addresses({3: "h:3", 4: "h:2"})
+    assert directory.links.peers == {1: ("h", 1), 4: ("h", 2)}, "node 4 has taken over the address of node 2"
+    assert directory.links.optional == {1, 2}
+    assert set(directory.links.sent_infos[-1]["nodes"]) == {3, 4}
+
+
+@pytest.mark.parametrize(
+    ("refusals", "expected"), [({5: "duplicate"}, Refusal.DUPLICATE), ({6: "full"}, None), ({5: "from 2030"}, None)]
+)
+def test_a_process_learns_why_it_is_rejected(refusals: dict[int, str], expected: Refusal | None) -> None:
+    directory = Directory(4, NodeInfo(14, 16, boot=5), {2: "h:2"})
+    directory.join_cluster(OURS)
+    directory.receive(2, member(12, refusals={5: "new_disk"}))
+    directory.receive(2, member(12, refusals=refusals))
+    assert directory.refusal is expected

@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from tests.cluster.control_fakes import FakeNodeInfo
+from tests.cluster.control_fakes import node_info
 from tests.support.clock import FakeClock
 from wukong.cluster.peers import REACHABLE_SILENCE_S, Peers
 
@@ -66,14 +66,14 @@ def test_a_node_that_sent_until_its_links_closed_has_exited(peers: Peers, clock:
 def test_a_node_that_only_sends_its_info_is_silent(peers: Peers, clock: FakeClock) -> None:
     for _ in range(20):
         clock.advance(1)
-        peers.update_info(4, FakeNodeInfo(40))
+        peers.update_info(4, node_info(4))
     assert peers.silent_s(4) == 20
     assert peers.since_contact_s(4) == 0
 
 
 def test_a_broken_direction_differs_from_a_silent_node(peers: Peers, clock: FakeClock) -> None:
     for node in (2, 3, 4):
-        peers.update_info(node, FakeNodeInfo(10 * node))
+        peers.update_info(node, node_info(node))
     for node in (3, 4):
         peers.connected(node)
     for _ in range(8):
@@ -90,7 +90,7 @@ def test_a_broken_direction_differs_from_a_silent_node(peers: Peers, clock: Fake
 
 def test_contact_counts_without_a_link_in_the_other_direction(peers: Peers, clock: FakeClock) -> None:
     assert peers.since_contact_s(2) == math.inf
-    peers.update_info(2, FakeNodeInfo(20))
+    peers.update_info(2, node_info(2))
     clock.advance(4)
     assert peers.since_contact_s(2) == 4
 
@@ -98,9 +98,9 @@ def test_contact_counts_without_a_link_in_the_other_direction(peers: Peers, cloc
 def test_a_disk_is_silent_since_its_last_contact_or_the_start(peers: Peers, clock: FakeClock) -> None:
     clock.advance(5)
     assert peers.disk_silent_s(2, 20) == 5
-    peers.update_info(2, FakeNodeInfo(20))
+    peers.update_info(2, node_info(2))
     clock.advance(1)
-    peers.update_info(2, FakeNodeInfo(21))
+    peers.update_info(2, node_info(2, disk=21))
     clock.advance(1)
     peers.record_contact(2)
     assert peers.disk_silent_s(2, 20) == 2

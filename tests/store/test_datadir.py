@@ -11,6 +11,7 @@ import pytest
 from wukong.errors import DataError
 from wukong.store.datadir import (
     FORMAT,
+    SECOND_CLUSTER_FILE,
     DataDir,
     Formation,
     running_server_pid,
@@ -110,9 +111,24 @@ def test_a_directory_stores_its_disk_id_and_formation(tmp_path: Path) -> None:
     first.set_formation(formation)
     first.close()
     again = DataDir(tmp_path / "a", node_id=1, slot_count=4)
-    assert (again.disk, again.formation) == (first.disk, formation)
+    assert (again.disk, again.formation, again.was_founded_alone) == (first.disk, formation, False)
     again.close()
     second.close()
+
+
+def test_the_directory_of_a_second_cluster_is_not_opened_until_its_marker_is_deleted(tmp_path: Path) -> None:
+    directory = DataDir(tmp_path, node_id=1, slot_count=4)
+    directory.set_formation(Formation(77, ((1, directory.disk),)))
+    reason = str(directory.mark_as_second_cluster(2, "two:11110"))
+    directory.close()
+    assert "node 2 at two:11110" in reason and f"delete {tmp_path / SECOND_CLUSTER_FILE}" in reason
+    with pytest.raises(DataError) as refused:
+        DataDir(tmp_path, node_id=1, slot_count=4)
+    assert str(refused.value) == reason
+    (tmp_path / SECOND_CLUSTER_FILE).unlink()
+    again = DataDir(tmp_path, node_id=1, slot_count=4)
+    assert (again.was_founded_alone, again.starts) == (True, 2)
+    again.close()
 
 
 def test_a_restored_directory_belongs_to_its_node_after_node_json_is_written(tmp_path: Path) -> None:
@@ -121,10 +137,11 @@ def test_a_restored_directory_belongs_to_its_node_after_node_json_is_written(tmp
     (tmp_path / "wal" / "000000000001.wal").write_bytes(b"")
     with pytest.raises(DataError, match=r"no node\.json"):
         DataDir(tmp_path, node_id=2, slot_count=4)
-    formation = Formation(9, ((2, 7), (3, 8)))
+    formation = Formation(9, ((2, 7),))
     write_restored_info(tmp_path, log_format=1, node_id=2, slot_count=4, disk=7, formation=formation)
     opened = DataDir(tmp_path, node_id=2, slot_count=4)
     assert (opened.disk, opened.formation, opened.starts) == (7, formation, 1)
+    assert not opened.was_founded_alone, "so it is never stopped as a second cluster"
     opened.close()
 
 

@@ -35,6 +35,8 @@ class Node:
     def __init__(self, node: int, secret: str, options: dict[str, Any]) -> None:
         self.node = node
         self.events: list[tuple[Any, ...]] = []
+        self.answers: list[object] = []
+        """The infos that came on connections which this node has dialed."""
         self.on_event: Callable[[tuple[Any, ...]], None] = lambda event: None
         self.is_known: Callable[[object], bool] = lambda info: True
         self.port = 0
@@ -56,7 +58,9 @@ class Node:
     def disconnected(self, node: int) -> None:
         self._record("disconnected", node)
 
-    def node_info_received(self, node: int, info: object) -> bool:
+    def node_info_received(self, node: int, info: object, is_answer: bool) -> bool:
+        if is_answer:
+            self.answers.append(info)
         self._record("info", node, info)
         return self.is_known(info)
 

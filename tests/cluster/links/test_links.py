@@ -196,10 +196,12 @@ async def test_a_second_process_with_the_same_id_does_not_replace_the_first(env:
     for times in range(1, 4):
         second_process = await env.dial(one.port, 2, 1)
         second_process.send((NODE_INFO, 0, "twin"), (RAFT, 1, "of the twin"))
+        assert await second_process.read_messages() == [(NODE_INFO, 0, "of node 1")], "it learns who rejects it"
         await second_process.is_closed()
         assert one.links.counters.refused_facts == times
     real.send((RAFT, 1, "of the real one"))
     assert await one.wait_for_bodies(1) == ["of the real one"]
+    assert one.answers == []
     assert one.links.counters.incoming_replaced == 0
 
 
@@ -244,6 +246,28 @@ async def test_an_address_with_a_different_process_of_the_same_id_is_retried(env
     await one.wait_for_event("info", 2, "real")
     assert one.links.counters.refused_facts == 1
     assert one.events.count(("disconnected", 2)) == 1
+    assert one.answers == ["twin", "real"]
+
+
+async def test_disconnected_nodes_connect_again_in_both_directions(env: Environment) -> None:
+    one, two = await env.pair()
+    one.links.disconnect(2)
+    await one.wait_for_event("connected", 2, times=2)
+    await two.wait_for_event("connected", 1, times=2)
+
+
+async def test_an_unreachable_peer_is_a_warning_unless_it_is_optional(
+    env: Environment, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.DEBUG)
+    one = await env.node(1)
+    one.links.set_peers({2: env.unreachable, 3: env.unreachable}, optional={3})
+
+    def levels() -> dict[str, int]:
+        return {text.partition(" at ")[0]: level for _, level, text in caplog.record_tuples if "cannot reach" in text}
+
+    await until(lambda: len(levels()) == 2)
+    assert levels() == {"cannot reach node 2": logging.WARNING, "cannot reach node 3": logging.DEBUG}
 
 
 async def test_an_unauthenticated_connection_replaces_nothing(env: Environment) -> None:
