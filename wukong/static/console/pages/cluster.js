@@ -45,7 +45,7 @@ function askRemove(node) {
 function askAdd() {
   openDialog({
     title: t("Add a node"),
-    text: t("You can start the node before or after this. It receives a copy of every slot, and votes once it has caught up."),
+    text: t("You can start the node before or after this. It receives a copy of every slot, and then votes. If the majority would depend on it, it stays a standby instead."),
     fields: html`
       <${Field} label=${t("Number of the node")} name="node" inputmode="numeric" pattern="[0-9]+" required />
       <${Field} label=${t("Address for other nodes")} name="addr" placeholder="10.0.0.4:11110" required />`,
