@@ -10,13 +10,14 @@ from msgspec.structs import replace
 from tests.cli.cluster.fake_clusters import cluster_status, node_status, slot_status
 from wukong.api.monitoring import health_rules
 from wukong.api.monitoring.backend_checks import UnreachableBackend
-from wukong.api.monitoring.health_rules import check_cluster, check_node
+from wukong.api.monitoring.health_rules import blocks_upgrade, check_cluster, check_node
 from wukong.api.monitoring.node_metrics import NodeMetrics
 from wukong.api.monitoring.pre_send_hook_log import HookStatus
 from wukong.api.monitoring.problem import MAX_LISTED_SLOTS, error, format_value, merge_problems, warning
 from wukong.api.monitoring.resource_usage import ResourceUsage
-from wukong.api.monitoring.status import BackupStatus, ClusterStatus, FrontStatus, NodeStatus
+from wukong.api.monitoring.status import BackupStatus, ClusterStatus, FrontStatus, NodeStatus, RejectedProcess
 from wukong.bots.service import FailingProgram
+from wukong.cluster.refusals import EXPLANATIONS, Refusal
 from wukong.limits import GIB
 from wukong.static import CONSOLE_DIRECTORY
 
@@ -32,6 +33,10 @@ def front(number: int, address: str) -> FrontStatus:
 def three_nodes(*others: NodeStatus, **third: Any) -> ClusterStatus:
     """A cluster with one slot, led by node 1. third: fields of node 3."""
     return cluster_status(node_status(1), node_status(2), node_status(3, **third), *others, slots=[LED])
+
+
+def rejecting(reason: str, **fields: Any) -> ClusterStatus:
+    return replace(three_nodes(), rejected=[RejectedProcess(4, "four:1", "", reason)], **fields)
 
 
 CASES = {
@@ -88,9 +93,50 @@ CASES = {
         cluster_status(*[node_status(each, connected=each != 5) for each in range(1, 6)], slots=[FIVE]),
         ["missing peer: node 5 (host5:11110) does not answer"],
     ),
-    "two nodes get no warning about fault tolerance": (
+    "two voters": (
         cluster_status(node_status(1), node_status(2), slots=[slot_status(0, 1, (1, 2))]),
-        [],
+        ["the cluster has two voters: it stops when either is down, and needs a restore if either loses its disk"],
+    ),
+    "two voters of three nodes": (
+        replace(three_nodes(state="learner"), slots=[slot_status(0, 1, (1, 2), [3])]),
+        ["losing one more node would stop: slot 0"],
+    ),
+    "a missing learner": (
+        replace(three_nodes(node_status(4, state="learner", connected=False)), slots=[slot_status(0, 1, ALL, [4])]),
+        ["missing peer: node 4 (host4:11110) does not answer"],
+    ),
+    "a standby beside a missing voter": (
+        three_nodes(node_status(4, state="learner", standby=True), connected=False),
+        [
+            "missing peer: node 3 (host3:11110) does not answer",
+            "losing one more node would stop: slot 0",
+            "node 4 is a standby: it has all data and serves clients, but does not vote while a voter is down",
+        ],
+    ),
+    "a standby beside a single voter": (
+        cluster_status(
+            node_status(1), node_status(2, state="learner", standby=True), slots=[slot_status(0, 1, [1], [2])]
+        ),
+        ["node 2 is a standby: it has all data and serves clients, but does not vote before a third node"],
+    ),
+    "a cut link that both ends report": (
+        cluster_status(
+            node_status(1), node_status(2, unreachable_from=[3]), node_status(3, unreachable_from=[2]), slots=[LED]
+        ),
+        ["node 2 and node 3 are not connected"],
+    ),
+    "a rejected process": (
+        rejecting("removed"),
+        ["node 4 was removed from the cluster, but still runs at four:1"],
+    ),
+    "a reason of a later version": (rejecting("from 2030"), []),
+    "a rejected node reports only its rejection": (
+        rejecting("full", is_rejected=True, awaits="waiting"),
+        ["node 4 at four:1 cannot join, because the cluster has the maximum number of nodes"],
+    ),
+    "a foreign cluster": (
+        rejecting("other_cluster"),
+        ["node 4 at four:1 belongs to another cluster, whose data is separate from this one's"],
     ),
     "a removed node reports only its removal": (
         cluster_status(
@@ -162,6 +208,22 @@ def test_problems_of_a_cluster_are_reported_with_advice(status: ClusterStatus, t
     found = check_cluster(status)
     assert [each.text for each in found] == texts
     assert all(each.advice and each.of for each in found)
+
+
+def test_only_problems_that_cost_no_fault_tolerance_let_an_upgrade_continue() -> None:
+    found = [each for status, _ in CASES.values() for each in check_cluster(status)]
+    harmless = {each.name for each in found if not blocks_upgrade(each)}
+    assert harmless == {"backup", "fronts", "rejected", "standby", "two_voters", "versions"}
+    assert not blocks_upgrade(*check_node(7, NodeMetrics(lists_no_other_node=True)))
+
+
+@pytest.mark.parametrize("refusal", Refusal)
+def test_a_rejection_is_an_error_for_the_rejected_node_and_between_clusters(refusal: Refusal) -> None:
+    (problem,) = check_cluster(rejecting(refusal))
+    assert f"{problem.text}; {problem.advice}" == refusal.explain(4, "four:1")
+    assert blocks_upgrade(problem) == (refusal in (Refusal.OTHER_CLUSTER, Refusal.OTHER_RESTORE))
+    if not refusal.is_foreign:
+        assert [each.level for each in check_cluster(rejecting(refusal, is_rejected=True))] == ["error"]
 
 
 def hook(name: str, failing: bool = False, refuses: bool = False) -> HookStatus:
@@ -315,6 +377,10 @@ NODE_CASES = {
         NodeMetrics(read_only_directories=["/var/log/wukong"]),
         ["warning node 7 cannot write into /var/log/wukong, which is read-only for it"],
     ),
+    "the configuration of a single node in a cluster": (
+        NodeMetrics(lists_no_other_node=True),
+        ["warning the configuration of node 7 lists no other node, so with a new disk it may create a second cluster"],
+    ),
     "a refused reload": (
         NodeMetrics(reload_failed=True),
         ["error node 7 could not reload its configuration or certificate, and uses the previous one"],
@@ -340,7 +406,8 @@ def test_every_rule_is_tested_and_translated() -> None:
     assert {each.name for each in found} == set(re.findall(r"@\w+_rule\ndef (\w+)", inspect.getsource(health_rules)))
     folder = CONSOLE_DIRECTORY
     known = set(re.findall(r'^  "(.*?)": "', (folder / "zh.js").read_text(), re.MULTILINE))
-    assert {text for each in found for text in (each.template, each.advice)} - known == set()
+    explained = [*found, *EXPLANATIONS.values()]
+    assert {text for each in explained for text in (each.template, each.advice)} - known == set()
 
 
 def test_problems_are_sorted_by_severity_and_merged() -> None:

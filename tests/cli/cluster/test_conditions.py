@@ -1,6 +1,8 @@
 import pytest
+from msgspec.structs import replace
 
 from tests.cli.cluster.fake_clusters import cluster_status, healthy_cluster, node_status, slot_status
+from wukong.api.monitoring.problem import warning
 from wukong.api.monitoring.status import ClusterStatus
 from wukong.cli.cluster.conditions import ALL_SLOTS, Condition, has_joined, has_left, has_replaced, leads_slots
 
@@ -18,6 +20,9 @@ def status_with(
     return cluster_status(*(node_status(each, **(facts if each == nodes[-1] else {})) for each in nodes), slots=made)
 
 
+STANDBY = status_with(OLD, learner=1004, state="learner", standby=True)
+REJECTED = replace(warning("node 1004", "it is too old", "upgrade it"), name="rejected")
+
 CASES: list[tuple[Condition, ClusterStatus, tuple[int, int], str]] = [
     (
         has_joined(1004),
@@ -26,10 +31,21 @@ CASES: list[tuple[Condition, ClusterStatus, tuple[int, int], str]] = [
         "node 1004 votes in 1 of 2 slots, learns in 1, 6 entries behind",
     ),
     (has_joined(1004), status_with(ALL, ALL), (2, 2), "node 1004 votes in 2 of 2 slots"),
-    (has_joined(1004), healthy_cluster(), (0, 4), "start it with cluster.seed"),
+    (has_joined(1004), healthy_cluster(), (0, 4), "start it with the other nodes in its cluster.initNodes"),
+    (has_joined(1004), STANDBY, (1, 1), "node 1004 is a standby"),
+    (has_joined(1004), replace(status_with(ALL), new_disks=[1004]), (0, 1), "votes in 1 of 1"),
+    (has_joined(1004), status_with(ALL, state="joining"), (0, 1), "votes in 1 of 1"),
+    (has_joined(1004), replace(status_with(ALL, connected=False), troubles=[REJECTED]), (0, 1), "too old; upgrade it"),
+    (has_joined(1004), replace(status_with(ALL), troubles=[REJECTED]), (1, 1), "votes in 1 of 1"),
     (has_left(1003), status_with(OLD, (1001, 1002)), (1, 2), "node 1003 is out of 1 of 2 slots"),
     (has_left(1003), status_with((1001, 1002), learner=1003), (0, 1), "out of 0"),
     (has_left(1003), status_with((1001, 1002), state="leaving"), (1, 1), "out of 1"),
+    (has_left(1004), status_with(OLD, state="leaving"), (0, 1), "out of 1"),
+    (has_left(1003), status_with(OLD, state="joining", connected=False), (0, 1), "until node 1004 has joined or is"),
+    (has_left(1001), replace(status_with(OLD), removed="today"), (1, 1), "node 1001 was removed"),
+    (has_left(1003), replace(status_with(OLD), removed="today"), (0, 1), "out of 0"),
+    (has_replaced(1001, 1004), replace(status_with(OLD), removed="today"), (1, 1), "node 1001 was removed"),
+    (has_replaced(1003, 1004), STANDBY, (0, 2), "node 1004 votes in 0 of 1 slots"),
     (has_replaced(1003, 1004), status_with(ALL), (1, 2), "node 1003 is out of 0 of 1 slots"),
     (has_replaced(1003, 1004), status_with((1001, 1002), nodes=OLD), (1, 2), "node 1004 votes in 0 of 1 slots"),
     (has_replaced(1003, 1004), status_with(REPLACED), (2, 2), "out of 1"),
