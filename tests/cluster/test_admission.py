@@ -239,6 +239,13 @@ def test_a_process_that_has_run_beside_a_member_stays_out_until_an_operator_adds
     assert not is_duplicate(env.replica.states[0], 3, 31)
 
 
+def test_a_removed_node_that_still_runs_is_told_so_although_it_does_not_ask_to_join() -> None:
+    env = Environment(*REMOVE)
+    env.link(3, boot=9)
+    env.run(1)
+    assert (env.refusals, env.replica.proposed) == ({9: "removed"}, [])
+
+
 def test_a_rejection_is_logged_once_and_announced_while_the_process_runs(caplog: pytest.LogCaptureFixture) -> None:
     env = Environment(*FILL_TABLE)
     env.link(4, join=True, boot=9)

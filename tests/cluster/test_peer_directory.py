@@ -562,6 +562,14 @@ def test_removed_founders_are_dialed_without_being_announced_once_none_is_left()
     assert set(directory.links.sent_infos[-1]["nodes"]) == {3, 4}
 
 
+def test_a_removed_id_is_announced_again_when_an_operator_adds_it(directory: Directory) -> None:
+    directory.receive(4, member(24, "h:4", join=True))
+    directory.set_removed_nodes({4: (14, 5)})
+    assert 4 not in directory.links.sent_infos[-1]["nodes"]
+    directory.update_addresses({4: "h:4"}, {4: 0})
+    assert 4 in directory.links.sent_infos[-1]["nodes"]
+
+
 @pytest.mark.parametrize(
     ("refusals", "expected"), [({5: "duplicate"}, Refusal.DUPLICATE), ({6: "full"}, None), ({5: "from 2030"}, None)]
 )

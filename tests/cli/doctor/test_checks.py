@@ -94,6 +94,13 @@ def test_identity_of_the_data_directory(tmp_path: Path) -> None:
     assert (result.level, "belongs to node 3" in result.text, bool(result.advice)) == (ERROR, True, True)
 
 
+def test_the_marker_of_a_second_cluster_is_an_error(tmp_path: Path) -> None:
+    write_node(tmp_path)
+    (tmp_path / "SECOND_CLUSTER.txt").write_text("the reason\n")
+    (result,) = datadir.check_data(config(tmp_path), 0)[1]
+    assert (result.level, result.text) == (ERROR, "the reason")
+
+
 def test_disk_check_leaves_no_files(tmp_path: Path) -> None:
     results = disk.check_disk(tmp_path / "not" / "there")
     assert "takes" in results[-1].text
