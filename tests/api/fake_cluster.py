@@ -57,10 +57,10 @@ class ClusterEnvironment(ControllerEnvironment):
             refusal=lambda: self.own_refusal,
         )
 
-    def reject(self, node: int, finding: Refusal | None = None, **fields: Any) -> None:
+    def reject(self, node: int, finding: Refusal | None = None, *, answers: bool = False, **fields: Any) -> None:
         """Let the links reject a process, and the controller judge it."""
         info = node_info(node, cluster=self.controller.cluster, **fields)
-        self.outsiders.record(info, is_answer=False, finding=finding)
+        self.outsiders.record(info, is_answer=answers, finding=finding)
         self.controller.admission.step(self.replica.table)
 
     def set_report(self, node: int, report: dict[str, Any]) -> None:

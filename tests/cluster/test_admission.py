@@ -219,7 +219,7 @@ def test_a_new_disk_at_another_address_gets_the_id_after_the_members_absence(env
     env.disconnect(3)
     env.rejected.append(ELSEWHERE)
     env.run(ABSENCE_S - 1)
-    assert (env.replica.table[3], env.admission.new_disks, env.refusals) == (row(3), {3}, {7: "other_address"})
+    assert (env.replica.table[3], env.admission.new_disks, env.refusals) == (row(3), set(), {7: "other_address"})
     env.run(3)
     assert (env.replica.table[3], env.admission.new_disks, env.refusals) == (NodeRow("other:1", 31, ""), set(), {})
 
@@ -237,6 +237,15 @@ def test_a_process_that_has_run_beside_a_member_stays_out_until_an_operator_adds
     env.run(1)
     assert env.replica.table[3] == NodeRow("other:1", 31, "")
     assert not is_duplicate(env.replica.states[0], 3, 31)
+
+
+def test_an_operator_can_add_a_duplicate_right_after_the_member_has_stopped(env: Environment) -> None:
+    env.rejected.append(ELSEWHERE)
+    env.run(5)
+    env.disconnect(3)
+    env.replica.slots[0].do(ADD_ELSEWHERE)
+    env.run(SILENT_S + 1)
+    assert env.replica.table[3] == NodeRow("other:1", 31, "")
 
 
 def test_a_removed_node_that_still_runs_is_told_so_although_it_does_not_ask_to_join() -> None:

@@ -86,7 +86,7 @@ class Admission(Reconciler):
         super().__init__(context)
         self.rejections: list[Rejection] = []
         self.new_disks: set[int] = set()
-        """Ids of members that are silent while a process with another disk waits for their id."""
+        """Ids of silent members whose successor with another disk only waits for the log to admit it."""
         self._own_info = own_info
         self._outsiders = outsiders
         self._announce_refusals = announce_refusals
@@ -103,9 +103,9 @@ class Admission(Reconciler):
                 self._propose_row(info, decision, present)
             elif info is not self._own_info:
                 rejections.append(Rejection(info, decision))
-            if decision is Refusal.DUPLICATE and present is not None and silent_s <= REACHABLE_SILENCE_S:
-                self._record_duplicate(info)
-            is_waiting = isinstance(decision, NodeRow) or decision in (Refusal.NEW_DISK, Refusal.OTHER_ADDRESS)
+            if decision is Refusal.DUPLICATE and present is not None:
+                self._record_duplicate(info, is_member_running=silent_s <= REACHABLE_SILENCE_S)
+            is_waiting = isinstance(decision, NodeRow) or (decision is Refusal.NEW_DISK and applicant.answers)
             if is_waiting and present is not None and present.disk not in (0, info.disk):
                 new_disks |= {info.node} - self._peers.reachable()
         self.new_disks = new_disks
@@ -148,10 +148,13 @@ class Admission(Reconciler):
         if self._proposer.propose(("row", info.node), 0, command, pause_s=_PROPOSE_INTERVAL_S):
             log.info("node %d: %s, disk %x", info.node, row.addr, row.disk)
 
-    def _record_duplicate(self, info: NodeInfo) -> None:
+    def _record_duplicate(self, info: NodeInfo, *, is_member_running: bool) -> None:
         """Store that a process runs beside the member with its id, so that no restart or new leader forgets it."""
         state = self._replica.states[0]
-        if state.settings.format >= ADMISSION_FORMAT and not nodes.is_duplicate(state, info.node, info.disk):
+        if nodes.is_duplicate(state, info.node, info.disk):
+            # Once an operator has deleted the record, only a new overlap may bring it back.
+            self._outsiders.clear_finding(info)
+        elif is_member_running and state.settings.format >= ADMISSION_FORMAT:
             command = RecordDuplicateNode(info.node, info.disk)
             self._proposer.propose(("duplicate", info.node), 0, command, pause_s=_PROPOSE_INTERVAL_S)
 

@@ -66,6 +66,11 @@ class Outsiders:
         """Forget a process that has become a member."""
         self._outsiders.pop((info.node, info.disk), None)
 
+    def clear_finding(self, info: NodeInfo) -> None:
+        """Forget what the links have shown about a process so far, because the log has recorded it."""
+        if (outsider := self._outsiders.get((info.node, info.disk))) is not None:
+            outsider.running_since, outsider.finding = self._clock.monotonic(), None
+
     def finding(self, info: NodeInfo) -> Refusal | None:
         """Return what the links have shown about a process, also if that was long ago."""
         outsider = self._outsiders.get((info.node, info.disk))

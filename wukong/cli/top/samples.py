@@ -143,6 +143,8 @@ def _state(status: NodeStatus | None, metrics: NodeMetrics | None, error: str) -
         return "down", error or "the others cannot reach it"
     if health:
         return "ill", health
+    if status is not None and status.standby:
+        return "standby", ""
     return "ok" if status is None or status.state in ("voter", "unknown") else status.state, ""
 
 
