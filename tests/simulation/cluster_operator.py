@@ -289,13 +289,15 @@ class Operator:
         yield from self._replace(old, new, has_replaced(old, new), at=self._own_or_another_node(old))
         yield from self._retire(old)
 
-    @task(3, smallest=3)
+    @task(5, smallest=3)
     def new_disk(self) -> Task:
         """A node gets a new disk once or twice. Its file may be as old as the node, and its network may be down."""
         world = self.world
         node = self.rng.choice((world.ids[0], self._any_node()))
-        if self.rng.random() < 0.3:
+        if self.rng.random() < 0.2:
             self._update_file(node)
+        if self.rng.random() < 0.3:
+            yield from self._wait_until("the faults end", lambda: world.is_calm)
         for _ in range(self.rng.choice((1, 1, 2))):
             self._wipe(node)
             if self.rng.random() < 0.3:
@@ -361,13 +363,14 @@ class Operator:
 
     @task(8, largest=1)
     def grow(self) -> Task:
-        """One node grows to three as in the guide, and the operator may start the second one over."""
+        """One node grows to three as in the guide. The operator may forget its own file, or start the second over."""
         world, first = self.world, self.world.ids[0]
         second = self._install()
         third = self._install(has_new_id=True)
-        for node in (first, second, third):
-            world.files[node] = {"init_nodes": world.listed((first, second, third))}
-        if self.rng.random() < 0.7:
+        files = {"init_nodes": world.listed((first, second, third))}
+        world.files |= {second: files, third: files}
+        if self.rng.random() < 0.5:
+            world.files[first] = files
             world.end(first, notify=True)
             world.start(first)
         self._start(second)
@@ -487,7 +490,7 @@ class Operator:
         yield from self._wait(16)
         world.switch_on(node)
 
-    @task(1, smallest=3)
+    @task(2, smallest=3)
     def partial_partition(self) -> Task:
         """A firewall separates two nodes."""
         yield from self._cut([tuple(self.rng.sample(self.world.ids, 2))], 30, 10)
@@ -499,7 +502,7 @@ class Operator:
         claims_address = self.rng.random() < 0.3
         second = world.start_second_process(node, claims_address=claims_address)
         yield from self._wait_until("the faults end", lambda: world.is_calm)
-        was_seen = self.rng.random() < 0.7
+        was_seen = self.rng.random() < 0.5
         if was_seen:
             yield from self._wait(8, 5)
         else:
@@ -507,7 +510,8 @@ class Operator:
             second = world.start_second_process(node, claims_address=claims_address)
         world.switch_off(node)
         # A process that was seen beside the member stays out however long the member is away.
-        yield from self._wait(2 * ABSENCE_S if was_seen else ABSENCE_S - 8)
+        longest_s = 2 * ABSENCE_S if was_seen else ABSENCE_S - 8
+        yield from self._wait(longest_s, longest_s / 2)
         if claims_address or self.rng.random() < 0.7:
             world.switch_on(node)
             yield from self._wait(6)

@@ -42,7 +42,7 @@ class OperatedWorld(World):
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self.ports: dict[int, int] = {}
-        is_listed = len(self.ids) > 1 or self.rng.random() < 0.4
+        is_listed = len(self.ids) > 1 or self.rng.random() < 0.2
         self.files = {node: {"init_nodes": self.listed(self.ids)} if is_listed else {} for node in self.ids}
         self.switched_off: set[int] = set()
         """Nodes that only the operator starts."""
