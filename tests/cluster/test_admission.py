@@ -243,6 +243,7 @@ def test_an_operator_can_add_a_duplicate_right_after_the_member_has_stopped(env:
     env.rejected.append(ELSEWHERE)
     env.run(5)
     env.disconnect(3)
+    env.run(0.2)
     env.replica.slots[0].do(ADD_ELSEWHERE)
     env.run(SILENT_S + 1)
     assert env.replica.table[3] == NodeRow("other:1", 31, "")

@@ -5,6 +5,7 @@ outdated table. See docs/design/cluster.md.
 """
 
 import logging
+import math
 from collections.abc import Callable
 from typing import NamedTuple
 
@@ -91,9 +92,13 @@ class Admission(Reconciler):
         self._outsiders = outsiders
         self._announce_refusals = announce_refusals
         self._absence_s = absence_s
+        self._table: dict[int, NodeRow] = {}
+        self._table_changed_at = -math.inf
 
     def step(self, table: dict[int, NodeRow]) -> None:
         state = self._replica.states[0]
+        if table != self._table:
+            self._table, self._table_changed_at = table, self._clock.monotonic()
         rejections, new_disks = [], set()
         for applicant in self._applicants(table):
             info, present = applicant.info, table.get(applicant.info.node)
@@ -115,24 +120,22 @@ class Admission(Reconciler):
         """The running processes whose row is missing or differs, if they are members or ask to be, and the rejected."""
         peers, own = self._peers, self._own_info
         applicants = self._outsiders.running()
+        # The last info of a member that has just stopped must not undo an operator's change of its address.
+        recent_s = min(REACHABLE_SILENCE_S, self._clock.monotonic() - self._table_changed_at)
         for node, info in peers.node_infos.items():
             # Receiving suffices, because a node that has moved can only be reached once its row has the new address.
-            if peers.since_contact_s(node) <= REACHABLE_SILENCE_S and _differs(table.get(node), info):
+            is_running = peers.since_contact_s(node) <= (recent_s if node in table else REACHABLE_SILENCE_S)
+            if is_running and _differs(table.get(node), info):
                 applicants.append(Applicant(info, peers.is_reachable(node), self._outsiders.finding(info)))
-        state = self._replica.states[0]
-        applicants = [
-            each
-            for each in applicants
-            # A node that has data and no row does not ask to join: either it was removed, or the table here lags.
-            if each.finding
-            or each.info.node in table
-            or each.info.join
-            or nodes.was_removed(state, each.info.node, each.info.disk)
-            if each.finding or each.info.cluster == own.cluster
-        ]
+        applicants = [each for each in applicants if each.finding or self._is_candidate(each.info)]
         if _differs(table.get(own.node), own) and (own.node in table or self._is_member()):
             applicants.append(Applicant(own, answers=True))
         return applicants
+
+    def _is_candidate(self, info: NodeInfo) -> bool:
+        """Whether a process of this cluster needs a decision. One with data, no row and no record means a lag here."""
+        was_removed = nodes.was_removed(self._replica.states[0], info.node, info.disk)
+        return info.cluster == self._own_info.cluster and (info.node in self._table or info.join or was_removed)
 
     def _is_member(self) -> bool:
         own = self._own_info
