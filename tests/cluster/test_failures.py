@@ -30,13 +30,10 @@ SETTINGS: dict[str, Any] = {
     "cluster": {"reqTimeout": "3s"},
     "wukong": {"slotCount": 16, "membersPerCommand": 100, "logTrimBytes": "2MiB", "logRetainedBytes": "1MiB"},
 }
-# A node with a new disk is accepted when the old one has been silent this long. The other limit is what all slots
-# together keep in the log for nodes that have just left.
+# A smaller limit for what all slots together keep in the log for nodes that have just left.
 BEFORE = """
 from msgspec.structs import replace
-from wukong.cluster import peer_directory as mesh
 from wukong.raft.config import RaftConfig
-mesh.DUPLICATE_ID_SILENCE_S = 2.0
 real = RaftConfig.of
 RaftConfig.of = lambda config: replace(real(config), pinned_bytes=32 << 20)
 """

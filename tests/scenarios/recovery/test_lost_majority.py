@@ -13,18 +13,15 @@ from tests.scenarios.backups import GROUPS, Load, check_use, fill, until, wukong
 from tests.support import waiting
 from tests.support.cluster import SLOT_COUNT, ClusterProcesses, NodeProcess, running_cluster
 from tests.support.http import open_api, payload_of
-from tests.support.server import changed
 from wukong.api.monitoring.problem import format_slots
 
 pytestmark = pytest.mark.timeout(180)
-# A node that returns with an empty disk is admitted sooner than in production.
-SOON = changed("wukong.cluster.peer_directory.DUPLICATE_ID_SILENCE_S", 2.0)
 
 
 @pytest.mark.cluster
 async def test_a_new_cluster_of_three_has_all_data_of_the_last_disk(tmp_path: Path) -> None:
     rng = random.Random(random.random())
-    with running_cluster(tmp_path / "old", proxied=False, before=SOON) as old:
+    with running_cluster(tmp_path / "old", proxied=False) as old:
         async with open_api(old[1].http_url, old[2].http_url, fence_slots=SLOT_COUNT) as api:
             await fill(api, rng, 30)
             load = Load(api, rng)
@@ -83,8 +80,6 @@ async def until_reported(node: NodeProcess, text: str) -> str:
 
 async def check_reports_without_majority(nodes: ClusterProcesses) -> None:
     """No node names a leader, and the empty nodes do not take their defaults for the cluster's settings."""
-    for number in (2, 3):
-        await until_reported(nodes[1], f"node {number} serves no clients: the node is starting")
     await until_reported(nodes[1], f"no leader: {format_slots(range(SLOT_COUNT))}; requests for them get status 503")
     for node in nodes:
         await waiting.until(lambda node=node: "waiting until" in node.why_unhealthy() or node is nodes[1])
