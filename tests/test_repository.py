@@ -29,7 +29,6 @@ def files_of_the_project() -> list[Path]:
     return [ROOT / name for name in listed.split("\0") if name and (ROOT / name).is_file()]
 
 
-@pytest.mark.usefixtures("empty_folder")
 def test_the_sample_configuration_starts_a_node_without_warnings() -> None:
     _, warnings = load_config(ROOT / "config/wk.yaml", {"HOME": "/home/op"}, local_defaults=False)
     assert warnings == []
@@ -156,7 +155,7 @@ main()
     environment = {**os.environ, "WK_HTTPADDR": "127.0.0.1:0"}
     ended = subprocess.run(
         [sys.executable, "-c", code],
-        cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60, check=False,
+        env=environment, capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert ended.stderr.splitlines()[-1].startswith("wukong: ") and cause in ended.stderr
 

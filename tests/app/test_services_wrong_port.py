@@ -46,7 +46,7 @@ async def test_clients_at_a_wrong_port_get_a_hint(tmp_path: Path, caplog: pytest
     file = tmp_path / "wk.yaml"
     file.write_text(
         f"rootDir: {tmp_path}\nhttpAddr: 127.0.0.1:0\naddr: tcp://127.0.0.1:0\nwsAddr: ws://127.0.0.1:0\n"
-        "manager: {addr: 127.0.0.1:0}\nwukong: {slotCount: 1}\n"
+        "manager: {addr: 127.0.0.1:0}\ndemo: {on: false}\nwukong: {slotCount: 1}\n"
         "cluster: {addr: tcp://127.0.0.1:0, secret: 0123456789abcdef}\n"
     )
     config, _ = load_config(file, {}, local_defaults=False)

@@ -1,7 +1,6 @@
 """Fixtures for commands: one real server per test file, and a function that runs `wukong`."""
 
 import json
-import os
 from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any
@@ -31,11 +30,8 @@ def node(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 
 @pytest.fixture(autouse=True)
-def no_settings(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Remove Wukong's environment variables, and fix the terminal's width and colours."""
-    for name in list(os.environ):
-        if name.startswith(("WUKONG_", "WK_")):
-            monkeypatch.delenv(name)
+def plain_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fix the terminal's width and colours."""
     # Avoid wrapped lines in tables and help.
     monkeypatch.setenv("COLUMNS", "200")
     monkeypatch.setenv("NO_COLOR", "1")

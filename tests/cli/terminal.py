@@ -6,11 +6,9 @@ import select
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 from tests.support.server import ServerProcess
 
-ROOT = Path(__file__).parents[2]
 TIMEOUT_S = 30
 
 
@@ -30,7 +28,7 @@ class OnTerminal:
             "PROMPT_TOOLKIT_NO_CPR": "1",
         }
         command = [sys.executable, "-m", "wukong", *arguments]
-        self.process = subprocess.Popen(command, cwd=ROOT, env=environment, stdin=slave, stdout=slave, stderr=slave)
+        self.process = subprocess.Popen(command, env=environment, stdin=slave, stdout=slave, stderr=slave)
         os.close(slave)
         self.screen = ""
 

@@ -8,8 +8,6 @@ import pytest
 
 from tests.cli.conftest import RunWukong, json_output
 
-ROOT = Path(__file__).parents[2]
-
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_completion_script_for_every_shell(wukong: RunWukong, shell: str) -> None:
@@ -39,8 +37,7 @@ def test_bash_completes_commands_options_and_channel_types(tmp_path: Path, line:
     script += '_wukong_completion wukong; echo "${COMPREPLY[*]}"'
     finished = subprocess.run(
         ["bash", "-c", script],
-        cwd=ROOT,
-        env={**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT)},
+        env={**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"},
         capture_output=True,
         text=True,
         timeout=60,

@@ -12,6 +12,8 @@ from wukong.constants import ALL_GRANTS
 SAMPLE = Path(__file__).parents[2] / "config" / "wk.yaml"
 NGINX = Path(__file__).parents[2] / "deploy" / "nginx.conf"
 
+pytestmark = pytest.mark.usefixtures("probes_default_ports")
+
 
 def test_valid_file_has_no_faults(wukong: RunWukong) -> None:
     result = wukong("config", "check", str(SAMPLE))

@@ -15,8 +15,6 @@ from wukong import __version__
 from wukong.cli.main import COMMAND_GROUPS
 from wukong.protocol import native
 
-ROOT = Path(__file__).parents[2]
-
 
 def test_version() -> None:
     assert run_wukong("version") == (0, f"{__version__}\n", "")
@@ -40,9 +38,7 @@ def test_unwritable_output_is_reported_without_a_traceback(
     (tmp_path / "wukong/servers.json").write_text('{"current": "", "servers": {"午餐": ' + server + "}}")
     command = f"set -o pipefail; {shell.format(f'{sys.executable} -m wukong context list')}"
     environment = {**os.environ, "XDG_CONFIG_HOME": str(tmp_path)}
-    finished = subprocess.run(
-        ["bash", "-c", command], cwd=ROOT, env=environment, capture_output=True, text=True, check=False
-    )
+    finished = subprocess.run(["bash", "-c", command], env=environment, capture_output=True, text=True, check=False)
     assert (finished.returncode, finished.stderr) == (status, complaint)
 
 
@@ -51,7 +47,7 @@ def test_unwritable_output_is_reported_without_a_traceback(
 )
 def test_full_disk_is_reported_with_the_path(command: str, file: str, tmp_path: Path) -> None:
     shell = f"ulimit -f 0; exec {sys.executable} -m wukong {command}"
-    environment = {**os.environ, "XDG_CONFIG_HOME": str(tmp_path), "PYTHONPATH": str(ROOT)}
+    environment = {**os.environ, "XDG_CONFIG_HOME": str(tmp_path)}
     finished = subprocess.run(
         ["bash", "-c", shell], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
     )
@@ -96,7 +92,7 @@ def test_command_imports_only_its_modules(arguments: str, heavy: str) -> None:
     environment = {**os.environ, **dict.fromkeys(("WUKONG_API", "WUKONG_TCP"), f"127.0.0.1:{free_port()}")}
     finished = subprocess.run(
         [sys.executable, "-c", code, arguments],
-        cwd=ROOT, env=environment, capture_output=True, text=True, timeout=60, check=False,
+        env=environment, capture_output=True, text=True, timeout=60, check=False,
     )  # fmt: skip
     assert finished.stdout.endswith("[]\n"), finished
 
@@ -108,7 +104,7 @@ def test_ctrl_c_ends_a_command_without_a_traceback() -> None:
         listener.listen()
         address = f"127.0.0.1:{listener.getsockname()[1]}"
         command = [sys.executable, "-m", "wukong", "channel", "members", "g", "--api", address]
-        child = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        child = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
         connection, _ = listener.accept()
         with connection:
             assert connection.recv(1)  # the command has sent its request and waits for the response

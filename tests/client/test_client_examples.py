@@ -58,16 +58,16 @@ WITHOUT_THE_SERVERS_PACKAGE = (
 
 
 @pytest.fixture(autouse=True, scope="module")
-def client_alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+def client_alone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     folder = tmp_path_factory.mktemp("installed")
     runpy.run_path(f"{ROOT}/sdk/source.py")["make"](folder / "wukong_client")
     with pytest.MonkeyPatch.context() as patched:
-        patched.setenv("PYTHONPATH", str(folder))
-        yield
+        patched.setenv("PYTHONPATH", str(folder), prepend=os.pathsep)
+        yield folder
 
 
-def test_the_package_renames_its_modules_but_no_configuration_key() -> None:
-    text = "".join(file.read_text() for file in Path(os.environ["PYTHONPATH"]).rglob("*.py"))
+def test_the_package_renames_its_modules_but_no_configuration_key(client_alone: Path) -> None:
+    text = "".join(file.read_text() for file in client_alone.rglob("*.py"))
     keys = {key.path.split(".")[1] for key in config_keys() if key.path.startswith("wukong.")}
     assert not keys.intersection(re.findall(r"\bwukong_client\.(\w+)", text))
     assert {"webhookSecret"} <= set(re.findall(r"\bwukong\.(\w+)", text)) <= keys

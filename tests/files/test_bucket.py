@@ -68,12 +68,6 @@ async def serve() -> AsyncIterator[Serve]:
         yield start
 
 
-@pytest.fixture(autouse=True)
-def without_aws_variables(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in [name for name in os.environ if name.startswith("AWS_")]:
-        monkeypatch.delenv(name)
-
-
 @pytest.fixture
 async def skip_time(monkeypatch: pytest.MonkeyPatch) -> Callable[[], None]:
     """Returns a function that moves the event loop's clock past the timeout of a step."""

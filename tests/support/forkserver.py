@@ -60,6 +60,7 @@ class Forked:
 
 class ForkServer:
     def __init__(self, program: Path, *modules: str) -> None:
+        self._program = program
         self._lock = threading.Lock()
         self._process = subprocess.Popen(
             [sys.executable, "-m", "tests.support.forkserver", *modules],
@@ -80,7 +81,9 @@ class ForkServer:
     def start(self, arguments: list[str], log: Path, before: str = "", *, errors: Path | None = None) -> Forked:
         """before: Python code to run first. errors: a file for stderr, by default the log."""
         paths = [os.devnull, str(log), str(errors or log)]
-        return Forked(self, self.ask("start", arguments, paths, dict(os.environ), before))
+        # The checkout may contain a server's data. A released version needs its folder to start its own workers.
+        directory = Path.cwd() if self._program == ROOT else self._program
+        return Forked(self, self.ask("start", arguments, paths, str(directory), dict(os.environ), before))
 
     def end(self) -> None:
         """Stop the fork server and its children."""
@@ -115,7 +118,8 @@ def serve_requests() -> list[str]:
         else:
             answer = os.fork()
             if not answer:
-                arguments, paths, environment, before = request
+                arguments, paths, directory, environment, before = request
+                os.chdir(directory)
                 os.environ.clear()
                 os.environ.update(environment)
                 for number, path in enumerate(paths):

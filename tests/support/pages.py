@@ -204,11 +204,9 @@ class Sandbox:
 
     @property
     def _environment(self) -> dict[str, str]:
-        inherited = {key: value for key, value in os.environ.items() if not key.startswith(("WK_", "WUKONG_"))}
         return {
-            **inherited,
-            "PATH": f"{self.folder / '.venv/bin'}:{inherited['PATH']}",
-            "PYTHONPATH": str(ROOT),
+            **os.environ,
+            "PATH": f"{self.folder / '.venv/bin'}:{os.environ['PATH']}",
             "PYTHONUNBUFFERED": "1",
             "COLUMNS": "120",
             **NPM_OFFLINE,

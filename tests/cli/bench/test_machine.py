@@ -21,7 +21,11 @@ def small_scale(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-def test_all_metrics_are_measured_and_the_data_is_deleted(wukong: RunWukong, tmp_path: Path) -> None:
+def test_all_metrics_are_measured_and_the_data_is_deleted(
+    wukong: RunWukong, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The node would serve the chat demo on its default port.
+    monkeypatch.setenv("DEFAULT_WK_DEMO_ON", "false")
     metrics = json_output(wukong("bench", "machine", "--dir", tmp_path, "--json"))
     assert metrics.keys() == machine.DESCRIPTIONS.keys()
     assert {name: value for name, value in metrics.items() if not value or value <= 0} == {}

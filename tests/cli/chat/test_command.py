@@ -11,7 +11,7 @@ from uuid import uuid4
 import pytest
 
 from tests.cli.conftest import RunWukong
-from tests.cli.terminal import ROOT, TIMEOUT_S, OnTerminal
+from tests.cli.terminal import TIMEOUT_S, OnTerminal
 from tests.support.server import ServerProcess
 
 
@@ -53,7 +53,7 @@ def test_chat_without_prompt_toolkit_names_the_package(
     on_terminal: Callable[..., OnTerminal], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "prompt_toolkit.py").write_text("raise ImportError")
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path))
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
     chat = on_terminal("--uid", f"ann-{uuid4().hex[:6]}", "--to", "ben")
     chat.read_until("prompt_toolkit")
     chat.read_until("connected")
@@ -77,7 +77,6 @@ def test_piped_input_is_sent_line_by_line(node: ServerProcess, tmp_path: Path, s
         lines.seek(0)
         finished = subprocess.run(
             command,
-            cwd=ROOT,
             env=environment,
             capture_output=True,
             text=True,

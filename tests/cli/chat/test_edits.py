@@ -8,7 +8,7 @@ import sys
 
 from tests.cli.chat.script import Script
 from tests.cli.conftest import RunWukong, json_output
-from tests.support.server import ROOT, ServerProcess
+from tests.support.server import ServerProcess
 from tests.support.wire import unique
 from wukong.cli.chat.session import ChatSession
 from wukong.client import AdminClient, ChannelType, HttpSyncProvider, connect, text_payload
@@ -70,7 +70,7 @@ def test_commands_mark_the_messages_that_a_chat_changed(node: ServerProcess, on_
     on_node("channel", "create", group, "ann")
     typed = "hello\nsecret\n/recall\nspam\nnoon?\n/edit one?\n/edit two?\n"
     command = [sys.executable, "-m", "wukong", "chat", "--uid", "ann", "--group", group]
-    shown = subprocess.run(command, input=typed, cwd=ROOT, capture_output=True, text=True, check=True)
+    shown = subprocess.run(command, input=typed, capture_output=True, text=True, check=True)
     assert shown.stdout.endswith(f"ann #{group}: two? (edited)  [4]\n")
     on_node("moderate", "delete", group, "3", "--yes")
 

@@ -37,7 +37,8 @@ class DevProcess:
                 stderr=stderr_file,
                 # Ctrl-C must not reach both the tests and this process.
                 start_new_session=True,
-                env={**os.environ, "PYTHONUNBUFFERED": "1"},
+                # A single node would serve the chat demo on its default port.
+                env={**os.environ, "PYTHONUNBUFFERED": "1", "DEFAULT_WK_DEMO_ON": "false"},
             )
 
     def ready(self) -> dict[str, Any]:  # any: JSON

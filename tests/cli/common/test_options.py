@@ -71,7 +71,7 @@ def test_addresses_are_separated_by_commas() -> None:
     "command",
     ["serve --data", "backup", "backup list", "restore backups --data-dir", "cluster dev --dir"],
 )
-def test_empty_path_is_refused(wukong: RunWukong, empty_folder: None, command: str) -> None:
+def test_empty_path_is_refused(wukong: RunWukong, command: str) -> None:
     result = wukong(*command.split(), "")
     assert (result.exit_code, "the path is empty" in result.stderr) == (2, True), result.output
     assert list(Path().iterdir()) == []

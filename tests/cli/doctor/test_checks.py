@@ -193,6 +193,7 @@ def test_peer_addresses(tmp_path: Path) -> None:
     assert peer_addresses(settings, [starting], is_running=False) == {2: ("127.0.0.1", 2), 3: ("127.0.0.1", 3)}
 
 
+@pytest.mark.usefixtures("probes_default_ports")
 async def test_skipped_checks_are_reported(tmp_path: Path) -> None:
     seen = await run_checks(None, {"WK_DATADIR": str(tmp_path / "data"), "WK_MANAGER_ON": "false"}, [], "")
     assert any(each.check == "api" and "no server runs" in each.text for each in seen.results)

@@ -2,13 +2,10 @@ import json
 import subprocess
 import sys
 import termios
-from pathlib import Path
 
 from tests.cli.conftest import RunWukong, json_output
 from tests.cli.terminal import TIMEOUT_S, OnTerminal
 from tests.support.server import ServerProcess
-
-ROOT = Path(__file__).parents[3]
 
 
 def test_once_as_json(node: ServerProcess, wukong: RunWukong) -> None:
@@ -48,7 +45,7 @@ def test_q_ends_the_screen_and_restores_the_terminal(node: ServerProcess) -> Non
 
 def test_samples_are_printed_without_a_terminal(node: ServerProcess) -> None:
     command = [sys.executable, "-m", "wukong", "top", "--json", "--interval", "0.5", "--api", node.http_url]
-    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True) as process:
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         looks = [json.loads(process.stdout.readline()) for _ in range(2)]
         process.kill()

@@ -15,7 +15,7 @@ import pytest
 
 from tests.client.conftest import QUICK
 from tests.support.released import released_program
-from tests.support.server import ROOT, ServerProcess
+from tests.support.server import ServerProcess
 from tests.support.waiting import until
 from wukong.client import (
     AdminClient,
@@ -322,7 +322,7 @@ async def test_versions_are_used_again_after_a_restore(tmp_path: Path, caplog: p
     node = ServerProcess(tmp_path / "node")
 
     def wukong(*arguments: str | Path) -> None:
-        subprocess.run([sys.executable, "-m", "wukong", *arguments], cwd=ROOT, capture_output=True, check=True)
+        subprocess.run([sys.executable, "-m", "wukong", *arguments], capture_output=True, check=True)
 
     def restore() -> None:
         node.kill()

@@ -42,9 +42,8 @@ def build(folder: Path) -> None:
 def listening(command: Sequence[str], port: int, folder: Path, variables: dict[str, str]) -> Iterator[None]:
     """Run a program in the folder, and wait until it listens on the port."""
     log = folder / f"{port}.log"
-    inherited = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "S3_"))}
     with log.open("wb") as output:
-        process = subprocess.Popen(command, cwd=folder, env=inherited | variables, stdout=output, stderr=output)
+        process = subprocess.Popen(command, cwd=folder, env=os.environ | variables, stdout=output, stderr=output)
     try:
         deadline = time.monotonic() + START_TIMEOUT_S
         while True:

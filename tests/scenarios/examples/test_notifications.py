@@ -164,6 +164,7 @@ async def test_the_pattern_of_endpoints_matches_only_the_hosts_of_the_browsers_m
             assert not matches(f"https://{other}/a")
 
 
+@pytest.mark.usefixtures("probes_default_ports")
 async def test_the_events_of_the_service_for_native_apps_fit_the_same_configuration(app: NotifyingApp) -> None:
     ours, theirs = block_with("focusEvents").text, block_with("focusEvents", REFERENCE).text
     assert theirs.startswith(ours.rstrip("]\n"))

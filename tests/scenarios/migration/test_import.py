@@ -21,7 +21,7 @@ import pytest
 from tests.compat.old_server import AGENT, LARGE, SMALL, Key, OldData, OldServer, make
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.http import Api, open_api
-from tests.support.server import ROOT, ServerProcess
+from tests.support.server import ServerProcess
 from wukong.cli.common.raw_connection import RawConnection
 from wukong.constants import PERSON
 
@@ -48,7 +48,6 @@ class Import:
             "-m",
             "wukong",
             *self._arguments,
-            cwd=ROOT,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.PIPE,
         )

@@ -25,7 +25,6 @@ from aiohttp.test_utils import TestServer
 from tests.compat.v3_export import SECRET, Group, b64, rows_of, serving_history, write_export
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.http import Api, open_api
-from tests.support.server import ROOT
 from wukong.cli.common.local_server import find_local_token
 from wukong.limits import MIB
 
@@ -142,7 +141,7 @@ async def test_an_export_arrives_whole_and_reveals_nothing_despite_kills(
         # The third run is for channels that have failed while their slots had no leader.
         for _ in range(3):
             command = sys.executable, "-m", "wukong", "import", *options
-            process = await asyncio.create_subprocess_exec(*command, cwd=ROOT, env=environ, stdout=PIPE, stderr=PIPE)
+            process = await asyncio.create_subprocess_exec(*command, env=environ, stdout=PIPE, stderr=PIPE)
             report = await finish(process)
             statuses.append(process.returncode)
             if not faults_of(report):

@@ -49,7 +49,7 @@ async def test_a_command_finds_the_operator_token_and_forgets_a_user(tmp_path: P
             pass
         program = f"{WITHOUT_LINUX}\nfrom wukong.__main__ import main\nmain()"
         arguments = ["erase", "bob", "--forget", "--yes", "--api", server.http_url]
-        command = await asyncio.create_subprocess_exec(sys.executable, "-c", program, *arguments, cwd=ROOT)
+        command = await asyncio.create_subprocess_exec(sys.executable, "-c", program, *arguments)
         assert await command.wait() == 0
     finally:
         server.kill()

@@ -16,7 +16,7 @@ from tests.scenarios.backups import GROUPS, LIMIT_S, UIDS, Load, check_use, fill
 from tests.scenarios.conftest import open_clients
 from tests.support.cluster import SLOT_COUNT, ClusterProcesses, running_cluster
 from tests.support.http import Api, open_api, payload_of
-from tests.support.server import ROOT, ServerProcess
+from tests.support.server import ServerProcess
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.rows import SlotRow
 from wukong.limits import MIB
@@ -168,7 +168,6 @@ async def interrupt_backup(backups: Path, server: ServerProcess, *, how: int) ->
     """Start a backup and signal the process once it has three slots. Return its exit status."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "wukong", "backup", str(backups), "--api", server.http_url),
-        cwd=ROOT,
         stderr=asyncio.subprocess.DEVNULL,
     )
     async with asyncio.timeout(LIMIT_S):

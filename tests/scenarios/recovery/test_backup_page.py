@@ -18,7 +18,7 @@ from tests.cli.cluster.dev_process import free_base_port
 from tests.support.debian import program
 from tests.support.files import file_settings
 from tests.support.pages import DOCS, Block, blocks_of, ports_of, sandbox
-from tests.support.server import ROOT, ServerProcess
+from tests.support.server import ServerProcess
 from wukong.backup.times import format_time
 
 pytestmark = [pytest.mark.timeout(280), pytest.mark.skipif(sys.platform != "linux", reason="the job is for Linux")]
@@ -78,7 +78,6 @@ class Site:
             **os.environ,
             **self.variables,
             "PATH": f"{self.folder}:{os.environ['PATH']}",
-            "PYTHONPATH": str(ROOT),
             "DATA": str(self.node.data_dir),
             "FILES": str(self.node.directory / "files"),
             "WUKONG_API": self.node.http_url,
