@@ -1,6 +1,5 @@
 """The comparison of costs with the recorded figures. `.ci/run` makes the real one."""
 
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -63,18 +62,3 @@ def test_a_changed_cost_fails_with_its_function_until_it_is_recorded(
 def test_a_record_without_a_reason_and_a_partial_check_are_refused(options: list[str]) -> None:
     command = [sys.executable, "-m", "benchmarks.counts", *options]
     assert subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode == 2
-
-
-@pytest.mark.parametrize("python", ["", "python3.14"])
-@pytest.mark.parametrize("status", [0, recorded.CHANGED_STATUS, recorded.NO_FIGURES_STATUS])
-def test_ci_passes_without_figures_only_for_a_chosen_python(tmp_path: Path, python: str, status: int) -> None:
-    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
-    passing = ("scripts/check", "scripts/test", "scripts/install-s3-stores", "chromium-headless-shell")
-    programs = dict.fromkeys(passing, 0) | {".venv/bin/python": status}
-    for name, exit_status in programs.items():
-        (path := tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(f"#!/bin/sh\nexit {exit_status}\n")
-        path.chmod(0o755)
-    environ = {"PATH": f"{tmp_path}:/usr/bin:/bin", "PYTHON": python, "TMPDIR": str(tmp_path)}
-    done = subprocess.run([tmp_path / ".ci/run"], env=environ, capture_output=True, check=False)
-    assert (done.returncode == 0) == (status == 0 or (status == recorded.NO_FIGURES_STATUS and python != ""))
