@@ -49,6 +49,8 @@ def plant_leftovers(project: Path, package: str) -> set[Path]:
 def test_the_wheel_has_exactly_the_package_and_leaves_nothing_for_the_build_of_another_version(clone: Path) -> None:
     package = {path.relative_to(clone).as_posix() for path in (clone / "wukong").rglob("*") if path.is_file()}
     planted = plant_leftovers(clone, "wukong")
+    (clone / "wukongdata/plugins").mkdir(parents=True)
+    (clone / "wukongdata/plugins/private.py").touch()
     built = build_without_cargo(clone)
     assert built.returncode == 0, built.stderr
     with ZipFile(next(clone.glob("dist/*.whl"))) as wheel:
