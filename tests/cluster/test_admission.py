@@ -161,6 +161,7 @@ def test_a_node_without_a_request_or_outside_the_cluster_is_not_added(env: Envir
 @pytest.mark.parametrize("info", [NEWCOMER, MOVED])
 def test_the_info_of_a_process_that_has_fallen_silent_changes_no_row(env: Environment, info: NodeInfo) -> None:
     env.disconnect(3)
+    env.pass_time()
     env.peers.update_info(info.node, info)
     env.pass_time(SILENT_S)
     env.run(3)
@@ -169,6 +170,7 @@ def test_the_info_of_a_process_that_has_fallen_silent_changes_no_row(env: Enviro
 
 def test_only_the_leader_of_slot_0_updates_a_moved_member_even_before_it_is_reachable(env: Environment) -> None:
     env.disconnect(3)
+    env.pass_time()
     env.peers.update_info(3, replace(MOVED, api_url="http://three"))
     env.groups[0].leader = 2
     env.run(1)
@@ -254,6 +256,13 @@ def test_a_removed_node_that_still_runs_is_told_so_although_it_does_not_ask_to_j
     env.link(3, boot=9)
     env.run(1)
     assert (env.refusals, env.replica.proposed) == ({9: "removed"}, [])
+
+
+def test_a_removed_node_that_has_just_exited_is_not_reported_as_running() -> None:
+    env = Environment(*REMOVE)
+    env.disconnect(3)
+    env.run(1)
+    assert env.admission.rejections == []
 
 
 def test_a_rejection_is_logged_once_and_announced_while_the_process_runs(caplog: pytest.LogCaptureFixture) -> None:

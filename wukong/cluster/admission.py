@@ -104,15 +104,18 @@ class Admission(Reconciler):
             info, present = applicant.info, table.get(applicant.info.node)
             silent_s = 0.0 if present is None else self._peers.disk_silent_s(info.node, present.disk)
             decision = decide_admission(state, applicant, present, silent_s=silent_s, absence_s=self._absence_s)
-            if isinstance(decision, NodeRow):
-                self._propose_row(info, decision, present)
-            elif info is not self._own_info:
-                rejections.append(Rejection(info, decision))
             if decision is Refusal.DUPLICATE and present is not None:
                 self._record_duplicate(info, is_member_running=silent_s <= REACHABLE_SILENCE_S)
-            is_waiting = isinstance(decision, NodeRow) or (decision is Refusal.NEW_DISK and applicant.answers)
-            if is_waiting and present is not None and present.disk not in (0, info.disk):
-                new_disks |= {info.node} - self._peers.reachable()
+            if isinstance(decision, NodeRow):
+                self._propose_row(info, decision, present)
+                if present is None or present.disk in (0, info.disk):
+                    continue
+                # Until the log has the row. Without a majority, that never happens.
+                decision = Refusal.NEW_DISK
+            if info is not self._own_info:
+                rejections.append(Rejection(info, decision))
+            if decision is Refusal.NEW_DISK and applicant.answers and not self._peers.is_reachable(info.node):
+                new_disks.add(info.node)
         self.new_disks = new_disks
         self._report(rejections[:MAX_OUTSIDERS])
 
@@ -125,7 +128,7 @@ class Admission(Reconciler):
         for node, info in peers.node_infos.items():
             # Receiving suffices, because a node that has moved can only be reached once its row has the new address.
             is_running = peers.since_contact_s(node) <= (recent_s if node in table else REACHABLE_SILENCE_S)
-            if is_running and _differs(table.get(node), info):
+            if is_running and not peers.has_exited(node) and _differs(table.get(node), info):
                 applicants.append(Applicant(info, peers.is_reachable(node), self._outsiders.finding(info)))
         applicants = [each for each in applicants if each.finding or self._is_candidate(each.info)]
         if _differs(table.get(own.node), own) and (own.node in table or self._is_member()):

@@ -41,8 +41,9 @@ class Explanation(NamedTuple):
 
 EXPLANATIONS = {
     Refusal.NEW_DISK: Explanation(
-        "node {node} has started with another data directory, and rejoins when it answers at {address}",
-        "wait a few seconds; if this lasts, check its cluster.nodeId and cluster.serverAddr",
+        "node {node} at {address} has started with another data directory, and has not been admitted yet",
+        "wait a few seconds; if this lasts, check its cluster.nodeId and cluster.serverAddr, and ask another node "
+        "whether a majority is running",
     ),
     Refusal.OTHER_ADDRESS: Explanation(
         "the process at {address} has the id of node {node}, but another data directory and address",

@@ -82,7 +82,7 @@ async def check_reports_without_majority(nodes: ClusterProcesses) -> None:
     """No node names a leader, and the empty nodes do not take their defaults for the cluster's settings."""
     await until_reported(nodes[1], f"no leader: {format_slots(range(SLOT_COUNT))}; requests for them get status 503")
     for node in nodes:
-        await waiting.until(lambda node=node: "waiting until" in node.why_unhealthy() or node is nodes[1])
+        await waiting.until(lambda node=node: "has not been admitted yet" in node.why_unhealthy() or node is nodes[1])
         # Node 1 leads its slots until it misses the majority, and the others notice its silence only after that.
         await waiting.until(lambda node=node: node.metrics()["wukong_slots_leaderless"] == SLOT_COUNT)
         status = node.ask("/cluster/status")
