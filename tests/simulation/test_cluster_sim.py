@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.bugs import BUGS
-from tests.simulation.cluster_sim import MAX_SEEDS, find_bug, run_seed
+from tests.simulation.cluster_sim import MAX_SEEDS, find_bug, first_size, run_seed
 from tests.simulation.faults import CATCH_UP_STEPS
 from tests.support.seeds import few_quick
 
@@ -28,6 +28,33 @@ def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
     assert result.violations == []
     # An idle run would prove nothing.
     assert result.counts["commands"] > 400 and result.faults > 5
+
+
+@pytest.mark.parametrize("seed", few_quick(1, range(1, 9)))
+def test_invariants_hold_while_an_operator_changes_the_members(seed: int) -> None:
+    result = run_seed(seed, first_size(seed), episodes=5, operated=True)
+    print(result)
+    assert result.violations == []
+    assert result.counts["episodes"] == 5 and result.counts["acknowledged"] > 20
+
+
+@pytest.mark.slow
+def test_a_node_with_an_empty_disk_and_another_address_returns_without_a_command() -> None:
+    result = run_seed(1, 3, episodes=1, operated=True, only=["new_disk_and_address"])
+    print(result)
+    assert result.violations == []
+    assert result.counts["task: new_disk_and_address"] == result.counts["episodes"] == 1
+
+
+@pytest.mark.slow
+def test_a_founder_that_creates_a_second_cluster_behind_a_cut_stops_when_its_first_one_dials_it() -> None:
+    for seed in range(1, MAX_SEEDS):
+        result = run_seed(seed, 1, episodes=4, operated=True, only=["grow", "new_disk"])
+        print(result)
+        assert result.violations == []
+        if result.counts["second cluster stopped"]:
+            return
+    pytest.fail("no node has created a second cluster")
 
 
 @pytest.mark.slow
