@@ -205,7 +205,7 @@ class OperatedWorld(World):
         self.run_until("the expected nodes vote", SERVE_BOUND_S, self.members_complete)
         self.scheduler.run(self.scheduler.now + 3.0)  # a removed node that still runs must stay out
         self._sweep()
-        for node in sorted(self.servers.keys() - set(self.ids)):
+        for node in sorted(self.disks.keys() - set(self.ids)):
             self.switch_off(node)
         self.run_until("the table has the expected nodes", SERVE_BOUND_S, lambda: [*self.table()] == self.ids)
         super().settle_and_check()
