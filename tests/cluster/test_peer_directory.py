@@ -395,6 +395,7 @@ def test_two_running_copies_are_both_ignored_until_one_stops(directory: Director
     directory.message_received(2, CONTROL, 0, {})
     assert not directory.receive(2, process(1)), "the first process is still running"
     assert directory.connected_nodes == set()
+    assert directory.links.closed == [2], "the other process has to send its info again"
     directory.message_received(2, RAFT, 0, {})
     assert (RAFT, 2, 0, {}) not in directory.router.events
     for boot in (2, 1, 2, 1):
@@ -532,6 +533,12 @@ def test_a_removed_node_logs_it_once_and_sends_nothing_until_it_is_added_again(
     send_removed({1: (99, 1_700_000_000_000)})  # another node that had the same id
     assert directory.removed_at == ""
     assert directory.connected_nodes == {2}
+
+
+def test_an_info_that_a_later_one_has_overtaken_changes_nothing(directory: Directory) -> None:
+    directory.connect(2, member(12, boot=5, serial=8))
+    assert directory.receive(2, member(12, boot=5, serial=7, removed={1: (11, 1_700_000_000_000)}))
+    assert (directory.removed_at, directory.connected_nodes) == ("", {2})
 
 
 def test_a_removal_counts_also_if_it_arrives_before_the_node_knows_its_cluster() -> None:

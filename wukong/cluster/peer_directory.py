@@ -212,14 +212,16 @@ class PeerDirectory:
         if new is None:
             self._log_once(node, logging.WARNING, "sent a node info that cannot be read; it may run another version")
             return False
+        previous = self.node_infos.get(node)
+        if previous is not None and previous.boot == new.boot and previous.serial > new.serial:
+            new = previous
         if self._is_outsider(new) or self._is_id_in_use(new):
             self._record_outsider(new, is_answer=is_answer)
             return False
         if self._is_copy(new):
             return False
-        previous = self.node_infos.get(node)
         if previous is not None and previous.cluster and not new.cluster and previous.disk == new.disk:
-            return True  # outdated, from a slower link: a data directory does not leave its cluster
+            return True  # outdated, from a version without serials: a data directory does not leave its cluster
         self._disconnected_since_info.discard(node)
         self._contact_at[node] = self._clock.monotonic()
         self.node_infos[node] = new
@@ -299,12 +301,15 @@ class PeerDirectory:
         for info in [info for info in self.node_infos.values() if self._is_outsider(info)]:
             node = info.node
             del self.node_infos[node]
-            self._cluster_nodes.discard(node)
-            self._update_connected(node)
             if node in self._table_rows:
                 self._set_address(node, self._table_rows[node][0])
-            if self._links is not None:
-                self._links.disconnect(node)
+            self._disconnect(node)
+
+    def _disconnect(self, node: int) -> None:
+        self._cluster_nodes.discard(node)
+        self._update_connected(node)
+        if self._links is not None:
+            self._links.disconnect(node)
 
     def _is_copy(self, info: NodeInfo) -> bool:
         """Check a received node info for two processes on copies of one data directory. True: ignore the info.
@@ -341,8 +346,8 @@ class PeerDirectory:
                 return True
             if not is_restart:
                 self._confirmed_copies[node] = info.boot, now
-                self._cluster_nodes.discard(node)
-                self._update_connected(node)
+                # The process that has the links must connect again, or nothing would show that it still runs.
+                self._disconnect(node)
         self.outsiders.record(info, is_answer=False, finding=Refusal.COPY)
         if self._may_log_error(node):
             log.error("%s", Refusal.COPY.explain(node, info.addr))
@@ -420,7 +425,7 @@ class PeerDirectory:
 
     def _announce(self, **changes: object) -> None:
         """Send this node's info to all other nodes, after changing the given fields of it."""
-        self.own_info = msgspec.structs.replace(self.own_info, **changes)
+        self.own_info = msgspec.structs.replace(self.own_info, serial=self.own_info.serial + 1, **changes)
         if self._links is not None:
             info = msgspec.structs.replace(self.own_info, nodes=self._known_nodes(), clock_ms=self._clock.now_ms())
             self._links.set_node_info(msgspec.to_builtins(info))
