@@ -33,7 +33,7 @@ CASES: list[tuple[Condition, ClusterStatus, tuple[int, int], str]] = [
     (has_joined(1004), status_with(ALL, ALL), (2, 2), "node 1004 votes in 2 of 2 slots"),
     (has_joined(1004), healthy_cluster(), (0, 4), "start it with the other nodes in its cluster.initNodes"),
     (has_joined(1004), STANDBY, (1, 1), "node 1004 is a standby"),
-    (has_joined(1004), replace(status_with(ALL), new_disks=[1004]), (0, 1), "votes in 1 of 1"),
+    (has_joined(1004), replace(status_with(ALL), new_disks=[1004]), (0, 1), "has a new disk"),
     (has_joined(1004), status_with(ALL, state="joining"), (0, 1), "votes in 1 of 1"),
     (has_joined(1004), replace(status_with(ALL, connected=False), troubles=[REJECTED]), (0, 1), "too old; upgrade it"),
     (has_joined(1004), replace(status_with(ALL), troubles=[REJECTED]), (1, 1), "votes in 1 of 1"),

@@ -4,7 +4,7 @@ import pytest
 from tests.cli.cluster.fake_clusters import cluster_status, healthy_cluster, node_status, slot_status
 from wukong.api.monitoring.problem import warning
 from wukong.api.monitoring.status import ClusterStatus
-from wukong.cli.cluster.status import cluster_problems, summary
+from wukong.cli.cluster.status import cluster_problems, describe_removal, describe_replacement, summary
 
 ALL = (1, 2, 3)
 LED = slot_status(0, 1, ALL)
@@ -67,3 +67,26 @@ def test_the_status_of_other_versions_is_decoded() -> None:
     }
     status = msgspec.convert(oldest, ClusterStatus)
     assert (status.nodes[0].health, status.slots[0].members[0].match, status.troubles) == ("", None, None)
+
+
+def test_the_question_before_a_removal_counts_the_standby_that_takes_over() -> None:
+    nodes = (
+        node_status(1),
+        node_status(2),
+        node_status(3, connected=False),
+        node_status(4, state="learner", standby=True),
+    )
+    status = cluster_status(*nodes, slots=[slot_status(0, 1, ALL, [4])])
+    assert describe_removal(status, 3) == "3 will vote; that survives the loss of 1."
+
+
+def test_the_question_before_a_removal_names_the_node_that_a_mistyped_replacement_removes() -> None:
+    nodes = node_status(1), node_status(2), node_status(3, state="leaving"), node_status(15, state="joining")
+    question = describe_removal(cluster_status(*nodes, slots=[LED]), 15)
+    assert question.startswith("Node 3 is leaving too; to keep it, first run wukong cluster add 3 host3:11110. 2 will")
+
+
+def test_the_question_before_a_replacement_names_another_voter_that_is_down() -> None:
+    status = cluster_status(node_status(1), node_status(2), node_status(3, connected=False), slots=[LED])
+    assert describe_replacement(status, 3) == "Node 3 leaves the cluster."
+    assert describe_replacement(status, 2) == "Node 2 leaves the cluster. Node 3 is down, and stays a member."

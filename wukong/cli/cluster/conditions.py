@@ -49,7 +49,9 @@ def has_joined(node: int, *, must_vote: bool = False) -> Condition:
         is_absent = node_status is None or not node_status.connected
         if is_absent and (rejection := _explain(status, "rejected", node)):
             return Progress(0, total, rejection)
-        if voter_count < len(roles) and is_absent:
+        if node in status.new_disks:
+            text = f"node {node} has a new disk, which does not vote in every slot yet"
+        elif voter_count < len(roles) and is_absent:
             text += "; it is not connected yet: start it with the other nodes in its cluster.initNodes"
         elif node_status is not None and node_status.lag_entries:
             text += f", {node_status.lag_entries:,} entries behind"
