@@ -92,6 +92,7 @@ def test_invariants_hold_with_a_reboot_at_every_step_of_catching_up_from_damaged
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_found(bug: str) -> None:
     result = find_bug(bug)
