@@ -89,7 +89,11 @@ async def run_checks(
     if config is not None:
         addresses = peer_addresses(config, reports, is_running=pid != 0)
         peer_reports = await peers.query_peers(addresses, config.cluster.secrets)
+        status = next((report.status for report in reports if report.status is not None), None)
+        explained_disks = {process.disk for process in status.rejected} if status is not None else set()
         for node, (host, port) in addresses.items():
+            if (info := peer_reports[node].info) is not None and f"{info.disk:x}" in explained_disks:
+                continue
             name, slots = f"node {node} at {host}:{port}", config.wukong.slot_count
             results.append(
                 peers.evaluate_peer(
