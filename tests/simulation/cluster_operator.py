@@ -48,6 +48,7 @@ class Operator:
         self.faults = Faults(world, FAULTS)
         self.count = 0
         self._has_faults = False
+        self._is_requesting = False
         self._down: int | None = None  # a member that is switched off for the whole task
 
     def episode(self, world: OperatedWorld) -> Task:
@@ -104,6 +105,8 @@ class Operator:
         status = yield from self._status(self.rng.choice(sorted(world.servers) or world.ids))
         if status is None or len(status.members()) < 3 or world.scheduler.now <= world.fault_at + NOTICED_AFTER_S:
             return
+        if self._is_requesting:
+            return  # the change may have taken effect after the response
         world.counts[f"check succeeds: {may_stop_a_node(status)}"] += 1
         if may_stop_a_node(status) and (reason := world.find_indispensable_node()):
             world.violations.report("check", f"it succeeds at node {status.node}, but {reason}; {world.describe()}")
@@ -144,8 +147,10 @@ class Operator:
             return None
 
         request = self.world.client_loop.create_task(send())
+        self._is_requesting = True
         while not request.done():
             yield 0.1
+        self._is_requesting = False
         self.world.trace(f"{route} {body} at {node}: {request.result()!r}", 0, 0, 0)
         return request.result()
 
