@@ -35,7 +35,7 @@ def started(*nodes: ServerProcess) -> Iterator[None]:
         yield
         for node in nodes:
             assert node.stop() == 0
-            assert node.complaints() == []
+            assert node.complaints() == [], node.complaints()
     finally:
         for node in nodes:
             node.kill()

@@ -172,6 +172,15 @@ async def test_the_log_gets_the_result_if_the_recipient_leaves_before_the_positi
     await until(lambda: recorded_online(env) == [["b"]])
 
 
+async def test_nothing_is_recorded_after_the_sender_has_stopped(make: Make) -> None:
+    env = await make(main := FakeBackEnd(lambda event, data: False)).start(**SETTINGS, token_auth_on=True)
+    await env.send(PAIR)
+    await main.until(lambda: bool(main.tries))
+    await env.sender.stop()
+    await asyncio.sleep(3 * offline_messages.RECORD_INTERVAL_S)
+    assert recorded_online(env) == [None]
+
+
 @pytest.mark.parametrize(("level", "named_seqs"), [(1, [1, 3]), (0, [1, 2, 3])])
 async def test_a_new_leader_does_not_name_a_user_who_was_online_until_a_crash(
     make: Make, level: int, named_seqs: list[int]
