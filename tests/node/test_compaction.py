@@ -37,7 +37,7 @@ class Environment(Stack):
         self.compactor = Compactor(store, self.node, lambda: False)
         self.node._on_deleted = self.compactor.add_deleted
         self.purger = Purger(
-            store, self.node, self.compactor, retention_ms=RETENTION_MS, purge_log=run_pending, replace_index=None
+            store, self.node, self.compactor, retention_ms=RETENTION_MS, purge_log=run_pending, purge_index=None
         )
 
     def has_secret(self) -> bool:
