@@ -84,10 +84,10 @@ class Bench:
 
     @property
     def search_pid(self) -> int:
-        process = self.feed._process
-        assert process is not None
-        assert process.child.pid is not None
-        return process.child.pid
+        feed = self.feed._feed
+        assert feed is not None
+        assert feed.process.child.pid is not None
+        return feed.process.child.pid
 
     async def until_complete(self) -> None:
         """All that was written can be found."""

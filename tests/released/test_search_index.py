@@ -1,4 +1,4 @@
-"""A node replaces the search index of another version, after an upgrade and after going back."""
+"""After an upgrade and after going back, a node keeps the search index of 0.9, and replaces that of older versions."""
 
 import json
 from pathlib import Path
@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.scenarios.backups import started, wukong
+from tests.support.file_search import find_in_files
 from tests.support.http import Api, open_api
 from tests.support.released import released_program
 from tests.support.server import ROOT, ServerProcess
@@ -45,3 +46,37 @@ async def test_the_names_of_earlier_files_are_found_until_their_messages_are_era
     with started(server):
         async with open_api(server.http_url) as api:
             assert (await find(api, "paid"), await find(api, "invoice")) == ([2], [])
+
+
+async def test_the_index_of_0_9_is_kept_and_a_purge_removes_what_that_version_has_missed(tmp_path: Path) -> None:
+    server = ServerProcess(tmp_path, {"wukong": {"slotCount": 2}})
+    server.program, index = released_program("0.9"), server.data_dir / "search"
+    with started(server):
+        async with open_api(server.http_url) as api:
+            await api.post("/channel", {**CHAT, "subscribers": ["ann"]})
+            for text in ("paid quokka", "paid"):
+                await api.send("ann", "office", json.dumps({"type": 1, "content": text}).encode())
+            assert await find(api, "paid") == [2, 1]
+    # The index misses a deletion by retention, and its checkpoint moves past that.
+    index.rename(tmp_path / "index")
+    with started(server):
+        async with open_api(server.http_url) as api:
+            await api.post("/retention/set", {**CHAT, "count": 1})
+            assert (await api.post("/retention/run", {}))["retired"] == 1
+    (tmp_path / "index").rename(index)
+    (marker := index / "not rebuilt").touch()
+
+    server.program = ROOT
+    with started(server):
+        async with open_api(server.http_url) as api:
+            first = await api.get("/message/search?text=paid&uid=ann")
+            assert ([each["message_seq"] for each in first["messages"]], first["cursor"]) == ([2], "")
+            assert find_in_files(index, ["quokka"])
+            await wukong("purge", "--yes", "--api", server.http_url)
+            assert not find_in_files(index, ["quokka"])
+
+    server.program = released_program("0.9")
+    with started(server):
+        async with open_api(server.http_url) as api:
+            assert (await find(api, "paid"), await find(api, "paid&uid=ann")) == ([2], [2])
+    assert marker.exists()

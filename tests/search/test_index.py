@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from wukong.search.index import Index
-from wukong.search.messages import Hit, IndexedMessage, SearchQuery
+from wukong.search.messages import Checkpoint, Hit, IndexedMessage, SearchQuery
 from wukong.search.tokenizer import parse_query
 
 
@@ -70,19 +70,19 @@ def test_random_searches_find_what_a_plain_scan_finds(opened: Callable[[], Index
 
 def test_the_last_indexed_seq_survives_a_restart(opened: Callable[[], Index], now: list[float]) -> None:
     index = opened()
-    assert (index.since, index.last_seq("2:g")) == ([], 0)
+    assert (index.checkpoint.since, index.last_seq("2:g")) == ([], 0)
     for seq in (1, 2, 3):
         index.add(IndexedMessage("2:g", seq, seq, "a", "hello" if seq < 3 else "?!"))
     assert index.last_seq("2:g") == 3
     assert not index.is_due()
     now[0] += 20
     assert index.is_due()
-    index.commit(since=[77])
+    index.commit(Checkpoint([77]))
     assert not index.is_due()
     del index
     again = opened()
     # Messages without words are not in the index. Checking them once more costs little.
-    assert (again.since, again.last_seq("2:g"), again.count) == ([77], 2, 2)
+    assert (again.checkpoint.since, again.last_seq("2:g"), again.count) == ([77], 2, 2)
 
 
 def test_an_edit_of_an_old_message_does_not_lower_the_last_indexed_seq(opened: Callable[[], Index]) -> None:
@@ -96,8 +96,8 @@ def test_an_edit_of_an_old_message_does_not_lower_the_last_indexed_seq(opened: C
 def test_an_index_of_another_format_is_rebuilt(tmp_path: Path, opened: Callable[[], Index]) -> None:
     index = opened()
     index.add(IndexedMessage("2:g", 1, 1, "a", "hello"))
-    index.commit(since=[5])
+    index.commit(Checkpoint([5]))
     del index
     (tmp_path / "search" / "wukong.json").write_text('{"format": 0, "since": [5]}')
     index = opened()
-    assert (index.since, index.count) == ([], 0)
+    assert (index.checkpoint.since, index.count) == ([], 0)

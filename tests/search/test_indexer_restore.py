@@ -25,5 +25,5 @@ async def test_a_message_that_is_restored_after_retention_is_found(
         env.stack.node._on_effects = lambda effects: None
     await env.stack.execute(group.id, RestoreMessages(group, backup))
     if is_missed:
-        env.feed._restart_scan(env.feed._slots[env.stack.node.slot(group.id)])
+        env.feed.handle_snapshot(env.stack.node.slot(group.id))
     await env.until_found([(group.id, 1)], "zebra")

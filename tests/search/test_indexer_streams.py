@@ -6,11 +6,9 @@ from pathlib import Path
 import pytest
 
 from tests.search.environment import SearchEnvironment
-from tests.support.waiting import until
 from wukong.channel.commands import EVENT_DELTA, PostEvent, SendMessage
 from wukong.channel.schema.ids import ChannelId
 from wukong.constants import SETTING_STREAM
-from wukong.search import indexer
 from wukong.util.tasks import cancel_and_wait
 
 CHAT = ChannelId(1, "ann@ben")
@@ -40,16 +38,8 @@ async def test_a_stream_is_found_by_its_present_text(env: SearchEnvironment, lan
     assert (await env.find("no"), await env.find("noon")) == ([], FOUND)
 
 
-async def test_text_that_was_streamed_while_the_search_process_was_down_is_found(
-    env: SearchEnvironment, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    env.stack.clock.ms += 10 * indexer.MARGIN_S * 1000
-    await env.send(CHAT, "ben", "later")
-    process = env.feed._running_process()
-    await env.feed._send_unfinished_streams(process)  # commits the index
-    with monkeypatch.context() as patch:
-        patch.setattr(env.feed, "_process", None)
+async def test_text_that_was_streamed_while_the_search_process_was_down_is_found(env: SearchEnvironment) -> None:
+    await env.checkpoint_much_later()
+    async with env.outage():
         await stream(env, "noon")
-    process.child.end("the test replaces it")
-    await until(lambda: env.feed._process not in (None, process))
     await env.until_found(FOUND, "noon")

@@ -14,8 +14,8 @@ import pytest
 from tests.support.waiting import TIMEOUT_S, until
 from wukong.errors import Unavailable
 from wukong.search.index import Index
-from wukong.search.messages import IndexedMessage, LastSeqsRequest
-from wukong.search.process_client import SearchProcess, keep_search_process
+from wukong.search.messages import Checkpoint, IndexedMessage, LastSeqsRequest
+from wukong.search.process_client import SearchProcess, SearchProcessKeeper
 from wukong.util.tasks import cancel_and_wait
 
 pytestmark = pytest.mark.slow
@@ -30,7 +30,7 @@ async def opened_process(directory: Path) -> AsyncIterator[SearchProcess]:
         opened.append(process)
         await asyncio.Event().wait()
 
-    keeping = asyncio.create_task(keep_search_process(directory, use))
+    keeping = asyncio.create_task(SearchProcessKeeper(directory, use).run())
     try:
         await until(lambda: opened and opened[0].child.pid)
         yield opened[0]
@@ -58,7 +58,7 @@ async def test_the_log_of_the_node_says_why_an_index_cannot_be_opened(
     async def use(process: SearchProcess) -> None:
         await asyncio.Event().wait()
 
-    keeping = asyncio.create_task(keep_search_process(obstacle, use))
+    keeping = asyncio.create_task(SearchProcessKeeper(obstacle, use).run())
     try:
         await until(lambda: "the search process has ended" in caplog.text)
     finally:
@@ -79,7 +79,7 @@ async def test_an_index_that_cannot_be_read_is_rebuilt(tmp_path: Path, damage: s
     directory = tmp_path / "search"
     index = Index(directory)
     index.add(IndexedMessage("2:g", 1, 1 << 32, "alice", "hello"))
-    index.commit([7])
+    index.commit(Checkpoint([7]))
     del index
     pattern, change = DAMAGES[damage]
     for file in [file for file in directory.glob(pattern) if file.name != "wukong.json"]:
@@ -88,4 +88,4 @@ async def test_an_index_that_cannot_be_read_is_rebuilt(tmp_path: Path, damage: s
         if change is not None:
             file.write_bytes(change(content))
     async with opened_process(directory) as process:
-        assert process.since == []
+        assert process.checkpoint.since == []

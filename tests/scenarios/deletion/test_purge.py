@@ -164,6 +164,52 @@ async def test_the_command_purges_at_once_and_names_a_node_that_is_away(tmp_path
         assert cluster.complaints() == []
 
 
+def crash_after(function: str, call: int = 1) -> str:
+    """Return code for ServerProcess.before that kills the node when a call of a function has ended."""
+    return f"""
+import inspect, itertools, os, pkgutil
+owner, name = {function!r}.rsplit(".", 1)
+owner, calls = pkgutil.resolve_name(owner), itertools.count(1)
+original = getattr(owner, name)
+def count(result):
+    return os._exit(9) if next(calls) == {call} else result
+async def count_awaited(*arguments):
+    return count(await original(*arguments))
+setattr(owner, name, count_awaited if inspect.iscoroutinefunction(original) else lambda *a: count(original(*a)))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [0, 1])
+async def test_a_purge_that_crashes_after_each_of_its_steps_is_completed_later(tmp_path: Path, workers: int) -> None:
+    server = ServerProcess(tmp_path, {"wukong": {"workers": workers}})
+    with started(server):
+        async with open_api(server.http_url) as api:
+            messages = await write(api)
+            await search(server)
+            await change(api, messages)
+            await erase(api)
+    assert kinds_in(server, "search/") >= {"sent", "streamed"}
+    (marker := server.data_dir / "search" / "not rebuilt").touch()
+    server.settings["wukong"] = server.settings["wukong"] | {"logArchiveRetention": "1s"}
+    for step in (
+        crash_after("wukong.node.compaction.Compactor.compact"),
+        crash_after("wukong.store.rocks.RocksStore.remove_logged_keys"),
+        crash_after("wukong.search.indexer.delete_trimmed"),
+        crash_after("wukong.search.purge._rewrite"),
+        crash_after("wukong.search.purge._rewrite", call=2),
+        crash_after("wukong.search.indexer.Indexer.purge"),
+    ):
+        server.before = step
+        server.launch()
+        assert await asyncio.to_thread(server.wait, GRACE_S) == 9, step
+    server.before = ""
+    with started(server):
+        await check_purged(server, GRACE_S)
+        assert await search(server) == ["kept"]
+    assert marker.exists()
+
+
 @pytest.mark.slow
 async def test_a_restore_that_replays_an_erasure_is_purged_by_the_deadline(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path / "old")
