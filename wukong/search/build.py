@@ -12,6 +12,7 @@ from wukong.channel.messages.messages import messages_up_to_size
 from wukong.channel.queries import channel_heads
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Head
 from wukong.limits import DAY_MS, MIB, SECOND_MS
 from wukong.node.node import Node
 from wukong.search.feed import CHANNELS_PER_PAGE, IndexFeed
@@ -35,12 +36,14 @@ def done_ratio(position: BuildPosition, slot_count: int) -> float:
 
 async def index_next_page(node: Node, feed: IndexFeed, at: BuildPosition, pace: TimeSlice) -> BuildPosition | None:
     """Index the present pass's messages of some channels. Returns the next position, or None if the build is done."""
-    since_s, before_s = _reach_s(at.began_s, at.passes_done + 1), searchable_since_s(at)
+    period = range(_reach_s(at.began_s, at.passes_done + 1), searchable_since_s(at))
     heads, start = channel_heads(node.states[at.slot], start=at.start, limit=CHANNELS_PER_PAGE)
     has_older = at.has_older
     for channel, head in heads:
-        if head.first_seq <= head.last_seq:
-            has_older |= head.last_ts < since_s or await _index_period(node, feed, channel, since_s, before_s, pace)
+        if head.last_ts >= period.start:
+            has_older |= await _index_period(node, feed, channel, head, period, pace)
+        else:
+            has_older |= head.first_seq <= head.last_seq
     await feed.process.pause(pace)
     if start:
         return replace(at, start=start, has_older=has_older)
@@ -57,23 +60,31 @@ def _reach_s(began_s: int, passes: int) -> int:
 
 
 async def _index_period(
-    node: Node, feed: IndexFeed, channel: ChannelId, since_s: int, before_s: int, pace: TimeSlice
+    node: Node, feed: IndexFeed, channel: ChannelId, head: Head, period: range, pace: TimeSlice
 ) -> bool:
-    """Index a channel's messages of one pass. Returns whether it has older ones.
+    """Index a channel's messages from the seconds of one pass. Returns whether it has older ones.
 
     Each pass reads backwards from the newest message. It starts indexing where the previous pass stopped, at the first
     message that was too old for it. So the passes leave no gaps even if timestamps go backwards."""
-    part, last, is_indexing = channel_part(channel), LAST, False
-    while last:
+    part, last, is_indexing = channel_part(channel), head.last_seq, False
+    while last >= head.first_seq:
         await feed.process.pause(pace)
         state = node.state_of(channel.id)
         messages = messages_up_to_size(
-            state, part, is_cmd=False, first=1, last=last, limit=_MESSAGES_PER_READ, limit_bytes=MIB, newest=True
+            state,
+            part,
+            is_cmd=False,
+            first=1,
+            last=last,
+            limit=_MESSAGES_PER_READ,
+            limit_bytes=MIB,
+            newest=True,
+            head=head,
         )
         for message in reversed(messages):
-            if message.timestamp < since_s:
+            if message.timestamp < period.start:
                 return True
-            is_indexing |= message.timestamp < before_s
+            is_indexing |= message.timestamp < period.stop
             if is_indexing:
                 feed.send_message(channel, message)
         last = messages[0].message_seq - 1 if messages else 0
