@@ -9,6 +9,7 @@ from tests.support.clock import START_MS, FakeClock
 from tests.support.memory_store import MemoryStore
 from tests.support.waiting import run_pending
 from wukong.api.admin.connections import LocalConnections
+from wukong.api.data.text_search import SearchIndex
 from wukong.api.use_cases import UseCases
 from wukong.channel.commands import Command, OpenSession, PutSettings, SendMessage, decode_entry
 from wukong.channel.messages.messages import messages_between
@@ -185,6 +186,7 @@ class Stack:
         log: InProcessLog | None = None,
         files_config: FilesConfig | None = None,
         file_store: FileStore | None = None,
+        indexer: SearchIndex | None = None,
         **limits: Any,
     ) -> None:
         """clock: a FakeClock by default. log: one that other nodes share. limits: further arguments of Node."""
@@ -220,6 +222,7 @@ class Stack:
             conversation_max_count=conversation_max_count,
             files_config=files_config,
             file_store=file_store,
+            indexer=indexer,
         )
 
     def run_effects(self, effects: list[Effect]) -> None:
