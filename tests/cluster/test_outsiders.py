@@ -1,4 +1,4 @@
-"""What a node remembers about the processes whose connections it closes."""
+"""A node's records of the processes whose connections it closes."""
 
 import pytest
 from msgspec.structs import replace

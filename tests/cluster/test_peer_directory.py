@@ -79,7 +79,7 @@ class Directory(PeerDirectory):
         return self.node_info_received(node, carried, is_answer)
 
     def findings(self) -> dict[int, Refusal | None]:
-        """What is known about the rejected processes, by their disks."""
+        """The findings about rejected processes, by their disks."""
         return {each.info.disk: each.finding for each in self.outsiders.running()}
 
     def connect(self, node: int, info: NodeInfo) -> bool:
