@@ -41,9 +41,10 @@ _BY_REASON = {
         GET /cluster/channels/{channel_id}/{channel_type}/localReplica
     """,
     "calls the code of counted endpoints for the console or the chat demo": """
-        GET /web/members, POST /manager/notice, POST /chatdemo/session, POST /chatdemo/{call}, POST /chatdemo/sample,
+        POST /manager/notice, POST /chatdemo/session, POST /chatdemo/{call}, POST /chatdemo/sample,
         POST /chatdemo/group, POST /chatdemo/add_members
     """,
+    "reads the lists of one channel, on the console's port, which the test doesn't serve": "GET /web/members",
     "restores the messages or files of a backup that the request contains": """
         POST /restore/messages, POST /restore/undelete, POST /restore/files, POST /file/restore
     """,
