@@ -11,7 +11,7 @@ import pytest
 from tests.support.file_search import find_in_files
 from tests.support.stack import Stack
 from tests.support.waiting import run_pending, until
-from wukong.api.admin.retention import EraseBody
+from wukong.api.admin.erasing import EraseBody
 from wukong.channel.commands import EraseMessages, PutChannel, React, RecallMessage, TrimMessages
 from wukong.channel.queries import log_key
 from wukong.channel.schema.ids import ChannelId
@@ -77,7 +77,7 @@ async def test_an_erasure_that_finds_no_message_still_purges_the_content(env: En
     if kind in deletions:
         await env.execute(GROUP.id, deletions[kind])
     assert env.stale.erased_at_ms is None
-    assert (await env.use_cases.retention.erase(EraseBody(uid="ann", reactions=True))).erased == 0
+    assert (await env.use_cases.erasing.erase(EraseBody(uid="ann", reactions=True))).erased == 0
     assert env.has_secret()
     assert any(start <= env.node.generations.prefix(env.node.slot(GROUP.id)) < end for start, end in env.stale.ranges)
     await env.pass_deadline()

@@ -4,8 +4,10 @@ from pathlib import Path
 
 from wukong.api.admin.bots import Bots
 from wukong.api.admin.connections import LocalConnections
+from wukong.api.admin.erasing import Erasing
+from wukong.api.admin.log_sizes import LogSizes
 from wukong.api.admin.restoring import Restoring
-from wukong.api.admin.retention import Retention
+from wukong.api.admin.retention_runs import RetentionRuns
 from wukong.api.admin.webhooks import Webhooks
 from wukong.api.channels.channels import Channels
 from wukong.api.chats.command_pages import CommandPages
@@ -81,7 +83,9 @@ class UseCases:
         self.bots = Bots(self.slots)
         self.webhooks = Webhooks(self.slots)
         self.restoring = Restoring(self.slots, app_commands)
-        self.retention = Retention(self.slots, app_commands, self.webhooks, self.bots)
+        self.log_sizes = LogSizes(self.slots)
+        self.retention = RetentionRuns(self.slots, app_commands, self.log_sizes)
+        self.erasing = Erasing(self.slots, app_commands, self.webhooks, self.bots)
         self.full_scan = FullScan(self.slots)
         self.text_search = TextSearch(self.slots, indexer)
         self.files = Files(self.slots, files_config, file_store)

@@ -9,7 +9,7 @@ import pytest
 from tests.api.calls import Api
 from tests.api.edit_calls import GROUP, read_messages, send_text
 from tests.api.messages.test_reactions import react, summary
-from wukong.api.admin import retention
+from wukong.api.admin import erasing
 from wukong.channel.commands import PostEvent, RestoreMessages
 from wukong.channel.messages.deletion import restoring
 from wukong.channel.messages.streams import has_message_stream
@@ -49,8 +49,8 @@ async def test_every_end_of_a_pin_is_announced_like_an_unpin(api: Api, path: str
 async def test_an_erasure_takes_back_reactions_on_request_and_deletes_streams_without_a_message(
     api: Api, where: dict[str, object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(retention, "RUN_LIMIT_S", 0)
-    monkeypatch.setattr(retention, "_ROWS_PER_PAGE", 2)
+    monkeypatch.setattr(erasing, "RUN_LIMIT_S", 0)
+    monkeypatch.setattr(erasing, "_ROWS_PER_PAGE", 2)
     for number in range(3):
         message = await send_text(api)
         for uid in ("b", "bb"):

@@ -10,12 +10,13 @@ from tests.api.calls import GROUP, OK, Api
 from tests.api.retention_calls import OTHER, G, keep, keep_type, run, write
 from tests.support.clock import START_MS
 from tests.support.waiting import until
-from wukong.api.admin import retention
+from wukong.api.admin import erasing, retention, retention_runs
+from wukong.api.data.channel_runs import ChannelRun
 from wukong.api.data.full_scan import MessageQuery
 from wukong.api.data.resumable_work import RunPosition, parse_cursor
 from wukong.channel.commands import EraseMessages, ImportMessages, TrimMessages
 from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND, message_size_bytes
-from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS, messages_between
+from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.limits import DAY_MS
@@ -200,7 +201,7 @@ async def test_a_run_stops_after_its_time_limit_and_continues_with_the_cursor(
     api: Api, by_type: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # The time is a count of turns of the event loop, and enough for a few channels.
-    monkeypatch.setattr(retention, "RUN_LIMIT_S", 0.000_1)
+    monkeypatch.setattr(retention_runs, "RUN_LIMIT_S", 0.000_1)
     channels = [ChannelId(2, f"g{n}") for n in range(20)]
     for channel in channels:
         await write(api, 3, channel=channel)
@@ -214,7 +215,8 @@ async def test_a_run_stops_after_its_time_limit_and_continues_with_the_cursor(
 
 
 async def test_a_run_without_time_still_makes_progress(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(retention, "RUN_LIMIT_S", 0.0)
+    monkeypatch.setattr(retention_runs, "RUN_LIMIT_S", 0.0)
+    monkeypatch.setattr(erasing, "RUN_LIMIT_S", 0.0)
     await write(api, 2 * MESSAGES_PER_COMMAND)
     await keep(api, count=1)
     first = await api.post("/retention/run", GROUP)
@@ -254,15 +256,15 @@ async def test_an_error_in_one_slot_does_not_stop_the_background_job(
     stack, work = api.stack, api.stack.use_cases.retention
     await write(api, 5)
     await keep(api, count=1)
-    whole = work._run_in_slot
+    whole = ChannelRun.in_slot
     broken = (stack.node.slot("g") - 1) % stack.node.slot_count
 
-    async def fail_in_one_slot(position: RunPosition, *rest: object) -> object:
+    async def fail_in_one_slot(run: ChannelRun, position: RunPosition) -> object:
         if position.slot == broken:
             raise RuntimeError("boom")
-        return await whole(position, *rest)  # type: ignore[arg-type]
+        return await whole(run, position)
 
-    monkeypatch.setattr(work, "_run_in_slot", fail_in_one_slot)
+    monkeypatch.setattr(ChannelRun, "in_slot", fail_in_one_slot)
     running = asyncio.create_task(work.run_periodically(0.01))
     try:
         await until(lambda: stack.commands(TrimMessages) > 0 and "boom" in caplog.text)
@@ -296,7 +298,7 @@ async def test_a_users_messages_in_a_channel_can_be_erased(api: Api) -> None:
 async def test_a_users_messages_in_all_channels_can_be_erased(
     api: Api, limit_s: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(retention, "RUN_LIMIT_S", limit_s)
+    monkeypatch.setattr(erasing, "RUN_LIMIT_S", limit_s)
     channels = [ChannelId(2, f"g{n}") for n in range(80)]
     for channel in channels:
         await write(api, 1, channel=channel)
@@ -325,21 +327,6 @@ async def test_an_erasure_reads_only_channels_in_which_the_user_wrote(api: Api) 
 
 
 # -- what a run costs --
-
-
-async def test_a_channel_within_its_policy_costs_one_read(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
-    await write(api, 5)
-    await keep(api, days=1, count=1_000)
-    read: list[int] = []
-
-    def counting(*args: Any, **options: Any) -> list[Message]:
-        found = messages_between(*args, **options)
-        read.append(len(found))
-        return found
-
-    monkeypatch.setattr(retention, "messages_between", counting)
-    assert await run(api) == (0, 1)
-    assert sum(read) == 1
 
 
 async def test_a_run_does_not_evict_heads_from_the_cache_of_apply(api: Api) -> None:

@@ -11,7 +11,7 @@ from tests.api.users.test_forgetting import UID, kinds_of_rows
 from tests.support.stack import NODE_ID, Stack
 from wukong.api.access.audit_log import AuditLog
 from wukong.api.access.auth import OperatorTokens
-from wukong.api.admin.retention import Retention
+from wukong.api.admin.erasing import Erasing
 from wukong.api.data.app_commands import AppCommands
 from wukong.api.options import ApiOptions
 from wukong.api.users import erasure
@@ -62,7 +62,7 @@ async def write_everywhere(api: Api) -> list[ChannelId]:
 async def stack_with_app_commands() -> Stack:
     stack = await Stack(slot_count=2).start()
     slots = stack.use_cases.slots
-    stack.use_cases.retention = Retention(slots, AppCommands(slots, is_enabled=True))
+    stack.use_cases.erasing = Erasing(slots, AppCommands(slots, is_enabled=True))
     return stack
 
 
@@ -94,7 +94,7 @@ async def test_it_leaves_the_rows_that_erasing_and_forgetting_leave_also_if_it_s
     for crash_after in range(1, 100, 3):
         async with Api(await stack_with_app_commands()) as api:
             chats, pages = await write_everywhere(api), erase_pages(api)
-            last = [await anext(pages) for _ in range(crash_after)][-1]
+            last = [await anext(pages, {"cursor": ""}) for _ in range(crash_after)][-1]
             if last["cursor"]:
                 await erase(api)
             assert (count_readable(api.stack, chats), kinds_of_rows(api.stack)) == (0, expected)

@@ -7,7 +7,7 @@ import pytest
 
 from tests.simulation.files.file_sim import run_seed
 from tests.support.seeds import few_quick
-from wukong.api.admin import retention
+from wukong.api.admin import erasing
 from wukong.api.files.files import Files
 from wukong.api.files.ownership import Ownership
 from wukong.channel.messages.deletion import files
@@ -37,7 +37,7 @@ async def _claim_success(*arguments: Any) -> bool:
 @pytest.mark.parametrize(
     ("owner", "name", "bug"),
     [
-        pytest.param(retention, "erase_files", _claim_success, id="an erasure misses old files"),
+        pytest.param(erasing, "erase_files", _claim_success, id="an erasure misses old files"),
         pytest.param(files, "has_copies", lambda *arguments: False, id="reports hold nothing"),
         pytest.param(Files, "catch_up", _do_nothing, id="a download passes no barrier"),
         pytest.param(Ownership, "require_owner", _do_nothing, id="a missing mount goes unnoticed"),

@@ -18,7 +18,7 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.users.presence import last_session_end
 from wukong.errors import RequestRefused, Unavailable
 from wukong.limits import LIST_SLICE_ROWS, MAX_CLOCK_AHEAD_MS, SECOND_MS
-from wukong.util.work_queue import TimeSlice
+from wukong.util.work_queue import PacedSlice, TimeSlice
 
 log = logging.getLogger(__name__)
 
@@ -72,7 +72,7 @@ class MemberExpiry:
         """Plan the end of all members whose time is up before the next scan."""
         self._scanned_ms, self._scanned_slots = self._slots.now_ms, led
         self._due.clear()
-        pace, count = TimeSlice(), 0
+        pace, count = PacedSlice(), 0
         for slot in led:
             start = b""
             while count < DUE_LIMIT_COUNT:

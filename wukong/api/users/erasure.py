@@ -11,7 +11,7 @@ import msgspec
 from aiohttp import web
 
 from wukong.api.access.auth import OperatorTokens
-from wukong.api.admin.retention import EraseBody, Retention
+from wukong.api.admin.erasing import EraseBody, Erasing
 from wukong.api.data.resumable_work import BAD_CURSOR, RUN_LIMIT_S, TimeBudget, parse_cursor
 from wukong.api.data.slots import Slots
 from wukong.api.http.request import refuse_if, require
@@ -85,9 +85,9 @@ def _parse_position(cursor: str) -> _Position:
 class UserErasure:
     """The route that erases and forgets a user."""
 
-    def __init__(self, slots: Slots, retention: Retention, forgetting: Forgetting, tokens: OperatorTokens) -> None:
+    def __init__(self, slots: Slots, erasing: Erasing, forgetting: Forgetting, tokens: OperatorTokens) -> None:
         self._slots = slots
-        self._retention = retention
+        self._erasing = erasing
         self._forgetting = forgetting
         self._tokens = tokens
 
@@ -128,7 +128,7 @@ class UserErasure:
         """Work on one step until it is complete or the time is up, and add what it has done to `result`."""
         if position.step is _Step.CONTENT:
             body = EraseBody(uid=uid, reactions=True, cursor=position.step_cursor)
-            page = await self._retention.erase_within(body, budget)
+            page = await self._erasing.erase_within(body, budget)
             result.erased += page.erased
             return position.advance(page.cursor)
         if position.step is _Step.LISTS:

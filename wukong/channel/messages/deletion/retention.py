@@ -1,7 +1,7 @@
 """Deletes the oldest messages of a channel by a retention policy, and erases messages of one user (docs/retention.md).
 
 Seqs never change. A log begins at its head's first_seq or first_cmd. Below there are no messages, and of their rows
-only tombstones and the seqs of recalls. The proposer (wukong.api.admin.retention) decides which messages are too many
+only tombstones and the seqs of recalls. The proposer (api/admin/retention_runs.py) decides which messages are too many
 or too old; a command names the last seq, and apply deletes up to there, a limited number of rows at once. An erased
 message keeps its seq, id, sender and time, but loses its content.
 """

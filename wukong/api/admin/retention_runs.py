@@ -1,0 +1,157 @@
+"""Deletes the messages that exceed a retention policy: in a background job, and for POST /retention/run.
+
+The node that leads a slot, or that handles the request, decides which messages exceed the policy. The log command only
+names the last one to delete.
+"""
+
+import asyncio
+import logging
+from functools import partial
+from typing import Annotated
+
+import msgspec
+
+from wukong.api.admin.log_sizes import LogSizes
+from wukong.api.admin.retention import default_policies
+from wukong.api.admin.retention_search import find_due_channels, oldest_kept_s
+from wukong.api.data.app_commands import AppCommands
+from wukong.api.data.channel_names import ChannelLog
+from wukong.api.data.channel_runs import ChannelRun, RunBody
+from wukong.api.data.resumable_work import RUN_LIMIT_S, RunPosition, TimeBudget
+from wukong.api.data.slots import Slots
+from wukong.api.http.route import EXAMPLE_GROUP, operator_post
+from wukong.channel.commands import (
+    RetentionPolicy,
+    TrimMessages,
+)
+from wukong.channel.loads import first_removals
+from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND, policy_in_force
+from wukong.channel.messages.messages import messages_between
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Head
+from wukong.errors import RequestRefused, Unavailable
+from wukong.limits import DAY_MS, SECOND_MS
+from wukong.util.work_queue import TimeSlice
+
+log = logging.getLogger(__name__)
+
+# Pause between two log commands of the background job.
+BACKGROUND_PAUSE_S = 0.02
+# After a pass, the background job pauses this many times as long as it has searched for messages to delete.
+PAUSE_RATIO = 20
+PAUSE_LIMIT_S = DAY_MS // SECOND_MS
+
+
+class RetiredShape(msgspec.Struct, frozen=True):
+    retired: Annotated[int, "Number of messages deleted by this request"]
+    cursor: Annotated[str, "Send it to continue; empty when all is done"]
+
+
+class RetentionRuns:
+    """Applies the retention policies."""
+
+    def __init__(self, slots: Slots, app_commands: AppCommands, sizes: LogSizes) -> None:
+        self._slots = slots
+        self._app_commands = app_commands
+        self._sizes = sizes
+
+    async def run_periodically(self, interval_s: float, *, clock_doubt_s: float = 0) -> None:
+        """Background job: apply the policies in the slots that this node leads, with pauses of at least interval_s.
+
+        clock_doubt_s: deleting begins this much later, because the clock may be wrong.
+        """
+        await asyncio.sleep(clock_doubt_s + interval_s)
+        while True:
+            defaults = default_policies(self._slots)
+            left_s = max(interval_s, min(PAUSE_RATIO * await self._run_pass(), PAUSE_LIMIT_S))
+            while left_s > 0:
+                await asyncio.sleep(min(left_s, interval_s))
+                # A changed default ends a long pause.
+                left_s = left_s - interval_s if default_policies(self._slots) == defaults else 0
+
+    async def _run_pass(self) -> float:
+        """Apply the policies in the slots that this node leads. Returns the seconds that the search has taken."""
+        run = self._new_run(TimeBudget(None))
+        for slot in range(self._slots.slot_count):
+            try:
+                if self._slots.leads(slot):
+                    await self._slots.catch_up_slot(0)
+                    await run.in_slot(RunPosition(slot))
+            except (RequestRefused, Unavailable) as fault:
+                log.warning("retention in slot %d: %s; retrying in the next pass", slot, fault)
+            except Exception:
+                # An unexpected error in one slot must not stop the work in others.
+                log.exception("retention in slot %d", slot)
+        return run.search_s
+
+    @operator_post("/retention/run", example=EXAMPLE_GROUP)
+    async def run(self, body: RunBody) -> RetiredShape:
+        """Apply the policies now, for at most 3 s per request."""
+        return RetiredShape(*await self._new_run(TimeBudget(RUN_LIMIT_S)).for_request(body))
+
+    def _new_run(self, budget: TimeBudget) -> ChannelRun:
+        find = partial(find_due_channels, self._slots, self._sizes)
+        return ChannelRun(self._slots, budget, find, self._retire_channel)
+
+    async def _retire_channel(
+        self, run: ChannelRun, channel: ChannelId, position: RunPosition
+    ) -> tuple[int, RunPosition | None]:
+        policy = policy_in_force(self._slots.local_state(channel.id), self._slots.local_slot_state(0), channel)
+        if policy is None or policy == RetentionPolicy():
+            return 0, None
+        total, budget = 0, run.budget
+        for channel_log in (ChannelLog(channel, False), ChannelLog(channel, True)):
+            over_count = self._seq_bounds(channel_log)[1] - policy.count if policy.count else 0
+            # No cursor continues a measurement, so a request measures a long log at full speed.
+            pace = TimeSlice() if budget.is_limited else run.pace
+            upto = max(over_count, await self._sizes.last_seq_over(channel_log, policy.bytes, pace))
+            count, finished = await self._retire(channel_log, upto, budget)
+            total += count
+            while finished and (upto := self._beyond_days(channel_log, policy.days)):
+                count, finished = await self._retire(channel_log, upto, budget)
+                total += count
+                if not count:
+                    break
+            if not finished:
+                return total, RunPosition(position.slot, channel_part(channel))
+        return total, None
+
+    async def _retire(self, channel_log: ChannelLog, upto: int, budget: TimeBudget) -> tuple[int, bool]:
+        channel, is_cmd = channel_log
+        part = channel_part(channel)
+        first = initial_first = self._seq_bounds(channel_log)[0]
+        while first <= upto:
+            if budget.is_spent:
+                return first - initial_first, False
+            state = self._slots.local_state(channel.id)
+            messages = messages_between(state, part, is_cmd=is_cmd, first=first, last=upto, limit=MESSAGES_PER_COMMAND)
+            batch = first_removals(state, channel, messages)
+            last = batch[-1].message_seq if len(batch) < len(messages) else upto
+            async with self._app_commands.announcing_ended_pins(channel):
+                reply = await self._slots.execute(channel.id, TrimMessages(channel, is_cmd, last))
+            if reply.message_seq < first:
+                break
+            first = reply.message_seq + 1
+            budget.record_progress()
+            if not budget.is_limited:
+                # The background job leaves time for messages of clients.
+                await asyncio.sleep(BACKGROUND_PAUSE_S)
+        return first - initial_first, True
+
+    def _beyond_days(self, channel_log: ChannelLog, days: int) -> int:
+        """The last seq that is older than `days`, within the first page of a channel's messages; 0 if none is."""
+        if not days:
+            return 0
+        channel, is_cmd = channel_log
+        upto, oldest_s = 0, oldest_kept_s(self._slots.now_ms, days)
+        first, last = self._seq_bounds(channel_log)
+        for message in self._slots.local_messages(channel, first, last, is_cmd=is_cmd, limit=MESSAGES_PER_COMMAND):
+            if message.timestamp >= oldest_s:
+                break
+            upto = message.message_seq
+        return upto
+
+    def _seq_bounds(self, channel_log: ChannelLog) -> tuple[int, int]:
+        """First and last stored seq of a channel's messages or command messages; (1, 0) if it has never had any."""
+        return (self._slots.local_head(channel_log.channel) or Head()).ends(is_cmd=channel_log.is_cmd)

@@ -1,0 +1,89 @@
+"""Finds the channels that may exceed their retention policy, with batched reads instead of a visit to each."""
+
+from typing import Final
+
+from wukong.api.admin.log_sizes import LogSizes
+from wukong.api.admin.retention import default_policies
+from wukong.api.data.channel_names import ChannelLog
+from wukong.api.data.channel_runs import ChannelPages, ChannelRun
+from wukong.api.data.slots import Slots
+from wukong.channel.commands import RetentionPolicy
+from wukong.channel.messages.deletion.retention import policies
+from wukong.channel.queries import channel_heads, log_key, own_policies
+from wukong.channel.schema.effects import decode_message
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.rows import Head
+from wukong.channel.state import State
+from wukong.limits import DAY_MS, SECOND_MS
+from wukong.util.work_queue import TimeSlice
+
+PAGE_CHANNELS: Final = 128
+# Fewer, because each may have 640 KiB, and needs its own block of the store's files.
+_BATCH_MESSAGES: Final = 32
+
+
+async def find_due_channels(slots: Slots, sizes: LogSizes, run: ChannelRun, slot: int, start: bytes) -> ChannelPages:
+    """Find the channels of a slot in which retention may have work. It never omits one, but may return others."""
+    defaults = default_policies(slots)
+    while True:
+        page, start = _channels_with_policy(slots.local_slot_state(slot), defaults, start)
+        due: set[ChannelId] = set()
+        aging: list[tuple[ChannelId, int]] = []
+        keys = []
+        for channel, head, policy in page:
+            for is_cmd in (False, True):
+                first, last = head.ends(is_cmd=is_cmd)
+                if last < first:
+                    continue
+                if 0 < policy.count <= last - first or (
+                    policy.bytes and not sizes.is_known_to_fit(ChannelLog(channel, is_cmd), head, policy.bytes)
+                ):
+                    due.add(channel)
+                elif policy.days:
+                    aging.append((channel, policy.days))
+                    keys.append(log_key(channel, first, is_cmd=is_cmd))
+        times_s, now_ms = await read_timestamps(slots, slot, keys, run.pace), slots.now_ms
+        for (channel, days), time_s in zip(aging, times_s, strict=True):
+            # Without a message at its first seq, a log begins within a gap of an import.
+            if time_s is None or time_s < oldest_kept_s(now_ms, days):
+                due.add(channel)
+        yield sorted(due, key=channel_part), start
+        if not start:
+            return
+
+
+def _channels_with_policy(
+    state: State, defaults: dict[int, RetentionPolicy], start: bytes
+) -> tuple[list[tuple[ChannelId, Head, RetentionPolicy]], bytes]:
+    """Page of a slot's channels that have a policy in force, and the start of the next page."""
+    if not defaults:
+        listed, next_start = policies(state, start=start, limit=PAGE_CHANNELS)
+        heads = state.peek_heads([channel_part(channel) for channel, _ in listed])
+        pairs = zip(listed, heads, strict=True)
+        return [(channel, head, policy) for (channel, policy), head in pairs if head is not None], next_start
+    page, next_start = channel_heads(state, start=start, limit=PAGE_CHANNELS)
+    own = own_policies(state, [channel for channel, _ in page])
+    return [
+        (channel, head, policy)
+        for (channel, head), own_policy in zip(page, own, strict=True)
+        if (policy := own_policy or defaults.get(channel.type))
+    ], next_start
+
+
+async def read_timestamps(slots: Slots, slot: int, keys: list[bytes], pace: TimeSlice) -> list[int | None]:
+    """Read the times in seconds of a slot's messages by their `log_key`, in batches. None for a missing message."""
+    times_s: list[int | None] = []
+    for at in range(0, len(keys), _BATCH_MESSAGES):
+        await pace.yield_if_expired()
+        batch = keys[at : at + _BATCH_MESSAGES]
+        rows = slots.local_slot_state(slot).get_many(batch)
+        times_s += [None if row is None else decode_message(row).timestamp for row in rows]
+    return times_s
+
+
+def oldest_kept_s(now_ms: int, days: int) -> int:
+    """The time of the oldest message that a limit of `days` keeps.
+
+    now_ms: of the clock. The log's time stands still in idle slots, and may come from a wrong clock."""
+    return (now_ms - days * DAY_MS) // SECOND_MS

@@ -1,0 +1,96 @@
+"""Runs a task, such as an erasure, in the channels that a cheap scan of the site selects.
+
+The scan and the task share one pace, so that other users hardly notice them. A request stops when its time is up, and
+returns a cursor. That cursor names only a slot and a channel, so nodes that scan in different ways can continue it.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import aclosing
+from typing import Annotated
+
+import msgspec
+
+from wukong.api.data.channel_names import parse_operator_channel
+from wukong.api.data.resumable_work import RunPosition, TimeBudget, parse_cursor
+from wukong.api.data.slots import Slots
+from wukong.api.http.request import CHANNEL_ID_MISSING, refuse_if
+from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import channel_part, prefix_end
+from wukong.util.work_queue import PacedSlice
+
+
+class RunBody(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
+    channel_id: Annotated[str, "Stored id of a single channel; all channels if absent"] = ""
+    channel_type: Annotated[int, "Type of the channel in channel_id"] = 0
+    cursor: Annotated[str, "`cursor` of the previous response; empty at first"] = ""
+
+
+ChannelPages = AsyncGenerator[tuple[list[ChannelId], bytes], None]
+"""Pages of the channels that need work, in key order, each with the start of the next page; empty after the last."""
+ChannelFinder = Callable[["ChannelRun", int, bytes], ChannelPages]
+"""Scans a slot from a channel's key part on."""
+ChannelTask = Callable[["ChannelRun", ChannelId, RunPosition], Awaitable[tuple[int, RunPosition | None]]]
+"""Works on one channel from a position. Returns the number of messages, and where to continue if the time is up."""
+
+
+class ChannelRun:
+    """The work of one request, or one pass of a background job."""
+
+    def __init__(self, slots: Slots, budget: TimeBudget, find: ChannelFinder, task: ChannelTask) -> None:
+        self._slots, self._find, self._task = slots, find, task
+        self.budget = budget
+        self.pace = PacedSlice()
+        self.search_s = 0.0
+        """Time that the completed slots have taken, without the channels in which the task has changed messages."""
+
+    async def for_request(self, body: RunBody) -> tuple[int, str]:
+        """Work in a request's channel or in all. Returns the number of messages, and the cursor for the rest."""
+        channel, position = requested_channel(body), parse_cursor(body.cursor)
+        await self._slots.catch_up_slot(0)
+        if channel is not None and position.slot < self._slots.slot_count:
+            await self._slots.catch_up([channel.id])
+            total, next_position = await self._task(self, channel, position)
+            return total, "" if next_position is None else str(next_position)
+        total = 0
+        while position.slot < self._slots.slot_count:
+            count, next_position = await self.in_slot(position)
+            total += count
+            position = next_position or RunPosition(position.slot + 1)
+            if next_position or self.budget.is_spent:
+                break
+        return total, str(position) if position.slot < self._slots.slot_count else ""
+
+    async def in_slot(self, position: RunPosition) -> tuple[int, RunPosition | None]:
+        """Work in the rest of one slot. Returns the number of messages, and where to continue if the time is up."""
+        slot, now = position.slot, asyncio.get_running_loop().time
+        await self._slots.catch_up_slot(slot)
+        total, began_s, changing_s = 0, now(), 0.0
+        async with aclosing(self._find(self, slot, position.start)) as pages:
+            async for channels, next_start in pages:
+                for channel in channels:
+                    part, task_began_s = channel_part(channel), now()
+                    # Only the first channel continues within its log.
+                    start = position if part == position.start else RunPosition(slot, part)
+                    count, rest = await self._task(self, channel, start)
+                    total += count
+                    changing_s += now() - task_began_s if count else 0
+                    if rest is not None or await self.finish_step():
+                        return total, rest or RunPosition(slot, prefix_end(part))
+                if await self.finish_step() and next_start:
+                    return total, RunPosition(slot, next_start)
+        self.search_s += now() - began_s - changing_s
+        return total, None
+
+    async def finish_step(self) -> bool:
+        """Record a step that the cursor moves past, and pause if that is due. Returns whether the time is up."""
+        self.budget.record_progress()
+        await self.pace.yield_if_expired()
+        return self.budget.is_spent
+
+
+def requested_channel(body: RunBody) -> ChannelId | None:
+    """The single channel of a request, or None for all channels. Raises RequestRefused."""
+    # A type without an id must not select all channels.
+    refuse_if(not body.channel_id and body.channel_type != 0, CHANNEL_ID_MISSING)
+    return parse_operator_channel(body.channel_id, body.channel_type) if body.channel_id else None
