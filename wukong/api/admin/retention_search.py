@@ -77,6 +77,7 @@ async def read_timestamps(slots: Slots, slot: int, keys: list[bytes], pace: Time
     for at in range(0, len(keys), _BATCH_MESSAGES):
         await pace.yield_if_expired()
         batch = keys[at : at + _BATCH_MESSAGES]
+        await slots.prefetch.messages_by_key(slot, batch)
         rows = slots.local_slot_state(slot).get_many(batch)
         times_s += [None if row is None else decode_message(row).timestamp for row in rows]
     return times_s
