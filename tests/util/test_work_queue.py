@@ -1,10 +1,11 @@
 """Work queues and time slices."""
 
 import asyncio
+from itertools import pairwise
 
 import pytest
 
-from wukong.util.work_queue import TaskAdmissionQueue, TimeSlice, WorkQueue
+from wukong.util.work_queue import PacedSlice, TaskAdmissionQueue, TimeSlice, WorkQueue
 
 
 async def test_one_iteration_of_the_loop_runs_one_time_slice_of_all_long_work() -> None:
@@ -68,3 +69,24 @@ async def test_few_tasks_continue_per_iteration_of_the_loop_in_order(
         await asyncio.sleep(0)
         assert len(through) - before <= most
     assert through == [number for number in range(200) if number != 50]
+
+
+@pytest.mark.usefixtures("idle_time")
+@pytest.mark.parametrize("scan_count", [1, 5])
+async def test_paced_scans_together_leave_the_loop_idle_after_each_slice(scan_count: int) -> None:
+    now, began_s = asyncio.get_running_loop().time, []
+
+    async def scan() -> None:
+        pace = PacedSlice()
+        for _ in range(4):
+            await pace.yield_now()
+            began_s.append(now())
+            await pace.yield_if_expired()
+            assert now() == began_s[-1], "a new slice has time left"
+
+    cancelled = asyncio.create_task(PacedSlice().yield_now())
+    await asyncio.sleep(0)
+    cancelled.cancel()
+    await asyncio.gather(*(scan() for _ in range(scan_count)))
+    assert len(began_s) == 4 * scan_count
+    assert all(0.002 <= later - earlier < 0.003 for earlier, later in pairwise(began_s))
