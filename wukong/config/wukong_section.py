@@ -187,7 +187,8 @@ class WukongConfig:
     datasource_refresh_ms: int = declare_key("datasourceRefresh", values.duration(SECOND_MS, DAY_MS), 10 * MINUTE_MS)
     """How often the server fetches the system accounts from `datasource.addr`."""
     retention_interval_ms: int = declare_key("retentionInterval", values.duration(SECOND_MS, DAY_MS), 10 * MINUTE_MS)
-    """How often [retention policies](retention.md) are applied."""
+    """Shortest pause between two background passes that apply
+    [retention policies](retention.md#when-policies-are-applied). Large sites pause longer."""
     snapshot_bytes_per_second: int = declare_key("snapshotBytesPerSecond", values.size(64 * KIB, GIB), 32 * MIB)
     """Speed at which a node sends data to new nodes and backups."""
     log_retained_bytes: int = declare_key("logRetainedBytes", values.size(KIB, GIB), limits.DEFAULT_LOG_RETAINED_BYTES)

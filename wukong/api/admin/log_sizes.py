@@ -60,7 +60,10 @@ class LogSizes:
         return 0
 
     def _digests(self, channel_log: ChannelLog, head: Head) -> tuple[bytes, bytes]:
-        """Digests of a log's name, and of the numbers that change with its size."""
+        """Digests of a log's name, and of the numbers that change with its size.
+
+        The end of a bot's streamed answer, and a restore between two stored messages, change none of them. Those bytes
+        count from the log's next message or change on."""
         channel, is_cmd = channel_log
         part = channel_part(channel)
         first, last = head.ends(is_cmd=is_cmd)
