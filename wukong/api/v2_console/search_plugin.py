@@ -16,7 +16,7 @@ from wukong.api.http.route import post
 from wukong.api.v2_console.plugins import NOT_FOUND, PluginRoutes
 from wukong.channel.schema.ids import ChannelId, peer_of, stored_channel
 from wukong.constants import PERSON
-from wukong.errors import RequestRefused
+from wukong.errors import RequestRefused, SearchIncomplete
 from wukong.search.tokenizer import parse_query
 
 _PLUGIN = "wk.plugin.search"
@@ -25,6 +25,9 @@ _HIGHLIGHT = f"payload.{_CONTENT}"
 _DEFAULT_LIMIT = 20
 _MAX_FOUND = 1_000
 """Messages that are searched for, on all pages together, so `total` does not exceed it."""
+_READS_LIMIT_COUNT = 10
+"""Pages of the text search that one request reads."""
+_TOO_BROAD = "too many messages have these words but are hidden or filtered out; add words, a channel or a time range"
 
 
 class PluginPayload(msgspec.Struct, frozen=True):
@@ -87,7 +90,7 @@ class SearchPlugin:
         query = TextQuery(
             words, uid, channel, from_uid=body.from_uid, since=since, until=until, limit=_MAX_FOUND, finds_names=False
         )
-        hits = [hit for hit in (await self._text_search.find(query))[0] if self._matches_filters(hit, body)]
+        hits = await self._find(query, body, min(first + limit + 1, _MAX_FOUND))
         is_marked = _HIGHLIGHT in body.highlights
         return {
             "cost": int((time.monotonic() - started_at) * 1_000_000),
@@ -96,6 +99,22 @@ class SearchPlugin:
             "page": body.page,
             "messages": [self._shape(hit, uid, words if is_marked else "") for hit in hits[first : first + limit]],
         }
+
+    async def _find(self, query: TextQuery, body: PluginSearchBody, needed_count: int) -> list[Hit]:
+        """Find all hits, or at least `needed_count`, so that `total` shows whether another page follows.
+
+        The response has no cursor and no flag, so a search that ends early raises Unavailable or RequestRefused.
+        """
+        hits: list[Hit] = []
+        for _ in range(_READS_LIMIT_COUNT):
+            page = await self._text_search.find_page(query)
+            if page.is_incomplete:
+                raise SearchIncomplete
+            hits += [hit for hit in page.hits if self._matches_filters(hit, body)]
+            if len(hits) >= needed_count or not page.next_order:
+                return hits[:_MAX_FOUND]
+            query = query._replace(before_order=page.next_order)
+        raise RequestRefused(_TOO_BROAD)
 
     def _shape(self, hit: Hit, uid: str, marked: str) -> dict[str, Any]:
         channel, message = hit.channel, hit.message

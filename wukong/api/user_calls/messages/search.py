@@ -26,6 +26,9 @@ class SearchAnswer(msgspec.Struct):
     messages: Annotated[list[MessageShape], "Newest first, with the channel_id by which the user names their chat"]
     cursors: Annotated[list[str], "The cursor after each of the messages"]
     next: Annotated[str, NEXT_CURSOR]
+    incomplete: Annotated[bool | msgspec.UnsetType, "true: older messages aren't searchable yet; use `next` later"] = (
+        msgspec.UNSET
+    )
 
 
 async def search(call: Call, fields: SearchFields) -> SearchAnswer:
@@ -43,12 +46,14 @@ async def search(call: Call, fields: SearchFields) -> SearchAnswer:
     before = int(fields.cursor or 0)
     query = TextQuery(fields.text, call.uid, channel, before_order=before, limit=HITS_LIMIT_COUNT, may_read=may_read)
     found = await call.chats.search.find_page(query)
-    page, next_order = AnswerList[MessageShape](HITS_LIMIT_COUNT), found.next_order
+    page = AnswerList[MessageShape](HITS_LIMIT_COUNT)
+    next_order, is_incomplete = found.next_order, found.is_incomplete
     for hit in found.hits:
         shape = shape_for_user(call.slots, hit.channel, hit.message, call.uid)
         await page.add(msgspec.structs.replace(shape, channel_id=shown_id(hit.channel, call.uid)))
         if page.is_full and hit is not found.hits[-1]:
-            next_order = hit.order
+            # The remaining hits can be read now, so only a later page reaches the end of the index.
+            next_order, is_incomplete = hit.order, False
             break
     cursors = [str(hit.order) for hit in found.hits[: len(page.items)]]
-    return SearchAnswer(messages=page.items, cursors=cursors, next=str(next_order or ""))
+    return SearchAnswer(page.items, cursors, str(next_order or ""), incomplete=is_incomplete or msgspec.UNSET)
