@@ -81,7 +81,8 @@ class Caller:
             raise ValueError(f"call of {len(data) + len(name)} bytes is over the limit of {BODY_LIMIT_BYTES}")
         answer = await self._exchange(name, data)
         for _ in range(REPEATS_LIMIT_COUNT if name in REPEATABLE_CALLS else 0):
-            if answer.status != 503:
+            # Building a search index takes longer than these repetitions.
+            if answer.status != 503 or answer.is_incomplete:
                 break
             await asyncio.sleep(answer.retry_after_ms / SECOND_MS)
             answer = await self._exchange(name, data)
@@ -131,4 +132,5 @@ def _error_of(name: str, answer: CallAnswer) -> ApiRefused | ApiUnavailable:
         # Older versions answer "unknown method", without a status.
         error = ApiRefused(name, 404, 404, _NO_CALLS)
     error.code = answer.code if answer.status else "unknown_call"
+    error.incomplete = answer.is_incomplete
     return error

@@ -29,6 +29,7 @@ _Bits = tuple[tuple[str, int], ...]
 class _ErrorData(msgspec.Struct):
     code: str = ""
     retry_after_ms: int = 0
+    incomplete: bool = False
 
 
 class _Error(msgspec.Struct):
@@ -184,7 +185,10 @@ class JsonProtocol:
         if kind == _CALL:
             if error is None:
                 return CallAnswer(int(number), 200, result=bytes(frame.result))
-            return CallAnswer(int(number), error.code, error.data.code, error.message, error.data.retry_after_ms)
+            data = error.data
+            return CallAnswer(
+                int(number), error.code, data.code, error.message, data.retry_after_ms, is_incomplete=data.incomplete
+            )
         if kind == _SEND:
             result = _Result(ReasonCode.PAYLOAD_DECODE_ERROR) if error else _decode_result(frame.result)
             return Sendack(0, result.message_id, int(number), result.message_seq, result.reason_code)

@@ -75,6 +75,7 @@ class CallAnswer(msgspec.Struct, frozen=True):
     text: str = ""
     retry_after_ms: int = 0
     result: bytes = b""
+    is_incomplete: bool = False
 
 
 # Connack is the response to CONNECT, also when the login is refused.
