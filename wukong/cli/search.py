@@ -1,16 +1,30 @@
 """`wukong search`: finds messages by their words."""
 
-from typing import TYPE_CHECKING, Annotated
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from wukong.cli.common.command import FailoverClient, api_command
 from wukong.cli.common.options import ChannelTypeOption, channel_name
-from wukong.cli.common.output import Result, local_time, marked_text, message_value
+from wukong.cli.common.output import (
+    EXIT_REFUSED,
+    EXIT_UNREACHABLE,
+    Result,
+    local_time,
+    marked_text,
+    message_value,
+    warn,
+)
 from wukong.util.printable import printable
 
 if TYPE_CHECKING:
     from wukong.client import Message
+
+_PAGES_LIMIT_COUNT: Final = 100
+"""A page can be short or empty. Each has a hit unless the server has skipped thousands of hidden messages."""
+_INCOMPLETE: Final = "some messages aren't searchable yet, because the node is still indexing them; search again later"
+_TOO_BROAD: Final = "the search ended early, because too many hidden messages have these words; add words or --channel"
 
 
 @api_command
@@ -25,16 +39,42 @@ async def search(
 ) -> Result:
     """Find messages by their words, the newest first.
 
+    While some messages aren't searchable yet, the command prints the hits so far and a warning, with exit status 3.
+
     Example: wukong search noon lunch
 
     Example: wukong search 北京 --uid alice --json
     """
-    page = await admin.search(
-        " ".join(words), uid=uid, channel_id=channel, channel_type=kind, from_uid=sender, limit=limit
-    )
-    text = "\n".join(map(_line, page.messages)) or "no message contains these words"
+    from wukong.client import ApiUnavailable
+
+    read = partial(admin.search, " ".join(words), uid=uid, channel_id=channel, channel_type=kind, from_uid=sender)
+    hits: list[Message] = []
+    cursor = ""
+    for _ in range(_PAGES_LIMIT_COUNT):
+        try:
+            page = await read(limit=limit - len(hits), cursor=cursor)
+        except ApiUnavailable as error:
+            if not error.incomplete:
+                raise
+            return _partial_result(hits, _INCOMPLETE, EXIT_UNREACHABLE)
+        hits += page.messages
+        if page.incomplete:
+            return _partial_result(hits, _INCOMPLETE, EXIT_UNREACHABLE)
+        if len(hits) >= limit or not (cursor := page.cursor):
+            return _result(hits)
+    return _partial_result(hits, _TOO_BROAD, EXIT_REFUSED)
+
+
+def _result(hits: "list[Message]") -> Result:
+    text = "\n".join(map(_line, hits)) or "no message contains these words"
     fields = ("channel_id", "channel_type", "message_seq", "from_uid", "timestamp", "text")
-    return Result([message_value(message, *fields) for message in page.messages], text)
+    return Result([message_value(message, *fields) for message in hits], text)
+
+
+def _partial_result(hits: "list[Message]", reason: str, exit_status: int) -> Result:
+    """Warn that hits may be missing. Without any, --json prints an error, because [] means that nothing matches."""
+    warn(reason)
+    return (_result(hits) if hits else Result({"error": reason}))._replace(exit_status=exit_status)
 
 
 def _line(message: "Message") -> str:
