@@ -864,6 +864,7 @@ var panels_default = `/* Search, members and presence. */
   padding-inline: 16px;
   color: var(--_muted);
   font-size: 13px;
+  white-space: pre-line;
 }
 .panel .summary:not(:empty) {
   padding-top: 10px;
@@ -2917,6 +2918,9 @@ function hasStatus(error, ...statuses) {
 function isRefusal(error) {
   return hasStatus(error, 400, 403);
 }
+function isIncomplete(error) {
+  return hasStatus(error, 503) && error.incomplete === true;
+}
 
 // src/elements/action-rules.ts
 var DEFAULT_REACTIONS = ["\u{1F44D}", "\u2764\uFE0F", "\u{1F602}", "\u{1F62E}", "\u{1F622}", "\u{1F389}"];
@@ -3274,6 +3278,9 @@ var PagedList = class {
   get hasMore() {
     return Boolean(this.#pages.at(-1)?.next);
   }
+  get isIncomplete() {
+    return Boolean(this.#pages.at(-1)?.isIncomplete);
+  }
   /** Ends the reads that wait. */
   close() {
     this.#isClosed = true;
@@ -3424,8 +3431,13 @@ var Search = class {
     };
     count(1);
     try {
-      const { messages, next } = await client.search(this.query, { chat, cursor, skipsOriginals: true });
-      return { items: messages, next };
+      const { messages, next, incomplete } = await client.search(this.query, { chat, cursor, skipsOriginals: true });
+      return incomplete ? { items: messages, next: "", isIncomplete: true } : { items: messages, next };
+    } catch (error) {
+      if (!isIncomplete(error)) {
+        throw error;
+      }
+      return { items: [], next: "", isIncomplete: true };
     } finally {
       count(-1);
     }
@@ -3510,7 +3522,8 @@ function describeHits(context, list, count) {
   const { words } = context;
   const isPart = list.hasMore || list.hasEarlier;
   const found = count > 0 || isPart ? words.get("hitCount", { count: isPart ? `${count}+` : count }) : "";
-  return describeLoading(context, list, words.get("searching")) || found || words.get("noHits");
+  const lines = [found, list.isIncomplete && words.get("searchIncomplete")].filter(Boolean);
+  return describeLoading(context, list, words.get("searching")) || lines.join("\n") || words.get("noHits");
 }
 
 // src/elements/panels/search-box.ts
@@ -4512,6 +4525,7 @@ var ENGLISH = {
   hits: "Search results",
   hitCount: "Messages found: {count}",
   noHits: "No message has all these words.",
+  searchIncomplete: "Older messages aren't searchable yet.",
   moreHits: "More results",
   newerHits: "Newer results",
   // Members and presence
@@ -4720,6 +4734,7 @@ var CHINESE = {
   hits: "\u641C\u7D22\u7ED3\u679C",
   hitCount: "\u627E\u5230 {count} \u6761\u6D88\u606F",
   noHits: "\u6CA1\u6709\u540C\u65F6\u5305\u542B\u8FD9\u4E9B\u8BCD\u7684\u6D88\u606F\u3002",
+  searchIncomplete: "\u8F83\u65E9\u7684\u6D88\u606F\u6682\u65F6\u8FD8\u641C\u7D22\u4E0D\u5230\u3002",
   moreHits: "\u66F4\u591A\u7ED3\u679C",
   newerHits: "\u8F83\u65B0\u7684\u7ED3\u679C",
   // Members and presence

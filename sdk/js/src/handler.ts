@@ -1,7 +1,7 @@
 /** The HTTP handler through which pages make their calls. */
 import type { WukongApi } from "./api.js";
 import { type BackendOptions, checkOptions, createBackend } from "./backend/calls.js";
-import { ApiError, CallRefused, invalidRequest } from "./backend/errors.js";
+import { ApiError, CallRefused, invalidRequest, isIncomplete } from "./backend/errors.js";
 import {
   type Answer,
   type AnyRequest,
@@ -71,8 +71,13 @@ export function createHandler<R = any>(api: WukongApi, options: HandlerOptions<R
 
   function explainError(error: unknown): Answer {
     const isApiError = error instanceof ApiError;
-    if (error instanceof CallRefused || (isApiError && REFUSAL_STATUSES.includes(error.status))) {
-      return createRefusal(error.status, error.code, error.message, error.retryAfterMs);
+    if (
+      error instanceof CallRefused ||
+      (isApiError && REFUSAL_STATUSES.includes(error.status)) ||
+      isIncomplete(error)
+    ) {
+      const details = { retry_after_ms: error.retryAfterMs, incomplete: error.incomplete };
+      return createRefusal(error.status, error.code, error.message, details);
     }
     onError(error);
     if (isApiError && error.code === "server_too_old") {
@@ -89,8 +94,8 @@ export function createHandler<R = any>(api: WukongApi, options: HandlerOptions<R
   return handle as Handler<R>;
 }
 
-function createRefusal(status: number, code: string, msg: string, retryAfterMs?: number): Answer {
-  return createAnswer(status, JSON.stringify({ msg, code, retry_after_ms: retryAfterMs }));
+function createRefusal(status: number, code: string, msg: string, details: object = {}): Answer {
+  return createAnswer(status, JSON.stringify({ msg, code, ...details }));
 }
 
 function createAnswer(status: number, body: string, type = "application/json"): Answer {

@@ -6,6 +6,7 @@ export interface ApiErrorDetails {
     reason?: number | undefined;
     isOutcomeUnknown?: boolean | undefined;
     retryAfterMs?: number | undefined;
+    incomplete?: boolean | undefined;
     cause?: unknown;
 }
 /** A request to the HTTP API, or a user's call, was refused or got no answer. */
@@ -20,8 +21,12 @@ export declare class ApiError extends Error {
     readonly isOutcomeUnknown: boolean;
     /** With the code "daily_limit": the time after which the call is accepted again. */
     readonly retryAfterMs?: number | undefined;
+    /** With status 503: a search has found nothing so far, and some messages aren't searchable yet. */
+    readonly incomplete?: boolean | undefined;
     constructor(text?: string, details?: ApiErrorDetails);
 }
+/** Whether a search has failed because some messages aren't searchable yet. */
+export declare function isIncomplete(error: unknown): error is ApiError;
 /** A refusal whose text is meant for the user's page. */
 export declare class CallRefused extends ApiError {
     constructor(status: number, code: string, text: string, reason?: number);

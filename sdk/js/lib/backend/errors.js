@@ -12,6 +12,8 @@ export class ApiError extends Error {
     isOutcomeUnknown;
     /** With the code "daily_limit": the time after which the call is accepted again. */
     retryAfterMs;
+    /** With status 503: a search has found nothing so far, and some messages aren't searchable yet. */
+    incomplete;
     constructor(text, details = {}) {
         super(text, details.cause ? { cause: details.cause } : undefined);
         this.name = "ApiError";
@@ -20,7 +22,12 @@ export class ApiError extends Error {
         this.reason = details.reason ?? 0;
         this.isOutcomeUnknown = details.isOutcomeUnknown ?? false;
         this.retryAfterMs = details.retryAfterMs;
+        this.incomplete = details.incomplete;
     }
+}
+/** Whether a search has failed because some messages aren't searchable yet. */
+export function isIncomplete(error) {
+    return error instanceof ApiError && error.incomplete === true;
 }
 /** A refusal whose text is meant for the user's page. */
 export class CallRefused extends ApiError {

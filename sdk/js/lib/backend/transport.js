@@ -50,7 +50,8 @@ export class Transport {
                 continue;
             }
             const delayMs = RETRY_DELAYS_MS[attempt - this.#urls.length];
-            if (!isOutcomeUnknown || !delayMs) {
+            // Another node may have a complete search index, but building one takes longer than these delays.
+            if (!isOutcomeUnknown || !delayMs || error.incomplete) {
                 throw error;
             }
             await new Promise((resolve) => setTimeout(resolve, delayMs));
@@ -145,7 +146,12 @@ export class Transport {
             hint = `the API has moved to ${location}: use that address`;
         }
         const reason = refusal.msg ?? refusal.message ?? `HTTP ${status}`;
-        const details = { status, code: refusal.code, retryAfterMs: refusal.retry_after_ms };
+        const details = {
+            status,
+            code: refusal.code,
+            retryAfterMs: refusal.retry_after_ms,
+            incomplete: refusal.incomplete,
+        };
         return new ApiError(`${path.split("?")[0]}: ${reason}${hint ? ` (${hint})` : ""}`, details);
     }
 }

@@ -12,8 +12,10 @@ export interface ClientOptions extends Options<Chat> {
 export interface SearchPage {
     /** Up to 20, newest first. Open one with `client.chat(hit.channelId, hit.channelType).jumpTo(hit)`. */
     messages: Message[];
-    /** The cursor of the next page; empty after the last one. */
+    /** The cursor of the next page; empty after the last one. A page with a cursor can be short or empty. */
     next: string;
+    /** Older messages aren't searchable yet, because the server is building its index. Continue with `next` later. */
+    incomplete?: boolean | undefined;
 }
 export declare class WukongClient extends Target {
     constructor(options: ClientOptions);
@@ -49,7 +51,11 @@ export declare class WukongClient extends Target {
     /** The server refuses that user's messages in the chat of two, and the client hides them in other chats. */
     block(uid: string): Promise<void>;
     unblock(uid: string): Promise<void>;
-    /** Searches the user's chats, or one of them. cursor: `next` of the previous page. */
+    /**
+     * Searches the user's chats, or one of them. cursor: `next` of the previous page. While older messages aren't
+     * searchable yet, the last page has `incomplete`. If that page would be empty, it rejects with an error that has
+     * `incomplete`.
+     */
     search(text: string, options?: {
         chat?: Chat | undefined;
         cursor?: string | undefined;

@@ -18,6 +18,8 @@ export declare class BackendError extends Error {
     readonly status: number | undefined;
     /** Such as "version_conflict" or "not_author". */
     readonly code: string | undefined;
+    /** With status 503: a search has found nothing so far, and older messages aren't searchable yet. */
+    readonly incomplete?: boolean | undefined;
     constructor(text: string, status?: number, code?: string, retryAfterMs?: number);
 }
 /** For the event "error": an action has failed for which no promise waits, such as one from before a reload. */

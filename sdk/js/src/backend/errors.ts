@@ -6,6 +6,7 @@ export interface ApiErrorDetails {
   reason?: number | undefined;
   isOutcomeUnknown?: boolean | undefined;
   retryAfterMs?: number | undefined;
+  incomplete?: boolean | undefined;
   cause?: unknown;
 }
 
@@ -21,6 +22,8 @@ export class ApiError extends Error {
   readonly isOutcomeUnknown: boolean;
   /** With the code "daily_limit": the time after which the call is accepted again. */
   readonly retryAfterMs?: number | undefined;
+  /** With status 503: a search has found nothing so far, and some messages aren't searchable yet. */
+  readonly incomplete?: boolean | undefined;
 
   constructor(text?: string, details: ApiErrorDetails = {}) {
     super(text, details.cause ? { cause: details.cause } : undefined);
@@ -30,7 +33,13 @@ export class ApiError extends Error {
     this.reason = details.reason ?? 0;
     this.isOutcomeUnknown = details.isOutcomeUnknown ?? false;
     this.retryAfterMs = details.retryAfterMs;
+    this.incomplete = details.incomplete;
   }
+}
+
+/** Whether a search has failed because some messages aren't searchable yet. */
+export function isIncomplete(error: unknown): error is ApiError {
+  return error instanceof ApiError && error.incomplete === true;
 }
 
 /** A refusal whose text is meant for the user's page. */

@@ -89,7 +89,8 @@ export class Transport {
         continue;
       }
       const delayMs = RETRY_DELAYS_MS[attempt - this.#urls.length];
-      if (!isOutcomeUnknown || !delayMs) {
+      // Another node may have a complete search index, but building one takes longer than these delays.
+      if (!isOutcomeUnknown || !delayMs || error.incomplete) {
         throw error;
       }
       await new Promise((resolve) => setTimeout(resolve, delayMs));
@@ -195,7 +196,12 @@ export class Transport {
       hint = `the API has moved to ${location}: use that address`;
     }
     const reason = refusal.msg ?? refusal.message ?? `HTTP ${status}`;
-    const details = { status, code: refusal.code, retryAfterMs: refusal.retry_after_ms };
+    const details = {
+      status,
+      code: refusal.code,
+      retryAfterMs: refusal.retry_after_ms,
+      incomplete: refusal.incomplete,
+    };
     return new ApiError(`${path.split("?")[0]}: ${reason}${hint ? ` (${hint})` : ""}`, details);
   }
 }
@@ -206,6 +212,7 @@ interface RefusalBody {
   hint?: string;
   code?: string;
   retry_after_ms?: number;
+  incomplete?: boolean;
 }
 
 function parseRefusal(text: string): RefusalBody {

@@ -1,7 +1,7 @@
 /** Requests to the app's back end, each with a time limit. */
 import { READ_CALLS } from "./answers.js";
 import type { Backend, HeaderSource } from "./calls.js";
-import { BackendError } from "./errors.js";
+import { BackendError, createCallError } from "./errors.js";
 import { estimateTransferMs, Patience } from "./pace.js";
 import type { Host } from "./platform/host.js";
 import { APP_TIMEOUT_MS, type Cancellation, withTimeLimit } from "./util.js";
@@ -49,7 +49,7 @@ async function post(
     return answer;
   }
   const text = answer?.msg ?? `${url} answers ${response.status} without JSON: does the back end serve the chat there?`;
-  throw new BackendError(text, response.status, answer?.code, answer?.retry_after_ms);
+  throw createCallError(text, response.status, answer ?? {});
 }
 
 function parseAnswer(text: string) {

@@ -2,7 +2,7 @@
 
 import { findUidProblem } from "../uid.js";
 import { errorCode } from "./error-code.js";
-import { BackendError, hasStatus, REASONS, Refused, toError } from "./errors.js";
+import { BackendError, type ErrorDetails, hasStatus, REASONS, Refused, toError } from "./errors.js";
 import type { Events, State } from "./events.js";
 import { Installation } from "./installation.js";
 import { tryOptional } from "./platform/failures.js";
@@ -37,7 +37,7 @@ export interface Frame {
   method?: string;
   params?: unknown;
   result?: unknown;
-  error?: { code: number; message: string; data?: { code?: string; retry_after_ms?: number } };
+  error?: { code: number; message: string; data?: ErrorDetails };
 }
 
 /** @internal A request that waits for its answer. */

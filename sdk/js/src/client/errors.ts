@@ -43,6 +43,8 @@ export class BackendError extends Error {
   readonly status: number | undefined;
   /** Such as "version_conflict" or "not_author". */
   readonly code: string | undefined;
+  /** With status 503: a search has found nothing so far, and older messages aren't searchable yet. */
+  declare readonly incomplete?: boolean | undefined;
   /** @internal */
   readonly retryAfterMs: number | undefined;
 
@@ -52,6 +54,19 @@ export class BackendError extends Error {
     this.code = code;
     this.retryAfterMs = retryAfterMs;
   }
+}
+
+/** @internal The fields of a failed call's body, or of `data` in JSON-RPC. */
+export interface ErrorDetails {
+  code?: string;
+  retry_after_ms?: number;
+  incomplete?: boolean;
+}
+
+/** @internal */
+export function createCallError(text: string, status: number, details: ErrorDetails): BackendError {
+  const error = new BackendError(text, status, details.code, details.retry_after_ms);
+  return details.incomplete ? Object.assign(error, { incomplete: true }) : error;
 }
 
 /** For the event "error": an action has failed for which no promise waits, such as one from before a reload. */
@@ -85,6 +100,11 @@ export function hasStatus(error: unknown, ...statuses: number[]): error is Backe
 /** Whether repeating the call would fail again. */
 export function isRefusal(error: unknown): boolean {
   return hasStatus(error, 400, 403);
+}
+
+/** @internal Whether a search has failed because older messages aren't searchable yet. */
+export function isIncomplete(error: unknown): boolean {
+  return hasStatus(error, 503) && error.incomplete === true;
 }
 
 export function toError(thrown: unknown): Error {

@@ -142,6 +142,7 @@ export declare const ENGLISH: {
     hits: string;
     hitCount: string;
     noHits: string;
+    searchIncomplete: string;
     moreHits: string;
     newerHits: string;
     members: string;

@@ -5,6 +5,8 @@ export interface Page<Item> {
   items: readonly Item[];
   /** The cursor of the next page; empty after the last one. */
   next: string;
+  /** The server cannot list the further items yet. A later `reload` adds them. */
+  isIncomplete?: boolean;
 }
 
 export interface PagedListOptions<Item> {
@@ -43,6 +45,10 @@ export class PagedList<Item> {
 
   get hasMore(): boolean {
     return Boolean(this.#pages.at(-1)?.next);
+  }
+
+  get isIncomplete(): boolean {
+    return Boolean(this.#pages.at(-1)?.isIncomplete);
   }
 
   /** Ends the reads that wait. */

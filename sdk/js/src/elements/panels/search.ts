@@ -1,15 +1,15 @@
 /** The hits of one query. They follow recalls, edits and blocks while they are on the screen. */
 
-import { isRefusal } from "../../client/errors.js";
+import { isIncomplete, isRefusal } from "../../client/errors.js";
 import type { Chat, Events, Message, WukongClient } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { findIndexFrom } from "../messages/positions.js";
-import { PagedList } from "./paged-list.js";
+import { type Page, PagedList } from "./paged-list.js";
 import { Poller } from "./poller.js";
 
 const TYPING_PAUSE_MS = 300;
 const PAGES_LIMIT_COUNT = 5;
-/** New messages, retention and leaving a chat cause no hint about the hits. */
+/** New messages, retention, leaving a chat and a growing index cause no hint about the hits. */
 const POLL = { pauseMs: 5_000, limitMs: 30_000 };
 /** After a hint, a chat's hits stay this long. Then they are hidden until a read has shown which of them remain. */
 const HINT_GRACE_MS = 2_000;
@@ -106,7 +106,7 @@ export class Search {
     return this.list.items.some((each) => this.#findChat(each) === chat);
   }
 
-  async #readPage(chat: Chat | undefined, cursor: string) {
+  async #readPage(chat: Chat | undefined, cursor: string): Promise<Page<Message>> {
     const { client } = this.#context;
     const count = (step: number) => {
       this.#readsCount += step;
@@ -114,8 +114,14 @@ export class Search {
     };
     count(1);
     try {
-      const { messages, next } = await client.search(this.query, { chat, cursor, skipsOriginals: true });
-      return { items: messages, next };
+      const { messages, next, incomplete } = await client.search(this.query, { chat, cursor, skipsOriginals: true });
+      // At the end of the index, "More results" would find nothing. The poller fills this page as the index grows.
+      return incomplete ? { items: messages, next: "", isIncomplete: true } : { items: messages, next };
+    } catch (error) {
+      if (!isIncomplete(error)) {
+        throw error;
+      }
+      return { items: [], next: "", isIncomplete: true };
     } finally {
       count(-1);
     }

@@ -32,7 +32,7 @@ export function describeLoading<Item>({ client, words }: Context, list: PagedLis
     return words.get("error.offline");
   }
   if (list.error !== undefined) {
-    // A server that is busy, or still builds its index, is asked again.
+    // A server that is busy, or still opens its index, is asked again.
     return Object(list.error).status === 503 && !list.isLoaded ? waiting : words.describeError(list.error);
   }
   return list.isLoaded ? "" : waiting;
@@ -48,5 +48,6 @@ export function describeHits<Item>(context: Context, list: PagedList<Item>, coun
   const { words } = context;
   const isPart = list.hasMore || list.hasEarlier;
   const found = count > 0 || isPart ? words.get("hitCount", { count: isPart ? `${count}+` : count }) : "";
-  return describeLoading(context, list, words.get("searching")) || found || words.get("noHits");
+  const lines = [found, list.isIncomplete && words.get("searchIncomplete")].filter(Boolean);
+  return describeLoading(context, list, words.get("searching")) || lines.join("\n") || words.get("noHits");
 }

@@ -154,6 +154,7 @@ export const ENGLISH = {
   hits: "Search results",
   hitCount: "Messages found: {count}",
   noHits: "No message has all these words.",
+  searchIncomplete: "Older messages aren't searchable yet.",
   moreHits: "More results",
   newerHits: "Newer results",
 

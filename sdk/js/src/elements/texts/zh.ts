@@ -156,6 +156,7 @@ export const CHINESE: Record<TextName, string> = {
   hits: "搜索结果",
   hitCount: "找到 {count} 条消息",
   noHits: "没有同时包含这些词的消息。",
+  searchIncomplete: "较早的消息暂时还搜索不到。",
   moreHits: "更多结果",
   newerHits: "较新的结果",
 
