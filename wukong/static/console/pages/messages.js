@@ -10,6 +10,9 @@ import { Card, Field, Loaded, Notice, Search, Table, toast, useData } from "../u
 /** Convert the value of a time input to unix seconds; "" stays "". */
 export const seconds = (text) => (text ? Math.floor(new Date(text).getTime() / 1000) : "");
 
+/** A search for words returns an empty page after thousands of hidden messages. One click follows this many pages. */
+const EMPTY_PAGES_LIMIT_COUNT = 10;
+
 const isSearch = (query) => Boolean(query.text || query.from || query.uid || query.id || query.number);
 
 export function Messages({ query, isAdmin }) {
@@ -48,12 +51,29 @@ const fetchPage = (query, cursor) =>
       })
     : get("/web/message/newest", { cursor });
 
+/** Fetch the page after `previous`. A search for words skips empty pages, and ends with an empty one if its index lacks messages. */
+async function fetchNext(query, previous) {
+  let page = previous;
+  let incomplete = false;
+  for (let count = 0; count < EMPTY_PAGES_LIMIT_COUNT; count++) {
+    try {
+      page = await fetchPage(query, page?.cursor);
+    } catch (error) {
+      if (!error.incomplete) throw error;
+      return { ...page, messages: [], read: 0, incomplete: true };
+    }
+    incomplete ||= page.incomplete;
+    if (!query.text || page.messages.length > 0 || !page.cursor) break;
+  }
+  return { ...page, incomplete };
+}
+
 /** Search results, or without a search the newest messages, with each page below the previous one. A request reads a part of the
  * messages and returns a cursor. */
 function Found({ query, isAdmin, changed }) {
   const data = useData(async () => {
     const before = data.value ?? [];
-    return [...before, await fetchPage(query, before.at(-1)?.cursor)];
+    return [...before, await fetchNext(query, before.at(-1))];
   });
   const isNewest = !isSearch(query);
   const extra = isNewest ? html`<button onClick=${changed}>${t("Refresh")}</button>` : html`<a class="button" href="#/messages">${t("Clear the search")}</a>`;
@@ -62,14 +82,17 @@ function Found({ query, isAdmin, changed }) {
       ${(pages) => {
         const { cursor, reached, is_partial } = pages.at(-1);
         const read = number(pages.reduce((all, each) => all + each.read, 0));
-        const progress = cursor ? t("Searched back to {time}; {n} messages read", { time: clock(reached * 1000), n: read }) : t("Everything was searched; {n} messages read", { n: read });
+        // A later page does not add the recent messages that an earlier one may lack.
+        const isIncomplete = pages.some((each) => each.incomplete);
+        const progress = cursor ? t("Searched back to {time}; {n} messages read", { time: clock(reached * 1000), n: read }) : !isIncomplete && t("Everything was searched; {n} messages read", { n: read });
         const note = isNewest ? is_partial && t("This server has many channels, so only those with recent messages are listed. Search to find other messages.") : progress;
         return html`
+          ${isIncomplete && html`<${Notice} tone="warn">${t("Some messages aren't searchable yet, because this node is still indexing them.")} <button class="small" onClick=${changed}>${t("Search again")}</button><//>`}
           <${Table}
             isFeed
             label=${t("Messages")}
             rows=${pages.flatMap((each) => each.messages)}
-            empty=${isNewest ? (is_partial ? t("No recent messages.") : t("No messages yet.")) : cursor ? t("Nothing yet.") : t("No message fits.")}
+            empty=${isNewest ? (is_partial ? t("No recent messages.") : t("No messages yet.")) : cursor || isIncomplete ? t("Nothing yet.") : t("No message fits.")}
             columns=${[
               columns.time(),
               { label: t("Channel"), cell: (row) => html`<${ChannelLink} id=${row.channel_id} type=${row.channel_type} /><small class="below">${typeName(row.channel_type)} · ${t("no. {n}", { n: row.message_seq })}</small>` },
