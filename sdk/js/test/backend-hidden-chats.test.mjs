@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createBackend } from "../src/backend.js";
-import { group, serveCalls } from "./backend-world.mjs";
+import { group, refuse, serveCalls } from "./backend-world.mjs";
 import { settle } from "./exact-clock.mjs";
 
 const [OPEN, HIDDEN] = [group("open"), group("hidden")];
@@ -82,6 +82,38 @@ ruleTest("the pages of a search are full, and have a cursor only if a readable h
 ruleTest("one search reads at most 50 pages", async (start) => {
   const { call } = start({ search: searchChats(Array(1_001).fill(HIDDEN)) });
   assert.deepEqual(await call("search", {}), { messages: [], next: "1000" });
+});
+
+/** Returns the call `search` of a server that has indexed only these hits. */
+function searchIndexed(hits) {
+  return (request) => {
+    const page = searchChats(hits)(request);
+    return page.messages.length > 0
+      ? { ...page, next: page.cursors.at(-1), incomplete: page.next ? undefined : true }
+      : refuse(503, { code: "unavailable", msg: "not yet", incomplete: true });
+  };
+}
+
+ruleTest("an incomplete search keeps its hits, and is the same with and without hidden ones", async (start) => {
+  for (const hidden of [[], [HIDDEN], Array(30).fill(HIDDEN)]) {
+    const found = await start({ search: searchIndexed([OPEN, ...hidden]) }).call("search", {});
+    assert.deepEqual(found, { messages: [OPEN], next: "1", incomplete: true });
+    const { call, takeCalls } = start({ search: searchIndexed(hidden) });
+    await assert.rejects(call("search", {}), { status: 503, message: "not yet", incomplete: true });
+    assert.equal(takeCalls().length, Math.ceil(hidden.length / 20) + 1);
+  }
+});
+
+test("an incomplete search in a hidden chat is the same with and without hits", async (context) => {
+  const start = (hits) => {
+    const search = (request) => (request.dry_run ? {} : searchIndexed(hits)(request));
+    return createBackend(serveCalls(context, { search }).api, "ann", { allow: RULES.allow });
+  };
+  for (const hits of [[], [HIDDEN]]) {
+    assert.deepEqual(await start(hits)("search", HIDDEN), { messages: [], next: "" });
+  }
+  assert.deepEqual(await start([OPEN])("search", OPEN), { messages: [OPEN], next: "1", incomplete: true });
+  await assert.rejects(start([])("search", OPEN), { incomplete: true });
 });
 
 test("a search in one chat has hits and a cursor only if its history is allowed", async (context) => {

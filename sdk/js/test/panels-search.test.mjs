@@ -271,7 +271,7 @@ chatTest("a recall that the client has missed while it was away shows after the 
   assert.deepEqual(textsOf(found), []);
 });
 
-chatTest("a server that still builds its index is asked until it answers", async (world, team, t) => {
+chatTest("a busy server is asked until it answers", async (world, team, t) => {
   team.store("noon");
   const { search, describe, answer } = await open(world, team, t);
   world.answers.search = failWith(503);
@@ -281,6 +281,26 @@ chatTest("a server that still builds its index is asked until it answers", async
   world.answers.search = answer;
   await world.pass(4_000);
   assert.deepEqual(textsOf(found), ["noon"]);
+});
+
+chatTest("an incomplete search says so at once, and is repeated less and less often", async (world, team, t) => {
+  const [, row] = [team.store("noon"), team.store("noon again")];
+  const { search, describe, answer, takeCalls } = await open(world, team, t);
+  const notice = "Older messages aren't searchable yet.";
+  const data = { code: "unavailable", retry_after_ms: 1_000, incomplete: true };
+  world.answers.search = () => Promise.reject({ code: 503, message: "not yet", data });
+  const found = search("noon");
+  await world.pass(500);
+  assert.equal(describe(found), notice);
+  await world.pass(100_000);
+  // At 0, 5, 15, 35, 65 and 95 seconds.
+  assert.equal(takeCalls("search").length, 6);
+  world.answers.search = () => ({ messages: [row], next: "1", incomplete: true });
+  await world.pass(30_000);
+  assert.deepEqual([describe(found), found.list.hasMore], [`Messages found: 1\n${notice}`, false]);
+  world.answers.search = answer;
+  await world.pass(30_000);
+  assert.deepEqual([describe(found), textsOf(found)], ["Messages found: 2", ["noon again", "noon"]]);
 });
 
 chatTest("hits follow what the open chat knows, also while no search is possible", async (world, team, t) => {

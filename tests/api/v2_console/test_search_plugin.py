@@ -9,6 +9,8 @@ import pytest
 
 from tests.api.calls import Api, send
 from tests.search.environment import SearchEnvironment
+from wukong.api.data import text_search
+from wukong.api.v2_console import search_plugin
 from wukong.api.v2_console.search_plugin import highlight
 from wukong.channel.commands import PutChannel
 from wukong.channel.schema.ids import ChannelId
@@ -56,6 +58,24 @@ async def test_a_payload_with_a_huge_number_fails_no_search(api: Api) -> None:
     answer = await api.post(path, asked | {"highlights": ["payload.content"]})
     assert [each["payload"] for each in answer["messages"]] == [payload]
     assert (await api.post(path, asked | {"payload_types": [2]}))["messages"] == []
+
+
+@pytest.mark.parametrize("is_hidden", [True, False], ids=["hidden", "filtered"])
+async def test_a_search_reads_past_newer_messages_or_fails_but_never_reports_too_few(
+    api: Api, monkeypatch: pytest.MonkeyPatch, is_hidden: bool
+) -> None:
+    monkeypatch.setattr(text_search, "_CANDIDATES_LIMIT_COUNT", 1)
+    monkeypatch.setattr(search_plugin, "_MAX_FOUND", 2)
+    # The index proposes a file by its name, which the plugin does not search.
+    newer = {"type": 8, "name": "noodles"} if is_hidden else {"type": 7, "content": "noodles"}
+    for content in [{"type": 1, "content": "noodles"}] + [newer] * 7:
+        payload = base64.b64encode(json.dumps(content).encode()).decode()
+        await send(api, channel_id="lunch", from_uid="alice", payload=payload)
+    path, asked = "/plugins/wk.plugin.search/search", {"payload": {"content": "noodles"}, "payload_types": [1]}
+    assert 2 in [each["message_seq"] for each in (await api.post(path, asked))["messages"]]
+    monkeypatch.setattr(search_plugin, "_READS_LIMIT_COUNT", 2)
+    refused = await api.call("POST", path, asked)
+    assert (refused.status, "add words" in refused.body["msg"]) == (400, True)
 
 
 async def test_without_a_uid_all_messages_are_searched_and_matches_highlighted(api: Api) -> None:
