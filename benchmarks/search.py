@@ -93,7 +93,7 @@ class Bench:
         """All that was written can be found."""
         while True:
             with contextlib.suppress(Unavailable):
-                await self.texts_of.find(TextQuery("x"))
+                await self.texts_of.find_page(TextQuery("x"))
                 if self.feed.complete_ratio == 1:
                     return
             await asyncio.sleep(0.05)
@@ -105,7 +105,7 @@ class Bench:
             text = self.rng.choice(self.texts)
             word = text.split()[0] if text.isascii() else text[:2]
             began = time.perf_counter()
-            await self.texts_of.find(TextQuery(word, uid="asker"))
+            await self.texts_of.find_page(TextQuery(word, uid="asker"))
             took.append((time.perf_counter() - began) * 1000)
             await asyncio.sleep(self.rng.random() / 10)
         return took

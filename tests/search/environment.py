@@ -22,7 +22,7 @@ from wukong.channel.messages.messages import stored_message
 from wukong.channel.schema.effects import Message, MessagesRemoved
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
-from wukong.errors import Unavailable
+from wukong.errors import SearchIncomplete, Unavailable
 from wukong.search.indexer import Indexer
 from wukong.search.messages import STATE_FILE, StreamingRequest
 from wukong.search.process_client import SearchProcess
@@ -66,8 +66,11 @@ class SearchEnvironment:
         assert (await self.stack.execute(channel.id, edit if text else RecallMessage(*names, "u0"))).reason == 1
 
     async def find(self, text: str, uid: str = "", **more: object) -> list[tuple[str, int]]:
-        found, _ = await self.texts.find(TextQuery(text, uid, limit=10_000, **more))  # type: ignore[arg-type]
-        return [(hit.channel.id, hit.message.message_seq) for hit in found]
+        """Return all hits of a search that must be complete."""
+        page = await self.texts.find_page(TextQuery(text, uid, limit=10_000, **more))  # type: ignore[arg-type]
+        if page.is_incomplete:
+            raise SearchIncomplete
+        return [(hit.channel.id, hit.message.message_seq) for hit in page.hits]
 
     async def until_found(self, wanted: list[tuple[str, int]], text: str) -> None:
         """Wait until a search finds these messages. The newest ones may be missing for a moment."""

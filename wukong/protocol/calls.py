@@ -32,6 +32,8 @@ class CallError(msgspec.Struct, frozen=True, gc=False):
     text: str
     retry_after_ms: int = CALL_RETRY_AFTER_MS
     """Sent only with 429 and 503."""
+    is_incomplete: bool = False
+    """A search has failed because its index still lacks messages."""
 
 
 def read_call(request_id: str, params: Raw | None) -> ClientCall:
@@ -57,5 +59,7 @@ def encode_call_error(request_id: str, error: CallError) -> bytes:
     data: dict[str, object] = {"code": error.code}
     if error.status in (429, 503):
         data["retry_after_ms"] = error.retry_after_ms
+    if error.is_incomplete:
+        data["incomplete"] = True
     fields = {"code": error.status, "message": error.text, "data": data}
     return msgspec.json.encode({"jsonrpc": "2.0", "id": request_id, "error": fields})

@@ -2,9 +2,11 @@
 // cookie of the login.
 
 export class ApiError extends Error {
-  constructor(status, text) {
+  /** incomplete: a search has failed because its index still lacks messages. */
+  constructor(status, text, incomplete = false) {
     super(text);
     this.status = status;
+    this.incomplete = incomplete;
   }
 }
 
@@ -36,7 +38,7 @@ async function call(method, path, body) {
   }
   if (!answer.ok) {
     if (answer.status === 401 && (!path.startsWith("/web/") || path.startsWith("/web/message/"))) onLoggedOut();
-    throw new ApiError(answer.status, (value && (value.msg || value.error)) || `HTTP ${answer.status}`);
+    throw new ApiError(answer.status, (value && (value.msg || value.error)) || `HTTP ${answer.status}`, value?.incomplete);
   }
   if (value && typeof value.status === "number" && value.status !== 200 && !("nodes" in value)) {
     throw new ApiError(value.status, value.msg || `status ${value.status}`);
