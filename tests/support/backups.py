@@ -4,12 +4,15 @@ from pathlib import Path
 
 from tests.support.stack import Stack
 from wukong.api.admin.backup import BackupOptions, Backups
+from wukong.api.admin.backup_space import BackupSpace
 from wukong.node.archive.files import ArchiveFiles
 from wukong.node.archive.reader import LogReader
 from wukong.raft.log import REGULAR, GroupLog
 
 
-def backups_of(stack: Stack, *, cluster: int, **options: int) -> tuple[Backups, list[GroupLog]]:
+def backups_of(
+    stack: Stack, *, cluster: int, space: BackupSpace | None = None, **options: int
+) -> tuple[Backups, list[GroupLog]]:
     logs = [GroupLog(slot) for slot in range(stack.node.slot_count)]
     for log in logs:
         # The stack's log has no first entry of its own.
@@ -21,6 +24,7 @@ def backups_of(stack: Stack, *, cluster: int, **options: int) -> tuple[Backups, 
         cluster=cluster,
         version="0",
         clock=stack.clock,
+        space=space,
         options=BackupOptions(**options),
     )
     return backups, logs

@@ -136,6 +136,28 @@ async def test_a_complete_backup_survives_the_refusal_of_its_end(
     assert "could not record its time" in capsys.readouterr().err
 
 
+async def test_any_number_of_interruptions_is_survived_while_frames_arrive(server: Server, tmp_path: Path) -> None:
+    async def first_frame(number: int, frames: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        yield await anext(frames)
+
+    await server.send(100)
+    server.harm = first_frame
+    server.check(await server.take(tmp_path))
+    assert server.answers > server.stack.node.slot_count * (1 + len(download.RETRY_DELAYS_S))
+
+
+async def test_the_reason_of_a_cancellation_reaches_the_client(server: Server, tmp_path: Path) -> None:
+    async def cancelled(number: int, frames: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        async for frame in frames:
+            yield frame
+            if session := server.backups._session:
+                server.backups._cancel(session, "the disk is nearly full")
+
+    server.harm = cancelled
+    with pytest.raises(ApiRefused, match="cancelled it, because the disk is nearly full"):
+        await server.take(tmp_path)
+
+
 async def test_expired_backup_is_reported(server: Server, tmp_path: Path) -> None:
     def given_up(number: int, frames: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         if number == 2:
