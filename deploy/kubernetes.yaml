@@ -237,8 +237,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 2
-      # A job that hangs would block all later ones.
-      activeDeadlineSeconds: 43200
+      # No activeDeadlineSeconds: a large backup takes many hours, and the job itself ends a step that makes no progress.
       template:
         metadata:
           labels: {app: wukong-backup}

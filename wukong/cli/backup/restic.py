@@ -7,12 +7,16 @@ a server that has started empty cannot make those of the real one expire.
 import json
 import os
 import subprocess
+from contextlib import suppress
 from datetime import datetime, timedelta
 from pathlib import Path, PurePosixPath
 from typing import Any, Final, NamedTuple
 
+import psutil
+
 from wukong.cli.common.output import format_count, warn
 from wukong.errors import WukongError
+from wukong.limits import MIB
 
 _TAG: Final = "wukong"
 _MISDATED_TAG: Final = "wukong-misdated"
@@ -24,6 +28,10 @@ _EXCLUDED: Final = ("*.unfinished", "lost+found", ".lock", ".last-*")
 # The length of a command line is limited.
 _IDS_PER_COMMAND: Final = 500
 _CLOCK_JUMP: Final = timedelta(days=2)
+STALL_TIMEOUT_S: Final = 3600.0
+"""restic is stopped if it makes no progress for this long, because a job that hangs would block all later ones."""
+_PROGRESS_BYTES: Final = MIB
+"""restic renews its lock also while it hangs, so fewer bytes than this are no progress."""
 
 
 class Snapshot(NamedTuple):
@@ -134,17 +142,46 @@ class Repository:
     def _run(self, *arguments: str) -> str:
         """Run restic, and return its output. Its errors go to the job's stderr."""
         try:
-            done = subprocess.run(
+            process = subprocess.Popen(
                 ["restic", *arguments],
                 cwd=self._directory,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 text=True,
-                check=False,
                 pass_fds=[self._lock],
             )
         except FileNotFoundError:
             raise WukongError("restic is not installed, or not in the job's PATH") from None
-        if done.returncode:
-            raise WukongError(f"`restic {arguments[0]}` has exited with status {done.returncode}; its message is above")
-        return done.stdout
+        with process:
+            try:
+                output = _wait_while_progressing(process, arguments[0])
+            finally:
+                process.kill()
+        if status := process.returncode:
+            raise WukongError(f"`restic {arguments[0]}` has exited with status {status}; its message is above")
+        return output
+
+
+def _wait_while_progressing(process: subprocess.Popen[str], command: str) -> str:
+    """Wait for restic to exit, and return its output. Raises WukongError if it stops reading and writing."""
+    previous_bytes = 0
+    while True:
+        with suppress(subprocess.TimeoutExpired):
+            return process.communicate(timeout=STALL_TIMEOUT_S)[0]
+        if (total_bytes := _transferred_bytes(process.pid)) is None:
+            continue
+        if total_bytes - previous_bytes < _PROGRESS_BYTES:
+            raise WukongError(
+                f"`restic {command}` has made no progress for {STALL_TIMEOUT_S / 60:.0f} minutes, and was stopped. "
+                "Check the connection to the repository"
+            )
+        previous_bytes = total_bytes
+
+
+def _transferred_bytes(pid: int) -> int | None:
+    """The bytes that a process has read and written, including pipes and sockets; None if the system doesn't say."""
+    try:
+        counters = psutil.Process(pid).io_counters()
+        return int(counters.read_chars + counters.write_chars)
+    except (psutil.Error, AttributeError):
+        return None

@@ -1,0 +1,34 @@
+"""The backup job stops a restic that hangs, but not one that is slow."""
+
+import os
+import sys
+from pathlib import Path
+
+import pytest
+
+from wukong.cli.backup import restic
+from wukong.errors import WukongError
+
+pytestmark = pytest.mark.skipif(not Path("/proc/self/io").exists(), reason="the system counts no bytes per process")
+
+
+def check_with(script: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check a repository, with a Python script in the place of restic."""
+    program = directory / "restic"
+    program.write_text(f"#!{sys.executable} -S\nimport os, time\n{script}\n")
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
+    monkeypatch.setattr(restic, "STALL_TIMEOUT_S", 1.0)
+    with (directory / ".lock").open("w") as lock:
+        restic.Repository(directory, "installation", "cluster", lock.fileno()).check()
+
+
+def test_a_restic_that_only_renews_its_lock_is_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(WukongError, match="`restic check` has made no progress"):
+        check_with("for _ in range(600): os.write(1, b'lock'); time.sleep(0.1)", tmp_path, monkeypatch)
+
+
+def test_a_restic_that_keeps_reading_has_no_time_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    script = "for _ in range(25): open('/dev/zero', 'rb').read(2 << 20); time.sleep(0.1)\nopen('done', 'w')"
+    check_with(script, tmp_path, monkeypatch)
+    assert (tmp_path / "done").exists()
