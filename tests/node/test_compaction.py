@@ -16,7 +16,7 @@ from wukong.channel.commands import EraseMessages, PutChannel, React, RecallMess
 from wukong.channel.queries import log_key
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import MESSAGE
-from wukong.limits import KIB
+from wukong.limits import HOUR_MS, KIB
 from wukong.node import compaction, purge
 from wukong.node.compaction import Compactor
 from wukong.node.purge import Purger
@@ -109,6 +109,22 @@ async def test_a_purge_is_not_done_while_a_backup_reads_old_files(env: Environme
     assert env.has_secret()
     view.close()
     await until(lambda: env.purger.status()[0] == "done")
+    assert not env.has_secret()
+
+
+async def test_a_purge_that_a_backup_delays_is_overdue_after_the_deadline(env: Environment) -> None:
+    await env.client_sends(GROUP, "ann", SECRET.encode())
+    await env.fill(0)
+    view = env.store.snapshot(META_PREFIX)
+    await env.execute(GROUP.id, EraseMessages(GROUP, False, "ann", [1]))
+    assert not env.purger.is_waiting_for_reader
+    env.clock.ms += RETENTION_MS + HOUR_MS
+    await until(lambda: env.purger.is_waiting_for_reader)
+    assert env.purger.overdue_s == 0
+    env.clock.ms += 90_000
+    assert env.purger.overdue_s == 90
+    view.close()
+    await until(lambda: env.purger.overdue_s == 0)
     assert not env.has_secret()
 
 

@@ -215,6 +215,7 @@ def test_only_problems_that_cost_no_fault_tolerance_let_an_upgrade_continue() ->
     harmless = {each.name for each in found if not blocks_upgrade(each)}
     assert harmless == {"backup", "fronts", "rejected", "standby", "two_voters", "versions"}
     assert not blocks_upgrade(*check_node(7, NodeMetrics(lists_no_other_node=True)))
+    assert not blocks_upgrade(*check_node(7, NodeMetrics(purge_overdue_s=1, purge_waits_for_reader=True)))
 
 
 @pytest.mark.parametrize("refusal", Refusal)
@@ -231,6 +232,18 @@ def hook(name: str, failing: bool = False, refuses: bool = False) -> HookStatus:
 
 
 NODE_CASES = {
+    "a purge that waits for a backup in time": (NodeMetrics(purge_waits_for_reader=True), []),
+    "a purge that a backup delays": (
+        NodeMetrics(purge_overdue_s=700, purge_waits_for_reader=True),
+        [
+            "warning node 7 still has erased content 11 min after its deadline: a running backup or a copy to another "
+            "node delays the purge"
+        ],
+    ),
+    "a purge that is overdue for another reason": (
+        NodeMetrics(purge_overdue_s=700),
+        ["warning node 7 still has erased content 11 min after its deadline: the purge has not finished"],
+    ),
     "a full disk": (
         NodeMetrics(usage=ResourceUsage(disk="full", disk_free_bytes=GIB // 2, disk_reserve_bytes=GIB)),
         ["error node 7: nothing new is stored, its disk is full up to the reserve of 1.0 GiB"],
