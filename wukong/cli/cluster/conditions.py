@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from wukong.api.monitoring.status import ClusterStatus, NodeStatus, SlotStatus
+from wukong.channel.schema.formats import ADMISSION_FORMAT
 
 ALL_SLOTS = -1
 
@@ -21,6 +22,8 @@ class Progress(NamedTuple):
     """Shown to the user, in one line."""
     note: str = ""
     """Replaces the command's usual message when the change is done."""
+    warning: str = ""
+    """Printed when the change is done."""
 
     @property
     def is_done(self) -> bool:
@@ -65,8 +68,14 @@ def has_left(node: int) -> Condition:
 
     def check(status: ClusterStatus) -> Progress:
         total = _slot_count(status)
+        warning = ""
+        if status.format < ADMISSION_FORMAT:
+            warning = (
+                f"never start node {node} with its old data again: this cluster's upgrade is not complete, so it "
+                "might admit that data again"
+            )
         if _is_answer_of_removed(status, node):
-            return Progress(total, total, f"node {node} was removed")
+            return Progress(total, total, f"node {node} was removed", warning=warning)
         left_count = sum(not _role(slot, node) for slot in status.slots)
         text = f"node {node} is out of {left_count} of {len(status.slots)} slots"
         if node in (voters := status.voters()) and not status.has_majority(voters - {node}):
@@ -74,7 +83,7 @@ def has_left(node: int) -> Condition:
         elif node in voters and (absent := [each.id for each in status.members() if _is_awaited(each)]):
             text += f"; it stays until node {absent[0]} has joined or is removed"
         is_listed = any(each.id == node and each.state == "leaving" for each in status.nodes)
-        return Progress(min(left_count, total - is_listed), total, text)
+        return Progress(min(left_count, total - is_listed), total, text, warning=warning)
 
     return check
 
@@ -88,7 +97,7 @@ def has_replaced(old: int, new: int) -> Condition:
         if _is_answer_of_removed(status, old):
             return left  # a running voter leaves only after its successor votes
         text = left.text if joined.is_done else joined.text
-        return Progress(joined.done + left.done, joined.total + left.total, text)
+        return Progress(joined.done + left.done, joined.total + left.total, text, warning=left.warning)
 
     return check
 
