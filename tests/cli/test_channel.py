@@ -3,6 +3,9 @@ from uuid import uuid4
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
+from tests.support.ports import free_ports
+from wukong.cli.common.api_clients import FailoverClient
+from wukong.client.admin import HttpResponse
 
 
 @pytest.fixture
@@ -48,6 +51,16 @@ def test_channel_list_has_pages(on_node: RunWukong, name: str) -> None:
     assert [row["channel_id"] for row in page["channels"]] == [f"{name}-2"]
     rest = on_node("channel", "list", "--type", "community", "--limit", "1", "--before", page["before"]).stdout
     assert rest.startswith(f"community {name}-1: 1 member, 0 messages\n")
+
+
+def test_a_partial_channel_list_says_so(wukong: RunWukong, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def answer(*request: object, **options: object) -> HttpResponse:
+        return HttpResponse(200, "", b'{"data": [], "more": 0, "is_partial": true}')
+
+    monkeypatch.setattr(FailoverClient, "exchange", answer)
+    result = wukong("channel", "list", "--json", "--api", f"http://127.0.0.1:{free_ports(1)[0]}")
+    assert "only those with recent messages" in result.stderr
+    assert json_output(result)["is_partial"] is True
 
 
 def test_chat_of_two_has_two_members(on_node: RunWukong, name: str) -> None:

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from wukong.cli.common.command import FailoverClient, api_command
+from wukong.cli.common.command import SCAN_TIMEOUT_S, FailoverClient, api_command
 from wukong.cli.common.options import ChannelTypeOption, channel_name
 from wukong.cli.common.output import Result, local_time, marked_text, message_value
 from wukong.util.printable import printable
@@ -29,6 +29,7 @@ async def search(
 
     Example: wukong search 北京 --uid alice --json
     """
+    admin.timeout_s = SCAN_TIMEOUT_S
     page = await admin.search(
         " ".join(words), uid=uid, channel_id=channel, channel_type=kind, from_uid=sender, limit=limit
     )

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from tests.support.stack import Stack
-from wukong.api.data import full_scan, page_cache
+from wukong.api.data import full_scan, page_cache, row_scan
 from wukong.api.data.full_scan import FullScan, MessageQuery
 from wukong.channel.commands import ChannelInfo, OpenSession, PutChannel, SetToken
 from wukong.channel.schema.ids import ChannelId
@@ -115,8 +115,10 @@ async def test_reading_a_whole_list_does_not_need_a_scan_per_page(
     stack: Stack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scan, scans = stack.use_cases.full_scan, []
-    walk = scan.scan_rows
-    monkeypatch.setattr(scan, "scan_rows", lambda rows: scans.append(rows) or walk(rows))
+    walk = stack.use_cases.slots.scan_pages
+    monkeypatch.setattr(
+        stack.use_cases.slots, "scan_pages", lambda read, limit: scans.append(read) or walk(read, limit)
+    )
     wanted = [f"u{number:03}" for number in range(200)]
     for uid in wanted:
         await stack.execute(uid, SetToken(uid, 0, b"h", 1))
@@ -238,8 +240,8 @@ async def test_too_many_rows_are_refused_without_a_filter(stack: Stack) -> None:
         await stack.execute(name, PutChannel(ChannelId(2 + number % 200, name), None, ["m"]))
     assert len({stack.node.slot(f"g{number}") for number in range(3)}) < 3
     with pytest.raises(RequestRefused, match="filter by an id"):
-        await narrow.find_channels()
-    assert (await narrow.find_channels(channel_id="g1", channel_type=2))[0]
+        await narrow.find_conversations()
+    assert (await narrow.find_conversations(uid="m"))[0]
 
 
 async def test_one_scan_runs_at_a_time_with_a_timeout(stack: Stack) -> None:
@@ -254,9 +256,9 @@ async def test_one_scan_runs_at_a_time_with_a_timeout(stack: Stack) -> None:
 async def test_the_number_of_waiting_scans_is_limited(stack: Stack) -> None:
     patient = FullScan(stack.use_cases.slots)
     async with patient._lock:
-        waiting = [asyncio.create_task(patient.find_channels()) for _ in range(full_scan.SCANS_LIMIT_COUNT)]
+        waiting = [asyncio.create_task(patient.find_channels()) for _ in range(row_scan.SCANS_LIMIT_COUNT)]
         await asyncio.sleep(0)
         with pytest.raises(Unavailable, match="too many"):
             await patient.find_channels()
-    assert await asyncio.gather(*waiting) == [([], False)] * full_scan.SCANS_LIMIT_COUNT
+    assert await asyncio.gather(*waiting) == [([], False)] * row_scan.SCANS_LIMIT_COUNT
     assert await patient.find_channels() == ([], False)

@@ -21,6 +21,7 @@ from wukong.cli.imports.old_server import (
 )
 from wukong.cli.imports.servers import RetryingClient
 from wukong.client import admin
+from wukong.errors import WukongError
 
 GROUP = (2, "g")
 ID = ChannelId(2, "g")
@@ -127,6 +128,16 @@ async def test_conversations() -> None:
             (chat,) = await reader(fixture).conversations("b")
             unread = None if seen is None else min(20, 30 - seen)
             assert chat == Conversation(ID, 10, 30 if seen is None else seen, unread, 30), deleted
+
+
+async def test_a_partial_list_of_channels_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def answer(*request: object, **options: object) -> admin.HttpResponse:
+        return admin.HttpResponse(200, "", b'{"data": [], "is_partial": true}')
+
+    monkeypatch.setattr(RetryingClient, "exchange", answer)
+    async with old_server.OldServer(with_log(0)) as fixture:
+        with pytest.raises(WukongError, match="too many rows"):
+            await reader(fixture).all_channels()
 
 
 async def test_empty_lists_may_be_null() -> None:

@@ -28,6 +28,7 @@ from wukong.api.http.times import format_age, format_time
 from wukong.api.messages.change_marks import change_marks
 from wukong.api.messages.streams import Events, EventsShape, EventSyncBody
 from wukong.api.v2_console.nodes import ClusterRoutes, ConsoleSlot, path_int
+from wukong.channel.channel_ranges import ChannelRange
 from wukong.channel.commands import LIST_ALLOW, LIST_DENY
 from wukong.channel.messages.views.dialects import V2
 from wukong.channel.schema.effects import Message
@@ -114,10 +115,11 @@ class StoredDataRoutes:
 
     @get("/cluster/channels", has_cors=False)
     async def channels(self, query: ChannelsQuery, request: web.Request) -> dict[str, Any]:
-        """List channels."""
+        """List channels. Above a million, only recently active ones are listed, and `is_partial` is true."""
         self._nodes.resolve(query.node_id)
         entries, more = await list_channels(self._full_scan, query, request)
-        return {"total": 0, "more": int(more), "data": [_channel(entry) for entry in entries]}
+        mark = _partial_mark(self._full_scan, query.channel_id, query.channel_type)
+        return {"total": 0, "more": int(more), "data": [_channel(entry) for entry in entries], **mark}
 
     @get(f"{_CHANNEL}/subscribers", has_cors=False)
     async def subscribers(self, request: web.Request) -> AsyncIterator[str]:
@@ -179,7 +181,11 @@ class StoredDataRoutes:
 
     @get("/cluster/messages", answers=(dict[str, Any],), has_cors=False)
     async def messages(self, query: MessagesQuery, request: web.Request) -> web.StreamResponse:
-        """Search messages, newest first."""
+        """Search messages, newest first.
+
+        Above a million channels, a search without `channel_id` reads only recently active ones, and `is_partial` is
+        true.
+        """
         self._nodes.resolve(query.node_id)
         back = query.pre == 1
         seq = query.offset_message_seq if query.channel_id else 0
@@ -201,7 +207,8 @@ class StoredDataRoutes:
         )
         located = ((each.channel, self._slots.local_message(each.channel, each.message_seq)) for each in locations)
         data = (_message(self._slots, channel, message) for channel, message in located if message is not None)
-        return await responses.stream_list(request, data, "data", lambda: {"total": 0 if query.node_id else total})
+        fields = {"total": 0 if query.node_id else total, **_partial_mark(self._full_scan, query.channel_id)}
+        return await responses.stream_list(request, data, "data", lambda: fields)
 
     # -- users --
 
@@ -246,7 +253,8 @@ class ChannelReplicationRoutes:
         entries, more = await list_channels(self._full_scan, query, request)
         slots = {slot.id: slot for slot in await self._console.list_slots()}
         data = [_replicated(entry, slots[entry.slot]) for entry in entries]
-        return {"total": 0, "more": int(more), "running": len(data), "data": data}
+        mark = _partial_mark(self._full_scan, query.channel_id, query.channel_type)
+        return {"total": 0, "more": int(more), "running": len(data), "data": data, **mark}
 
     @get(f"{_CHANNEL}/config", is_legacy=True, has_cors=False)
     async def config(self, query: NodeQuery, request: web.Request) -> dict[str, Any]:
@@ -307,6 +315,11 @@ async def list_channels(
         offset=query.offset_created_at,
         backwards=query.pre == 1,
     )
+
+
+def _partial_mark(full_scan: FullScan, channel_id: str, channel_type: int = 0) -> dict[str, bool]:
+    """The field `is_partial` of a list. WuKongIM has no such field, so complete lists omit it."""
+    return {"is_partial": True} if not channel_id and full_scan.is_partial(ChannelRange(channel_type)) else {}
 
 
 # -- formats --

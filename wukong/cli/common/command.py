@@ -2,7 +2,7 @@
 
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from wukong.cli.common.options import DEFAULT_API, Api, AsJson, Token, parse_api_urls
 from wukong.cli.common.output import Result, exit_on_error, print_result, run
@@ -14,6 +14,9 @@ else:
     FailoverClient = Any
 
 ApiCommand = Callable[..., Awaitable[Result]]
+
+SCAN_TIMEOUT_S: Final = 35.0
+"""Time limit of a request that scans the whole site: a little more than the server's own limit."""
 
 
 def command(function: Callable[..., Result]) -> Callable[..., None]:

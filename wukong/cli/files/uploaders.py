@@ -5,7 +5,7 @@ from typing import Annotated
 import msgspec
 import typer
 
-from wukong.cli.common.command import FailoverClient, api_command
+from wukong.cli.common.command import SCAN_TIMEOUT_S, FailoverClient, api_command
 from wukong.cli.common.output import Result, make_table
 from wukong.util.printable import printable
 
@@ -30,6 +30,7 @@ async def uploaders(
 
     from wukong.util.metrics import format_bytes
 
+    admin.timeout_s = SCAN_TIMEOUT_S
     found = await admin.ask(list[_Uploader], "GET", "/file/uploaders", query={"limit": limit})
     table = make_table("USER", "UPLOADED", numbers=["UPLOADED"])
     for each in found:

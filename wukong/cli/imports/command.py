@@ -179,6 +179,7 @@ async def _has_channels(server: "RetryingClient") -> bool:
     from wukong.client.errors import ApiRefused
 
     try:
-        return bool((await server.ask_object("GET", "/cluster/channels", "data", query={"limit": 1}))["data"])
+        page = await server.ask_object("GET", "/cluster/channels", "data", query={"limit": 1})
+        return bool(page["data"] or page.get("is_partial"))
     except ApiRefused:
         return False  # the import will report the error

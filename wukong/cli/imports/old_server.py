@@ -108,6 +108,7 @@ class _Listed(msgspec.Struct, frozen=True, kw_only=True):
 
 class _Listing(msgspec.Struct, frozen=True):
     data: list[_Listed] | None
+    is_partial: bool = False
 
 
 class Conversation(NamedTuple):
@@ -344,6 +345,8 @@ class OldServer:
         while True:
             position = {"offset_created_at": offset} if offset else {}
             page = await self._request_optional(_Listing, path, limit=limit, **position)
+            if page is not None and page.is_partial:
+                raise WukongError(f"the old server has too many rows to list them all in {path}")
             rows = [] if page is None else page.data or []
             previous_count = len(rows_by_content)
             rows_by_content |= {msgspec.json.encode(row): row for row in rows}

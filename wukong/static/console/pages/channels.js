@@ -49,14 +49,14 @@ export function Channels({ query, isAdmin, isOperator }) {
 }
 
 function List({ find }) {
-  const data = useData(() => get("/channel/search", { begins: find, limit: CHANNELS }));
+  const data = useData(() => get("/web/channel/search", { begins: find, limit: CHANNELS }));
   return html`<${Card} title=${find ? t("Channels that begin with {text}, newest message first", { text: find }) : t("Channels with the newest messages")} flush>
     <${Loaded} data=${data}>
-      ${(rows) => html`
+      ${({ channels: rows, is_partial }) => html`
         <${Table}
           label=${t("Channels")}
           rows=${rows}
-          empty=${find ? t("No channel id begins with this text. Case matters.") : t("No channel yet.")}
+          empty=${is_partial ? t("No channel with recent messages.") : find ? t("No channel id begins with this text. Case matters.") : t("No channel yet.")}
           columns=${[
             columns.channel(), columns.type(),
             { label: t("Members"), kind: "num", cell: (row) => number(row.channel_type === PERSON ? 2 : row.members) },
@@ -65,7 +65,8 @@ function List({ find }) {
             { label: t("Slot"), kind: "num", cell: (row) => row.slot },
           ]}
         />
-        ${rows.length === CHANNELS && html`<${Empty}>${t("Only the first {n} are shown. Others are found by the beginning of their id.", { n: CHANNELS })}<//>`}`}
+        ${is_partial && html`<${Empty}>${t("There are too many channels, so only those with recent messages are listed. To find others, enter more of the beginning of their id.")}<//>`}
+        ${!is_partial && rows.length === CHANNELS && html`<${Empty}>${t("Only the first {n} are shown. Others are found by the beginning of their id.", { n: CHANNELS })}<//>`}`}
     <//>
   <//>`;
 }
