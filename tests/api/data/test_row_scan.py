@@ -1,6 +1,7 @@
 """Scans of a large site: partial lists above the row limit, prefixes that are sought, and pauses."""
 
 import asyncio
+import itertools
 import json
 import random
 from collections.abc import AsyncIterator
@@ -13,6 +14,7 @@ from tests.console.test_server import READONLY, ConsoleVisit
 from tests.support.memory_store import MemoryStore
 from tests.support.stack import Stack
 from tests.support.waiting import until
+from wukong.api.data import row_scan
 from wukong.api.data.full_scan import FullScan
 from wukong.channel.channel_ranges import ChannelRange
 from wukong.channel.commands import PutChannel
@@ -177,10 +179,27 @@ async def test_a_scan_stops_pausing_when_another_one_waits(stack: Stack, pauses:
     await waiting
 
 
-async def test_a_scan_stops_pausing_after_a_third_of_its_time(stack: Stack, pauses: list[PacedSlice]) -> None:
-    scan, loop = FullScan(stack.use_cases.slots, timeout_s=3_000), asyncio.get_running_loop()
+async def test_a_scan_stops_pausing_after_a_third_of_its_time(
+    stack: Stack, pauses: list[PacedSlice], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(row_scan, "monotonic", stack.clock.monotonic)
+    scan = FullScan(stack.use_cases.slots)
     async with scan.exclusive():
-        assert scan._paced_until - loop.time() == pytest.approx(1_000, abs=100)
-        scan._paced_until -= 1_001
-        await scan.pause_if_due()
-    assert not pauses
+        for _ in range(2):
+            stack.clock.ms += 9_000
+            await scan.pause_if_due()
+    assert len(pauses) == 1
+
+
+async def test_a_scan_that_runs_out_of_time_gives_a_partial_list_for_a_while(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await site.add_quiet_groups(5)
+    seconds = itertools.count(step=10)
+    monkeypatch.setattr(row_scan, "monotonic", lambda: next(seconds))
+    assert (await site.get("/cluster/channels"))["is_partial"]
+    for passed_s, count in ((0, len(ACTIVE)), (row_scan.RETRY_S, len(ACTIVE) + 5)):
+        now_s = next(seconds) + passed_s
+        monkeypatch.setattr(row_scan, "monotonic", lambda now_s=now_s: now_s)
+        page = await site.get("/cluster/channels")
+        assert (len(page["data"]), "is_partial" in page) == (count, not passed_s)

@@ -4,8 +4,10 @@ Only one scan runs at a time, with pauses, and with limits on its rows and secon
 """
 
 import asyncio
+import math
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing, asynccontextmanager
+from time import monotonic
 from typing import TypeVar
 
 from wukong.api.data.slots import Slots
@@ -22,6 +24,8 @@ TIMEOUT_S = 30.0
 SCANS_LIMIT_COUNT = 16
 """Waiting and running scans; a further one raises Unavailable, so that waiting scans do not use up the request
 limit."""
+RETRY_S = 600.0
+"""After a scan of channels has run out of time, its lists are partial for this long."""
 
 _PAGE_ROWS = 128
 
@@ -32,7 +36,10 @@ V = TypeVar("V")
 
 
 class _TooManyChannels(Exception):
-    """A scan of channels has passed its limit."""
+    """A scan of channels has passed a limit, and is not worth repeating for `retry_s`."""
+
+    def __init__(self, retry_s: float) -> None:
+        self.retry_s = retry_s
 
 
 class RowScan:
@@ -45,9 +52,9 @@ class RowScan:
         self._lock = asyncio.Lock()
         self._scan_count = 0
         self._pace: TimeSlice | None = None
-        self._paced_until = 0.0
-        self._exceeded: set[tuple[ChannelRange, int]] = set()
-        """Ranges that have had more channels than a limit since the node's start. Few ranges can be that large."""
+        self._requested_at = 0.0
+        self._retry_at: dict[tuple[ChannelRange, int], float] = {}
+        """(range, limit) whose last scan has passed a limit -> when to scan again. Few ranges can be that large."""
 
     @asynccontextmanager
     async def exclusive(self) -> AsyncIterator[None]:
@@ -58,10 +65,10 @@ class RowScan:
         if self._scan_count >= SCANS_LIMIT_COUNT:
             raise Unavailable("too many scans of all data at once; try again")
         self._scan_count += 1
-        paced_until = asyncio.get_running_loop().time() + self._timeout_s / 3
+        requested_at = monotonic()
         try:
             async with asyncio.timeout(self._timeout_s), self._lock:
-                self._pace, self._paced_until = PacedSlice(), paced_until
+                self._pace, self._requested_at = PacedSlice(), requested_at
                 yield
         except TimeoutError:
             raise Unavailable(f"scanning all data takes longer than {self._timeout_s:.0f} s") from None
@@ -72,7 +79,7 @@ class RowScan:
         """Let other tasks run between two steps of the running scan.
 
         The event loop also gets idle time, until the scan is short of time or another one waits for it."""
-        is_hurried = self._scan_count > 1 or asyncio.get_running_loop().time() > self._paced_until
+        is_hurried = self._scan_count > 1 or monotonic() > self._requested_at + self._timeout_s / 3
         if self._pace is None or (is_hurried and isinstance(self._pace, PacedSlice)):
             self._pace = TimeSlice()
         await self._pace.yield_if_expired()
@@ -93,27 +100,34 @@ class RowScan:
     ) -> V:
         """Return what `collect` makes of a range of channels. limit: channels to read at most; 0: the row limit.
 
-        If there are more, `collect` is called again, with only those of the node's most recent messages, and later
-        calls skip the scan. `is_partial` tells whether that has happened."""
+        If there are more, or the scan runs out of time, `collect` is called again, with only those of the node's most
+        recent messages, and later calls skip the scan. `is_partial` tells whether that has happened."""
         limit = limit or self._rows_limit
-        if not self.is_partial(channels, limit):
+        if monotonic() >= self._retry_at.get((channels, limit), -math.inf):
             try:
                 async with aclosing(self._all_heads(channels, limit)) as heads:
-                    return await collect(heads)
-            except _TooManyChannels:
-                self._exceeded.add((channels, limit))
+                    result = await collect(heads)
+            except _TooManyChannels as error:
+                self._retry_at[channels, limit] = monotonic() + error.retry_s
+            else:
+                self._retry_at.pop((channels, limit), None)
+                return result
         return await collect(self._recent_heads(channels))
 
     def is_partial(self, channels: ChannelRange, limit: int = 0) -> bool:
         """Whether `scan_channels` has found too many channels in a range, and so reads only recently active ones."""
-        return (channels, limit or self._rows_limit) in self._exceeded
+        return (channels, limit or self._rows_limit) in self._retry_at
 
     async def _all_heads(self, channels: ChannelRange, limit: int) -> ChannelHeads:
         count = 0
+        # Leave time for the fallback. A scan that has mostly waited for others says nothing about the range.
+        give_up_at = max(self._requested_at + 0.9 * self._timeout_s, monotonic() + self._timeout_s / 2)
         async for slot, rows in self._slots.scan_pages(channels.read_page, _PAGE_ROWS):
             count += len(rows)
             if count > limit:
-                raise _TooManyChannels
+                raise _TooManyChannels(math.inf)
+            if monotonic() > give_up_at:
+                raise _TooManyChannels(RETRY_S)
             for row in rows:
                 yield slot, row
             await self.pause_if_due()
