@@ -27,7 +27,7 @@ limit."""
 RETRY_S = 600.0
 """After a scan of channels has run out of time, its lists are partial for this long."""
 
-_PAGE_ROWS = 128
+_PAGE_ROWS = 256
 
 ChannelHeads = AsyncGenerator[tuple[int, tuple[ChannelId, Head]], None]
 """Channels with their head rows, each after the number of its slot."""
