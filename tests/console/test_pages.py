@@ -173,15 +173,15 @@ async def test_a_partial_list_of_channels_says_so(api: Api, page: Page) -> None:
     async def mark_as_partial(route: Route) -> None:
         await route.fulfill(json=await (await route.fetch()).json() | {"is_partial": True})
 
-    await api.create("brunch", ["emil"])
+    await api.create("breakfast", ["emil"])
     note = page.get_by_text("There are too many channels")
-    await open_page(page, "channels?find=bru")
-    await expect(page.get_by_role("link", name="brunch")).to_be_visible()
+    await open_page(page, "channels?find=brea")
+    await expect(page.get_by_role("link", name="breakfast")).to_be_visible()
     await expect(note).to_have_count(0)
     await page.route("**/web/channel/search?*", mark_as_partial, times=1)
     await open_page(page, "channels?find=br")
     await expect(note).to_be_visible()
-    await expect(page.get_by_role("link", name="brunch")).to_be_visible()
+    await expect(page.get_by_role("link", name="breakfast")).to_be_visible()
 
 
 async def test_leaving_a_page_skips_its_remaining_requests(api: Api, page: Page) -> None:
