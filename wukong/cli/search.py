@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from wukong.cli.common.command import FailoverClient, api_command
+from wukong.cli.common.command import SCAN_TIMEOUT_S, FailoverClient, api_command
 from wukong.cli.common.options import ChannelTypeOption, channel_name
 from wukong.cli.common.output import (
     EXIT_REFUSED,
@@ -47,6 +47,7 @@ async def search(
     """
     from wukong.client import ApiUnavailable
 
+    admin.timeout_s = SCAN_TIMEOUT_S
     read = partial(admin.search, " ".join(words), uid=uid, channel_id=channel, channel_type=kind, from_uid=sender)
     hits: list[Message] = []
     cursor = ""
