@@ -13,7 +13,7 @@ from typing import Protocol
 class StoreView(Protocol):
     """Read-only view of the store's rows as they were at one moment, for snapshots and backups.
 
-    Use it in the thread that created it, and for minutes at most (see `Store.snapshot`)."""
+    Use it in the thread that created it, and close it when done: it keeps old files (see `Store.snapshot`)."""
 
     def get(self, key: bytes) -> bytes | None: ...
 

@@ -179,14 +179,14 @@ async def test_a_scan_stops_pausing_when_another_one_waits(stack: Stack, pauses:
     await waiting
 
 
-async def test_a_scan_stops_pausing_after_a_third_of_its_time(
+async def test_a_scan_stops_pausing_after_a_sixth_of_its_time(
     stack: Stack, pauses: list[PacedSlice], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(row_scan, "monotonic", stack.clock.monotonic)
     scan = FullScan(stack.use_cases.slots)
     async with scan.exclusive():
         for _ in range(2):
-            stack.clock.ms += 9_000
+            stack.clock.ms += 4_000
             await scan.pause_if_due()
     assert len(pauses) == 1
 

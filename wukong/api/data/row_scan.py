@@ -20,7 +20,7 @@ from wukong.util.work_queue import PacedSlice, TimeSlice
 ROWS_LIMIT_COUNT = 1_000_000
 """Rows per scan. Above it, lists of channels are partial, and other scans are refused."""
 TIMEOUT_S = 30.0
-"""A scan pauses only in the first third of this time, so that pauses hardly bring it nearer to a client's timeout."""
+"""A scan pauses only in the first sixth of this time, because the SDKs wait only 15 s for a response."""
 SCANS_LIMIT_COUNT = 16
 """Waiting and running scans; a further one raises Unavailable, so that waiting scans do not use up the request
 limit."""
@@ -28,6 +28,7 @@ RETRY_S = 600.0
 """After a scan of channels has run out of time, its lists are partial for this long."""
 
 _PAGE_ROWS = 256
+_HURRIED_SLICE_S = 0.001
 
 ChannelHeads = AsyncGenerator[tuple[int, tuple[ChannelId, Head]], None]
 """Channels with their head rows, each after the number of its slot."""
@@ -79,9 +80,9 @@ class RowScan:
         """Let other tasks run between two steps of the running scan.
 
         The event loop also gets idle time, until the scan is short of time or another one waits for it."""
-        is_hurried = self._scan_count > 1 or monotonic() > self._requested_at + self._timeout_s / 3
+        is_hurried = self._scan_count > 1 or monotonic() > self._requested_at + self._timeout_s / 6
         if self._pace is None or (is_hurried and isinstance(self._pace, PacedSlice)):
-            self._pace = TimeSlice()
+            self._pace = TimeSlice(_HURRIED_SLICE_S)
         await self._pace.yield_if_expired()
 
     async def scan_rows(self, read_page: Callable[..., tuple[list[V], bytes]]) -> AsyncGenerator[tuple[int, V], None]:
