@@ -7,6 +7,7 @@ from wukong.api.admin.connections import LocalConnections
 from wukong.api.admin.erasing import Erasing
 from wukong.api.admin.log_sizes import LogSizes
 from wukong.api.admin.restoring import Restoring
+from wukong.api.admin.retention import RetentionPolicies
 from wukong.api.admin.retention_runs import RetentionRuns
 from wukong.api.admin.webhooks import Webhooks
 from wukong.api.channels.channels import Channels
@@ -83,6 +84,7 @@ class UseCases:
         self.bots = Bots(self.slots)
         self.webhooks = Webhooks(self.slots)
         self.restoring = Restoring(self.slots, app_commands)
+        self.retention_policies = RetentionPolicies(self.slots)
         self.log_sizes = LogSizes(self.slots)
         self.retention = RetentionRuns(self.slots, app_commands, self.log_sizes)
         self.erasing = Erasing(self.slots, app_commands, self.webhooks, self.bots)
