@@ -102,6 +102,15 @@ async def test_a_search_within_the_indexed_period_is_complete_during_the_build(
     assert await env.find("noon", "u0", since=since) == [("g0", 6), ("g0", 5), ("g0", 4)]
 
 
+async def test_a_message_is_indexed_once_although_later_ones_have_older_timestamps(
+    env: SearchEnvironment, gate: Gate
+) -> None:
+    ages = [0.5, 600, 3, 100, 0.5, 20, 0.5]
+    await env.import_texts(GROUPS[0], [(days, "noon") for days in ages])
+    await build_passes(env, gate, 5)
+    assert sorted(hit.seq for hit in (await env.feed.search(SearchQuery("noon"))).hits) == [*range(1, 8)]
+
+
 async def test_an_unfinished_index_has_a_format_that_version_0_9_rejects(env: SearchEnvironment, gate: Gate) -> None:
     await env.import_texts(GROUPS[0], [(days, "noon") for days in AGES_DAYS])
 
