@@ -63,6 +63,18 @@ def test_a_partial_channel_list_says_so(wukong: RunWukong, monkeypatch: pytest.M
     assert json_output(result)["is_partial"] is True
 
 
+def test_a_policy_whose_deletions_were_not_all_counted_does_not_claim_to_delete_nothing(
+    wukong: RunWukong, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def answer(*request: object, **options: object) -> HttpResponse:
+        return HttpResponse(200, "", b'{"status": 200, "kept": [], "complete": false}')
+
+    monkeypatch.setattr(FailoverClient, "exchange", answer)
+    address = f"http://127.0.0.1:{free_ports(1)[0]}"
+    result = wukong("retention", "default", "set", "--type", "group", "--days", "7", "--api", address)
+    assert "an unknown number of messages are deleted" in result.stdout
+
+
 def test_chat_of_two_has_two_members(on_node: RunWukong, name: str) -> None:
     on_node("send", f"{name}-ben", "hello", "-u", f"{name}-ann", "-t", "person")
     rows = json_output(on_node("channel", "list", "--type", "person", "--limit", "100", "--json"))["channels"]

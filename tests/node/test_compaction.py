@@ -128,6 +128,20 @@ async def test_a_purge_that_a_backup_delays_is_overdue_after_the_deadline(env: E
     assert not env.has_secret()
 
 
+async def test_after_a_snapshot_a_purge_is_overdue_only_a_deadline_after_it_has_begun(env: Environment) -> None:
+    await env.fill(0)
+    view = env.store.snapshot(META_PREFIX)
+    env.stale.add_all(2)
+    env.stale.add_erasure(0)
+    assert env.purger.overdue_s == 0
+    await until(lambda: env.purger.is_waiting_for_reader)
+    assert env.purger.overdue_s == 0
+    env.clock.ms += RETENTION_MS + HOUR_MS + 90_000
+    assert env.purger.overdue_s == 90
+    view.close()
+    await until(lambda: env.purger.overdue_s == 0)
+
+
 async def test_a_failed_purge_is_reported_and_repeated(env: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(start: bytes, end: bytes) -> None:
         raise OSError("no space")

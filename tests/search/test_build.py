@@ -47,7 +47,7 @@ class Gate:
 def gate(monkeypatch: pytest.MonkeyPatch) -> Gate:
     monkeypatch.setattr(build, "index_next_page", gate := Gate())
     monkeypatch.setattr(indexer, "SMALL_BUILD_S", 0)
-    monkeypatch.setattr(indexer, "CHECKPOINT_INTERVAL_S", 0.02)
+    monkeypatch.setattr(indexer, "BUILD_CHECKPOINT_INTERVAL_S", 0.02)
     monkeypatch.setattr(supervisor, "RESTART_DELAYS_S", (0.0,))
     return gate
 

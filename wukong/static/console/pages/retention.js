@@ -7,6 +7,7 @@ import { useLive } from "../live.js";
 import { openDialog, Card, Empty, Facts, Field, Loaded, Notice, Search, Table, useData } from "../ui.js";
 
 const MIB = 1024 * 1024;
+const [PERSON, GROUP] = [1, 2];
 
 function describeLimits({ days, count, bytes: size }) {
   const parts = [days && t("{n} days", { n: number(days) }), count && t("the newest {n}", { n: number(count) }), size && t("the newest {size}", { size: bytes(size) })];
@@ -26,6 +27,16 @@ function DiskForecast({ kept }) {
   return html`<${Notice}>${t("Node {n} has {free} of free disk space. That lasts {age} at the average rate since the oldest message, if nothing else fills the disk.", { n: first.node, free: bytes(first.free), age: age(first.seconds) })}<//>`;
 }
 
+/** The title and the text of the dialog that confirms new limits. complete: all channels were counted. */
+function describeDeletion(values, beyond, all, complete) {
+  if (beyond) {
+    const [n, total] = [beyond, all].map((count) => `${complete ? "" : "> "}${number(count)}`);
+    return { title: t("Delete {n} messages?", { n }), text: t("{name}. Kept: {words}. Of {all} messages, {n} are permanently deleted in the background.", { ...values, all: total, n }) };
+  }
+  if (!complete) return { title: t("Messages may be deleted"), text: t("{name}. Kept: {words}. There are too many channels to count the messages that this deletes.", values) };
+  return { title: t("Nothing is deleted now"), text: t("{name}. Kept: {words}. Later messages are deleted when they exceed this.", values) };
+}
+
 /** Ask for new limits, and then show what they delete. place: a channel type, or a channel with its type. */
 function askLimits(place, policy, changed) {
   const name = place.channel_id || t("{type}, all channels without limits of their own", { type: typeName(place.channel_type) });
@@ -39,11 +50,12 @@ function askLimits(place, policy, changed) {
       const wanted = { days: Math.floor(values.days || 0), count: Math.floor(values.count || 0), bytes: Math.floor((values.mib || 0) * MIB) };
       const { kept, complete } = await get("/retention/kept", { ...place, ...wanted });
       const beyond = kept[0]?.beyond ?? 0;
+      // On a large site, the channels that were not counted may have messages to delete.
+      const mayDelete = beyond > 0 || !complete;
       return {
-        title: beyond ? t("Delete {n} messages?", { n: `${complete ? "" : "> "}${number(beyond)}` }) : t("Nothing is deleted now"),
-        text: t(beyond ? "{name}. Kept: {words}. Of {all} messages, {n} are permanently deleted within minutes." : "{name}. Kept: {words}. Later messages are deleted when they exceed this.", { name, words: describeLimits(wanted), all: number(kept[0]?.messages ?? 0), n: number(beyond) }),
-        confirm: beyond ? t("Delete and save") : t("Save"),
-        danger: beyond > 0,
+        ...describeDeletion({ name, words: describeLimits(wanted) }, beyond, kept[0]?.messages ?? 0, complete),
+        confirm: mayDelete ? t("Delete and save") : t("Save"),
+        danger: mayDelete,
         action: () => post(place.channel_id ? "/retention/set" : "/retention/default/set", { ...place, ...wanted }),
         changed,
       };
@@ -85,10 +97,11 @@ export function Retention({ query, isAdmin }) {
 }
 
 function Kept({ policies, more, kept, complete, isAdmin, changed }) {
-  const types = [...new Set([...kept, ...policies].map((each) => each.channel_type))].sort((a, b) => a - b);
+  // An incomplete count may not have reached the groups.
+  const types = [...new Set([...kept, ...policies].map((each) => each.channel_type).concat(complete ? [] : [PERSON, GROUP]))].sort((a, b) => a - b);
   const ofType = (all, type) => all.find((each) => !each.channel_id && each.channel_type === type);
   return html`
-    <${DiskForecast} kept=${kept} />
+    ${complete && html`<${DiskForecast} kept=${kept} />`}
     ${!complete && html`<${Notice}>${t("There are too many channels to count: the numbers of messages are lower bounds.")}<//>`}
     <${Card} title=${t("Stored messages")} flush>
       <${Table}
