@@ -40,7 +40,7 @@ class Compactor:
     def __init__(self, store: RocksStore, node: Node, is_disk_low: Callable[[], bool]) -> None:
         self._store = store
         self._node = node
-        self.is_disk_low = is_disk_low
+        self._is_disk_low = is_disk_low
         self._stale = node.generations.stale_ranges
         self._compacting = asyncio.Lock()
         self._deleted_bytes = 0
@@ -67,7 +67,7 @@ class Compactor:
                 self._may_be_worthwhile.set()
 
     def _is_worthwhile(self) -> bool:
-        return self._deleted_bytes >= self._worthwhile_bytes or self.is_disk_low()
+        return self._deleted_bytes >= self._worthwhile_bytes or self._is_disk_low()
 
     async def run(self) -> None:
         """Free the disk space of deleted messages, until cancelled."""

@@ -11,7 +11,7 @@ streams, so that they are read again if it may have missed their events.
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final
@@ -141,10 +141,9 @@ class IndexFeed:
         for first, last in [(seq, seq) for seq in effect.seqs] or [(effect.first, effect.last)]:
             self.process.send(DeleteMessages(index_key(effect.channel), first, last))
 
-    def rescan(self, slots: Iterable[int]) -> None:
-        """Schedule a scan that finds what has changed in some slots, for example after a snapshot."""
-        for slot in slots:
-            self._scan_positions[slot] = b""
+    def rescan(self, slot: int) -> None:
+        """Schedule a scan that finds what has changed in a slot, for example after a snapshot."""
+        self._scan_positions[slot] = b""
         self._ahead.clear()
         self._may_miss_events = True
         self.is_current.clear()
@@ -172,7 +171,7 @@ class IndexFeed:
 
     def _fall_behind(self, channel: ChannelId) -> None:
         if len(self._behind) >= REMEMBERED_LIMIT_COUNT:
-            self.rescan([self._node.slot(channel.id)])
+            self.rescan(self._node.slot(channel.id))
             return
         self._behind.setdefault(channel, _Backlog())
         self.is_current.clear()
@@ -189,7 +188,9 @@ class IndexFeed:
     def flush(self) -> None:
         """Send the queued updates. If the search process cannot keep up, their channels fall behind instead."""
         updates, self._updates = self._updates, []
-        for update in updates if self.process.is_running else ():
+        if not self.process.is_running:
+            return
+        for update in updates:
             if self.process.is_full:
                 self._skip(update)
                 self._fall_behind(update.channel)

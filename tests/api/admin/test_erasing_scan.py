@@ -28,7 +28,7 @@ async def api() -> AsyncIterator[Api]:
 
 
 async def write_random_content(stack: Stack, random: Random) -> None:
-    """Nobody is a member, and the content of each user is marked with their uid."""
+    """Write random content to channels without members, and mark each user's content with their uid."""
     for number in range(200):
         channel, uid = ChannelId(random.choice((2, 6)), f"g{random.randrange(40)}"), random.choice(UIDS)
         text, messages = f"<by {uid}>", stack.messages(channel)
