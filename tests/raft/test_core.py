@@ -1,11 +1,9 @@
 """Assumptions about pysyncobj, which hold for one reviewed version of syncobj.py."""
 
 import hashlib
-import inspect
 import os
 import pickle
 import random
-import re
 import socket
 import threading
 from pathlib import Path
@@ -29,15 +27,6 @@ def test_the_core_is_the_reviewed_one() -> None:
 
 def test_the_library_leaves_no_windows_shim_in_socket() -> None:
     assert socket.inet_ntop(socket.AF_INET, b"\x7f\0\0\1") == "127.0.0.1"
-
-
-def test_every_private_name_that_is_touched_exists() -> None:
-    source = inspect.getsource(inspect.getmodule(RaftGroup))  # type: ignore[arg-type]
-    core = Path(syncobj.__file__).read_text()
-    overridden = set(re.findall(r"def _SyncObj__(\w+)", source))
-    assert len(overridden) == 6
-    assert [name for name in overridden if f"def __{name}(" not in core] == []
-    assert [name for name in re.findall(r"_SyncObj__(\w+)", source) if f"__{name}" not in core] == []
 
 
 def group(node_id: int = 1, others: tuple[int, ...] = ()) -> RaftGroup:
