@@ -39,6 +39,9 @@ class Part(NamedTuple):
     name: str
     modules: list[str]
 
+    def __repr__(self) -> str:
+        return f"{self.owner}: {self.name}"
+
 
 def listed_parts(library: str) -> list[Part]:
     section = (ROOT / "docs/design/dependencies.md").read_text().split(f"\n### {library}\n")[1].split("\n#")[0]
@@ -206,10 +209,15 @@ def parse(path: Path) -> ast.Module:
 
 
 @cache
+def nodes_of(tree: ast.AST) -> list[ast.AST]:
+    return list(ast.walk(tree))
+
+
+@cache
 def assigned_names(tree: ast.AST) -> set[str]:
     """The functions that some code defines, and the attributes that it assigns."""
-    return {node.name for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)} | {
-        node.attr for node in ast.walk(tree) if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
+    return {node.name for node in nodes_of(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)} | {
+        node.attr for node in nodes_of(tree) if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store)
     }
 
 
@@ -250,7 +258,7 @@ def is_private(name: str) -> bool:
 def private_imports(tree: ast.AST, library: str) -> Iterator[str]:
     """What a module takes from the library's undocumented modules, and what it patches in any of them."""
     is_public = {}  # by the name in our module
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         if isinstance(node, ast.ImportFrom) and (node.module or "").partition(".")[0] == library:
             for each in node.names:
                 module = f"{node.module}.{each.name}"
@@ -262,7 +270,7 @@ def private_imports(tree: ast.AST, library: str) -> Iterator[str]:
             for each in node.names:
                 if each.name.partition(".")[0] == library:
                     is_public[each.asname or each.name] = each.name in PUBLIC_MODULES
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         match node:
             case ast.Attribute(ast.Name(owner), name, use) if owner in is_public:
                 if isinstance(use, ast.Store) or not is_public[owner]:
@@ -271,7 +279,7 @@ def private_imports(tree: ast.AST, library: str) -> Iterator[str]:
 
 def private_attributes(tree: ast.AST) -> Iterator[str]:
     """The private attributes that a module uses on any object but `self`, also by their names as strings."""
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         match node:
             case ast.Attribute(value=ast.Name(id="self")):
                 pass
