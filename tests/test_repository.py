@@ -113,6 +113,12 @@ def test_without_a_supported_python_setup_names_the_command_that_fixes_it(
     assert re.fullmatch(command, fix.strip())
 
 
+def test_the_top_level_of_scripts_has_only_commands() -> None:
+    """The Python modules that the commands run belong in scripts/lib."""
+    files = [path for path in files_of_the_project() if path.parent == ROOT / "scripts"]
+    assert [path.name for path in files if path.suffix or not os.access(path, os.X_OK)] == []
+
+
 def test_scripts_need_nothing_that_the_bash_and_the_tools_of_macos_lack() -> None:
     """scripts/test-compose starts a Docker engine, so it is for Linux only."""
     bash_4 = r"\b(mapfile|readarray|coproc|wait -n|(declare|local) -[An])\b|\[-\d+\]|\$\{\w+(,,|\^\^|@Q)|\|&|&>>"

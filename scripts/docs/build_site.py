@@ -13,8 +13,8 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
-from scripts import api_docs
 from scripts.docs.tables import label_tables
+from scripts.lib import api_docs
 from tests.support.pages import ROOT, anchor_of, anchors_of, chinese_of, english_of
 
 DOCS = ROOT / "docs"

@@ -11,7 +11,7 @@ import pytest
 import yaml
 from typer.testing import Result
 
-from scripts.deploy_samples import DEPLOY, SETTINGS, render_samples
+from scripts.lib.deploy_samples import DEPLOY, SETTINGS, render_samples
 from tests.cli.conftest import RunWukong
 from tests.support.certificates import write_certificate
 from tests.support.debian import program

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.deploy_samples import SETTINGS
+from scripts.lib.deploy_samples import SETTINGS
 from tests.support.certificates import write_certificate
 from tests.support.debian import program
 from tests.support.nginx import stream_module

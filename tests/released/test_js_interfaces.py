@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.js_client import PACKAGE
+from scripts.lib.js_client import PACKAGE
 from tests.compat import js_client
 from tests.released.test_interfaces import breaking_changes
 from tests.scenarios.backups import started

@@ -15,7 +15,7 @@ import pytest_asyncio
 from aiohttp import web
 from playwright.async_api import Browser, Locator, expect
 
-from scripts.js_client import PACKAGE
+from scripts.lib.js_client import PACKAGE
 from tests.cli.cluster.dev_process import free_base_port
 from tests.scenarios.demo_page import button, line, open_chat, say
 from tests.support.browser import Visit, visiting

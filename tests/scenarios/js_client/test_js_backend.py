@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from scripts.api_docs import all_operations, the_document
-from scripts.js_client import PACKAGE, Generator, method_name
+from scripts.lib.api_docs import all_operations, the_document
+from scripts.lib.js_client import PACKAGE, Generator, method_name
 from tests.compat import js_client
 from tests.scenarios.backups import started
 from tests.support.node import run

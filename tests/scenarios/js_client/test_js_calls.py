@@ -6,7 +6,7 @@ from typing import Annotated
 
 import msgspec
 
-from scripts.js_calls import declare_calls, find_history_calls
+from scripts.lib.js_calls import declare_calls, find_history_calls
 from wukong.api.user_calls.fields import ChatFields, ReadFields, Switch
 from wukong.api.user_calls.files.uploads import FilesShape
 from wukong.api.user_calls.lists import entries

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Browser, Page, expect
 
-from scripts.js_client import PACKAGE, generate
+from scripts.lib.js_client import PACKAGE, generate
 from tests.compat import js_client
 from tests.scenarios.backups import started as started_server
 from tests.scenarios.backups import wukong

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.js_client import PACKAGE
+from scripts.lib.js_client import PACKAGE
 from tests.scenarios.backups import started
 from tests.scenarios.js_client.test_js_package import SECRET, SETTINGS, addresses, project  # noqa: F401
 from tests.support.server import ServerProcess

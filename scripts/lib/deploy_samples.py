@@ -8,7 +8,7 @@ from wukong.cli.setup import nginx, nginx_site, services
 from wukong.cli.setup.template import render
 from wukong.config import load_config
 
-DEPLOY = Path(__file__).parents[1] / "deploy"
+DEPLOY = Path(__file__).parents[2] / "deploy"
 SETTINGS = """\
 tokenAuthOn: true
 httpAddr: 127.0.0.1:5001

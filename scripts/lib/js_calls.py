@@ -4,8 +4,8 @@ import json
 import typing
 from collections.abc import Mapping
 
-from scripts.api_docs import Schema
-from scripts.js_types import TypeWriter
+from scripts.lib.api_docs import Schema
+from scripts.lib.js_types import TypeWriter
 from wukong.api.docs.openapi import Schemas
 from wukong.api.user_calls.fields import ChatFields
 from wukong.api.user_calls.table import CallKind

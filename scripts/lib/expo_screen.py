@@ -12,7 +12,7 @@ from pathlib import Path
 from aiohttp import web
 from playwright.async_api import Page, expect
 
-from scripts.js_client import PACKAGE
+from scripts.lib.js_client import PACKAGE
 from tests.scenarios.backups import started
 from tests.support.browser import PHONE, browsing, visiting
 from tests.support.files import download, file_settings

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psutil
 
-from scripts.systemd_test.downloads import Downloads
+from scripts.lib.systemd_test.downloads import Downloads
 
 BOOT_TIMEOUT_S = 120
 COMMAND_TIMEOUT_S = 1200

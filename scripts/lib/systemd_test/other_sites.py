@@ -1,7 +1,7 @@
 """Two sites and a TCP proxy that the machine's nginx already serves before Wukong is installed."""
 
-from scripts.systemd_test.machine import Failed, Machine
-from scripts.systemd_test.surroundings import trust_own_certificate
+from scripts.lib.systemd_test.machine import Failed, Machine
+from scripts.lib.systemd_test.surroundings import trust_own_certificate
 
 PACKAGES = ("nginx", "libnginx-mod-stream", "python3-certbot-nginx")
 SHOP_FILE = "/etc/nginx/sites-enabled/shop"

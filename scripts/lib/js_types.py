@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Iterable
 
-from scripts.api_docs import Schema
+from scripts.lib.api_docs import Schema
 
 _ID_NAME = re.compile(r"(\w+_)?message_ids?|conn_id|begun_since|completed_coverage|tombstones_retained_since")
 _ID_FIELDS = {"AllowedShape.id", "ConnectionShape.id", "ConversationShape.version", "ConversationSyncBody.version"}

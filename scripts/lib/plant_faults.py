@@ -34,7 +34,7 @@ from typing import NamedTuple
 import psutil
 import pytest
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 MEMORY_LIMIT_BYTES = 4 << 30
 REACHED = "__reached_faults__"
 """A global of each module in the run without faults: a byte per fault, in a file that all processes map."""

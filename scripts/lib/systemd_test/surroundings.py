@@ -4,8 +4,8 @@ import json
 import shutil
 from pathlib import Path
 
-from scripts.systemd_test.guide import Guide
-from scripts.systemd_test.machine import Machine
+from scripts.lib.systemd_test.guide import Guide
+from scripts.lib.systemd_test.machine import Machine
 
 APP_PACKAGES = ("fastapi", "uvicorn", "python-dotenv")
 _APP_UNIT = """\

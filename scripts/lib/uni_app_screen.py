@@ -12,8 +12,8 @@ from pathlib import Path
 from aiohttp import web
 from playwright.async_api import Page, expect
 
-from scripts.expo_screen import PICTURE, SECRET, TOKEN, create_server, expect_stored_picture, set_visibility
-from scripts.js_client import PACKAGE
+from scripts.lib.expo_screen import PICTURE, SECRET, TOKEN, create_server, expect_stored_picture, set_visibility
+from scripts.lib.js_client import PACKAGE
 from tests.scenarios.backups import started
 from tests.support.browser import PHONE, browsing, visiting
 from tests.support.pages import DOCS, blocks_of

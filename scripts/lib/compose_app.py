@@ -1,6 +1,6 @@
 """Runs the app of docs/building.md in a browser against the cluster of scripts/test-compose.
 
-    python -m scripts.compose_app DIRECTORY CLUSTER_HOST BACK_END_HOST
+    python -m scripts.lib.compose_app DIRECTORY CLUSTER_HOST BACK_END_HOST
 
 DIRECTORY has backend.env. The back end listens on BACK_END_HOST, which containers reach as host.docker.internal.
 """

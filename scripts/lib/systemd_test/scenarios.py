@@ -12,11 +12,11 @@ import traceback
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from scripts.systemd_test import other_sites
-from scripts.systemd_test.downloads import RELEASES, Downloads
-from scripts.systemd_test.guide import Guide
-from scripts.systemd_test.machine import Failed, Machine, fresh_machine
-from scripts.systemd_test.surroundings import (
+from scripts.lib.systemd_test import other_sites
+from scripts.lib.systemd_test.downloads import RELEASES, Downloads
+from scripts.lib.systemd_test.guide import Guide
+from scripts.lib.systemd_test.machine import Failed, Machine, fresh_machine
+from scripts.lib.systemd_test.surroundings import (
     APP_PACKAGES,
     chat,
     move_app,
@@ -24,7 +24,7 @@ from scripts.systemd_test.surroundings import (
     trust_own_certificate,
 )
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 EARLIER_COMMIT, EARLIER_VERSION = "2b934920", "0.8.0"
 """The last release whose guide installs a clone."""
 CONNECTIONS = 2_000
