@@ -1,4 +1,4 @@
-"""What pip calls to build this package."""
+"""The PEP 517 build backend, which generates the package `wukong_client` before setuptools builds it."""
 
 from pathlib import Path
 
