@@ -1,13 +1,17 @@
+import asyncio
 from collections.abc import AsyncIterator
 
 import msgspec
 import pytest
 
 from tests.cli.cluster.fake_clusters import healthy_cluster, node_status
+from tests.support.clock import FakeClock
 from tests.support.fake_server import Answer, FakeServer, Request
-from tests.support.waiting import TIMEOUT_S
+from tests.support.waiting import run_pending
 from wukong.api.monitoring.status import ClusterStatus
+from wukong.cli.common.api_clients import DIRECT_CALLS_LIMIT
 from wukong.cli.top.poller import Poller
+from wukong.cli.top.samples import NodeMetrics, parse_metrics
 from wukong.client.errors import ApiRefused, ApiUnavailable
 
 
@@ -29,16 +33,22 @@ class FakeMetricsApi(FakeServer):
 
 
 @pytest.fixture
-async def apis(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[list[FakeMetricsApi]]:
-    # A busy machine may halt this process for longer than the usual limit.
-    monkeypatch.setattr("wukong.cli.top.poller.TIMEOUT_S", TIMEOUT_S)
+def clock() -> FakeClock:
+    return FakeClock()
+
+
+@pytest.fixture
+async def apis(clock: FakeClock) -> AsyncIterator[list[FakeMetricsApi]]:
+    """Three nodes. The event loop uses `clock`, so that a pause of this process can't make them time out."""
     running = [FakeMetricsApi(number) for number in (1001, 1002, 1003)]
     for api in running:
         await api.start()
     nodes = [node_status(api.number, api_url=f"{api.url}/") for api in running]
     for api in running:
         api.status = msgspec.structs.replace(healthy_cluster(), nodes=nodes)
-    yield running
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(asyncio.get_running_loop(), "time", clock.monotonic)
+        yield running
     for api in running:
         await api.stop()
 
@@ -59,6 +69,36 @@ async def test_events_of_a_node_that_stops_and_returns(apis: list[FakeMetricsApi
         assert events == ["node 1003: down: 503 stopping"]
         apis[2].is_up = True
         assert (await poller.poll())[1] == ["node 1003: ok, was down"]
+
+
+@pytest.mark.parametrize("earlier_polls", [1, DIRECT_CALLS_LIMIT], ids=["plain socket", "aiohttp"])
+async def test_a_silent_node_is_down_after_two_seconds(
+    apis: list[FakeMetricsApi], clock: FakeClock, monkeypatch: pytest.MonkeyPatch, earlier_polls: int
+) -> None:
+    answered = asyncio.Semaphore(0)
+
+    def parse_and_count(text: str, now_s: float) -> NodeMetrics:
+        answered.release()
+        return parse_metrics(text, now_s)
+
+    async with Poller([api.url for api in apis], "") as poller:
+        for _ in range(earlier_polls):
+            await poller.poll()
+        monkeypatch.setattr("wukong.cli.top.poller.parse_metrics", parse_and_count)
+        apis[2].delay_s = 60
+        polling = asyncio.create_task(poller.poll())
+        # The other two nodes must have answered before time passes.
+        for _ in range(2):
+            await answered.acquire()
+        clock.advance(1.999)
+        await run_pending()
+        assert not polling.done()
+        clock.advance(0.001)
+        await run_pending()
+        assert polling.done()
+    rows, events = polling.result()
+    assert [(row.state, row.send_per_s) for row in rows] == [("ok", 0), ("ok", 0), ("down", None)]
+    assert events == ["node 1003: down: no answer in 2 s"]
 
 
 async def test_first_node_may_fail_later(apis: list[FakeMetricsApi]) -> None:
