@@ -1,4 +1,4 @@
-"""Clients of the published JavaScript SDK, installed from the npm lock file and run in Node."""
+"""Clients of the published JavaScript SDKs, installed from the npm lock file and run in Node."""
 
 import fcntl
 import hashlib
@@ -42,11 +42,11 @@ def install() -> None:
 class Node:
     """One Node process for all users, because starting one takes a second. output: its latest lines."""
 
-    def __init__(self) -> None:
+    def __init__(self, script: str = "client.mjs") -> None:
         self.output: deque[str] = deque(maxlen=_SHOWN_LINES)
         self._events: list[queue.Queue[dict[str, Any]]] = []
         self._process = subprocess.Popen(
-            ["node", "client.mjs"],
+            ["node", script],
             cwd=HERE,
             text=True,
             stdin=subprocess.PIPE,
@@ -83,39 +83,17 @@ class Node:
             pipe.close()
 
 
-class JsClient:
-    """A user, registered by the back end and connected to the address it returns. `expect` consumes events in order.
-    token: reuses an earlier login."""
+class NodeUser:
+    """A user in a Node process, which takes commands and reports events."""
 
-    def __init__(
-        self,
-        node: Node,
-        uid: str,
-        backend: BackEnd,
-        *,
-        token: str = "",
-        level: int = SLAVE,
-        heartbeat_ms: int = HEARTBEAT_MS,
-        expected_status: int = CONNECTED,
-    ) -> None:
+    def __init__(self, node: Node, uid: str) -> None:
         self.uid = uid
-        self.token = token
-        self.backend = backend
         self.seen: list[dict[str, Any]] = []
         self._node = node
         self._number, self._events = node.add_user()
-        self.connect(token or backend.login(uid, level=level), heartbeat_ms=heartbeat_ms)
-        self.expect(event="status", status=expected_status)
 
     def do(self, verb: str, **arguments: object) -> None:
         self._node.send_command(self._number, verb, **arguments)
-
-    def connect(self, token: str, *, heartbeat_ms: int = HEARTBEAT_MS) -> None:
-        self.token = token
-        self.do("connect", backend=self.backend.url, uid=self.uid, token=token, heartbeat=heartbeat_ms)
-
-    def send(self, channel: str, kind: int, text: str) -> None:
-        self.do("send", channel=channel, type=kind, text=text)
 
     def expect(self, **wanted: object) -> dict[str, Any]:
         """Return the next event with these values. Skipped events remain in `seen`."""
@@ -130,10 +108,39 @@ class JsClient:
             if all(event.get(key) == value for key, value in wanted.items()):
                 return event
 
+    def close(self) -> None:
+        self.do("leave")
+
+
+class JsClient(NodeUser):
+    """A user, registered by the back end and connected to the address it returns. `expect` consumes events in order.
+    token: reuses an earlier login."""
+
+    def __init__(
+        self,
+        node: Node,
+        uid: str,
+        backend: BackEnd,
+        *,
+        token: str = "",
+        level: int = SLAVE,
+        heartbeat_ms: int = HEARTBEAT_MS,
+        expected_status: int = CONNECTED,
+    ) -> None:
+        super().__init__(node, uid)
+        self.token = token
+        self.backend = backend
+        self.connect(token or backend.login(uid, level=level), heartbeat_ms=heartbeat_ms)
+        self.expect(event="status", status=expected_status)
+
+    def connect(self, token: str, *, heartbeat_ms: int = HEARTBEAT_MS) -> None:
+        self.token = token
+        self.do("connect", backend=self.backend.url, uid=self.uid, token=token, heartbeat=heartbeat_ms)
+
+    def send(self, channel: str, kind: int, text: str) -> None:
+        self.do("send", channel=channel, type=kind, text=text)
+
     def state(self) -> dict[str, Any]:
         """Return the connection state: its status, and whether a reconnect is enabled or pending."""
         self.do("state")
         return self.expect(event="state")
-
-    def close(self) -> None:
-        self.do("leave")
