@@ -8669,7 +8669,7 @@ var WukongChatElement = class extends Base {
     this.#texts = texts;
     this.#updateSoon();
   }
-  /** Decides which pictures of messages load. Without it, all are links. */
+  /** Decides which pictures, audio and video from other sites load. Without it, they are shown as links. */
   get allowUrl() {
     return this.#allowUrl;
   }

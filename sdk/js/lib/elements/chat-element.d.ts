@@ -22,7 +22,7 @@ export declare class WukongChatElement extends Base {
     /** Replaces texts of the element. Assign a new object to change them. */
     get texts(): Texts | null | undefined;
     set texts(texts: Texts | null | undefined);
-    /** Decides which pictures of messages load. Without it, all are links. */
+    /** Decides which pictures, audio and video from other sites load. Without it, they are shown as links. */
     get allowUrl(): UrlFilter | null | undefined;
     set allowUrl(filter: UrlFilter | null | undefined);
     /** Returns true for each item that a menu keeps, with its shortcuts. Assign a new function when its results change. */

@@ -100,7 +100,7 @@ export class WukongChatElement extends Base {
     this.#updateSoon();
   }
 
-  /** Decides which pictures of messages load. Without it, all are links. */
+  /** Decides which pictures, audio and video from other sites load. Without it, they are shown as links. */
   get allowUrl(): UrlFilter | null | undefined {
     return this.#allowUrl;
   }

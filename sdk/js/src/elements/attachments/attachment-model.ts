@@ -1,7 +1,8 @@
 /**
  * The form in which a message shows its picture or file, and what follows when that fails to load.
  *
- * The server's own files always load, because a request for one tells its sender nothing. Others need `allowUrl`.
+ * Files from other sites load only if `allowUrl` allows them, because a request would tell the sender who has opened
+ * the chat. Files stored on the Wukong server are not filtered.
  */
 import { BUBBLE_MAX_PX, fitBubble } from "../../media/bubble-size.js";
 import type { FileContent, Message } from "../../wukong-client.js";
