@@ -19,7 +19,7 @@ from wukong.channel.commands import (
     SetToken,
 )
 from wukong.channel.messages.messages import stored_message
-from wukong.channel.schema.effects import Message, MessagesRemoved
+from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.errors import SearchIncomplete, Unavailable
@@ -38,9 +38,6 @@ class SearchEnvironment:
         self.stack = Stack(slot_count=4)
         self.feed = Indexer(self.stack.node, folder, SystemClock())
         self.stack.node._on_effects = self.feed.handle_effects
-        self.stack.node._on_deleted = lambda slot, effect: (
-            type(effect) is MessagesRemoved and self.feed.handle_removed(effect)
-        )
         self.texts = TextSearch(self.stack.use_cases.slots, self.feed)
         self.life = asyncio.ensure_future(self.feed.run())
 

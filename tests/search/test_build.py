@@ -2,14 +2,17 @@
 
 import asyncio
 import json
+import os
 import random
+import signal
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.search.environment import DAY_S, SearchEnvironment
-from tests.support.waiting import until
+from tests.support.waiting import TIMEOUT_S, run_pending, until
 from wukong.api.data.text_search import TextQuery
 from wukong.channel.commands import PutChannel
 from wukong.channel.schema.formats import NEWEST_FORMAT
@@ -21,6 +24,7 @@ from wukong.search.index import FORMAT
 from wukong.search.messages import STATE_FILE, SearchQuery
 from wukong.util import supervisor
 from wukong.util.tasks import cancel_and_wait
+from wukong.util.work_queue import TimeSlice
 
 pytestmark = pytest.mark.slow
 
@@ -109,6 +113,31 @@ async def test_a_message_is_indexed_once_although_later_ones_have_older_timestam
     await env.import_texts(GROUPS[0], [(days, "noon") for days in ages])
     await build_passes(env, gate, 5)
     assert sorted(hit.seq for hit in (await env.feed.search(SearchQuery("noon"))).hits) == [*range(1, 8)]
+
+
+async def test_text_that_is_recalled_while_the_build_reads_a_channel_that_is_behind_leaves_the_index(
+    env: SearchEnvironment, gate: Gate
+) -> None:
+    await build_passes(env, gate, 0)
+    feed, pace = env.feed._feed, TimeSlice()
+    # With the lock, only this test builds and catches up.
+    async with env.feed._working:
+        await env.import_texts(GROUPS[0], [(0.5, "secret"), (0.5, "noon")])
+        # A search asks for the highest indexed seq, and gets the response only after the build and the recall.
+        os.kill(feed.process.child.pid, signal.SIGSTOP)
+        try:
+            search = asyncio.ensure_future(feed.complete_channels([GROUPS[0]]))
+            await run_pending()
+            position = replace(env.feed._checkpoint.build, slot=env.stack.node.slot(GROUPS[0].id))
+            page = asyncio.ensure_future(gate.index_next_page(env.stack.node, feed, position, pace))
+            await run_pending()
+            await env.change(GROUPS[0], 1, None)
+        finally:
+            os.kill(feed.process.child.pid, signal.SIGCONT)
+        await asyncio.gather(search, page)
+    await build_passes(env, gate, 5)
+    await env.feed.purge(TIMEOUT_S)
+    assert env.words_on_disk(["secret", "noon"]) == ["noon"]
 
 
 async def test_an_unfinished_index_has_a_format_that_version_0_9_rejects(env: SearchEnvironment, gate: Gate) -> None:

@@ -69,6 +69,8 @@ async def _index_period(
     part, last, is_indexing = channel_part(channel), head.last_seq, False
     while last >= head.first_seq:
         await feed.process.pause(pace)
+        # Catching up skips the edits of messages that it has yet to index, so a copy from here would keep its old text.
+        await feed.catch_up_channel(channel, pace)
         state = node.state_of(channel.id)
         messages = messages_up_to_size(
             state,

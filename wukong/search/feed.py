@@ -123,7 +123,7 @@ class IndexFeed:
     # -- changes, reported while the log is applied --
 
     def handle_effects(self, effects: list[Effect]) -> None:
-        """Queue new, edited, recalled and restored messages, and note imports and the events of streams."""
+        """Queue new, edited, recalled and restored messages, remove deleted ones, and note imports and stream events."""
         for effect in effects:
             if type(effect) is FanOut:
                 if effect.message.message_seq and not effect.is_cmd:
@@ -134,9 +134,11 @@ class IndexFeed:
                 self._add_grown_stream(effect.channel, effect.client_msg_no)
             elif type(effect) is MessagesImported:
                 self._fall_behind(effect.channel)
+            elif type(effect) is MessagesRemoved and not effect.is_cmd:
+                self._remove_messages(effect)
 
-    def handle_removed(self, effect: MessagesRemoved) -> None:
-        """Remove deleted or erased messages from the index."""
+    def _remove_messages(self, effect: MessagesRemoved) -> None:
+        """Remove deleted or erased messages from the index, after earlier updates and before a later restore."""
         self.flush()
         for first, last in [(seq, seq) for seq in effect.seqs] or [(effect.first, effect.last)]:
             self.process.send(DeleteMessages(index_key(effect.channel), first, last))
@@ -294,6 +296,11 @@ class IndexFeed:
                         self._check(self._node.slot(channel.id), channel, head)
             await self._catch_up(page, pace)
             await pace.yield_if_expired()
+
+    async def catch_up_channel(self, channel: ChannelId, pace: TimeSlice) -> None:
+        """Index what the index has missed of a channel, and return when it is not behind. Raises Unavailable."""
+        while channel in self._behind:
+            await self._catch_up([channel], pace)
 
     def _scan_page(self, slot: int) -> None:
         heads, start = channel_heads(self._node.states[slot], start=self._scan_positions[slot], limit=CHANNELS_PER_PAGE)
