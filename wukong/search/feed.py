@@ -123,7 +123,7 @@ class IndexFeed:
     # -- changes, reported while the log is applied --
 
     def handle_effects(self, effects: list[Effect]) -> None:
-        """Queue new, edited, recalled and restored messages, remove deleted ones, and note imports and stream events."""
+        """Queue new, edited, recalled and restored messages, remove deleted ones, and note imports and streams."""
         for effect in effects:
             if type(effect) is FanOut:
                 if effect.message.message_seq and not effect.is_cmd:
