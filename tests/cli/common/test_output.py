@@ -6,8 +6,10 @@ import sys
 import pytest
 import typer
 
+from tests.support.fake_server import FakeServer
 from wukong.cli.common.output import exit_with_error, explain_error, make_table, marked_text, print_rich, run
 from wukong.client import (
+    AdminClient,
     ApiRefused,
     ApiUnavailable,
     ConnectFailed,
@@ -30,6 +32,7 @@ from wukong.client import (
         (LoginRefused(15), 1, ["ReasonSystemError"]),
         (SendRefused(3, "n"), 1, ["wukong channel add"]),
         (SendRefused(77, "n"), 1, ["77"]),
+        (SendRefused(100, "n"), 1, ["(100): a pre-send hook has rejected it"]),
         (SendTimeout(5, "n"), 1, ["no answer"]),
         (ApiRefused("/channel", 400, 400, "频道ID不能为空！"), 1, ["400: the channel id is empty"]),
         (ApiRefused("/channel", 400, 400, "这是新的"), 1, ["这是新的"]),
@@ -58,6 +61,18 @@ def test_errors_are_explained(error: Exception, status: int, words: list[str]) -
     text, exit_status = explain_error(error)
     assert exit_status == status
     assert [word for word in words if word not in text] == []
+
+
+@pytest.mark.parametrize(
+    ("reason", "why"),
+    [(100, "a pre-send hook has rejected it"), (255, "a pre-send hook has rejected it"), (19, "the channel is banned")],
+)
+async def test_a_message_that_the_http_api_rejects_is_explained_without_the_status_200(reason: int, why: str) -> None:
+    response = {"status": 200, "data": {"client_msg_no": "n", "message_id": 1, "reason": reason}}
+    async with FakeServer({"/message/send": (200, response)}) as api, AdminClient(api.url) as admin:
+        with pytest.raises(ApiRefused) as caught:
+            await admin.send_message("g", 2, b"spam")
+    assert explain_error(caught.value) == (f"message refused: {why} (reason {reason})", 1)
 
 
 def test_certificate_errors_are_not_reported_as_unreachable() -> None:

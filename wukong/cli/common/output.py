@@ -136,6 +136,11 @@ def explain_error(error: BaseException) -> tuple[str, int]:
         case client.ApiUnavailable(base_url="", code=str(code)) if code:
             # The server has answered a user's call.
             return f"{text}. `wukong doctor` finds the cause.", EXIT_UNREACHABLE
+        case client.ApiRefused(path="/message/send", http_status=200):
+            why = f"{_REJECTED_BY_HOOK} (reason {error.status})" if error.status in _HOOK_REASONS else error.msg
+            return f"message refused: {why}", EXIT_REFUSED
+        case client.SendRefused() if error.reason in _HOOK_REASONS:
+            return f"{text}: {_REJECTED_BY_HOOK}", EXIT_REFUSED
         case client.ApiRefused(code=str(code)) if code:
             return text, EXIT_REFUSED
         case client.ApiRefused(http_status=404 | 405) | client.ApiUnavailable(text="404 page not found"):
@@ -171,6 +176,9 @@ def explain_error(error: BaseException) -> tuple[str, int]:
 
 
 _HAS_ADVICE: Final = ("certificate", "TLS", "--from")
+_HOOK_REASONS: Final = range(100, 256)
+"""The reason codes that pre-send hooks define for themselves."""
+_REJECTED_BY_HOOK: Final = "a pre-send hook has rejected it"
 _NOT_RUNNING: Final = "Is the server running? `wukong serve` starts one;"
 
 
