@@ -315,8 +315,10 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
         return Reply(message_seq=len(discarded))
 
     def _next_timestamp(self, log: list[Stored]) -> int:
-        """Timestamp of the next message: not before any message in the log, and imported ones may be ahead."""
-        return max([self.now_ms // 1000, *(stored.message.timestamp for stored in log)])
+        """Timestamp of the next message: not before any message in the log, and imported ones may be ahead.
+
+        A message still counts after a restore from a log that diverged has replaced it."""
+        return max([self.now_ms // 1000, *(stored.versions[0].timestamp for stored in log)])
 
     def _is_forgotten(self, known: Remembered) -> bool:
         if known.until_ms is None:
@@ -326,7 +328,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
     def _new_id(self) -> int:
         """Check the machine's message id: 41 bits of milliseconds since 2010-11-04, 10 of slot, 12 of step, rising."""
         message_id = self._machine_reply.message_id
-        assert message_id > self.last_id, "message ids rise in a slot"
+        assert message_id > self.last_id, f"expected a new message with a rising id, not {self._machine_reply}"
         assert message_id >> 12 & 1023 == self.slot, "the slot is in the id"
         assert message_id >> 22 >= self.now_ms - 1288834974657, "the id is not older than the message"
         self.last_id = message_id
