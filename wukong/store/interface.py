@@ -52,7 +52,10 @@ class Store(Protocol):
         ...
 
     def is_cold(self) -> bool:
-        """Whether so much has lately come from the disk that the rows of users' chats are probably not in memory."""
+        """Whether so much has lately come from the disk that the rows of users' chats are probably not in memory.
+
+        "Lately" is counted in calls of this method, so two calls in a row may differ. The result may only decide
+        whether and when rows are loaded, never what a caller does with them. The same holds for `uses_disk`."""
         ...
 
     def uses_disk(self) -> bool:
