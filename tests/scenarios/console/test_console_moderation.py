@@ -1,5 +1,6 @@
 """Moderation in a real browser: a message is reported and deleted, and its sender is banned and muted."""
 
+import asyncio
 import base64
 import json
 import re
@@ -246,17 +247,25 @@ async def test_a_raid_on_one_channel_buries_neither_other_reports_nor_an_earlier
         api, page = Api(server.http_url, session), visit.page
         for name, count in (("raid", 12), ("quiet", 1)):
             await api.post("/channel", {"channel_id": name, "channel_type": 2, "subscribers": ["troll"]})
-            for seq in range(1, count + 1):
-                await api.send("troll", name, b"spam")
-                await api.post("/message/report", {"uid": "ann", "channel_id": name, "message_seq": seq})
-        for uid in ("zoe", *map(str, range(200))):
-            await api.post("/user/mute", {"uid": uid, "channel_id": "raid"})
+            await asyncio.gather(*(api.send("troll", name, b"spam") for _ in range(count)))
+            reports = [{"uid": "ann", "channel_id": name, "message_seq": seq} for seq in range(1, count + 1)]
+            await asyncio.gather(*(api.post("/message/report", report) for report in reports))
+        # In batches, because 200 round trips in a row use up the test's time on a busy machine.
+        for uids in (["zoe"], *(range(first, first + 25) for first in range(0, 200, 25))):
+            await asyncio.gather(*(api.post("/user/mute", {"uid": str(uid), "channel_id": "raid"}) for uid in uids))
         await log_in(visit, f"http://127.0.0.1:{port}/web/")
         await page.get_by_role("link", name="Moderation", exact=True).click()
         await expect(page.get_by_role("article", name="Message 1 in quiet")).to_be_visible()
         await page.get_by_label("Find a uid").fill("zo")
         await expect(page.get_by_role("button", name="Lift it for zoe")).to_be_visible()
-        for button, count in (("All 12 in this channel", 10), ("More", 2), ("Show all channels", 6)):
+        with_context = page.locator("article:has(.conversation li + li)")
+        for raid_count, button, count in (
+            (5, "All 12 in this channel", 10),
+            (10, "More", 2),
+            (2, "Show all channels", 6),
+        ):
+            # The messages around a report load later. They move the buttons, and a click would then be lost.
+            await expect(with_context).to_have_count(raid_count)
             await page.get_by_role("button", name=button, exact=True).first.click()
             await expect(page.get_by_role("article")).to_have_count(count)
         assert visit.complaints == []
