@@ -170,7 +170,7 @@ def explain_error(error: BaseException) -> tuple[str, int]:
     return text, EXIT_REFUSED
 
 
-_HAS_ADVICE: Final = ("certificate", "TLS", "--from")
+_HAS_ADVICE: Final = ("certificate", "TLS", "--from", "stop the clone")
 _NOT_RUNNING: Final = "Is the server running? `wukong serve` starts one;"
 
 
