@@ -175,7 +175,7 @@ def explain_error(error: BaseException) -> tuple[str, int]:
     return text, EXIT_REFUSED
 
 
-_HAS_ADVICE: Final = ("certificate", "TLS", "--from")
+_HAS_ADVICE: Final = ("certificate", "TLS", "--from", "stop the clone")
 _HOOK_REASONS: Final = range(100, 256)
 """The reason codes that pre-send hooks define for themselves."""
 _REJECTED_BY_HOOK: Final = "a pre-send hook has rejected it"
