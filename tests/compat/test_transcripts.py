@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from tests.compat.replay import Case, Run, Target
+from tests.compat.replay import PATIENCE_S, Case, Run, Target
 from tests.support.cluster import running_cluster
-from tests.support.server import ServerProcess
+from tests.support.server import ServerProcess, changed
 from tests.support.webhooks import WebhookReceiver, webhook_receiver
 
 CASES_AT_ONCE = 12
@@ -72,6 +72,9 @@ def outcomes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
     def of(mode: str) -> Outcomes:
         with webhook_receiver() as webhooks:
             server = ServerProcess(tmp_path_factory.mktemp("server"), settings_of(mode, webhooks))
+            # The receiver shares this process with all cases. A slow response must not cause a duplicate webhook.
+            for limit in ("HEADERS_TIMEOUT_S", "TOTAL_TIMEOUT_S"):
+                server.before += changed(f"wukong.webhook.transport.{limit}", PATIENCE_S)
             server.start()
             try:
                 return run_cases(mode, selected, [server], webhooks)
