@@ -8,7 +8,9 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -167,7 +169,7 @@ class Recorder:
         self._monkeypatch.setattr(part, method, recorded)
 
 
-async def test_a_stop_transfers_slots_then_closes_clients_and_requests_then_log_and_store(
+async def test_a_stop_transfers_slots_then_closes_clients_and_requests_then_log_links_and_store(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     core = server.core
@@ -178,13 +180,17 @@ async def test_a_stop_transfers_slots_then_closes_clients_and_requests_then_log_
     recorder.note(core.gateway, "stop", "clients", held=True)
     recorder.note(ApiServer, "stop", "requests", held=True)
     recorder.note(core.runtime, "stop", "log")
+    # A single node has no links of its own.
+    core.network.links = SimpleNamespace(stop=partial(asyncio.sleep, 0))
+    recorder.note(core.network.links, "stop", "links")
     recorder.note(core.store, "close", "store")
     await server.stop(timeout_s=1.0)
     assert server.is_stuck
     assert recorder.calls == ["no new clients", "leaderships", "clients", "requests", "requests", "requests"]
     recorder.gate.set()
     await server.stop(timeout_s=10)
-    assert recorder.calls[6:] == ["clients: done", *["requests: done"] * 3, "log", "store"]
+    # The second stop of the links is for a start that fails before it opens the store.
+    assert recorder.calls[6:] == ["clients: done", *["requests: done"] * 3, "log", "links", "store", "links"]
 
 
 async def test_a_stop_continues_after_errors(
