@@ -205,6 +205,12 @@ async def test_a_message_has_the_same_fields_live_and_fetched(scene: Scene, tran
     assert [(each.synced, len(each.reactions)) for each in messages] == [(False, 0), (True, 1)]
 
 
+async def test_a_client_that_has_sent_nothing_receives_json_payloads_live(scene: Scene, transport: str) -> None:
+    await scene.connect(transport)
+    await scene.write(payload := '{"type": 1}')
+    assert [(each.payload, each.synced) for each in await scene.take(1)] == [(payload.encode(), False)]
+
+
 async def test_missed_messages_of_all_kinds_of_chats_arrive_once_and_in_order(scene: Scene) -> None:
     await scene.write("before")
     await scene.connect()

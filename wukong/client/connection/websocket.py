@@ -1,4 +1,4 @@
-"""WebSocket transport: each frame of the protocol is one binary message."""
+"""WebSocket transport: each frame of the protocol is one message, a text message in the case of JSON-RPC."""
 
 import asyncio
 import contextlib
@@ -38,7 +38,9 @@ class WebSocketTransport:
 
     async def send(self, frames: Sequence[bytes]) -> None:
         for frame in frames:
-            await self.socket.send_bytes(frame)
+            # Servers up to 0.9 treat JSON-RPC in binary messages as the dialect of the iOS EasySDK.
+            is_json = frame.startswith(b"{")
+            await self.socket.send_frame(frame, aiohttp.WSMsgType.TEXT if is_json else aiohttp.WSMsgType.BINARY)
 
     async def close(self) -> None:
         with contextlib.suppress(OSError, TimeoutError, aiohttp.ClientError):
