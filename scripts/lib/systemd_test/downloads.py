@@ -72,7 +72,7 @@ class Downloads:
         target = ["--python-version", self._python, "--only-binary", ":all:", "--find-links", folder]
         locked = ["--constraint", str(project / "requirements.lock"), *wanted]
         # For another Python version, pip can only download wheels, so first build those that PyPI lacks.
-        self._run(*pip, "wheel", "--wheel-dir", folder, *locked)
+        self._run(*pip, "wheel", "--use-pep517", "--wheel-dir", folder, *locked)
         self._run(*pip, "download", "--dest", folder, *target, *locked)
         self._run(*pip, "download", "--dest", folder, *target, "wheel", *settings["build-system"]["requires"])
         stamp.touch()
