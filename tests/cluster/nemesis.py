@@ -32,6 +32,7 @@ from tests.cluster.load import Load, Person
 from tests.support.cluster import ClusterProcesses, NodeProcess, merged
 from tests.support.http import NO_ANSWER, ApiError
 from tests.support.proxy import STALL, SWALLOW
+from tests.support.waiting import until
 from tests.support.wire import Client, fence, unique
 from wukong.app.worker_services import SILENT_CORE_TICKS
 from wukong.workers.messages import REPORT_INTERVAL_S
@@ -43,6 +44,7 @@ SETTINGS: dict[str, Any] = {
 }
 WARM_UP_S = (0.4, 1.2)
 COOL_DOWN_S = 0.8
+MINIMUM_PER_CYCLE = Counter(acknowledged=51, changes=11, reads=11)
 HEALTHY_TIMEOUT_S = 60.0
 PROBE_TIMEOUT_S = 40.0
 GHOST_TIMEOUT_S = 20.0
@@ -85,6 +87,9 @@ class Nemesis:
             await asyncio.to_thread(self.cluster.wait_healthy, HEALTHY_TIMEOUT_S)
             well_s = time.monotonic() - healed
             await asyncio.sleep(COOL_DOWN_S)
+            # A slow machine needs more time for the same load. The tests report a load that stays too small.
+            with contextlib.suppress(TimeoutError):
+                await until(lambda: self.load.tally.counts - before >= MINIMUM_PER_CYCLE)
         except AssertionError as error:
             found.append(f"not well: {error}")
         await self.load.end()
