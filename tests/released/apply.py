@@ -36,7 +36,9 @@ def main() -> None:
         effects = [effect for effect in state.effects if type(effect).__name__ not in ("ChatChanged", "ContentErased")]
         results.append(plain([outcomes, effects]))
         state.effects.clear()
-    sys.stdout.buffer.write(msgspec.msgpack.encode([results, state.view.scan()]))
+    # With PYTHONUNBUFFERED, sys.stdout would drop the rest of a write that a signal interrupts.
+    with open(sys.stdout.fileno(), "wb", closefd=False) as output:
+        output.write(msgspec.msgpack.encode([results, state.view.scan()]))
 
 
 if __name__ == "__main__":
