@@ -17,7 +17,6 @@ from tests.compat.backend import SLAVE, BackEnd
 HERE = Path(__file__).parent / "js"
 DISCONNECTED, CONNECTED, CONNECTING, FAILED, KICKED = range(5)
 EVENT_TIMEOUT_S = 60
-HEARTBEAT_MS = 60_000  # the SDK's own
 _INSTALL_TIMEOUT_S = 240
 _SHOWN_LINES = 40
 
@@ -124,18 +123,17 @@ class JsClient(NodeUser):
         *,
         token: str = "",
         level: int = SLAVE,
-        heartbeat_ms: int = HEARTBEAT_MS,
         expected_status: int = CONNECTED,
     ) -> None:
         super().__init__(node, uid)
         self.token = token
         self.backend = backend
-        self.connect(token or backend.login(uid, level=level), heartbeat_ms=heartbeat_ms)
+        self.connect(token or backend.login(uid, level=level))
         self.expect(event="status", status=expected_status)
 
-    def connect(self, token: str, *, heartbeat_ms: int = HEARTBEAT_MS) -> None:
+    def connect(self, token: str) -> None:
         self.token = token
-        self.do("connect", backend=self.backend.url, uid=self.uid, token=token, heartbeat=heartbeat_ms)
+        self.do("connect", backend=self.backend.url, uid=self.uid, token=token)
 
     def send(self, channel: str, kind: int, text: str) -> None:
         self.do("send", channel=channel, type=kind, text=text)

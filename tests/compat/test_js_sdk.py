@@ -165,8 +165,11 @@ def test_a_streamed_message_arrives_without_its_events(backend: BackEnd, start: 
 
 
 def test_every_ping_is_answered(start: Start) -> None:
-    client = start("a", heartbeat_ms=200)
-    assert [client.expect(event="ping")["unanswered"] for _ in range(6)] == [0] * 6
+    client = start("a")
+    for _ in range(6):
+        client.do("ping")
+        client.expect(event="pong")
+    assert [event["status"] for event in client.seen if event["event"] == "status"] == [CONNECTED]
 
 
 def test_a_wrong_token_is_final(start: Start, backend: BackEnd) -> None:

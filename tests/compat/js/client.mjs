@@ -39,10 +39,12 @@ async function open(user) {
   sdk.chatManager.addMessageStatusListener((ack) =>
     say({ event: 'sendack', clientSeq: ack.clientSeq, seq: ack.messageSeq, id: ack.messageID.toString(), reason: ack.reasonCode }))
 
-  const ping = manager.sendPing.bind(manager)
-  manager.sendPing = () => {
-    say({ event: 'ping', unanswered: manager.pingRetryCount })
-    ping()
+  // The SDK counts its unanswered pings, and resets the count when it has recognized a PONG.
+  const handlePacket = manager.onPacket.bind(manager)
+  manager.onPacket = (data) => {
+    const unanswered = manager.pingRetryCount
+    handlePacket(data)
+    if (unanswered && !manager.pingRetryCount) say({ event: 'pong' })
   }
 
   let backend = ''
@@ -102,13 +104,13 @@ async function open(user) {
   provider.syncRemindersCallback = async () => []
 
   return {
-    connect({ uid, token, backend: url, heartbeat }) {
+    connect({ uid, token, backend: url }) {
       backend = url
       sdk.config.uid = uid
       sdk.config.token = token
-      sdk.config.heartbeatInterval = heartbeat
       sdk.connect()
     },
+    ping: () => manager.sendPing(),
     send: ({ channel, type, text }) => sdk.chatManager.send(sdk.newMessageText(text), sdk.newChannel(channel, type)),
     async conversations({ count }) {
       await sdk.conversationManager.sync({ count })
