@@ -78,10 +78,12 @@ def test_invariants_hold_with_a_pre_send_hook(seed: int, nodes: int) -> None:
     assert result.counts["acknowledged"] > 100
 
 
-def run_until_all_happened(wanted: Sequence[str], run: Callable[[int], Result]) -> None:
-    """Run one seed after another, without a violation, until each of the wanted events has been counted."""
+def run_until_all_happened(wanted: Sequence[str], run: Callable[[int], Result], first_seeds=()) -> None:
+    """Run one seed after another, without a violation, until each of the wanted events has been counted.
+
+    first_seeds are tried first, because they last produced the rare events."""
     counts: Counter[str] = Counter()
-    for seed in range(1, MAX_SEEDS):
+    for seed in dict.fromkeys((*first_seeds, *range(1, MAX_SEEDS))):
         result = run(seed)
         print(result)
         assert result.violations == []
@@ -96,7 +98,9 @@ def run_until_all_happened(wanted: Sequence[str], run: Callable[[int], Result]) 
 def test_invariants_hold_with_a_reboot_at_every_step_of_catching_up_from_damaged_archives() -> None:
     wanted = [f"rebooted with archived entries {step}" for step in CATCH_UP_STEPS] + ["fault: archive damaged"]
     only = ("away for long", "archive damaged")
-    run_until_all_happened(wanted, lambda seed: run_seed(seed, 3, episodes=1, workers=seed % 2, only=only))
+    run_until_all_happened(
+        wanted, lambda seed: run_seed(seed, 3, episodes=1, workers=seed % 2, only=only), first_seeds=(8, 14, 21, 23, 38)
+    )
 
 
 @pytest.mark.timeout(400)

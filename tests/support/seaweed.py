@@ -106,7 +106,7 @@ class Seaweed(Bucket):
 def running_seaweed(directory: Path) -> Iterator[Seaweed]:
     """Start the store, and kill it at the end. Skips the test if SeaweedFS is not installed.
 
-    A start takes 17 s, so prefer the fixture `seaweed`, which all tests of a process share."""
+    A start takes 17 s, so prefer the fixture `seaweed`, which the tests of a file share."""
     seaweed = Seaweed(require_program("seaweedfs", "weed"), directory)
     try:
         seaweed.wait_ready()
