@@ -256,7 +256,7 @@ def is_private(name: str) -> bool:
 
 
 def private_imports(tree: ast.AST, library: str) -> Iterator[str]:
-    """What a module takes from the library's undocumented modules, and what it patches in any of them."""
+    """Find the names that a module takes from undocumented modules of the library, or patches in any of them."""
     is_public = {}  # by the name in our module
     for node in nodes_of(tree):
         if isinstance(node, ast.ImportFrom) and (node.module or "").partition(".")[0] == library:
@@ -290,7 +290,7 @@ def private_attributes(tree: ast.AST) -> Iterator[str]:
 
 
 def inherited_names(tree: ast.Module, module: str, library: str) -> Iterator[str]:
-    """What a module's subclasses of the library's classes override, and the private attributes that they share."""
+    """Find the overrides in a module's subclasses of the library's classes, and the shared private attributes."""
     for node in tree.body:
         if isinstance(node, ast.ClassDef) and node.bases:
             inherited = set()

@@ -1,4 +1,4 @@
-"""What the commands say while a clone uses the file store. tests/scenarios/files/test_clone.py has real clones."""
+"""Output of the commands while a clone uses the file store. tests/scenarios/files/test_clone.py has real clones."""
 
 import msgspec
 import pytest
