@@ -933,6 +933,7 @@ function trustUrl(url) {
 
 // src/media/recordings.ts
 var STEP_TIMEOUT_MS = 5e3;
+var FRAME_TIMEOUT_MS = 1e3;
 var COVER_TIME_S = 1;
 var FRAME_LIMIT_PX = 2048;
 async function measureRecording(file, { size, lengthS }, { wantsCover, signal }) {
@@ -958,7 +959,10 @@ async function measureRecording(file, { size, lengthS }, { wantsCover, signal })
     }
     Object.assign(facts, roundLength(video.duration));
     if (wantsCover && video.videoWidth > 0) {
-      await seek(video.duration > COVER_TIME_S ? COVER_TIME_S : video.duration / 2);
+      const timeS = video.duration > COVER_TIME_S ? COVER_TIME_S : video.duration / 2;
+      const presented = waitForFrame(video, timeS);
+      await seek(timeS);
+      await Promise.race([presented, new Promise((resolve) => setTimeout(resolve, FRAME_TIMEOUT_MS))]);
       const cover = await drawFrame(video);
       Object.assign(facts, cover && { cover });
     }
@@ -969,6 +973,14 @@ async function measureRecording(file, { size, lengthS }, { wantsCover, signal })
     URL.revokeObjectURL(url);
   }
   return facts;
+}
+function waitForFrame(video, timeS) {
+  return new Promise((resolve) => {
+    const checkNextFrame = () => video.requestVideoFrameCallback?.(
+      (_, { mediaTime }) => Math.abs(mediaTime - timeS) <= timeS / 2 ? resolve() : checkNextFrame()
+    );
+    checkNextFrame();
+  });
 }
 function roundLength(lengthS) {
   const second = toSeconds(lengthS);

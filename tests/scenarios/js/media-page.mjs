@@ -105,6 +105,28 @@ async function sample(name) {
   return { ...(await describe(prepared)), ...(prepared.cover && { corners: await readCorners(prepared.cover) }) };
 }
 
+/** On a busy machine, Chromium reports `seeked` before it has the frame. Here each frame comes 100 ms late. */
+async function videoWithLateFrames() {
+  const { requestVideoFrameCallback } = HTMLVideoElement.prototype;
+  const { drawImage } = OffscreenCanvasRenderingContext2D.prototype;
+  let shownTimeS = 0;
+  HTMLVideoElement.prototype.requestVideoFrameCallback = function (callback) {
+    return requestVideoFrameCallback.call(this, (now, frame) => {
+      const show = () => {
+        shownTimeS = frame.mediaTime;
+        callback(now, frame);
+      };
+      setTimeout(show, frame.mediaTime > 0 ? 100 : 0);
+    });
+  };
+  OffscreenCanvasRenderingContext2D.prototype.drawImage = function (source, ...place) {
+    if (shownTimeS > 0 || !(source instanceof HTMLVideoElement)) {
+      drawImage.call(this, source, ...place);
+    }
+  };
+  return sample("plain.webm");
+}
+
 /** A browser that resists fingerprinting changes what a page reads from a canvas. */
 async function photoWithFalseCanvas() {
   const photo = await createPhoto({ width: 1700, height: 1300 });
@@ -133,4 +155,5 @@ window.steps = {
   sample,
   photoWithFalseCanvas,
   undecodablePhoto,
+  videoWithLateFrames,
 };

@@ -114,6 +114,13 @@ async def test_a_video_has_its_size_its_length_and_a_cover_after_its_black_begin
         assert facts["corners"] == ["red"] * 4
 
 
+async def test_a_cover_waits_for_a_frame_that_arrives_after_the_seek_has_ended(browser: Browser) -> None:
+    async with serving_site() as url, visiting(browser) as visit:
+        await visit.page.goto(f"{url}worker")
+        facts = await visit.page.evaluate(call_step("videoWithLateFrames"))
+        assert facts.get("corners") == ["red"] * 4
+
+
 async def test_a_sound_has_its_length(run: Run) -> None:
     facts = await run("sample", "plain.ogg")
     assert (facts["second"], "width" in facts, "cover" in facts) == (2, False, False)

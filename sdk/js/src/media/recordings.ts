@@ -8,6 +8,8 @@ import { scaleSize } from "./plan.js";
 import type { PreparedMedia, PrepareOptions } from "./types.js";
 
 const STEP_TIMEOUT_MS = 5_000;
+/** Hidden tabs and older browsers never report a frame. */
+const FRAME_TIMEOUT_MS = 1_000;
 /** First frames are often black. */
 const COVER_TIME_S = 1;
 const FRAME_LIMIT_PX = 2048;
@@ -44,7 +46,10 @@ export async function measureRecording(
     }
     Object.assign(facts, roundLength(video.duration));
     if (wantsCover && video.videoWidth > 0) {
-      await seek(video.duration > COVER_TIME_S ? COVER_TIME_S : video.duration / 2);
+      const timeS = video.duration > COVER_TIME_S ? COVER_TIME_S : video.duration / 2;
+      const presented = waitForFrame(video, timeS);
+      await seek(timeS);
+      await Promise.race([presented, new Promise((resolve) => setTimeout(resolve, FRAME_TIMEOUT_MS))]);
       const cover = await drawFrame(video);
       Object.assign(facts, cover && { cover });
     }
@@ -56,6 +61,17 @@ export async function measureRecording(
     URL.revokeObjectURL(url);
   }
   return facts;
+}
+
+/** Resolves when a frame near this time can be drawn. At the event `seeked`, Chromium may still have an earlier one. */
+function waitForFrame(video: HTMLVideoElement, timeS: number): Promise<void> {
+  return new Promise((resolve) => {
+    const checkNextFrame = (): unknown =>
+      video.requestVideoFrameCallback?.((_, { mediaTime }) =>
+        Math.abs(mediaTime - timeS) <= timeS / 2 ? resolve() : checkNextFrame(),
+      );
+    checkNextFrame();
+  });
 }
 
 function roundLength(lengthS: number): Facts {
