@@ -934,6 +934,7 @@ function trustUrl(url) {
 // src/media/recordings.ts
 var STEP_TIMEOUT_MS = 5e3;
 var FRAME_TIMEOUT_MS = 1e3;
+var FRAME_EVENT = "coverframe";
 var COVER_TIME_S = 1;
 var FRAME_LIMIT_PX = 2048;
 async function measureRecording(file, { size, lengthS }, { wantsCover, signal }) {
@@ -960,9 +961,11 @@ async function measureRecording(file, { size, lengthS }, { wantsCover, signal })
     Object.assign(facts, roundLength(video.duration));
     if (wantsCover && video.videoWidth > 0) {
       const timeS = video.duration > COVER_TIME_S ? COVER_TIME_S : video.duration / 2;
-      const presented = waitForFrame(video, timeS);
+      const hasFrame = watchForFrame(video, timeS);
       await seek(timeS);
-      await Promise.race([presented, new Promise((resolve) => setTimeout(resolve, FRAME_TIMEOUT_MS))]);
+      if (!hasFrame()) {
+        await waitForEvent(video, FRAME_EVENT, FRAME_TIMEOUT_MS, signal).catch(() => signal?.throwIfAborted());
+      }
       const cover = await drawFrame(video);
       Object.assign(facts, cover && { cover });
     }
@@ -974,13 +977,18 @@ async function measureRecording(file, { size, lengthS }, { wantsCover, signal })
   }
   return facts;
 }
-function waitForFrame(video, timeS) {
-  return new Promise((resolve) => {
-    const checkNextFrame = () => video.requestVideoFrameCallback?.(
-      (_, { mediaTime }) => Math.abs(mediaTime - timeS) <= timeS / 2 ? resolve() : checkNextFrame()
-    );
-    checkNextFrame();
-  });
+function watchForFrame(video, timeS) {
+  let hasFrame = false;
+  const checkFrame = (_, { mediaTime }) => {
+    hasFrame = Math.abs(mediaTime - timeS) <= timeS / 2;
+    if (hasFrame) {
+      video.dispatchEvent(new Event(FRAME_EVENT));
+    } else {
+      video.requestVideoFrameCallback(checkFrame);
+    }
+  };
+  video.requestVideoFrameCallback?.(checkFrame);
+  return () => hasFrame;
 }
 function roundLength(lengthS) {
   const second = toSeconds(lengthS);

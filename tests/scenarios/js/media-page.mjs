@@ -127,6 +127,21 @@ async function videoWithLateFrames() {
   return sample("plain.webm");
 }
 
+/** The browser reports no frame, and the user cancels after the seek. */
+async function videoCancelledBeforeItsFrame() {
+  const sending = new AbortController();
+  let drawings = 0;
+  HTMLVideoElement.prototype.requestVideoFrameCallback = function () {
+    this.addEventListener("seeked", () => setTimeout(() => sending.abort()));
+  };
+  OffscreenCanvasRenderingContext2D.prototype.drawImage = () => drawings++;
+  const video = new File([await fetchSample("plain.webm")], "plain.webm");
+  const error = await prepareMedia(video, "small", { wantsCover: true, signal: sending.signal }).catch(
+    (cause) => cause,
+  );
+  return { error: error.name, drawings };
+}
+
 /** A browser that resists fingerprinting changes what a page reads from a canvas. */
 async function photoWithFalseCanvas() {
   const photo = await createPhoto({ width: 1700, height: 1300 });
@@ -155,5 +170,6 @@ window.steps = {
   sample,
   photoWithFalseCanvas,
   undecodablePhoto,
+  videoCancelledBeforeItsFrame,
   videoWithLateFrames,
 };

@@ -121,6 +121,13 @@ async def test_a_cover_waits_for_a_frame_that_arrives_after_the_seek_has_ended(b
         assert facts.get("corners") == ["red"] * 4
 
 
+async def test_a_video_that_is_cancelled_while_it_waits_for_a_frame_draws_no_cover(browser: Browser) -> None:
+    async with serving_site() as url, visiting(browser) as visit:
+        await visit.page.goto(f"{url}worker")
+        outcome = await visit.page.evaluate(call_step("videoCancelledBeforeItsFrame"))
+        assert outcome == {"error": "AbortError", "drawings": 0}
+
+
 async def test_a_sound_has_its_length(run: Run) -> None:
     facts = await run("sample", "plain.ogg")
     assert (facts["second"], "width" in facts, "cover" in facts) == (2, False, False)

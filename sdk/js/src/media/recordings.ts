@@ -8,8 +8,9 @@ import { scaleSize } from "./plan.js";
 import type { PreparedMedia, PrepareOptions } from "./types.js";
 
 const STEP_TIMEOUT_MS = 5_000;
-/** Hidden tabs and older browsers never report a frame. */
+/** Hidden tabs and older browsers may not report a frame. */
 const FRAME_TIMEOUT_MS = 1_000;
+const FRAME_EVENT = "coverframe";
 /** First frames are often black. */
 const COVER_TIME_S = 1;
 const FRAME_LIMIT_PX = 2048;
@@ -47,9 +48,12 @@ export async function measureRecording(
     Object.assign(facts, roundLength(video.duration));
     if (wantsCover && video.videoWidth > 0) {
       const timeS = video.duration > COVER_TIME_S ? COVER_TIME_S : video.duration / 2;
-      const presented = waitForFrame(video, timeS);
+      const hasFrame = watchForFrame(video, timeS);
       await seek(timeS);
-      await Promise.race([presented, new Promise((resolve) => setTimeout(resolve, FRAME_TIMEOUT_MS))]);
+      // At the event `seeked`, Chromium may still have an earlier frame.
+      if (!hasFrame()) {
+        await waitForEvent(video, FRAME_EVENT, FRAME_TIMEOUT_MS, signal).catch(() => signal?.throwIfAborted());
+      }
       const cover = await drawFrame(video);
       Object.assign(facts, cover && { cover });
     }
@@ -63,15 +67,19 @@ export async function measureRecording(
   return facts;
 }
 
-/** Resolves when a frame near this time can be drawn. At the event `seeked`, Chromium may still have an earlier one. */
-function waitForFrame(video: HTMLVideoElement, timeS: number): Promise<void> {
-  return new Promise((resolve) => {
-    const checkNextFrame = (): unknown =>
-      video.requestVideoFrameCallback?.((_, { mediaTime }) =>
-        Math.abs(mediaTime - timeS) <= timeS / 2 ? resolve() : checkNextFrame(),
-      );
-    checkNextFrame();
-  });
+/** Dispatches FRAME_EVENT when a frame near this time can be drawn. The result tells whether that has happened. */
+function watchForFrame(video: HTMLVideoElement, timeS: number): () => boolean {
+  let hasFrame = false;
+  const checkFrame: VideoFrameRequestCallback = (_, { mediaTime }) => {
+    hasFrame = Math.abs(mediaTime - timeS) <= timeS / 2;
+    if (hasFrame) {
+      video.dispatchEvent(new Event(FRAME_EVENT));
+    } else {
+      video.requestVideoFrameCallback(checkFrame);
+    }
+  };
+  video.requestVideoFrameCallback?.(checkFrame);
+  return () => hasFrame;
 }
 
 function roundLength(lengthS: number): Facts {
