@@ -111,7 +111,8 @@ async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_cal
     with_workers = [cluster[number] for number in workers]
     for process in cluster.all:
         process.program = released_program(version)
-    nemesis = Nemesis(cluster, random.Random())
+    print("seed", seed := random.getrandbits(32))
+    nemesis = Nemesis(cluster, random.Random(seed))
     nemesis.load.speed, nemesis.load.token_of = 0.2, sign
     early, late, _ = devices = [Device(f"caller-{each.node_id}", each) for each in (*cluster.fronts, cluster[1])]
     tasks: list[asyncio.Task[None]] = []

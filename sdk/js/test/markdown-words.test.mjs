@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { drawParts } from "../src/elements/messages/text.js";
 import { parse } from "./parts-html.mjs";
+import { createDraw } from "./random.mjs";
 
 /** "W" becomes a word of its own, and "N" a number. The words "target" and "title" need not be shown. */
 const INLINES = [
@@ -31,6 +32,8 @@ const WORD = /w[a-y]+z|(?<!\d)[1-9]\d\d/g;
 const FENCE_LABEL = /(?:```|~~~).*/g;
 /** What may still become the target of a link. */
 const OPEN_TARGET = /\]\(\s*\S*\s*$/;
+/** What may still become an address in angle brackets, even if it has the syntax of a link inside. */
+const OPEN_ADDRESS = /<https:[^\s<>]*$/;
 /** While a text grows, its last word waits for the next character, and so do the markers of an empty line. */
 const UNDECIDED_END = /(?:(?:^|\n)[^a-z\n]*|<https:\S*|[^\s|]*)$/;
 
@@ -74,12 +77,7 @@ function check(text, expected, options) {
 }
 
 function* createTexts(context, count) {
-  let seed = Number(process.env.SEED ?? 1 + (Date.now() % 1e9));
-  context.diagnostic(`SEED=${seed}`);
-  const draw = (limit) => {
-    seed = (seed * 48_271) % 2_147_483_647;
-    return seed % limit;
-  };
+  const draw = createDraw(context);
   for (let round = 0; round < count; round++) {
     yield createText(draw);
   }
@@ -93,13 +91,18 @@ test("a whole text shows every word, also beyond the limit of syntax", (context)
   }
 });
 
+function checkBeginning(text) {
+  const expected = text.replace(OPEN_TARGET, "");
+  check(text, expected, { isUnfinished: true, isBrokenOff: true });
+  const decided = expected === text ? text.replace(UNDECIDED_END, "") : expected;
+  check(text, decided.slice(0, OPEN_ADDRESS.exec(text)?.index), { isUnfinished: true });
+}
+
 test("each beginning of a stream shows every word, and the last one at least when the stream breaks off", (context) => {
+  checkBeginning("waz <https://wbz.example/wcz[wdz](");
   for (const whole of createTexts(context, 100)) {
     for (const { index } of whole.slice(0, 300).matchAll(/(?<!w[a-y]*)/g)) {
-      const text = whole.slice(0, index);
-      const expected = text.replace(OPEN_TARGET, "");
-      check(text, expected, { isUnfinished: true, isBrokenOff: true });
-      check(text, expected === text ? text.replace(UNDECIDED_END, "") : expected, { isUnfinished: true });
+      checkBeginning(whole.slice(0, index));
     }
   }
 });

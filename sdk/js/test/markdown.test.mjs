@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { toPlainText } from "../src/elements/text-model/parts.js";
 import { parse, toHtml } from "./parts-html.mjs";
+import { createDraw } from "./random.mjs";
 
 const ANSWER = `# Plan
 
@@ -186,15 +187,10 @@ test("the text beyond the limit of syntax stays as it is written", () => {
 });
 
 test("random syntax neither throws nor leaves a placeholder or a link in a link", (context) => {
-  let seed = Number(process.env.SEED ?? 1 + (Date.now() % 1e9));
-  context.diagnostic(`SEED=${seed}`);
+  const draw = createDraw(context);
   const pieces = [..."*_`[]()<>!\\|#-:& \t\n\n\0a中", "~~", "```", "1. ", "@x", "](b)", "]: ", "|-|", "http://a.b"];
-  const draw = () => {
-    seed = (seed * 48_271) % 2_147_483_647;
-    return pieces[seed % pieces.length];
-  };
   for (let round = 0; round < 3000; round++) {
-    const text = Array.from({ length: 30 }, draw).join("");
+    const text = Array.from({ length: 30 }, () => pieces[draw(pieces.length)]).join("");
     const mentions = [...text.matchAll(/@x/g)].map(({ index }) => ({ uid: "x", offset: index, length: 2 }));
     const html = toHtml(parse(text, { mentions, isUnfinished: round % 2 === 0, limitCount: round % 3 ? 100 : 5 }));
     assert.ok(!html.includes("\0") && !/<a [^>]*>(?:(?!<\/a>).)*<a /s.test(html), JSON.stringify(text));

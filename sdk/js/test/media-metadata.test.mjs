@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { checkMedia } from "../src/wukong-media.js";
 import { box, concat, hasPosition, PLACE, prepare, SAMPLES, uint } from "./media-world.mjs";
+import { createDraw } from "./random.mjs";
 
 const UNCLEANED = ["scan.tiff", "subtitles.mp4", "subtitles.webm", "tagged.ogg", "tagged.webm"];
 const BOXED = /\.(mp4|mov|3gp|heic|avif)$/;
@@ -157,12 +158,7 @@ test("a HEIC loses the video of a motion photo, but no bytes that its picture us
 });
 
 test("cut and altered files are prepared without an error, and a cut one hides no position", async (context) => {
-  let seed = Number(process.env.SEED ?? 1 + (Date.now() % 1e9));
-  context.diagnostic(`SEED=${seed}`);
-  const draw = (limit) => {
-    seed = (seed * 48_271) % 2_147_483_647;
-    return seed % limit;
-  };
+  const draw = createDraw(context);
   for (const [name, sample] of Object.entries(SAMPLES)) {
     for (let round = 0; round < Number(process.env.ROUNDS ?? 20); round++) {
       const cut = await prepare(sample.subarray(0, draw(sample.length)));

@@ -1,6 +1,6 @@
 """Table of plugins, and stored messages that they have not received yet."""
 
-from random import Random
+from random import Random, getrandbits
 
 import pytest
 
@@ -137,7 +137,7 @@ def test_the_table_is_limited(slot: Slot, monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_random_commands_never_fail_and_no_follower_misses_a_message() -> None:
-    seed = Random().randrange(1 << 32)
+    seed = getrandbits(32)
     print("seed", seed)
     random = Random(seed)
     slot = Slot()

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import os
 import random
 from collections.abc import AsyncIterator
 from contextlib import suppress
@@ -56,7 +55,7 @@ async def traffic(env: Environment) -> AsyncIterator[Traffic]:
 
 
 def seeded() -> random.Random:
-    seed = int.from_bytes(os.urandom(4), "big")
+    seed = random.getrandbits(32)
     print(f"seed {seed}")
     return random.Random(seed)
 
