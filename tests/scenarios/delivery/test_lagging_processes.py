@@ -27,6 +27,12 @@ LOGOUTS: dict[str, dict[str, Any]] = {
 # A wait that used these limits would give up during the pause.
 SHORT_LIMITS = changed("wukong.app.workers._REPORT_TIMEOUT_S", 0.01)
 SHORT_LIMITS += changed("wukong.api.admin.connections._WORKERS_TIMEOUT_S", 0.01)
+# A new token does not wait for a node whose link has closed, and a pause that includes an election may last that long.
+KEEP_SILENT_LINKS = """
+from functools import partial
+from wukong.cluster.links import links
+links.LinkOptions = partial(links.LinkOptions, silence_ms=3_600_000)
+"""
 QUIET_S = 0.3
 """Time in which a confirmation must not come."""
 
@@ -63,9 +69,10 @@ async def wait_until_avoided(node: ServerProcess) -> None:
 
 @pytest.fixture(scope="module")
 def nodes(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
-    """Nodes 1 and 2 have a worker. No pause ends a process or its sessions."""
+    """Nodes 1 and 2 have a worker. No pause ends a process, its links or its sessions."""
     own = {number: {"wukong": {"workers": 1}} for number in (1, 2)}
-    options = {"own_settings": own, "proxied": False, "before": KEEP_PAUSED_WORKERS + SHORT_LIMITS}
+    before = KEEP_PAUSED_WORKERS + KEEP_SILENT_LINKS + SHORT_LIMITS
+    options = {"own_settings": own, "proxied": False, "before": before}
     with running_cluster(tmp_path_factory.mktemp("lagging"), 3, {"wukong": {"nodeGoneAfter": "1h"}}, **options) as made:
         yield made
         assert made.complaints() == []
