@@ -28,6 +28,7 @@ Servers = Callable[..., ServerProcess]
 CHECKED_MESSAGES = int(os.environ.get("CHECKED_MESSAGES", "1000"))
 # A failed hook is retried sooner than in production.
 SOON = changed("wukong.pre_send_hooks.hook.PAUSE_S", 0.2)
+NO_RETRY = changed("wukong.pre_send_hooks.hook.PAUSE_S", 3_600)
 
 
 @pytest.fixture
@@ -121,16 +122,22 @@ async def test_a_hanging_hook_delays_messages_by_its_timeout_and_is_then_skipped
     own_server: Servers, back_end: HookEndpoint
 ) -> None:
     back_end.answer = back_end.hang
-    server = await started(own_server, {"url": back_end.url, "timeout": "300ms"})
+    server = await started(own_server, {"url": back_end.url, "timeout": "300ms"}, before=NO_RETRY)
+
+    def count(outcome: str) -> float:
+        """Ask the server, because the back end may read a request only after it has timed out."""
+        return server.metrics()[f'wukong_before_send_total{{entry="{back_end.url}",outcome="{outcome}"}}']
+
     async with open_api(server.http_url) as api, open_clients(server) as clients:
         await api.create("room", ["alice"])
         alice = await clients.connect("alice")
         first = await asyncio.gather(*(alice.send("room", b"%d" % n) for n in range(20)))
-        request_count = len(back_end.requests)
-        assert request_count > FAILURES_LIMIT_COUNT, "the hook requests are concurrent"
+        failed_count = count("failed")
+        assert failed_count > FAILURES_LIMIT_COUNT, "the hook requests are concurrent"
         then = [await alice.send("room", b"%d" % n) for n in range(20)]
         assert {ack.reason_code for ack in (*first, *then)} == {SUCCESS}
-        assert len(back_end.requests) == request_count
+        assert (count("failed"), count("unasked")) == (failed_count, 40 - failed_count)
+        assert "no answer within 300 ms" in server.log_tail()
 
 
 async def test_a_message_that_requires_a_check_is_retried_until_it_is_checked(
