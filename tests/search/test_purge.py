@@ -132,6 +132,7 @@ async def test_a_result_that_fails_its_verification_makes_the_node_build_a_new_i
     await check_purged(site)
 
 
+@pytest.mark.usefixtures("idle_time")
 @pytest.mark.parametrize(("crashes", "is_rebuilt"), [(1, False), (indexer.PURGE_ATTEMPTS_COUNT, True)])
 async def test_a_purge_survives_a_crash_of_the_search_process_and_deletes_the_index_after_several(
     site: SearchEnvironment,
