@@ -1,10 +1,15 @@
 import asyncio
 import contextlib
+import ssl
 
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
 from tests.client.conftest import address_of
+from tests.support.certificates import write_certificate
 from tests.support.fake_server import FakeServer
+from tests.support.waiting import until
 from wukong.client.connection.transport import host_and_port, open_transport, split_address
 from wukong.client.errors import ConnectionLost
 
@@ -55,6 +60,39 @@ async def test_close_may_be_called_twice(server: FakeServer, transport: str) -> 
     opened = await open_transport(address_of(server, transport), transport)
     await opened.close()
     await opened.close()
+
+
+@pytest.mark.usefixtures("idle_time")
+@pytest.mark.parametrize("is_silent", [False, True])
+async def test_closing_a_secure_websocket_waits_for_its_socket_unless_the_server_is_silent(tmp_path, is_silent):
+    cert_file, key_file = write_certificate(tmp_path)
+    server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server_tls.load_cert_chain(cert_file, key_file)
+    accepted = []
+
+    async def accept(request):
+        accepted.append(request.transport)
+        websocket = web.WebSocketResponse()
+        await websocket.prepare(request)
+        await websocket.receive()
+        return websocket
+
+    server = RawTestServer(accept)
+    await server.start_server(ssl=server_tls)
+    async with server:
+        tls = ssl.create_default_context(cafile=cert_file)
+        opened = await open_transport(f"wss://localhost:{server.port}", "ws", tls=tls)
+        tcp_socket = opened.socket.get_extra_info("socket")
+        if is_silent:
+            accepted[0].pause_reading()
+        # The client, too, cancels its read before it closes.
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(opened.receive(), 0.01)
+        await opened.close()
+        assert (tcp_socket.fileno() != -1) == is_silent
+        if is_silent:
+            accepted[0].resume_reading()
+            await until(lambda: tcp_socket.fileno() == -1)
 
 
 @pytest.mark.usefixtures("idle_time")

@@ -13,6 +13,8 @@ from wukong.client.errors import ConnectionLost, describe_error
 from wukong.protocol.wrong_port import DEFAULT_PORTS
 from wukong.tls import client_context
 
+_CLOSE_POLL_S = 0.005
+
 
 @dataclass
 class WebSocketTransport:
@@ -21,6 +23,10 @@ class WebSocketTransport:
     session: aiohttp.ClientSession
     socket: aiohttp.ClientWebSocketResponse
     close_timeout_s: float
+
+    def __post_init__(self) -> None:
+        is_secure = self.socket.get_extra_info("ssl_object") is not None
+        self._tls_socket = self.socket.get_extra_info("socket") if is_secure else None
 
     async def receive(self) -> bytes:
         while True:
@@ -46,6 +52,9 @@ class WebSocketTransport:
         with contextlib.suppress(OSError, TimeoutError, aiohttp.ClientError):
             async with asyncio.timeout(self.close_timeout_s):
                 await self.socket.close()
+                # aiohttp doesn't wait for the shutdown of TLS, so a program that ends now would leave the socket open.
+                while self._tls_socket is not None and self._tls_socket.fileno() != -1:  # noqa: ASYNC110 - no event
+                    await asyncio.sleep(_CLOSE_POLL_S)
         await self.session.close()
 
 
