@@ -18,8 +18,9 @@ from tests.support.cluster import SLOT_COUNT, ClusterProcesses, running_cluster
 from tests.support.http import Api, open_api, payload_of
 from tests.support.server import ServerProcess
 from wukong.channel.schema import row_keys
+from wukong.channel.schema.ids import slot_of
 from wukong.channel.schema.rows import SlotRow
-from wukong.limits import MIB
+from wukong.limits import KIB, MIB
 from wukong.node.node import APPLIED_KEY
 from wukong.store.generations import Generations
 from wukong.store.overlay import prefix_end
@@ -157,7 +158,17 @@ async def test_three_nodes_are_restored_to_one_and_to_three_others(tmp_path: Pat
         cluster.close()
 
 
-SLOWLY = {"wukong": {"snapshotBytesPerSecond": "64KiB"}}
+SLOW_BYTES_PER_S = 64 * KIB
+SLOWLY = {"wukong": {"slotCount": SLOT_COUNT, "snapshotBytesPerSecond": SLOW_BYTES_PER_S}}
+
+
+async def fill_last_slot(api: Api) -> None:
+    """Store so much in the last slot that a slow backup cannot end before the test interrupts it."""
+    names = (f"large-{number}" for number in range(100))
+    group = next(name for name in names if slot_of(name, SLOT_COUNT) == SLOT_COUNT - 1)
+    await api.create(group, ["sender"])
+    for _ in range(4 * LIMIT_S):
+        await api.send("sender", group, random.randbytes(SLOW_BYTES_PER_S // 4))
 
 
 def has_three_slots(backups: Path) -> bool:
@@ -184,6 +195,7 @@ async def test_an_interrupted_or_killed_backup_leaves_nothing_that_looks_like_a_
     with started(server):
         async with open_api(server.http_url) as api:
             await fill(api, random.Random(2), 50)
+            await fill_last_slot(api)
         assert await interrupt_backup(backups, server, how=signal.SIGINT) == 130
         assert await wukong("backup", "list", backups) == []
         # The next backup can start at once.
