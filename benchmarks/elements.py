@@ -46,7 +46,7 @@ async def open_page(site: Site, count: int) -> Page:
         await asyncio.gather(*(site.post(site.ben if each % 3 else site.ann, f"message {each}") for each in numbers))
     await site.admin.clear_unread(site.ann, site.team, 2)
     inbox = await site.visit(site.ann)
-    await inbox.locator(".log[aria-busy=false]").wait_for()
+    await inbox.page.wait_for_function("() => inbox.chat?.isLoaded")
     assert await inbox.page.evaluate(LOAD_ALL) == count
     await inbox.get_by_role("textbox").focus()
     await inbox.page.evaluate("inbox.markdown = 'bots'")

@@ -288,6 +288,7 @@ async def test_a_refused_message_stays_until_it_is_sent_again_or_discarded(desk:
         assert await customer.faults_of_accessibility() == []
         desk.execute("DELETE FROM chats")
         await log.get_by_role("button", name="Discard").last.click()
+        await expect(log.locator(".words")).to_have_text(["hello"])
         await log.get_by_role("button", name="Retry").click()
         await expect(log.locator(".words")).to_have_text(
             ["hello", "Hello! Ask me about shipping, returns or opening hours."]
