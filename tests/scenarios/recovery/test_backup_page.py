@@ -155,8 +155,7 @@ def test_the_old_cluster_returns_after_a_restore_that_has_adopted_its_files(site
     site.node.start()
     site.shell("for _ in $(seq 12); do wukong files adopt --yes && exit; sleep 5; done; exit 1")
     # The status may be half a second old, and so still show the previous owner of the files.
-    site.shell("for _ in $(seq 12); do wukong cluster status --check && exit; sleep 5; done; exit 1")
-    output = site.shell("wukong backup /backups")
+    output = site.shell("sleep 0.5 && wukong cluster status --check && wukong backup /backups")
     (retire_restored,) = re.findall(r"restored from cluster .*\n.*\n.*(wukong backup retire .*)", output)
     site.shell(f"{retire_restored} && wukong backup job /backups")
     assert site.payloads() == latest
