@@ -1,10 +1,12 @@
 """Time limits for reads in threads."""
 
 import asyncio
+import weakref
 from concurrent.futures import Future
 
 import pytest
 
+from tests.support.cycles import without_garbage_collection
 from tests.support.memory_store import MemoryStore
 from tests.support.waiting import until
 from wukong.errors import Unavailable
@@ -66,3 +68,13 @@ async def test_the_error_of_a_read_reaches_its_caller() -> None:
     store.last.set_exception(OSError("damaged"))
     with pytest.raises(OSError, match="damaged"):
         await result
+
+
+async def test_the_rows_of_a_read_are_freed_without_a_garbage_collection() -> None:
+    with without_garbage_collection():
+        result = TimedReads(store := HeldStore()).start([b"a"], Reader.REQUESTS)
+        store.last.set_result([b"value"])
+        await result
+        holder = weakref.ref(store.last)
+        del store.last
+        assert holder() is None
