@@ -113,7 +113,7 @@ async def test_a_clock_that_may_be_wrong_deletes_only_erased_files(site):
     (recalled, message_id), unsent, _ = await site.send_file(), await site.upload(), await site.send_file(uid="b")
     await site.recall(message_id)
     await site.api.post("/erase", {"uid": "b"})
-    site.sweeper.is_clock_doubted = True
+    site.sweeper.is_clock_doubted = lambda: True
     await site.sweep_after(1_000 * DAY_S)
     assert site.stored() == ids(recalled, unsent)
 

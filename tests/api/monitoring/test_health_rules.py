@@ -430,6 +430,10 @@ NODE_CASES = {
         NodeMetrics(workers_failing=True),
         ["warning workers of node 7 have failed repeatedly in the last hour, which disconnects their clients"],
     ),
+    "a clock that has jumped ahead": (
+        NodeMetrics(doubted_jump_s=172_800),
+        ["warning the clock of node 7 has jumped ahead by 2 d, or the node was inactive for that long"],
+    ),
     "a healthy node": (NodeMetrics(), []),
 }
 

@@ -6,6 +6,7 @@ names the last one to delete.
 
 import asyncio
 import logging
+from collections.abc import Callable
 from functools import partial
 from typing import Annotated
 
@@ -55,13 +56,12 @@ class RetentionRuns:
         self._slots = slots
         self._app_commands = app_commands
         self._sizes = sizes
+        self.is_clock_doubted: Callable[[], bool] = lambda: False
+        """While it returns True, the background job deletes nothing by age. An operator's request still does."""
 
-    async def run_periodically(self, interval_s: float, *, clock_doubt_s: float = 0) -> None:
-        """Background job: apply the policies in the slots that this node leads, with pauses of at least interval_s.
-
-        clock_doubt_s: deleting begins this much later, because the clock may be wrong.
-        """
-        await asyncio.sleep(clock_doubt_s + interval_s)
+    async def run_periodically(self, interval_s: float) -> None:
+        """Background job: apply the policies in the slots that this node leads, with pauses of at least interval_s."""
+        await asyncio.sleep(interval_s)
         while True:
             defaults = default_policies(self._slots)
             left_s = max(interval_s, min(PAUSE_RATIO * await self._run_pass(), PAUSE_LIMIT_S))
@@ -109,6 +109,8 @@ class RetentionRuns:
             count, finished = await self._retire(channel_log, upto, budget)
             total += count
             while finished and (upto := self._beyond_days(channel_log, policy.days)):
+                if not budget.is_limited and self.is_clock_doubted():
+                    break
                 count, finished = await self._retire(channel_log, upto, budget)
                 total += count
                 if not count:

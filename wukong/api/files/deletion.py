@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
 from wukong.api.data.resumable_work import TimeBudget
@@ -88,21 +88,17 @@ class FileSweeper:
         """Where each queue began when it was last read. The store is slow to skip the deleted rows before that."""
         self._rewound_ms = 0
         self._is_wanted = asyncio.Event()
-        self.is_clock_doubted = False
+        self.is_clock_doubted: Callable[[], bool] = lambda: False
+        """While it returns True, only erasures and purges make files due."""
         self.overdue_s = 0
         self._deleted_count = 0
 
-    async def run(self, clock_doubt_s: float = 0) -> None:
-        """Sweep at intervals, until cancelled. It also runs if files are off, to report those that are overdue.
-
-        clock_doubt_s: for this long, only erasures and purges make files due, because the clock may be wrong."""
-        loop = asyncio.get_running_loop()
-        trusted_at = loop.time() + clock_doubt_s
+    async def run(self) -> None:
+        """Sweep at intervals, until cancelled. It also runs if files are off, to report those that are overdue."""
         interval_s = min(SWEEP_INTERVAL_S, *(delay / SECOND_MS / 2 for delay in self._delays_ms.values() if delay))
         while True:
             await wait_for_event(self._is_wanted, interval_s)
             self._is_wanted.clear()
-            self.is_clock_doubted = loop.time() < trusted_at
             try:
                 if file_store_claim(self._slots.local_slot_state(0)) is not None:
                     await self.sweep()
@@ -186,7 +182,7 @@ class FileSweeper:
             from_ms = min(self._oldest_ms.get((slot, file_state), 0), now_ms - MAX_CLOCK_AHEAD_MS)
             oldest = oldest_files(state, file_state, from_ms=from_ms, limit=FILES_PER_COMMAND)
             self._oldest_ms[slot, file_state] = oldest[0][0] if oldest else 0
-            aged_ms = 0 if self.is_clock_doubted and file_state is not FileState.ERASED else now_ms - delay_ms
+            aged_ms = 0 if self.is_clock_doubted() and file_state is not FileState.ERASED else now_ms - delay_ms
             until_ms = max(aged_ms, self._purged_until_ms.get(file_state, 0)) if delay_ms else MAX_I63
             if ids := [file_id for since_ms, file_id in oldest if since_ms <= until_ms]:
                 yield _Due(file_state, until_ms, ids, now_ms - delay_ms - oldest[0][0])
