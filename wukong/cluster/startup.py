@@ -15,7 +15,7 @@ from wukong.raft.log import FIRST_INDEX
 from wukong.raft.runtime import Runtime
 from wukong.raft.wal import Wal
 from wukong.util.clock import Clock
-from wukong.util.tasks import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait, start_background_task
 
 
 class ClusterStartup:
@@ -92,7 +92,7 @@ class ClusterStartup:
         await wait(
             "the cluster's settings are in force here", self._settings.publish(is_new_cluster=self._is_new_cluster)
         )
-        self._watch_task = asyncio.create_task(self._stop_if_second_cluster(), name="cluster-watch")
+        self._watch_task = start_background_task(self._stop_if_second_cluster(), name="cluster-watch")
 
     async def stop(self) -> None:
         """Stop the controller, before the log stops."""

@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 from wukong.limits import MAX_CALLS_PER_NODE
 from wukong.node.node import Node
 from wukong.util.clock import Clock
-from wukong.util.tasks import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait, start_background_task
 from wukong.util.work_queue import TimeSlice
 
 SHARE: Final = 1 / 3
@@ -138,7 +138,7 @@ class CallScheduler:
             turn = asyncio.get_running_loop().create_future()
             self._paused.append(_Paused(began_at, usage.cpu_s, turn))
             if self._resumer is None or self._resumer.done():
-                self._resumer = asyncio.ensure_future(self._resume_paused())
+                self._resumer = start_background_task(self._resume_paused())
             await turn
         return await self._wait_for_proposals() or is_paused
 

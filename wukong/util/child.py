@@ -18,6 +18,7 @@ from typing import Any, Final, Generic, NoReturn, TypeVar
 import msgspec
 
 from wukong.util import process
+from wukong.util.internal_errors import is_internal_error
 from wukong.util.pipe import Pipe
 
 HEARTBEAT_INTERVAL_S: Final = 1.0
@@ -41,6 +42,7 @@ class LogRecord(msgspec.Struct, array_like=True, tag=True, gc=False):
     logger: str
     level: int
     text: str
+    is_internal_error: bool
 
 
 class _LogHandler(logging.Handler):
@@ -57,7 +59,7 @@ class _LogHandler(logging.Handler):
         except Exception:
             self.handleError(record)
         else:
-            self._send(LogRecord(record.name, record.levelno, text))
+            self._send(LogRecord(record.name, record.levelno, text, is_internal_error(record)))
 
 
 class Parent(Generic[T]):

@@ -1,10 +1,27 @@
 """Helpers that own, cancel, await and combine asyncio tasks and callbacks."""
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import Any, TypeVar
 
+log = logging.getLogger("wukong")
+
 T = TypeVar("T")
+
+
+def start_background_task(work: Coroutine[Any, Any, None], name: str | None = None) -> asyncio.Task[None]:
+    """Start a task whose result nobody awaits, and log its failure.
+
+    asyncio itself logs a failure only when the task is freed, which a reference for cancelling it prevents."""
+    task = asyncio.get_running_loop().create_task(work, name=name)
+    task.add_done_callback(_log_failure)
+    return task
+
+
+def _log_failure(task: asyncio.Task[None]) -> None:
+    if not task.cancelled() and (error := task.exception()) is not None:
+        log.error("background task %s ended unexpectedly", task.get_coro(), exc_info=error)
 
 
 async def cancel_and_wait(tasks: Iterable[asyncio.Task[Any] | None]) -> None:  # any result

@@ -434,6 +434,10 @@ NODE_CASES = {
         NodeMetrics(doubted_jump_s=172_800),
         ["warning the clock of node 7 has jumped ahead by 2 d, or the node was inactive for that long"],
     ),
+    "internal errors": (
+        NodeMetrics(has_internal_errors=True),
+        ["warning node 7 has had internal errors in the last 10 min"],
+    ),
     "a healthy node": (NodeMetrics(), []),
 }
 

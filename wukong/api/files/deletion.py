@@ -20,6 +20,7 @@ from wukong.channel.schema.field_types import MAX_I63
 from wukong.errors import RequestRefused, Unavailable
 from wukong.files.store import StoreError
 from wukong.limits import DAY_MS, FILES_PER_COMMAND, MAX_CLOCK_AHEAD_MS, MINUTE_MS, SECOND_MS
+from wukong.util.internal_errors import INTERNAL_ERROR
 from wukong.util.metrics import MetricSpec, counter, gauge, with_single_label
 from wukong.util.tasks import run_in_parallel, wait_for_event
 from wukong.util.work_queue import TimeSlice
@@ -104,7 +105,7 @@ class FileSweeper:
                     await self.sweep()
             except Exception as error:
                 # Without this task, no erasure would meet its deadline, and nothing would say so.
-                log.error("deleting files has failed: %s", format_exception(error))
+                log.error("deleting files has failed: %s", format_exception(error), extra=INTERNAL_ERROR)
 
     async def sweep(self) -> None:
         """Delete all that is due. The slots take turns, so that a backlog in one delays no other's erasures."""

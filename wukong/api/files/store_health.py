@@ -12,7 +12,7 @@ from wukong.api.files.ownership import Ownership, StoreProblem
 from wukong.api.files.transfer_history import FAILING_COUNT, TransferHistory, merge_histories
 from wukong.files.probe import Probe, Step
 from wukong.files.store import StoreFull, Versions
-from wukong.util.tasks import cancel_and_wait
+from wukong.util.tasks import cancel_and_wait, start_background_task
 
 log = logging.getLogger(__name__)
 
@@ -150,7 +150,7 @@ class StoreHealth:
         """Have a new probe written. The task ends after it; wait for it without cancelling it."""
         self._is_requested = True
         if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._write_probes())
+            self._task = start_background_task(self._write_probes())
         return self._task
 
     async def _write_probes(self) -> None:

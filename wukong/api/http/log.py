@@ -10,6 +10,8 @@ from typing import Final
 
 from aiohttp import web
 
+from wukong.util.internal_errors import INTERNAL_ERROR
+
 log = logging.getLogger(__name__)
 
 _CAUSES_LIMIT: Final = 4
@@ -52,4 +54,4 @@ def format_exception(error: BaseException) -> str:
 def log_internal_error(request: web.Request, error: BaseException) -> None:
     """Log an unexpected exception of a request handler."""
     method, path = request.match_info.route.method, route_pattern(request) or "no route"
-    log.error("internal error in %s %s: %s", method, path, format_exception(error))
+    log.error("internal error in %s %s: %s", method, path, format_exception(error), extra=INTERNAL_ERROR)

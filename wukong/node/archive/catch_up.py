@@ -13,7 +13,7 @@ from wukong.node.snapshots.sender import Send
 from wukong.raft.filter import committed_append
 from wukong.raft.log import FIRST_INDEX, Entry
 from wukong.raft.runtime import Runtime
-from wukong.util.tasks import TaskSet, cancel_and_wait
+from wukong.util.tasks import TaskSet, cancel_and_wait, start_background_task
 
 log = logging.getLogger(__name__)
 
@@ -42,7 +42,7 @@ class EntrySender:
     def handle_pull(self, node: int, slot: int, pull: PullEntries) -> None:
         self._pulls[node, slot] = pull
         if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._serve())
+            self._task = start_background_task(self._serve())
 
     async def _serve(self) -> None:
         while self._pulls:

@@ -17,6 +17,7 @@ from wukong.raft.log import Snapshot
 from wukong.store.interface import Store, StoreView
 from wukong.store.overlay import prefix_end
 from wukong.util.clock import Clock
+from wukong.util.tasks import start_background_task
 
 logger = logging.getLogger(__name__)
 
@@ -180,7 +181,7 @@ class SnapshotSender:
         self._pending_chunks.pop((slot, node), None)
         self._pending_chunks[slot, node] = _PendingChunk(view, pull.after)
         if self._serving_task is None or self._serving_task.done():
-            self._serving_task = asyncio.get_running_loop().create_task(self._serve())
+            self._serving_task = start_background_task(self._serve())
 
     def handle_done(self, node: int, slot: int, done: Done) -> None:
         """End a follower's snapshot transfer when it reports `Done`, and close the snapshot after the last follower."""
@@ -244,7 +245,7 @@ class SnapshotSender:
         view = _View(slot, self._last_id, self._term_of(slot), snapshot, prefix, rows, now, now)
         self._views[slot] = view
         if self._watching_task is None or self._watching_task.done():
-            self._watching_task = asyncio.get_running_loop().create_task(self._watch())
+            self._watching_task = start_background_task(self._watch())
         return view
 
     def _close(self, view: _View) -> None:
