@@ -57,6 +57,7 @@ class Worker:
         self._operator_token = ""
         self._status: messages.Status
         self._certificate: messages.Certificate | None = None
+        self._store: RocksStore | None = None
         self._follower: Follower
         self._replica: Replica
         self._services: WorkerServices | None = None
@@ -87,7 +88,12 @@ class Worker:
     def _fail(self, error: Exception) -> NoReturn:
         """A worker that has missed a message must not serve anybody."""
         log.error("a worker cannot go on: %s", error, exc_info=None if isinstance(error, Diverged) else error)
+        self._report_damage()
         self.parent.exit(_FAILED)
+
+    def _report_damage(self) -> None:
+        if self._store is not None and self._store.is_damaged:
+            self.parent.send(messages.DamageFound())
 
     def _start_task(self, work: Coroutine[Any, Any, None]) -> None:
         async def run() -> None:
@@ -106,7 +112,7 @@ class Worker:
         process.share_memory(1 + limits.worker_count)
         home = config.data_dir / WORKERS_FOLDER / str(number)
         home.mkdir(parents=True, exist_ok=True)
-        store = RocksStore(
+        store = self._store = RocksStore(
             config.data_dir / STORE_FOLDER, block_cache_bytes=limits.store_cache_per_process, secondary_path=home
         )
         self._follower = Follower(store, limits.slot_count, self.parent.send, lambda: self._build(number, start, store))
@@ -163,6 +169,7 @@ class Worker:
 
     def _set_status(self, status: messages.Status) -> None:
         self._status = status
+        self._report_damage()
         self._cluster_clock.offset_ms = status.clock_offset_ms
         self._hooks.set_scopes(status.hooks)
         if logging.getLogger().level != status.log_level:

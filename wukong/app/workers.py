@@ -215,6 +215,8 @@ class Workers:
             self._audit_log.record(message.operator, message.address, *what, is_batch=message.is_batch)
         elif isinstance(message, messages.StoreOpened):
             self._feed.add(handle.worker, Subscriber(handle.child.send, handle.dismiss, handle.child.end))
+        elif isinstance(message, messages.DamageFound):
+            self._core.store.is_damaged = True
         elif isinstance(message, messages.Stopped):
             handle.dismiss(message.reason)
 

@@ -438,6 +438,10 @@ NODE_CASES = {
         NodeMetrics(has_internal_errors=True),
         ["warning node 7 has had internal errors in the last 10 min"],
     ),
+    "damaged data": (
+        NodeMetrics(is_damaged=True),
+        ["error node 7 has found damaged or unreadable data in its database"],
+    ),
     "a healthy node": (NodeMetrics(), []),
 }
 
