@@ -22,7 +22,7 @@ from tests.support.pages import ROOT, Block, blocks_of, ports_of, sandbox
 
 README = (ROOT / "README.md").read_text()
 DOCKERFILE = (ROOT / "Dockerfile").read_text()
-(COMMAND,) = [block.text.strip() for block in blocks_of(README) if block.text.startswith("docker")]
+(COMMAND,) = [block.text.strip() for block in blocks_of(README) if block.text.startswith("docker compose -f")]
 
 
 def demo_service() -> dict[str, Any]:  # any: YAML
