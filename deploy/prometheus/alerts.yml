@@ -48,7 +48,7 @@ groups:
       - alert: ProblemFound
         expr: >-
           max by (cluster, job, of, problem, advice) (wukong_problems{level="error",
-          problem!~"away|certificate|disk|file_store|files|leaderless|not_serving|unanswered"}) > 0
+          problem!~"away|certificate|damaged|disk|file_store|files|leaderless|not_serving|unanswered"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -117,6 +117,13 @@ groups:
         annotations:
           summary: "{{ $labels.of }} is running out of space on its data disk"
           what: "The node stops storing new data when free space falls below wukong.diskReserveBytes. Enlarge the disk, or keep fewer messages. See docs/retention.md."
+
+      - alert: DataDamaged
+        expr: max by (cluster, job, of, advice) (wukong_problems{problem="damaged"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.of }} has found damaged or unreadable data in its database"
+          what: "Keep its data directory. A restart ends this alert but repairs nothing. See docs/operating.md, Damaged data."
 
       - alert: NothingStored
         expr: wukong_storing_refused > 0
@@ -273,6 +280,13 @@ groups:
           summary: "the clock of {{ $labels.of }} is wrong, or was wrong earlier"
           what: "Messages may have wrong timestamps. Run `wukong cluster status` to see the offset, and run a time service on every machine."
 
+      - alert: ClockJumped
+        expr: max by (cluster, job, of, advice) (wukong_problems{problem="clock_jumped"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "the clock of {{ $labels.of }} has jumped ahead by over a day, or the node was inactive for that long"
+          what: "If the clock is wrong, correct it within the hour, or messages and files are deleted too early. See docs/operating.md, A clock that jumps."
+
       - alert: CommandsPileUp
         expr: wukong_commands_in_flight > 6000
         for: 1m
@@ -288,6 +302,13 @@ groups:
         annotations:
           summary: "{{ $labels.node }} is returning 5xx for {{ $value | humanize }} requests per second"
           what: "Callers should retry after a 503. A 500 is a bug in the server: check its log for the traceback."
+
+      - alert: InternalErrors
+        expr: max by (cluster, job, of, advice) (wukong_problems{problem="internal_errors"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.of }} has had internal errors in the last ten minutes"
+          what: "Look for ERROR lines in its log. Unless they show a fault of the machine, report them as a bug."
 
       - alert: CertificateEnds
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="certificate"}) > 0

@@ -69,6 +69,18 @@ async def test_old_messages_are_deleted_even_in_an_idle_slot(api: Api) -> None:
     assert (gone, seqs(api)) == ([0, 3, 2], [])
 
 
+async def test_a_doubted_clock_stops_only_the_background_deletion_by_age(api: Api) -> None:
+    await write(api, 5)
+    await keep(api, days=1, count=3)
+    api.stack.clock.ms += 365 * DAY_MS
+    runs = api.stack.use_cases.retention
+    runs.is_clock_doubted = lambda: True
+    await runs._run_pass()
+    assert seqs(api) == [3, 4, 5]
+    await run(api, G)
+    assert seqs(api) == []
+
+
 async def test_a_recent_message_keeps_older_ones_behind_it(api: Api) -> None:
     """Times of imported messages need not increase. A recent message protects all later ones."""
     base = (START_MS - MESSAGE_ID_BASE_MS - 1_000_000) << 22

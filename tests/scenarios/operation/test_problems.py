@@ -209,3 +209,29 @@ async def test_clients_that_are_refused_at_the_file_limit_are_reported(faulty: F
     for each in faulty.nodes:
         await until(lambda each=each: "node 2 is rejecting connections" in problems(each).get("files", ""))
     resource.prlimit(node.pid, resource.RLIMIT_NOFILE, limits)
+
+
+async def test_a_server_keeps_its_history_and_warns_while_its_clock_is_a_year_ahead(
+    own_server: Callable[..., ServerProcess], tmp_path: Path
+) -> None:
+    server, switch = own_server(wukong={"slotCount": 1, "retentionInterval": "1s"}), tmp_path / "ahead"
+    server.before = f"""
+import os, time
+time_ns = time.time_ns
+time.time_ns = lambda: time_ns() + 365 * 86_400 * 10**9 * os.path.exists({str(switch)!r})
+"""
+    await asyncio.to_thread(server.start)
+    async with open_api(server.http_url) as api:
+        for channel in ("aging", "later"):
+            await api.create(channel, ["ann"])
+            for _ in range(2):
+                await api.send("ann", channel, b"today")
+        await api.post("/retention/default/set", {"channel_type": 2, "days": 90, "count": 2})
+        switch.touch()
+        # A limit by count still applies, and shows when a whole pass has run.
+        for _ in range(2):
+            await api.send("ann", "later", b"next year")
+            while len(await api.history("ann", "later")) > 2:
+                await asyncio.sleep(0.1)
+        assert len(await api.history("ann", "aging")) == 2
+        assert "clock_jumped" in {each["name"] for each in (await api.get("/cluster/status"))["troubles"]}
