@@ -8,6 +8,7 @@ import asyncio
 import logging
 import random
 import socket
+from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -16,7 +17,7 @@ from typing import Final
 from wukong.cluster.links import handshake
 from wukong.cluster.links.connection import LinkContext
 from wukong.cluster.links.counters import LinkCounters
-from wukong.cluster.links.dialer import connect
+from wukong.cluster.links.dialer import connect, look_up
 from wukong.cluster.links.options import LOG_INTERVAL_S, LinkOptions
 from wukong.cluster.links.throttled_log import ThrottledLog
 from wukong.config import Address, Config
@@ -27,11 +28,14 @@ from wukong.fronts.node_link import NodeLink
 from wukong.gateway.listener import Listener, Listeners
 from wukong.util.backoff import backoff_s
 from wukong.util.clock import Clock
+from wukong.util.tasks import cancel_and_wait
 
 log = logging.getLogger("wukong")
 
 _CLOSE_TIMEOUT_S: Final = 2.0
 """Time to close clients after the link to their node has ended."""
+_LOOKUP_WAIT_S: Final = 0.25
+"""How long a front waits for the lookup of a seed's host name before it tries the next seed."""
 
 
 class Front:
@@ -55,6 +59,8 @@ class Front:
         link_log = ThrottledLog(clock, LOG_INTERVAL_S)
         self._link_context = LinkContext(config.cluster.node_id, [], options, self.link_counters, link_log)
         self._listeners = Listeners()
+        self._lookups: dict[NodeAddress, asyncio.Task[list[str]]] = {}  # whose results have not been used yet
+        self._attempts: Counter[NodeAddress] = Counter()  # since a node last accepted the front
         self.apply_config(config)
 
     def apply_config(self, config: Config) -> None:
@@ -109,13 +115,22 @@ class Front:
 
         Each front has a preferred node, and returns to it after serving another one. Otherwise a rolling restart would
         gather all fronts at the same node."""
+        try:
+            await self._serve_seeds_in_turn()
+        finally:
+            await self._discard_lookups()
+
+    async def _serve_seeds_in_turn(self) -> None:
         seeds, options, rng = self._config.cluster.seeds, self._options, random.Random()
         preferred = self._config.cluster.node_id % len(seeds)
         index, failures = preferred, 0
         while True:
-            if not await self._serve_node(seeds[index], failures // len(seeds)):
+            if not await self._wait_for_lookup(seeds[index]) or not await self._serve_node(seeds[index]):
                 failures += 1
             else:
+                # The other nodes may have moved while this one was served.
+                await self._discard_lookups()
+                self._attempts.clear()
                 failures, index = 0, index if index == preferred else preferred - 1
             index = (index + 1) % len(seeds)
             rounds, position = divmod(failures, len(seeds))
@@ -124,7 +139,18 @@ class Front:
                     backoff_s(rounds + 1, options.backoff_min_ms / 1000, options.backoff_max_ms / 1000, rng)
                 )
 
-    async def _serve_node(self, seed: NodeAddress, failures: int) -> bool:
+    async def _wait_for_lookup(self, seed: NodeAddress) -> bool:
+        """Look up a seed's host name, and return whether that has ended. A slow lookup is kept for the next turn."""
+        if seed not in self._lookups:
+            self._lookups[seed] = asyncio.create_task(look_up(seed.node_id, seed.host, self._link_context))
+            await asyncio.wait([self._lookups[seed]], timeout=_LOOKUP_WAIT_S)
+        return self._lookups[seed].done()
+
+    async def _discard_lookups(self) -> None:
+        await cancel_and_wait(list(self._lookups.values()))
+        self._lookups.clear()
+
+    async def _serve_node(self, seed: NodeAddress) -> bool:
         """Connect to one node and serve clients for it until the link ends. Returns whether it accepted the front."""
         node_link = self.node_link = NodeLink(
             seed.node_id,
@@ -135,7 +161,8 @@ class Front:
             has_reload_failed=self.has_reload_failed,
         )
         try:
-            await connect(node_link.link, seed.host, seed.port, self._link_context, failures)
+            addresses = self._lookups.pop(seed).result()
+            await connect(node_link.link, addresses, seed.port, self._link_context, self._attempts[seed])
             await self._manage_listeners(node_link)
         except (OSError, UnicodeError) as error:
             node_link.problem = f"it cannot be reached at {seed.address}: {str(error) or type(error).__name__}"
@@ -143,6 +170,7 @@ class Front:
             self._listeners.close()
             node_link.link.abort()
         if node_link.runner is None:
+            self._attempts[seed] += 1
             self.problem = f"node {seed.node_id}: {node_link.link.error or node_link.problem}"
             self._link_context.log.write(
                 logging.WARNING, ("home", seed.node_id), f"no clients are served. {self.problem}"

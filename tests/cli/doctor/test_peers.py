@@ -1,9 +1,12 @@
 import asyncio
 import socket
+from unittest.mock import patch
 
 import msgspec
 import pytest
 
+from tests.support.name_server import name_server
+from tests.support.waiting import until
 from wukong import __version__
 from wukong.cli.doctor import peers
 from wukong.cli.doctor.peers import PeerReport
@@ -45,6 +48,15 @@ async def test_node_with_the_same_secret_sends_its_info(node: tuple[Links, int, 
     assert answer.info is not None
     assert (answer.info.cluster, answer.info.slots, answer.info.version) == (9, 16, __version__)
     assert handler.nodes_with_info == [], "nothing was told to the node"
+
+
+async def test_a_slow_lookup_does_not_count_towards_the_timeout(node: tuple[Links, int, Quiet]) -> None:
+    with name_server() as names:
+        with patch.object(peers, "TIMEOUT_S", 0):
+            query = asyncio.create_task(peers.query_peer(1_000, 2, "slow-peer.test", node[1], [SECRET]))
+            await until(lambda: names.slow_threads)
+        names.may_answer.set()
+        assert (await query).info is not None
 
 
 async def test_refusal_of_an_unknown_node_proves_the_secret(node: tuple[Links, int, Quiet]) -> None:

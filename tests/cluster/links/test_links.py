@@ -8,6 +8,7 @@ import socket
 import pytest
 
 from tests.cluster.links.environment import HOST, SECRET, Environment, Node, Peer, Wire, answer
+from tests.support.name_server import name_server
 from tests.support.ports import free_port
 from tests.support.waiting import until
 from wukong.cluster.links import dialer, handshake
@@ -432,7 +433,7 @@ async def test_the_second_address_of_a_host_name_is_tried_too(
 ) -> None:
     one, two = await env.node(1, connect_timeout_ms=1_000), await env.node(2)
 
-    async def two_addresses(host: str, port: int) -> list[str]:
+    async def two_addresses(host: str) -> list[str]:
         return ["127.0.0.2", HOST]
 
     monkeypatch.setattr(dialer, "resolve", two_addresses)
@@ -445,6 +446,29 @@ async def test_the_second_address_of_a_host_name_is_tried_too(
         one.links.set_peers({2: ("two.example", two.port)})
         await one.wait_for_event("connected", 2)
     assert one.links.counters.dials_failed == 1
+
+
+async def test_hanging_lookups_delay_neither_other_nodes_nor_the_stop(env: Environment) -> None:
+    one, two = await env.node(1), await env.node(2)
+    two.links.set_peers({1: (HOST, one.port)})
+    dead_nodes = {node: (f"slow-{node}.test", env.unreachable[1]) for node in range(3, 40)}
+    with name_server():
+        one.links.set_peers(dead_nodes | {2: ("two.test", two.port)})
+        await one.wait_for_event("connected", 2)
+        await one.links.stop()
+
+
+async def test_a_slow_lookup_is_logged_and_outlasts_the_connect_timeout(
+    env: Environment, caplog: pytest.LogCaptureFixture
+) -> None:
+    one, two = await env.node(1, connect_timeout_ms=100, slow_lookup_ms=150), await env.node(2)
+    two.links.set_peers({1: (HOST, one.port)})
+    with name_server() as names:
+        one.links.set_peers({2: ("slow-two.test", two.port)})
+        await until(lambda: "slow DNS lookup: slow-two.test (node 2)" in caplog.text)
+        assert one.links.counters.dials_failed == 0
+        names.may_answer.set()
+        await one.wait_for_event("connected", 2)
 
 
 async def test_an_address_in_use_raises_an_error(env: Environment) -> None:

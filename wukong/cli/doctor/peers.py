@@ -7,11 +7,13 @@ does not replace a real node's connection, and contains no data.
 import asyncio
 import secrets
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from wukong.api.monitoring.backend_checks import describe_error
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, CheckResult
 from wukong.cluster.bootstrap import NodeInfo, read_node_info
+from wukong.cluster.links.addresses import resolve
 from wukong.cluster.links.frames import FrameReader, Opener, frame, split_messages
 from wukong.cluster.links.handshake import (
     FRAME_LIMIT_BYTES,
@@ -71,8 +73,10 @@ async def query_peer(
 async def _connect(own_node: int, node: int, host: str, port: int, secrets_: Sequence[str], role: bytes) -> PeerReport:
     is_accepted = False
     try:
+        # As for a node, a slow lookup does not count towards the timeout.
+        addresses = await resolve(host)
         async with asyncio.timeout(TIMEOUT_S):
-            reader, writer = await asyncio.open_connection(host, port)
+            reader, writer = await _open_connection(addresses, port)
             try:
                 nonce = secrets.token_bytes(NONCE_BYTES)
                 encoded_secrets = [secret.encode() for secret in secrets_] or [b""]
@@ -101,12 +105,20 @@ async def _connect(own_node: int, node: int, host: str, port: int, secrets_: Seq
         return PeerReport(refusal=str(refused), reason=refused.reason)
     except ProtocolError as fault:
         return PeerReport(refusal=str(fault))
-    except (OSError, TimeoutError, EOFError) as error:
+    except (OSError, UnicodeError, EOFError) as error:
         if is_accepted:
             return PeerReport()
         if isinstance(error, EOFError):
             return PeerReport(refusal="it closed the connection without a response; is it a node?")
         return PeerReport(connect_error=describe_error(error))
+
+
+async def _open_connection(addresses: list[str], port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connect to the first IP address that accepts. Raises the OSError of the last one."""
+    for address in addresses[:-1]:
+        with suppress(OSError):
+            return await asyncio.open_connection(address, port)
+    return await asyncio.open_connection(addresses[-1], port)
 
 
 async def _next_frame(reader: asyncio.StreamReader, frames: FrameReader) -> memoryview:

@@ -2,9 +2,14 @@
 
 import asyncio
 import socket
+import threading
+from concurrent.futures import Future
+from contextlib import suppress
 from ipaddress import IPv6Address, ip_address
 
 MAX_ADDRESS_CHARS = 255
+
+_running_lookups: dict[str, Future[list[str]]] = {}  # by host name
 
 
 def split_address(text: str) -> tuple[str, int] | None:
@@ -28,10 +33,33 @@ def is_loopback(host: str) -> bool:
     return address.is_loopback
 
 
-async def resolve(host: str, port: int) -> list[str]:
-    """Numeric IP addresses of a host name, without duplicates.
+async def resolve(host: str) -> list[str]:
+    """Numeric IP addresses of a host name, without duplicates. Only the system's resolver limits the time.
 
-    An empty host stands for all interfaces. Raises OSError."""
-    loop = asyncio.get_running_loop()
-    found = await loop.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
-    return list(dict.fromkeys(str(address[0]) for *_, address in found))
+    An empty host stands for all interfaces. Raises OSError or UnicodeError.
+
+    A lookup cannot be cancelled, so slow names would occupy all threads of a pool, and delay the exit of the process.
+    Instead, each name has at most one daemon thread, whose result all waiting callers share."""
+    with suppress(ValueError):
+        return [str(ip_address(host))]
+    lookup = _running_lookups.get(host)
+    if lookup is None:
+        lookup = _running_lookups[host] = Future()
+        lookup.set_running_or_notify_cancel()  # so that a cancelled caller does not cancel it for the others
+        try:
+            threading.Thread(target=_run_lookup, args=(host, lookup), name=f"lookup of {host}", daemon=True).start()
+        except RuntimeError as error:
+            del _running_lookups[host]
+            raise OSError(f"cannot look up {host}: {error}") from error
+    return await asyncio.wrap_future(lookup)
+
+
+def _run_lookup(host: str, lookup: Future[list[str]]) -> None:
+    try:
+        found = socket.getaddrinfo(host or None, 0, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    except Exception as error:
+        del _running_lookups[host]
+        lookup.set_exception(error)
+    else:
+        del _running_lookups[host]
+        lookup.set_result(list(dict.fromkeys(str(address[0]) for *_, address in found)))

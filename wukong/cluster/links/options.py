@@ -11,8 +11,10 @@ LOG_INTERVAL_S = 10.0
 class LinkOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Limits and timeouts of links. Timeouts are checked every tick_ms, so they may be late by up to one tick."""
 
+    slow_lookup_ms: int = SECOND_MS
+    """A DNS lookup that takes longer is logged, and continues."""
     connect_timeout_ms: int = 2 * SECOND_MS
-    """From the DNS lookup to the open TCP connection."""
+    """From the end of the DNS lookup to the open TCP connection."""
     handshake_timeout_ms: int = 2 * SECOND_MS
     """From the open TCP connection to the end of the handshake."""
     ping_ms: int = SECOND_MS
