@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from tests.raft.manual_cluster import voters
+from wukong.errors import DataError
 from wukong.raft.filter import Message, MessageFilter
 from wukong.raft.log import GroupLog, Member
 from wukong.raft.reads import ReadRounds
@@ -160,7 +161,7 @@ def test_entries_that_conflict_replace_from_the_first_that_differs() -> None:
 
 def test_replacing_a_committed_entry_stops_the_process() -> None:
     harness = Harness()
-    with pytest.raises(AssertionError, match="committed up to 4"):
+    with pytest.raises(DataError, match=r"committed up to 4.* rolled back .* save a copy of its data directory"):
         harness.receive(2, **append(2, 1, (b"other", 3, 2)))
 
 
@@ -189,7 +190,7 @@ def test_entries_before_the_base_count_as_known() -> None:
 
 def test_a_second_leader_of_the_term_stops_the_process() -> None:
     harness = Harness(leader=True)
-    with pytest.raises(AssertionError, match="two leaders in term 3"):
+    with pytest.raises(DataError, match=r"two leaders in term 3.* rolled back"):
         harness.receive(2, **append(8, 2))
 
 

@@ -15,6 +15,7 @@ The filter does no I/O and has no clock: it passes outgoing messages to `emit`.
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from wukong.errors import DataError
 from wukong.raft.core import Message, RaftGroup
 from wukong.raft.log import Entry
 from wukong.raft.reads import ReadRounds
@@ -22,6 +23,11 @@ from wukong.raft.reads import ReadRounds
 _NEVER = float("-inf")
 _ANSWERS = frozenset(("next_node_idx", "response_vote", "pre_vote_answer", "read_round_answer"))
 """Messages that add up to majorities."""
+_ROLLBACK_ADVICE = (
+    "Nodes were probably rolled back to snapshots, or started from copies of their data directories. This node may "
+    "have the only copy of acknowledged messages, so do not empty or replace it. Stop its service, save a copy of its "
+    "data directory, and see docs/restoring.md#a-node-exits-after-a-rollback"
+)
 
 
 @dataclass(slots=True)
@@ -296,7 +302,9 @@ class MessageFilter:
             self._send_term_hint(node)
             return
         if term == core.term and core.is_leader:
-            raise AssertionError(f"group {core.log.group}: two leaders in term {term}, the other is node {node}")
+            raise DataError(
+                f"slot {core.log.group}: two leaders in term {term}, the other is node {node}. {_ROLLBACK_ADVICE}"
+            )
         entries = self._checked_entries(message)
         if entries is None:
             return
@@ -379,9 +387,9 @@ class MessageFilter:
                 self._send_append_reply(node, matched + 1, rid, success=True)
             return
         if matched < core.commit_index:
-            raise AssertionError(
-                f"group {log.group}: node {node} sent another entry {matched + 1}, "
-                f"but the log is committed up to {core.commit_index}"
+            raise DataError(
+                f"slot {log.group}: node {node} sent a different entry {matched + 1}, "
+                f"but this node's log is committed up to {core.commit_index}. {_ROLLBACK_ADVICE}"
             )
         self._current_probe_id = rid
         append = {
