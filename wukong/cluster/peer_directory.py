@@ -364,7 +364,7 @@ class PeerDirectory:
             if removed:
                 log.error(
                     "this node was removed from the cluster on %s and serves no clients; stop it. To use its machine "
-                    "again, start it with an empty data directory",
+                    "again, rename its data directory and start it",
                     removed,
                 )
             for node in list(self._linked):

@@ -12,8 +12,8 @@ from wukong.cli.backup.shared import name_files
 from wukong.cli.common.output import EXIT_REFUSED, format_count, warn
 
 LOST_IN_STORE: Final = (
-    "The file store has lost or damaged them. List them with `wukong files check --verify`, restore them from other "
-    "backups with `--repair`, or delete them with `wukong files delete`"
+    "The file store has lost or damaged them. List them with `wukong files check --verify`, and restore them from "
+    "other backups with `--repair`. Use `wukong files delete` only for files that you cannot recover"
 )
 
 

@@ -22,7 +22,8 @@ _ADOPT_ADVICE: Final = (
     "those that were added since the restored time."
 )
 _WIPE_ADVICE: Final = (
-    "Once all is well, delete the old directory of the files. Files that you erase later would survive there."
+    "Keep the old directory of the files until `wukong files check` reports no missing files and you no longer need "
+    "to roll back. Then delete it, because files that you erase later would survive there."
 )
 _UPGRADE_ADVICE: Final = (
     "The backup's log format has no private files. A node with `wukong.files.access: members` answers all downloads "

@@ -173,8 +173,9 @@ class Repository:
         names = ", ".join(sorted({each.installation or "untagged" for each in others}))
         text = (
             f"the repository has {format_count(len(others), 'snapshot')} of another installation ({names}), which the "
-            "job never deletes. If this server has started empty by mistake, restore it from them. Otherwise delete "
-            f"them: `restic snapshots --tag {_TAG} --group-by tags` shows their ids for `restic forget --prune`"
+            "job never deletes. If this server has started empty by mistake, restore it from them. They may be the "
+            "only copy of that installation's data, so delete them only if nobody needs it: "
+            f"`restic snapshots --tag {_TAG} --group-by tags` shows their ids for `restic forget --prune`"
         )
         if snapshots[0] in others:
             raise WukongError(text)

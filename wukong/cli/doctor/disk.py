@@ -108,7 +108,9 @@ def _check_write_latency(directory: Path, existing: Path) -> CheckResult:
     except OSError as error:
         text = f"a test write in {existing} failed: {error.strerror}"
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-        advice = "free disk space there" if is_full else "repair or replace the disk"
+        advice = "repair the disk, or copy the data directory to a new disk and keep the old one"
+        if is_full:
+            advice = "leave the files in the data directory alone, and free disk space there"
         return CheckResult(CHECK, ERROR, text, f"the server would stop after this error; {advice}")
     return evaluate_write_latency(directory, latencies_s)
 

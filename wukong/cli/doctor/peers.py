@@ -176,4 +176,6 @@ def evaluate_removal(node: int, disk: int, reports: Iterable[PeerReport]) -> lis
     if not (removal_time := next(filter(None, removal_times), "")):
         return []
     text = f"node {node} was removed from the cluster on {removal_time}"
-    return [CheckResult(CHECK, ERROR, text, "stop it; to use its machine again, start it with an empty data directory")]
+    return [
+        CheckResult(CHECK, ERROR, text, "stop it; to use its machine again, rename its data directory and start it")
+    ]

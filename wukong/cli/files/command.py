@@ -36,17 +36,18 @@ _AFTER_ADOPTION: Final = {
         "file store. "
         "Never do this in a rehearsal"
     ),
-    "moving": "this cancels the move, so uploads and deletions resume in this file store. Empty the other file store, "
-    "and make sure that no node uses it",
-    "moved": "files that were uploaded to the new file store will be missing. Empty that file store, and make sure "
-    "that no node uses it",
+    "moving": "this cancels the move, so uploads and deletions resume in this file store. Make sure that no node "
+    "uses the other file store, and empty it only after `wukong files check --verify` has succeeded",
+    "moved": "files that were uploaded to the new file store will be missing. Make sure that no node uses that file "
+    "store, and keep it until `wukong files check --verify` succeeds, because it may have their only copies",
     "no_owner": "this abandons the cluster's previous file store, so files that exist only there will be missing",
 }
 _AFTER_MOVE: Final = """\
 Next:
 1. Restart the nodes one by one with the new wukong.files settings. Uploads resume after the last restart.
 2. Run `wukong files check --verify`.
-3. Empty {source}. Wukong no longer manages it, so files that you erase later would survive there."""
+3. Empty {source}, but only if that check has succeeded.
+   Wukong no longer manages it, so files that you erase later would survive there."""
 
 
 @app.command()

@@ -64,14 +64,17 @@ def advise(findings: Findings, *, is_repaired: bool) -> list[str]:
         remedy = "`wukong files check --repair DIR` restores files from the backups in DIR"
         if is_repaired:
             remedy = "these backups have no intact copy of the missing and damaged files; try other backups"
-        lines.append(f"{remedy}, or remove each file with `wukong files delete ID`")
+        lines.append(f"{remedy}; only if a file cannot be recovered, remove it with `wukong files delete ID`")
     if findings.differing_count:
         lines.append(
             "a file that differs has no checksum, so it is unknown which copy is correct; to use the backup's copy, "
             "move the file out of the file store and repair again"
         )
     if findings.extra_count:
-        lines.append("erasures do not delete extra files; `wukong files check --delete-extra` deletes them")
+        lines.append(
+            "erasures do not delete extra files; `wukong files check --delete-extra` deletes them "
+            "permanently, and they may be in no backup"
+        )
     return lines
 
 

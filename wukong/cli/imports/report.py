@@ -151,15 +151,17 @@ _ADVICE: Final = (
         "longer returns these messages, and new ones will get their seqs.",
     ),
     ("refuse a uid", "Let your back end give these users other uids."),
-    ("of its own", "The channel was used on the new server before. Start with an empty server."),
+    ("of its own", "The channel was used on the new server before. Back that server up, and start with an empty one."),
     (
         "started on the new server",
-        "Nothing: messages that were sent to test the new server are kept. To remove them, start with an empty server.",
+        "Nothing: messages that were sent to test the new server are kept. To remove them, back that server up, "
+        "and start with an empty one.",
     ),
     (
         "changed on the new server",
         "Nothing: the import keeps what was changed on the new server and still copies newer messages, but it cannot "
-        "verify the checksums of these channels. To get the old contents back, start with an empty server.",
+        "verify the checksums of these channels. To return to the old contents, back up the new server, and start with "
+        "an empty one.",
     ),
     ("members unknown", 'Add them to the --channels file, as JSON with "subscribers".'),
     ("members differ", "If the new server has more, remove those who have left with `wukong channel remove`."),

@@ -78,7 +78,7 @@ async def check_unused(new: RetryingClient, channels: list[ChannelId], progress:
         if summary.last_seq or summary.members:
             raise ValueError(
                 f"{new.base_url} already has {channel_name(channel.type, channel.id)}. To continue an import, pass its "
-                "--resume directory. Otherwise start the server with an empty data directory"
+                "--resume directory. Otherwise import into an empty server, and keep this server's data directory"
             )
 
     progress.start_stage("checking the new server", len(channels))
