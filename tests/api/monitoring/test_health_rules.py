@@ -453,6 +453,12 @@ def test_problems_of_a_node_are_reported(metrics: NodeMetrics, texts: list[str])
     assert all(each.advice and each.of for each in found)
 
 
+def test_a_node_that_is_ignored_because_of_its_copy_is_not_to_be_replaced() -> None:
+    status = replace(three_nodes(connected=False), rejected=[RejectedProcess(3, "copy:1", "", Refusal.COPY)])
+    [away] = [each for each in check_cluster(status) if each.name == "away"]
+    assert away.advice.startswith("stop the copy")
+
+
 def test_every_rule_is_tested_and_translated() -> None:
     found = [each for status, _ in CASES.values() for each in check_cluster(status)]
     found += [each for metrics, _ in NODE_CASES.values() for each in check_node(7, metrics)]

@@ -273,7 +273,7 @@ async def test_other_consoles_report_a_dead_node_and_its_own_turns_grey_and_link
             link = lost.get_by_role("link", name=f"Node {node}")
             assert await link.evaluate("link => link.href") == f"{url}#/"
         await expect(own.get_by_text("All is well")).to_have_count(0)
-        gone = re.compile(r"missing peer: node 3 \(.*\) is not responding.*start the node, or replace it")
+        gone = re.compile(r"missing peer: node 3 \(.*\) is not responding.*start the node; if its machine")
         await expect(page.get_by_text(gone)).to_be_visible()
         await expect(page.get_by_text("2/3")).to_be_visible()
         # The other two nodes continue, and every slot gets a leader again.
