@@ -166,6 +166,16 @@ async def test_a_client_that_disconnects_is_not_logged_as_an_error(caplog: pytes
     assert [record for record in caplog.records if record.levelname == "ERROR"] == []
 
 
+async def test_an_invalid_expect_header_is_not_logged_as_an_error(caplog: pytest.LogCaptureFixture) -> None:
+    head = b"POST /channel HTTP/1.1\r\nHost: x\r\nExpect: \xff\r\nContent-Length: 2\r\n\r\n"
+    async with listening_server() as port:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(head)
+        assert (await reader.readline()).startswith(b"HTTP/1.1 417 ")
+        writer.transport.abort()
+    assert [record for record in caplog.records if record.levelname == "ERROR"] == []
+
+
 async def test_requests_over_the_limit_get_503_and_the_others_are_answered() -> None:
     async with Api(options=ApiOptions(requests_limit=3)) as api:
         api.stack.log.hold = True

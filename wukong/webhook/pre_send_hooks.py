@@ -68,7 +68,7 @@ class HttpHookClient:
             return _parse_result(await self._transport.request(body, headers, follow_redirects=False))
         except DeliveryFailed as failure:
             raise HookFailed(str(failure)) from None
-        except (msgspec.DecodeError, ValueError):
+        except (msgspec.DecodeError, ValueError, RecursionError):
             raise HookFailed(
                 'its answer is none of {}, {"payload": "BASE64"}, {"reason": 100} and {"allow": false}'
             ) from None
