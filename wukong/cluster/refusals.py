@@ -4,7 +4,10 @@ from enum import StrEnum
 from typing import NamedTuple
 
 OTHER_RESTORE = "was restored to another position than this node, or with other --nodes or another version"
-OTHER_RESTORE_ADVICE = "restore all nodes from the same backups with the same --until, --nodes and version"
+OTHER_RESTORE_ADVICE = (
+    "keep the present data directories, and restore all nodes into new ones from the same backups with the same "
+    "--until, --nodes and version; if clients have used the cluster, back it up first"
+)
 
 
 class Refusal(StrEnum):
@@ -52,16 +55,17 @@ EXPLANATIONS = {
     ),
     Refusal.DUPLICATE: Explanation(
         "the process at {address} is rejected, because it used the id of node {node} while that node was running",
-        "start it with another cluster.nodeId and an empty data directory; if it replaces that node, stop that node "
-        "and run wukong cluster add with this id and address",
+        "stop it, rename its data directory, and start it with another cluster.nodeId; if it replaces that node, stop "
+        "that node instead and run wukong cluster add with this id and address",
     ),
     Refusal.COPY: Explanation(
         "two processes run as node {node} with copies of one data directory, one of them at {address}",
-        "stop the copy, and start it with another cluster.nodeId and an empty data directory",
+        "stop the copy, such as a machine that was booted from a snapshot, and keep both data directories; the address "
+        "shown may be the original's",
     ),
     Refusal.REMOVED: Explanation(
         "node {node} was removed from the cluster, but still runs at {address}",
-        "stop it; to use it again, start it with an empty data directory, or run wukong cluster add with this id and "
+        "stop it; to use it again, rename its data directory and start it, or run wukong cluster add with this id and "
         "address",
     ),
     Refusal.LEAVING: Explanation(
@@ -78,8 +82,9 @@ EXPLANATIONS = {
     ),
     Refusal.OTHER_CLUSTER: Explanation(
         "node {node} at {address} belongs to another cluster, whose data is separate from this one's",
-        "stop the node that is in the wrong cluster, save its data with wukong backup DIR --data FOLDER, and start it "
-        "with an empty data directory; if both clusters are intended, give them different values of cluster.secret",
+        "stop the node that is in the wrong cluster, rename its data directory, and start it again; keep that "
+        "directory, which may be the only copy of its data; if both clusters are intended, give them different values "
+        "of cluster.secret",
     ),
     Refusal.OTHER_RESTORE: Explanation("node {node} at {address} " + OTHER_RESTORE, OTHER_RESTORE_ADVICE),
 }
