@@ -16,7 +16,7 @@ from tests.support.cluster import ClusterProcesses, NodeProcess, merged
 from tests.support.files import file_settings
 from tests.support.forkserver import forkserver
 from tests.support.http import open_api
-from tests.support.released import FORMATS, NEWEST, released_program
+from tests.support.released import BEFORE_FORMAT_SWITCH, FORMATS, released_program
 from tests.support.server import ROOT, ServerProcess
 from tests.support.waiting import until
 from wukong.backup.manifest import read_backup
@@ -120,7 +120,7 @@ async def upgrade_with_backups(cluster: ClusterProcesses, timeline: Timeline, ol
 @pytest.mark.cluster
 @pytest.mark.timeout(420)
 # From 0.8, the format switches by itself, and files with checksums join those without.
-@pytest.mark.parametrize(("version", "workers"), [("0.8", 0), (NEWEST, 1)])
+@pytest.mark.parametrize(("version", "workers"), [("0.8", 0), (BEFORE_FORMAT_SWITCH, 1)])
 async def test_an_upgrade_loses_no_file_and_its_backups_and_times_can_be_restored(
     tmp_path: Path, version: str, workers: int
 ) -> None:

@@ -26,6 +26,8 @@ from wukong.raft.wal import Wal
 from wukong.store.datadir import FORMAT
 from wukong.store.rocks import RocksStore
 
+pytestmark = pytest.mark.slow
+
 _READ = """
 import json, sys
 from wukong.raft.wal import Wal
@@ -62,7 +64,6 @@ def rewrite_store(path: Path) -> None:
     assert any(zstandard.FRAME_HEADER in file.read_bytes() for file in path.glob("*.sst"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", FORMATS)
 async def test_a_downgrade_keeps_all_data_until_the_format_is_raised(tmp_path: Path, version: str) -> None:
     today, released = copied_server(tmp_path, version), server_for(tmp_path, version)
@@ -87,7 +88,6 @@ async def test_a_downgrade_keeps_all_data_until_the_format_is_raised(tmp_path: P
     assert f"has format {FORMAT}; this program knows format" in released.log_path.read_text().splitlines()[-1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", BACKUPS)
 def test_a_released_version_restores_backups_from_before_the_format_is_raised(tmp_path: Path, version: str) -> None:
     today, released = copied_server(tmp_path, version), server_for(tmp_path, version)
@@ -117,11 +117,14 @@ def test_a_released_version_restores_backups_from_before_the_format_is_raised(tm
     with started(today):
         assert restore(back_up("online", "--api", today.http_url)) == ""
         assert run_wukong("cluster", "upgrade", "--yes", "--api", today.http_url)[0] == 0
-        assert "made by a newer program" in restore(back_up("online", "--api", today.http_url, "--incremental"))
-    assert "made by a newer program" in restore(back_up("offline", *offline))
+        online_error = restore(back_up("online", "--api", today.http_url, "--incremental"))
+    for error in (online_error, restore(back_up("offline", *offline))):
+        if FORMATS[version] == FORMAT:
+            assert error == ""
+        else:
+            assert "made by a newer program" in error
 
 
-@pytest.mark.slow
 def test_the_downgrade_window_survives_restarts_and_expires(tmp_path: Path) -> None:
     shutil.copytree(DATA["0.2"], tmp_path / "data")
     server = ServerProcess(tmp_path, SETTINGS)
@@ -149,7 +152,6 @@ def test_the_downgrade_window_survives_restarts_and_expires(tmp_path: Path) -> N
     assert server.stop() == 0
 
 
-@pytest.mark.slow
 def test_a_released_version_refuses_newer_data(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path / "node")
     server.start()

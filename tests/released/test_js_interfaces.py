@@ -22,7 +22,7 @@ from tests.support.ports import free_port
 from tests.support.released import COMMITS, FORMATS, NEWEST, files_of, released_program, text_of
 from tests.support.server import ServerProcess
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 INSTALLED = "node_modules/wukong-im-client"
 APPS = Path(__file__).with_name("js_apps")
 VERSIONS = list(COMMITS)[list(COMMITS).index("0.4") :]
@@ -77,7 +77,6 @@ def compile_types(project: Path, *arguments: str) -> None:
     run(project, "../node_modules/.bin/tsc", *options, *arguments)
 
 
-@pytest.mark.slow
 def test_every_released_export_and_method_is_still_there(project: Path) -> None:
     shutil.copy(Path(__file__).with_name("js_exports.mjs"), project)
     today = json.loads(run(project, "node", "js_exports.mjs"))
@@ -97,7 +96,6 @@ def exported_types(file: Path) -> list[str]:
     return names + re.findall(r"\w+", " ".join(lists))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", VERSIONS)
 def test_an_app_for_a_release_compiles_with_it_and_with_todays_package(project: Path, version: str) -> None:
     app = [shutil.copy(APPS / f"app-{version}.mts", project), "--types", "node", "--skipLibCheck"]
@@ -138,7 +136,6 @@ def type_checks(names: list[str]) -> list[str]:
     return lines
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "entry"),
     [(version, entry) for entry, first in ENTRIES.items() for version in VERSIONS[VERSIONS.index(first) :]],
@@ -169,7 +166,6 @@ def test_todays_types_can_replace_the_released_ones(project: Path, version: str,
     compile_types(project, "check.mts")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("version", "released_part", "scripts"),
     [
@@ -188,6 +184,9 @@ def test_todays_types_can_replace_the_released_ones(project: Path, version: str,
         ("0.8", "page", ["package"]),
         # This server has files, but no call `file_urls`.
         ("0.8", "server", ["files"]),
+        ("0.9", "page", ["package"]),
+        # This server has private files, but sends no `key_version`.
+        ("0.9", "server", ["private-files"]),
         (NEWEST, "nothing", ["backend", "package", "client"]),
         (NEWEST, "page", ["package"]),
         (NEWEST, "package", ["backend", "client", "files"]),

@@ -36,7 +36,18 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.rows import Settings, decode_settings, encode
 
-NEWEST_TAG = {"0.1": 36, "0.2": 43, "0.3": 55, "0.4": 70, "0.5": 73, "0.6": 80, "0.7": 87, "0.8": 100, "0.9": 102}
+NEWEST_TAG = {
+    "0.1": 36,
+    "0.2": 43,
+    "0.3": 55,
+    "0.4": 70,
+    "0.5": 73,
+    "0.6": 80,
+    "0.7": 87,
+    "0.8": 100,
+    "0.9": 102,
+    "0.10": 111,
+}
 NEWER_COMMANDS: dict[str, tuple[type[Command], ...]] = {
     version: tuple(each for each in Command.__subclasses__() if int(each.__struct_config__.tag or 0) > newest)
     for version, newest in NEWEST_TAG.items()
@@ -102,6 +113,7 @@ def as_released(now: Any, then: Any, renamed: dict[str, str]) -> Any:
     return now
 
 
+@pytest.mark.slow
 def test_the_released_golden_files_are_unchanged() -> None:
     names = files_of(COMMITS[NEWEST], "tests/channel/golden_files")
     assert names

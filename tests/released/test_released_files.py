@@ -17,6 +17,7 @@ from tests.released.write import (
     FILE_STATES,
     FILES,
     LOGGED,
+    REVOKED_KEYS,
     STORED,
     call_of,
     clock_of,
@@ -168,6 +169,21 @@ async def test_files_stay_private_and_their_checksums_reveal_damage_before_and_a
                 assert await album.download("sent") == 403
                 # The second album meets the newest format.
                 await api.post("/cluster/upgrade", {})
+
+
+@pytest.mark.parametrize("release", REVOKED_KEYS)
+async def test_revoked_download_keys_stay_invalid(tmp_path: Path, release: str) -> None:
+    server = copied_server(tmp_path, release)
+    server.before = clock_of(release)
+    revoked = json.loads(REVOKED_KEYS[release].read_text())
+    with started(server):
+        async with open_api(server.http_url) as api:
+            await wait_for_store(api)
+            for name, cause in ((STORED, "new secret"), (LOGGED, "logout")):
+                album = Album(server, api, release, name)
+                key = revoked[cause][album.id_of("sent")]
+                assert await download(f"{album.url_of('sent')}?key={key}") == 403, cause
+                assert await album.download("sent") == content_of(name, "sent")
 
 
 @pytest.mark.parametrize("release", DOWNLOAD_KEYS)
