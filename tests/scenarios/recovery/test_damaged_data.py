@@ -12,6 +12,7 @@ from tests.scenarios.operation.manual import run_on
 from tests.support.cluster import NodeProcess, running_cluster
 from tests.support.forkserver import run_wukong
 from tests.support.http import ApiError, open_api, payload_of
+from wukong.cluster.leader_balancer import preferred_leaders
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 # The indexer could find the damage before the reader that a test is about.
@@ -61,9 +62,10 @@ def set_data_aside(node: NodeProcess) -> None:
 async def test_two_damaged_nodes_are_replaced_in_turn_from_the_third(tmp_path: Path) -> None:
     with running_cluster(tmp_path, settings={"wukong": SETTINGS}, proxied=False) as cluster:
         payloads = await write_old_messages(cluster[1])
-        # This node leads the damaged slot, so it is the first one that a new disk asks for a snapshot.
-        leader = cluster[1 + cluster.slot("lunch")]
-        other, intact = (node for node in cluster if node is not leader)
+        intact, leader, other = cluster
+        # With or without the emptied node, only its damage makes the leader give up the slot that it can't copy.
+        for voters in ([1, 2, 3], [1, 2]):
+            assert preferred_leaders(cluster.slot("lunch"), voters)[0] == leader.node_id
         for node in (leader, other):
             damage(node, payloads[10])
         status, _, errors = run_wukong("backup", tmp_path / "check", "--without-files", "--api", other.http_url)
