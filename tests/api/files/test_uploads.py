@@ -4,6 +4,8 @@ import asyncio
 import hashlib
 import os
 import random
+import runpy
+import socket
 
 import aiohttp
 import pytest
@@ -13,6 +15,7 @@ from tests.api.files.site import DATA, DAY_S, id_of, pieces_of, running_site
 from tests.api.user_calls.users import User, code_of
 from tests.support.waiting import until
 from wukong.api.files import uploads
+from wukong.api.http import public
 from wukong.constants import ALL_GRANTS
 from wukong.errors import NotProposed, Unavailable
 from wukong.files import directory
@@ -260,3 +263,10 @@ async def test_the_list_has_the_checksum_of_an_upload(site, size_bytes):
     await site.send_file(data)
     (listed,) = (await site.api.get("/file/list"))["files"]
     assert listed["digest"] == hashlib.sha256(data).hexdigest()
+
+
+async def test_an_upload_works_on_a_python_that_lacks_the_name_of_a_socket_option(site, monkeypatch):
+    option = getattr(socket, "TCP_NOTSENT_LOWAT", None)
+    monkeypatch.delattr(socket, "TCP_NOTSENT_LOWAT", raising=False)
+    assert option in (None, runpy.run_path(public.__file__)["_TCP_NOTSENT_LOWAT"])
+    await site.upload()

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import sys
 from contextlib import suppress
 from typing import Any, Final
 
@@ -20,6 +21,8 @@ _CLOSE_DELAY_S: Final = 1.0
 """Closing with unread bytes resets the connection, which can destroy the response before the client has read it."""
 _UNSENT_BYTES: Final = 32 * KIB
 """Of a response in the system's buffer, which otherwise takes megabytes. Bytes on their way don't count."""
+_TCP_NOTSENT_LOWAT: Final = getattr(socket, "TCP_NOTSENT_LOWAT", 0x201 if sys.platform == "darwin" else 25)
+"""From <netinet/tcp.h>. Portable builds of Python lack the name, because they are compiled with old headers."""
 _PIPELINED_COUNT: Final = 2
 _FREE_CHUNKS_COUNT: Final = 1_024
 _AVERAGE_CHUNK_BYTES: Final = 256
@@ -78,7 +81,7 @@ class PublicConnection(HttpConnection):
         self._max_msg_queue_size, self._msg_queue_resume_size = _PIPELINED_COUNT, _PIPELINED_COUNT // 2
         self._discard_bytes: int | None = None
         with suppress(OSError):
-            transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES)
+            transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, _UNSENT_BYTES)
         super().connection_made(transport)
         if self.transport is not None:
             # So a response waits as soon as the system's buffer is full.
