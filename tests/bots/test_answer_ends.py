@@ -23,6 +23,7 @@ from tests.bots.streams import (
     foreign,
 )
 from tests.pre_send_hooks.fake_hooks import FakeHookClient
+from tests.support.cycles import freeing_frames
 from tests.support.waiting import until
 from wukong.bots import service
 from wukong.channel.commands import AnswerQuestion, BlockUser, Command
@@ -267,3 +268,9 @@ async def test_the_text_of_an_earlier_leader_stays_if_the_new_answer_is_cut_off_
         for is_leader in (False, True):
             env.bots.leadership_changed(env.node.slot(CHAT.id), is_leader)
         assert (await shown(env), len(program.questions)) == (Result("hi", LIMIT), 2)
+
+
+@both_modes
+async def test_a_broken_answer_is_freed_without_a_garbage_collection(is_whole: bool) -> None:
+    async with freeing_frames("wukong.bots.program_client"):
+        await ask(sending(HI, BREAK), is_whole=is_whole)

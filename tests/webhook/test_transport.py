@@ -13,6 +13,7 @@ import pytest
 from yarl import URL
 
 from tests.support.certificates import write_certificate
+from tests.support.cycles import freeing_frames
 from tests.support.webhooks import Request, WebhookReceiver, webhook_receiver
 from wukong.webhook import transport
 from wukong.webhook.transport import DeliveryFailed, HttpTransport, Outcome, event_url
@@ -387,3 +388,19 @@ async def test_the_name_contains_no_path_and_no_credentials() -> None:
     client = HttpTransport("http://user:password@h:80/token?key=secret", connections=1)
     assert client.name == "http://h:80"
     await client.close()
+
+
+@pytest.mark.parametrize("is_reused", [False, True])
+@pytest.mark.parametrize("response", [b"", b"not HTTP\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{"])
+async def test_a_failed_request_is_freed_without_a_garbage_collection(response: bytes, is_reused: bool) -> None:
+    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while (await reader.readuntil(b"]")).endswith(b"[1]"):
+            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+        writer.write(response)
+        writer.close()
+
+    async with transport_to(respond) as (client, _), freeing_frames(transport.__name__):
+        if is_reused:
+            await client.post("msg.notify", b"[1]", {})
+        with suppress(DeliveryFailed):
+            await client.post("msg.notify", b"[]", {})

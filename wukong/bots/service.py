@@ -42,6 +42,7 @@ from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import MetricSpec, counter, gauge
 from wukong.util.printable import printable
 from wukong.util.tasks import cancel_and_wait
+from wukong.util.tracebacks import drop_tracebacks
 from wukong.webhook.signature import signed_headers
 
 log = logging.getLogger(__name__)
@@ -319,6 +320,7 @@ class Bots:
             self.counts[FAILED] += 1
             bot.finish(queue)
         except BadResponse as fault:
+            drop_tracebacks(fault)
             await self._record_failure(bot, queue, reply, str(fault))
             self._show_failure(bot, queue, question.id)
         except WukongError:
@@ -344,6 +346,7 @@ class Bots:
         except BadResponse as fault:
             if isinstance(fault, ReplyRefused) or not answer.reply.is_started:
                 raise
+            drop_tracebacks(fault)
             # A part that users have seen stays.
             answer.error, answer.is_broken = str(fault), True
             self._record_error(bot, answer.error, "its answer stays incomplete")

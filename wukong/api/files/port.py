@@ -17,6 +17,7 @@ from wukong.api.http.route import OK
 from wukong.channel.messages.files.ids import ID_PATTERN, TOKEN_PATTERN
 from wukong.channel.messages.files.rows import FileState
 from wukong.errors import RequestRefused, Unavailable
+from wukong.util.tracebacks import drop_tracebacks
 from wukong.util.work_queue import TaskAdmissionQueue
 
 # A URL is all that a request needs, so any page may make it.
@@ -77,15 +78,20 @@ async def _answer(request: web.Request, handler: Handler) -> web.StreamResponse:
     await TaskAdmissionQueue.current().wait_turn()
     try:
         return await handler(request)
-    except RequestRefused as error:
-        refusal = error
-    except (web.HTTPNotFound, web.HTTPMethodNotAllowed):
-        refusal = no_such_file()
-    except (Unavailable, ConnectionError):
-        # Their texts may name nodes and disks.
-        refusal = RequestRefused("files are not available now; try again", status=503, error_code="unavailable")
     except Exception as error:
-        log_internal_error(request, error)
-        refusal = RequestRefused("internal error", status=500, error_code="internal_error")
+        refusal = _refusal_for(request, error)
+        drop_tracebacks(error)
     error_code = refusal.error_code or "invalid_request"
     return responses.error_response(refusal.text, http_status=refusal.status, error_code=error_code)
+
+
+def _refusal_for(request: web.Request, error: Exception) -> RequestRefused:
+    if isinstance(error, RequestRefused):
+        return error
+    if isinstance(error, web.HTTPNotFound | web.HTTPMethodNotAllowed):
+        return no_such_file()
+    if isinstance(error, Unavailable | ConnectionError):
+        # Their texts may name nodes and disks.
+        return RequestRefused("files are not available now; try again", status=503, error_code="unavailable")
+    log_internal_error(request, error)
+    return RequestRefused("internal error", status=500, error_code="internal_error")
