@@ -4,6 +4,7 @@
     python -m benchmarks.day --against 4b38d538        in turns with another commit
     python -m benchmarks.day --calls --nodes 3         apps use the calls of docs/calls.md, on three nodes
     python -m benchmarks.day --scale 0.1 --only day    a quick look
+    python -m benchmarks.day --scale 0.1 --endurance 20     look for leaks for 20 minutes
 
 The site has 20,000 users, of whom 5 % are connected, 30,000 chats of two, 668 groups of 20 to 10,000 members, and
 300,000 messages. Tokens are checked, and a back end gets all webhooks. Filling a server takes several minutes. `DAY`
@@ -14,6 +15,9 @@ idle server needs is subtracted. The last rows are calculated from the case `day
 
 With --calls, this checkout's apps start, read and mark chats with calls over their connection. The other commit's apps
 keep using the routes, and both send messages with WKProto.
+
+With --endurance, it repeats the case `day` together with churn on nodes with small caches, and reports each process's
+memory, descriptors and threads instead of CPU time. TMPDIR must be on a disk. See benchmarks/README.md.
 """
 
 import argparse
@@ -33,9 +37,11 @@ from typing import Any, NamedTuple
 import uvloop
 
 from benchmarks.cpu_time import CpuMeter
+from benchmarks.day_endurance import Endurance, small_nodes
 from benchmarks.day_mix import DAY, OUTDATED_CHATS_COUNT, PHONE, WEB, Site, draw_operations, outdated_sync_fields
 from benchmarks.day_site import CallClient, Clients, Job, PushBackEnd, run_jobs
 from benchmarks.figures import format_figures, format_names, medians, ratios
+from benchmarks.large_site.timings import in_background
 from benchmarks.servers import Nodes, compared_servers, serving
 from wukong.cli.common.raw_connection import RawConnection
 from wukong.constants import GROUP, PERSON
@@ -182,8 +188,10 @@ class Day:
 
         async def use_app(chats: int, *, is_new: bool) -> None:
             uid = await idle_apps[chats].get()
-            await (self._apps.first_sync if is_new else self._apps.start)(uid)
-            idle_apps[chats].put_nowait(uid)
+            try:
+                await (self._apps.first_sync if is_new else self._apps.start)(uid)
+            finally:
+                idle_apps[chats].put_nowait(uid)
 
         async def send_to_peer(peers: list[str], *, by_http: bool = False) -> None:
             uid = site.online[number := next(pairs)]
@@ -293,6 +301,20 @@ async def compare(targets: list[tuple[Nodes, PushBackEnd]], options: argparse.Na
             day.close()
 
 
+async def endure(endurance: Endurance, options: argparse.Namespace) -> None:
+    site = Site(options.scale)
+    async with Clients(endurance.target, endurance.back_end) as clients:
+        with closing(Day(site, clients, (CallingApps if options.calls else Apps)(site, clients))) as day:
+            await day.prepare()
+            async with in_background(day.keep_alive()):
+                await day.remember_apps()
+                user_days, duration_s = math.ceil(site.scale * DAILY_USERS_COUNT), 60 * options.endurance
+                await endurance.run(
+                    site, clients, day.mix, user_days=user_days, duration_s=duration_s, cycle_s=options.cycle_s
+                )
+            day.check_connections()
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--against", metavar="COMMIT", help="another commit of this repository")
@@ -302,12 +324,23 @@ def main() -> None:
     parser.add_argument("--calls", action="store_true", help="this checkout's apps use calls instead of routes")
     parser.add_argument("--scale", type=float, default=1, help="below 1: fewer apps, groups, messages and operations")
     parser.add_argument("--only", default="", help=f"cases, separated by commas: {', '.join(DAY)}, day")
+    parser.add_argument("--endurance", type=float, metavar="MINUTES", help="look for leaks for this long")
+    parser.add_argument("--workers", type=int, default=0, help="with --endurance: of each node")
+    parser.add_argument("--cycle-s", type=float, default=0, help="with --endurance: the shortest time of a cycle")
     options = parser.parse_args()
+    if options.endurance is None and (options.workers or options.cycle_s):
+        parser.error("--workers and --cycle-s need --endurance")
+    if options.endurance is not None and (options.against or options.only):
+        parser.error("--endurance runs the whole day on this checkout, so omit --against and --only")
     if unknown := set(options.only.split(",")) - {*DAY, "day", ""}:
         parser.error(f"--only: there is no case {', '.join(sorted(unknown))}")
     if not 0 < options.scale <= 1:
         parser.error("--scale is above 0, and at most 1")
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    if options.endurance is not None:
+        with small_nodes(options.nodes, options.workers) as endurance:
+            uvloop.run(endure(endurance, options))
+        return
     print(f"{options.nodes} node(s), {options.rounds} rounds; load of the machine before: {os.getloadavg()[0]:.1f}")
     with compared_servers(options.against) as servers, ExitStack() as stack:
         targets = []

@@ -105,6 +105,7 @@ class Site:
         others = list(unused)
         self.online = others[::ONLINE_EVERY]
         self.offline = [uid for number, uid in enumerate(others) if number % ONLINE_EVERY]
+        self.offline_with_token = self.offline[: round(len(self.offline) * scale)]
         self.groups: dict[int, list[str]] = {}
         # The first member of a group is online, and sends its messages.
         self.members: dict[str, list[str]] = {}
