@@ -90,3 +90,13 @@ def test_a_benchmark_runs_and_prints_numbers(name: str) -> None:
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-2000:]
     assert re.search(r"\d", done.stdout), done.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_the_endurance_mode_reports_the_growth_of_each_process() -> None:
+    command = [sys.executable, "-m", "benchmarks.day", "--scale=0.001", "--endurance=0", "--workers=1"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr[-2000:]
+    roles = re.findall(r"^1001 (\w+) \d+(?: +[+-][\d.]+){3}$", done.stdout, re.MULTILINE)
+    assert sorted(roles) == ["core", "search", "worker"], done.stdout
