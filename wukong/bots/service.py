@@ -41,8 +41,8 @@ from wukong.util.clock import Clock
 from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import MetricSpec, counter, gauge
 from wukong.util.printable import printable
+from wukong.util.process import drop_tracebacks
 from wukong.util.tasks import cancel_and_wait
-from wukong.util.tracebacks import drop_tracebacks
 from wukong.webhook.signature import signed_headers
 
 log = logging.getLogger(__name__)

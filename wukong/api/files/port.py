@@ -17,7 +17,7 @@ from wukong.api.http.route import OK
 from wukong.channel.messages.files.ids import ID_PATTERN, TOKEN_PATTERN
 from wukong.channel.messages.files.rows import FileState
 from wukong.errors import RequestRefused, Unavailable
-from wukong.util.tracebacks import drop_tracebacks
+from wukong.util.process import drop_tracebacks
 from wukong.util.work_queue import TaskAdmissionQueue
 
 # A URL is all that a request needs, so any page may make it.
