@@ -88,8 +88,8 @@ class Churn:
     def mix(self, user_days: int) -> list[Job]:
         """The churn beside this many daily users, which is far more than real users cause."""
         rare = [self._abort_upload, self._abort_download, self._use_and_delete_group, self._search]
-        frequent = [self._abort_login, self._log_in_with_wrong_token, self._read_absent_messages]
-        return (rare + 5 * frequent) * user_days
+        logins = [self._abort_login, self._log_in_with_wrong_token]
+        return (rare + 5 * logins + 25 * [self._read_absent_messages]) * user_days
 
     async def send_during_outage(self, back_end: FailingBackEnd) -> None:
         """Send messages while the back end fails, and then wait until it has received their events."""

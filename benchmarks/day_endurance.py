@@ -30,6 +30,8 @@ from wukong.limits import MIB
 _KEPT_MESSAGES_COUNT = 30
 """Of each chat, so that the live data stays about constant."""
 _EVICTION_INTERVAL_S = 0.2
+_CYCLES_PER_OUTAGE = 5
+"""The nodes are idle for several seconds after an outage of the back end, until they have retried its webhooks."""
 _FEWEST_CYCLES_COUNT = 2
 _COLUMNS = f"{'memory, MiB':>14}{'descriptors':>14}{'threads':>14}"
 _SETTINGS = {
@@ -90,7 +92,8 @@ class Endurance:
                 jobs = draw_day(user_days, cycle) + churn.mix(user_days)
                 random.Random(cycle).shuffle(jobs)
                 await run_jobs(partial(self._attempt, job) for job in jobs)
-                await self._attempt(partial(churn.send_during_outage, self.back_end))
+                if cycle % _CYCLES_PER_OUTAGE == 1:
+                    await self._attempt(partial(churn.send_during_outage, self.back_end))
                 await asyncio.sleep(cycle_started + cycle_s - time.monotonic())
                 self._record(cycle, time.monotonic() - started)
         self._show_growth(range(cycle // 2, cycle + 1))
