@@ -14,6 +14,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
+from tests.support.skips import require_git_clone
 from wukong.config import config_keys, load_config
 from wukong.config.sources import collect_settings
 
@@ -24,6 +25,7 @@ PROJECT = SETTINGS["project"]
 
 def files_of_the_project() -> list[Path]:
     """Return tracked files, and new ones that are not ignored."""
+    require_git_clone()
     command = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "-z"]
     listed = subprocess.run(command, cwd=ROOT, check=True, capture_output=True, timeout=60).stdout.decode()
     return [ROOT / name for name in listed.split("\0") if name and (ROOT / name).is_file()]

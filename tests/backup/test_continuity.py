@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from tests.backup.backup_files import applied, make, point_of
 from tests.backup.histories import SLOTS, Cluster, Saved
+from tests.support.seeds import seeds
 from wukong.backup.branch import RETIRED
 from wukong.backup.continuity import Log, continues
 from wukong.backup.lineage import Lineage
@@ -21,7 +22,7 @@ from wukong.channel.schema import row_keys
 from wukong.channel.schema.rows import OriginRow, encode
 from wukong.errors import DataError
 
-SEEDS = [*range(8), 9, 80, 148]
+SEEDS = seeds([*range(8), 9, 80, 148])
 
 
 def ends(saved: Saved) -> list[tuple[int, int]]:

@@ -8,6 +8,7 @@ import pytest
 
 from tests.backup.backup_files import applied, make
 from tests.backup.histories import SLOTS, Cluster, Saved
+from tests.support.seeds import seeds
 from wukong.backup.branch import RETIRED
 from wukong.backup.divergence import find_missing_branches
 from wukong.backup.lineage import Lineage
@@ -26,7 +27,7 @@ def lacks_changes(newest: Backup, copy: Path) -> bool:
 
 
 @pytest.mark.parametrize("release", [7, 8, 9])
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(range(8)))
 def test_one_history_is_no_conflict_whatever_was_deleted(tmp_path: Path, seed: int, release: int) -> None:
     rng = random.Random(seed)
     cluster = Cluster(tmp_path / "backups", rng, release, log_format=13 if release == 9 else 11)
@@ -48,7 +49,7 @@ def go_on(cluster: Cluster, steps: int) -> Saved:
     return cluster.live(steps, has_disks=False)[-1]
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(range(20)))
 def test_a_clone_notices_the_copy_of_its_original(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     original = Cluster(tmp_path / "original", rng)

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from tests.support.seeds import seeds
 from wukong.backup.framing import (
     END_FRAME,
     FRAME_LIMIT_BYTES,
@@ -40,7 +41,7 @@ def test_entries_keep_index_and_term() -> None:
         read_entry((b"short", b""))
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(range(5)))
 def test_frames_are_decoded_from_any_split_of_the_stream(seed: int) -> None:
     rng = random.Random(seed)
     sent = [PAIRS[:count] for count in (1, 4, 2)]

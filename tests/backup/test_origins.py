@@ -7,6 +7,7 @@ import pytest
 
 from tests.backup.backup_files import applied, make
 from tests.support.memory_store import MemoryStore
+from tests.support.seeds import seeds
 from wukong.backup.origins import OriginReader, Origins
 from wukong.channel.cluster.incarnations import list_incarnations
 from wukong.channel.commands import EndIncarnation, Pack, StartIncarnation
@@ -17,7 +18,7 @@ from wukong.channel.state import State
 from wukong.store.overlay import Overlay
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(range(5)))
 def test_repeated_early_and_fenced_packs_count_as_in_a_slot(seed: int) -> None:
     rng, state, origins = random.Random(seed), State(0, Overlay(MemoryStore()).view(b"s")), Origins({}, {})
     for index in range(1, 500):

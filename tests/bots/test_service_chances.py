@@ -8,6 +8,7 @@ import pytest
 from aiohttp import web
 
 from tests.bots.environment import Answer, BotEnvironment, FakeProgram, bot_environment, said, text
+from tests.support.seeds import seeds
 from tests.support.waiting import until
 from wukong.bots import service
 from wukong.channel.integrations.bot_queue import bots_with_questions
@@ -52,7 +53,7 @@ async def change_leaders(env: BotEnvironment, random: Random) -> None:
         env.bots.leadership_changed(slot, True)
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(range(8)))
 async def test_every_question_is_answered_once_and_in_order(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     print(f"seed {seed}")
     monkeypatch.setattr(service, "ATTEMPTS_LIMIT_COUNT", 1_000)

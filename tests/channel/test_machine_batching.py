@@ -21,6 +21,7 @@ import pytest
 from tests.channel.environment import SLOT, ChannelEnvironment
 from tests.channel.steps import random_steps
 from tests.support.memory_store import MemoryStore
+from tests.support.seeds import seeds
 from wukong.channel.commands import EndIncarnation, Pack, decode_entry, encode_command, encode_entry, encode_pack
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import Effect, IncarnationEnded, WebhookAdded
@@ -186,7 +187,7 @@ pytestmark = pytest.mark.usefixtures("small_limits")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(range(8)))
 def test_any_cut_into_packs_entries_and_batches_equals_serial_apply(seed: int) -> None:
     random = Random(seed)
     equal_to_serial(a_log(random, 400), random, Run(MemoryStore(), head_limit=(0, 1, 4096)[seed % 3]))

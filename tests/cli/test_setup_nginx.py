@@ -18,6 +18,7 @@ from scripts.lib.deploy_samples import SETTINGS
 from tests.support.certificates import write_certificate
 from tests.support.debian import program
 from tests.support.nginx import stream_module
+from tests.support.skips import require_programs
 
 # A program may have to be downloaded.
 pytestmark = pytest.mark.timeout(400)
@@ -143,6 +144,7 @@ class Server:
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
+    require_programs("unshare", "nsenter", "curl")
     namespaces = ["--net"] if os.geteuid() == 0 else ["--net", "--user"]
     unshare = ["unshare", *namespaces, *["--map-root-user"] * (os.geteuid() != 0)]
     with subprocess.Popen(

@@ -4,7 +4,6 @@ import fcntl
 import hashlib
 import json
 import queue
-import shutil
 import subprocess
 import threading
 import time
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.compat.backend import SLAVE, BackEnd
+from tests.support.skips import require_programs
 
 HERE = Path(__file__).parent / "js"
 DISCONNECTED, CONNECTED, CONNECTING, FAILED, KICKED = range(5)
@@ -23,7 +23,7 @@ _SHOWN_LINES = 40
 
 def install() -> None:
     """Install the locked packages into node_modules, once for all test processes."""
-    assert shutil.which("npm"), "the JavaScript SDK needs Node with npm"
+    require_programs("node", "npm")
     with (HERE / "package-lock.json").open("rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         wanted = hashlib.sha256(lock.read()).hexdigest()

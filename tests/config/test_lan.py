@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+from tests.support.skips import require_programs
+
 DETECT = f"{sys.executable} -c 'from wukong.config import detect_lan_ip; print(detect_lan_ip())'"
 CLOSED_NET = "ip link set lo up; ip link add lan0 type veth peer name far0; ip link set far0 up; ip link set lan0 up; "
 CONTAINERS = "ip link add docker0 type bridge; ip addr add 172.17.0.1/16 dev docker0; ip link set docker0 up; "
@@ -12,11 +14,12 @@ CONTAINERS = "ip link add docker0 type bridge; ip addr add 172.17.0.1/16 dev doc
 
 def detected(network: str) -> str:
     """Detect the address in a network namespace without a default route."""
+    require_programs("unshare", "ip")
     inside = ["unshare", "--map-root-user", "--net", "sh", "-ec"]
     try:
         subprocess.run([*inside, CLOSED_NET], check=True, capture_output=True, timeout=60)
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip("network namespaces are not available")
+    except subprocess.CalledProcessError:
+        pytest.skip("this user cannot create a network namespace")
     return subprocess.run([*inside, network + DETECT], check=True, capture_output=True, text=True).stdout.strip()
 
 

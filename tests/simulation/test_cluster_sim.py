@@ -17,7 +17,7 @@ import pytest
 from tests.simulation.bugs import BUGS
 from tests.simulation.cluster_sim import MAX_SEEDS, Result, find_bug, first_size, run_seed
 from tests.simulation.faults import CATCH_UP_STEPS
-from tests.support.seeds import few_quick
+from tests.support.seeds import OFFSET, few_quick, seeds
 from wukong.store.interface import Reader
 
 
@@ -25,14 +25,14 @@ from wukong.store.interface import Reader
     ("seed", "nodes"), few_quick(2, [(1, 3), (1, 1), (2, 3), (3, 3), (9, 3), (10, 3), (6, 5), (2, 1), (3, 1), (7, 1)])
 )
 def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
-    result = run_seed(seed, nodes, episodes=3)
+    result = run_seed(OFFSET + seed, nodes, episodes=3)
     print(result)
     assert result.violations == []
     # An idle run would prove nothing.
     assert result.counts["commands"] > 400 and result.faults > 5
 
 
-@pytest.mark.parametrize("seed", few_quick(1, range(1, 9)))
+@pytest.mark.parametrize("seed", few_quick(1, seeds(range(1, 9))))
 def test_invariants_hold_while_an_operator_changes_the_members(seed: int) -> None:
     result = run_seed(seed, first_size(seed), episodes=5, operated=True)
     print(result)

@@ -12,7 +12,7 @@ import pytest
 
 from tests.raft.ablations import without
 from tests.simulation.raft_fuzz import run_schedule
-from tests.support.seeds import few_quick
+from tests.support.seeds import OFFSET, few_quick
 
 DETECTED = {
     "hold-answers": (False, 0),
@@ -32,7 +32,7 @@ these quickly, the rarest in one of five. Scripted schedules cover the other saf
 @pytest.mark.parametrize(("nodes", "first", "count"), few_quick(1, [(3, 0, 13), (3, 13, 13), (5, 0, 6), (5, 6, 6)]))
 def test_random_schedules_violate_nothing(nodes: int, first: int, count: int) -> None:
     made: Counter[str] = Counter()
-    for seed in range(first, first + count):
+    for seed in range(OFFSET + first, OFFSET + first + count):
         result = run_schedule(seed, nodes)
         assert not result.violation, f"python -m tests.simulation.raft_fuzz --seed {seed} --nodes {nodes}"
         made.update(result.members_made, acknowledged=result.acknowledged, reads=result.reads)

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from tests.store.conftest import Backend, everything, model_scan
+from tests.support.seeds import seeds
 from wukong.store.interface import Store
 
 END = b"\xff" * 8
@@ -35,7 +36,7 @@ def check_view(view: Any, model: dict[bytes, bytes], chance: random.Random) -> N
     view.close()
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(range(4)))
 def test_a_store_agrees_with_a_dict_and_a_view_with_an_earlier_copy_of_it(backend: Backend, seed: int) -> None:
     chance = random.Random(seed)
     store, model = backend.store, dict[bytes, bytes]()

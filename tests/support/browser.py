@@ -1,7 +1,7 @@
 """Browser tests: headless Chromium through Playwright, with a record of page errors, and axe-core.
 
 Needs Debian's package `chromium`, which scripts/setup installs for root; WUKONG_CHROMIUM names another binary. Without
-one the tests are skipped, unless WUKONG_BROWSER_TESTS=required, which is for continuous integration.
+one the tests are skipped.
 
     async def test_a_page(browser: Browser) -> None:
         async with visiting(browser) as visit:
@@ -47,10 +47,7 @@ def chromium_path(*, has_notifications: bool = False) -> str:
         # The headless shell denies notifications whatever the permission is.
         if found and not (has_notifications and "headless" in os.path.basename(found)):
             return found
-    text = "no Chromium: install Debian's package `chromium`, or name a binary in WUKONG_CHROMIUM"
-    if os.environ.get("WUKONG_BROWSER_TESTS") == "required":
-        pytest.fail(text)
-    pytest.skip(text)
+    pytest.skip("no Chromium: install Debian's package `chromium`, or name a binary in WUKONG_CHROMIUM")
 
 
 @contextlib.asynccontextmanager

@@ -1,8 +1,7 @@
 """Pages in headless Firefox, driven through WebDriver BiDi, which the browser speaks without a separate driver.
 
 Playwright drives only its own build of Firefox, which no package registry has. This needs Debian's package
-`firefox-esr`, or another `firefox` on the PATH. Without one the tests are skipped, unless
-WUKONG_FIREFOX_TESTS=required.
+`firefox-esr`, or another `firefox` on the PATH. Without one the tests are skipped.
 """
 
 import asyncio
@@ -169,10 +168,7 @@ class FirefoxPage(WebDriverPage):
 def _find_browser() -> str:
     if found := shutil.which("firefox-esr") or shutil.which("firefox"):
         return found
-    text = "no Firefox: apt install firefox-esr"
-    if os.environ.get("WUKONG_FIREFOX_TESTS") == "required":
-        pytest.fail(text)
-    pytest.skip(text)
+    pytest.skip("no Firefox: apt install firefox-esr")
 
 
 async def _end(process: asyncio.subprocess.Process) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.pages import NPM_OFFLINE
+from tests.support.skips import require_programs
 
 # A failed test in the formats `tap` and `spec`. Node's default depends on its version.
 _FAILED_TEST = re.compile(r"^ *(?:not ok \d+ - (.+)|✖ (.+) \([\d.]+ms\))$", re.MULTILINE)
@@ -23,5 +24,6 @@ def check_result(done: subprocess.CompletedProcess[str]) -> None:
 
 def run(project: Path, *command: str, **variables: str) -> None:
     """Run a command in a project with further environment variables, and check its result."""
+    require_programs("node", "npm")
     environment = {**os.environ, **NPM_OFFLINE, **variables}
     check_result(subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, check=False))

@@ -26,8 +26,7 @@ def require_program(package: str, name: str) -> str:
     """Skip the test if a store is not installed."""
     require_marker("slow")
     if (program := find_program(package, name)) is None:
-        end = pytest.fail if os.environ.get("WUKONG_S3_TESTS") == "required" else pytest.skip
-        end(f"no {package}: run scripts/install-s3-stores, or name its program in WUKONG_{name.upper()}")
+        pytest.skip(f"no {package}: run scripts/install-s3-stores, or name its program in WUKONG_{name.upper()}")
     return program
 
 

@@ -1,7 +1,7 @@
 """A page in WebKitGTK, which has Safari's engine, driven through WebDriver.
 
 Playwright drives only its own build of WebKit, which no package registry has. This needs Debian's packages
-`webkit2gtk-driver`, `xvfb` and `xauth`. Without them the tests are skipped, unless WUKONG_WEBKIT_TESTS=required.
+`webkit2gtk-driver`, `xvfb` and `xauth`. Without them the tests are skipped.
 The window is private, like each one under automation.
 """
 
@@ -67,10 +67,7 @@ def _find_browser() -> Path:
     found = sorted(Path("/usr/lib").glob("*/webkit2gtk-4.*/MiniBrowser"))
     if found and shutil.which("WebKitWebDriver") and shutil.which("xvfb-run"):
         return found[-1]
-    text = "no WebKit: apt install webkit2gtk-driver xvfb xauth"
-    if os.environ.get("WUKONG_WEBKIT_TESTS") == "required":
-        pytest.fail(text)
-    pytest.skip(text)
+    pytest.skip("no WebKit: apt install webkit2gtk-driver xvfb xauth")
 
 
 async def _start_session(http: aiohttp.ClientSession, url: str) -> WebKitPage:

@@ -4,12 +4,12 @@ No event is lost, the order in each chat holds, and only refused events wait or 
 """
 
 import asyncio
-import os
 import random
 from typing import Any
 
 import pytest
 
+from tests.support.seeds import seeds
 from tests.webhook.backend import NOTIFY, OFFLINE_EVENT, FakeBackEnd, WebhookEnvironment
 from tests.webhook.conftest import Make
 from wukong.channel.integrations.dead_letters import list_dead_letters
@@ -17,8 +17,6 @@ from wukong.channel.integrations.webhooks import EVENT_NAMES
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.webhook.transport import Outcome
 
-# SEEDS=0-1000 for more.
-SEEDS = range(*map(int, os.environ.get("SEEDS", "1-4").split("-")))
 CHATS = 12
 
 
@@ -69,7 +67,7 @@ async def talk(env: WebhookEnvironment, main: Moody, random: random.Random) -> d
     return sent
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", seeds(range(1, 4)))
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
 async def test_all_accepted_events_are_delivered_in_order_whatever_the_back_end_does(
     make: Make, event: str, seed: int

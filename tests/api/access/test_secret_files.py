@@ -54,7 +54,7 @@ def test_a_symbolic_link_is_not_followed(tmp_path: Path) -> None:
     assert known.read_text() == "a" * 64
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+@pytest.mark.skipif(os.geteuid() != 0, reason="this user cannot give a file away")
 def test_a_secret_owned_by_another_user_is_replaced(tmp_path: Path) -> None:
     path = tmp_path / OPERATOR_TOKEN_FILE
     made = load_or_create_secret(path)

@@ -8,6 +8,7 @@ import pytest
 
 from tests.api.calls import Api
 from tests.api.retention_calls import run, write
+from tests.support.seeds import seeds
 from tests.support.stack import Stack
 from wukong.api.admin import erasing
 from wukong.api.data.resumable_work import RunPosition
@@ -49,7 +50,7 @@ def count_marks(stack: Stack, uid: str) -> int:
     return sum(f"<by {uid}>".encode() in row for _, row in stack.node.states[0].scan(b""))
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(range(6)))
 async def test_an_erasure_with_small_pages_leaves_nothing_for_a_visit_of_every_channel(
     api: Api, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

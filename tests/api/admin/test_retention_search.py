@@ -11,6 +11,7 @@ import pytest
 from tests.api.calls import Api
 from tests.api.retention_calls import G, keep, keep_type, run, write
 from tests.support.clock import START_MS, FakeClock
+from tests.support.seeds import seeds
 from tests.support.stack import Stack
 from wukong.api.admin import retention_runs, retention_search
 from wukong.api.admin.log_sizes import LogSizes
@@ -78,7 +79,7 @@ async def visit_every_channel(stack: Stack) -> int:
     return sum([(await runs._retire_channel(unlimited, each, RunPosition()))[0] for each in CHANNELS])
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(range(6)))
 async def test_a_run_leaves_nothing_for_a_visit_of_every_channel(
     api: Api, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -15,6 +15,7 @@ import pytest
 from tests.api.calls import Api, history
 from tests.channel.model import Model
 from tests.channel.model_state import ADD, CLEAR, CLEAR_UNREAD, DELETE_CHAT, DENY, REMOVE, SET, SET_UNREAD
+from tests.support.seeds import seeds
 from tests.support.stack import NODE_ID, Stack, collect
 from wukong.api.channels.channels import ChannelBody, CreateBody, ListBody, SubscribersBody
 from wukong.api.messages import extras
@@ -138,7 +139,7 @@ async def check_receipts(stack: Stack, model: Model, group: ChannelId) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(range(4)))
 async def test_lists_and_receipts_match_the_model(seed: int, monkeypatch: pytest.MonkeyPatch, steps: int = 480) -> None:
     if seed % 2:
         monkeypatch.setattr(extras, "_RANGES_PER_COUNTER", 2)

@@ -6,6 +6,7 @@ from zlib import crc32
 import pytest
 
 from tests.channel.slot import Slot
+from tests.support.seeds import seeds
 from wukong.channel import commands
 from wukong.channel.commands import Guarded, PutChannel, RemoveAllMembers, RemoveMembers, encode_command
 from wukong.channel.guards import records
@@ -233,7 +234,7 @@ def test_the_largest_record_is_within_the_bound():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_expiry", [False, True])
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(range(6)))
 def test_random_commands_are_handed_back_as_by_a_model_that_keeps_every_change(seed, has_expiry, monkeypatch):
     """A second slot restarts all the time, and must write the same rows."""
     if has_expiry:

@@ -7,6 +7,7 @@ import pytest
 
 from tests.channel.slot import Slot
 from tests.channel.steps import START_MS
+from tests.support.seeds import seeds
 from wukong.channel.commands import AdvanceWebhooks, PutChannel, RecordOnlineRecipients, RemoveMembers, SendMessage
 from wukong.channel.indexes import webhook_tail
 from wukong.channel.integrations import webhooks
@@ -121,7 +122,7 @@ class Counting:
         state.delete, state.scan = note, scan
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seeds(range(5)))
 def test_scans_do_not_touch_deleted_rows(seed: int) -> None:
     random = Random(seed)
     slot = a_slot()

@@ -9,7 +9,7 @@ import pytest
 from wukong.cli.backup import restic
 from wukong.errors import WukongError
 
-pytestmark = pytest.mark.skipif(not Path("/proc/self/io").exists(), reason="the system counts no bytes per process")
+pytestmark = pytest.mark.skipif(not Path("/proc/self/io").exists(), reason="this machine counts no I/O per process")
 
 
 def check_with(script: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:

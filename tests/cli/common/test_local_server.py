@@ -75,7 +75,7 @@ def test_invisible_server_gets_no_token_and_the_advice_names_the_option(
     assert proof.token == "" and "--token" in proof.advice
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
+@pytest.mark.skipif(os.geteuid() != 0, reason="this user cannot become another user")
 def test_token_of_another_user_is_not_sent(listener: Callable[..., str], tmp_path: Path) -> None:
     """A user links their token file to root's, and root runs the command."""
     (tmp_path / "lock").touch()

@@ -9,7 +9,7 @@ from wukong.cli.container import chown
 
 SERVER = 10_001
 
-pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="only root can give folders away")
+pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="this user cannot give folders away")
 
 
 def owners(folder: Path) -> dict[str, int]:

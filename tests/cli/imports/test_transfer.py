@@ -13,6 +13,7 @@ import pytest
 from tests.api.calls import Api, history, send
 from tests.compat.old_server import AGENT, PERSON, OldData, OldServer, Size, Talk, joined, make
 from tests.support.http import payload_of
+from tests.support.seeds import seeds
 from wukong.api.access.auth import OperatorTokens
 from wukong.api.options import ApiOptions
 from wukong.api.users.users import TokenBody
@@ -149,7 +150,7 @@ async def test_import_makes_both_servers_equal(sides: Sides, data: OldData) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(range(4)))
 async def test_interrupted_import_is_resumed(sides: Sides, seed: int, data: OldData, old: OldServer) -> None:
     random = Random(seed)
     ends = 0

@@ -20,6 +20,7 @@ from tests.node.snapshots.environment import (
 )
 from tests.store.ending_store import Ended, EndingStore
 from tests.support.memory_store import MemoryStore
+from tests.support.seeds import seeds
 from wukong.node.node import APPLIED_KEY
 from wukong.node.snapshots.messages import Chunk, Done, Gone, Message, Offer, Pull, checksum, encode
 from wukong.store.generations import META_PREFIX, Generations, slot_prefix
@@ -488,7 +489,7 @@ async def test_a_failed_write_aborts_only_its_own_transfer(env: Environment) -> 
     assert follower.current(1) == {}
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(range(4)))
 @in_virtual_time
 async def test_malformed_messages_are_counted_and_ignored(env: Environment, seed: int) -> None:
     leader, follower = env.pair()
@@ -505,7 +506,7 @@ async def test_malformed_messages_are_counted_and_ignored(env: Environment, seed
     assert follower.current(1) == leader.current(1)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(range(6)))
 @in_virtual_time
 async def test_random_faults_in_combination(env: Environment, seed: int) -> None:
     """Three nodes, all slots, changing leaders, restarts of the follower and a bad network: snapshots are exact or

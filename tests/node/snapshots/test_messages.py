@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from tests.node.snapshots.environment import MEMBERS
+from tests.support.seeds import seeds
 from wukong.node.snapshots.messages import Chunk, Done, Gone, Message, Offer, Pull, checksum, decode, encode
 
 ROWS = [(b"a", b""), (b"b", b"\x00" * 300), (b"\xff", b"x")]
@@ -52,7 +53,7 @@ def test_a_message_with_a_missing_or_wrong_field_is_refused(message: Message) ->
     assert decode({**whole, "id": True}) is None
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(range(3)))
 def test_decoding_never_raises(seed: int) -> None:
     print(f"seed {seed}")
     chance = random.Random(seed)

@@ -17,6 +17,7 @@ from tests.node.snapshots.environment import (
     rows_of,
 )
 from tests.support.memory_store import MemoryStore
+from tests.support.seeds import seeds
 from wukong.node.node import APPLIED_KEY
 from wukong.node.snapshots.options import SnapshotOptions
 from wukong.raft.log import Snapshot
@@ -81,7 +82,7 @@ async def test_changes_during_a_transfer_are_not_included(env: Environment, stor
     assert follower.current(1) == leader.history[1, index]
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(range(8)))
 @in_virtual_time
 async def test_a_transfer_succeeds_over_an_unreliable_network(env: Environment, seed: int) -> None:
     leader, follower = env.pair(rows=1500)

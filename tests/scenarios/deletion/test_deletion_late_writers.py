@@ -7,6 +7,7 @@ import pytest
 from tests.scenarios.deletion.marker_search import search_markers
 from tests.scenarios.deletion.markers import BOT, LISTENERS, WRITERS, Chat, Story
 from tests.support.http import Api
+from tests.support.seeds import seeds
 from tests.support.wire import PERSON
 
 
@@ -62,7 +63,7 @@ class LateStory(Story):
 
 
 @pytest.mark.cluster
-@pytest.mark.parametrize("seed", [4, 5])
+@pytest.mark.parametrize("seed", seeds([4, 5]))
 async def test_late_requests_bring_no_marker_back(tmp_path: Path, seed: int) -> None:
     sightings = await search_markers(tmp_path, LateStory, seed)
     assert not sightings.faults, sightings.report()

@@ -94,7 +94,7 @@ def full_file_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Leave room for messages, which need the reserve once, but not for files, which need it three times."""
     reserve_bytes = shutil.disk_usage(tmp_path).free // 2
     if not GIB <= reserve_bytes <= 1024 * GIB:
-        pytest.skip("the free disk space is outside the range that wukong.diskReserveBytes can reserve")
+        pytest.skip("this machine has more or less free disk space than wukong.diskReserveBytes can reserve")
     monkeypatch.setenv("WK_WUKONG_DISKRESERVEBYTES", str(reserve_bytes))
 
 

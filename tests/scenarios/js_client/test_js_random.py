@@ -17,20 +17,15 @@ from tests.scenarios.js_client.test_js_package import SECRET, SETTINGS, TOKEN, a
 from tests.support.browser import CHROMIUM_OPTIONS, chromium_path
 from tests.support.forkserver import run_wukong
 from tests.support.ports import free_port
+from tests.support.seeds import seeds
 from tests.support.server import FixedPorts, changed
 from wukong.constants import ALL_GRANTS
 
 pytestmark = pytest.mark.timeout(300)
-DEFAULT_SEEDS = "1-4,6,10"
 BROWSER_INTERVAL = 10
 """Seeds that are multiples of this number run in Chromium."""
 MINI_PROGRAM_DIGIT = 6
 """Seeds that end in this digit run in the stand-in for WeChat."""
-
-
-def list_seeds() -> list[int]:
-    ranges = [each.split("-") for each in os.environ.get("SEEDS", DEFAULT_SEEDS).split(",")]
-    return [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
 
 
 class Operator:
@@ -78,7 +73,7 @@ def describe_browser() -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", list_seeds())
+@pytest.mark.parametrize("seed", seeds([1, 2, 3, 4, 6, 10]))
 def test_screens_and_storages_equal_a_new_device(project: Path, tmp_path: Path, seed: int) -> None:  # noqa: F811
     hook_port = free_port()
     server = create_server(tmp_path, hook_port)

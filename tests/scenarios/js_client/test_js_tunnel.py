@@ -69,7 +69,8 @@ def test_each_fault_has_one_place_in_the_client() -> None:
     assert [name for name, (right, _) in FAULTS.items() if source.count(right) != 1] == []
 
 
-@pytest.mark.skipif("PLANT_FAULTS" not in os.environ, reason="each fault takes a minute")
+@pytest.mark.slow
+@pytest.mark.skipif(not os.environ.get("PLANT_FAULTS"), reason="runs weekly, or with PLANT_FAULTS=1")
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_planted_fault_is_found(project: Path, tmp_path: Path, fault: str) -> None:  # noqa: F811
     faulty = tmp_path / "client.mjs"

@@ -19,6 +19,7 @@ from tests.support.browser import visiting
 from tests.support.files import download, send_file
 from tests.support.http import open_api
 from tests.support.pages import ROOT, Block, blocks_of, ports_of, sandbox
+from tests.support.skips import require_git_clone
 
 README = (ROOT / "README.md").read_text()
 DOCKERFILE = (ROOT / "Dockerfile").read_text()
@@ -50,6 +51,7 @@ def test_every_listener_of_the_image_is_published_on_loopback_only() -> None:
 
 def test_a_clone_on_windows_builds_the_same_image(tmp_path: Path) -> None:
     """Git for Windows ends lines with CRLF by default, and writes a symbolic link as a text file."""
+    require_git_clone()
     checkout = ["git", "-c", "core.autocrlf=true", "checkout-index", f"--prefix={tmp_path}/", "deploy/entrypoint"]
     subprocess.run(checkout, cwd=ROOT, check=True, timeout=60)
     assert b"\r" not in (tmp_path / "deploy/entrypoint").read_bytes()

@@ -38,7 +38,7 @@ def nodes(starts_cluster: None, request: pytest.FixtureRequest, tmp_path: Path) 
                 capture_output=True,
             )
             if mount.returncode:
-                pytest.skip(f"no file system can be mounted here: {mount.stderr.decode().strip()}")
+                pytest.skip(f"this user cannot mount a file system: {mount.stderr.decode().strip()}")
             mounted.append(node.data_dir)
         cluster.start()
         yield list(cluster)

@@ -17,7 +17,7 @@ UNSHARE = ["unshare", "--map-root-user", "--mount"]
 
 def sandboxed_server(directory: Path, *read_only: str) -> ServerProcess:
     if sys.platform != "linux" or subprocess.run([*UNSHARE, "true"], capture_output=True, check=False).returncode:
-        pytest.skip("needs a mount namespace")
+        pytest.skip("this user cannot create a mount namespace")
     server = ServerProcess(directory, {"logger": {"dir": "logs"}, "wukong": {"slotCount": 1, "files": file_settings()}})
     script = ""
     for path in map(directory.joinpath, read_only):

@@ -15,6 +15,7 @@ import pytest
 import yaml
 
 from tests.support.server import ServerProcess
+from tests.support.skips import require_programs
 
 Servers = Callable[..., ServerProcess]
 
@@ -102,12 +103,11 @@ def handles_sigterm(pid: int) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(
-    subprocess.run(["unshare", "--pid", "--fork", "true"], check=False, capture_output=True).returncode != 0,
-    reason="no process may be the first of its own here",
-)
 @pytest.mark.parametrize("after_s", [0, 0.5])
 def test_the_first_process_of_a_container_handles_a_stop_during_startup(tmp_path: Path, after_s: float) -> None:
+    require_programs("unshare")
+    if subprocess.run(["unshare", "--pid", "--fork", "true"], check=False, capture_output=True).returncode:
+        pytest.skip("this user cannot create a process namespace")
     command = [sys.executable, "-m", "wukong", "serve", "--data", str(tmp_path / "data")]
     anywhere: dict[str, Any] = {
         f"WK_{name}": f"{scheme}127.0.0.1:0"

@@ -29,10 +29,10 @@ from tests.support.browser import AWAY, DESKTOP, TIMEOUT_S
 from tests.support.files import download, file_settings
 from tests.support.photos import LATITUDE, save_photos
 from tests.support.released import released_program
+from tests.support.seeds import seeds
 from tests.support.server import ROOT, ServerProcess
 
 pytestmark = pytest.mark.timeout(900)
-FIRST, _, LAST = os.environ.get("SEEDS", "1-6").partition("-")
 RELEASE = os.environ.get("RELEASE", "")
 WITNESS = Path(__file__).parent.parent / "js/elements-witness.js"
 ROUNDS_COUNT, STEPS_COUNT = 3, 14
@@ -419,7 +419,7 @@ OTHER_STEPS = (
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(int(FIRST), int(LAST or FIRST) + 1))
+@pytest.mark.parametrize("seed", seeds(range(1, 7)))
 async def test_a_page_shows_what_a_new_device_shows_and_reads_only_what_was_on_its_screen(
     nodes: Callable[[str], ServerProcess], browser: Browser, photo: bytes, seed: int
 ) -> None:

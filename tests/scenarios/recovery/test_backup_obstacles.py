@@ -18,7 +18,9 @@ from wukong.backup.manifest import Backup, list_backups
 
 pytestmark = [
     pytest.mark.timeout(400),
-    pytest.mark.skipif(sys.platform != "linux" or not second_user.is_available(), reason="needs root, on Linux"),
+    pytest.mark.skipif(
+        sys.platform != "linux" or not second_user.is_available(), reason="this user cannot run the job as another user"
+    ),
 ]
 
 

@@ -17,11 +17,12 @@ from tests.scenarios.recovery.accidents.site import Site
 from tests.scenarios.recovery.accidents.steps import EVENTS, Step, begin, play_round
 from tests.support.released import released_program
 from tests.support.second_user import public_folder
+from tests.support.seeds import seeds
 from tests.support.server import ROOT
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.skipif(sys.platform != "linux", reason="the job is for Linux")]
 # Seed 7 has three nodes and a bucket, and begins with 0.8.
-SEEDS = os.environ.get("SEEDS", "7")
+SEEDS = seeds([7])
 RELEASE = os.environ.get("RELEASE", "")
 WITHOUT = os.environ.get("WITHOUT", "").split(",")
 
@@ -36,19 +37,15 @@ class Plan(NamedTuple):
     events: list[Step]
 
 
-def draw_plans(seeds: str) -> list[object]:
-    plans = []
-    for first, _, last in (each.partition("-") for each in seeds.split(",")):
-        for seed in range(int(first), int(last or first) + 1):
-            rng = random.Random(f"plan {seed}")
-            site = rng.choice((1, 3)), rng.random() < 0.5, rng.choice(("0.7", "0.8", "", ""))
-            plan = Plan(seed, *site, [each for each in rng.sample(EVENTS, len(EVENTS)) if each.__name__ not in WITHOUT])
-            marker = pytest.mark.cluster if plan.node_count > 1 else pytest.mark.slow
-            plans.append(pytest.param(plan, marks=marker, id=str(seed)))
-    return plans
+def draw_plan(seed: int) -> object:
+    rng = random.Random(f"plan {seed}")
+    site = rng.choice((1, 3)), rng.random() < 0.5, rng.choice(("0.7", "0.8", "", ""))
+    plan = Plan(seed, *site, [each for each in rng.sample(EVENTS, len(EVENTS)) if each.__name__ not in WITHOUT])
+    marker = pytest.mark.cluster if plan.node_count > 1 else pytest.mark.slow
+    return pytest.param(plan, marks=marker, id=str(seed))
 
 
-@pytest.mark.parametrize("plan", draw_plans(SEEDS))
+@pytest.mark.parametrize("plan", [draw_plan(seed) for seed in SEEDS])
 def test_a_restore_has_all_that_was_saved_and_the_job_deletes_only_what_is_replaced(
     tmp_path: Path, plan: Plan, request: pytest.FixtureRequest
 ) -> None:

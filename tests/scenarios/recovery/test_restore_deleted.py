@@ -12,6 +12,7 @@ import pytest
 from tests.scenarios.backups import wukong
 from tests.support.cluster import running_cluster
 from tests.support.http import Api, open_api, payload_of
+from tests.support.seeds import seeds
 from tests.support.wire import GROUP
 
 pytestmark = pytest.mark.timeout(300)
@@ -97,7 +98,7 @@ class Site:
 
 
 @pytest.mark.cluster
-@pytest.mark.parametrize("seed", [1])
+@pytest.mark.parametrize("seed", seeds([1]))
 async def test_no_message_is_lost_and_no_removed_text_returns(tmp_path: Path, seed: int) -> None:
     with running_cluster(tmp_path / "cluster", proxied=False) as cluster:
         first, *_, last = cluster
