@@ -56,6 +56,7 @@ print(json.dumps(uvloop.run(measure())))
 """
 
 
+@pytest.mark.slow
 def test_slow_motion_slows_clocks_and_timers_by_its_factor(tmp_path: Path) -> None:
     (tmp_path / "factor").write_text("0 100")
     environ = {"SLOW_MOTION_FILE": str(tmp_path / "factor"), "PYTHONPATH": str(ROOT / "benchmarks/slow_motion")}

@@ -8,6 +8,9 @@ import pytest
 
 from benchmarks.counts import recorded
 
+pytestmark = pytest.mark.slow
+
+
 ROOT = Path(__file__).parents[1]
 PROGRAMS = {
     **dict.fromkeys(("scripts/setup", "scripts/check", "scripts/install-s3-stores", ".venv/bin/python"), "true"),

@@ -31,7 +31,7 @@ from wukong.protocol import native
 TOKEN = "an-operator-s-token"
 
 # A program may have to be downloaded.
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
 
 @pytest.mark.parametrize("name", ["wukong", "wukong-backup"])

@@ -31,6 +31,7 @@ def test_a_default_port_is_refused_and_recorded(isolated_process: Path, method: 
     assert attempt.startswith(f"{method} ('localhost', 5100)")
 
 
+@pytest.mark.slow
 def test_started_and_forked_programs_are_guarded_too(isolated_process: Path, tmp_path: Path) -> None:
     assert subprocess.run([sys.executable, "-c", CONNECT], capture_output=True, check=False).returncode == 1
     assert forkserver(ROOT).start(["version"], tmp_path / "log", CONNECT).wait() == 1

@@ -27,6 +27,7 @@ def test_the_manual_states_the_sizes_of_the_client() -> None:
     assert [int(each) * 1000 for each in stated_kb] == pytest.approx(sizes, rel=0.05)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reporter", ["tap", "spec"])
 def test_a_failure_begins_with_the_names_of_the_failed_tests(tmp_path: Path, reporter: str) -> None:
     (tmp_path / "some.mjs").write_text("""

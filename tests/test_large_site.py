@@ -43,6 +43,7 @@ def first_figure(output: str, row: str) -> float:
     return float(found[1].replace(",", ""))
 
 
+@pytest.mark.slow
 def test_the_disk_counts_each_missing_page_for_the_thread_that_reads_it(tmp_path: Path) -> None:
     (table := tmp_path / "000001.sst").write_bytes(bytes(4 * PAGE_BYTES))
     disk = Disk(compile_library(tmp_path), tmp_path / "disk", Mode.SIMULATING, UNLIMITED, 1 << 20, b"")

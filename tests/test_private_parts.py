@@ -26,6 +26,9 @@ from yarl import URL
 
 from wukong.raft import core, log
 
+pytestmark = pytest.mark.slow
+
+
 ROOT = Path(__file__).parents[1]
 LIBRARIES = ("aiohttp", "pysyncobj", "tantivy")
 PUBLIC_MODULES = {*LIBRARIES, "aiohttp.web"}

@@ -1,10 +1,12 @@
-"""How a run of the tests handles skips and seeds, tried with pytest on small files."""
+"""How a run of the tests handles skips and seeds, and which tests are quick."""
 
 import os
 import subprocess
 import sys
 
 import pytest
+
+from tests.support.server import ROOT
 
 pytestmark = pytest.mark.slow
 
@@ -67,3 +69,13 @@ def test_the_seed_of_a_run_is_printed_and_selects_every_kind_of_random_case(tmp_
     drawn = draw("monday")
     assert draw("monday") == drawn
     assert [each for each, usual in zip(drawn, draw(""), strict=True) if each == usual] == []
+
+
+def test_the_quick_tests_include_every_package_and_the_guarantee_with_a_failover():
+    options = ["--collect-only", "-m", "not slow or smoke", "-p", "tests.support.quick", "-p", "no:hypothesispytest"]
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *options]
+    listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+    packages = {path.parent.name for path in ROOT.glob("wukong/*/__init__.py")} - {"static"}
+    assert {name for name in packages if f"tests/{name}/" not in listed} == set()
+    assert "test_a_member_added_just_before_the_message_gets_it[node]" in listed
+    assert "test_a_member_added_right_before_a_kill_gets_the_next_message[the leader]" in listed

@@ -10,6 +10,7 @@ from scripts.docs.build_site import CHINESE, ENGLISH, Language, SiteSources
 from scripts.docs.tables import label_tables
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("language", "other", "heading"), [(ENGLISH, CHINESE, "Start it"), (CHINESE, ENGLISH, "启动")])
 def test_the_home_page_does_not_repeat_the_menu_whose_pages_all_exist(
     language: Language, other: Language, heading: str, tmp_path: Path

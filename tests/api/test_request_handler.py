@@ -14,6 +14,7 @@ from wukong.api.options import ApiOptions
 from wukong.util.work_queue import TaskAdmissionQueue
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "path"),
     [
@@ -45,11 +46,13 @@ async def test_options_are_answered_for_any_path_without_a_body(api: Api, path: 
     assert answer.headers["access-control-allow-methods"] == "POST, OPTIONS, GET, PUT,DELETE,PATCH"
 
 
+@pytest.mark.slow
 async def test_responses_of_back_end_routes_have_the_cors_headers(api: Api) -> None:
     for method, path in (("GET", "/health"), ("GET", "/nope"), ("POST", "/channel"), ("GET", "/metrics")):
         assert (await api.call(method, path)).headers["access-control-allow-origin"] == "*"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("token", [None, "", "wrong", "secre", "secret1", "é"])
 async def test_without_the_manager_token_every_route_is_401_with_a_hint(token: str | None) -> None:
     """Only the page of the API reference and the probes are public."""

@@ -69,6 +69,7 @@ async def test_the_servers_own_tools_do_not_count_as_load_balancers() -> None:
     assert calls == [True, False, False, False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "addresses"),
     [("", OUTSIDE), ("?uid=u", OUTSIDE), ("?intranet=0", OUTSIDE), ("?intranet=x", OUTSIDE), ("?intranet=1", INSIDE)],

@@ -76,6 +76,7 @@ async def test_a_failed_start_raises_its_reason_even_if_the_cleanup_fails(
     assert ("Traceback" in caplog.text) == is_traced
 
 
+@pytest.mark.slow
 async def test_the_http_api_opens_after_all_other_ports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     server = Server(config_of(tmp_path))
     opened: list[int] = []
@@ -169,6 +170,7 @@ class Recorder:
         self._monkeypatch.setattr(part, method, recorded)
 
 
+@pytest.mark.slow
 async def test_a_stop_transfers_slots_then_closes_clients_and_requests_then_log_links_and_store(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -193,6 +195,7 @@ async def test_a_stop_transfers_slots_then_closes_clients_and_requests_then_log_
     assert recorder.calls[6:] == ["clients: done", *["requests: done"] * 3, "log", "links", "store", "links"]
 
 
+@pytest.mark.slow
 async def test_a_stop_continues_after_errors(
     server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -210,6 +213,7 @@ async def test_a_stop_continues_after_errors(
     assert caplog.text.count("RuntimeError: broken on purpose") == 2
 
 
+@pytest.mark.slow
 async def test_a_hanging_log_leaves_the_store_open_and_the_server_stuck(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -242,6 +246,7 @@ async def test_sessions_end_before_their_sockets_are_closed(server: Server, monk
     assert recorder.calls == ["sessions", "sockets"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("host", ["0.0.0.0", "[::]"])
 async def test_ports_on_all_addresses_accept_ipv4_and_ipv6(tmp_path: Path, host: str) -> None:
     file = tmp_path / "wk.yaml"
@@ -300,6 +305,7 @@ async def test_a_second_server_without_a_configuration_starts_without_files(
     assert not (tmp_path / "second-files").exists()
 
 
+@pytest.mark.slow
 async def test_a_question_that_waits_during_a_start_is_signed_and_its_answer_is_checked(tmp_path: Path) -> None:
     is_restarted = asyncio.Event()
 

@@ -42,6 +42,7 @@ async def send_request(port: int, request: bytes) -> str:
         writer.close()
 
 
+@pytest.mark.slow
 async def test_clients_at_a_wrong_port_get_a_hint(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     file = tmp_path / "wk.yaml"
     file.write_text(

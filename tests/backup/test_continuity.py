@@ -29,6 +29,7 @@ def ends(saved: Saved) -> list[tuple[int, int]]:
     return [(len(log), log[-1].term) for log in saved.logs]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("release", [7, 8, 9])
 @pytest.mark.parametrize("log_format", [12, 13])
@@ -44,6 +45,7 @@ def test_one_history_is_never_taken_for_a_fork(tmp_path: Path, log_format: int, 
     assert branch.end == ends(saved[-1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("evidence", ["incarnations", "logs", "logs without a restart"])
 def test_backups_that_contradict_each_other_are_never_of_one_branch(tmp_path: Path, evidence: str, seed: int) -> None:
@@ -78,6 +80,7 @@ def test_backups_that_contradict_each_other_are_never_of_one_branch(tmp_path: Pa
     assert point_of(tmp_path).positions == ends(chosen)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("evidence", ["counters in format 13", "skipped incarnations in format 12"])
 def test_a_fork_is_found_whichever_release_took_the_backups(tmp_path: Path, evidence: str, seed: int) -> None:
@@ -158,6 +161,7 @@ def test_a_full_backup_of_running_nodes_is_confirmed_although_its_manifest_does_
     assert len(Lineage(tmp_path).branches) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("release", "has_gap", "most_reads"), [(7, False, 0), (8, False, 0), (9, True, 0), (8, True, 20)]
 )

@@ -9,7 +9,7 @@ import pytest
 from tests.backup.backup_files import point_of
 from tests.backup.histories import SLOTS, Cluster, Saved
 from tests.support.memory_store import MemoryStore
-from tests.support.seeds import seeds
+from tests.support.seeds import few_quick, seeds
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import MANIFEST, SlotSource, verify
 from wukong.backup.prune import plan_pruning
@@ -46,7 +46,7 @@ def is_reachable(target: Saved, slot: int, backups: list[Saved], damaged: set[Pa
     return len(target.logs[slot]) in indexes
 
 
-@pytest.mark.parametrize("seed", seeds(range(20)))
+@pytest.mark.parametrize("seed", few_quick(1, seeds(range(20))))
 def test_a_backup_is_restored_exactly_if_intact_files_lead_to_it(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     cluster, backups = Cluster(tmp_path, rng), []

@@ -8,7 +8,7 @@ import pytest
 
 from tests.backup.backup_files import applied, make
 from tests.backup.histories import SLOTS, Cluster, Saved
-from tests.support.seeds import seeds
+from tests.support.seeds import few_quick, seeds
 from wukong.backup.branch import RETIRED
 from wukong.backup.divergence import find_missing_branches
 from wukong.backup.lineage import Lineage
@@ -26,6 +26,7 @@ def lacks_changes(newest: Backup, copy: Path) -> bool:
     return bool(find_missing_branches(lineage, lineage.branch_of(newest), names, Lineage(copy)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", [7, 8, 9])
 @pytest.mark.parametrize("seed", seeds(range(8)))
 def test_one_history_is_no_conflict_whatever_was_deleted(tmp_path: Path, seed: int, release: int) -> None:
@@ -49,7 +50,7 @@ def go_on(cluster: Cluster, steps: int) -> Saved:
     return cluster.live(steps, has_disks=False)[-1]
 
 
-@pytest.mark.parametrize("seed", seeds(range(20)))
+@pytest.mark.parametrize("seed", few_quick(1, seeds(range(20))))
 def test_a_clone_notices_the_copy_of_its_original(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     original = Cluster(tmp_path / "original", rng)

@@ -168,6 +168,7 @@ async def test_a_restore_completes_its_own_directory_and_refuses_all_others(disk
         await disks.restore()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "is_taken"),
     [({}, True), ({"cluster": "other"}, False), ({"installation": "other"}, False), ({"epoch": 0}, False)],

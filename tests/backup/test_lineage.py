@@ -135,6 +135,7 @@ def test_the_rows_say_whether_a_restore_by_an_earlier_version_has_replaced_a_clu
     assert kept(tmp_path, 1) == (["b30"] if is_one_history else ["a20", "b30"])
 
 
+@pytest.mark.slow
 def test_the_periods_of_many_backups_with_equal_and_wrong_times_take_little_memory(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, "a")
     for index in range(10, 200, 2):
@@ -147,6 +148,7 @@ def test_the_periods_of_many_backups_with_equal_and_wrong_times_take_little_memo
     assert spans == [(50, 50)] and peak_bytes < 1_000_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("full_every", [1, 24, 1_000])
 def test_ten_times_as_many_backups_cost_ten_times_as_many_calls(tmp_path: Path, full_every: int) -> None:
     def count_calls(count: int) -> int:

@@ -31,6 +31,7 @@ def later(path: Path, base: Backup, kind: str = "entries", **options: str) -> Ba
     return make(path, [("entries", index, 2, entry), (kind, index, 2, second)], base, **options)
 
 
+@pytest.mark.slow
 def test_every_changed_byte_and_truncation_of_a_manifest_is_detected(tmp_path: Path) -> None:
     path = full(tmp_path / "b").path / MANIFEST
     path.with_name(MANIFEST_COPY).unlink()

@@ -76,6 +76,7 @@ def everything_of(folder: Path) -> dict[str, tuple[int, bytes]]:
     return found | {".": (folder.stat().st_mtime_ns, b"")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("named", ["itself", "its parent"])
 def test_uncommitted_log_entries_are_included_and_the_directory_is_unchanged(tmp_path: Path, named: str) -> None:
     directory = data_of(tmp_path / "node", 1, messages=5)
@@ -91,6 +92,7 @@ def test_uncommitted_log_entries_are_included_and_the_directory_is_unchanged(tmp
     assert payloads(backups, tmp_path) == [b"%d of term 4" % number for number in range(1, 6)]
 
 
+@pytest.mark.slow
 def test_each_slot_is_taken_from_the_directory_that_has_more_of_it(tmp_path: Path) -> None:
     """The log of an old leader may end with many entries that no other node has."""
     old = data_of(tmp_path, 1, messages=9, term=3)
@@ -101,6 +103,7 @@ def test_each_slot_is_taken_from_the_directory_that_has_more_of_it(tmp_path: Pat
     assert payloads(tmp_path / "backups", tmp_path) == [b"%d of term 4" % number for number in range(1, 5)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", DATA)
 def test_a_directory_of_a_released_version_can_be_backed_up(tmp_path: Path, version: str) -> None:
     shutil.copytree(DATA[version], tmp_path / "data")
@@ -201,6 +204,7 @@ def online_backup(folder: Path, index: int, term: int) -> None:
     write_manifest(path, replace(manifest, slots=slots))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("index", "term", "rollback"),
     [
@@ -220,6 +224,7 @@ def test_a_disk_that_lacks_confirmed_entries_begins_a_branch(
     assert len(Lineage(tmp_path / "backups").current_histories()) == 1 + rollback
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "confirmed"), [((1,), 9), ((1, 2), 15)])
 def test_entries_on_most_disks_count_as_confirmed(tmp_path: Path, nodes: tuple[int, ...], confirmed: int) -> None:
     disks = [data_of(tmp_path, node, messages=5) for node in nodes]

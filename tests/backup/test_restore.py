@@ -78,6 +78,7 @@ def test_log_entries_are_applied_to_the_restored_rows(tmp_path: Path, backup: Ba
         assert store.get(slot_prefix(0, 0) + rows_of(1, 9, 2)[1][0]) is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("entries", "index", "told"),
     [

@@ -54,6 +54,7 @@ def replayed(path: Path, at_ms: int) -> tuple[int, int]:
     return source.rows[1].index, source.end[0]
 
 
+@pytest.mark.slow
 def test_exactly_the_listed_times_and_the_backups_themselves_are_reached(tmp_path: Path) -> None:
     take = Directory(tmp_path).take
     take(40, take(30, take(20, take(10)), is_full=True))
@@ -114,6 +115,7 @@ def test_a_backup_chooses_the_cluster_if_the_directory_has_several(tmp_path: Pat
     assert (replayed(tmp_path / "10-c1", 25), replayed(tmp_path / "20-c2", 25)) == ((10, 25), (20, 25))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error_ms", [-8 * HOUR_MS, 8 * HOUR_MS])
 @pytest.mark.parametrize("is_full", [False, True])
 @pytest.mark.parametrize("wrong", [20, 30, 40])

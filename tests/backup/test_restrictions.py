@@ -101,6 +101,7 @@ def test_a_restriction_is_found_unless_it_was_lifted_again(commands: list[c.Comm
     assert [f"{each['kind']} {each['uid']}".strip() for each in changes_to_json(read(*commands))] == expected
 
 
+@pytest.mark.slow
 def test_a_busy_site_fills_neither_the_plan_nor_the_memory() -> None:
     found = Restrictions(100)
     tracemalloc.start()

@@ -41,6 +41,7 @@ def test_incompressible_data_is_stored_uncompressed(tmp_path: Path) -> None:
     assert [pair for chunk in read_slot(tmp_path / "noise", 0, ROWS) for pair in chunk] == noise
 
 
+@pytest.mark.slow
 def test_every_changed_byte_is_detected_with_its_position(path: Path) -> None:
     whole = path.read_bytes()
     for at in range(len(whole)):
@@ -55,6 +56,7 @@ def test_every_changed_byte_is_detected_with_its_position(path: Path) -> None:
             assert int(told[1]) <= at < int(told[1]) + len(whole) // 2
 
 
+@pytest.mark.slow
 def test_every_truncation_is_detected(path: Path) -> None:
     whole = path.read_bytes()
     for end in range(len(whole)):

@@ -20,6 +20,7 @@ def in_berlin() -> Iterator[None]:
     time.tzset()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [
@@ -79,6 +80,7 @@ def test_a_time_with_a_zone_is_the_same_on_every_machine(text: str) -> None:
     assert parse_time(text) == (MS, True, "2026-03-01 09:05:00 UTC")
 
 
+@pytest.mark.slow
 def test_printed_times_are_read_exactly() -> None:
     for ms in range(MS, MS + 1_001):
         assert parse_time(format_time(ms)).ms == parse_time(backup_name(ms) + "/").ms == ms

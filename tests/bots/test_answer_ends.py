@@ -90,6 +90,7 @@ def marked(result: Result, is_whole: bool) -> Result:
 both_modes = pytest.mark.parametrize("is_whole", [False, True])
 
 
+@pytest.mark.slow
 @both_modes
 @pytest.mark.parametrize("name", FINAL)
 async def test_a_stream_shows_its_end_after_one_request(name: str, is_whole: bool) -> None:
@@ -113,6 +114,7 @@ async def test_a_connection_that_breaks_after_the_models_end_repeats_nothing(
     assert await ask(program, is_whole=is_whole) == (marked(Result("hi", error), is_whole), 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parts", [*((each,) for each in ERRORS), (chunk(""),), (TOOL, DONE, BREAK), ("da", BREAK)])
 async def test_a_failure_without_text_is_retried(parts: tuple[Part, ...]) -> None:
     assert await ask(sending(*parts)) == (Result("again"), 2)
@@ -156,6 +158,7 @@ async def test_the_log_names_each_format_once(caplog: pytest.LogCaptureFixture) 
     assert [line.rpartition(" ")[2] for line in caplog.messages] == ["Coze)", "Dify)"]
 
 
+@pytest.mark.slow
 async def test_reasoning_has_no_limit_of_bytes() -> None:
     reasoning = chunk(reasoning_content="hm " * 1_000) * 100
     assert await ask(sending(*[reasoning] * 40, chunk("Five.", "stop"))) == (Result("Five."), 1)
@@ -173,6 +176,7 @@ async def test_a_payload_over_the_limit_is_not_requested_again() -> None:
     assert (result.text, count) == ("[…]", 1) and "the limit is" in result.error
 
 
+@pytest.mark.slow
 @both_modes
 @pytest.mark.parametrize(("part", "kept"), [(HI, "hi"), (chunk(reasoning="hm"), ""), (": thinking\n\n", None)])
 async def test_the_time_limit_cuts_off_an_answer_that_has_begun(
@@ -183,6 +187,7 @@ async def test_the_time_limit_cuts_off_an_answer_that_has_begun(
     assert await ask(sending(part, asyncio.Event()), is_whole=is_whole) == expected
 
 
+@pytest.mark.slow
 @both_modes
 @pytest.mark.parametrize("is_seen", [False, True])
 @pytest.mark.parametrize(("reason", "error"), [("stop", ""), ("length", LIMIT)])

@@ -107,6 +107,7 @@ async def test_a_streamed_answer_is_one_message_in_the_end() -> None:
     assert {(each.from_uid, each.shown_id) for each in env.events} == {("helper", "lunch")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rest", [["bish"], []], ids=["before a chunk", "before the end"])
 @pytest.mark.parametrize(
     ("channel", "routing_key", "command"),
@@ -305,6 +306,7 @@ async def test_a_question_that_always_fails_is_given_up_when_others_are_answered
         assert tries >= service.ATTEMPTS_LIMIT_COUNT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [500, 503])
 async def test_refused_questions_do_not_silence_their_chat(status: int) -> None:
     async def answer(request: web.Request, question: dict[str, Any]) -> Answer:
@@ -424,6 +426,7 @@ async def test_after_a_change_of_leader_there_is_one_answer() -> None:
     assert len({each.client_msg_no for each in env.events}) == 1
 
 
+@pytest.mark.slow
 async def test_chats_are_answered_concurrently_and_each_in_order() -> None:
     at_once = most = 0
 
@@ -488,6 +491,7 @@ async def test_pre_send_hooks_check_whole_answers() -> None:
     assert {(each.from_uid, each.channel_id, each.device_flag) for each in asked.requests} == {("helper", "lunch", 99)}
 
 
+@pytest.mark.slow
 async def test_questions_over_the_memory_limit_wait_in_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "WAITING_LIMIT_COUNT", 5)
     monkeypatch.setattr(service, "_READ_COUNT", 3)

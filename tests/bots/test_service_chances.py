@@ -53,6 +53,7 @@ async def change_leaders(env: BotEnvironment, random: Random) -> None:
         env.bots.leadership_changed(slot, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(8)))
 async def test_every_question_is_answered_once_and_in_order(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     print(f"seed {seed}")

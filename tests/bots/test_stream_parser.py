@@ -24,6 +24,7 @@ def test_every_recording_has_a_result() -> None:
     assert len(RECORDED["chat-complete.sse"].text) == 189
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FINAL)
 def test_a_stream_has_the_same_result_whole_and_byte_by_byte(name: str) -> None:
     data, result = FINAL[name]

@@ -11,7 +11,6 @@ import pytest
 from tests.channel.environment import ChannelEnvironment
 from tests.channel.steps import UIDS, keep_format, random_steps
 from tests.released.write import DATA
-from tests.support.seeds import few_quick
 from wukong.channel.authors import CONTENT_KINDS, REACTION_KIND, channels_with_content
 from wukong.channel.messages.messages import messages_between
 from wukong.channel.messages.reactions import reacted_seqs
@@ -53,8 +52,9 @@ def scan(state: State, uid: str, limit: int = ALL, limit_bytes: int = ALL) -> se
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_limits")
-@pytest.mark.parametrize("log_format", few_quick(2, reversed(range(1, NEWEST_FORMAT + 1))))
+@pytest.mark.parametrize("log_format", list(reversed(range(1, NEWEST_FORMAT + 1))))
 def test_the_scan_finds_all_content_after_random_commands(log_format: int) -> None:
     """The commands include imports, restores, retention, forgetting and deletions of channels."""
     print("seed", log_format)
@@ -70,6 +70,7 @@ def test_the_scan_finds_all_content_after_random_commands(log_format: int) -> No
     assert checked_count > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", DATA)
 def test_the_scan_finds_all_messages_that_a_released_version_has_stored(version: str, tmp_path: Path) -> None:
     checked_count = 0

@@ -71,6 +71,7 @@ def commands_per_entry(stack: Stack, start: int) -> list[int]:
     return [sum(len(pack.commands) for pack in decode_entry(entry.data)) for entry in stack.log.entries[start:]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("log_format", [7, NEWEST_FORMAT])
 @pytest.mark.parametrize(("mentions", "most"), [(0, 200), (100, 10)])
 async def test_a_burst_is_packed_by_the_rows_that_it_writes(log_format: int, mentions: int, most: int) -> None:
@@ -135,6 +136,7 @@ async def test_too_many_copies_for_bots_are_refused(stack: Stack, monkeypatch: p
         await stack.client_sends(GROUP, "alice", bytes(400 * KIB), flags=NO_PERSIST)
 
 
+@pytest.mark.slow
 async def test_the_batches_of_the_api_shrink_with_the_length_of_ids() -> None:
     stack = await Stack(store=(store := MeasuredStore())).start()
     messages = [{"message_id": seq, "message_seq": seq, "from_uid": uid} for seq, uid in enumerate(UIDS, 1)]

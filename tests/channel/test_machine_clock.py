@@ -67,6 +67,7 @@ def test_unstored_messages_expire_again_after_the_clock_was_corrected() -> None:
     assert len(queued) < 5, "two go for each that comes"
 
 
+@pytest.mark.slow
 def test_idle_lanes_are_closed_again_after_the_clock_was_corrected(monkeypatch: pytest.MonkeyPatch) -> None:
     make_lanes_small(monkeypatch)
     rng = random.Random(random.random())

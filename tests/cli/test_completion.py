@@ -17,6 +17,7 @@ def test_completion_script_for_every_shell(wukong: RunWukong, shell: str) -> Non
     assert wukong("completion", shell).stdout.strip() == found["script"].strip()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("bash") is None, reason="no bash here")
 @pytest.mark.parametrize(
     ("line", "expected"),

@@ -15,6 +15,8 @@ from wukong import __version__
 from wukong.cli.main import COMMAND_GROUPS
 from wukong.protocol import native
 
+pytestmark = pytest.mark.slow
+
 
 def test_version() -> None:
     assert run_wukong("version") == (0, f"{__version__}\n", "")

@@ -87,6 +87,7 @@ def split_arguments(example: str) -> list[str]:
     return shlex.split(line)[1:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ALL_COMMANDS, ids=lambda verb: verb.name)
 def test_every_command_has_an_example(verb: Command) -> None:
     # `wukong backup DIR` is short for `wukong backup take DIR`.
@@ -100,17 +101,20 @@ def test_help_is_wrapped_at_the_terminals_width() -> None:
     assert [verb.name for verb in ALL_COMMANDS if re.search(r"[^\n]\n[^\n]", verb.command.help or "")] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ALL_COMMANDS, ids=lambda verb: verb.name)
 def test_every_command_with_a_result_has_json_output(verb: Command) -> None:
     assert ("--json" in verb.options) != (verb.name in WITHOUT_RESULT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ALL_COMMANDS, ids=lambda verb: verb.name)
 def test_every_option_and_argument_has_help(verb: Command) -> None:
     without_help = [parameter.name for parameter in verb.command.params if not getattr(parameter, "help", None)]
     assert without_help == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("verb", "example"), EXAMPLES, ids=[example for _, example in EXAMPLES])
 def test_examples_are_valid_command_lines(
     verb: Command, example: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -129,6 +133,7 @@ API_COMMANDS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("body", FOREIGN_BODIES)
 def test_no_command_takes_another_servers_200_for_success(
     wukong: RunWukong, body: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -207,6 +212,7 @@ def test_usage_line_has_brackets_only_around_optional_arguments(wukong: RunWukon
     assert f"Usage: wukong {usage} " in wukong(*usage.split()[:2], "--help").stdout.replace("root", "wukong")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ALL_COMMANDS, ids=lambda verb: verb.name)
 def test_help_shows_placeholders_instead_of_python_types(wukong: RunWukong, verb: Command) -> None:
     result = wukong(*verb.path, "--help")
@@ -218,6 +224,7 @@ def test_option_without_a_metavar_gets_a_placeholder_from_its_name(wukong: RunWu
     assert re.search(r"--user-token +TOKEN ", wukong("send", "--help").stdout)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ALL_COMMANDS, ids=lambda verb: verb.name)
 def test_help_lists_the_choices_that_a_placeholder_stands_for(verb: Command) -> None:
     parameters: list[Any] = verb.command.params

@@ -154,6 +154,7 @@ def test_without_a_proxy_nginx_is_left_out(machine: Machine) -> None:
 
 
 # A program may have to be downloaded.
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     "main",

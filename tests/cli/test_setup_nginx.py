@@ -21,7 +21,7 @@ from tests.support.nginx import stream_module
 from tests.support.skips import require_programs
 
 # A program may have to be downloaded.
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
 HOST = "im.example.com"
 SITE = "conf.d/wukong.conf"

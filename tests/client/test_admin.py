@@ -134,6 +134,7 @@ CHANGES: list[tuple[str, Any, Call]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("path", "body", "call"), CHANGES, ids=[row[0] for row in CHANGES])
 async def test_changes_post_the_expected_body(path: str, body: object, call: Call) -> None:
     result, request = await call_api({path: OK}, call)
@@ -181,6 +182,7 @@ QUERIES: list[tuple[str, Any, Call, Any]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expected_request", "answer", "call", "result"), QUERIES, ids=[f"{row[0]} {row[3]!s:.9}" for row in QUERIES]
 )
@@ -284,6 +286,7 @@ CALLS: dict[str, Call] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "http_status", "body", "status", "text"),
     [
@@ -303,6 +306,7 @@ async def test_a_refusal_has_the_status_of_the_response_and_of_its_body(
     assert "msg" not in body or caught.value.msg == body["msg"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "answer", "text"),
     [

@@ -31,6 +31,9 @@ from wukong.config import config_keys
 from wukong.limits import MAX_EDIT_BYTES
 from wukong.webhook.signature import signed_headers
 
+pytestmark = pytest.mark.slow
+
+
 TIMEOUT_S = 60
 SECRET = "the-secret-of-signatures-in-these-tests"
 # Settings of a server that other machines can reach.
@@ -218,7 +221,6 @@ async def test_word_filter_checks_the_largest_edit() -> None:
         assert base64.b64decode((await response.json())["payload"]) == b'"****"'
 
 
-@pytest.mark.slow
 async def test_word_filter_changes_messages_before_they_are_stored(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     settings = {"wukong": {"beforeSend": [{"url": f"http://127.0.0.1:{port}/", "onFailure": "refuse"}]}}

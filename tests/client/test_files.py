@@ -188,6 +188,7 @@ async def test_a_failed_upload_has_a_code_and_reveals_no_secret(monkeypatch, sta
     assert SECRET not in "".join(traceback.format_exception(failed.value))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [0, 408, 409, 502, 503])
 async def test_an_upload_is_repeated_with_a_new_url_after_a_failure_that_may_pass(monkeypatch, status: int) -> None:
     monkeypatch.setattr(files, "REPEAT_DELAYS_S", (0, 0))

@@ -4,6 +4,8 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from tests.support.fake_server import Stored, as_message
 from wukong.client import connect
 from wukong.client.message import Message
@@ -112,6 +114,7 @@ async def test_end_follows_the_last_message() -> None:
     assert await box.pop() is None
 
 
+@pytest.mark.slow
 async def test_positions_can_be_read_by_another_thread() -> None:
     client = connect("127.0.0.1:5100", "a")
     box, channels = client._received, [(f"g{number}", 2, False) for number in range(300)]
@@ -136,6 +139,7 @@ async def test_positions_can_be_read_by_another_thread() -> None:
     assert set(seen) == {0}, "the application has consumed no message"
 
 
+@pytest.mark.slow
 async def test_positions_survive_a_thread_switch_during_garbage_collection() -> None:
     client = connect("127.0.0.1:5100", "a")
     channels = [(f"g{number}", 2, False) for number in range(5_000)]

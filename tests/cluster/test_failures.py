@@ -85,7 +85,9 @@ async def again(cluster: ClusterProcesses, *nodes: NodeProcess) -> None:
     await asyncio.to_thread(cluster.wait_leaders)
 
 
-@pytest.mark.parametrize("killed", ["the node that answered", "the leader", "all nodes"])
+@pytest.mark.parametrize(
+    "killed", ["the node that answered", pytest.param("the leader", marks=pytest.mark.smoke), "all nodes"]
+)
 async def test_a_member_added_right_before_a_kill_gets_the_next_message(
     cluster: ClusterProcesses, clients: Clients, killed: str
 ) -> None:

@@ -48,6 +48,7 @@ class Case(NamedTuple):
         return next_change(self.members, self.table, replication, self_node=leader, planned=self.planned)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("case", "step"),
     [

@@ -78,6 +78,7 @@ async def linked_nodes(path: Path, *formations: Formation | None) -> AsyncIterat
         yield networks
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("idle_time")
 async def test_new_nodes_form_a_cluster_from_the_infos_that_came_early_in_their_start(tmp_path: Path) -> None:
     async with linked_nodes(tmp_path, None, None, None) as networks, asyncio.timeout(TIMEOUT_S):
@@ -116,6 +117,7 @@ def dial(network: Network, **fields: Any) -> None:
 SECRET = "a secret that is long enough"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("idle_time")
 @pytest.mark.parametrize(
     ("settings", "listens"),

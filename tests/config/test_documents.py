@@ -10,6 +10,9 @@ import yaml
 from tests.config.loading import BARE, errors_of, load
 from wukong.config.documents import read_yaml
 
+pytestmark = pytest.mark.slow
+
+
 ALIASES = "".join(f"a{n}: &a{n} {{{', '.join(f'k{item}: *a{n - 1}' for item in range(8))}}}\n" for n in range(1, 9))
 LARGE = {
     "many keys": ("yaml", "".join(f"key{n}: value\n" for n in range(50_000)), "more than 10,000 keys and values"),

@@ -23,6 +23,7 @@ def test_the_server_of_the_quick_start_has_files_on_loopback() -> None:
     assert without_file(WK_WUKONG_FILES_ADDR="127.0.0.1:7400").wukong.files.url == "http://127.0.0.1:7400"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "variables",
     [
@@ -93,6 +94,7 @@ def test_a_bucket_takes_both_keys_from_one_source_and_hides_them() -> None:
     assert load(ON, QUIET | AWS)[0].wukong.files.s3.access_key_id == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "error"),
     [

@@ -23,6 +23,7 @@ def detected(network: str) -> str:
     return subprocess.run([*inside, network + DETECT], check=True, capture_output=True, text=True).stdout.strip()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("network", "ip"),
     [

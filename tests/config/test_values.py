@@ -108,6 +108,7 @@ REFUSED: list[tuple[ValueType[Any], values.RawValue, str]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "raw", "value"), READ)
 def test_values_are_parsed(kind: ValueType[Any], raw: values.RawValue, value: object) -> None:
     found = kind.read(raw)

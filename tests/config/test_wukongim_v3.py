@@ -87,6 +87,7 @@ PUBLIC_CLIENTS = f'[{PUBLIC_TCP}, {{"network": "websocket", "address": ":5200"}}
 LOOPBACK_CLIENTS = PUBLIC_CLIENTS.replace(":5100", "127.0.0.1:5100")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "value", "text", "advice"),
     [

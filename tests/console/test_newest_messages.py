@@ -42,6 +42,7 @@ async def read_page(visit: ConsoleVisit, cursor: str = "") -> tuple[list[str], A
     return [base64.b64decode(each["payload"]).decode() for each in page["messages"]], page
 
 
+@pytest.mark.slow
 async def test_pages_list_the_messages_of_all_channels_newest_first(visit: ConsoleVisit) -> None:
     assert (await read_page(visit))[0] == []
     for number, to in enumerate("bcdeb"):

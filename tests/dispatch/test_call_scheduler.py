@@ -107,6 +107,7 @@ def crowd(flood: Flood, monkeypatch: pytest.MonkeyPatch) -> Flood:
     return flood
 
 
+@pytest.mark.slow
 async def test_a_cheap_call_overtakes_expensive_ones_which_keep_to_their_share(crowd: Flood) -> None:
     started_at = crowd.clock.monotonic()
     expensive = [await crowd.start(100) for _ in range(20)]

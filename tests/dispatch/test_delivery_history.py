@@ -97,6 +97,7 @@ def test_over_the_limit_the_oldest_pushes_are_discarded_and_forgotten_ms_is_set(
     assert len(deliveries.pages()) == PAGES
 
 
+@pytest.mark.slow
 def test_acks_count_towards_the_limit() -> None:
     deliveries = DeliveryHistory(64 * KIB)
     deliveries.record_push(ID, GROUP, [1], 0)

@@ -60,6 +60,7 @@ async def test_sessions_of_a_previous_process_end_with_it(tmp_path: Path) -> Non
     assert summarize(await record.find("alice", 0, EVER)) == [(1, 5_000, "node_ended"), (1, 0, "fenced"), (2, 0, "")]
 
 
+@pytest.mark.slow
 async def test_the_oldest_files_over_the_limits_are_deleted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clock = FakeClock()
     folder = tmp_path / "logins"
@@ -132,6 +133,7 @@ async def test_forgetting_users_one_after_another_reads_the_history_once(
     assert file.read_text().count("guest-") == 20_000 - 11
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others_count", [0, 100])
 async def test_lines_that_are_written_between_two_erasures_are_erased_too(tmp_path: Path, others_count: int) -> None:
     clock = FakeClock()

@@ -111,6 +111,7 @@ async def begin_download(request: web.BaseRequest, size: int) -> web.StreamRespo
 # -- errors --
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("handler", "advice"),
     [
@@ -143,6 +144,7 @@ async def test_a_store_that_is_down_fails_within_seconds(unused_address: str) ->
     assert f"s3://chat at http://{unused_address}: it cannot be reached" in text
 
 
+@pytest.mark.slow
 async def test_a_certificate_is_refused_until_it_is_trusted(
     serve: Serve, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -283,6 +285,7 @@ async def test_the_last_bytes_of_an_upload_wait_for_the_end_of_its_chunks(serve:
     assert request.content.total_bytes == len(b"first")
 
 
+@pytest.mark.slow
 async def test_uploads_do_not_wait_for_the_connections_of_slow_ones(serve: Serve) -> None:
     stand_in, may_finish = await serve(accept), asyncio.Event()
 

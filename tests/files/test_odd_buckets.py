@@ -12,6 +12,9 @@ from wukong.files.bucket import BucketStore
 from wukong.files.probe import Probe
 from wukong.files.store import CHUNK_BYTES, StoredFile, StoreError, object_name
 
+pytestmark = pytest.mark.slow
+
+
 SIZE = 3 * CHUNK_BYTES + 5
 RANGES = [(0, SIZE), (0, 1), (1, 2), (7, SIZE), (CHUNK_BYTES, 2 * CHUNK_BYTES), (SIZE - 1, SIZE)]
 

@@ -86,6 +86,7 @@ async def test_the_owner_is_missing_until_it_is_written_and_is_then_replaced(pla
     assert await place.store.has_room()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 1, CHUNK_BYTES, 9 * MIB + 1])
 async def test_a_file_is_read_as_it_was_stored_until_it_is_deleted(place: Place, size: int) -> None:
     store, data = place.store, random.randbytes(size)
@@ -117,6 +118,7 @@ async def test_a_file_that_is_too_short_is_an_error_without_its_id(store: FileSt
     assert file_id not in str(raised.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error", [RequestRefused("too slow"), TimeoutError(), ConnectionResetError(), FileNotFoundError()]
 )

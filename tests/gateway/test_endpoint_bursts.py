@@ -49,6 +49,7 @@ async def lengths_per_iteration(calls: Sized, count: int) -> list[int]:
     return seen
 
 
+@pytest.mark.slow
 async def test_connected_clients_do_not_wait_for_hundreds_of_logins(
     env: Environment, sockets: list[socket.socket]
 ) -> None:
@@ -79,6 +80,7 @@ async def test_clients_that_disconnect_before_their_login_is_processed_cause_non
     assert len(env.sessions.logins) == CLIENTS_COUNT // 2
 
 
+@pytest.mark.slow
 async def test_hundreds_of_simultaneous_disconnects_are_processed_in_slices(
     env: Environment, sockets: list[socket.socket]
 ) -> None:

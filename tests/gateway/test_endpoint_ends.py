@@ -27,6 +27,7 @@ async def test_reasons_of_sessions_that_clients_end(env: Environment) -> None:
     assert env.sessions.ends in ([(1, CLIENT_CLOSED)], [(1, CONNECTION_LOST)])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("end_session", "reason"),
     [

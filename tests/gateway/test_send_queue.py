@@ -77,6 +77,7 @@ async def test_a_sendack_is_written_before_a_fan_out(
     assert writes[4] == [2]
 
 
+@pytest.mark.slow
 async def test_frames_keep_their_order_whether_written_directly_or_queued(make_env: MakeEnvironment) -> None:
     env = await make_env(direct_writes_limit=3)
     client = await log_in(env)
@@ -91,6 +92,7 @@ async def test_frames_keep_their_order_whether_written_directly_or_queued(make_e
     assert [packet.message_seq for packet in packets if isinstance(packet, Recv | Sendack)] == list(range(1, 1001))
 
 
+@pytest.mark.slow
 async def test_a_fan_out_reaches_all_receivers(make_env: MakeEnvironment) -> None:
     env = await make_env(slice_sessions_limit=7)
     clients = [await log_in(env, f"u{index}") for index in range(60)]
@@ -120,6 +122,7 @@ async def test_pushes_before_the_connack_are_delayed_and_sent_separately(make_en
     assert [packet.message_seq for packet in packets if isinstance(packet, Recv)] == [1, 2, 3, 4]
 
 
+@pytest.mark.slow
 async def test_the_first_push_is_delayed_after_the_connack(env: Environment) -> None:
     """SDKs need the delay to derive their keys. On a busy machine a late read may see a shorter one."""
     loop = asyncio.get_running_loop()
@@ -171,6 +174,7 @@ async def test_a_send_right_after_the_connack_is_answered_before_pushes_begin(ma
     assert isinstance(await client.packet(), Sendack)
 
 
+@pytest.mark.slow
 async def test_a_slow_reader_is_closed_and_others_lose_nothing(
     make_env: MakeEnvironment, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -199,6 +203,7 @@ async def test_a_slow_reader_is_closed_and_others_lose_nothing(
     assert closed.value.code == (1013 if env.kind == "ws" else None)
 
 
+@pytest.mark.slow
 async def test_a_reader_that_pauses_loses_nothing(make_env: MakeEnvironment) -> None:
     env = await make_env(outbound_limit_bytes=50_000_000)
     client = await log_in(env)

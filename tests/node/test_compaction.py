@@ -65,6 +65,7 @@ async def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
         await cancel_and_wait(tasks)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["recalled", "expired", "reaction"])
 async def test_an_erasure_that_finds_no_message_still_purges_the_content(env: Environment, kind: str) -> None:
     if kind == "reaction":
@@ -84,6 +85,7 @@ async def test_an_erasure_that_finds_no_message_still_purges_the_content(env: En
     assert not env.has_secret()
 
 
+@pytest.mark.slow
 async def test_a_purge_leaves_the_files_of_other_messages_alone(env: Environment) -> None:
     await env.fill(200)
     files = set(env.path.glob("*.sst"))
@@ -93,12 +95,14 @@ async def test_a_purge_leaves_the_files_of_other_messages_alone(env: Environment
     assert env.stale.ranges == []
 
 
+@pytest.mark.slow
 async def test_retention_frees_disk_space_without_a_purge(env: Environment) -> None:
     await env.fill(40)
     await env.execute(GROUP.id, TrimMessages(GROUP, False, 39))
     await until(lambda: env.store.stats()["sst_bytes"] < 100 * KIB)
 
 
+@pytest.mark.slow
 async def test_a_purge_is_not_done_while_a_backup_reads_old_files(env: Environment) -> None:
     await env.client_sends(GROUP, "ann", SECRET.encode())
     await env.fill(0)

@@ -40,6 +40,7 @@ async def start_with_chats(store):
     return stack
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("indexed_count", [len(GROUPS), 10])
 @pytest.mark.parametrize(
     ("path", "body", "kinds"),
@@ -75,6 +76,7 @@ async def test_a_later_page_of_a_list_prefetches_only_its_own_part():
     assert 0 < sum(kinds_of([key]) == {row_keys.MESSAGE} for key in store.prefetched) <= chat_lists.BATCH_CHATS
 
 
+@pytest.mark.slow
 async def test_a_list_shows_what_has_changed_during_its_prefetch():
     store = ColdStore()
     stack = await start_with_chats(store)
@@ -148,6 +150,7 @@ READS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", READS.values(), ids=READS)
 async def test_old_messages_are_read_in_threads_and_give_the_same_answer(cold_api, read):
     store = cold_api.stack.store
@@ -159,6 +162,7 @@ async def test_old_messages_are_read_in_threads_and_give_the_same_answer(cold_ap
     assert answer == await read(cold_api)
 
 
+@pytest.mark.slow
 async def test_a_reaction_finds_an_old_message_in_threads(cold_api):
     store = cold_api.stack.store
     store.cool()
@@ -166,6 +170,7 @@ async def test_a_reaction_finds_an_old_message_in_threads(cold_api):
     assert row_keys.MESSAGE not in kinds_of(store.blocking)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", [READS["history"], READS["call history"]], ids=["route", "call"])
 async def test_a_page_lacks_the_text_of_messages_that_were_erased_while_its_last_rows_were_loaded(cold_api, read):
     stack, store = cold_api.stack, cold_api.stack.store
@@ -183,6 +188,7 @@ async def test_a_page_lacks_the_text_of_messages_that_were_erased_while_its_last
     assert answer == await read(cold_api)
 
 
+@pytest.mark.slow
 async def test_a_message_is_proposed_without_waiting_for_the_disk_so_that_no_removal_overtakes_it(cold_api):
     store = cold_api.stack.store
     store.cool()
@@ -192,6 +198,7 @@ async def test_a_message_is_proposed_without_waiting_for_the_disk_so_that_no_rem
     assert store.held == []
 
 
+@pytest.mark.slow
 async def test_a_repeated_message_gets_its_first_reply_from_a_cold_store_while_the_disk_is_full(cold_api):
     first = await send(cold_api, client_msg_no="once")
     cold_api.stack.store.cool()
@@ -212,6 +219,7 @@ async def test_hooks_are_not_asked_again_about_a_repeated_message_whose_rows_are
     assert row_keys.MESSAGE not in kinds_of(stack.store.blocking)
 
 
+@pytest.mark.slow
 async def test_a_read_whose_keys_keep_changing_ends_on_the_event_loop(cold_api):
     node, numbers = cold_api.stack.node, count(1)
     cold_api.stack.store.cool()

@@ -75,6 +75,7 @@ async def test_a_suspect_that_is_erased_during_another_call_is_not_sent_again() 
     assert [b"bad"] not in calls[calls.index([b"next"]) :]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failures", range(1, 12))
 async def test_no_message_is_skipped_because_a_plugin_failed_for_a_while(failures: int) -> None:
     accepted: set[str] = set()

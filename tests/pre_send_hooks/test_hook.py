@@ -133,6 +133,7 @@ async def test_while_other_messages_fail_too_no_message_is_at_fault() -> None:
         assert await hook.call(make_request(b"three")) == HookOutcome(STORED)
 
 
+@pytest.mark.slow
 def test_a_burst_over_the_capacity_of_the_back_end_lowers_the_limit_and_skips_no_message() -> None:
     """In simulated time: a back end that answers a hundred requests in a second, however many wait."""
     scheduler = Scheduler()

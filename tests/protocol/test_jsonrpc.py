@@ -74,6 +74,7 @@ def recorded_packet(text: str) -> ClientPacket:
             return Disconnect(0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("row", SERVER_C2S, ids=lambda row: row["what"])
 def test_recorded_client_messages_are_decoded(row: dict[str, Any]) -> None:
     text = row["text"].encode()

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from tests.raft.manual_cluster import voters
-from tests.support.seeds import seeds
+from tests.support.seeds import few_quick, seeds
 from wukong.raft.log import (
     ENTRY,
     HARD_STATE,
@@ -131,7 +131,7 @@ def test_changes_survive_encoding_and_invalid_encodings_are_refused() -> None:
             decode_change(bad)
 
 
-@pytest.mark.parametrize("seed", seeds(range(30)))
+@pytest.mark.parametrize("seed", few_quick(1, seeds(range(30))))
 def test_replaying_the_records_builds_the_same_log(seed: int) -> None:
     rng = random.Random(seed)
     log = GroupLog(0)

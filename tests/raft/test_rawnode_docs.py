@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 import pysyncobj.syncobj as syncobj
+import pytest
 
 from tests.support.server import ROOT
 
@@ -16,6 +17,7 @@ def methods_in(path: Path) -> set[str]:
     }
 
 
+@pytest.mark.slow
 def test_every_function_that_the_walk_names_exists() -> None:
     page = (ROOT / "docs/design/raft.md").read_text()
     walk = page.partition("\n## An election and an append\n")[2].partition("\n## ")[0]

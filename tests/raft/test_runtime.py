@@ -113,6 +113,7 @@ async def test_an_idle_runtime_runs_no_steps_and_wakeups_are_coalesced(tmp_path:
         assert turns == 1
 
 
+@pytest.mark.slow
 async def test_applying_is_cut_into_slices_of_a_few_milliseconds(tmp_path: Path) -> None:
     async with running(tmp_path) as (_, machine):
         for number in range(200):
@@ -299,6 +300,7 @@ async def test_ready_before_start_is_refused(tmp_path: Path) -> None:
 # -- trimming
 
 
+@pytest.mark.slow
 async def test_the_log_is_trimmed_behind_the_flushed_state(tmp_path: Path) -> None:
     config = RaftConfig(trim_bytes=20_000)
     async with running(tmp_path, config=config, wal={"segment_bytes": 10_000}) as (runtime, machine):
@@ -360,6 +362,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 async def test_acknowledged_entries_survive_a_kill(tmp_path: Path) -> None:
     process = await asyncio.create_subprocess_exec(
         sys.executable,

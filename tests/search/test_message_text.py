@@ -14,6 +14,7 @@ def finds(words: str, payload: object) -> bool:
     return parse_query(words).matches(searchable_text(encoded, b""))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [2, 5, 8])
 @pytest.mark.parametrize("form", ["NFC", "NFD"])
 @pytest.mark.parametrize(

@@ -52,6 +52,7 @@ async def purge(index: Index) -> None:
         await index.rewrite(segment)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("segment_count", [1, 7, 12])
 async def test_no_file_contains_a_deleted_word_afterwards(tmp_path: Path, segment_count: int) -> None:
     index, kept = with_deletions(tmp_path, segment_count)
@@ -61,6 +62,7 @@ async def test_no_file_contains_a_deleted_word_afterwards(tmp_path: Path, segmen
     assert (found(index), await index.rewrite("")) == (kept, [])
 
 
+@pytest.mark.slow
 async def test_later_merges_delete_the_files_of_a_rewritten_segment(tmp_path: Path) -> None:
     index, _ = with_deletions(tmp_path, 1)
     await purge(index)
@@ -74,6 +76,7 @@ async def test_later_merges_delete_the_files_of_a_rewritten_segment(tmp_path: Pa
     assert not rewritten.exists()
 
 
+@pytest.mark.slow
 async def test_a_lock_file_that_tantivy_creates_during_the_cleanup_does_not_fail_the_purge(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -118,6 +121,7 @@ async def test_a_crash_at_any_step_loses_nothing_and_the_next_purge_completes_th
         assert (found(reopened), find_in_files(crash, [SECRET])) == (kept, set()), crash
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["no merge", "full disk"])
 async def test_a_rewrite_that_fails_says_so_and_leaves_a_working_index(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str

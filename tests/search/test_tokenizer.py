@@ -45,6 +45,7 @@ NOT_FOUND = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("text", "asked"), FOUND)
 def test_a_word_in_a_text_is_found(text: str, asked: str) -> None:
     question = parse_query(asked)
@@ -65,6 +66,7 @@ def test_punctuation_has_no_terms(text: str) -> None:
     assert index_terms(text) == ""
 
 
+@pytest.mark.slow
 def test_every_piece_of_every_text_is_found() -> None:
     seed = random.randrange(1 << 32)
     print("seed", seed)

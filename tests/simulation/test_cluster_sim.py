@@ -17,12 +17,13 @@ import pytest
 from tests.simulation.bugs import BUGS
 from tests.simulation.cluster_sim import MAX_SEEDS, Result, find_bug, first_size, run_seed
 from tests.simulation.faults import CATCH_UP_STEPS
-from tests.support.seeds import OFFSET, few_quick, seeds
+from tests.support.seeds import OFFSET, seeds
 from wukong.store.interface import Reader
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("seed", "nodes"), few_quick(2, [(1, 3), (1, 1), (2, 3), (3, 3), (9, 3), (10, 3), (6, 5), (2, 1), (3, 1), (7, 1)])
+    ("seed", "nodes"), [(1, 3), (1, 1), (2, 3), (3, 3), (9, 3), (10, 3), (6, 5), (2, 1), (3, 1), (7, 1)]
 )
 def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
     result = run_seed(OFFSET + seed, nodes, episodes=3)
@@ -32,7 +33,8 @@ def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
     assert result.counts["commands"] > 400 and result.faults > 5
 
 
-@pytest.mark.parametrize("seed", few_quick(1, seeds(range(1, 9))))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(range(1, 9)))
 def test_invariants_hold_while_an_operator_changes_the_members(seed: int) -> None:
     result = run_seed(seed, first_size(seed), episodes=5, operated=True)
     print(result)
@@ -103,8 +105,9 @@ def test_invariants_hold_with_a_reboot_at_every_step_of_catching_up_from_damaged
     )
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize(("nodes", "workers"), few_quick(2, [(3, 0), (1, 2), (1, 0), (3, 1)]))
+@pytest.mark.parametrize(("nodes", "workers"), [(3, 0), (1, 2), (1, 0), (3, 1)])
 def test_invariants_hold_with_every_outcome_of_a_cold_read(nodes: int, workers: int) -> None:
     wanted = [
         *("entry held", "entry behind a held one", "hold reached the time limit"),

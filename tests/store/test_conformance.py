@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.store.conftest import Backend, everything, model_scan
-from tests.support.seeds import seeds
+from tests.support.seeds import few_quick, seeds
 from wukong.store.interface import Store
 
 END = b"\xff" * 8
@@ -36,7 +36,7 @@ def check_view(view: Any, model: dict[bytes, bytes], chance: random.Random) -> N
     view.close()
 
 
-@pytest.mark.parametrize("seed", seeds(range(4)))
+@pytest.mark.parametrize("seed", few_quick(1, seeds(range(4))))
 def test_a_store_agrees_with_a_dict_and_a_view_with_an_earlier_copy_of_it(backend: Backend, seed: int) -> None:
     chance = random.Random(seed)
     store, model = backend.store, dict[bytes, bytes]()
@@ -114,6 +114,7 @@ def test_a_closed_store_raises_except_on_a_second_close(store: Store) -> None:
             call()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit_bytes", "count"), [(1, 1), (10, 1), (11, 2), (30, 3), (31, 3), (0, 3)])
 def test_a_scan_ends_with_the_row_that_reaches_its_size_limit(store: Store, limit_bytes: int, count: int) -> None:
     rows = [(key, bytes(10)) for key in (b"a", b"b", b"c")]

@@ -98,6 +98,7 @@ def test_only_the_staged_generation_can_be_activated_and_the_current_one_not_del
         generations.activate(5, old)
 
 
+@pytest.mark.slow
 def test_activating_in_another_thread_leaves_no_old_prefix(tmp_path: Path) -> None:
     store = RocksStore(tmp_path / "db")
     generations = Generations(store)

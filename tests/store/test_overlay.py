@@ -10,7 +10,7 @@ import pytest
 
 from tests.store.conftest import everything, model_scan
 from tests.support.memory_store import MemoryStore
-from tests.support.seeds import seeds
+from tests.support.seeds import few_quick, seeds
 from wukong.store.interface import Reader, Store
 from wukong.store.overlay import Overlay, prefix_end
 from wukong.util.tasks import cancel_and_wait
@@ -64,7 +64,7 @@ def test_prefix_end_is_above_all_keys_of_the_prefix() -> None:
             prefix_end(prefix)
 
 
-@pytest.mark.parametrize("seed", seeds(range(4)))
+@pytest.mark.parametrize("seed", few_quick(1, seeds(range(4))))
 def test_a_view_agrees_with_a_dict_whenever_its_changes_are_committed_or_discarded(overlay: Overlay, seed: int) -> None:
     chance = random.Random(seed)
     view, model, committed = overlay.view(PREFIX, kept_limit_bytes=20_000), dict[bytes, bytes](), dict[bytes, bytes]()
@@ -97,6 +97,7 @@ def test_a_view_agrees_with_a_dict_whenever_its_changes_are_committed_or_discard
     assert everything(overlay.store) == stored | dict.fromkeys(NEIGHBOURS, b"neighbour")
 
 
+@pytest.mark.slow
 def test_kept_rows_need_no_store_and_the_oldest_make_room(overlay: Overlay) -> None:
     view, keys = overlay.view(PREFIX, kept_limit_bytes=1_000_000), [b"%d" % number for number in range(2_000)]
     overlay.store.write({PREFIX + key: bytes(1_000) for key in keys})
@@ -124,7 +125,7 @@ def test_many_views_are_read_at_once_with_and_without_buffered_changes(overlay: 
         overlay.commit()
 
 
-@pytest.mark.parametrize("seed", seeds(range(4)))
+@pytest.mark.parametrize("seed", few_quick(1, seeds(range(4))))
 async def test_a_prefetch_never_keeps_a_row_that_was_written_after_it_began(seed: int) -> None:
     chance, store = random.Random(seed), MemoryStore()
     overlay, keys = Overlay(store), [bytes((number,)) for number in range(8)]
@@ -161,6 +162,7 @@ async def test_a_prefetch_never_keeps_a_row_that_was_written_after_it_began(seed
     assert view.kept.loading == {}
 
 
+@pytest.mark.slow
 def test_a_scan_over_buffered_changes_ends_with_the_row_that_reaches_the_size(overlay: Overlay) -> None:
     chance, view, model = random.Random(1), overlay.view(PREFIX), dict[bytes, bytes]()
     for _ in range(1_500):

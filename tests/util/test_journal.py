@@ -35,6 +35,7 @@ def first_characters(log_format: str, *, is_journal: bool) -> str:
         return " ".join(line[:3] for line in lines)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("log_format", "traceback_lines"), [("console", "3,4"), ("json", "0")])
 def test_each_line_has_its_priority_in_the_journal_alone(log_format: str, traceback_lines: str) -> None:
     # Newer versions of Python also show the line of source of a program from `-c`.

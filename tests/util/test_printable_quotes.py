@@ -25,6 +25,7 @@ SECRETS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", STRANGE)
 @pytest.mark.parametrize("path", SECRETS)
 def test_every_secret_is_checked_from_files_and_environment(tmp_path: Path, path: str, text: str) -> None:

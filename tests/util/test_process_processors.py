@@ -35,6 +35,7 @@ CASES: list[tuple[int, str, dict[str, str], float, int]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cores", "own", "files", "usable", "workers"), CASES)
 def test_workers_fit_into_the_cpus_and_the_memory_that_the_core_leaves(
     tmp_path: Path,

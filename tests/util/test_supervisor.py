@@ -93,6 +93,7 @@ async def node(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Node]:
     assert [each for each in sockets if each.fileno() >= 0] == []
 
 
+@pytest.mark.slow
 async def test_a_child_exchanges_messages_sockets_and_log_records_and_ignores_stop_signals(
     node: Node, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -113,6 +114,7 @@ async def test_a_child_exchanges_messages_sockets_and_log_records_and_ignores_st
     assert caplog.record_tuples == [("child", 30, "from a thread")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("installed", ["9.9.9", "none"])
 async def test_no_child_of_another_version_starts_and_one_line_says_to_restart(
     node: Node, installed: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -133,6 +135,7 @@ async def test_no_child_of_another_version_starts_and_one_line_says_to_restart(
     await node.started_child(0)
 
 
+@pytest.mark.slow
 async def test_a_killed_child_is_replaced_and_its_cpu_time_still_counts(
     node: Node, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -149,6 +152,7 @@ async def test_a_killed_child_is_replaced_and_its_cpu_time_still_counts(
     assert first_cpu_s > 0
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="needs POLLRDHUP")
 @pytest.mark.parametrize("loop_name", ["asyncio", "uvloop"])
 async def test_the_last_log_record_of_a_child_arrives_although_the_node_writes_before_it_reads(
@@ -171,6 +175,7 @@ async def test_the_last_log_record_of_a_child_arrives_although_the_node_writes_b
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("may_block", [False, True])
 async def test_a_blocked_child_is_killed_unless_it_may_block(
     node: Node, monkeypatch: pytest.MonkeyPatch, may_block: bool
@@ -261,6 +266,7 @@ async def test_a_planned_end_is_no_failure_and_gives_the_child_time_to_exit(node
     assert (node.processes[0].returncode, node.supervisor.failed_count) == (0, 0)
 
 
+@pytest.mark.slow
 async def test_a_frozen_child_is_killed_after_its_time_to_exit(node: Node) -> None:
     node.supervisor.exit_timeout_s = 0.01
     await node.start()
@@ -306,6 +312,7 @@ asyncio.run(Supervisor("the child", "{MODULE}", Text, arguments=["asyncio"], may
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere a child ends when it reads the end of its pipe")
 async def test_a_frozen_child_dies_with_its_node(pytestconfig: pytest.Config) -> None:
     environ = {**os.environ, "PYTHONPATH": str(pytestconfig.rootpath)}

@@ -14,6 +14,7 @@ from wukong.webhook import backlog_limit
 SLOTS = 4
 
 
+@pytest.mark.slow
 async def test_one_chat_may_fill_the_backlog_and_over_the_limit_the_oldest_events_are_dropped(
     make: Make, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -56,6 +57,7 @@ async def test_only_the_leader_of_the_oldest_events_drops_some(make: Make) -> No
     assert env.node.states[old].slot_row.webhooks.records == 0
 
 
+@pytest.mark.slow
 async def test_over_the_limit_the_oldest_dead_letters_are_dropped(make: Make) -> None:
     env = await make(
         main := FakeBackEnd(lambda event, data: data[0]["channel_id"] == "g"),

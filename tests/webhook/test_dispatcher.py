@@ -67,6 +67,7 @@ async def talk(env: WebhookEnvironment, main: Moody, random: random.Random) -> d
     return sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(1, 4)))
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
 async def test_all_accepted_events_are_delivered_in_order_whatever_the_back_end_does(

@@ -95,6 +95,7 @@ async def test_a_dead_connection_is_closed_after_20_s() -> None:
     assert limits_ms == [20_000]
 
 
+@pytest.mark.slow
 async def test_a_crash_differs_from_an_unreachable_back_end() -> None:
     pytest.importorskip("grpc")
     program = """

@@ -173,6 +173,7 @@ async def test_the_log_gets_the_result_for_one_recipient_while_the_event_stays_i
     await until(lambda: recorded_online(env) == [[], ["b"]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("online_uids", [["b"], ["b", "a"]])
 async def test_the_log_gets_the_result_if_the_recipient_leaves_before_the_position_is_stored(
     make: Make, monkeypatch: pytest.MonkeyPatch, online_uids: list[str]

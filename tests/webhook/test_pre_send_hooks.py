@@ -43,6 +43,7 @@ def reply(body: Any, status: int = 200, **headers: str) -> Any:  # any: JSON, an
 LARGEST = msgspec.to_builtins({"payload": b"x" * MAX_EDIT_BYTES})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "result"),
     [
@@ -71,6 +72,7 @@ async def test_a_response_stores_changes_or_refuses_a_message(
     assert await client.call(make_request()) == result
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "why"),
     [

@@ -67,6 +67,7 @@ async def fill_groups(site: Site, prefix: str, count: int) -> None:
 # -- outages --
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outcome", [Outcome.REFUSED, Outcome.UNANSWERED, Outcome.CONNECTION_LOST, Outcome.UNREACHABLE])
 async def test_an_attempted_event_keeps_its_id_and_all_later_messages_merge_into_one(
     site: Site, outcome: Outcome
@@ -80,6 +81,7 @@ async def test_an_attempted_event_keeps_its_id_and_all_later_messages_merge_into
     assert await site.events(*FIELDS) == [("b", 1, True), ("b", 15, False)]
 
 
+@pytest.mark.slow
 async def test_an_event_that_was_never_attempted_takes_in_the_later_messages(site: Site) -> None:
     await site.env.sender.pause(site.state.slot, 1)
     await say_in_periods(site, 3)
@@ -118,6 +120,7 @@ async def test_a_streamed_answer_that_merges_with_an_earlier_message_is_named(si
     assert await site.events("uid", "text") == [("a", "42"), ("b", "42"), ("b", "hi")]
 
 
+@pytest.mark.slow
 async def test_a_failing_event_is_set_aside_only_after_a_day_and_can_be_repeated(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -137,6 +140,7 @@ async def test_a_failing_event_is_set_aside_only_after_a_day_and_can_be_repeated
     assert len({each["event_id"] for each in tries_of(site, "b")}) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "fields"),
     [
@@ -207,6 +211,7 @@ async def test_events_and_checks_that_are_pending_at_the_upgrade_are_delivered(s
     assert len({each["event_id"] for each in tries_of(site, "b")}) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("site", [UNREAD_FORMAT], indirect=True)
 async def test_an_event_that_fails_during_the_upgrade_is_not_overtaken_by_the_following_one(site: Site) -> None:
     await site.post("/channel/subscriber_remove", subscribers=["c"])
@@ -226,6 +231,7 @@ async def test_an_event_that_fails_during_the_upgrade_is_not_overtaken_by_the_fo
 # -- many events --
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, pytest.param(30, marks=pytest.mark.slow)])
 async def test_many_failing_events_that_hang_leave_room_for_all_other_events(site: Site, count: int) -> None:
     await site.set(webhook_events=[UNREAD, "msg.notify", "msg.offline"])
@@ -259,6 +265,7 @@ async def test_an_event_that_keeps_breaking_the_connection_does_not_look_like_an
     await until(lambda: site.back_end.taken)
 
 
+@pytest.mark.slow
 async def test_the_backlog_of_an_outage_is_sent_at_a_limited_rate_and_new_events_overtake_it(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -342,6 +349,7 @@ async def test_forgetting_deletes_the_waiting_events_and_leaves_only_a_digest(si
     assert sum(len(each.scan(marks, prefix_end(marks))) for each in states) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["token", "token and logout", "login", "login and logout"])
 async def test_a_forgotten_user_gets_events_again_after_a_token_or_a_login(site: Site, way: str) -> None:
     await site.api.post("/user/token", {"uid": "b", "token": "old"})

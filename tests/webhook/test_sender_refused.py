@@ -15,6 +15,8 @@ from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.webhook import delivery, dispatcher
 from wukong.webhook.transport import Outcome
 
+pytestmark = pytest.mark.slow
+
 
 def refuse_seq_2(event: str, data: Any) -> bool:
     """Refuse an array because of one element."""
@@ -269,7 +271,6 @@ async def test_late_answers_to_requests_from_before_an_outage_cause_no_dead_lett
     assert main.seqs() == [1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
 async def test_events_of_many_refused_chats_become_dead_letters_without_delaying_others(make: Make, event: str) -> None:
     env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[event])
@@ -294,7 +295,6 @@ async def test_events_of_many_refused_chats_become_dead_letters_without_delaying
     await env.until_delivered()
 
 
-@pytest.mark.slow
 async def test_a_chat_with_a_long_queue_delays_no_other_of_its_slot(make: Make) -> None:
     env = await make(main := FakeBackEnd(refuse_odd)).start(webhook_events=[OFFLINE_EVENT])
     odd = next(c for n in range(100) if env.node.slot((c := ChannelId(2, f"odd{n}")).id) == env.node.slot("g"))

@@ -94,6 +94,7 @@ async def ask_bot(response: bytes) -> bytes | None:
         await programs.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", COMPLETE | WITHOUT_BODY)
 async def test_the_status_alone_decides_about_an_event(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transport, "HEADERS_TIMEOUT_S", 3_600.0)
@@ -142,6 +143,7 @@ async def test_a_page_as_the_answer_to_events_keeps_the_connection(monkeypatch: 
     assert len(writers) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", COMPLETE)
 async def test_hooks_and_bots_get_the_body_of_an_odd_response(name: str) -> None:
     async with posting_to(COMPLETE[name]) as client:

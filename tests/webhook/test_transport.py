@@ -192,6 +192,7 @@ async def test_a_crash_differs_from_an_unreachable_back_end(stays_down: bool) ->
         assert await failure_of(client) is Outcome.CONNECTION_LOST
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resets", [False, True])
 async def test_a_back_end_may_close_the_connection_after_each_response(resets: bool) -> None:
     """uWSGI does so, and gunicorn after two seconds."""
@@ -328,6 +329,7 @@ async def test_data_on_an_idle_connection_is_no_response_to_the_next_request(str
     await asyncio.gather(*filter(None, connections))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("response", "text"),
     [

@@ -87,6 +87,7 @@ async def test_read_own_and_missing_messages_cause_no_event(phones: Phones) -> N
     assert await phones.events() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_queued", [False, True])
 @pytest.mark.parametrize("change", ["remove", "rejoin", "forget", "recall", "read"])
 async def test_a_change_before_the_request_cancels_the_event(phones: Phones, change: str, is_queued: bool) -> None:

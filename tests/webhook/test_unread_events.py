@@ -19,6 +19,8 @@ from wukong.channel.schema.row_keys import channel_part
 from wukong.limits import MAX_STRING_BYTES
 from wukong.webhook.transport import Outcome
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=[UNREAD_FORMAT, NEWEST_FORMAT], ids="format {}".format)
 async def site(make: Make, request: pytest.FixtureRequest) -> AsyncIterator[Site]:

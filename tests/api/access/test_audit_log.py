@@ -123,6 +123,7 @@ async def test_an_import_is_one_entry_even_with_other_changes_in_between(stack: 
     ]
 
 
+@pytest.mark.slow
 def test_changes_of_thousands_of_channels_do_not_displace_other_entries() -> None:
     changes = AuditLog(NODE_ID, None, FakeClock())
     changes.record("boss", "::1", "/cluster/member/remove", {"node": 3}, "done")

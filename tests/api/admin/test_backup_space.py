@@ -60,6 +60,7 @@ async def test_a_backup_that_keeps_the_last_free_space_is_cancelled_and_its_clie
         site.backups.rows(begun.id, 0, b"")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stored_bytes", "is_rewritten"), [(4 * MIB, False), (MIB, True)])
 async def test_a_backup_that_keeps_little_may_run_on_a_full_disk(
     site: Site, tmp_path: Path, stored_bytes: int, is_rewritten: bool

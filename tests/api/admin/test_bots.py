@@ -34,6 +34,7 @@ async def test_passwords_in_addresses_are_masked(api: Api) -> None:
     assert "secret" not in str(bot) and bot["url"].endswith("@example.com/a?***")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "why"),
     [

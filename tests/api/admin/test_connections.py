@@ -52,6 +52,7 @@ async def test_requests_of_other_nodes_get_the_same_answer() -> None:
         assert len(varz["conns"]) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/conn/kick", "/conn/remove"])
 @pytest.mark.parametrize(
     ("fields", "called_node"),
@@ -147,6 +148,7 @@ async def test_a_connection_has_the_gateways_counters_and_the_logins_level(api: 
     assert [each["device"] for each in found["connections"]] == ["App(主)", "Web(从)", "PC(主)", "未知(从)"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "ids"),
     [

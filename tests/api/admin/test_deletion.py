@@ -17,6 +17,9 @@ from wukong.channel.schema.effects import ExtraChanged, FanOut
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 
+pytestmark = pytest.mark.slow
+
+
 CHANNEL, WHERE = ChannelId(2, "g"), {"channel_id": "g", "channel_type": 2}
 
 

@@ -50,6 +50,7 @@ def count_marks(stack: Stack, uid: str) -> int:
     return sum(f"<by {uid}>".encode() in row for _, row in stack.node.states[0].scan(b""))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(6)))
 async def test_an_erasure_with_small_pages_leaves_nothing_for_a_visit_of_every_channel(
     api: Api, seed: int, monkeypatch: pytest.MonkeyPatch
@@ -78,6 +79,7 @@ async def test_an_erasure_continues_the_cursor_of_an_earlier_version(api: Api) -
     assert await api.post("/erase", {"uid": "alice", "cursor": cursor}) == {"erased": 4, "cursor": ""}
 
 
+@pytest.mark.slow
 async def test_an_erasure_reads_the_rows_of_strangers_once_and_in_small_pages(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -94,6 +94,7 @@ async def test_command_messages_are_imported_into_their_own_log(api: Api) -> Non
     assert (await api.post("/import/compare", {**CHANNEL, "commands": True}))["last_seq"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body"),
     [
@@ -166,6 +167,7 @@ async def test_a_gap_or_a_different_message_is_a_conflict(api: Api) -> None:
     assert (await api.post("/import/compare", CHANNEL))["last_seq"] == 1
 
 
+@pytest.mark.slow
 async def test_requests_have_limits(api: Api) -> None:
     for count in (0, MAX_MESSAGES + 1):
         text = await api.refused("/import/messages", {**CHANNEL, "messages": rows(count)})
@@ -210,6 +212,7 @@ async def test_conversations_have_their_unread_counts(api: Api) -> None:
         assert (shape["unread"], shape["readed_to_msg_seq"]) == (5 - n % 6, n % 6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [1, 7, 10_000])
 async def test_a_log_can_be_compared_in_several_requests(api: Api, limit: int) -> None:
     await import_rows(api, rows(20, from_uid=""))
@@ -222,6 +225,7 @@ async def test_a_log_can_be_compared_in_several_requests(api: Api, limit: int) -
     assert found == {"seq": 20, "digest": whole.hex(), "last_seq": 20, "count": 20 % limit or limit, **server}
 
 
+@pytest.mark.slow
 async def test_members_are_compared_by_count_and_digest(api: Api) -> None:
     async def members(channel_id: str) -> tuple[int, str]:
         found = await api.post("/import/compare", {**CHANNEL, "channel_id": channel_id, "members": True})

@@ -94,6 +94,7 @@ async def test_a_recent_message_keeps_older_ones_behind_it(api: Api) -> None:
     assert seqs(api) == [3, 4, 5]
 
 
+@pytest.mark.slow
 async def test_long_logs_take_several_commands(api: Api) -> None:
     count = 3 * MESSAGES_PER_COMMAND
     await write(api, count + 1)
@@ -151,6 +152,7 @@ async def test_a_channel_is_shown_with_its_policy_and_the_seq_ranges_of_its_logs
     assert await api.get(path) == expected | {"policy": {"days": 9, "count": 0, "bytes": 0}, "own": True}
 
 
+@pytest.mark.slow
 async def test_all_policies_are_listed(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     assert await api.get("/retention") == {"policies": [], "more": False}
     for n in range(150):
@@ -165,6 +167,7 @@ async def test_all_policies_are_listed(api: Api, monkeypatch: pytest.MonkeyPatch
     assert (len(found["policies"]), found["more"]) == (3, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body"),
     [
@@ -207,6 +210,7 @@ async def test_a_request_without_a_body_names_the_missing_field(api: Api) -> Non
 # -- runs --
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_type", [False, True])
 @pytest.mark.usefixtures("idle_time")
 async def test_a_run_stops_after_its_time_limit_and_continues_with_the_cursor(
@@ -242,6 +246,7 @@ def test_a_run_position_survives_its_cursor() -> None:
         assert parse_cursor(str(position)) == position
 
 
+@pytest.mark.slow
 async def test_only_the_leader_of_a_slot_applies_policies(api: Api) -> None:
     stack = api.stack
     await write(api, 5)
@@ -287,6 +292,7 @@ async def test_an_error_in_one_slot_does_not_stop_the_background_job(
 # -- erasing --
 
 
+@pytest.mark.slow
 async def test_a_users_messages_in_a_channel_can_be_erased(api: Api) -> None:
     await write(api, 3)
     await write(api, 3, uid="bob")
@@ -306,6 +312,7 @@ async def test_a_users_messages_in_a_channel_can_be_erased(api: Api) -> None:
     assert (erased["client_msg_no"], erased["setting"], erased["from_uid"]) == ("", 0, "alice")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit_s", [3.0, 0.002])
 async def test_a_users_messages_in_all_channels_can_be_erased(
     api: Api, limit_s: float, monkeypatch: pytest.MonkeyPatch
@@ -323,6 +330,7 @@ async def test_a_users_messages_in_all_channels_can_be_erased(
     assert payloads(api, pair) == [ERASED]
 
 
+@pytest.mark.slow
 async def test_messages_with_many_mentions_are_erased_in_more_commands(api: Api) -> None:
     payload = b'{"mention": {"uids": [%b]}}' % b",".join(b'"u%d"' % number for number in range(100))
     for _ in range(MESSAGES_PER_COMMAND):
@@ -331,6 +339,7 @@ async def test_messages_with_many_mentions_are_erased_in_more_commands(api: Api)
     assert api.stack.commands(EraseMessages) > 5
 
 
+@pytest.mark.slow
 async def test_an_erasure_reads_only_channels_in_which_the_user_wrote(api: Api) -> None:
     await write(api, 1)
     await write(api, 5 * MESSAGES_PER_COMMAND, uid="bob")

@@ -12,6 +12,7 @@ from wukong.limits import DAY_MS
 INFO = ChannelId(6, "news")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limits", [{"days": 3}, {"count": 4}, {"bytes": 200}, {"days": 2, "count": 8}, {"count": 99}])
 async def test_the_preview_of_a_policy_matches_what_it_deletes(api: Api, limits: dict[str, int]) -> None:
     for _ in range(6):

@@ -79,6 +79,7 @@ async def visit_every_channel(stack: Stack) -> int:
     return sum([(await runs._retire_channel(unlimited, each, RunPosition()))[0] for each in CHANNELS])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(6)))
 async def test_a_run_leaves_nothing_for_a_visit_of_every_channel(
     api: Api, seed: int, monkeypatch: pytest.MonkeyPatch
@@ -116,6 +117,7 @@ def record_calls(monkeypatch: pytest.MonkeyPatch, owner: object, name: str) -> l
     return calls
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_own_policies", [False, True])
 async def test_a_run_with_nothing_due_reads_one_message_per_log_in_one_batch(
     api: Api, has_own_policies: bool, monkeypatch: pytest.MonkeyPatch
@@ -144,6 +146,7 @@ async def test_a_cold_store_reads_the_oldest_messages_in_a_thread(api: Api, monk
 # -- pauses of the background job --
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("search_s", "pause_s"), [(1, 600), (100, 2_000), (10_000, 86_400)])
 async def test_the_job_pauses_in_proportion_to_its_search_until_a_default_changes(
     api: Api, monkeypatch: pytest.MonkeyPatch, search_s: int, pause_s: int

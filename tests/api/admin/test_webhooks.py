@@ -47,6 +47,7 @@ async def list_refused(api: Api, query: str = "") -> list[dict[str, Any]]:
     return [event for page in pages for event in page]
 
 
+@pytest.mark.slow
 async def test_refused_events_are_listed_with_their_reason(api: Api) -> None:
     found = await list_refused(api)
     assert len(found) == len({each["id"] for each in found}) == 11, "msg.notify is for stored ones"
@@ -130,6 +131,7 @@ async def test_an_erasure_includes_refused_events(api: Api) -> None:
     assert {each["client_msg_no"] for each in found} == {""}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body",
     [{}, [], {"ids": []}, {"ids": ["1.1.1"], "all": True}, {"ids": ["1.1.1"], "event": "msg.notify"}, {"id": ["1.1.1"]}]
@@ -142,6 +144,7 @@ async def test_invalid_requests_are_refused(api: Api, body: Any) -> None:
     assert len(await list_refused(api)) == 11
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["limit=0", "limit=1001", "event=x", "cursor=x"])
 async def test_an_invalid_list_query_is_refused(api: Api, query: str) -> None:
     await api.refused(f"/webhook/refused?{query}", method="GET")

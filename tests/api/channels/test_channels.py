@@ -100,6 +100,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("path", "body", "text"), REFUSED)
 async def test_checks_come_in_the_documented_order(api: Api, path: str, body: dict[str, object], text: str) -> None:
     assert await api.refused(path, body) == text
@@ -128,6 +129,7 @@ async def members(api: Api, channel: str = "channel_id=g&channel_type=2") -> lis
     return [uid for page in pages for uid in page]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("calls", "left"),
     [
@@ -169,6 +171,7 @@ async def test_concurrent_replacements_are_not_mixed(api: Api) -> None:
     assert api.stack.commands(StageMembers) == 9 + 1
 
 
+@pytest.mark.slow
 async def test_replacement_numbers_rise_with_each_incarnation(api: Api) -> None:
     def numbers(api: Api) -> list[int]:
         return [command.staged for command in api.stack.committed() if isinstance(command, StageMembers)]
@@ -237,6 +240,7 @@ async def test_a_send_ban_applies_to_every_slot_when_the_call_returns(api: Api) 
 # -- denylist and allowlist --
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "shown"), [("blacklist", "denylist"), ("whitelist", "allowlist")])
 async def test_lists_can_be_extended_replaced_reduced_and_cleared(api: Api, name: str, shown: str) -> None:
     for call, given, left in [

@@ -79,6 +79,7 @@ async def test_data_with_a_number_that_clients_cannot_read_is_refused(api: Api, 
     assert "data has a number" in await api.refused("/channel/data", raw=body)
 
 
+@pytest.mark.slow
 async def test_data_keeps_its_bytes_and_a_page_of_large_entries_its_size(api: Api) -> None:
     data = b'{"id": 123456789012345678901234567890, "price": 1.10, "far": 1e308, "text": "%b"}'
     data %= b"x" * (4_096 - len(data) + 2)
@@ -91,6 +92,7 @@ async def test_data_keeps_its_bytes_and_a_page_of_large_entries_its_size(api: Ap
     assert answer.body["more"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body", "field"),
     [
@@ -227,6 +229,7 @@ async def test_users_who_are_no_subscribers_read_nothing(api: Api) -> None:
     assert seqs((await history(api, login_uid="____system"))["messages"]) == [1]
 
 
+@pytest.mark.slow
 async def test_a_changed_rule_and_a_new_joining_under_it_reset_every_kind_of_cursor(api: Api) -> None:
     await create_group(api, "a", "b")
     await send(api)

@@ -133,6 +133,7 @@ async def test_slow_mode_refuses_a_users_next_message_until_the_interval_has_pas
     assert await reasons("a") == [1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body", "text"),
     [

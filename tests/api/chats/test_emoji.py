@@ -31,6 +31,7 @@ def test_texts_and_several_emoji_are_not(text: str) -> None:
     assert not is_emoji(text)
 
 
+@pytest.mark.slow
 def test_the_emoji_in_the_unicode_tables_of_node_are_recognised() -> None:
     listed = json.loads(subprocess.run(["node", "-e", LIST_EMOJI], capture_output=True, check=True).stdout)
     assert len(listed) > 1_000

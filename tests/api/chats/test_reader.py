@@ -35,6 +35,7 @@ CHECKED = [each for each in DECLARED_OPERATIONS if needs_dialect(each)]
 SECRET = "c2VjcmV0"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operation", CHECKED, ids=lambda each: each.path)
 async def test_with_api_version_3_every_checked_route_refuses_a_stranger_or_gives_them_no_message(
     operation: Operation,
@@ -90,6 +91,7 @@ def reads_unchecked(node: ast.AST) -> bool:
     return is_import or (isinstance(node, ast.Attribute) and node.attr in UNCHECKED_METHODS)
 
 
+@pytest.mark.slow
 def test_only_known_modules_read_messages_without_open_chat() -> None:
     """A route that names its reader and its messages in its own way passes the check at import."""
     root = Path(api_package.__file__).parent

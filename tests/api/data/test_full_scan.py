@@ -111,6 +111,7 @@ async def test_users_and_devices_are_paged_by_uid_each_once(stack: Stack) -> Non
     assert len((await stack.use_cases.full_scan.find_devices(uid="u1", device_flag=0))[0]) == 1
 
 
+@pytest.mark.slow
 async def test_reading_a_whole_list_does_not_need_a_scan_per_page(
     stack: Stack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -232,6 +233,7 @@ async def test_pages_have_a_limit(stack: Stack) -> None:
     assert [full_scan.page_limit(limit) for limit in (0, -1, 5, 10**9)] == [20, 20, 5, full_scan.MAX_LIMIT]
 
 
+@pytest.mark.slow
 async def test_too_many_rows_are_refused_without_a_filter(stack: Stack) -> None:
     narrow = FullScan(stack.use_cases.slots, rows_limit=256)
     for number in range(600):

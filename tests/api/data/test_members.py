@@ -101,6 +101,7 @@ async def test_a_stalled_replacement_is_unavailable(monkeypatch: pytest.MonkeyPa
         await Members(slots).put_members(GROUP, NEW, reset=True)
 
 
+@pytest.mark.slow
 async def test_a_users_long_denylist_applies_to_all_chats_when_it_is_answered() -> None:
     stack = await Stack().start()
     slots = Slots(stack.node)

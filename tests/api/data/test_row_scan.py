@@ -70,6 +70,7 @@ async def site(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Site]:
         yield site
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "field"),
     [
@@ -111,6 +112,7 @@ async def test_narrower_lists_stay_complete_above_the_limit(site: Site) -> None:
     assert len(await site.get("/channel/search?begins=quiet-01")) == 10
 
 
+@pytest.mark.slow
 async def test_a_search_by_prefix_does_not_read_the_other_channels(site: Site) -> None:
     rows_read = []
     for _ in range(2):

@@ -48,6 +48,7 @@ def test_the_document_of_every_route_is_valid_and_names_each_once(monkeypatch: p
     assert len({(each.method, each.path) for each in ALL_OPERATIONS}) == len(ALL_OPERATIONS)
 
 
+@pytest.mark.slow
 def test_every_field_and_parameter_has_a_description() -> None:
     # Backups and login links are missing in ALL_OPERATIONS. The routes of pages are in no reference.
     declared = [each for each in DECLARED_OPERATIONS if not re.match(r"/web|/chatdemo|.*\{", each.path)]
@@ -80,6 +81,7 @@ def test_routes_are_grouped_by_task_with_those_of_a_chat_first_and_old_ones_last
         assert group_of(Operation("POST", path)).name == name
 
 
+@pytest.mark.slow
 async def test_every_route_served_is_in_the_document() -> None:
     async with Api(cluster=FakeAdmin()) as api:
         served = set(api.routes())
@@ -89,6 +91,7 @@ async def test_every_route_served_is_in_the_document() -> None:
     assert served == {each for each in declared if each[0] != "HEAD"}
 
 
+@pytest.mark.slow
 async def test_schemas_have_the_types_ranges_and_required_fields_of_the_code(api: Api) -> None:
     schemas = (await api.get("/docs/openapi.json"))["components"]["schemas"]
     body = schemas["SendBody"]["properties"]
@@ -113,6 +116,7 @@ def integers(schema: Any, place: str = "") -> Iterator[tuple[str, Document]]:
             yield from integers(each, f"{place}/{name}")
 
 
+@pytest.mark.slow
 def test_a_generated_client_has_integer_types_that_are_wide_enough() -> None:
     found = dict(integers(build_document(ALL_OPERATIONS)))
     small = [place for place, each in found.items() if each.get("format") != "int64" and not each["maximum"] < 1 << 31]
@@ -164,6 +168,7 @@ def schema_errors(spec: Document, method: str, path: str, answer: ApiResponse) -
 # -- examples --
 
 
+@pytest.mark.slow
 def test_examples_of_webhooks_match_their_schemas() -> None:
     spec = build_document(ALL_OPERATIONS)
     assert list(spec["webhooks"])[:3] == ["msg.notify", "msg.offline", "user.onlinestatus"]
@@ -198,6 +203,7 @@ async def test_each_example_works_on_an_empty_server_and_gets_the_documented_res
     assert wrong == []
 
 
+@pytest.mark.slow
 async def test_each_documented_refusal_is_the_servers_response() -> None:
     shown, wrong = 0, []
     async with Api(cluster=FakeAdmin()) as api:
@@ -222,6 +228,7 @@ async def test_each_documented_refusal_is_the_servers_response() -> None:
     assert shown > len(bodies)
 
 
+@pytest.mark.slow
 async def test_common_documented_refusals_are_the_servers_responses() -> None:
     async with Api(options=ApiOptions(operators=OperatorTokens("s3cret"))) as api:
         spec = (await api.get("/docs/openapi.json"))["components"]["responses"]

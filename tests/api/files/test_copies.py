@@ -13,6 +13,9 @@ from wukong.api.files import inventory
 from wukong.channel.commands import RaiseContentEpoch
 from wukong.limits import MIB
 
+pytestmark = pytest.mark.slow
+
+
 OTHER = DATA[::-1]
 
 

@@ -1,5 +1,7 @@
 """When the bytes of files leave the store."""
 
+import pytest
+
 from tests.api.calls import GROUP, create_group
 from tests.api.files.site import DATA, DAY_S, ERASURE_DELAY_S, id_of
 from wukong.files.owner import read_owner
@@ -54,6 +56,7 @@ async def test_a_report_holds_a_recalled_file_until_it_is_closed(site):
     assert not site.stored()
 
 
+@pytest.mark.slow
 async def test_an_erasure_deletes_the_files_within_its_scope_and_no_others(site):
     await create_group(site.api, "a", **OTHER)
     edited_away, first = await site.send_file()
@@ -78,6 +81,7 @@ async def test_an_erasure_deletes_the_files_within_its_scope_and_no_others(site)
     assert await site.download(of_b) == DATA
 
 
+@pytest.mark.slow
 async def test_an_erasure_covers_more_files_than_one_command_and_those_that_retention_has_released(site):
     urls = [await site.upload() for _ in range(FILES_PER_COMMAND + 1)]
     await site.send(*urls[:3])

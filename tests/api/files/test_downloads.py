@@ -15,6 +15,7 @@ LARGE = bytes(24 * MIB)
 """More than the sockets' buffers hold."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "claimed", "served", "disposition"),
     [
@@ -38,6 +39,7 @@ async def test_only_pictures_sound_and_video_are_shown_in_the_browser(site, name
     assert (await site.request("GET", f"{url}?download")).headers["Content-Disposition"].startswith("attachment")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "kept"),
     [
@@ -59,6 +61,7 @@ async def test_a_name_survives_in_the_address_and_the_header(site, name, kept):
     assert response.headers["Content-Disposition"].partition("''")[2] == quote(kept, safe="") == encode_name(kept)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("header", "status", "content_range", "body"),
     [
@@ -103,6 +106,7 @@ async def test_the_port_serves_nothing_but_files_and_preflights(site):
     assert "PUT" in preflight.headers["Access-Control-Allow-Methods"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["recall", "lost bytes"])
 async def test_a_slow_download_breaks_off_when_its_file_ends(site, ending):
     url, message_id = await site.send_file(LARGE)
@@ -116,6 +120,7 @@ async def test_a_slow_download_breaks_off_when_its_file_ends(site, ending):
     writer.close()
 
 
+@pytest.mark.slow
 async def test_a_client_that_reads_slowly_but_steadily_gets_the_whole_file(tmp_path, idle_time):
     async with running_site(tmp_path, timeout_ms=300) as site:
         url, _ = await site.send_file(LARGE)

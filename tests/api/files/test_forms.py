@@ -83,6 +83,7 @@ async def parse(content_type: str, body: Body) -> tuple[FormReader, bytes, Reque
     return form, file, None
 
 
+@pytest.mark.slow
 async def test_random_forms_give_their_file_or_are_refused_at_the_limits():
     print("seed", seed := random.randrange(1 << 32))
     rng, outcomes = random.Random(seed), set()
@@ -146,6 +147,7 @@ BAD_FORMS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", BAD_FORMS)
 async def test_a_costly_form_is_refused_with_its_cause_and_uses_up_the_url(site, name):
     (form, status, cause), target = BAD_FORMS[name], await site.reserve()
@@ -159,6 +161,7 @@ async def test_a_costly_form_is_refused_with_its_cause_and_uses_up_the_url(site,
 NESTED = b"--b\r\nContent-Disposition: form-data; name=file\r\nContent-Type: multipart/mixed; boundary=c\r\n\r\n--c\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "header", "status", "cause"),
     [
@@ -188,11 +191,13 @@ async def test_chunks_that_carry_too_little_are_refused(site, method, body):
     assert site.files.transferred_bytes["upload"] <= 8 * KIB
 
 
+@pytest.mark.slow
 async def test_a_file_in_chunks_of_256_bytes_is_stored(site):
     url = (await site.reserve(2 * MIB))["uploadUrl"]
     assert (await exchange(site, "PUT", url, chunked(bytes(2 * MIB), 256), CHUNKED))[0] == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("method", "status"), [("GET", 400), ("OPTIONS", 204), ("PUT", 404)])
 async def test_the_server_does_not_receive_a_long_body_that_it_has_no_use_for(site, method, status):
     url, _ = await site.send_file()
@@ -216,6 +221,7 @@ async def test_a_long_head_is_refused_before_its_end(site, start):
     writer.close()
 
 
+@pytest.mark.slow
 async def test_pipelined_requests_all_get_their_response(site):
     url, _ = await site.send_file()
     reader, writer = await site.begin_request("GET", url)

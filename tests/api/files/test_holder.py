@@ -77,6 +77,7 @@ class Peers(NodeRpc):
         return await other.call(node, name, args)
 
 
+@pytest.mark.slow
 async def test_no_path_deletes_during_a_conflict_and_the_deletions_follow_after_it(site: Site, caplog) -> None:
     (recalled, message_id), (deleted, _) = await site.send_file(), await site.send_file()
     unsent, extra = await site.upload(), await put(site.store, b"uploaded to the twin")
@@ -203,6 +204,7 @@ async def test_a_node_that_cannot_keep_its_mark_says_so_and_deletes_nothing(tmp_
         assert (await site.api.get("/file/status"))["problem"] == ""
 
 
+@pytest.mark.slow
 async def test_a_mark_is_written_once_and_rarely_in_an_old_conflict(tmp_path, monkeypatch) -> None:
     async with running_odd_bucket() as bucket, running_site(tmp_path, s3=bucket.config()) as site:
         original, name = site.files.holder, f"probes/holder-{site.stack.node.node_id}"

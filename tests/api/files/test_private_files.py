@@ -56,6 +56,7 @@ async def test_a_key_opens_one_file_and_a_url_without_it_none(site: Site) -> Non
         assert (await site.request(method, keyed, headers=headers)).status in (200, 206, 304)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body"),
     [("/channel/subscriber_remove", {**GROUP, "subscribers": ["b"]}), ("/user/ban", {"uid": "b"})],
@@ -109,6 +110,7 @@ async def test_a_recalled_file_gives_404_with_and_without_a_key(site: Site) -> N
     assert await site.download(await with_key(site, url)) == await site.download(url) == 404
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_forwarded", "stable_s", "grace_s"), [(False, 7 * DAY_S, DAY_S), (True, 3600, 3600)])
 async def test_a_key_stays_the_same_for_its_period_and_then_expires(
     site: Site, is_forwarded: bool, stable_s: int, grace_s: int
@@ -152,6 +154,7 @@ async def test_a_back_end_vouches_for_a_stranger_but_not_against_a_removal_or_a_
     assert await site.code("GET", guest) == DENIED
 
 
+@pytest.mark.slow
 async def test_a_download_reads_as_many_rows_in_a_large_group_as_in_a_small_one(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -227,6 +230,7 @@ async def test_before_format_13_a_node_with_private_files_serves_none_and_names_
         assert (await site.api.call("GET", "/file/status")).body["access_warning"] == ""
 
 
+@pytest.mark.slow
 async def test_a_moderator_opens_the_files_around_an_open_report_and_no_others(site: Site) -> None:
     await create_group(site.api, "a", channel_id="other")
     elsewhere, _ = await site.send_file(channel_id="other")

@@ -14,6 +14,9 @@ from wukong.channel.messages.idempotency import replace_payload
 from wukong.channel.schema.formats import FILES_FORMAT, REPEATED_UPLOADS_FORMAT
 from wukong.channel.schema.ids import ChannelId
 
+pytestmark = pytest.mark.slow
+
+
 LUNCH = ChannelId(2, "g")
 
 

@@ -97,6 +97,7 @@ def count_open_reads(site: Site, monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("transfers", "most_reads"), [(2, 2), (512, 48)])
 async def test_stalled_downloads_hold_little_and_stop_no_other_one(start, monkeypatch, transfers, most_reads):
     site = await start(transfers=transfers)
@@ -113,6 +114,7 @@ async def test_stalled_downloads_hold_little_and_stop_no_other_one(start, monkey
     assert await stalled[0].read() == VIDEO
 
 
+@pytest.mark.slow
 async def test_a_download_without_competition_reads_the_store_once(start, monkeypatch):
     site = await start()
     url, _ = await site.send_file(VIDEO)
@@ -131,6 +133,7 @@ async def test_a_recall_ends_a_download_that_waits_without_a_permit(start):
     assert len(await first.read()) < 256 * KIB
 
 
+@pytest.mark.slow
 async def test_a_crowd_of_fast_clients_waits_its_turn(start):
     site, data = await start(transfers=2), VIDEO[: 300 * KIB]
     uploads = [site.upload(data, uid) for uid in "ab" * 10] + [site.upload(b"") for _ in range(6)]
@@ -160,12 +163,14 @@ async def test_a_download_gets_503_if_the_store_holds_all_permits_and_the_api_ha
     assert await first == await site.download(url) == DATA
 
 
+@pytest.mark.slow
 async def test_a_client_that_reads_nothing_is_closed_after_the_timeout(start, idle_time):
     site = await start(timeout_ms=300)
     await stall_downloads(site, (await site.send_file(VIDEO))[0], 1)
     await until(lambda: site.connections.closed[TIMEOUT,] and not transfers_count(site, "download"))
 
 
+@pytest.mark.slow
 async def test_at_the_limit_of_connections_the_slowest_goes_and_a_slow_phone_stays(start):
     site = await start(limits={"connections_limit": 6})
     (video, _), (picture, _) = await site.send_file(VIDEO), await site.send_file()
@@ -194,6 +199,7 @@ async def test_half_requests_make_room_for_whole_ones(start):
         assert await site.connect("GET", url).read() == DATA
 
 
+@pytest.mark.slow
 async def test_at_the_limit_of_unread_bytes_the_slowest_download_goes(start):
     site = await start(limits={"unread_bytes": 1}, transfers=1)
     (video, _), (picture, _) = await site.send_file(VIDEO), await site.send_file()
@@ -216,6 +222,7 @@ async def test_the_slowest_upload_gives_way_to_a_faster_one(start):
     assert await phone.read() == b'{"status":200}'
 
 
+@pytest.mark.slow
 async def test_a_slow_upload_gives_way_to_no_slower_one_nor_to_the_api(start, monkeypatch):
     monkeypatch.setattr(permits, "QUEUE_TIMEOUT_S", 2 * pace.MEASURED_S)
     site = await start(transfers=1)

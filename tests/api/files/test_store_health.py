@@ -62,6 +62,7 @@ def is_gauge_failing(site: Site) -> bool:
     return next(each for each in site.sweeper.metrics() if each.name == "wukong_file_store_failing").read()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fault", "step", "text"),
     [
@@ -101,6 +102,7 @@ async def test_a_read_only_directory_names_the_setting_of_systemd(site: Site, mo
     assert "add the directory to ReadWritePaths" in (await status(site))["detail"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [{"installation": "other"}, {"epoch": 7}, {"state": "moving"}, {"state": "moved"}])
 async def test_only_the_owner_writes_a_probe(bucket: OddBucket, on_bucket: Site, change: dict) -> None:
     await write_owner(on_bucket.store, replace(await read_owner(on_bucket.store), **change))
@@ -127,6 +129,7 @@ async def test_polling_finds_a_bad_store_but_adds_no_versions(bucket: OddBucket,
     assert count_probes(bucket) == 1
 
 
+@pytest.mark.slow
 async def test_the_pause_between_failing_probes_grows_if_they_leave_versions(bucket, on_bucket, monkeypatch) -> None:
     monkeypatch.setattr(store_health, "FRESH_S", 0)
     bucket.keep_versions()
@@ -164,6 +167,7 @@ async def test_a_failed_upload_starts_probes_which_end_the_problem_after_the_rep
         await until(lambda: health.problem is None)
 
 
+@pytest.mark.slow
 async def test_a_client_that_breaks_or_delays_its_uploads_causes_no_problem(bucket, on_bucket, monkeypatch) -> None:
     async def too_short() -> AsyncIterator[bytes]:
         yield DATA[:5]
@@ -208,6 +212,7 @@ async def test_downloads_that_keep_failing_are_a_problem_although_the_probe_pass
     await until(lambda: not is_gauge_failing(on_bucket))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "without_headers", "with_id_of_write"),
     [
@@ -226,6 +231,7 @@ async def test_the_bucket_says_whether_it_keeps_versions(bucket, on_bucket, cont
     assert (await status(on_bucket))["probe"]["versions"] == "kept"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("code", [200, 301, 403, 501])
 async def test_the_headers_decide_if_the_bucket_does_not_say(bucket: OddBucket, on_bucket: Site, code: int) -> None:
     bucket.versioning = lambda: web.Response(status=code, text="<ListBucketResult></ListBucketResult>")

@@ -30,6 +30,7 @@ def form_with(data, **fields):
     return form
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [0, 1, 700_000])
 @pytest.mark.parametrize("way", ["put", "chunks", "form"])
 async def test_a_file_arrives_whole_by_each_way_of_sending_it(site, way, size):
@@ -146,6 +147,7 @@ async def test_a_wrong_length_is_refused_before_the_bytes_are_sent_and_keeps_the
     assert await site.code("PUT", target["uploadUrl"], data=DATA, expect100=True) == (200, "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_form", [False, True])
 @pytest.mark.parametrize(("size", "refusal"), [(9, (400, "wrong_size")), (11, (413, "too_large"))])
 async def test_a_body_that_turns_out_to_have_another_size_leaves_nothing(site, is_form, size, refusal):
@@ -157,6 +159,7 @@ async def test_a_body_that_turns_out_to_have_another_size_leaves_nothing(site, i
     await until(lambda: not site.stored())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content_type", "body"),
     [
@@ -200,6 +203,7 @@ async def test_a_file_that_is_deleted_during_its_upload_leaves_no_bytes(site):
     assert not site.stored()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "error", "refusal", "is_used"),
     [
@@ -257,6 +261,7 @@ async def test_uploads_stop_while_the_disk_still_has_the_reserve_for_messages(si
     assert not site.stored()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size_bytes", [0, 10, 1_000_000])
 async def test_the_list_has_the_checksum_of_an_upload(site, size_bytes):
     data = random.randbytes(size_bytes)

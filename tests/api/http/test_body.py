@@ -91,6 +91,7 @@ def test_bodies_that_go_accepts_are_accepted(text: str, value: Outer) -> None:
     assert read(text) == value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", READERS)
 @pytest.mark.parametrize("filler", ["", "x" * 300_000, "x" * 600_000])
 @pytest.mark.parametrize("start", ['{"text":"', '{"texts":["', '{"text":"\\ud800","texts":["'])
@@ -105,6 +106,7 @@ def test_a_body_that_is_not_in_utf_8_is_refused(read: Reader, filler: str, start
         assert "GBK" in str(error.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
 @pytest.mark.parametrize("read", READERS)
 @pytest.mark.parametrize("length", [2, 200_000])
@@ -163,6 +165,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("text", "why"), REFUSED)
 def test_bodies_that_go_refuses_are_refused_with_its_error_text(text: str, why: str) -> None:
     with pytest.raises(BodyError) as error:
@@ -218,6 +221,7 @@ async def test_a_long_list_of_objects_does_not_block_the_event_loop(monkeypatch:
     assert converting_threads and threading.current_thread() not in converting_threads
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("item", [b'{"red_dot":1,"x":"},{"}', b'{"x":[{},{}],"red_dot":1}', b'{"red_dot":1} \n'])
 @pytest.mark.parametrize("piece_bytes", range(30, 60, 3))
 def test_a_list_of_objects_is_not_split_inside_an_item(item: bytes, piece_bytes: int) -> None:
@@ -278,6 +282,7 @@ def outcome_of_reading(data: bytes, *, in_pieces: bool) -> object:
         return error.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", [text for text, _ in ACCEPTED + REFUSED if len(text) < 1_000])
 def test_long_and_short_bodies_are_decoded_alike(text: str) -> None:
     with mock.patch.object(body, "_PIECE_BYTES", 3):

@@ -11,6 +11,9 @@ from tests.api.calls import Api, all_operations
 from tests.support.http import ApiResponse
 from wukong.api.http.route import EXAMPLE_GROUP, Operation
 
+pytestmark = pytest.mark.slow
+
+
 # Logins have their own rules, /cluster is not served by every node, and the others need a tag or a plugin.
 ELSEWHERE = ("/cluster", "/manager", "/tag", "/plugins", "/pluginconfig", "/plugin/uninstall")
 WITH_BODY = [each for each in all_operations() if each.body and not each.strict and not each.path.startswith(ELSEWHERE)]

@@ -76,6 +76,7 @@ async def test_idle_connections_have_a_longer_timeout(connect: Connect, callers:
     assert callers.closed["timeout",] == 1
 
 
+@pytest.mark.slow
 async def test_clients_that_do_not_read_are_disconnected(connect: Connect, callers: HttpConnections) -> None:
     _, writer = await connect()
     writer.write(GET.replace(b"/ ", b"/?bytes=%d " % (50 * MIB), 1))

@@ -17,6 +17,9 @@ from wukong.api.http.route import Operation
 from wukong.api.options import ApiOptions
 from wukong.api.request_handler import LOGGED_HINTS_LIMIT_COUNT
 
+pytestmark = pytest.mark.slow
+
+
 HELLO = "eyJ0eXBlIjoxLCJjb250ZW50IjoiaGVsbG8ifQ=="
 GROUP = {"channel_id": "lunch", "channel_type": 2}
 SEND = {**GROUP, "from_uid": "alice", "payload": HELLO}

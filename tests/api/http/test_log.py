@@ -28,6 +28,7 @@ BAD_REQUESTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", BAD_REQUESTS)
 async def test_data_of_an_unreadable_request_is_not_logged(what: str, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.DEBUG)

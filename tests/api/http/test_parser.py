@@ -24,6 +24,9 @@ from wukong.api.http.parser import (
 )
 from wukong.limits import MIB
 
+pytestmark = pytest.mark.slow
+
+
 GROUP = "群组"
 HOST = b"Host: im\r\n"
 SEND = {"channel_id": GROUP, "channel_type": 2, "from_uid": "张三", "payload": "aGk="}
@@ -263,7 +266,6 @@ ABANDONED = {
 }
 
 
-@pytest.mark.slow
 async def test_data_of_closed_connections_is_freed(port: int) -> None:
     for _ in range(30):
         await exchange(port, post("/message/send", {**SEND, "payload": "aGkh" * 200_000}))

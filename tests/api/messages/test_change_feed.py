@@ -13,6 +13,8 @@ from wukong.channel.commands import RaiseContentEpoch, TrimMessages
 from wukong.channel.schema.ids import ChannelId
 from wukong.limits import MIB
 
+pytestmark = pytest.mark.slow
+
 
 async def updates(api: Api, cursor: str = "", where: dict[str, Any] = GROUP, **fields: Any) -> dict[str, Any]:
     return await api.post("/channel/messageupdates", {**where, "update_cursor": cursor, **fields})

@@ -79,6 +79,7 @@ async def test_an_acknowledgement_covers_only_the_last_sync(api: Api) -> None:
     assert await sync(api) == ["new"], "a second acknowledgement does nothing"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", range(1, 10))
 async def test_repeated_syncs_return_every_command_once_with_any_limit(api: Api, limit: int) -> None:
     await send_commands(api)
@@ -113,6 +114,7 @@ async def test_a_user_gets_the_commands_sent_while_they_were_a_member(api: Api) 
     assert [await sync(api, uid) for uid in ("a", "b", "c")] == [["g1", "g2", "new"], ["g1", "g2"], ["new"]]
 
 
+@pytest.mark.slow
 async def test_the_default_limit_is_200(api: Api) -> None:
     await send_commands(api, 210, "g")
     assert len(await sync(api)) == 200

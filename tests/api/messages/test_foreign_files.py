@@ -37,6 +37,7 @@ async def send(site: Site, content: object, chat: dict[str, Any] = OTHER, **fiel
     return await site.api.call("POST", "/message/send", {**chat, "from_uid": "a", "payload": encode(content), **fields})
 
 
+@pytest.mark.slow
 async def test_a_file_message_with_the_file_of_another_chat_is_refused_before_it_is_proposed(site: Site) -> None:
     await make_private(site)
     (sent, _), unsent = await site.send_file(), await site.upload()

@@ -29,6 +29,7 @@ def documented_page(start: int, end: int, limit: int, pull_mode: int) -> list[in
     return [seq for seq in STORED if max(end, start - limit) < seq <= start]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("channel_id", ["g", "g____cmd"])
 async def test_every_range_returns_the_documented_page(api: Api, channel_id: str) -> None:
     for _ in STORED:
@@ -173,6 +174,7 @@ async def test_a_chat_of_two_is_named_by_the_other_user_and_items_cannot_name_an
     assert [(each["from_uid"], each["channel_id"]) for each in page["messages"]] == [("b", "b"), ("a", "b")]
 
 
+@pytest.mark.slow
 async def test_a_page_has_a_default_limit_and_begins_at_the_newest_message(api: Api) -> None:
     await create_group(api, "a")
     for _ in range(V3_DEFAULT_LIMIT + 1):
@@ -193,6 +195,7 @@ async def test_large_pages_are_sent_in_chunks_with_the_content_epoch(api: Api) -
     assert [[each["payload"] for each in page["messages"]] for page in answer.body["items"]] == [[payload] * 3] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [
@@ -210,6 +213,7 @@ async def test_an_invalid_batch_is_refused_as_a_whole(api: Api, change: dict[str
     await api.refused(BATCH_PATH, body | change)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("item", "expected", "more"),
     [

@@ -57,6 +57,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("path", "body", "text"), REFUSED)
 async def test_checks_come_in_the_documented_order(api: Api, path: str, body: dict[str, Any], text: str) -> None:
     before = api.stack.commands(SendMessage)
@@ -64,6 +65,7 @@ async def test_checks_come_in_the_documented_order(api: Api, path: str, body: di
     assert api.stack.commands(SendMessage) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "text"),
     [
@@ -81,6 +83,7 @@ async def test_queries_check_in_the_documented_order(api: Api, query: str, text:
     assert await api.refused(query, method="GET") == text
 
 
+@pytest.mark.slow
 async def test_ids_and_payloads_over_their_limits_are_refused(api: Api) -> None:
     for field in ("channel_id", "from_uid", "client_msg_no"):
         assert "32767" in await api.refused("/message/send", {**GROUP, "payload": PAYLOAD, field: "x" * 40_000})
@@ -171,6 +174,7 @@ async def test_a_send_to_a_banned_channel_is_answered_as_usual_with_the_reason_b
         assert "reason" not in await send(api, header=COMMAND)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("channel_id", "channel_type", "flags", "log"),
     [
@@ -242,6 +246,7 @@ async def test_an_unstored_command_to_listed_users_uses_the_online_command_chann
     assert await api.post("/message/sync", {"uid": "u2"}) == []
 
 
+@pytest.mark.slow
 async def test_a_command_to_more_users_than_a_command_holds_reaches_each_once() -> None:
     async with Api(await Stack().start(Settings(members_per_command=10, format=NEWEST_FORMAT))) as api:
         uids = [f"u{n}" for n in range(25)]

@@ -55,6 +55,7 @@ async def test_readers_come_in_pages_and_large_channels_get_no_counts(api: Api, 
         assert await outcome(api, "/message/readers", GROUP | {"message_seq": seq}) == (404, "message_not_found")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "is_mention"),
     [

@@ -144,6 +144,7 @@ async def test_delta_delta_close_is_one_text_and_a_repeat_is_harmless(api: Api) 
     assert [(push.event_id, push.status) for push in api.stack.effects_of(EventPush)] == expected
 
 
+@pytest.mark.slow
 async def test_texts_are_returned_unchanged(api: Api) -> None:
     chooser = random.Random(random.random())
     parts = ["".join(chooser.choices('aé用🙂"\\\n\x00 ', k=chooser.randint(0, 30))) for _ in range(200)]
@@ -168,6 +169,7 @@ async def test_a_lane_without_content_shows_how_it_ended(api: Api, event_type: s
     assert await entries(api) == [(1, "main", event_type, why | {"status": status})]
 
 
+@pytest.mark.slow
 async def test_snapshots_are_returned_unchanged(api: Api) -> None:
     sent = {"lang": "en", "kind": "text", "text": "whole"}
     await post(api, "stream.snapshot", sent)
@@ -176,6 +178,7 @@ async def test_snapshots_are_returned_unchanged(api: Api) -> None:
     assert await entries(api) == [(1, "main", "stream.snapshot", sent | {"text": "whole!"})]
 
 
+@pytest.mark.slow
 async def test_exceeded_limits_are_refused_with_a_reason(api: Api) -> None:
     async def refusal(delta: str, **more: Any) -> str:
         return await api.refused("/message/event", EVENT | {"payload": {"kind": "text", "delta": delta}} | more)

@@ -213,6 +213,7 @@ CASES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("status", "texts"), CASES.values(), ids=CASES)
 def test_problems_of_a_cluster_are_reported_with_advice(status: ClusterStatus, texts: list[str]) -> None:
     found = check_cluster(status)
@@ -446,6 +447,7 @@ NODE_CASES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("metrics", "texts"), NODE_CASES.values(), ids=NODE_CASES)
 def test_problems_of_a_node_are_reported(metrics: NodeMetrics, texts: list[str]) -> None:
     found = check_node(7, metrics)

@@ -5,6 +5,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.api.strangers.exempt import GROWING, NOT_GROWING
 from tests.api.strangers.requests import OPERATIONS, client_packets, endpoints, user_calls
 from tests.api.strangers.site import TOKEN, Circle, CountingStore, FakeIndex, Site, running_site
@@ -56,6 +58,7 @@ async def count_site(stranger_count: int, directory: Path) -> Reads:
         return reads | await count_requests(site, own, strangers, "cold")
 
 
+@pytest.mark.slow
 async def test_no_request_reads_more_on_a_site_with_ten_times_as_many_strangers(tmp_path: Path) -> None:
     small, large = await count_site(2, tmp_path / "small"), await count_site(20, tmp_path / "large")
     changes = [f"{key}: {dict(reads)} -> {dict(large[key])}" for key, reads in small.items() if reads != large[key]]

@@ -100,6 +100,7 @@ async def test_a_block_hides_presence_in_a_common_chat(api: Api, channel_type: i
     assert [await seen_by(uid) for uid in "abc"] == ["abc", "bc", "abc"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chat", [{"channel_id": "v", "channel_type": 10}, {"channel_id": "v|x", "channel_type": 3}])
 async def test_a_visitor_gets_the_number_of_members_on_no_way(api: Api, chat: dict[str, Any]) -> None:
     await create_group(api, "a", "b", "c", **chat)
@@ -118,6 +119,7 @@ async def test_a_visitor_gets_the_number_of_members_on_no_way(api: Api, chat: di
     assert (await numbers("c"))[:3] == (3, 2, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("uid", ["a", "____system", "notices", "", " ", "b@c", "b#", "b&", "x" * 40_000], ids=len)
 async def test_oneself_system_accounts_and_invalid_uids_cannot_be_blocked(api: Api, uid: Any) -> None:
     await api.post("/user/systemuids_add", {"uids": ["notices"]})
@@ -130,6 +132,7 @@ async def test_lifting_a_block_that_does_not_exist_stores_nothing(api: Api) -> N
     assert rows_with(api, row_keys.LISTS_COPY) == rows_with(api, row_keys.HEAD) == []
 
 
+@pytest.mark.slow
 async def test_new_blocks_have_a_limit_per_day_that_repeats_do_not_use_up(api: Api) -> None:
     a = user(api, "a")
     for name in ("block", "block", "unblock", "block"):
@@ -152,6 +155,7 @@ async def test_new_blocks_have_a_limit_per_day_that_repeats_do_not_use_up(api: A
     assert (refusal.value.code, refusal.value.retry_after_ms) == ("daily_limit", HOUR_MS)
 
 
+@pytest.mark.slow
 async def test_a_full_list_refuses_the_user_but_not_the_back_end_and_comes_in_pages(api: Api) -> None:
     uids = [f"u{number:04}" for number in range(MAX_BLOCKS_PER_USER + 1)]
     await api.post("/channel/blacklist_set", {**WITH_A, "uids": uids})

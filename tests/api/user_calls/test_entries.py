@@ -25,6 +25,7 @@ async def mention(api: Api, sender: str, **whom: Any) -> None:
     await send(api, from_uid=sender, payload=b64encode(json.dumps({"mention": whom}).encode()).decode())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", [GROUP, {}], ids=["in the chat", "everywhere"])
 async def test_devices_agree_on_a_mute_its_change_and_its_end(api: Api, where: dict[str, Any]) -> None:
     await create_group(api, "a", "b")

@@ -53,6 +53,7 @@ async def test_a_locked_message_is_no_repeat_of_one_without_a_lock(api: Api) -> 
     assert (await api.client.post("/message/send", json=body)).status == 409
 
 
+@pytest.mark.slow
 async def test_a_read_mark_from_another_epoch_marks_nothing(api: Api) -> None:
     await create_group(api, "a", "b")
     await send(api)
@@ -73,6 +74,7 @@ async def test_a_batch_locks_each_of_its_messages(api: Api) -> None:
         await assert_locked(User(api, "a"), edit_of(chat["message"]["message_id"], chat=peer))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_erased", [False, True])
 async def test_a_restored_message_is_still_locked(api: Api, is_erased: bool) -> None:
     await create_group(api, "a", "b")
@@ -123,6 +125,7 @@ async def test_slow_mode_allows_three_edits_per_interval_in_all_of_a_users_messa
     await author.call("edit", **edit_of(second, 1))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["edit", "react", "pin", "unpin"])
 async def test_the_flood_limit_refuses_changes_but_no_recall_and_no_other_user(api: Api, name: str) -> None:
     limiter = SendRateLimiter(api.stack.clock, lambda *_: None)

@@ -112,6 +112,7 @@ async def test_extending_an_operators_mute_is_no_way_to_lift_it(api: Api, modera
     assert await may_send(api)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["recall", "pin", "mute", "dismiss", "react"])
 async def test_a_call_that_was_let_through_stores_nothing_after_the_role_was_taken_away(
     api: Api, moderator: User, monkeypatch: pytest.MonkeyPatch, name: str
@@ -147,6 +148,7 @@ async def test_members_who_may_not_post_react_only_with_emoji(api: Api, moderato
         assert await user.in_group("react", message_id=message_id, emoji=emoji) == OK
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "path", "restriction", "code"),
     [

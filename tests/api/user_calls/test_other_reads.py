@@ -54,6 +54,7 @@ async def test_commands_come_until_they_are_acknowledged_and_a_short_page_loses_
     assert pages == [[1, 2], [1, 2], [3], []]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "length"), [(450, 3), (30, 20_000)])
 async def test_members_come_in_pages_of_limited_size(api: Api, count: int, length: int) -> None:
     uids = ["b", *(f"u{number:0{length}}" for number in range(count))]

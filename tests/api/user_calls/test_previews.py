@@ -55,6 +55,7 @@ async def test_only_large_messages_are_cut_and_only_on_request(api: Api) -> None
         assert read_content(cut) == {"type": 1, "content": "x" * (LIMIT_BYTES - len('{"type":1,"content":""}'))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "preview"),
     [
@@ -72,6 +73,7 @@ async def test_a_preview_keeps_the_parts_that_fit(api: Api, content: Any, previe
     assert read_content(await read_preview(api, payload=to_payload(content))) == preview
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("payload", [LONG.encode(), b"[" * 50_000, b'{"content":"\xff%b"}' % LONG.encode()])
 async def test_a_payload_that_is_no_valid_json_object_is_cut_too(api: Api, payload: bytes) -> None:
     await read_preview(api, payload=b64encode(payload).decode())

@@ -46,6 +46,7 @@ async def test_ended_mutes_stop_no_new_one_and_are_deleted_in_passing(
     assert api.stack.node.state_of("g").head(channel_part(CHANNEL)).muted == 31
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["joined later", "deleted the chat"])
 async def test_at_the_limit_a_new_pin_replaces_the_first_one_that_its_user_cannot_see(
     api: Api, monkeypatch: pytest.MonkeyPatch, cause: str

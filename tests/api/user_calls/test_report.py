@@ -18,6 +18,8 @@ from wukong.channel.users import daily_limits
 from wukong.constants import ALL_GRANTS
 from wukong.limits import DAY_MS, MAX_REPORTS_PER_DAY
 
+pytestmark = pytest.mark.slow
+
 
 def user(api: Api, uid: str = "b") -> User:
     return User(api, uid, grants=ALL_GRANTS)

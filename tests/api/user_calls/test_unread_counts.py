@@ -49,6 +49,7 @@ async def test_removed_messages_leave_no_count_and_no_mention_but_edited_ones_do
     assert await unread(api) == 1
 
 
+@pytest.mark.slow
 async def test_only_the_newest_100_unread_messages_are_looked_at(api: Api) -> None:
     await create_group(api, "a", "b")
     await send_many(api, 105)
@@ -61,6 +62,7 @@ async def test_only_the_newest_100_unread_messages_are_looked_at(api: Api) -> No
     assert await unread(api) == 0
 
 
+@pytest.mark.slow
 async def test_a_removed_message_from_a_users_absence_is_not_subtracted(api: Api) -> None:
     await create_group(api, "a", "b", "c")
     await send_many(api, 2)

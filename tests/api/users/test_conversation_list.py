@@ -7,6 +7,8 @@ import pytest
 from tests.api.calls import GROUP, Api, create_group, send
 from tests.api.edit_calls import edit, send_text, text
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("limit", [1, 2, 5])
 async def test_the_pages_together_have_the_conversations_of_a_sync(api: Api, limit: int) -> None:

@@ -42,6 +42,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("path", "body", "text"), REFUSED)
 async def test_checks_come_in_the_documented_order(api: Api, path: str, body: dict[str, Any], text: str) -> None:
     assert await api.refused(path, body) == text
@@ -163,6 +164,7 @@ def expected_list(
     return found[(query["page"] - 1) * size :][:size] if query["page"] else found[:MAX_COUNT]
 
 
+@pytest.mark.slow
 async def test_every_query_returns_the_documented_list() -> None:
     async with Api(await Stack(conversation_max_count=MAX_COUNT).start()) as api:
         chats = await create_conversations(api)
@@ -185,6 +187,7 @@ async def test_every_query_returns_the_documented_list() -> None:
         assert [entry["channel_id"] for each in listings for entry in each["data"]] == stored
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "field"),
     [("sync", "recents"), ("syncByChannels", "recents"), ("syncMessages", "messages")],
@@ -282,6 +285,7 @@ async def test_a_long_list_does_not_block_the_event_loop(monkeypatch: pytest.Mon
     assert turns > 1_000 and 0 < most_reads <= 256
 
 
+@pytest.mark.slow
 async def test_a_page_reads_only_the_conversations_that_it_contains() -> None:
     store = CountingStore()
     stack = await Stack(slot_count=1, store=store).start()
@@ -362,6 +366,7 @@ async def test_a_deleted_chat_that_another_device_begins_again_shows_new_message
     assert [message["message_seq"] for message in begun["recents"]] == [2]
 
 
+@pytest.mark.slow
 async def test_sync_messages_uses_stored_channel_ids(api: Api) -> None:
     await fill(api)
     await send(api, header={"sync_once": 1})

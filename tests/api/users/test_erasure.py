@@ -70,6 +70,7 @@ def count_readable(stack: Stack, chats: list[ChannelId]) -> int:
     return sum(each.from_uid == UID and not is_erased(each) for chat in chats for each in stack.messages(chat))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("log_format", [LIVE_ROOMS_FORMAT, FILES_FORMAT, None])
 async def test_one_request_erases_and_forgets_a_user_and_a_second_one_finds_nothing(log_format: int | None) -> None:
     stack = await Stack().start(Settings(format=log_format)) if log_format else None
@@ -84,6 +85,7 @@ async def test_one_request_erases_and_forgets_a_user_and_a_second_one_finds_noth
         assert await api.post("/user/erase", {"uid": UID}) == {"erased": 0, "cursor": "", "pending_nodes": []}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
 async def test_it_leaves_the_rows_that_erasing_and_forgetting_leave_also_if_it_starts_again_midway() -> None:
     async with Api(await stack_with_app_commands()) as api:
@@ -103,6 +105,7 @@ async def test_it_leaves_the_rows_that_erasing_and_forgetting_leave_also_if_it_s
     assert 16 < crash_after < 90, "memberships and messages take a request each"
 
 
+@pytest.mark.slow
 async def test_the_user_is_logged_out_before_the_first_message_is_erased(api: Api, monkeypatch) -> None:
     await write_everywhere(api)
     slots, kinds = api.stack.use_cases.slots, []
@@ -112,6 +115,7 @@ async def test_the_user_is_logged_out_before_the_first_message_is_erased(api: Ap
     assert kinds.index(ForgetUser) < kinds.index(EraseMessages)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
 @pytest.mark.parametrize("stays_connected", [True, False])
 async def test_what_a_user_sends_after_a_new_login_is_erased_too(api: Api, stays_connected: bool) -> None:
@@ -127,6 +131,7 @@ async def test_what_a_user_sends_after_a_new_login_is_erased_too(api: Api, stays
     assert await api.post("/user/onlinestatus", [UID]) == []
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
 async def test_an_erasure_ends_with_advice_if_the_user_keeps_logging_in(api: Api) -> None:
     cursor = ""
@@ -139,6 +144,7 @@ async def test_an_erasure_ends_with_advice_if_the_user_keeps_logging_in(api: Api
     assert "/user/ban" in response.body["msg"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
 async def test_sent_replaced_and_unsent_files_go_a_page_at_a_time(tmp_path: Path, monkeypatch) -> None:
     async with running_site(tmp_path) as site:
@@ -185,6 +191,7 @@ async def test_an_erasure_is_recorded_as_done_only_by_its_last_request(stack: St
     assert recorded == [("done", 1), ("unfinished", len(pages) - 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "text"),
     [
@@ -209,6 +216,7 @@ async def test_a_refused_request_erases_nothing(api: Api, body: dict, text: str)
     assert not any(map(is_erased, api.stack.messages(LUNCH)))
 
 
+@pytest.mark.slow
 async def test_a_cluster_that_cannot_forget_yet_erases_nothing() -> None:
     async with Api(await Stack().start(Settings(format=LIVE_ROOMS_FORMAT - 1))) as api:
         await create_group(api, "a", UID)

@@ -42,6 +42,7 @@ async def forget(api: Api, uid: str = UID) -> int:
     return len(answers)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit_s", [60, 0])
 async def test_no_row_of_a_forgotten_user_is_left_except_their_messages(
     api: Api, monkeypatch: pytest.MonkeyPatch, limit_s: int
@@ -80,6 +81,7 @@ async def test_no_row_of_a_forgotten_user_is_left_except_their_messages(
     assert (await api.stack.client_sends(ChannelId(2, "g"), "a")).reason == 13, "the allowlist still keeps others out"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body"),
     [

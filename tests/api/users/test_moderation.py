@@ -79,6 +79,7 @@ async def test_a_mute_applies_to_one_channel_or_to_all(api: Api, send_as: Any) -
     assert (await api.stack.client_sends(elsewhere, "troll")).reason == SUCCESS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body", "why"),
     [

@@ -26,6 +26,7 @@ async def test_a_message_that_fits_is_kept_byte_for_byte() -> None:
     assert await make_excerpt(payload, b"hi") == ReportedContent(payload, b"hi", False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "padding",
     [
@@ -47,6 +48,7 @@ async def test_padding_in_other_places_hides_neither_the_text_nor_the_quote(padd
     assert (kept["type"], kept["content"], kept["reply"]) == (1, "a threat", json.loads(f"{{{QUOTE}}}")["reply"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("padding", [" ", "\n", "\u200b\u3164", "x", "中"])
 async def test_padding_on_both_sides_of_the_words_does_not_hide_them(padding: str) -> None:
     text = f"{padding * 40_000}a threat{padding * 40_000}"

@@ -32,6 +32,7 @@ def names(rows: list[Any]) -> list[tuple[str, int, str]]:
     return [(each["channel_id"], each["message_seq"], each["uid"]) for each in rows]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [1, 7, 55])
 @pytest.mark.parametrize("only", [{}, {"channel_id": "g"}, {"channel_id": "g", "message_seq": 2}])
 async def test_pages_have_each_selected_report_once(api: Api, only: dict[str, Any], limit: int) -> None:
@@ -61,6 +62,7 @@ def counted(page: Any) -> list[tuple[str, int, int]]:
     return [(each["channel_id"], each["message_seq"], each["count"]) for each in page["messages"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ranking_limit", "count_of_scans"), [(5, 1), (3, 2), (2, 4)])
 async def test_paging_counts_all_messages_only_once_for_each_ranking(
     api: Api, monkeypatch: pytest.MonkeyPatch, ranking_limit: int, count_of_scans: int
@@ -100,6 +102,7 @@ async def test_the_list_can_have_one_channel_or_the_first_of_each(api: Api, quer
     assert [(each["channel_id"], each["message_seq"], each["channel_total"]) for each in found] == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "query",
     ["s?limit=-1", "s?limit=x", "s?cursor=x", "s?message_seq=1", "ed?limit=0", "ed?limit=1001", "ed?cursor=0.x"],

@@ -74,6 +74,7 @@ async def test_reports_stay_open_until_an_operator_erases_the_message_or_closes_
     assert history["messages"][1]["payload"] == "ZmluZQ=="
 
 
+@pytest.mark.slow
 async def test_a_user_uses_up_only_their_own_reports_and_closing_one_makes_room(api: Api) -> None:
     seqs = range(1, MAX_OPEN_REPORTS_PER_USER + 3)
     for _ in seqs:
@@ -109,6 +110,7 @@ async def test_each_report_keeps_what_its_user_saw_and_equal_contents_are_stored
     assert (b64decode(first["payload"]), first["changed_after_report"]) == (b'{"type":0}', True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_recalled", [False, True])
 @pytest.mark.parametrize("has_number", [False, True])
 @pytest.mark.parametrize(

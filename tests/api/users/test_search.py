@@ -39,6 +39,7 @@ async def test_users_are_found_once_by_a_part_of_their_uid_prefixes_first(api: A
     assert alice == {"uid": "alice", "online": False, "devices": 1}
 
 
+@pytest.mark.slow
 async def test_a_long_search_continues_with_its_cursor(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     await create_users(api)
     monkeypatch.setattr(search, "TIME_LIMIT_S", -1.0)
@@ -75,6 +76,7 @@ async def test_a_search_with_many_results_does_not_block_the_event_loop(
     assert len(turns_before) == 100 and most < 20, "at most 4 ms in one turn"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cursor", ["x", "1.2", "7.0..", "0.99999..", "0.0.zz.", "0.0..ff"])
 async def test_an_invalid_cursor_is_refused(api: Api, cursor: str) -> None:
     assert "cursor" in await api.refused(f"/user/search?text=a&cursor={cursor}", method="GET")

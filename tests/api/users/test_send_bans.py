@@ -41,6 +41,7 @@ async def may_send(api: Api, uid: str, channel: ChannelId) -> bool:
     return reply.reason == SUCCESS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("target", "allowed"),
     [(USER, [False, True, False, True]), (GROUP, [False, False, True, True]), (CHAT, [True, True, False, False])],
@@ -105,6 +106,7 @@ async def test_missing_and_disbanded_groups_are_refused(api: Api) -> None:
     assert [await call(api, GROUP, 1), await call(api, GROUP)] == [(409, "channel_disbanded"), (0, "0")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("target", "on", "fields"),
     [

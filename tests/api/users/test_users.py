@@ -13,6 +13,9 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings
 from wukong.channel.users.presence import hash_token
 
+pytestmark = pytest.mark.slow
+
+
 WRONG = ({"device_flag": "0"}, {"device_flag": 256}, {"device_flag": -1}, {"device_level": 1.5}, {"token": 5})
 REFUSED = [
     ("token", {}, "uid不能为空！"),

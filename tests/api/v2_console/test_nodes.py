@@ -56,6 +56,7 @@ async def test_nodes_are_listed_without_zero_values(api: Api) -> None:
     }
 
 
+@pytest.mark.slow
 async def test_a_joining_node_is_no_voter_yet(api: Api, env: ClusterEnvironment) -> None:
     env.groups[1].members = tuple(Member(node, 10 * node, node != 2) for node in (1, 2, 3))
     env.groups[2].members = tuple(Member(node, 10 * node, True) for node in (1, 2))
@@ -117,6 +118,7 @@ async def test_the_configuration_has_wukongims_keys_and_no_zeros(api: Api) -> No
     assert found["nodes"][2] == {"id": 3, "clusterAddr": address, "allowVote": True, "status": 3}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "text"),
     [
@@ -141,6 +143,7 @@ async def test_unknown_nodes_and_slots_are_refused(api: Api, path: str, text: st
     assert text in await api.refused(path, method="GET")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "user", "instead"),
     [

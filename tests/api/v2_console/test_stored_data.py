@@ -86,6 +86,7 @@ async def test_channels_are_listed(api: Api) -> None:
     assert back["data"] == page["data"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "found"),
     [

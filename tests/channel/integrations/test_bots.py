@@ -1,5 +1,7 @@
 """Table of bots: set in slot 0, copied to every slot."""
 
+import pytest
+
 from tests.channel.slot import Slot
 from wukong.channel.commands import OP_ADD, OP_CLEAR, OP_REMOVE, OP_SET, BindBot
 from wukong.channel.integrations.bots import all_bots, find_bot
@@ -36,6 +38,7 @@ def test_every_slot_has_a_copy_also_after_a_restart() -> None:
     assert slot.state.bots == set() and find_bot(slot.state, "helper") is None
 
 
+@pytest.mark.slow
 def test_bots_and_plugins_per_bot_are_limited() -> None:
     slot = Slot()
     for number in range(MAX_BOTS):

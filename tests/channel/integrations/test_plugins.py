@@ -136,6 +136,7 @@ def test_the_table_is_limited(slot: Slot, monkeypatch: pytest.MonkeyPatch) -> No
     assert slot.do(PutPlugin(1, "a", b"y")).reason == 1
 
 
+@pytest.mark.slow
 def test_random_commands_never_fail_and_no_follower_misses_a_message() -> None:
     seed = getrandbits(32)
     print("seed", seed)

@@ -122,6 +122,7 @@ class Counting:
         state.delete, state.scan = note, scan
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(5)))
 def test_scans_do_not_touch_deleted_rows(seed: int) -> None:
     random = Random(seed)
@@ -149,6 +150,7 @@ def test_new_records_are_listed_and_deleted_without_reading_the_store(monkeypatc
     assert not queue_rows(slot) and not slot.state.webhook_tail.rows
 
 
+@pytest.mark.slow
 def test_the_records_in_memory_are_limited_and_change_no_result(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(webhook_tail, "IDS_LIMIT_COUNT", 8)
     monkeypatch.setattr(webhook_tail, "VALUES_LIMIT_BYTES", 400)

@@ -6,7 +6,7 @@ import pytest
 
 from tests.channel.guards.test_records import ADD, OTHER, REMOVE, RESET, ROOM, TEAM, guarded
 from tests.channel.slot import Slot
-from tests.support.seeds import seeds
+from tests.support.seeds import few_quick, seeds
 from wukong.channel import commands
 from wukong.channel.commands import PutChannel, RemoveMembers
 from wukong.channel.legacy import recent_changes
@@ -60,7 +60,7 @@ def test_older_formats_and_invalid_commands_are_refused():
     assert guarded(Slot(format=GUARDS_FORMAT), RemoveMembers(TEAM, ["y" * 40_000]), node=1) == 15
 
 
-@pytest.mark.parametrize("seed", seeds(range(8)))
+@pytest.mark.parametrize("seed", few_quick(1, seeds(range(8))))
 def test_no_number_of_changes_and_no_time_lets_a_late_command_through(seed, monkeypatch):
     monkeypatch.setattr(recent_changes, "ROW_COUNT", 2)
     monkeypatch.setattr(recent_changes, "CHANGES_PER_ROW", 4)

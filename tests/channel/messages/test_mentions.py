@@ -23,6 +23,7 @@ def after_others(count: int) -> bytes:
     return json.dumps({"mention": {"uids": [*map(str, range(count)), "bob"]}}).encode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("payload", "is_mentioned"),
     [
@@ -74,6 +75,7 @@ def index_keys(slot: Slot, channel: ChannelId = GROUP) -> list[bytes]:
     return [key for key in slot.rows() if key.startswith((row_keys.EXACT_MENTION, of_channel)) and key != of_channel]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("log_format", "count"), [(EXTRAS_FORMAT, 500), (NEWEST_FORMAT, 2_000)])
 def test_quotations_do_not_hide_a_mention(log_format: int, count: int) -> None:
     slot = Slot(format=log_format)

@@ -158,6 +158,7 @@ def test_event_fields_over_the_payload_limit_are_rejected(field: str) -> None:
     assert Slot().do(event(EVENT_CLOSE, **{field: value})).reason == 15
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 31, 32, 33, 1_023, 1_024, 1_025, 2_200])
 def test_a_text_of_many_deltas_has_few_rows(count: int) -> None:
     slot = Slot()

@@ -143,6 +143,7 @@ def test_random_commands_stay_within_their_bounds(
     assert max(size for _, size in applied) > MIB
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["users", "mention_index", "message_removal"])
 def test_the_random_commands_find_a_bound_that_is_too_low(
     applied: list[tuple[Command, int]], monkeypatch: pytest.MonkeyPatch, name: str
@@ -157,6 +158,7 @@ def test_the_random_commands_find_a_bound_that_is_too_low(
             run_stretched(applied, NEWEST_FORMAT, seed)
 
 
+@pytest.mark.slow
 def test_messages_with_the_most_files_stay_within_their_bounds(applied: list[tuple[Command, int]]) -> None:
     slot, channel = Slot(), ChannelId(2, "g" * MAX_STRING_BYTES)
     file_ids = [f"wkfile{number:036x}" for number in range(2 * MAX_FILES_PER_MESSAGE)]

@@ -7,6 +7,9 @@ import pytest
 
 from tests.support.server import ROOT
 
+pytestmark = pytest.mark.slow
+
+
 # A process of its own, because a subclass of Command cannot be removed again.
 PROGRAM = """
 from wukong.channel.commands import Command, Disband

@@ -30,6 +30,7 @@ LARGEST_MESSAGE = Message(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [

@@ -42,6 +42,7 @@ def test_the_colliding_uids_of_these_tests_collide(a: str, b: str) -> None:
     assert crc32(a.encode()) == crc32(b.encode())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("a", "b"), list(permutations(UIDS, 2)))
 def test_joined_ids_follow_the_rule_for_hard_uids(a: str, b: str) -> None:
     joined = person_id(a, b)

@@ -7,7 +7,7 @@ import pytest
 
 from tests.channel.environment import failure_of, run_or_shrink
 from tests.channel.steps import Step, keep_format, random_steps
-from tests.support.seeds import few_quick, seeds
+from tests.support.seeds import seeds
 from wukong.channel.commands import PutSettings
 from wukong.channel.integrations import webhooks
 from wukong.channel.schema.formats import NEWEST_FORMAT
@@ -33,7 +33,8 @@ def steps_with_many_checks(seed: int) -> list[Step]:
     return keep_format(list(map(with_reminders, steps)), NEWEST_FORMAT)
 
 
-@pytest.mark.parametrize("seed", few_quick(1, seeds(range(8))))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(range(8)))
 def test_the_waiting_events_equal_the_models(seed: int) -> None:
     run_or_shrink(steps_with_many_checks(seed), head_limit=4096)
 

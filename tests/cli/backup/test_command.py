@@ -78,6 +78,7 @@ def test_after_a_missing_file_the_last_usable_backup_is_named(wukong: RunWukong,
     assert ["cannot be restored" in line for line in lines[:4]] == [False, False, True, True]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

@@ -113,6 +113,7 @@ async def test_interrupted_responses_are_continued(server: Server, tmp_path: Pat
     assert server.backups._session is None, "it was ended"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("harm", "error"), [(never_whole, ApiUnavailable), (flipped, ProtocolError)])
 async def test_failed_download_leaves_no_files(
     server: Server, tmp_path: Path, harm: Any, error: type[Exception]
@@ -136,6 +137,7 @@ async def test_a_complete_backup_survives_the_refusal_of_its_end(
     assert "could not record its time" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 async def test_any_number_of_interruptions_is_survived_while_frames_arrive(server: Server, tmp_path: Path) -> None:
     async def first_frame(number: int, frames: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         yield await anext(frames)
@@ -233,6 +235,7 @@ async def test_backup_is_not_overwritten_after_the_clock_was_set_back(server: Se
     await server.take(tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reason", ["incomplete files", "missing or damaged", "the limit", "no usable backup"])
 async def test_incremental_backup_without_a_usable_base_is_a_full_one(
     server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, reason: str
@@ -274,6 +277,7 @@ async def test_the_job_waits_for_a_limited_time_while_another_backup_runs(
     )
 
 
+@pytest.mark.slow
 async def test_a_node_that_lacks_commands_of_a_past_incarnation_begins_a_branch(tmp_path: Path) -> None:
     async def back_up(stack: Stack, count: int) -> Manifest:
         """The node's log has none of the entries that earlier backups end with."""

@@ -22,6 +22,8 @@ from wukong.cli.files import transfers
 from wukong.client.errors import ApiUnavailable
 from wukong.files.store import object_name
 
+pytestmark = pytest.mark.slow
+
 
 async def test_a_full_backup_links_earlier_copies_and_an_incremental_one_has_only_new_files(site: Site) -> None:
     old = await site.upload(b"old")

@@ -37,6 +37,7 @@ def fail_writes(monkeypatch: pytest.MonkeyPatch, number: int, when) -> None:
     monkeypatch.setattr(CopyWriter, "write", write_or_fail)
 
 
+@pytest.mark.slow
 async def test_files_leave_room_for_messages_and_follow_once_there_is_more(site: Site, monkeypatch, capsys) -> None:
     large, disk_bytes = [bytes([number]) * 3 * MIB for number in range(4)], 11 * MIB
 
@@ -57,6 +58,7 @@ async def test_files_leave_room_for_messages_and_follow_once_there_is_more(site:
     assert (await site.run_job(), stored_files(site.directory)) == ([], {*large, b"small"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [errno.EFBIG, errno.EIO, errno.ENOSPC])
 async def test_a_copy_that_cannot_be_written_is_fetched_by_the_next_run(
     site: Site, monkeypatch, capsys, number
@@ -92,6 +94,7 @@ async def test_a_backup_without_room_for_its_list_keeps_its_messages(site: Site,
     assert (await site.run_job(), stored_files(site.directory)) == ([], {b"one"})
 
 
+@pytest.mark.slow
 async def test_the_job_stops_fetching_at_its_time_limit_and_goes_on_next_time(site: Site, monkeypatch, capsys) -> None:
     contents = {b"%d" % number for number in range(12)}
     for data in contents:
@@ -125,6 +128,7 @@ async def test_a_new_copy_that_the_disk_has_damaged_does_not_cost_the_backup(sit
     assert len(list_backups(site.directory)) == 2
 
 
+@pytest.mark.slow
 @in_bucket
 async def test_a_bucket_is_copied_except_by_a_backup_that_is_told_otherwise(site: Site, monkeypatch) -> None:
     await site.upload(b"in the bucket")
@@ -137,6 +141,7 @@ async def test_a_bucket_is_copied_except_by_a_backup_that_is_told_otherwise(site
     assert (site.newest.manifest.files.store, stored_files(site.newest.path)) == ("bucket", {b"in the bucket"})
 
 
+@pytest.mark.slow
 @in_bucket
 async def test_a_job_that_left_its_bucket_out_goes_on_so_until_it_is_told_otherwise(site: Site, monkeypatch) -> None:
     await site.upload(bytes(2000))

@@ -29,6 +29,7 @@ async def verify(site: Site, *, repairs: bool = False, meanwhile=None) -> tuple[
     return {file_id: each.kind for file_id, each in verification.faults.items()}, verification
 
 
+@pytest.mark.slow
 async def test_a_repair_takes_the_first_intact_copy_of_any_backup(site: Site) -> None:
     rotten, spread, hopeless = [await site.upload(data) for data in (b"rotten", b"spread", b"hopeless")]
     first, second = await site.back_up(), await site.back_up()
@@ -81,6 +82,7 @@ async def test_an_unreadable_file_is_replaced_only_if_it_has_a_digest(site: Site
     assert ((await verify(site, repairs=True))[0], site.repair.uploaded_count) == ({old: "unreadable"}, 1)
 
 
+@pytest.mark.slow
 async def test_a_verification_gives_up_while_the_store_is_down(site: Site) -> None:
     for _ in range(count := 3 * transfers.FAILURES_LIMIT_COUNT):
         await site.upload(b"x")
@@ -96,6 +98,7 @@ async def test_a_directory_without_backups_is_refused(site: Site, name: str) -> 
         read_backups(site.store.with_name(name))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_gone", [False, True])
 async def test_a_damaged_list_costs_no_copy_of_a_file_with_a_digest(site: Site, is_gone: bool) -> None:
     file_id = await site.upload(b"listed")
@@ -108,6 +111,7 @@ async def test_a_damaged_list_costs_no_copy_of_a_file_with_a_digest(site: Site, 
     assert stored_files(site.store) == {b"listed"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loses_list", [False, True])
 async def test_pruning_keeps_the_last_copy_of_a_file_until_the_next_full_backup(site: Site, loses_list: bool) -> None:
     file_id = await site.upload(b"once")

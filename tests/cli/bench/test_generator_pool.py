@@ -8,6 +8,7 @@ from wukong.cli.bench.generator_pool import GeneratorPool
 from wukong.errors import WukongError
 
 
+@pytest.mark.slow
 async def test_calls_reach_every_process_and_errors_are_raised() -> None:
     async with GeneratorPool(2) as generators:
         assert await generators.call_all("reset") == [{}, {}]
@@ -29,6 +30,7 @@ async def test_call_fails_if_a_process_has_died() -> None:
             await generators.call_all("reset")
 
 
+@pytest.mark.slow
 async def test_interrupt_ends_a_process_at_once() -> None:
     async with GeneratorPool(1) as generators:
         await generators.call_all("reset")
@@ -39,6 +41,7 @@ async def test_interrupt_ends_a_process_at_once() -> None:
         assert process.exitcode == -signal.SIGINT
 
 
+@pytest.mark.slow
 async def test_items_are_split_evenly() -> None:
     async with GeneratorPool(3) as generators:
         assert generators.split(range(10)) == [[0, 3, 6, 9], [1, 4, 7], [2, 5, 8]]

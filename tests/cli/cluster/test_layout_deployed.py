@@ -14,6 +14,9 @@ from tests.support.kubernetes import IMAGE, environment, objects
 from wukong.cli.container.entrypoint import add_published_defaults
 from wukong.config import Config, load_config
 
+pytestmark = pytest.mark.slow
+
+
 ROOT = Path(__file__).parents[3]
 
 
@@ -211,7 +214,6 @@ def test_traefik_logs_no_request_of_the_ingress_and_prefers_it_to_that_of_the_ap
     assert int(router["priority"]) > len(f"Host(`{'a' * 253}`) && PathPrefix(`/`)")
 
 
-@pytest.mark.slow
 def test_pods_form_one_cluster_of_any_size(tmp_path: Path) -> None:
     nodes = {number: NodeProcess(tmp_path / str(number), number) for number in (1, 2, 3, 4)}
 

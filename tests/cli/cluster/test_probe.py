@@ -48,12 +48,14 @@ def test_address_and_token_from_the_environment(tmp_path: Path) -> None:
     assert from_environment({"WK_MANAGERTOKEN_FILE": str(token)}) == ("127.0.0.1", 5001, "secret")
 
 
+@pytest.mark.slow
 def test_exit_status_of_the_probe() -> None:
     with answering(200, {"status": "ok"}) as node:
         assert _program(f"0.0.0.0:{node.port}") == (0, "healthy\n")
     assert _program(f"0.0.0.0:{node.port}") == (1, "nothing listens there\n")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
 @pytest.mark.parametrize("host", ["[::]", "[::1]", "0.0.0.0", ""])
 def test_node_on_ipv6_only(host: str) -> None:
@@ -67,6 +69,7 @@ def test_address_of_the_running_container() -> None:
     assert from_environment(variables) == ("fd00::7", 8001, "open sesame")
 
 
+@pytest.mark.slow
 def test_node_whose_token_has_changed(tmp_path: Path) -> None:
     (tmp_path / "operator.token").write_text("own")
     with answering(200, {"status": "ok"}) as node:
@@ -76,6 +79,7 @@ def test_node_whose_token_has_changed(tmp_path: Path) -> None:
         assert _program(address, WK_MANAGERTOKEN="old") == (1, "it requires its managerToken\n")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
 def test_node_on_ipv6_only_whose_token_has_changed_is_healthy(tmp_path: Path) -> None:
     (tmp_path / "operator.token").write_text("own")

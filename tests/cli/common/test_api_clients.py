@@ -27,6 +27,7 @@ async def test_request_and_response(calls: None) -> None:
     assert (request.method, request.body, request.query, request.token) == ("POST", {"a": 1}, {"b": "x &y"}, "secret")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "error", "words"),
     [

@@ -60,6 +60,7 @@ def test_token_of_the_server_at_an_address(node: ServerProcess, host: str) -> No
     assert proof.url == node.http_url
 
 
+@pytest.mark.slow
 def test_other_listening_process_gets_no_token(listener: Callable[..., str]) -> None:
     proof = find_local_token(listener())
     assert (proof.url, proof.token) == ("", "")
@@ -75,6 +76,7 @@ def test_invisible_server_gets_no_token_and_the_advice_names_the_option(
     assert proof.token == "" and "--token" in proof.advice
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="this user cannot become another user")
 def test_token_of_another_user_is_not_sent(listener: Callable[..., str], tmp_path: Path) -> None:
     """A user links their token file to root's, and root runs the command."""

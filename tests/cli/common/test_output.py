@@ -126,6 +126,7 @@ run(work())
 """
 
 
+@pytest.mark.slow
 def test_second_ctrl_c_does_not_interrupt_the_clean_up() -> None:
     done = subprocess.run([sys.executable, "-c", TWICE], capture_output=True, text=True, timeout=60, check=False)
     assert done.stdout == "ended well\n"

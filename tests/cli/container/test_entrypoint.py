@@ -153,6 +153,7 @@ def start(root: Path, case: Case) -> StartPlan:
     return plan_start([here(option) for option in case.options], environ, table, Path(here("/data")))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.what)
 def test_data_directory_is_on_a_mounted_volume_unless_configured(root: Path, case: Case) -> None:
     started = start(root, case)
@@ -161,6 +162,7 @@ def test_data_directory_is_on_a_mounted_volume_unless_configured(root: Path, cas
     assert started.command == ["wukong", "serve", *(["--config", f"{root}{case.config}"] if case.config else [])]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES, ids=lambda case: case.what)
 def test_files_are_beside_the_data_directory_once_they_are_on(root: Path, case: Case) -> None:
     assert start(root, case).files_dir is None

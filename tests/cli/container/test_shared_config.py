@@ -53,6 +53,7 @@ def keys_of(messages: Any) -> list[str]:
     return [message.partition(":")[0] for message in messages]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pod", [NODE, FRONT], ids=["node", "front"])
 def test_a_pod_takes_its_addresses_from_the_image_and_the_rest_from_the_file(
     pod: dict[str, Any], written: str, tmp_path: Path
@@ -73,6 +74,7 @@ def test_a_pod_grants_no_calls_that_its_file_omits(written: str, tmp_path: Path)
     assert config_of(plan(tmp_path, environ)).user_call_grants == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "setting",
     [
@@ -93,6 +95,7 @@ def test_a_loopback_target_is_refused_unless_a_variable_names_it(setting: str, w
     assert not plan(tmp_path, environ | {variable: value}).faults
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setting", "volume", "is_refused"),
     [("", "other", True), ("", "data/files", False), ("/files", "other", True), ("/files", "files", False)],
@@ -123,6 +126,7 @@ def test_values_without_an_effect_get_a_warning(written: str, tmp_path: Path) ->
     assert not plan(tmp_path, environ).warnings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pod", [JOB, RESTORE], ids=["job", "restore"])
 @pytest.mark.parametrize("secret", [{}, {"manager-token": "an earlier token"}])
 def test_backups_and_restores_have_the_token_of_the_nodes_without_the_keys_of_their_bucket(
@@ -135,6 +139,7 @@ def test_backups_and_restores_have_the_token_of_the_nodes_without_the_keys_of_th
     assert (environ["WUKONG_TOKEN"], "127.0.0.1" in environ["WUKONG_API"]) == (node.manager_token, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_file", [True, False])
 def test_a_node_of_compose_uses_the_copy_of_the_file_unless_it_is_empty(
     has_file: bool, written: str, tmp_path: Path

@@ -9,6 +9,8 @@ import pytest
 
 from tests.support.fake_server import FakeServer, in_thread
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def port() -> Iterator[int]:

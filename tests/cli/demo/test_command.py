@@ -64,6 +64,7 @@ def test_demo_and_benchmarks_log_in_with_tokens(wukong: RunWukong, tmp_path: Pat
         node.kill()
 
 
+@pytest.mark.slow
 def test_missed_messages_are_found(wukong: RunWukong) -> None:
     with in_thread(SkippingServer()) as node:
         result = wukong("demo", "--count", "4", "--wait", "0.3", "--api", node.url, "--tcp", node.tcp, "--json")
@@ -74,6 +75,7 @@ def test_missed_messages_are_found(wukong: RunWukong) -> None:
     assert variants["commands"]["missed"] == 4
 
 
+@pytest.mark.slow
 def test_duplicates_are_found(wukong: RunWukong) -> None:
     with in_thread(DuplicatingServer()) as node:
         result = wukong("demo", "--count", "2", "--wait", "1", "--api", node.url, "--tcp", node.tcp)

@@ -25,6 +25,7 @@ def test_all_files_are_redacted(tmp_path: Path) -> None:
     assert "aiohttp" in json.loads(files["versions.json"])["packages"]
 
 
+@pytest.mark.slow
 def test_bundle_without_configuration_and_log() -> None:
     assert {"config.json", "log.txt"} & bundle.collect_files([], None, [], None, Redactor(set())).keys() == set()
 

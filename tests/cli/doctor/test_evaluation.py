@@ -141,6 +141,7 @@ CASES: list[tuple[CheckResult | list[CheckResult], str, str]] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("found", "level", "words"), CASES, ids=[f"{level} {words}" for _, level, words in CASES])
 def test_results_have_level_text_and_advice(found: CheckResult | list[CheckResult], level: str, words: str) -> None:
     first = found if isinstance(found, CheckResult) else found[0]

@@ -31,6 +31,7 @@ def check(path: Path = CONFIG_PATH, **variables: str) -> list[str]:
     return [f"{each.level} {each.text}: {each.advice}" for each in unit.check_units(path, config_of(variables))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("variables", "path"),
     [

@@ -15,6 +15,7 @@ def file(tmp_path: Path) -> Path:
     return tmp_path / "file"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

@@ -58,6 +58,7 @@ async def all_messages(old: OldServer, channel: ChannelId) -> list[tuple[int, in
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [0, 1, 2, *(FIRST_PAGE_MESSAGES + more for more in (-1, 0, 1)), 3 * PAGE_MESSAGES])
 async def test_pages_contain_every_message_once(count: int) -> None:
     """Only the very first message has no header."""

@@ -137,6 +137,7 @@ async def same_unread(sides: Sides, data: OldData) -> None:
         await source.close()
 
 
+@pytest.mark.slow
 async def test_import_makes_both_servers_equal(sides: Sides, data: OldData) -> None:
     async with OldServer(data, fail_every=23) as old:
         report = await sides.run(old)
@@ -193,6 +194,7 @@ async def test_state_of_another_new_server(sides: Sides, tmp_path: Path, old: Ol
         assert (await Sides(api, tmp_path).run(old)).is_equal
 
 
+@pytest.mark.slow
 async def test_channel_in_use_is_not_overwritten(sides: Sides, data: OldData) -> None:
     kind, channel_id = key = next(key for key in data.members if data.log.get(key))
     await send(sides.api, channel_id=channel_id, channel_type=kind, from_uid="boss")
@@ -203,6 +205,7 @@ async def test_channel_in_use_is_not_overwritten(sides: Sides, data: OldData) ->
     assert fault.new.messages == 1
 
 
+@pytest.mark.slow
 async def test_later_changes_are_reported(sides: Sides, data: OldData, old: OldServer) -> None:
     await sides.run(old)
     (first, second, *_) = [key for key in data.members if data.log.get(key)]
@@ -227,6 +230,7 @@ async def test_conversation_started_on_the_new_server_is_reported(sides: Sides, 
     }
 
 
+@pytest.mark.slow
 async def test_members_from_the_channels_file(sides: Sides, data: OldData) -> None:
     async with OldServer(data, cluster=False) as old:
         report = await sides.run(old)
@@ -243,6 +247,7 @@ async def test_members_from_the_channels_file(sides: Sides, data: OldData) -> No
     assert not report.has_differences, report
 
 
+@pytest.mark.slow
 async def test_lists_flags_and_system_accounts_are_copied(sides: Sides, data: OldData) -> None:
     group = next(key for key in data.members if key[0] == 2)
     data.denied[group], data.allowed[group] = ["eve"], ["mallory"]
@@ -290,6 +295,7 @@ async def test_device_tokens_are_copied(sides: Sides, data: OldData, old: OldSer
     assert await logs_in("u1", 1, "of the browser")
 
 
+@pytest.mark.slow
 async def test_unfetched_commands_are_copied(sides: Sides, data: OldData) -> None:
     report = await sides.run_once(data)
     assert report.is_equal, report.differences
@@ -320,6 +326,7 @@ async def test_recent_command_is_kept_for_all_members(sides: Sides) -> None:
     }
 
 
+@pytest.mark.slow
 async def test_former_members_are_removed_after_an_interruption(sides: Sides, monkeypatch: pytest.MonkeyPatch) -> None:
     data, log = OldData(), (2, "g____cmd")
     data.append(log, "a", b"c", number="", second=1_760_000_000, message_id=1 << 50)
@@ -389,6 +396,7 @@ async def test_message_streams_are_copied(sides: Sides, data: OldData, old: OldS
     )
 
 
+@pytest.mark.slow
 async def test_unusual_uids_are_copied_but_stray_conversations_are_not(sides: Sides, data: OldData) -> None:
     chat, slip = (PERSON, joined("sales/ann", "bob")), (PERSON, "sales/ann@")
     for key in (chat, slip):
@@ -431,6 +439,7 @@ async def test_wrong_token_ends_the_import(tmp_path: Path, data: OldData) -> Non
             await Sides(api, tmp_path).run(old)
 
 
+@pytest.mark.slow
 async def test_import_of_one_channel_changes_no_other(sides: Sides, data: OldData, old: OldServer) -> None:
     await sides.run_once(data)
     groups = [key for key, members in data.members.items() if key[0] == 2 and len(members) > 1]
@@ -471,6 +480,7 @@ def one_group(name: str = "g", count: int = 3) -> OldData:
     return data
 
 
+@pytest.mark.slow
 async def test_a_resumed_import_reads_finished_channels_again(sides: Sides, monkeypatch: pytest.MonkeyPatch) -> None:
     async def die(self: Importer) -> None:
         raise Stopped
@@ -484,6 +494,7 @@ async def test_a_resumed_import_reads_finished_channels_again(sides: Sides, monk
     assert len((await history(sides.api))["messages"]) == 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_listed", [True, False])
 async def test_a_history_that_ends_before_a_conversation_is_reported(
     sides: Sides, monkeypatch: pytest.MonkeyPatch, is_listed: bool
@@ -501,6 +512,7 @@ async def test_a_history_that_ends_before_a_conversation_is_reported(
     assert channel.fault == "a conversation has message 3, but the history ended with 2"
 
 
+@pytest.mark.slow
 async def test_a_stream_that_ends_many_messages_later_gets_its_text(sides: Sides) -> None:
     async with OldServer(data := one_group(count=60)) as old:
         message = data.log[2, "g"][4]

@@ -60,6 +60,7 @@ async def test_other_nodes_are_discovered(apis: list[FakeMetricsApi]) -> None:
     assert [(row.node, row.state, row.version) for row in rows] == [(n, "ok", "1") for n in (1001, 1002, 1003)]
 
 
+@pytest.mark.slow
 async def test_events_of_a_node_that_stops_and_returns(apis: list[FakeMetricsApi]) -> None:
     async with Poller([api.url for api in apis], "") as poller:
         await poller.poll()
@@ -71,6 +72,7 @@ async def test_events_of_a_node_that_stops_and_returns(apis: list[FakeMetricsApi
         assert (await poller.poll())[1] == ["node 1003: ok, was down"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier_polls", [1, DIRECT_CALLS_LIMIT], ids=["plain socket", "aiohttp"])
 async def test_a_silent_node_is_down_after_two_seconds(
     apis: list[FakeMetricsApi], clock: FakeClock, monkeypatch: pytest.MonkeyPatch, earlier_polls: int

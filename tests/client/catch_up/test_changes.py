@@ -372,6 +372,7 @@ async def test_a_client_with_changes_works_with_a_server_without_editing(release
         node.kill()
 
 
+@pytest.mark.slow
 def test_pickles_of_the_released_version_get_the_new_fields(released: Path) -> None:
     fields: dict[str, Any] = {"channel_id": "g", "channel_type": 2, "from_uid": "ann", "client_msg_no": "n"}
     fields |= {"message_seq": 1, "message_id": 2, "timestamp": 3, "payload": b"hi", "synced": True}

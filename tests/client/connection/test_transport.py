@@ -62,6 +62,7 @@ async def test_close_may_be_called_twice(server: FakeServer, transport: str) -> 
     await opened.close()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("idle_time")
 @pytest.mark.parametrize("is_silent", [False, True])
 async def test_closing_a_secure_websocket_waits_for_its_socket_unless_the_server_is_silent(tmp_path, is_silent):

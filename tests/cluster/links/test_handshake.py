@@ -95,6 +95,7 @@ def test_a_listener_that_does_not_know_the_secret_is_refused() -> None:
     assert dialer.keys is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["hello", "challenge", "proof", "welcome"])
 def test_a_handshake_with_a_changed_bit_yields_no_keys(step: str) -> None:
     sizes = {"hello": 43, "challenge": 41, "proof": 38, "welcome": 38}

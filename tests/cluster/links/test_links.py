@@ -280,6 +280,7 @@ async def test_an_unauthenticated_connection_replaces_nothing(env: Environment) 
     assert one.links.counters.incoming_replaced == 0
 
 
+@pytest.mark.slow
 async def test_pings_keep_an_idle_link_open(env: Environment) -> None:
     one, two = await env.pair(ping_ms=20, silence_ms=1_000)
     # Longer than the silence that would have ended it.
@@ -330,6 +331,7 @@ async def test_a_slow_peer_only_fills_its_own_queue(env: Environment) -> None:
     assert not one.links.send(2, FORWARD, 1, bytes(100_000))
 
 
+@pytest.mark.slow
 async def test_messages_queued_for_a_slow_socket_arrive_in_order(env: Environment) -> None:
     one, two = await env.pair(transport_bytes=1_000, slice_bytes=10_000, frame_bytes=4_000)
     expected = [bytes([number % 251]) * 5_000 for number in range(2_000)]
@@ -428,6 +430,7 @@ async def test_without_a_secret_nodes_on_loopback_can_connect(env: Environment) 
     assert await two.wait_for_bodies(1) == ["hello"]
 
 
+@pytest.mark.slow
 async def test_the_second_address_of_a_host_name_is_tried_too(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:

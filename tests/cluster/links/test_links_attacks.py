@@ -95,6 +95,7 @@ async def test_an_interrupted_handshake_leaves_no_connection(env: Environment, t
     assert len(links._half_open) == 0
 
 
+@pytest.mark.slow
 async def test_a_slow_handshake_is_closed(env: Environment, traffic: Traffic) -> None:
     peer = await env.bare(traffic.one.port)
     hello = env.hello(node=2, target=1)
@@ -111,6 +112,7 @@ async def test_a_slow_handshake_is_closed(env: Environment, traffic: Traffic) ->
     assert traffic.one.links.counters.handshake_timeouts == 1
 
 
+@pytest.mark.slow
 async def test_half_open_connections_do_not_keep_honest_nodes_out(env: Environment, traffic: Traffic) -> None:
     one = traffic.one
     flooding = True
@@ -263,6 +265,7 @@ async def test_a_frame_that_never_completes_times_out(env: Environment) -> None:
     assert one.links.counters.silent == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "body", [b"", b"\xc0", b"\x91\x92\x01\x02", b"\x91\x93\x01\xff\xc0", b"\x91\x93\x01\x01" + b"\x91" * 50_000]
 )

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from tests.support.seeds import seeds
+from tests.support.seeds import few_quick, seeds
 from wukong.node.archive import files as module
 from wukong.node.archive.files import ArchiveFiles
 
@@ -59,7 +59,7 @@ def test_a_write_that_is_torn_at_any_byte_leaves_no_gap(files, tmp_path):
         assert read_all(files, 1) == LOG[2:]
 
 
-@pytest.mark.parametrize("seed", seeds(range(40)))
+@pytest.mark.parametrize("seed", few_quick(1, seeds(range(40))))
 def test_a_flipped_bit_ends_the_reading_and_the_rest_stays_readable(files, tmp_path, seed):
     rng = random.Random(seed)
     number, path = rng.choice(list(enumerate(sorted(tmp_path.iterdir()), 1)))

@@ -18,7 +18,7 @@ from wukong.channel.schema.rows import Settings
 from wukong.errors import Unavailable
 from wukong.node.proposals.callers import STALL_S, SocketState
 
-pytestmark = pytest.mark.usefixtures("idle_time")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("idle_time")]
 
 TEAM = ChannelId(2, "team")
 ADD, REMOVE = PutChannel(TEAM, None, ["bob"]), RemoveMembers(TEAM, ["bob"])

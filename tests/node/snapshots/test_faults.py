@@ -489,6 +489,7 @@ async def test_a_failed_write_aborts_only_its_own_transfer(env: Environment) -> 
     assert follower.current(1) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(4)))
 @in_virtual_time
 async def test_malformed_messages_are_counted_and_ignored(env: Environment, seed: int) -> None:
@@ -506,6 +507,7 @@ async def test_malformed_messages_are_counted_and_ignored(env: Environment, seed
     assert follower.current(1) == leader.current(1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(6)))
 @in_virtual_time
 async def test_random_faults_in_combination(env: Environment, seed: int) -> None:

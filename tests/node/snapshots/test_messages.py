@@ -53,6 +53,7 @@ def test_a_message_with_a_missing_or_wrong_field_is_refused(message: Message) ->
     assert decode({**whole, "id": True}) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(3)))
 def test_decoding_never_raises(seed: int) -> None:
     print(f"seed {seed}")

@@ -24,6 +24,8 @@ from wukong.raft.log import Snapshot
 from wukong.store.interface import Store, StoreView
 from wukong.store.rocks import RocksStore
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=["memory", "rocks"])
 def stores(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[list[Store]]:

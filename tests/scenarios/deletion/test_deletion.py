@@ -6,6 +6,7 @@ import pytest
 
 from tests.scenarios.deletion.marker_search import search_markers
 from tests.scenarios.deletion.markers import BOT, Story
+from tests.support.seeds import OFFSET
 
 pytestmark = pytest.mark.cluster
 
@@ -41,7 +42,7 @@ GatewayPool.change_content = lambda self, change: None
 """
 
 
-@pytest.mark.parametrize(("seed", "workers", "fronts"), [(1, 0, 0), (2, 1, 0), (3, 0, 1)])
+@pytest.mark.parametrize(("seed", "workers", "fronts"), [(OFFSET + 1, 0, 0), (OFFSET + 2, 1, 0), (OFFSET + 3, 0, 1)])
 async def test_deleted_markers_are_nowhere_and_live_ones_are_found(
     tmp_path: Path, seed: int, workers: int, fronts: int
 ) -> None:

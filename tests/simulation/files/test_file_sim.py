@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from tests.simulation.files.file_sim import run_seed
-from tests.support.seeds import few_quick, seeds
+from tests.support.seeds import seeds
 from wukong.api.admin import erasing
 from wukong.api.files.files import Files
 from wukong.api.files.ownership import Ownership
@@ -15,7 +15,8 @@ from wukong.channel.messages.deletion import files
 MAX_SEEDS = 30
 
 
-@pytest.mark.parametrize("seed", few_quick(1, seeds(range(1, 5))))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(range(1, 5)))
 def test_files_keep_their_guarantees_under_random_requests_and_faults(seed: int) -> None:
     cluster = run_seed(seed)
     print(f"python -m tests.simulation.files.file_sim --first {seed}", cluster.counts)

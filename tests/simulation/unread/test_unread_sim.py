@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.simulation.unread.unread_sim import run_seed
-from tests.support.seeds import few_quick, seeds
+from tests.support.seeds import seeds
 from wukong.channel.integrations import unread_checks, webhooks
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.state import State
@@ -19,7 +19,8 @@ from wukong.webhook.dispatcher import EventDispatcher
 MAX_SEEDS = 20
 
 
-@pytest.mark.parametrize("seed", few_quick(1, seeds(range(1, 4))))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(range(1, 4)))
 def test_exactly_the_users_who_are_due_get_events_despite_failovers_and_restores(seed: int) -> None:
     cluster = run_seed(seed)
     print(f"python -m tests.simulation.unread.unread_sim --first {seed}", cluster.counts)
