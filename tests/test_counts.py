@@ -9,6 +9,7 @@ import pytest
 from benchmarks.counts import recorded
 from benchmarks.counts.plan import Cost, Results
 from tests.support.server import ROOT
+from tests.support.skips import require_programs
 
 
 @pytest.mark.parametrize(
@@ -30,6 +31,7 @@ def results_with(**calls: float) -> Results:
 def test_a_changed_cost_fails_with_its_function_until_it_is_recorded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
+    require_programs("git")
     # Real runs would take minutes.
     monkeypatch.setattr(recorded, "measure", lambda *_: results_with(decode=100))
     monkeypatch.setattr(recorded, "measure_commit", lambda *_: results_with(decode=100))

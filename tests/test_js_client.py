@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.node import check_result, run
+from tests.support.skips import require_programs
 
 ROOT = Path(__file__).parents[1]
 
@@ -15,6 +16,7 @@ ROOT = Path(__file__).parents[1]
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_the_quick_tests_pass() -> None:
+    require_programs("node", "npm")
     check_result(subprocess.run([ROOT / "scripts/test-js"], capture_output=True, text=True, check=False))
 
 

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -56,7 +57,7 @@ def find_python(
     """Run the function of scripts/setup on a machine that has only these Pythons and tools."""
     for name, version in versions.items():
         stub = f'#!/bin/sh\n[ "$1" = -c ] || {{ echo "Python {version[0]}.{version[1]}"; exit; }}\n'
-        stub += f'exec {sys.executable} -c "import sys; sys.version_info = {version}; ${{2#*; }}"\n'
+        stub += f'exec {shlex.quote(sys.executable)} -c "import sys; sys.version_info = {version}; ${{2#*; }}"\n'
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(stub)
         (folder / name).chmod(0o755)

@@ -1,5 +1,6 @@
 import os
 import re
+import shlex
 import signal
 import socket
 import subprocess
@@ -38,7 +39,7 @@ def test_unwritable_output_is_reported_without_a_traceback(
     (tmp_path / "wukong").mkdir()
     server = '{"api": "http://127.0.0.1:1", "tcp": "", "token": ""}'
     (tmp_path / "wukong/servers.json").write_text('{"current": "", "servers": {"午餐": ' + server + "}}")
-    command = f"set -o pipefail; {shell.format(f'{sys.executable} -m wukong context list')}"
+    command = f"set -o pipefail; {shell.format(f'{shlex.quote(sys.executable)} -m wukong context list')}"
     environment = {**os.environ, "XDG_CONFIG_HOME": str(tmp_path)}
     finished = subprocess.run(["bash", "-c", command], env=environment, capture_output=True, text=True, check=False)
     assert (finished.returncode, finished.stderr) == (status, complaint)
@@ -48,7 +49,7 @@ def test_unwritable_output_is_reported_without_a_traceback(
     ("command", "file"), [("config init wk.yaml", "wk.yaml"), ("context add a", "/wukong/servers.json")]
 )
 def test_full_disk_is_reported_with_the_path(command: str, file: str, tmp_path: Path) -> None:
-    shell = f"ulimit -f 0; exec {sys.executable} -m wukong {command}"
+    shell = f"ulimit -f 0; exec {shlex.quote(sys.executable)} -m wukong {command}"
     environment = {**os.environ, "XDG_CONFIG_HOME": str(tmp_path)}
     finished = subprocess.run(
         ["bash", "-c", shell], cwd=tmp_path, env=environment, capture_output=True, text=True, check=False

@@ -1,5 +1,6 @@
 """The address for clients without `external.ip`: one that other machines can reach."""
 
+import shlex
 import subprocess
 import sys
 
@@ -7,7 +8,7 @@ import pytest
 
 from tests.support.skips import require_programs
 
-DETECT = f"{sys.executable} -c 'from wukong.config import detect_lan_ip; print(detect_lan_ip())'"
+DETECT = f"{shlex.quote(sys.executable)} -c 'from wukong.config import detect_lan_ip; print(detect_lan_ip())'"
 CLOSED_NET = "ip link set lo up; ip link add lan0 type veth peer name far0; ip link set far0 up; ip link set lan0 up; "
 CONTAINERS = "ip link add docker0 type bridge; ip addr add 172.17.0.1/16 dev docker0; ip link set docker0 up; "
 

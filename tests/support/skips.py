@@ -14,12 +14,14 @@ ACCEPTED_IN_CI = ("this machine ", "this user ", "runs weekly")
 
 def require_programs(*names: str) -> None:
     """Skip the test unless all these programs are on the PATH."""
+    __tracebackhide__ = True  # so that the list of skips shows the caller
     if missing := [name for name in names if not shutil.which(name)]:
         pytest.skip(f"not installed: {', '.join(missing)}")
 
 
 def require_git_clone() -> None:
     """Skip the test in a source archive, or if git refuses to read the clone."""
+    __tracebackhide__ = True
     require_programs("git")
     if not (ROOT / ".git").exists():
         pytest.skip("needs a git clone, and this directory has no .git")

@@ -5,6 +5,7 @@ import subprocess
 
 import pytest
 
+from tests.support.skips import require_programs
 from wukong.api.chats.emoji import is_emoji
 
 ENGLAND = "\U0001f3f4\U000e0067\U000e0062\U000e0065\U000e006e\U000e0067\U000e007f"
@@ -33,6 +34,7 @@ def test_texts_and_several_emoji_are_not(text: str) -> None:
 
 @pytest.mark.slow
 def test_the_emoji_in_the_unicode_tables_of_node_are_recognised() -> None:
+    require_programs("node")
     listed = json.loads(subprocess.run(["node", "-e", LIST_EMOJI], capture_output=True, check=True).stdout)
     assert len(listed) > 1_000
     assert [each for each in listed if not is_emoji(each)] == []

@@ -1,6 +1,7 @@
 """The backup job stops a restic that hangs, but not one that is slow."""
 
 import os
+import shlex
 import sys
 from pathlib import Path
 
@@ -15,7 +16,8 @@ pytestmark = pytest.mark.skipif(not Path("/proc/self/io").exists(), reason="this
 def check_with(script: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check a repository, with a Python script in the place of restic."""
     program = directory / "restic"
-    program.write_text(f"#!{sys.executable} -S\nimport os, time\n{script}\n")
+    command = shlex.join([sys.executable, "-S", "-c", f"import os, time\n{script}"])
+    program.write_text(f"#!/bin/sh\nexec {command}\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(directory), prepend=os.pathsep)
     monkeypatch.setattr(restic, "STALL_TIMEOUT_S", 0.2)

@@ -4,6 +4,7 @@ import fcntl
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
 import time
@@ -39,7 +40,7 @@ class Machine:
         self.backups, self.bin = folder / "backups", folder / "bin"
         self.backups.mkdir()
         self.bin.mkdir()
-        (self.bin / "wukong").write_text(f'#!/bin/sh\nexec {sys.executable} -m wukong "$@"\n')
+        (self.bin / "wukong").write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m wukong "$@"\n')
         (self.bin / "wukong").chmod(0o755)
         (self.bin / "wukong-backup").symlink_to(ROOT / "deploy/wukong-backup.sh")
         self.configure(WUKONG_API=node.http_url, WUKONG_TOKEN=TOKEN)

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -45,7 +46,7 @@ class Site:
             folder / "node", {"managerToken": TOKEN, "wukong": {"slotCount": 2, "files": file_settings()}}
         )
         (folder / "backups").mkdir()
-        (folder / "wukong").write_text(f'#!/bin/sh\nexec {sys.executable} -P -m wukong "$@"\n')
+        (folder / "wukong").write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -P -m wukong "$@"\n')
         (folder / "wukong").chmod(0o755)
 
     def fill(self) -> None:
