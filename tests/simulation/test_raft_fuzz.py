@@ -33,13 +33,18 @@ these quickly, the rarest in one of five. Scripted schedules cover the other saf
 @pytest.mark.parametrize(("nodes", "first", "count"), [(3, 0, 13), (3, 13, 13), (5, 0, 6), (5, 6, 6)])
 def test_random_schedules_violate_nothing(nodes: int, first: int, count: int) -> None:
     made: Counter[str] = Counter()
-    for seed in range(OFFSET + first, OFFSET + first + count):
+    changes = {"learn", "add", "rem", "disk"}
+    # New seeds may need more schedules until each kind of membership change has occurred.
+    for number in range(4 * count if OFFSET else count):
+        if number >= count and made.keys() >= changes:
+            break
+        seed = OFFSET + first + number
         result = run_schedule(seed, nodes)
         assert not result.violation, f"python -m tests.simulation.raft_fuzz --seed {seed} --nodes {nodes}"
         made.update(result.members_made, acknowledged=result.acknowledged, reads=result.reads)
     # A fuzzer that does nothing finds nothing.
     assert made["acknowledged"] > 200 * count and made["reads"] > 10 * count
-    assert made.keys() >= {"learn", "add", "rem", "disk"}
+    assert made.keys() >= changes
 
 
 @pytest.mark.slow
