@@ -435,6 +435,10 @@ NODE_CASES = {
         NodeMetrics(doubted_jump_s=172_800),
         ["warning the clock of node 7 has jumped ahead by 2 d, or the node was inactive for that long"],
     ),
+    "a search process that does not respond": (
+        NodeMetrics(search_unresponsive_s=21, search_waits_s=21),
+        ["warning searches on node 7 fail: its search process is not responding"],
+    ),
     "internal errors": (
         NodeMetrics(has_internal_errors=True),
         ["warning node 7 has had internal errors in the last 10 min"],
