@@ -82,6 +82,20 @@ def test_nodes_that_exchange_reports_follow_jumps_of_a_clock_but_no_delay(ahead_
         assert first.difference_ms == -second.difference_ms == expected_ms
 
 
+@pytest.mark.parametrize("jump_ms", [DAY_MS, -DAY_MS])
+def test_a_jump_is_corrected_before_the_next_reports_and_accepted_if_they_confirm_it(jump_ms: int) -> None:
+    wall = Wall()
+    clocks, single, right_ms = ClusterClock(wall), ClusterClock(wall), wall.ms + 60_000
+    for node in (2, 3):
+        clocks.record_peer_time(node, wall.ms, 0)
+    wall.monotonic_s += 60
+    for error_ms in (0, jump_ms, 0, jump_ms):
+        wall.ms = right_ms + error_ms
+        assert (clocks.now_ms(), single.now_ms()) == (right_ms, wall.ms)
+    clocks.record_peer_time(2, wall.ms, 0)
+    assert clocks.now_ms() == wall.ms
+
+
 def test_removed_nodes_do_not_count() -> None:
     wall = Wall()
     clocks = ClusterClock(wall)

@@ -75,6 +75,7 @@ class ClusterClock:
         self._max_offset_ms = max_offset_ms
         self._offsets_ms: dict[int, int] = {}  # node -> how far this node's clock is ahead of its clock
         self._measured_ms: dict[int, int] = {}  # the same, plus the delay of that node's last message
+        self._checked_ms, self._checked_at = clock.now_ms(), clock.monotonic()  # the last check for a jump
         self.offset_ms = 0
         """How far this node's clock is ahead of the median in ms, negative if behind. 0 if within the limit."""
 
@@ -82,7 +83,9 @@ class ClusterClock:
         """Store another node's report. Returns whether the measurement has jumped, so that node needs it at once.
 
         peer_ahead_ms: that node's `measured_ahead_ms` for this one; None from versions before 0.7."""
-        most_ms = self._clock.now_ms() - peer_ms
+        now_ms = self._clock.now_ms()
+        self._correct_jump(now_ms)
+        most_ms = now_ms - peer_ms
         least_ms = most_ms if peer_ahead_ms is None else -peer_ahead_ms
         # After a jump of a clock the bounds contradict each other, and the upper one is newer.
         self._offsets_ms[node] = min(max(self._offsets_ms.get(node, 0), least_ms), most_ms)
@@ -98,6 +101,17 @@ class ClusterClock:
     def remove_peer(self, node: int) -> None:
         self._measured_ms.pop(node, None)
         if self._offsets_ms.pop(node, None) is not None:
+            self._update_correction()
+
+    def _correct_jump(self, now_ms: int) -> None:
+        """Assume that the other clocks have not jumped with this machine's, until their reports say otherwise.
+
+        Messages that got a past time while the node waited for these reports would be deleted by retention."""
+        now_s = self._clock.monotonic()
+        jump_ms = now_ms - self._checked_ms - round(1000 * (now_s - self._checked_at))
+        self._checked_ms, self._checked_at = now_ms, now_s
+        if self._offsets_ms and abs(jump_ms) > self._max_offset_ms:
+            self._offsets_ms = {node: offset_ms + jump_ms for node, offset_ms in self._offsets_ms.items()}
             self._update_correction()
 
     def _update_correction(self) -> None:
@@ -122,7 +136,10 @@ class ClusterClock:
     # -- wukong.util.clock.Clock
 
     def now_ms(self) -> int:
-        return self._clock.now_ms() - self.offset_ms
+        now_ms = self._clock.now_ms()
+        if not 0 <= now_ms - self._checked_ms <= self._max_offset_ms:
+            self._correct_jump(now_ms)
+        return now_ms - self.offset_ms
 
     def monotonic(self) -> float:
         return self._clock.monotonic()
