@@ -16,7 +16,9 @@ from tests.scenarios.conftest import Clients, open_clients
 from tests.support.cluster import ClusterProcesses, NodeProcess
 from tests.support.http import open_api
 from tests.support.server import ServerProcess
+from tests.support.webhooks import WebhookReceiver
 from tests.support.wire import Kind, Unanswered
+from wukong.cluster.leader_balancer import preferred_leaders
 
 pytestmark = pytest.mark.timeout(180)
 WITHIN_S = 60.0
@@ -50,6 +52,7 @@ class Faulty(NamedTuple):
 
     nodes: ClusterProcesses
     directory: Path
+    webhook: WebhookReceiver
 
     @contextlib.contextmanager
     def fault(self, name: str) -> Iterator[None]:
@@ -64,13 +67,16 @@ class Faulty(NamedTuple):
 @pytest.fixture(scope="module")
 def faulty(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Faulty]:
     directory = tmp_path_factory.mktemp("problems")
-    cluster = ClusterProcesses(directory, settings={"wukong": {"slotCount": 4}}, secret="the-secret-of-this-test")
+    webhook = WebhookReceiver()
+    settings = {"wukong": {"slotCount": 4}, "webhook": {"httpAddr": webhook.address, "focusEvents": ["msg.notify"]}}
+    cluster = ClusterProcesses(directory, settings=settings, secret="the-secret-of-this-test")
     cluster[3].before = FAULTS.format(directory=str(directory))
     try:
         cluster.start()
-        yield Faulty(cluster, directory)
+        yield Faulty(cluster, directory, webhook)
     finally:
         cluster.close()
+        webhook.close()
 
 
 @pytest.fixture
@@ -149,6 +155,21 @@ async def test_a_clock_an_hour_ahead_is_reported_by_all_nodes(faulty: Faulty) ->
         labels = 'level="warning",of="node 3",problem="clock"}'
         await until(lambda: any(each.endswith(labels) for each in faulty.nodes[1].metrics()))
     await until(lambda: "clock" not in problems(faulty.nodes[1]))
+
+
+async def test_a_leader_with_a_wrong_clock_dates_webhooks_with_the_time_of_the_others(faulty: Faulty) -> None:
+    nodes, requests = faulty.nodes, faulty.webhook.requests
+    groups = (f"g{number}" for number in range(100))
+    group = next(each for each in groups if preferred_leaders(nodes.slot(each), [1, 2, 3])[0] == 3)
+    await until(lambda: nodes.leader_of(group) == 3)
+    with faulty.fault("ahead"):
+        await until(lambda: "clock" in problems(nodes[3]))
+        async with open_api(nodes[1].http_url) as api:
+            await api.create(group, ["ann"])
+            await api.send("ann", group, b"hello")
+        await until(lambda: any(each["channel_id"] == group for each in faulty.webhook.items("msg.notify")))
+    assert abs(int(requests[-1].headers["x-wukong-timestamp"]) - requests[-1].at) < 300
+    await until(lambda: "clock" not in problems(nodes[3]))
 
 
 async def test_all_nodes_name_the_workers_that_fit_a_busy_node_with_idle_cores(faulty: Faulty) -> None:
