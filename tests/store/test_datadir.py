@@ -184,3 +184,8 @@ def test_a_directory_that_joins_a_cluster_may_replace_an_older_one(tmp_path: Pat
     directory.set_formation(Formation(7, ((1, directory.disk + 1), (2, 5))))
     directory.close()
     assert directory.format_since_ms == opened(tmp_path, 2_000).format_since_ms == 1_000
+
+
+def test_a_file_that_cannot_be_created_points_to_the_inodes(tmp_path: Path) -> None:
+    with pytest.raises(DataError, match=r"2\.tmp: No space left.*df -i"), translate_disk_errors(tmp_path):
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(tmp_path / "2.tmp"))
