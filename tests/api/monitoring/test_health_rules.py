@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from tests.cli.cluster.fake_clusters import cluster_status, node_status, slot_status
 from wukong.api.monitoring import health_rules
 from wukong.api.monitoring.backend_checks import UnreachableBackend
-from wukong.api.monitoring.health_rules import blocks_upgrade, check_cluster, check_node
+from wukong.api.monitoring.health_rules import blocks_upgrade, check_cluster, check_node, collect_node_problems
 from wukong.api.monitoring.node_metrics import NodeMetrics
 from wukong.api.monitoring.pre_send_hook_log import HookStatus
 from wukong.api.monitoring.problem import MAX_LISTED_SLOTS, error, format_value, merge_problems, warning
@@ -82,6 +82,22 @@ CASES = {
         ),
         [
             "node 1001 is running, but other nodes cannot connect to it at host1001:11110",
+            "if one more node fails, slot 0 will become unavailable",
+        ],
+    ),
+    "a node that cannot connect to the others": (
+        three_nodes(connected=False, one_way="out"),
+        [
+            "node 3 is running, but cannot connect to some of the other nodes",
+            "if one more node fails, slot 0 will become unavailable",
+        ],
+    ),
+    "this node cannot connect to the others": (
+        cluster_status(
+            node_status(1001), *[node_status(each, connected=False, one_way="in") for each in (2, 3)], slots=[LED]
+        ),
+        [
+            "node 1001 is running, but cannot connect to some of the other nodes",
             "if one more node fails, slot 0 will become unavailable",
         ],
     ),
@@ -465,9 +481,18 @@ def test_a_node_that_is_ignored_because_of_its_copy_is_not_to_be_replaced() -> N
     assert away.advice.startswith("stop the copy")
 
 
+def test_a_backend_is_blamed_only_if_no_node_reaches_it() -> None:
+    found = check_node(2, NodeMetrics(unreached=[UnreachableBackend("webhook", "webhook.httpAddr", "h:80", "x")]))
+    assert merge_problems(collect_node_problems({1: found, 2: found})) == found
+    [problem] = collect_node_problems({1: [], 2: found})
+    assert (problem.name, problem.level, problem.of) == ("back_ends", "error", "node 2")
+    assert problem.text.startswith("node 2 cannot reach h:80 (webhook.httpAddr): x")
+
+
 def test_every_rule_is_tested_and_translated() -> None:
     found = [each for status, _ in CASES.values() for each in check_cluster(status)]
     found += [each for metrics, _ in NODE_CASES.values() for each in check_node(7, metrics)]
+    found += list(collect_node_problems({1: [], 7: found}))
     assert {each.name for each in found} == set(re.findall(r"@\w+_rule\ndef (\w+)", inspect.getsource(health_rules)))
     folder = CONSOLE_DIRECTORY
     known = set(re.findall(r'^  "(.*?)": "', (folder / "zh.js").read_text(), re.MULTILINE))
