@@ -13,9 +13,11 @@ import aiohttp
 import pytest
 
 from tests.support.certificates import write_certificate
+from tests.support.cluster import running_cluster
 from tests.support.http import Api
 from tests.support.server import ServerProcess, free_ports
 from tests.support.wire import PERSON, Client, Kind, Unanswered
+from wukong.cluster.leader_balancer import preferred_leaders
 from wukong.limits import KIB
 
 FILES = 256
@@ -119,3 +121,20 @@ async def test_a_server_that_cannot_open_a_log_file_exits_with_the_reason_and_lo
         assert [each["message_seq"] for each in stored][: len(seqs)] == seqs == list(range(1, len(seqs) + 1))
     finally:
         server.kill()
+
+
+@pytest.mark.cluster
+async def test_a_node_without_any_free_descriptor_is_named_and_hands_over_its_slots(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, settings={"wukong": {"slotCount": 1}}, proxied=False) as cluster:
+        # No other reason makes the preferred leader give up its slot.
+        leader, other, _ = (cluster[node] for node in preferred_leaders(0, [1, 2, 3]))
+        async with asyncio.timeout(90):
+            while other.ask("/cluster/status")["slots"][0]["leader"] != leader.node_id:
+                await asyncio.sleep(0.2)
+            resource.prlimit(leader.pid, resource.RLIMIT_NOFILE, (3, FILES))
+            while True:
+                status = other.ask("/cluster/status")
+                named = [each["of"] for each in status["troubles"] if each["name"] == "files"]
+                if named == [f"node {leader.node_id}"] and status["slots"][0]["leader"] not in (0, leader.node_id):
+                    break
+                await asyncio.sleep(0.2)
