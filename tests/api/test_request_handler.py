@@ -36,6 +36,12 @@ async def test_unknown_paths_and_wrong_methods_are_not_found_in_plain_text(api: 
     assert answer.body == ("" if method == "HEAD" else "404 page not found")
 
 
+@pytest.mark.parametrize("path", ["/nope", "/message/send", "/docs/nope.js"])
+async def test_a_content_encoding_does_not_turn_a_wrong_route_into_an_internal_error(api: Api, path: str) -> None:
+    async with api.client.get(path, data=b"{}", headers={"Content-Encoding": "gzip"}) as response:
+        assert response.status == 404
+
+
 @pytest.mark.parametrize("path", ["/message/send", "/health", "/nope"])
 async def test_options_are_answered_for_any_path_without_a_body(api: Api, path: str) -> None:
     answer = await api.call("OPTIONS", path)
