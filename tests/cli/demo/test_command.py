@@ -41,6 +41,14 @@ class DuplicatingServer(FakeServer):
         await super().fan_out(channel, stored, origin)
 
 
+class DisconnectingServer(FakeServer):
+    async def fan_out(self, channel: Channel, stored: Stored, origin: Session | None = None) -> None:
+        for session in list(self.sessions):
+            if session.uid.startswith("456"):
+                session.cut()
+        await super().fan_out(channel, stored, origin)
+
+
 def test_demo_finds_no_errors_on_this_server(on_node: RunWukong) -> None:
     found = json_output(on_node("demo", "--count", "30", "--json"))
     assert [variant["variant"] for variant in found["variants"]] == ["scene", "fresh", "stream", "commands"]
@@ -81,6 +89,14 @@ def test_duplicates_are_found(wukong: RunWukong) -> None:
         result = wukong("demo", "--count", "2", "--wait", "1", "--api", node.url, "--tcp", node.tcp)
     assert result.exit_code == 1
     assert "Members missed messages" in result.stdout
+
+
+@pytest.mark.slow
+def test_a_closed_connection_is_not_reported_as_missed_messages(wukong: RunWukong) -> None:
+    with in_thread(DisconnectingServer()) as node:
+        result = wukong("demo", "--count", "2", "--wait", "1", "--api", node.url, "--tcp", node.tcp)
+    assert result.exit_code != 0 and "Members missed" not in result.stdout
+    assert "a node closed a connection" in result.stderr
 
 
 def test_demo_continues_without_unreachable_nodes(wukong: RunWukong, unused_address: str) -> None:

@@ -22,7 +22,7 @@ from typing import Final, TypeVar
 from wukong.cli.common.output import warn
 from wukong.cli.common.raw_connection import RawConnection, shared_login_token
 from wukong.client.admin import AdminClient
-from wukong.client.errors import ApiUnavailable, ConnectFailed
+from wukong.client.errors import ApiUnavailable, ConnectFailed, ConnectionLost
 from wukong.constants import NO_PERSIST, RED_DOT, SYNC_ONCE, ChannelType
 from wukong.protocol.packets import Recv, Sendack
 from wukong.protocol.reasons import ReasonCode
@@ -179,10 +179,16 @@ class Demo:
             recipient.evaluate(texts, result)
         result.refused, self._refused = self._refused, 0
         result.seconds = round(time.monotonic() - result.started_s, 3)
+        was_disconnected = any(connection.closed for connection in self._connections)
         for connection in self._connections:
             connection.close()
         self._connections.clear()
         await asyncio.sleep(0.1)
+        if result.missed and was_disconnected:
+            raise ConnectionLost(
+                f'the test "{result.variant}" has no result, because a node closed a connection. Unlike an app, the '
+                "demo doesn't reconnect and sync. Run it again, which also works while a node is down"
+            )
 
     async def run_scene(self) -> tuple[VariantResult, dict[str, list[str]]]:
         """Run the first test: one user sends to a channel while two others are added.
@@ -205,6 +211,7 @@ class Demo:
         await self._create(0, channel, [sender.uid])
         send_text(1, "alone")
         for number, (member, _) in enumerate(members[1:], start=2):
+            await self._wait_for_sendacks(sender)
             await self._add(number, channel, member.uid)
             send_text(number, f"hello {names[number - 1]}")
         send_text(3, "hello all")
@@ -236,9 +243,9 @@ class Demo:
         return result
 
     async def _wait_for_sendacks(self, sender: RawConnection) -> None:
-        """In the test of command messages, wait for the sender's SENDACKs before the member is added; at most `wait_s`.
+        """Wait for the sender's SENDACKs before a member is added; at most `wait_s`.
 
-        The bug occurs only if the server has handled the first command message.
+        Otherwise the add can overtake a message. The bug with command messages needs the first one to be handled.
         """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.wait_s):
