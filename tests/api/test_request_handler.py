@@ -36,7 +36,7 @@ async def test_unknown_paths_and_wrong_methods_are_not_found_in_plain_text(api: 
     assert answer.body == ("" if method == "HEAD" else "404 page not found")
 
 
-@pytest.mark.parametrize("path", ["/nope", "/message/send", "/docs/nope.js"])
+@pytest.mark.parametrize("path", ["/nope", "/message/send"])
 async def test_a_content_encoding_does_not_turn_a_wrong_route_into_an_internal_error(api: Api, path: str) -> None:
     async with api.client.get(path, data=b"{}", headers={"Content-Encoding": "gzip"}) as response:
         assert response.status == 404

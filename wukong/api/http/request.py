@@ -33,8 +33,6 @@ async def redirect_for_slash(request: web.Request) -> str | None:
 
     The target is relative, because a proxy may serve the API below a path of its own.
     """
-    if request.match_info.http_exception is None:
-        return None  # the route exists, and its handler has found nothing
     path = request.rel_url.raw_path
     other = path[:-1] if path.endswith("/") else f"{path}/"
     if not other.strip("/") or other.startswith("//"):
