@@ -22,6 +22,7 @@ from tests.support.waiting import until
 from tests.support.wire import Client, Kind, LoginRefused
 from wukong.api.http.server import ApiServer
 from wukong.app.server import Server
+from wukong.app.workers import Workers
 from wukong.client import AdminClient, verify_webhook
 from wukong.config import Config, load_config
 from wukong.errors import Unavailable
@@ -90,6 +91,28 @@ async def test_the_http_api_opens_after_all_other_ports(tmp_path: Path, monkeypa
     try:
         services = await server.start()
         assert opened == [services.manager_port, services.demo_port, services.http_port]
+    finally:
+        await server.stop()
+
+
+@pytest.mark.slow
+async def test_the_status_has_an_error_while_a_node_waits_for_its_workers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    server = Server(config_of(tmp_path))
+    problems: list[dict[str, Any]] = []
+    start = Workers.start
+
+    async def read_status_and_start(self: Workers) -> None:
+        assert server.services is not None
+        problems.extend(json.loads(await server.services.status())["troubles"])
+        await start(self)
+
+    monkeypatch.setattr(Workers, "start", read_status_and_start)
+    try:
+        await server.start()
+        assert [each["values"]["why"] for each in problems if each["name"] == "not_serving"] == ["the node is starting"]
+        assert server.describe_state() == "serving clients"
     finally:
         await server.stop()
 
