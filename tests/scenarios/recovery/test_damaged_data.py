@@ -42,11 +42,17 @@ async def read_messages(node: NodeProcess) -> list[bytes]:
         return [payload_of(each) for each in await api.history("ann", "lunch")]
 
 
-def damage(node: NodeProcess, payload: bytes) -> None:
-    assert node.stop() == 0
+def flip_bit(node: NodeProcess, payload: bytes) -> None:
     part = payload[4_000:4_016]
     [table] = [each for each in node.data_dir.rglob("*.sst") if part in each.read_bytes()]
-    table.write_bytes(table.read_bytes().replace(part, bytes([part[0] ^ 1]) + part[1:]))
+    with table.open("r+b") as file:
+        file.seek(file.read().index(part))
+        file.write(bytes([part[0] ^ 1]))
+
+
+def damage(node: NodeProcess, payload: bytes) -> None:
+    assert node.stop() == 0
+    flip_bit(node, payload)
     node.start()
 
 
@@ -57,6 +63,24 @@ def nodes_with(problem: str, asked: NodeProcess) -> set[str]:
 def set_data_aside(node: NodeProcess) -> None:
     assert node.stop() == 0
     node.data_dir.rename(node.directory / "data.old")
+
+
+async def test_the_check_of_a_stopped_node_finds_damage_that_its_cache_hid_from_a_backup(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, settings={"wukong": SETTINGS | {"workers": 0}}, proxied=False) as cluster:
+        node = cluster[1]
+        payloads = await write_old_messages(node)
+        check = ("backup", tmp_path / "check", "--without-files", "--data", node.data_dir)
+        assert node.stop() == 0
+        assert run_wukong(*check)[0] == 0
+        node.start()
+        assert node.ask("/cluster/status")["last_backup"] is None
+
+        assert await read_messages(node) == payloads
+        flip_bit(node, payloads[10])
+        run_on(node, f"wukong backup {tmp_path / 'backups'}")
+        assert node.stop() == 0
+        status, _, errors = run_wukong(*check)
+        assert status == 1 and "Corruption" in errors, errors
 
 
 async def test_two_damaged_nodes_are_replaced_in_turn_from_the_third(tmp_path: Path) -> None:
@@ -71,7 +95,8 @@ async def test_two_damaged_nodes_are_replaced_in_turn_from_the_third(tmp_path: P
         status, _, errors = run_wukong("backup", tmp_path / "check", "--without-files", "--api", other.http_url)
         assert status == 1 and "Corruption" in errors, errors
         await until(lambda: nodes_with("damaged", intact) == {f"node {other.node_id}"})
-        run_on(intact, f"wukong backup {tmp_path / 'backups'}")
+        status, _, errors = run_wukong("backup", tmp_path / "backups", "--api", f"{other.http_url},{intact.http_url}")
+        assert status == 0 and other.http_url in errors, errors
         await until(lambda: not cluster.led_by(other.node_id) and cluster.leader_of("lunch") == leader.node_id)
 
         set_data_aside(other)

@@ -25,6 +25,7 @@ from wukong.cli.common.output import (
     warn,
     warn_of_error,
 )
+from wukong.client.errors import ApiRefused
 
 START_TIMEOUT_S: Final = 30.0
 
@@ -35,9 +36,19 @@ async def take_backup(
     """Back up a running cluster. The result fails if files are lacking. Raises the errors of `BackupDownload.run`."""
     started = time.monotonic()
     admin.timeout_s = START_TIMEOUT_S
-    with show_progress("backing up") as on_progress, os_errors_at(directory):
-        download = BackupDownload(admin, on_progress, on_progress.show_files, files)
-        backup = await download.run(directory, is_incremental=is_incremental)
+    while True:
+        try:
+            with show_progress("backing up") as on_progress, os_errors_at(directory):
+                download = BackupDownload(admin, on_progress, on_progress.show_files, files)
+                backup = await download.run(directory, is_incremental=is_incremental)
+            break
+        except ApiRefused as refusal:
+            # Backups that a node cancels for other reasons have the same status.
+            if "cannot be read" not in refusal.msg or len(admin.nodes) == 1:
+                raise
+            damaged = admin.nodes.pop(0)
+            await damaged.close()
+            warn(f"{damaged.base_url} cannot read its data, so the backup starts again on the next node: {refusal.msg}")
     give_to_owner(backup.path)
     value, text = _summarize(backup, time.monotonic() - started)
     text += describe_files(backup, download.files.store_bytes)
