@@ -9,6 +9,7 @@ from tests.support.cycles import freeing_frames
 from wukong.errors import Unavailable
 
 BODIES = {
+    "/channel/messagesync": {"login_uid": "a", **GROUP},
     "/user/call": {"uid": "a", "call": "history", "grants": ["read"], "body": GROUP},
 }
 
