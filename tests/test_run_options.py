@@ -72,8 +72,8 @@ def test_the_seed_of_a_run_is_printed_and_selects_every_kind_of_random_case(tmp_
 
 
 def test_the_quick_tests_include_every_package_and_the_guarantee_with_a_failover():
-    options = ["--collect-only", "-m", "not slow or smoke", "-p", "tests.support.quick", "-p", "no:hypothesispytest"]
-    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", *options]
+    options = ["-m", "not slow or smoke", "-p", "tests.support.quick", "-p", "no:hypothesispytest"]
+    command = [sys.executable, "-m", "pytest", "--collect-only", "--verbosity=-1", "-p", "no:cacheprovider", *options]
     listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout
     packages = {path.parent.name for path in ROOT.glob("wukong/*/__init__.py")} - {"static"}
     assert {name for name in packages if f"tests/{name}/" not in listed} == set()

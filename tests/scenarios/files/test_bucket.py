@@ -31,7 +31,7 @@ from wukong.files.bucket import BucketStore
 
 async def delete(self, file_id, delete=BucketStore.delete):
     try:
-        os.unlink({trigger!r})
+        os.unlink(os.path.join({triggers!r}, file_id))
     except FileNotFoundError:
         return await delete(self, file_id)
     os.kill(os.getpid(), signal.SIGKILL)
@@ -41,18 +41,19 @@ BucketStore.delete = delete
 
 
 class Site:
-    """A cluster and its part of the bucket. The first node to delete a file while `trigger` exists is killed."""
+    """A cluster and its part of the bucket. The first node to delete a file whose id is in `triggers` is killed."""
 
     def __init__(self, cluster: ClusterProcesses, seaweed: Seaweed, prefix: str) -> None:
         self.cluster, self.seaweed, self.prefix = cluster, seaweed, prefix
-        self.trigger = cluster.directory / "die-in-deletion"
+        self.triggers = cluster.directory / "die-in-deletion"
+        self.triggers.mkdir()
         self.patch()
 
     def patch(self, code: str = "") -> None:
         """Set the code that nodes run at their next start."""
         code += changed("wukong.files.bucket.STEP_TIMEOUT_S", STEP_TIMEOUT_S)
         for node in self.cluster:
-            node.before = also_in_workers(code) + DIE_IN_DELETION.format(trigger=str(self.trigger))
+            node.before = also_in_workers(code) + DIE_IN_DELETION.format(triggers=str(self.triggers))
 
     async def start(self) -> None:
         """Start the stopped nodes, and wait until all take uploads."""
@@ -202,7 +203,7 @@ async def test_while_the_store_hangs_files_get_503_and_texts_flow(site: Site, ap
 async def test_the_next_leader_finishes_the_deletion_of_a_node_that_was_killed(site: Site, api: Api) -> None:
     kept, _ = await send_file(api, "a", "g", b"kept")
     url, sent = await send_file(api, "a", "g", b"recalled")
-    site.trigger.touch()
+    (site.triggers / parse_file_id(url)).touch()
     message = {"channel_id": "g", "channel_type": 2, "message_id": str(sent["message_id"])}
     await api.post("/user/call", {"uid": "a", "call": "recall", "body": message})
     await until(lambda: len(site.cluster.running) == 2)
