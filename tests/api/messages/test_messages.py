@@ -262,6 +262,27 @@ async def test_a_batch_reaches_all_valid_uids_and_returns_the_others_with_a_reas
     assert [(await api.get(path + uid))["message_seq"] for uid in ("b", "c")] == [2, 1]
 
 
+@pytest.mark.parametrize("header", [{}, {"sync_once": 1}, {"no_persist": 1}])
+async def test_a_retried_batch_reaches_only_those_who_lack_its_message(api: Api, header: dict[str, int]) -> None:
+    body = {"from_uid": "a", "client_msg_no": "sale", "payload": PAYLOAD, "header": header}
+    for uids in (["b", "b"], ["c", "b"], ["b", "c"]):
+        assert (await api.post("/message/sendbatch", {**body, "subscribers": uids}))["fail_uids"] == []
+    assert [effect.message.client_msg_no for effect in api.stack.effects_of(FanOut)] == ["sale-b", "sale-c"]
+
+
+@pytest.mark.parametrize(
+    ("number", "change"),
+    [("sale", {"client_msg_no": "other"}), ("sale", {"payload": "e30="}), (" ", {}), (None, {}), (7, {})],
+)
+async def test_a_batch_with_another_number_or_payload_or_without_a_valid_number_is_new(
+    api: Api, number: object, change: dict[str, str]
+) -> None:
+    body = {"from_uid": "a", "subscribers": ["b"], "client_msg_no": number, "payload": PAYLOAD}
+    await api.post("/message/sendbatch", body)
+    await api.post("/message/sendbatch", body | change)
+    assert [effect.message.message_seq for effect in api.stack.effects_of(FanOut)] == [1, 2]
+
+
 async def test_a_batch_whose_outcome_is_unknown_fails_as_a_whole() -> None:
     async with Api(await Stack(timeout_ms=20).start()) as api:
         api.stack.log.hold = True
