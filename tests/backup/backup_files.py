@@ -88,6 +88,13 @@ def select_backup(path: Path) -> Backup:
     return point_of(path).backup
 
 
+def everything_of(folder: Path) -> dict[str, tuple[int, bytes]]:
+    """All names below a folder, with modification time and content."""
+    found = {str(each): (each.stat().st_mtime_ns, each.read_bytes() if each.is_file() else b"")
+             for each in folder.rglob("*")}  # fmt: skip
+    return found | {".": (folder.stat().st_mtime_ns, b"")}
+
+
 def some_rows(rng: random.Random, count: int) -> list[Pair]:
     return sorted(
         {rng.randbytes(rng.randrange(1, 30)): rng.randbytes(rng.randrange(200)) for _ in range(count)}.items()

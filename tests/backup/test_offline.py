@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.backup.backup_files import applied, make, point_of, select_backup
+from tests.backup.backup_files import applied, everything_of, make, point_of, select_backup
 from tests.released.write import DATA
 from wukong.backup import offline
 from wukong.backup.lineage import Lineage
@@ -67,13 +67,6 @@ def payloads(backups: Path, tmp_path: Path) -> list[bytes]:
         state = State(1, Overlay(store).view(slot_prefix(1, 0)))
         found = messages_between(state, channel_part(LUNCH), is_cmd=False, first=1, last=100, limit=100)
         return [message.payload for message in found]
-
-
-def everything_of(folder: Path) -> dict[str, tuple[int, bytes]]:
-    """All names below a folder, with modification time and content."""
-    found = {str(each): (each.stat().st_mtime_ns, each.read_bytes() if each.is_file() else b"")
-             for each in folder.rglob("*")}  # fmt: skip
-    return found | {".": (folder.stat().st_mtime_ns, b"")}
 
 
 @pytest.mark.slow

@@ -3,9 +3,9 @@
 import zlib
 from collections.abc import Sequence
 from contextlib import ExitStack
+from dataclasses import dataclass
 from itertools import combinations
 from pathlib import Path
-from typing import NamedTuple
 
 from wukong.backup.continuity import Log, continues
 from wukong.backup.manifest import Mark
@@ -16,18 +16,18 @@ from wukong.raft.log import FIRST_INDEX, Entry, GroupLog
 from wukong.raft.wal import Wal
 from wukong.store.datadir import DataDirInfo, prevent_server_start, read_info
 from wukong.store.generations import current_prefixes
-from wukong.store.rocks import RocksStore, open_read_only
+from wukong.store.rocks import REPAIR_ADVICE, RocksStore, open_read_only
 
 
-class Disk(NamedTuple):
-    """A stopped node's data directory."""
+@dataclass(frozen=True)
+class DiskLog:
+    """A stopped node's data directory, without its database."""
 
     path: Path
     info: DataDirInfo
-    store: RocksStore
-    prefixes: list[bytes]
-    """Key prefix of each slot's rows."""
     logs: list[GroupLog]
+    torn_bytes: int
+    """Size of an unreadable last write, which `logs` lacks."""
     archive: ReadOnlyArchiveFiles
 
     @property
@@ -50,9 +50,23 @@ class Disk(NamedTuple):
         return self.find_entry(slot, self.logs[slot].last_index)
 
 
+@dataclass(frozen=True)
+class Disk(DiskLog):
+    """A stopped node's data directory."""
+
+    store: RocksStore
+    prefixes: list[bytes]
+    """Key prefix of each slot's rows."""
+
+    def read_applied(self, slot: int) -> tuple[int, int]:
+        """Index and term of the last entry that a slot's rows include. Both are 0 if it has no rows."""
+        row = self.store.get(self.prefixes[slot] + APPLIED_KEY)
+        return read_applied(row) if row else (0, 0)
+
+
 def open_disks(folders: Sequence[Path], stack: ExitStack) -> list[Disk]:
     """Open data directories until the stack closes. Raises DataError unless they are of one cluster and history."""
-    disks = [_open(_find_data_dir(folder), stack) for folder in folders]
+    disks = [open_database(open_log(folder, stack), stack) for folder in folders]
     for one, other in combinations(disks, 2):
         if (one.cluster, one.info.slot_count) != (other.cluster, other.info.slot_count):
             raise DataError(f"{one.path} and {other.path} are of two clusters")
@@ -77,7 +91,7 @@ def confirmed_index(disks: Sequence[Disk], disk: Disk, slot: int) -> int:
     holders = {each.info.node_id for each in disks if each.logs[slot].term_at(log.last_index) == log.last_term}
     if len(holders.intersection(log.voters())) > len(log.voters()) / 2:
         return log.last_index
-    applied = [read_applied(row) for each in disks if (row := each.store.get(each.prefixes[slot] + APPLIED_KEY))]
+    applied = [each.read_applied(slot) for each in disks]
     return max((index for index, term in applied if log.term_at(index) == term), default=log.base_index)
 
 
@@ -104,13 +118,22 @@ def _find_data_dir(folder: Path) -> Path:
     )
 
 
-def _open(path: Path, stack: ExitStack) -> Disk:
+def open_log(folder: Path, stack: ExitStack) -> DiskLog:
+    """Read the log of a data directory, in which no server can start until the stack closes. Raises DataError."""
+    path = _find_data_dir(folder)
     stack.enter_context(prevent_server_start(path))
     info = read_info(path)
     if info is None or not any((path / "wal").glob("*.wal")):
         raise DataError(f"{path} holds no data yet")
-    logs = Wal.inspect(path / "wal", node_id=info.node_id, group_count=info.slot_count).logs
-    store = stack.enter_context(open_read_only(path / "store"))
+    wal = Wal.inspect(path / "wal", node_id=info.node_id, group_count=info.slot_count)
     archive = ReadOnlyArchiveFiles(path / "archive", info.slot_count, info.disk)
-    archive.load([log.last_index for log in logs])
-    return Disk(path, info, store, current_prefixes(store, info.slot_count), logs, archive)
+    archive.load([log.last_index for log in wal.logs])
+    return DiskLog(path, info, wal.logs, wal.torn_bytes, archive)
+
+
+def open_database(log: DiskLog, stack: ExitStack) -> Disk:
+    """Open the database that belongs to a log until the stack closes. Raises DataError or OSError."""
+    if not (path := log.path / "store").exists():
+        raise DataError(f"{path} is missing. {REPAIR_ADVICE}")
+    store = stack.enter_context(open_read_only(path))
+    return Disk(**vars(log), store=store, prefixes=current_prefixes(store, log.info.slot_count))

@@ -73,15 +73,15 @@ class OriginReader:
 
     def list_incarnations(self, backup: Backup, slot: int) -> list[Incarnation]:
         """Return the incarnations at the end of a backup's slot. Empty if a file is damaged or missing."""
-        return self._read(backup, slot).incarnations
+        return self.read(backup, slot).incarnations
 
     def find_stop(self, backup: Backup, slot: int, incarnation: Incarnation) -> int:
         """Return the slot's time just before an incarnation ended. 0 if that is unknown."""
-        return self._read(backup, slot).seen_ms.get(incarnation[:2], 0)
+        return self.read(backup, slot).seen_ms.get(incarnation[:2], 0)
 
     def outlives(self, backup: Backup, slot: int, incarnation: Incarnation, time_ms: int) -> bool:
         """Whether a backup's log has an entry of exactly this time, and later ones while the incarnation still ran."""
-        origins = self._read(backup, slot)
+        origins = self.read(backup, slot)
         origin = origins.present.get(incarnation[1])
         if not origin or origin.ended or origins.time_ms <= time_ms:
             return False
@@ -95,11 +95,12 @@ class OriginReader:
                 if (parent := self._by_id.get(backup.manifest.base or backup.manifest.previous)) is None:
                     break
                 backup = parent
-                if (parent.manifest.slots[slot].time_ms or self._read(parent, slot).time_ms) == time_ms:
+                if (parent.manifest.slots[slot].time_ms or self.read(parent, slot).time_ms) == time_ms:
                     return True
         return False
 
-    def _read(self, backup: Backup, slot: int) -> Origins:
+    def read(self, backup: Backup, slot: int) -> Origins:
+        """Return the origins at the end of a backup's slot. Empty if a file is damaged or missing."""
         chain = [backup]
         while (chain[-1].manifest.id, slot) not in self._known and len(chain) <= len(self._by_id):
             manifest = chain[-1].manifest

@@ -8,6 +8,7 @@ from typing import Any, Final
 from rich.filesize import decimal
 
 from wukong.backup.files.saving import FileSource
+from wukong.backup.framing import GONE, UNREADABLE
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup
 from wukong.backup.times import format_time
@@ -18,6 +19,7 @@ from wukong.cli.backup.owner import give_to_owner
 from wukong.cli.backup.shared import DIVERGED_WARNING, backup_json, show_progress
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.output import (
+    EXIT_REFUSED,
     Result,
     format_count,
     interruptible,
@@ -44,7 +46,7 @@ async def take_backup(
             break
         except ApiRefused as refusal:
             # Backups that a node cancels for other reasons have the same status.
-            if "cannot be read" not in refusal.msg or len(admin.nodes) == 1:
+            if refusal.http_status != GONE or UNREADABLE not in refusal.msg or len(admin.nodes) == 1:
                 raise
             damaged = admin.nodes.pop(0)
             await damaged.close()
@@ -95,6 +97,24 @@ def back_up_stopped_node(directory: Path, data: list[Path], files: FileSource) -
         )
     value |= {"late_entries": late, "slots_of": source_nodes, "slots_behind": len(ahead)}
     return Result(value, text, warn_of_stopped_faults(backup, faults, files.directory))
+
+
+def back_up_stopped_log(directory: Path, data: Path) -> Result:
+    """Back up the log of a stopped single server. The result fails if the log may have lost its end."""
+    from wukong.backup.log_rescue import back_up_log
+
+    started = time.monotonic()
+    with show_progress("reading") as on_progress, os_errors_at(directory), interruptible():
+        backup, lost_end = back_up_log(directory, data, on_progress)
+    give_to_owner(backup.path)
+    value, text = _summarize(backup, time.monotonic() - started)
+    text += (
+        "\nNo uploaded files were copied. If the server has any, leave them in place, restore with --without-files, "
+        'and then run `wukong files adopt`. See "Recover a single server" in docs/operating.md.'
+    )
+    if lost_end:
+        warn(f"{lost_end}. The backup contains all earlier changes, and can be restored")
+    return Result(value, text, EXIT_REFUSED if lost_end else 0)
 
 
 def warn_of_other_histories(directory: Path) -> int:
