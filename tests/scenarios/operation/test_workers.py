@@ -274,9 +274,14 @@ async def test_a_worker_that_dies_or_hangs_loses_only_its_own_clients(own_server
             victim.send_signal(signal_number)
             await asyncio.wait_for(alice.closed.wait(), TIMEOUT_S)
 
+            async def has_core_noticed(count: int = count) -> bool:
+                return await metric(api, "wukong_workers_ended_total") == count
+
             async def is_only_bob_online() -> bool:
                 return [each["uid"] for each in await api.online(["alice", "bob"])] == ["bob"]
 
+            # Until then, the core may pass this test's HTTP connection to the dying worker.
+            await eventually(has_core_noticed)
             await eventually(is_only_bob_online)
             logins = (await api.get("/user/logins", uid="alice"))["logins"]
             assert all(each["ended_ms"] for each in logins) and logins[0]["why"] == "node_ended"
