@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
 
+from wukong.client.ids import to_list, to_text
 from wukong.client.message import Payload, payload_bytes
 
 # any: JSON
@@ -25,15 +26,15 @@ def api_version_2() -> Iterator[None]:
 
 
 def channel_body(channel_id: str, channel_type: int, **more: object) -> Json:
+    if channel_id is None or channel_type is None or isinstance(channel_type, float):
+        # The server would read null, which NaN becomes too, as "" or 0.
+        raise ValueError(f"the channel is {channel_id!r}, {channel_type!r}; give a text and a ChannelType")
     return {"channel_id": channel_id, "channel_type": channel_type, **more}
 
 
 def string_list(strings: Iterable[str]) -> list[str]:
-    """Convert an argument such as uids to a list. Raises ValueError for one string, which would become letters."""
-    if isinstance(strings, str):
-        # A string is a sequence too, of its letters.
-        raise ValueError(f"{strings!r} is a single string; pass a list: [{strings!r}]")
-    return list(strings)
+    """Convert an argument such as uids to a list of texts. Raises ValueError for anything else."""
+    return [each if type(each) is str else to_text("an item of the list", each) for each in to_list(strings)]
 
 
 def int_flags(**flags: bool) -> dict[str, int]:

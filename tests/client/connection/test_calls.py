@@ -628,3 +628,21 @@ async def test_a_huge_number_that_an_earlier_version_has_stored_is_read_as_none(
             async with connect(f"127.0.0.1:{node.tcp_port}", "ann", token=token, calls=True) as ann:
                 for answer in (await ann.call("sync"), await admin.user_call("ann", "sync")):
                     assert answer["chats"][0]["data"] == await admin.data("g") == {"far": None, "near": 1.5}
+
+
+async def test_unusual_ids_are_sent_or_rejected_and_the_client_survives_a_reconnect(scene: Scene) -> None:
+    class Text(str):
+        pass
+
+    client = await scene.connect(token=lambda: Text(sign_token(SECRET, scene.ben)), device_id=Text("phone"))
+    await client.send(Text(scene.group), GROUP, "one", client_msg_no=Text("1"), topic=Text("t"))
+    wrong: Any = scene.group.encode()
+    for call in (client.send(wrong, GROUP, "x"), client.recall(wrong, GROUP, 1), client.call("block", {"uid": wrong})):
+        with pytest.raises(ValueError, match="decode it"):
+            await call
+    with pytest.raises(ValueError, match="True or False"):
+        await client.send(scene.group, GROUP, "x", red_dot=100)  # type: ignore[arg-type]
+    scene.link.cut()
+    await client.send(scene.group, GROUP, "two")
+    history = await client.call(Text("history"), scene.chat | {"channel_id": Text(scene.group)})
+    assert len(history["messages"]) == 2

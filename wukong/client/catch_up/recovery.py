@@ -13,7 +13,8 @@ from random import Random
 from typing import Final, Literal, TypeVar
 
 from wukong.client.backoff import Backoff
-from wukong.client.errors import ClientError, SyncRefused, describe_error, transient_errors
+from wukong.client.callbacks import call_function, is_bug
+from wukong.client.errors import SyncRefused, describe_error
 from wukong.client.message import Message
 from wukong.client.receive_buffer import BufferKey, ReceiveBuffer
 from wukong.client.sync import PAGE_COUNT, ChannelHead, CommandProvider, PartOfPage, SyncProvider
@@ -223,10 +224,10 @@ class Recovery:
         while True:
             try:
                 async with asyncio.timeout(self.timeout_s):
-                    return await request()
-            except SyncRefused:
-                raise
-            except transient_errors(ClientError) as fault:
+                    return await call_function(request)
+            except Exception as fault:
+                if isinstance(fault, SyncRefused) or is_bug(fault):
+                    raise
                 failures_count += 1
                 delay_s = PROVIDER_BACKOFF.delay_s(failures_count, self.random)
                 reason = describe_error(fault)

@@ -11,6 +11,7 @@ from wukong.client.connection.connection import Connection
 from wukong.client.connection.json_wire import JsonProtocol
 from wukong.client.connection.wire import CallAnswer
 from wukong.client.errors import INVALID_RESPONSE, ApiRefused, ApiUnavailable
+from wukong.client.ids import prepare_texts, to_text
 from wukong.client.models import decode_response
 from wukong.limits import CALL_RETRY_AFTER_MS, KIB, MAX_CALLS_PER_CONNECTION, MAX_FRAME_BODY_BYTES, SECOND_MS
 
@@ -73,8 +74,9 @@ class Caller:
 
         Raises ApiRefused; ApiUnavailable if the outcome is unknown; ValueError for a body that cannot be sent.
         """
+        name = to_text("the name of the call", name)
         try:
-            data = msgspec.json.encode(body)
+            data = msgspec.json.encode(prepare_texts(body))
         except TypeError as fault:
             raise ValueError(f"the body is not JSON: {fault}") from None
         if len(data) + len(name) > BODY_LIMIT_BYTES:

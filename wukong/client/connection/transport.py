@@ -1,16 +1,25 @@
 """Server addresses, and byte streams to them over TCP or WebSocket."""
 
 import asyncio
+import ipaddress
+import socket
 import ssl
 from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import Final, Protocol
 
+import aiohappyeyeballs
+
+from wukong.client.callbacks import call_function
+from wukong.client.errors import ConnectionLost
+from wukong.client.ids import to_text
 from wukong.client.models import Route
 from wukong.tls import client_context
 
 READ_BYTES: Final = 65_536
 CLOSE_TIMEOUT_S: Final = 2.0
+NEXT_ADDRESS_DELAY_S: Final = 0.25
+"""After this time without a connection, the next IP address of a host name is tried too (RFC 8305)."""
 
 
 class Transport(Protocol):
@@ -44,6 +53,9 @@ class TcpTransport:
         return await self._reader.read(READ_BYTES)
 
     async def send(self, frames: Sequence[bytes]) -> None:
+        if self._writer.is_closing():
+            # uvloop would raise RuntimeError.
+            raise ConnectionLost("the server closed the connection")
         self._writer.write(b"".join(frames))
         await self._writer.drain()
 
@@ -66,7 +78,21 @@ async def open_transport(address: str, transport: str, *, tls: ssl.SSLContext | 
         return await open_websocket(target, tls, close_timeout_s=CLOSE_TIMEOUT_S)
     host, port = host_and_port(target)
     context = (tls or client_context()) if kind == "tls" else None
-    return TcpTransport(*await asyncio.open_connection(host, port, limit=READ_BYTES, ssl=context))
+    if _is_ip_address(host):
+        return TcpTransport(*await asyncio.open_connection(host, port, limit=READ_BYTES, ssl=context))
+    # uvloop lacks asyncio's option `happy_eyeballs_delay`.
+    addresses = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    sock = await aiohappyeyeballs.start_connection(addresses, happy_eyeballs_delay=NEXT_ADDRESS_DELAY_S)
+    name = host if context else None
+    return TcpTransport(*await asyncio.open_connection(sock=sock, limit=READ_BYTES, ssl=context, server_hostname=name))
+
+
+def _is_ip_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 def split_address(address: str, transport: str) -> tuple[str, str]:
@@ -99,7 +125,7 @@ def host_and_port(address: str) -> tuple[str, int]:
     return host.removeprefix("[").removesuffix("]"), int(port)
 
 
-Address = str | Sequence[str] | Callable[[], Awaitable[str | Route]]
+Address = str | Sequence[str] | Callable[[], str | Route | Awaitable[str | Route]]
 
 
 class Addresses:
@@ -131,7 +157,7 @@ class Addresses:
         if self._get_address is None:
             self._addresses.append(self._addresses.pop(0))
             return self._addresses[-1]
-        result = await self._get_address()
+        result: str | Route = await call_function(self._get_address)
         if not isinstance(result, Route):
-            return result
+            return to_text("the result of the function for the address", result)
         return result.tcp_addr if self._transport == "tcp" else result.wss_addr or result.ws_addr

@@ -1,0 +1,104 @@
+"""An id reaches the server unchanged, or the call raises before it sends anything."""
+
+import contextlib
+import inspect
+import uuid
+from collections.abc import Iterable
+from enum import Enum
+from typing import Any
+
+import pytest
+
+from tests.support.fake_server import FakeServer
+from wukong.client import AdminClient, ApiRefused, HttpSyncProvider, connect
+
+ID_NAMES = {"uid", "from_uid", "login_uid", "other", "channel_id", "client_msg_no"}
+ID = str(uuid.UUID(int=7))
+METHODS = [
+    name
+    for name, _ in inspect.getmembers(AdminClient, inspect.iscoroutinefunction)
+    if not name.startswith("_") and name not in ("ask", "call", "exchange", "close", "health")
+]
+Named = Enum("Named", {"ID": ID}, type=str)  # type: ignore[misc]
+
+
+class Text(str):
+    """Like Django's SafeString."""
+
+
+@pytest.mark.slow
+async def test_no_method_of_the_admin_client_changes_an_id(server: FakeServer) -> None:
+    server.answers.clear()
+    server.other_answer = (400, "no")
+    by_name = {"file": b"x", "channels": [("g", 2)], "payload": "x", "data": {}}
+    by_type = {str: "x", int: 2, Iterable[str]: ["x"]}
+    async with AdminClient(server.url) as admin:
+        for method in (getattr(admin, name) for name in METHODS):
+            types = {name: each.annotation for name, each in inspect.signature(method).parameters.items()}
+            valid = {
+                name: value for name in types if (value := by_name.get(name, by_type.get(types[name]))) is not None
+            }
+            for name in (name for name in types if types[name] in (str, Iterable[str])):
+                is_list = types[name] is not str
+                wrong: list[Any] = [b"bob", bytearray(b"bob"), "bo\udc80b"]
+                right: list[Any] = [ID, Text(ID)]
+                if is_list or name in ID_NAMES:
+                    wrong += [True, 1.5, float("nan"), ["bob"], object()]
+                    right += [uuid.UUID(ID), Named.ID]
+                if is_list:
+                    wrong, right = [*([each] for each in wrong), [None], "bob", b""], [{each} for each in right]
+                server.requests.clear()
+                for value in wrong:
+                    with pytest.raises((ValueError, TypeError)):
+                        await method(**valid | {name: value})
+                    assert server.requests == [], (method, name, value)
+                for value in right:
+                    with contextlib.suppress(ApiRefused):
+                        await method(**valid | {name: value})
+                assert len(server.requests) == len(right)
+                assert len({ID in repr(request) for request in server.requests}) == 1, (method, name)
+
+
+async def test_missing_and_nested_ids_are_checked_too(server: FakeServer) -> None:
+    admin: Any = AdminClient(server.url)
+    for call in (
+        admin.send_message("g", 2, "x", from_uid=0),
+        admin.send_message("g", None, "x"),
+        admin.max_message_seq("g", "group"),
+        admin.subscribers(None),
+        admin.search("x", uid=None),
+        admin.device_quit(None),
+        admin.messages("a", "g", 2, message_seqs=b"12"),
+        admin.conversations_of("a", [(b"g", 2)]),
+        admin.user_call("a", "presence", {"uids": [b"b"]}),
+        admin.call("POST", "/user/onlinestatus", body=[b"b"]),
+        anext(admin.download_file(b"id")),
+        HttpSyncProvider(admin, "a").recall(b"", 1, 7),  # type: ignore[arg-type]
+    ):
+        with pytest.raises(ValueError, match=r"give a|pass a list"):
+            await call
+    assert server.requests == []
+
+
+async def test_unambiguous_values_of_other_types_are_accepted(server: FakeServer) -> None:
+    admin: Any = AdminClient(server.url)
+    async with admin:
+        for call in (
+            admin.max_message_seq(42, "2", login_uid=None),
+            admin.send_message("g", 2, "x", from_uid=None, client_msg_no=None),
+            admin.user_call("a", "edit", {"payload": b"bob", "channel_id": 5}),
+        ):
+            with pytest.raises(ApiRefused):
+                await call
+    read, send, edit = server.requests
+    assert read.query == {"channel_id": "42", "channel_type": "2", "login_uid": ""}
+    assert send.body["from_uid"] == "____system"
+    assert edit.body["body"] == {"payload": "Ym9i", "channel_id": 5}
+
+
+@pytest.mark.parametrize("option", ["token", "device_id", "on_state"])
+def test_connect_rejects_bytes_without_showing_them(option: str) -> None:
+    options: dict[str, Any] = {option: b"secret"}
+    with pytest.raises(ValueError, match=option) as caught:
+        connect("127.0.0.1:1", "a", **options)
+    assert "secret" not in str(caught.value)
