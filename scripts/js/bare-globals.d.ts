@@ -1,7 +1,8 @@
-/** The globals that the client may use beside ES2019: timers, and the types of the values that an app passes to it. */
+/** The globals that the client may use beside ES2019: timers, the log, and the types of the values that an app passes. */
 type TimerId = number & { unref?(): void };
 declare function setTimeout(action: () => void, delayMs?: number): TimerId;
 declare function clearTimeout(id: TimerId | undefined): void;
+declare const console: { error(...values: unknown[]): void };
 
 interface URL {
   readonly href: string;

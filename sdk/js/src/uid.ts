@@ -1,6 +1,7 @@
 /** The server's rule for the uids of users who log in, as clients and back ends check it. */
 
-const UID_LIMIT_BYTES = 32_767;
+/** @internal */
+export const ID_LIMIT_BYTES = 32_767;
 
 /** Returns why no client can log in with a uid, or nothing. */
 export function findUidProblem(uid: unknown): string | undefined {
@@ -10,11 +11,18 @@ export function findUidProblem(uid: unknown): string | undefined {
   if (/[@#&]/.test(uid)) {
     return "a uid can't contain @, # or &; use the user's id in your database, not an e-mail address";
   }
-  return countUtf8Bytes(uid) > UID_LIMIT_BYTES ? `a uid has at most ${UID_LIMIT_BYTES} bytes` : undefined;
+  if (/[\ud800-\udfff]/u.test(uid)) {
+    return "a uid must be valid Unicode; cut texts only between characters";
+  }
+  return countUtf8Bytes(uid) > ID_LIMIT_BYTES ? `a uid has at most ${ID_LIMIT_BYTES} bytes` : undefined;
 }
 
-/** Mini programs have no TextEncoder. */
-function countUtf8Bytes(text: string): number {
-  const points = Array.from(text, (character) => character.codePointAt(0) ?? 0);
-  return points.reduce((sum, point) => sum + (point < 0x80 ? 1 : point < 0x800 ? 2 : point < 0x10000 ? 3 : 4), 0);
+/** @internal Mini programs have no TextEncoder. */
+export function countUtf8Bytes(text: string): number {
+  let count = 0;
+  for (const character of text) {
+    const point = character.codePointAt(0) ?? 0;
+    count += point < 0x80 ? 1 : point < 0x800 ? 2 : point < 0x10000 ? 3 : 4;
+  }
+  return count;
 }

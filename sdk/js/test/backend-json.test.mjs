@@ -85,3 +85,33 @@ test("a method converts its request and its answer as its route says", async (co
   await api.messageUpdate({ payload }, { raw: true }).catch(() => {});
   assert.equal(requests[2].json.payload, payload);
 });
+
+test("a uid or channel id that would arrive as another one is rejected before any request", async (context) => {
+  const { api, requests } = serve(context);
+  const wrong = [2 ** 60, Number.NaN, Buffer.from("bob"), {}, ["a", "b"], Promise.resolve("bob"), () => "", "b\ud800"];
+  for (const [call, alsoWrong] of [
+    [(id) => api.messageSend({ from_uid: id }), [7]],
+    [(id) => api.messageSendbatch({ client_msg_no: id }), [7]],
+    [(id) => api.channelSubscriberRemove({ subscribers: ["ann", id] }), [undefined, null]],
+    [(id) => api.userOnlinestatus([id]), [undefined]],
+    [(id) => api.conversationSyncByChannels({ channels: [group(id)] }), []],
+    [(id) => api.getChannelSubscribers(group(id)), [null]],
+  ]) {
+    for (const id of [...wrong, ...alsoWrong]) {
+      await assert.rejects(call(id), { name: "TypeError", message: /must be a string|not valid Unicode/ });
+    }
+  }
+  await assert.rejects(api.channelBlacklistSet({ uids: "bob" }), /uids must be an array/);
+  assert.deepEqual(requests, []);
+});
+
+test("ids that keep their value are accepted, and the app's own data is not checked", async (context) => {
+  const { api, requests } = serve(context, () => ({ status: 200, subscribers: [] }));
+  const objectId = { toJSON: () => "7", toString: () => "7" };
+  for (const id of [7, 7n, objectId]) {
+    await api.getChannelSubscribers(group(id));
+    assert.match(requests.at(-1).path, /channel_id=7&/);
+  }
+  await api.messageSend({ ...group(objectId), from_uid: undefined, subscribers: ["😀"], payload: [{ uid: 7 }] });
+  assert.equal(requests.at(-1).json.channel_id, "7");
+});

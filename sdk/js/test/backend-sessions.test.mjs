@@ -38,6 +38,8 @@ test("a token needs a secret of 32 bytes, a uid, and a lifetime that ends", asyn
   for (const uid of ["ann@example.com", "a#1", "a&b"]) {
     await assert.rejects(signToken(SECRET, uid), /@, # or &; use the user's id/);
   }
+  await assert.rejects(signToken(SECRET, "ann\ud83d"), /valid Unicode/);
+  assert.equal(verify(await signToken(SECRET, "ann😀")).sub, "ann😀");
   await assert.rejects(signToken(SECRET, "长".repeat(1_000)), /shorter uid/);
   for (const lifetimeS of [0, -1, Infinity, Number.NaN, "5"]) {
     await assert.rejects(signToken(SECRET, "ann", { lifetimeS }), /lifetimeS/);

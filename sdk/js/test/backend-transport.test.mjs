@@ -130,6 +130,7 @@ test("only what the server applies once is repeated, and unchanged", async (cont
     ["messageSend", { no_persist: 1 }, false],
     ["messageSend", { sync_once: 1, client_msg_no: "n" }, false],
     ["messageSendbatch", {}, false],
+    ["messageSendbatch", { client_msg_no: "n" }, false],
   ]) {
     await context.test(`${name} ${JSON.stringify(body)}`, async (own) => {
       const { api, requests } = serveInTurn(own, loseAnswer);
@@ -170,6 +171,33 @@ timedTest("the caller's signal ends a request with its own reason, and prevents 
   assert.equal(await clock.untilRejection(Promise.any([read, change]), AggregateError), 0);
   await assert.rejects(change, { message: "the user has left" });
   assert.equal(takeHosts(server), "aa");
+});
+
+test("after the caller's own timeout, the next request avoids the node", async (context) => {
+  const server = serveInTurn(context, hang);
+  const controller = new AbortController();
+  const { signal } = controller;
+  const change = server.api.channel({}, { signal });
+  controller.abort(new Error("too slow"));
+  await assert.rejects(change, signal.reason);
+  await assert.rejects(server.api.channel({}, { signal }), signal.reason);
+  await server.api.channel({});
+  assert.equal(takeHosts(server), "ab");
+});
+
+test("an address comes from a healthy node, or from any node if none is healthy", async (context) => {
+  const server = serve(context);
+  for (const [health, expected] of [
+    [{ a: 500, b: 200 }, "b"],
+    [{ a: 404 }, "a"],
+    [{ a: 500, b: 500, c: 500 }, "a"],
+  ]) {
+    server.answer = ({ host, path }) =>
+      path === "/health" ? refuse(health[host]) : path === "/route" ? { tcp_addr: host } : [host];
+    assert.deepEqual(await new WukongApi(CLUSTER).getRoute(), { tcp_addr: expected });
+    assert.deepEqual(await new WukongApi(CLUSTER).routeBatch(["ann"]), [expected]);
+  }
+  assert.equal(server.requests[0].headers["User-Agent"], "wukong");
 });
 
 test("an error has the server's reason, and says what to do", async (context) => {

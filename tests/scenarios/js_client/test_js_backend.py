@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+import os
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -11,6 +13,7 @@ from scripts.lib.api_docs import all_operations, the_document
 from scripts.lib.js_client import PACKAGE, Generator, method_name
 from tests.compat import js_client
 from tests.scenarios.backups import started
+from tests.support.cluster import running_cluster
 from tests.support.node import run
 from tests.support.server import ServerProcess
 from tests.support.webhooks import webhook_receiver
@@ -34,6 +37,37 @@ def test_the_handler_forwards_calls_applies_rules_and_issues_tokens(project: Pat
     settings = {"tokenAuthOn": True, "managerToken": TOKEN, "external": {"ip": "127.0.0.1"}, "wukong": wukong}
     with started(server := ServerProcess(project / "server", settings)):
         run(project, "node", "backend.test.mjs", WUKONG_API=server.http_url, WUKONG_TOKEN=TOKEN, WUKONG_SECRET=SECRET)
+
+
+def test_a_client_survives_the_mistakes_of_its_program(project: Path) -> None:
+    settings = {"tokenAuthOn": True, "wukong": {"slotCount": 2, "tokenSecret": SECRET, "userCalls": ["read", "write"]}}
+    with started(server := ServerProcess(project / "server", settings | {"external": {"ip": "127.0.0.1"}})):
+        run(project, "node", "mistakes.test.mjs", WUKONG_API=server.http_url, WUKONG_SECRET=SECRET)
+
+
+@pytest.mark.cluster
+def test_backends_and_clients_leave_a_node_that_is_partitioned_frozen_or_killed(project: Path) -> None:
+    wukong = {"slotCount": 2, "tokenSecret": SECRET, "userCalls": ["read"]}
+    settings = {"tokenAuthOn": True, "external": {"ip": "127.0.0.1"}, "wukong": wukong}
+    with running_cluster(project / "cluster", settings=settings) as cluster:
+        first, *others = cluster
+        variables = {"WUKONG_API": ",".join(node.http_url for node in cluster), "WUKONG_SECRET": SECRET}
+        for fail in (lambda: cluster.links.block(cluster.links.around(1)), first.pause, first.kill):
+            cluster.links.heal()
+            first.resume()
+            cluster.wait_healthy()
+            with subprocess.Popen(
+                ["node", "failing-node.mjs"],
+                cwd=project,
+                env=os.environ | variables,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+            ) as program:
+                assert program.stdout is not None and program.stdout.readline() == b"connected\n"
+                fail()
+                cluster.wait_healthy(nodes=others)
+                program.communicate(b"failed\n")
+            assert program.returncode == 0
 
 
 def test_both_sdks_accept_what_a_server_sends_to_a_webhook_a_hook_and_a_bot(project: Path) -> None:

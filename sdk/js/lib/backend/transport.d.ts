@@ -6,6 +6,8 @@ export interface HttpRequest {
     body: string | null;
     /** The server applies the request only once, or it changes nothing. */
     canRepeat: boolean;
+    /** With several nodes, the first round of attempts skips those whose health check fails. */
+    prefersHealthyNode?: boolean | undefined;
     signal: AbortSignal | undefined;
     headers?: Record<string, string> | undefined;
     /** The caller reads the body of a successful response, without a time limit. */

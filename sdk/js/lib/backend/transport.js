@@ -10,6 +10,8 @@ const BROKEN_CODES = ["ECONNRESET", "EPIPE", "UND_ERR_SOCKET"];
 const SLOWEST_UPLOAD_BYTES_PER_MS = 16;
 /** With these errors the request was never sent, so another node may get it. */
 const NOT_SENT_CODES = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
+/** Without this header, a node takes a health check for that of a load balancer, and delays its next stop. */
+const OWN_CHECK = { "User-Agent": "wukong" };
 export class Transport {
     #urls;
     #token;
@@ -28,8 +30,10 @@ export class Transport {
     async send(request) {
         let isOutcomeUnknown = false;
         for (let attempt = 1;; attempt++) {
+            request.signal?.throwIfAborted();
             const index = this.#current;
-            const result = await this.#attempt(`${this.#urls[index]}${request.path}`, request);
+            const checksHealth = request.prefersHealthyNode && this.#urls.length > 1 && attempt <= this.#urls.length;
+            const result = await this.#attempt(`${this.#urls[index]}`, request, checksHealth);
             if ("response" in result) {
                 return result;
             }
@@ -43,6 +47,8 @@ export class Transport {
             if (index === this.#current) {
                 this.#current = (index + 1) % this.#urls.length;
             }
+            // The signal may be the caller's own timeout, so the next request avoids this node too.
+            request.signal?.throwIfAborted();
             if (result.isSent && !request.canRepeat) {
                 throw error;
             }
@@ -100,7 +106,8 @@ export class Transport {
         const error = new ApiError(`${place} has failed: ${msg}`, { status, code });
         return { error, mayPass: PASSING_STATUSES.includes(status) };
     }
-    async #attempt(url, request) {
+    async #attempt(nodeUrl, request, checksHealth = false) {
+        const url = `${nodeUrl}${request.path}`;
         try {
             const { method, body, signal } = request;
             const headers = {
@@ -108,11 +115,18 @@ export class Transport {
                 ...request.headers,
                 ...(this.#token && { token: this.#token }),
             };
+            if (checksHealth) {
+                const init = { headers: { ...headers, ...OWN_CHECK } };
+                const health = await this.#fetch(`${nodeUrl}/health`, init, this.#timeoutMs, signal);
+                // A proxy that doesn't forward this path says nothing about the node.
+                if (health.response.status >= 500) {
+                    return { error: this.#explainStatus("/health", health), isSent: true };
+                }
+            }
             const answer = await this.#fetch(url, { method, body, headers }, this.#timeoutMs, signal, request.isStreamed);
             return answer.response.ok ? answer : { error: this.#explainStatus(request.path, answer), isSent: true };
         }
         catch (error) {
-            request.signal?.throwIfAborted();
             return explainNoAnswer(url, error);
         }
     }

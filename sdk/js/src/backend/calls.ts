@@ -1,6 +1,7 @@
 /** The calls that WukongClient makes to a back end, for one user. */
 import type { WukongApi } from "../api.js";
 import { GRANTS, GRANTS_BY_CALL, type Grant, type UserCallName } from "../routes.js";
+import { findUidProblem } from "../uid.js";
 import type { Backend } from "../wukong-client.js";
 import { CallRefused, invalidRequest } from "./errors.js";
 import { Forwarder } from "./forwarding.js";
@@ -36,8 +37,8 @@ export function createBackend(api: WukongApi, uid: string, options: BackendOptio
     if (call !== "session" && call !== "logout" && !isForwarded(call)) {
       throw new CallRefused(404, "unknown_call", `there is no call ${call}`);
     }
-    if (!uid.trim() || /[@#&]/.test(uid) || uid === SYSTEM_UID) {
-      throw invalidRequest("a uid is not empty, and has no @, # or &");
+    if (findUidProblem(uid) || uid === SYSTEM_UID) {
+      throw invalidRequest(findUidProblem(uid) ?? "the system account can't log in");
     }
     if (typeof body !== "object" || !body) {
       throw invalidRequest("the body must be a JSON object");

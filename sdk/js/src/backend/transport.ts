@@ -10,6 +10,8 @@ const BROKEN_CODES = ["ECONNRESET", "EPIPE", "UND_ERR_SOCKET"];
 const SLOWEST_UPLOAD_BYTES_PER_MS = 16;
 /** With these errors the request was never sent, so another node may get it. */
 const NOT_SENT_CODES = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
+/** Without this header, a node takes a health check for that of a load balancer, and delays its next stop. */
+const OWN_CHECK = { "User-Agent": "wukong" };
 
 export interface HttpRequest {
   method: string;
@@ -18,6 +20,8 @@ export interface HttpRequest {
   body: string | null;
   /** The server applies the request only once, or it changes nothing. */
   canRepeat: boolean;
+  /** With several nodes, the first round of attempts skips those whose health check fails. */
+  prefersHealthyNode?: boolean | undefined;
   signal: AbortSignal | undefined;
   headers?: Record<string, string> | undefined;
   /** The caller reads the body of a successful response, without a time limit. */
@@ -67,8 +71,10 @@ export class Transport {
   async send(request: HttpRequest): Promise<HttpAnswer> {
     let isOutcomeUnknown = false;
     for (let attempt = 1; ; attempt++) {
+      request.signal?.throwIfAborted();
       const index = this.#current;
-      const result = await this.#attempt(`${this.#urls[index]}${request.path}`, request);
+      const checksHealth = request.prefersHealthyNode && this.#urls.length > 1 && attempt <= this.#urls.length;
+      const result = await this.#attempt(`${this.#urls[index]}`, request, checksHealth);
       if ("response" in result) {
         return result;
       }
@@ -82,6 +88,8 @@ export class Transport {
       if (index === this.#current) {
         this.#current = (index + 1) % this.#urls.length;
       }
+      // The signal may be the caller's own timeout, so the next request avoids this node too.
+      request.signal?.throwIfAborted();
       if (result.isSent && !request.canRepeat) {
         throw error;
       }
@@ -145,7 +153,8 @@ export class Transport {
     return { error, mayPass: PASSING_STATUSES.includes(status) };
   }
 
-  async #attempt(url: string, request: HttpRequest): Promise<HttpAnswer | Failure> {
+  async #attempt(nodeUrl: string, request: HttpRequest, checksHealth = false): Promise<HttpAnswer | Failure> {
+    const url = `${nodeUrl}${request.path}`;
     try {
       const { method, body, signal } = request;
       const headers = {
@@ -153,10 +162,17 @@ export class Transport {
         ...request.headers,
         ...(this.#token && { token: this.#token }),
       };
+      if (checksHealth) {
+        const init = { headers: { ...headers, ...OWN_CHECK } };
+        const health = await this.#fetch(`${nodeUrl}/health`, init, this.#timeoutMs, signal);
+        // A proxy that doesn't forward this path says nothing about the node.
+        if (health.response.status >= 500) {
+          return { error: this.#explainStatus("/health", health), isSent: true };
+        }
+      }
       const answer = await this.#fetch(url, { method, body, headers }, this.#timeoutMs, signal, request.isStreamed);
       return answer.response.ok ? answer : { error: this.#explainStatus(request.path, answer), isSent: true };
     } catch (error) {
-      request.signal?.throwIfAborted();
       return explainNoAnswer(url, error as Error);
     }
   }

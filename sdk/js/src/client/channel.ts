@@ -24,3 +24,10 @@ export function toChatId(id: string, type: number, uid: string): string {
   const chatId = uids.length === 2 && uids.includes(uid) ? (uids.find((each) => each !== uid) ?? uid) : id;
   return type === PERSON && chatId === SYSTEM_UID ? "" : chatId;
 }
+
+/** @internal */
+export function checkChannel(id: string, type: number): void {
+  if (typeof id !== "string" || typeof type !== "number") {
+    throw new TypeError("a channel's id is a string, and its type a number");
+  }
+}

@@ -275,6 +275,9 @@ export class Connection {
     const attempt = this.#attempt;
     const isCurrent = () => attempt === this.#attempt;
     const urls = [url].flat();
+    if (typeof (token ?? "") !== "string") {
+      throw new TypeError(`the token must be a string, not ${typeof token}`);
+    }
     this.#socket = this.#host.openSocket(urls[this.#socketsCount++ % urls.length] ?? "", {
       onOpen: () => {
         const params = { version: 5, uid, token, deviceFlag, deviceId: this.#deviceId, clientTimestamp: Date.now() };

@@ -48,10 +48,18 @@ export interface Events {
 
 export type Emit = <Name extends keyof Events>(name: Name, detail: Events[Name]) => void;
 
+/** Logs the failure of an async listener. As an unhandled rejection, it would end a Node.js process. */
+function notify<Value>(listener: (value: Value) => unknown, value: Value): void {
+  const result = listener(value);
+  if (result instanceof Promise) {
+    result.catch((error) => console.error("a listener of WukongClient has failed:", error));
+  }
+}
+
 /** Returns a function that removes the listener. */
 export function listen<Detail>(target: EventTarget, name: string, listener: (detail: Detail) => void): () => void {
   const handle = (event: Event) => {
-    listener((event as CustomEvent<Detail>).detail);
+    notify(listener, (event as CustomEvent<Detail>).detail);
   };
   target.addEventListener(name, handle);
   return () => target.removeEventListener(name, handle);
@@ -76,11 +84,11 @@ export class Renderer {
   /** Calls the listener now, and whenever `read` returns another value. Returns a function that ends this. */
   watch<Value>(read: () => Value, listener: (value: Value) => void): () => void {
     let shown = read();
-    listener(shown);
+    notify(listener, shown);
     return listen(this.#target, "render", () => {
       if (shown !== read()) {
         shown = read();
-        listener(shown);
+        notify(listener, shown);
       }
     });
   }

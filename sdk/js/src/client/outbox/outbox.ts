@@ -1,6 +1,8 @@
 /** All that the user does waits here until the server has it: messages, files, and changes of chats and messages. */
 
+import { countUtf8Bytes, ID_LIMIT_BYTES } from "../../uid.js";
 import { findLast, lastOf } from "../arrays.js";
+import { checkChannel } from "../channel.js";
 import type { Chat } from "../chats/chat.js";
 import { BackendError, giveUp } from "../errors.js";
 import { toPayload } from "../files/key-stripping.js";
@@ -45,8 +47,10 @@ export class Outbox {
     options: SendOptions = {},
     { file, media, check, quotedNo }: Prerequisites = {},
   ): Promise<Sent> {
-    const { clientMsgNo = createRandomId(), noPersist, syncOnce } = options;
+    const { noPersist, syncOnce } = options;
+    const clientMsgNo = options.clientMsgNo || createRandomId();
     return this.#allowUnhandled(() => {
+      checkIds(channelId, channelType, clientMsgNo);
       if (this.#items.messagesCount >= MESSAGES_LIMIT_COUNT) {
         throw giveUp("limit_reached", "too many messages wait");
       }
@@ -58,8 +62,8 @@ export class Outbox {
         ...(media && file && !("uri" in file) && this.#context.host.prepareFile && { preparation: media }),
         ...(check && { consent: "missing" }),
         quotedNo,
-        ...(noPersist && { noPersist }),
-        ...(syncOnce && { syncOnce }),
+        ...(noPersist && { noPersist: true }),
+        ...(syncOnce && { syncOnce: true }),
       };
       const item = this.#items.create(channelId, channelType, sending) as MessageItem;
       for (const earlier of this.#find(item.chat, options.clientMsgNo).filter((each) => each.error)) {
@@ -159,6 +163,12 @@ export class Outbox {
 
   /** Resolves when the server has made the change. It replaces a waiting one with the same subject. */
   change(chat: Chat, change: Change): Promise<void> {
+    try {
+      // A change that can't be written would hold up its chat's later actions.
+      JSON.stringify(change);
+    } catch (error) {
+      return Promise.reject(error);
+    }
     const items = this.#items;
     const item = items.create(chat.id, chat.type, change) as ChangeItem;
     if (this.#context.connection.state === "stopped") {
@@ -260,4 +270,15 @@ export class Outbox {
 
 function isSameBody(first: Change, second: Change): boolean {
   return first.name === second.name && JSON.stringify(first.body) === JSON.stringify(second.body);
+}
+
+/** A message that can't be written, or whose frame is too large for the server, would break every later connection. */
+function checkIds(channelId: string, channelType: number, clientMsgNo: string): void {
+  checkChannel(channelId, channelType);
+  if (typeof clientMsgNo !== "string") {
+    throw new TypeError("clientMsgNo must be a string");
+  }
+  if ([channelId, clientMsgNo].some((each) => countUtf8Bytes(each) > ID_LIMIT_BYTES)) {
+    throw new TypeError(`a channel's id and a clientMsgNo have at most ${ID_LIMIT_BYTES} bytes`);
+  }
 }

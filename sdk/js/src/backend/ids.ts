@@ -1,0 +1,54 @@
+/** Rejects ids that would reach the server as other ids. JSON turns NaN into null, and a URL turns null into "null". */
+
+const TEXT_ID = /(^|_)(uid|channel_id|client_msg_no)$/;
+const TEXT_IDS = /^(uids|subscribers|client_msg_nos)$/;
+/** These fields can contain any JSON. */
+const APP_DATA = ["payload", "data", "body"];
+
+/** Throws TypeError for a wrong id in a body, or in the objects of its lists. A body that is a list contains uids. */
+export function checkBodyIds(body: object | null): void {
+  for (const [name, given] of Object.entries(Array.isArray(body) ? { uids: body } : (body ?? {}))) {
+    const value = APP_DATA.includes(name) ? undefined : toJsonValue(given);
+    if (value === undefined || value === null) {
+      continue;
+    }
+    if (TEXT_ID.test(name)) {
+      checkText(name, value);
+    } else if (TEXT_IDS.test(name)) {
+      if (!Array.isArray(value)) {
+        throw new TypeError(`${name} must be an array of strings`);
+      }
+      for (const each of value) {
+        checkText(`each item of ${name}`, toJsonValue(each));
+      }
+    } else if (Array.isArray(value)) {
+      value.filter((each) => typeof each === "object" && !Array.isArray(each)).forEach(checkBodyIds);
+    }
+  }
+}
+
+/** Throws TypeError for a wrong id among the parameters of a URL. Exact numbers and objects with a text are valid. */
+export function checkParameterIds(parameters: object): void {
+  for (const [name, value] of Object.entries(parameters)) {
+    if (value === undefined || !(TEXT_ID.test(name) || name === "message_id")) {
+      continue;
+    }
+    const isObject = typeof value === "object" && value !== null;
+    const hasText = isObject && !(Symbol.iterator in value) && value.toString !== Object.prototype.toString;
+    checkText(name, hasText || typeof value === "bigint" || Number.isSafeInteger(value) ? `${value}` : value);
+  }
+}
+
+/** The id classes of database drivers write themselves as strings. */
+function toJsonValue(value: { toJSON?(): unknown } | null | undefined): unknown {
+  return typeof value?.toJSON === "function" ? value.toJSON() : value;
+}
+
+function checkText(name: string, value: unknown): void {
+  if (typeof value !== "string") {
+    throw new TypeError(`${name} must be a string, not ${value === null ? "null" : typeof value}`);
+  }
+  if (!value.isWellFormed()) {
+    throw new TypeError(`${name} is not valid Unicode: cut texts only between characters`);
+  }
+}
