@@ -18,7 +18,16 @@ from tests.support.cluster import LEADERS_TIMEOUT_S, ClusterProcesses, running_c
 from tests.support.fake_server import GROUP, FakeServer
 from tests.support.seeds import seeds
 from tests.support.waiting import TIMEOUT_S, until
-from wukong.client import AdminClient, ApiUnavailable, Backoff, ConnectionLost, HttpSyncProvider, connect, sign_token
+from wukong.client import (
+    AdminClient,
+    ApiUnavailable,
+    Backoff,
+    ConnectionLost,
+    HttpSyncProvider,
+    State,
+    connect,
+    sign_token,
+)
 from wukong.client.admin import CONNECTIONS_LIMIT_COUNT
 from wukong.client.connection.transport import open_transport
 
@@ -140,6 +149,7 @@ async def test_every_message_arrives_once_and_in_order_while_nodes_fail(tmp_path
                 backend, router = [await enter(AdminClient(urls, TOKEN, timeout_s=8)) for _ in range(2)]
                 token, sync = sign_token(SECRET, ben), HttpSyncProvider(router, ben)
                 routed = await enter(connect(partial(route, router), ben, token=token, sync=sync, **options))
+                await routed.wait_for(State.SYNCED)
                 await try_once_per_node(partial(backend.create_channel, group, subscribers=[ann, ben]))
 
                 if fault in RESPONSES:
