@@ -1,4 +1,4 @@
-"""Writes the API reference that a server shows at /docs as one HTML file. Run it by scripts/generate-api-docs FILE."""
+"""Writes the OpenAPI document, or the API reference as one HTML file. Run scripts/generate-api-docs."""
 
 import json
 import sys
@@ -6,15 +6,19 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock
 
+from wukong.api.admin.backup import BackupRoutes
 from wukong.api.admin.cluster import ClusterAdmin
 from wukong.api.docs.openapi import build_document, operations
 from wukong.api.docs.page import read_page_files
-from wukong.api.http.route import Operation
+from wukong.api.http.route import Operation, declared_routes
 from wukong.api.options import ApiOptions
 from wukong.api.server import build_app
 from wukong.api.use_cases import UseCases
+from wukong.console.server import LinkRoutes
 
 Schema = dict[str, Any]  # any: JSON
+
+DOCUMENT_FILE = Path(__file__).parents[2] / "docs/openapi.json"
 
 
 def all_operations() -> list[Operation]:
@@ -26,6 +30,13 @@ def all_operations() -> list[Operation]:
 
 def the_document() -> Schema:
     return build_document(all_operations())
+
+
+def document_file_text() -> str:
+    """The document that a server returns. Unlike the JavaScript client, it includes backups and login links."""
+    more = [operation for routes in (BackupRoutes, LinkRoutes) for _, operation in declared_routes(routes)]
+    document = build_document([*all_operations(), *more])
+    return json.dumps(document, ensure_ascii=False, indent=1) + "\n"
 
 
 def html_page() -> str:
@@ -43,6 +54,10 @@ def html_page() -> str:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
-        sys.exit("usage: scripts/generate-api-docs FILE")
-    Path(sys.argv[1]).write_text(html_page(), "utf-8")
+    match sys.argv[1:]:
+        case []:
+            DOCUMENT_FILE.write_text(document_file_text(), "utf-8")
+        case [file] if not file.startswith("-"):
+            Path(file).write_text(html_page(), "utf-8")
+        case _:
+            sys.exit("usage: scripts/generate-api-docs [HTML_FILE]")

@@ -8,6 +8,7 @@ from pathlib import Path
 from scripts.lib.api_docs import Schema, all_operations, the_document
 from scripts.lib.js_calls import declare_calls, find_history_calls
 from scripts.lib.js_types import TypeWriter, comment, field_kind, member, union
+from wukong.api.docs.openapi import has_ok_for_empty
 from wukong.api.http.hints import required_fields
 from wukong.api.http.route import Operation
 from wukong.api.user_calls.table import CALLS
@@ -110,7 +111,8 @@ class Generator(TypeWriter):
                 body = operation.get("requestBody", {}).get("content", {}).get(JSON, {}).get("schema")
                 answer = content.get(JSON, {"schema": {"type": "string"}})["schema"]
                 marks = _UNTYPED_MARKS.get(path) or self.marks(answer)
-                has_ok_for_empty = marks == ["array", "ok"]
+                if has_ok_for_empty(route):
+                    marks = [*marks, "ok"]
                 entry = {
                     "method": method.upper(),
                     "path": path,
@@ -118,13 +120,13 @@ class Generator(TypeWriter):
                     "canRepeat": route.can_repeat,
                     "hasSoftStatus": "SoftStatus" in json.dumps(answer),
                     "isText": JSON not in content,
-                    "hasOkForEmpty": has_ok_for_empty,
+                    "hasOkForEmpty": has_ok_for_empty(route),
                     "answers": None if marks == ["ok"] or JSON not in content else marks,
                     "request": self.kinds(body),
                     "response": self.kinds(answer),
                 }
                 name, summary = method_name(method, path), f"`{method.upper()} {path}`: {operation['summary']}"
-                answers = self.answer_types(answer)[: 1 if has_ok_for_empty else None]
+                answers = self.answer_types(answer)
                 declarations = "".join(
                     f"{comment(summary, '  ')}  {name}({self.arguments(operation, given)}): Promise<{returned}>;\n"
                     for given, returned in overloads(route, "" if body is None else self.type_of(body), answers)

@@ -12,7 +12,7 @@ RELEASED = json.loads(INTERFACES.read_text())
 
 MUST = "must be given"
 
-CORRECTED: dict[str, str] = {}
+CORRECTED: dict[str, str] = {"openapi/operations/get_docs_": "Go clients did not compile, because of get_docs"}
 """Intentional differences, with their reasons."""
 
 

@@ -21,7 +21,7 @@ from tests.support.http import ApiResponse
 from tests.support.routes import DECLARED_OPERATIONS
 from wukong.api.access.auth import OperatorTokens
 from wukong.api.docs.openapi import build_document, invalid_example
-from wukong.api.docs.route_groups import LEGACY, OTHER, group_of
+from wukong.api.docs.route_groups import LEGACY, OTHER, WEBHOOK_REQUESTS, group_of
 from wukong.api.http.fields import CHANNEL_TYPE
 from wukong.api.http.route import Operation
 from wukong.api.options import ApiOptions
@@ -72,7 +72,8 @@ def test_routes_are_grouped_by_task_with_those_of_a_chat_first_and_old_ones_last
     first = ["/user/token", "/channel", "/message/send", "/conversation/sync", "/channel/messagesync"]
     assert list(spec["paths"])[:5] == first
     tags = [operation["tags"][0] for methods in spec["paths"].values() for operation in methods.values()]
-    assert [name for name, _ in groupby(tags)] == [tag["name"] for tag in spec["tags"]]
+    listed = [tag["name"] for tag in spec["tags"] if tag["name"] != WEBHOOK_REQUESTS.name]
+    assert [name for name, _ in groupby(tags)] == listed
     assert (tags.count(tags[0]), tags[-1]) == (5, LEGACY.name)
     assert tags.count(LEGACY.name) > 15
     assert all(tag["description"] for tag in spec["tags"])
@@ -280,7 +281,6 @@ def calls() -> Iterator[tuple[str, str, Any]]:
     yield "POST", "/channel/info", {"channel_id": "bad", "channel_type": 1, "ban": 1}
     yield "POST", "/user/token", {"uid": "bad", "token": "t"}
     yield "POST", "/user/onlinestatus", ["a"]
-    yield "POST", "/user/onlinestatus", []
     yield "POST", "/user/update_plugin_no", {"uid": "a"}
     yield "POST", "/conn/remove", {"uid": "a"}
     paths = ["/health", "/migrate/result", "/route", "/connz", "/varz", "/varz?show=conn", "/varz/setting", "/metrics"]
@@ -367,6 +367,8 @@ async def test_the_page_asks_for_the_token_shows_every_route_and_tries_them_out(
         spec = await api.get("/docs/openapi.json")
         routes = visit.page.locator("section > details")
         assert await routes.count() == sum(map(len, spec["paths"].values())) + len(spec["webhooks"])
+        await expect(visit.page.locator("[id='post/message/revoke']")).to_contain_text("Safe to retry")
+        await expect(visit.page.locator("[id='post/message/send']")).not_to_contain_text("Safe to retry")
         # Requests are relative to the page, which a proxy may serve below a path.
         await visit.page.get_by_label("Find an endpoint").fill("/health serving")
         await visit.page.get_by_text("/health", exact=True).click()

@@ -18,9 +18,8 @@ class RouteGroup(NamedTuple):
     """Prefixes of paths, separated by blanks. One that ends in $ is a whole path."""
 
 
-WEBHOOKS: Final = RouteGroup(
-    "Webhooks", "Requests that the server sends to your backend, and events that your backend rejected", "/webhook"
-)
+# No endpoint may be in this group: openapi-generator would overwrite its class with the class for these requests.
+WEBHOOK_REQUESTS: Final = RouteGroup("Requests to your backend", "Webhook events, pre-send hooks and messages for bots")
 OTHER: Final = RouteGroup("Other endpoints", "Endpoints that belong to none of the groups above", "/")
 LEGACY: Final = RouteGroup("Legacy endpoints", "Kept for compatibility with WuKongIM. Don't use them in new programs")
 
@@ -64,7 +63,8 @@ ROUTE_GROUPS: Final = (
         "/user/ban /user/unban /user/mute /user/unmute /user/restricted /message/report /message/erase "
         "/channel/slow_mode /user/send_ban /channel/send_ban /channel/blacklist /channel/whitelist",
     ),
-    WEBHOOKS,
+    WEBHOOK_REQUESTS,
+    RouteGroup("Webhooks", "Events that your backend rejected", "/webhook"),
     RouteGroup("Bots and plugins", "Programs that answer for users", "/bot /plugin /user/update_plugin_no"),
     RouteGroup(
         "Retention and erasure",

@@ -24,7 +24,7 @@ const resolveRef = (schema) => (schema?.$ref ? schema.$ref.slice(2).split("/").r
 const typeOf = (schema) => {
   const one = resolveRef(schema);
   if (one?.anyOf) return one.anyOf.map(typeOf).join(" or ");
-  return one?.type === "array" ? `list of ${typeOf(one.items) || "anything"}` : (one?.title ?? one?.type ?? (one?.enum ?? []).join(", "));
+  return one?.type === "array" ? `list of ${typeOf(one.items) || "anything"}` : (one?.title ?? one?.enum?.join(", ") ?? one?.type ?? "");
 };
 /** Find all object schemas in a schema. One whose fields are all in another is left out. */
 const objectSchemas = (schema) => {
@@ -34,8 +34,9 @@ const objectSchemas = (schema) => {
   return found.filter((shape) => !found.some((other) => other !== shape && Object.keys(shape.properties).every((name) => name in other.properties)));
 };
 
-/** Convert `code`, paragraphs and lists of a Markdown text to elements. */
-const formatText = (text) => text.split("`").map((part, index) => (index % 2 ? element("code", { textContent: part }) : part.replace(/\*(\w+)\*/g, "$1")));
+const formatBold = (text) => text.split("**").map((part, index) => (index % 2 ? element("b", { textContent: part }) : part.replace(/\*(\w+)\*/g, "$1")));
+/** Convert `code`, bold text, paragraphs and lists of a Markdown text to elements. */
+const formatText = (text) => text.split("`").flatMap((part, index) => (index % 2 ? element("code", { textContent: part }) : formatBold(part)));
 const formatMarkdown = (text) => text.split("\n\n").map((part) => part.startsWith("- ")
   ? element("ul", {}, ...part.slice(2).split("\n- ").map((item) => element("li", {}, ...formatText(item))))
   : element("p", {}, ...formatText(part)));
@@ -47,10 +48,11 @@ const codeBlock = (text) => element("pre", { textContent: text });
 function fields(schema, above = []) {
   return objectSchemas(schema).filter((shape) => !above.includes(shape)).map((shape) => element("dl", { className: "fields" }, ...Object.entries(shape.properties).map(([name, field]) => {
     const isRequired = shape.required?.includes(name);
-    const hasDefault = !isRequired && field.default !== undefined && field.default !== "" && typeof field.default !== "object";
+    const fallback = field.default ?? field["x-default"] ?? "";
+    const hasDefault = !isRequired && fallback !== "" && typeof fallback !== "object";
     const inner = objectSchemas(field).length && above.length < 3 ? fields(field, [...above, shape]) : [];
     return element("div", {},
-      element("dt", {}, element("code", { textContent: name }), element("small", {}, typeOf(field), hasDefault && `, default ${field.default}`, isRequired && element("b", { textContent: " required" }))),
+      element("dt", {}, element("code", { textContent: name }), element("small", {}, typeOf(field), hasDefault && `, default ${fallback}`, isRequired && element("b", { textContent: " required" }))),
       element("dd", {}, ...formatText(field.description ?? "")),
       inner.length > 0 && element("dd", { className: "inner" }, element("details", {}, element("summary", { textContent: `Fields of ${name}` }), ...inner)));
   })));
@@ -131,11 +133,12 @@ function routeDetails(verb, path, route) {
 }
 
 function routeRow([verb, path, route]) {
+  const retryNote = route["x-can-repeat"] ? "Safe to retry" : "";
   const row = element("details", { className: "route", id: verb === "event" ? path : `${verb}${path}` }, element("summary", {},
     badge(verb.toUpperCase(), { get: "", head: "", event: "warn" }[verb] ?? "good"),
     element("code", { className: "path", textContent: path }),
-    element("span", {}, ...formatText(shortSummary(route)))));
-  row.dataset.words = `${verb} ${path} ${route.summary} ${route.tags}`.toLowerCase();
+    element("span", {}, ...formatText(shortSummary(route)), " ", retryNote && badge(retryNote))));
+  row.dataset.words = `${verb} ${path} ${route.summary} ${route.tags} ${retryNote}`.toLowerCase();
   row.addEventListener("toggle", () => {
     if (row.open && row.children.length === 1) row.append(routeDetails(verb, path, route));
     if (row.open) history.replaceState(null, "", `#${row.id}`);
@@ -178,7 +181,7 @@ async function show() {
   byId("toc").replaceChildren(...groups.map(({ link }) => link));
   page.replaceChildren(
     element("h1", {}, `${api.info.title} `, badge(api.info.version)),
-    element("details", { className: "card rules" }, element("summary", { textContent: "Rules for all endpoints: tokens, JSON and errors" }), ...formatMarkdown(api.info.description)),
+    element("details", { className: "card rules" }, element("summary", { textContent: "Rules for all endpoints: tokens, JSON, retries and errors" }), ...formatMarkdown(api.info.description)),
     element("p", { className: "notice", id: "no-match", hidden: true, textContent: "No endpoint matches. Try part of a path, or another word." }),
     ...groups.map(({ card }) => card));
   openLinked();
