@@ -38,6 +38,25 @@ jobs:
       - name: Look for functions that macOS lacks
         run: .venv/bin/mypy --platform darwin
 
+  generated-clients:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.14"
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: examples/go-backend/go.mod
+          cache-dependency-path: examples/go-backend/go.sum
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 17
+          cache: maven
+      - run: scripts/test-generated-clients # the runner's image has Maven and Node.js
+
   macos:
     strategy:
       fail-fast: false
