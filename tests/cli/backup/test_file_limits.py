@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from tests.cli.backup.file_site import Site, copy_of
 from tests.support.files import stored_files
+from wukong.backup import room
 from wukong.backup.files import saving
 from wukong.backup.files.saved import FILE_LIST
 from wukong.backup.files.saving import CopyWriter
@@ -38,8 +39,20 @@ def fail_writes(monkeypatch: pytest.MonkeyPatch, number: int, when) -> None:
 
 
 @pytest.mark.slow
+async def test_only_incremental_backups_use_the_last_two_reserves_of_a_disk(site: Site, monkeypatch) -> None:
+    monkeypatch.setattr(room, "read_disk_usage", lambda path: DiskUsage(2 * GIB + 2 * MIB, 100 * GIB))
+    first = await site.back_up()
+    await site.upload(b"a change")
+    monkeypatch.setattr(room, "read_disk_usage", lambda path: DiskUsage(2 * GIB, 100 * GIB))
+    with pytest.raises(OSError, match=r"less than 2\.0 GiB"):
+        await site.back_up()
+    assert list(site.directory.iterdir()) == [first.path]
+    assert (await site.back_up(is_incremental=True)).manifest.pairs
+
+
+@pytest.mark.slow
 async def test_files_leave_room_for_messages_and_follow_once_there_is_more(site: Site, monkeypatch, capsys) -> None:
-    large, disk_bytes = [bytes([number]) * 3 * MIB for number in range(4)], 11 * MIB
+    large, disk_bytes = [bytes([number]) * 3 * MIB for number in range(4)], 11 * MIB + room.server_room_bytes(GIB)
 
     def read_usage(path: Path) -> DiskUsage:
         return DiskUsage(disk_bytes - sum(map(len, stored_files(site.directory))), GIB)

@@ -20,6 +20,7 @@ from wukong.backup.access import open_regular_file
 from wukong.backup.files.saved import FILE_LIST, FILES_FOLDER, FileProgress, SavedFile, find_copies, read_checksum
 from wukong.backup.files.selection import last_store_kind, plan_files, required_files
 from wukong.backup.manifest import Backup, FilesPart
+from wukong.backup.room import server_room_bytes
 from wukong.files.store import CHUNK_BYTES, object_name
 from wukong.limits import MIB
 from wukong.store.disk_usage import read_disk_usage
@@ -88,10 +89,17 @@ class CopyWriter:
 class FileSaver:
     """Collects the files of a new backup in its folder.
 
-    earlier: the other backups of the directory, newest first. wanted: the files that it still needs, by their ids."""
+    earlier: the other backups of the directory, newest first. wanted: the files that it still needs, by their ids.
+    is_server_running: also leave room for a server on the same disk."""
 
     def __init__(
-        self, backup: Backup, earlier: Sequence[Backup], wanted: dict[str, SavedFile], progress: FileProgress
+        self,
+        backup: Backup,
+        earlier: Sequence[Backup],
+        wanted: dict[str, SavedFile],
+        progress: FileProgress,
+        *,
+        is_server_running: bool = False,
     ) -> None:
         self.folder, self.wanted = backup.path, wanted
         self.damaged_ids: set[str] = set()
@@ -99,6 +107,7 @@ class FileSaver:
         self.problem = ""
         """Why the disk has not taken a file."""
         self._earlier, self._progress = earlier, progress
+        self._is_server_running = is_server_running
         self._saved: list[SavedFile] = []
         self._damaged_copy_ids: set[str] = set()
         self._disk_error: OSError | None = None
@@ -128,8 +137,9 @@ class FileSaver:
     def require_room(self, size_bytes: int) -> None:
         """Raise OSError unless the disk has room for a copy, besides the messages of the next backups."""
         usage = read_disk_usage(self.folder)
-        if usage.total_bytes and usage.free_bytes - size_bytes < self._reserve_bytes:
-            reserve = format_bytes(self._reserve_bytes)
+        reserve_bytes = self._reserve_bytes + (server_room_bytes(usage.total_bytes) if self._is_server_running else 0)
+        if usage.total_bytes and usage.free_bytes - size_bytes < reserve_bytes:
+            reserve = format_bytes(reserve_bytes)
             raise _NoRoom(errno.ENOSPC, f"its disk is too full, since {reserve} stay free for messages; make room")
 
     def add_copy(self, file: SavedFile, sha256: str) -> None:

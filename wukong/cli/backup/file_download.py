@@ -52,6 +52,8 @@ class FileDownload:
         self._transfers = Transfers(admin)
         self._absent_ids: set[str] = set()
         self._problem = ""
+        self._fetching_bytes = 0
+        """The size of the files that are being downloaded."""
         self.faults = FileFaults()
         self.store_bytes = 0
         """The size of the cluster's files; 0 if no node has reported it."""
@@ -74,7 +76,7 @@ class FileDownload:
             wanted = await asyncio.to_thread(selection.required_files, folder, manifest.slots)
         if not wanted and not store:
             return None
-        saver = FileSaver(Backup(folder, manifest), earlier, wanted, self._progress)
+        saver = FileSaver(Backup(folder, manifest), earlier, wanted, self._progress, is_server_running=True)
         for _ in saver.link_earlier():
             await asyncio.sleep(0)  # lets Ctrl-C end the command
         if not self._problem:
@@ -121,12 +123,15 @@ class FileDownload:
 
     async def _fetch(self, file: SavedFile, saver: FileSaver) -> None:
         with saver.catching_disk_errors():
-            saver.require_room(file.size)
+            saver.require_room(self._fetching_bytes + file.size)
+            self._fetching_bytes += file.size
             try:
                 sha256 = await self._transfers.attempt(lambda node: _download(node, file, saver.folder), [NOT_FOUND])
             except ApiError:
                 self._absent_ids.add(file.id)
                 return
+            finally:
+                self._fetching_bytes -= file.size
             if sha256:
                 saver.add_copy(file, sha256)
 
