@@ -25,9 +25,13 @@ class Backpressure:
         self.congested = False
         """Whether new messages must wait to be proposed: too many commands are in flight, or disks are full."""
 
+    @property
+    def is_over_limit(self) -> bool:
+        """Whether too many commands are in flight."""
+        return self.count >= self._limit_count or self._size_bytes >= self.limit_bytes
+
     def _update(self) -> None:
-        is_over_limit = self.count >= self._limit_count or self._size_bytes >= self.limit_bytes
-        self.congested = is_over_limit or bool(self._refusal_reason)
+        self.congested = self.is_over_limit or bool(self._refusal_reason)
 
     def raise_if_refused(self, command: Command) -> None:
         """Check a command before it is proposed: raise NotProposed if disks are full or far too many are in flight.
