@@ -1,10 +1,12 @@
 """Reactions of node 1 of three to full disks, its own or those of others."""
 
+import re
+
 import pytest
 
 from tests.cluster.control_fakes import ReconcilerEnvironment, voters
 from wukong.cluster.disk_pressure import DiskPressure
-from wukong.limits import GIB
+from wukong.limits import GIB, MIB
 from wukong.node.disk_monitor import DiskMonitor
 from wukong.raft.log import Member
 from wukong.store.disk_usage import DiskUsage
@@ -40,13 +42,25 @@ class Environment(ReconcilerEnvironment):
         (Environment(FREE, 2, unreachable=(2,)), ""),
         (Environment(FREE, unreachable=(2, 3)), ""),
         (Environment(SHORT), "The other nodes have free space"),
-        (Environment(SHORT, 2), "Delete old messages"),
-        (Environment(SHORT, unreachable=(3,)), "Delete old messages"),
+        (Environment(SHORT, 2), "purge --all"),
+        (Environment(SHORT, unreachable=(3,)), "purge --all"),
     ],
 )
 def test_new_data_is_refused_while_this_disk_or_a_majority_is_full(env: Environment, text: str) -> None:
     assert bool(env.replica.refusal_reason) == bool(text)
     assert text in env.replica.refusal_reason
+
+
+@pytest.mark.parametrize("reserve_mib", [100, 1_024, 5_200])
+@pytest.mark.parametrize("pending_mib", [0, 1, 128])
+def test_the_free_space_that_the_error_asks_for_is_enough(reserve_mib: int, pending_mib: int) -> None:
+    env = Environment(FREE)
+    monitor = env.disks.monitor = DiskMonitor(reserve_bytes=reserve_mib * MIB)
+    monitor.update(DiskUsage(0, 7 * GIB, pending_mib * MIB))
+    env.disks.step()
+    [(number, unit)] = re.findall(r"before (\S+) (.)iB", env.replica.refusal_reason)
+    monitor.update(monitor.usage._replace(free_bytes=int(float(number) * {"M": MIB, "G": GIB}[unit])))
+    assert not monitor.is_full
 
 
 def test_learners_do_not_count_as_nodes_with_free_space() -> None:

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from wukong.cluster.reconciler import Context, Reconciler
 from wukong.limits import KIB
 from wukong.node.disk_monitor import DISK_BYTES_PER_LOG_BYTE, LOG_SHARE, DiskMonitor
+from wukong.store.disk_usage import FULL_DISK_ADVICE
 from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import MetricSpec, format_bytes, gauge
 
@@ -24,7 +25,7 @@ log = logging.getLogger(__name__)
 
 MIN_IN_FLIGHT_BYTES = 256 * KIB
 """Proposals in flight are never limited to less than this."""
-_ADVICE = "Delete old messages (wukong retention), or enlarge the disk"
+_ADVICE = f"To free space, {FULL_DISK_ADVICE}"
 _WARNING_INTERVAL_S = 3_600.0
 
 
@@ -86,7 +87,9 @@ class DiskPressure(Reconciler):
         if monitor.is_low and not monitor.is_full and self._may_warn():
             log.warning(
                 "the data disk has %s free; below %s no new data is stored. %s",
-                *(format_bytes(monitor.usage.free_bytes), format_bytes(monitor.reserve_bytes), _ADVICE),
+                format_bytes(monitor.usage.free_bytes),
+                format_bytes(monitor.reserve_bytes + monitor.usage.pending_bytes),
+                _ADVICE,
             )
 
     def _set_refusal(self, reason: str) -> None:
@@ -103,7 +106,7 @@ class DiskPressure(Reconciler):
             self.is_suspended = is_suspended
             log.warning(
                 "the disk is almost full: this node accepts no log entries until space is free. The other nodes "
-                "continue. Enlarge the disk"
+                "continue. Enlarge the disk, or move backups off it"
                 if is_suspended
                 else "this node accepts log entries again"
             )

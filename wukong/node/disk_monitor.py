@@ -11,7 +11,14 @@ import math
 from collections.abc import Callable
 from typing import Final
 
-from wukong.store.disk_usage import RESUME_FACTOR, DiskLevel, DiskUsage, disk_level, low_limit_bytes, reserve_bytes_for
+from wukong.store.disk_usage import (
+    DiskLevel,
+    DiskUsage,
+    disk_level,
+    low_limit_bytes,
+    reserve_bytes_for,
+    resume_bytes_for,
+)
 from wukong.util.tasks import wait_for_event
 
 log = logging.getLogger(__name__)
@@ -65,7 +72,7 @@ class DiskMonitor:
     @property
     def resume_bytes(self) -> int:
         """Free space from which a full disk counts as free again."""
-        return RESUME_FACTOR * self.reserve_bytes
+        return resume_bytes_for(self.reserve_bytes, self.usage.pending_bytes)
 
     @property
     def available_bytes(self) -> int:

@@ -3,13 +3,14 @@
 The store and the log need the reserve to free space again: to compact deleted messages and to trim the log.
 """
 
+import math
 import os
 from contextlib import suppress
 from enum import IntEnum
 from pathlib import Path
 from typing import NamedTuple
 
-from wukong.limits import DISK_LOW_SHARE, DISK_RESERVE_BYTES, DISK_RESERVE_SHARE, KIB, MIB
+from wukong.limits import DISK_LOW_SHARE, DISK_RESERVE_BYTES, DISK_RESERVE_SHARE, GIB, KIB, MIB
 
 MAX_WRITE_BUFFER_BYTES = 32 * MIB
 RESUME_FACTOR = 2
@@ -21,6 +22,11 @@ _MIN_RESERVE_BYTES = 20 * MIB
 """Proposals that are in flight when the disk becomes full still arrive. They take several MiB on a disk of any size."""
 _MIN_RESERVE_SHARE = 0.25
 """A disk that is too small for that keeps this share of its size, so that it can count as free again."""
+
+FULL_DISK_ADVICE = (
+    "enlarge the disk, or move backups off it; as a last resort, delete old messages with wukong retention and then "
+    "run wukong purge --all, which can't be undone (see docs/operating.md, A disk that fills up)"
+)
 
 
 class DiskUsage(NamedTuple):
@@ -62,6 +68,13 @@ def reserve_bytes_for(total_bytes: int, configured_bytes: int | None) -> int:
     configured_bytes = configured_bytes or min(DISK_RESERVE_BYTES, int(DISK_RESERVE_SHARE * total_bytes))
     in_flight_bytes = min(_MIN_RESERVE_BYTES, int(_MIN_RESERVE_SHARE * total_bytes))
     return max(configured_bytes, _BUFFERS_PER_RESERVE * write_buffer_bytes_for(total_bytes), in_flight_bytes)
+
+
+def resume_bytes_for(reserve_bytes: int, pending_bytes: int) -> int:
+    """Free space with which a full disk accepts data again. It is rounded up, so that the printed figure is enough."""
+    needed_bytes = RESUME_FACTOR * reserve_bytes + pending_bytes
+    step_bytes = GIB if needed_bytes > 10 * GIB else GIB / 10 if needed_bytes > GIB else MIB
+    return round(math.ceil(needed_bytes / step_bytes) * step_bytes)
 
 
 class DiskLevel(IntEnum):

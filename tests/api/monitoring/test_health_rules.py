@@ -272,8 +272,12 @@ NODE_CASES = {
         ["warning node 7 still has erased content 11 min after its deadline: the purge has not finished"],
     ),
     "a full disk": (
-        NodeMetrics(usage=ResourceUsage(disk="full", disk_free_bytes=GIB // 2, disk_reserve_bytes=GIB)),
-        ["error node 7 has stopped storing new data: its free disk space is below the reserve of 1.0 GiB"],
+        NodeMetrics(
+            usage=ResourceUsage(
+                disk="full", disk_free_bytes=GIB // 2, disk_reserve_bytes=GIB, disk_pending_bytes=GIB // 2
+            )
+        ),
+        ["error node 7 has stopped storing new data: it has 512 MiB of free disk space, and needs 2.5 GiB"],
     ),
     "a disk that fills up": (
         NodeMetrics(usage=ResourceUsage(disk="low", disk_free_bytes=GIB * 3 // 2, disk_reserve_bytes=GIB)),

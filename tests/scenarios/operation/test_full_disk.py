@@ -82,7 +82,7 @@ async def test_a_full_disk_causes_no_outage_and_writes_resume_when_old_messages_
         await fill(api, sent)
         assert [node.is_running for node in nodes] == [True] * len(nodes)
         assert all([await asyncio.to_thread(refuses, node) for node in nodes])
-        with pytest.raises(ApiError, match="Delete old messages"):
+        with pytest.raises(ApiError, match="purge --all"):
             await api.add("g0", ["dave"])
 
         # A restart has space for the files it rewrites and may free some. If only one node is full, its clients are

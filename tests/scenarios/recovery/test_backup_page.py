@@ -1,4 +1,4 @@
-"""The commands of docs/backup.md and restoring.md. Paths and times are replaced, and the test plays systemd."""
+"""The commands of the recovery procedures. Paths and times are replaced, and the test plays systemd."""
 
 import json
 import os
@@ -17,7 +17,7 @@ import pytest
 
 from tests.cli.cluster.dev_process import free_base_port
 from tests.support.debian import program
-from tests.support.files import file_settings
+from tests.support.files import file_settings, stored_files
 from tests.support.pages import DOCS, Block, blocks_of, contains_lines, ports_of, sandbox
 from tests.support.server import ServerProcess
 from wukong.backup.times import format_time
@@ -25,7 +25,7 @@ from wukong.backup.times import format_time
 pytestmark = [pytest.mark.timeout(280), pytest.mark.skipif(sys.platform != "linux", reason="the job is for Linux")]
 EXAMPLE_TIME = "2026-03-01 14:05:30 UTC"
 TOKEN = "an-operator-s-token"
-PAGES = (DOCS / "backup.md").read_text() + (DOCS / "restoring.md").read_text()
+PAGES = "".join((DOCS / f"{name}.md").read_text() for name in ("operating", "backup", "restoring"))
 SECTIONS = dict(each.split("\n", 1) for each in re.split(r"\n###? ", PAGES)[1:])
 CHATS = ({"channel_id": "lunch", "channel_type": 2}, {"channel_id": "bob", "channel_type": 1})
 
@@ -160,6 +160,28 @@ def test_the_old_cluster_returns_after_a_restore_that_has_adopted_its_files(site
     (retire_restored,) = re.findall(r"restored from cluster .*\n.*\n.*(wukong backup retire .*)", output)
     site.shell(f"{retire_restored} && wukong backup job /backups")
     assert site.payloads() == latest
+
+
+def test_a_single_server_whose_database_does_not_open_loses_no_change(site: Site) -> None:
+    site.shell("wukong erase alice --channel lunch --yes")
+    site.send()
+    sent = site.post("/message/send", CHATS[0] | {"from_uid": "bob", "payload": list(b"oops")})
+    site.post("/message/revoke", CHATS[0] | {"login_uid": "bob", "message_id": str(sent["message_id"])})
+    latest = site.payloads()
+    assert not {site.before[0], b"oops"} & set(latest)
+    site.node.kill()
+    for manifest in site.node.data_dir.glob("store/MANIFEST-*"):
+        manifest.write_bytes(b"damaged" * 9)
+    assert "--incremental" in site.shell('wukong backup /backups --data "$DATA"', succeeds=False)
+    assert "No uploaded files were copied" in site.follow("Recover a single server")
+    assert site.payloads() == latest
+    site.shell("wukong backup job /backups && wukong purge --yes")
+    assert stored_files(site.node.directory / "files") == {each for each in latest if each.isdigit()}
+
+
+def test_the_advice_for_a_full_disk_removes_old_uploads(site: Site) -> None:
+    site.follow("Free disk space", **{"--days 90": "--count 1", "--all": "--all --yes"})
+    assert stored_files(site.node.directory / "files") == set(site.before[1::2])
 
 
 def test_a_rehearsal_serves_the_messages_without_a_configuration(site: Site, tmp_path: Path) -> None:

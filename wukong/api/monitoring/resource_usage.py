@@ -33,6 +33,8 @@ class ResourceUsage(msgspec.Struct, frozen=True):
     """Free space that the node keeps in reserve, see store/disk_usage.py."""
     disk: str = ""
     """Warning about disk space: `low`, or `full` if nothing new is stored; empty for none."""
+    disk_pending_bytes: int = 0
+    """Free space that the database is about to use, in addition to the reserve."""
 
     @property
     def disk_used_percent(self) -> float | None:
@@ -72,6 +74,7 @@ class ResourceMonitor:
             disk_bytes=disk.usage.total_bytes,
             disk_reserve_bytes=disk.reserve_bytes if disk.usage.total_bytes else 0,
             disk="full" if disk.is_full else "low" if disk.is_low else "",
+            disk_pending_bytes=disk.usage.pending_bytes,
         )
 
     def metrics(self) -> list[MetricSpec]:

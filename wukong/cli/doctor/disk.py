@@ -11,7 +11,14 @@ from rich.filesize import decimal
 
 from wukong.cli.container.storage import IN_MEMORY, current_mounts, find_mount, nearest_existing
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult, not_checked
-from wukong.store.disk_usage import DiskLevel, DiskUsage, disk_level, read_disk_usage, reserve_bytes_for
+from wukong.store.disk_usage import (
+    FULL_DISK_ADVICE,
+    DiskLevel,
+    DiskUsage,
+    disk_level,
+    read_disk_usage,
+    reserve_bytes_for,
+)
 from wukong.util.process import sync_file
 
 CHECK: Final = "disk"
@@ -57,10 +64,7 @@ def evaluate_free_space(directory: Path, space: DiskUsage, reserve_bytes: int) -
     if level == DiskLevel.OK:
         return CheckResult(CHECK, OK, text)
     consequence = f"messages are rejected when less than {decimal(reserve_bytes)} is free (wukong.diskReserveBytes)"
-    advice = (
-        "delete old messages with wukong retention, or enlarge the disk; never delete files in the data directory by "
-        "hand"
-    )
+    advice = f"{FULL_DISK_ADVICE}; never delete files in the data directory by hand"
     return CheckResult(CHECK, ERROR if level >= DiskLevel.FULL else WARNING, f"{text}; {consequence}", advice)
 
 
