@@ -90,7 +90,7 @@ async def test_the_guides_app_has_names_a_group_pictures_a_bot_and_a_webhook(app
 
 
 def test_the_request_on_the_page_about_the_api_works_in_the_guides_app(app: Sandbox) -> None:
-    [request] = blocks_of((DOCS / "api.md").read_text())
+    request, *_ = blocks_of((DOCS / "api.md").read_text())
     app.do(request._replace(words=("run",), output=('{"status":200}',)))
 
 
