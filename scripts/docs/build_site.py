@@ -51,6 +51,11 @@ ENGLISH = Language("en", "English", "", "Overview", "All routes", "Open the API 
 CHINESE = Language("zh", "中文", "zh/", "概览", "全部接口", "打开 API 参考")
 
 
+def is_copied(file: Path) -> bool:
+    """Whether the site serves a file unchanged, instead of showing it as a page."""
+    return file.suffix in IMAGES or file == DOCS / "openapi.json"
+
+
 def site_path(file: Path) -> Path:
     """Return where a file of the repository is among the site's sources. A translation has its original's path."""
     file = english_of(file) if file.suffix == ".md" else file
@@ -61,7 +66,7 @@ def site_path(file: Path) -> Path:
         path = Path("repository", *(part.lstrip(".") for part in file.relative_to(ROOT).parts))
     if path.name == "README.md":
         return path.with_name("index.md")
-    return path if path.suffix in {".md", *IMAGES} else path.with_name(f"{path.name}.md")
+    return path if path.suffix == ".md" or is_copied(file) else path.with_name(f"{path.name}.md")
 
 
 def link_target(page: Path, link: str) -> Path:
@@ -128,7 +133,7 @@ class SiteSources:
             if copy.exists():
                 continue
             copy.parent.mkdir(parents=True, exist_ok=True)
-            if file.suffix in IMAGES:
+            if is_copied(file):
                 shutil.copy(file, copy)
             else:
                 copy.write_text(self._page(file) if file.suffix == ".md" else source_page(file))
