@@ -4,6 +4,7 @@ A full backup and all backups that build on it form a set, which is as old as it
 newest sets, by lineage and log position. Folders that cannot be read are never deleted.
 """
 
+import os
 import shutil
 import time
 from collections.abc import Sequence
@@ -15,7 +16,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from wukong.backup.access import describe_access_fix
-from wukong.backup.branch import Branch, group_by_branch
+from wukong.backup.branch import RETIRED, Branch, group_by_branch
 from wukong.backup.damage import ReadProgress, ignore_progress
 from wukong.backup.files.selection import files_without_copy, survey_chain
 from wukong.backup.lineage import History, Lineage, has_replaced
@@ -44,8 +45,21 @@ class PrunePlan(NamedTuple):
 
     def execute(self) -> None:
         """Delete the files. Raises the errors of `delete_backups`."""
+        if any(os.path.exists(each.path / RETIRED) for each in self.obsolete):
+            self._pass_on_retirement()
         # Each backup goes before its base, so that the remaining ones can be restored after an interruption.
         delete_backups([*self.unused_logs, *self.interrupted, *(each.path for each in reversed(self.obsolete))])
+
+    def _pass_on_retirement(self) -> None:
+        """Mark what remains of each retired branch, such as backups that build on a full one from before the fork."""
+        kept_paths = {each.path for each in self.kept}
+        for branch in group_by_branch([*self.kept, *self.obsolete]):
+            remaining = [each.path for each in branch.own_backups if each.path in kept_paths]
+            if branch.is_retired and remaining and branch.newest.path not in kept_paths:
+                # A link keeps the mark's owner. If it fails, space is still freed, and the operator chooses again.
+                with suppress(OSError):
+                    os.link(branch.newest.path / RETIRED, remaining[-1] / RETIRED)
+                    fsync_directory(remaining[-1])
 
 
 def plan_pruning(

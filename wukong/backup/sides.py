@@ -86,6 +86,8 @@ def divide_into_sides(backups: list[Backup]) -> list[Side]:
         with_base = [each for each in likely if backup.manifest.base in each.ids]
         _find_side(with_base or likely, backup, log, sides).add(backup, log)
     # A disk that lags in the slots in which the sides differ fits each. It belongs to the one that has the rest of it.
+    # Such disks come last: on the wrong side, their unconfirmed entries would shut out a disk that fits no other.
+    lagging.sort(key=lambda member: sum(each.is_continued_by(member[1]) for each in sides) > 1)
     for backup, log in lagging:
         likely = sorted(sides, key=lambda each: (not any(own.reaches(log) for own in each.front), -each.at_ms))
         _find_side(likely, backup, log, sides).add(backup, log)
