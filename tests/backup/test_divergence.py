@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.backup.backup_files import applied, make
 from tests.backup.histories import SLOTS, Cluster, Saved
@@ -12,7 +13,7 @@ from tests.support.seeds import few_quick, seeds
 from wukong.backup.branch import RETIRED
 from wukong.backup.divergence import find_missing_branches
 from wukong.backup.lineage import Lineage
-from wukong.backup.manifest import Backup, Fork
+from wukong.backup.manifest import Backup, Fork, write_manifest
 from wukong.backup.prune import plan_pruning
 
 
@@ -81,7 +82,7 @@ def restored(directory: Path, index: int, restored_ms: int) -> Backup:
 
 @pytest.mark.parametrize(
     ("index", "restored_ms", "is_conflict"),
-    [(20, 100, False), (10, 300, False), (10, 150, True)],
+    [(20, 100, False), (10, 300, True), (10, 150, True)],
     ids=["from the end, with a wrong clock", "to an earlier time", "while the old cluster went on"],
 )
 def test_a_restored_cluster_with_an_empty_directory(
@@ -114,6 +115,20 @@ def test_deleting_one_of_two_branches_that_were_copied_together_is_no_conflict(t
     copy = copy_manifests(tmp_path / "backups", tmp_path / "copy")
     shutil.rmtree(rehearsal.path)
     assert not lacks_changes(newest, copy)
+
+
+def test_a_restore_from_backups_that_lack_one_of_two_copied_branches_is_a_conflict(tmp_path: Path) -> None:
+    full(tmp_path / "backups", 20, 200)
+    copy = copy_manifests(tmp_path / "backups", tmp_path / "copy")
+    restored(copy, 10, 300)
+    assert lacks_changes(restored(tmp_path / "backups", 20, 400), copy)
+
+
+def test_a_restore_from_the_longer_side_of_a_fork_does_not_contain_the_other(tmp_path: Path) -> None:
+    make(tmp_path / "copy/100", [("rows", 10, 2, [applied(10, 2)])], cluster="old", installation="ours")
+    path, manifest = full(tmp_path / "backups", 20, 200)
+    write_manifest(path, replace(manifest, slots=[replace(manifest.slots[0], checksum=1)]))
+    assert lacks_changes(restored(tmp_path / "backups", 20, 300), tmp_path / "copy")
 
 
 def test_another_installation_is_no_conflict(tmp_path: Path) -> None:

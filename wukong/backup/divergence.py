@@ -19,15 +19,10 @@ def find_missing_branches(lineage: Lineage, own: Branch, names: Collection[str],
     branches = [each.branch for each in copy.current_histories()]
     branches = [each for each in branches if each.cluster == own.cluster or copy.installation_of(each) == installation]
     missing = [each for each in branches if not _is_contained(each, lineage, names)]
-
-    def is_given_up(branch: Branch) -> bool:
-        """Whether the operator has deleted all of a branch, after choosing another one or restoring an earlier time."""
-        if any(each.path.name in names for each in branch.own_backups):
-            return False
-        is_replaced = branch.cluster != own.cluster and branch.newest.manifest.began_ms < own.restored_ms
-        return is_replaced or len(missing) < len(branches)
-
-    return [each for each in missing if not is_given_up(each)]
+    if any(is_one_history(own, each) for each in branches if each not in missing):
+        # The others shared a directory with the running cluster's branch, so the operator has deleted any that is gone.
+        return [branch for branch in missing if any(each.path.name in names for each in branch.own_backups)]
+    return missing
 
 
 def is_one_history(one: Branch, other: Branch) -> bool:
@@ -39,6 +34,10 @@ def is_one_history(one: Branch, other: Branch) -> bool:
 def _is_contained(branch: Branch, lineage: Lineage, names: Collection[str]) -> bool:
     if all(each.path.name in names for each in branch.furthest):
         return True
+    # A restore records only positions, which the other side of a fork may have reached too.
+    sides = lineage.branches_of(branch.cluster, branch.epoch)
+    if sides and not any(is_one_history(each, branch) for each in sides):
+        return False
     return any(_continues(each, branch) or _descends(each, branch) for each in lineage.branches)
 
 

@@ -99,7 +99,7 @@ def test_two_machines_can_back_up_one_cluster_into_one_repository(backed_up_site
     assert {each["id"] for each in site.list_snapshots()} == snapshot_ids
 
 
-def test_a_restored_server_with_an_empty_directory_raises_no_alarm(backed_up_site: Site) -> None:
+def test_a_restore_of_the_last_backup_raises_no_alarm_with_an_empty_directory(backed_up_site: Site) -> None:
     site = backed_up_site
     site.cluster.kill()
     site.start_restored(site.record.present()[-1])
@@ -107,3 +107,39 @@ def test_a_restored_server_with_an_empty_directory_raises_no_alarm(backed_up_sit
     site.backups.mkdir()
     site.chat()
     succeed(run_job(site))
+
+
+@pytest.mark.parametrize("keeps_directory", [True, False])
+def test_after_a_restore_to_an_earlier_time_the_job_succeeds_once_the_operator_has_retired_the_rest(
+    backed_up_site: Site, keeps_directory: bool
+) -> None:
+    site = backed_up_site
+    site.chat()
+    site.copy_elsewhere()
+    *_, earlier, last = site.record.present()
+    site.cluster.kill()
+    site.start_restored(earlier)
+    if keeps_directory:
+        site.back_up_by_hand(ROOT)
+    else:
+        shutil.rmtree(site.backups)
+        site.backups.mkdir()
+        site.resolve_divergence(last.history)
+    site.must("backup", "retire", last.path)
+    site.record.retired.add(last)
+    for _ in range(2):
+        succeed(site.job(is_daily=True))
+
+
+def test_the_job_of_a_stopped_server_copies_its_last_backup_once_and_raises_no_alarm(backed_up_site: Site) -> None:
+    site = backed_up_site
+    site.back_up_by_hand(ROOT, "--incremental")
+    old_job = "backup", "job", shutil.copytree(site.backups, site.shell.new_path("old")), *site.cluster.api
+    site.recover(site.record.present()[-1])
+    # The new machine makes its first copy at the same moment.
+    tags = ",".join(site.list_snapshots()[-1]["tags"])
+    before_next_copy(site, f"cd {site.backups}; restic backup . --host wukong --tag {tags}")
+    assert "copied the directory" in site.wukong(*old_job).output
+    assert "already has all backups" in site.wukong(*old_job).output
+    succeed(run_job(site))
+    assert "has changes that" in site.wukong(*old_job).output

@@ -108,6 +108,14 @@ def test_the_job_makes_up_for_a_failed_full_backup(machine: Machine) -> None:
     assert machine.kinds() == ["full"]
 
 
+def test_the_job_warns_when_an_hourly_backup_becomes_a_full_one(machine: Machine) -> None:
+    mail_of_cron = f"exec 2>&1; {CRON_JOB}"
+    assert machine.run(mail_of_cron) == machine.run(mail_of_cron) == ""
+    machine.run("set -a; . /etc/wukong/backup.env; wukong purge --yes")
+    assert "shortens the period that is kept" in machine.run(mail_of_cron)
+    assert machine.kinds() == ["full", "incremental", "full"]
+
+
 def test_a_wrong_setting_fails_the_job_but_not_its_backup(machine: Machine) -> None:
     machine.configure(KEEP_FULL_BACKUPS="seven", RESTIC_PASSWORD="'a password'\r", AWS_PROFILE="backups\r")
     errors = machine.run(CRON_JOB, succeeds=False)

@@ -1,7 +1,8 @@
 """The backup job's check for a restic repository that has diverged from the backup directory.
 
-That happens if a clone of the machine copies into the same repository, or the machine was rolled back together with its
-backup directory. The newest snapshot then lacks messages that an earlier one has.
+That happens if a clone of the machine copies into the same repository, the machine was rolled back together with its
+backup directory, or a restore has left out the last backups. The newest snapshot then lacks messages that an earlier
+one has.
 """
 
 import os
@@ -53,6 +54,22 @@ class ConflictFinder:
             is_only_ahead = all(is_one_history(self._own, each) for each in missing)
             return Conflict(snapshot, [copy.describe(each) for each in missing], is_only_ahead)
 
+    def check_without_backup(self, latest: list[Snapshot]) -> None:
+        """Raise WukongError unless a run that took no backup has earlier ones to add to the latest snapshots.
+
+        The server may have moved to another machine. This directory must not become the newest snapshot then."""
+        directory, names = self._lineage.directory, {each.path.name for each in self._lineage.newest_first()}
+        if conflict := self.find(latest):
+            reason = f"snapshot {conflict.snapshot.id[:8]} has changes that {directory} lacks"
+        elif any(names <= self._repository.list_folders(each) for each in latest):
+            reason = f"the repository already has all backups in {directory}"
+        else:
+            return
+        raise WukongError(
+            f"nothing was copied, because {reason}. The job copies again once it has taken a backup. If the server "
+            "has moved to another machine, disable the job on this one"
+        )
+
     def check_after_copy(self, earlier: list[Snapshot], snapshots: list[Snapshot], conflict: Conflict | None) -> None:
         """Raise WukongError if there is a conflict, or an operator has not resolved an earlier one yet.
 
@@ -75,9 +92,9 @@ class ConflictFinder:
         directory = self._lineage.directory.absolute()
         quoted = shlex.quote(str(directory))
         error = WukongError(
-            f"the restic repository has diverged from {directory}, so its newest snapshot may lack messages. Either a "
-            "clone of the server copies into the same repository, or the server was rolled back. The job keeps "
-            "copying, but deletes no snapshots until you resolve the conflict:"
+            f"the restic repository has diverged from {directory}, so its newest snapshot may lack messages. The "
+            "server was rolled back or restored to an earlier state, or a clone of it copies into the same repository. "
+            "The job keeps copying, but deletes no snapshots until you resolve the conflict:"
         )
         steps = [
             "If there is a clone, stop its backup job. Take the next steps on the machine that you keep, as the job's "
@@ -93,6 +110,7 @@ class ConflictFinder:
             f"Compare the branches with `wukong backup list {quoted}`. If two are current, give one up with "
             "`wukong backup retire BACKUP`",
             f"Clear this error: restic tag --tag {DIVERGED_TAG} --remove {DIVERGED_TAG}",
+            'If you gave up the running branch, restore the server. See "Resolve a diverged repository" in the manual',
         ]
         for number, step in enumerate(steps, 1):
             error.add_note(f"  {number}. {step}")

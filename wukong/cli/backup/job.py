@@ -111,7 +111,7 @@ class Job:
                     raise
             await asyncio.sleep(BUSY_RETRY_DELAY_S)
 
-    async def _back_up(self, *, is_incremental: bool) -> None:
+    async def _back_up(self, *, is_incremental: bool) -> Backup:
         backup, result = await self._take_when_free(is_incremental=is_incremental)
         if faults := verify([backup]):
             # Otherwise it would count as a backup to keep, and make a good one expire.
@@ -119,12 +119,20 @@ class Job:
             raise DataError(f"the new backup was damaged on the disk, and is deleted: {faults[0]}")
         self._taken = backup
         self.lines.append(result.text)
+        if is_incremental and not backup.manifest.base:
+            warn(
+                f"this hourly backup became a full one, because {result.value['full_reason']}. Each extra full backup "
+                "counts toward KEEP_FULL_BACKUPS, and so shortens the period that is kept by a day. To keep the "
+                "earlier days, raise KEEP_FULL_BACKUPS before the nightly run. If this happens again, check the free "
+                "space on the node's disk"
+            )
         # The backup counts nevertheless: it has the messages, and the next incremental one fetches what it lacks.
         with self._step("the backup of the files"):
             if faults := verify_files(backup, lambda done, total: None, is_new=True):
                 raise DataError(f"new copies were damaged on the backup disk: {faults[0]}")
             if result.exit_status:
                 raise DataError("some files are missing from the backup, as described above")
+        return backup
 
     def _prune(self, lineage: Lineage, keep: str) -> None:
         if not keep.strip().isdecimal() or not int(keep):
@@ -150,15 +158,18 @@ class Job:
             (name for name in os.environ if not name.startswith(_OWN_PREFIXES)),
             ". If the repository's password ends with one too, first run `restic key passwd`",
         )
-        # Without a new backup, the copy still saves those that an earlier run could not copy.
         branch = lineage.branch_of(self._taken) if self._taken else lineage.only_history().branch
         repository = restic.Repository(self._directory, lineage.installation_of(branch), branch.cluster, self._lock)
         finder, conflict = ConflictFinder(repository, lineage, branch), None
         with interruptible():
             repository.unlock()
             earlier = repository.list_snapshots()
-            with self._step(_COMPARISON):
-                conflict = finder.find(repository.select_latest(earlier))
+            latest = repository.select_latest(earlier)
+            if self._taken is None:
+                finder.check_without_backup(latest)
+            else:
+                with self._step(_COMPARISON):
+                    conflict = finder.find(latest)
         if conflict and conflict.is_only_ahead:
             conflict = await self._compare_with_new_backup(repository, conflict)
         with interruptible():
@@ -166,8 +177,9 @@ class Job:
             self.lines.append("copied the directory with restic")
             self._state.note_copy()
             snapshots = repository.list_snapshots()
-            with self._step(_COMPARISON):
-                finder.check_after_copy(earlier, snapshots, conflict)
+            if self._taken is not None:
+                with self._step(_COMPARISON):
+                    finder.check_after_copy(earlier, snapshots, conflict)
         if not is_complete:
             raise WukongError(
                 "the snapshot lacks the files that restic could not read, which it names above. No snapshots are "
@@ -184,15 +196,10 @@ class Job:
         """Decide about a snapshot that is further than the directory, as if another machine has just backed up.
 
         A backup that is taken after the snapshot has all of it, unless the cluster has lost changes."""
-        if self._taken is None:
-            raise WukongError(
-                f"snapshot {conflict.snapshot.id[:8]} has newer backups than {self._directory}, so nothing was copied: "
-                "the newest snapshot would lack them. The job copies again once it has taken a backup"
-            )
-        await self._back_up(is_incremental=True)
+        backup = await self._back_up(is_incremental=True)
         lineage = Lineage(self._directory)
         with interruptible():
-            return ConflictFinder(repository, lineage, lineage.branch_of(self._taken)).find([conflict.snapshot])
+            return ConflictFinder(repository, lineage, lineage.branch_of(backup)).find([conflict.snapshot])
 
     def _maintain(
         self, repository: restic.Repository, snapshots: list[restic.Snapshot], lineage: Lineage, keep_snapshots: str

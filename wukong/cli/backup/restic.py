@@ -118,12 +118,12 @@ class Repository:
 
     def list_folders(self, snapshot: Snapshot) -> set[str]:
         """The names of the folders at the top of a snapshot."""
-        rows = map(json.loads, self._run("ls", "--json", snapshot.id, "/").rstrip("\n").split("\n"))
+        rows = map(json.loads, self._read("ls", "--json", snapshot.id, "/").rstrip("\n").split("\n"))
         return {row["name"] for row in rows if row.get("type") == "dir"}
 
     def fetch(self, snapshot: Snapshot, file_names: Iterable[str], target: Path) -> None:
         """Restore the files with these names from each folder at the top of a snapshot."""
-        self._run("restore", snapshot.id, "--target", str(target), *(f"--include=/*/{each}" for each in file_names))
+        self._read("restore", snapshot.id, "--target", str(target), *(f"--include=/*/{each}" for each in file_names))
 
     def sort_out(self, snapshots: list[Snapshot], installations: set[str], backup_names: set[str]) -> list[Snapshot]:
         """After a copy, correct the tags of earlier snapshots. Returns all snapshots of the job, oldest first.
@@ -183,13 +183,19 @@ class Repository:
 
     def list_snapshots(self) -> list[Snapshot]:
         """The snapshots of the job, of all installations, oldest first."""
-        rows: list[dict[str, Any]] = json.loads(self._run("snapshots", "--json", "--tag", _TAG, "--tag", _MISDATED_TAG))
+        rows: list[dict[str, Any]] = json.loads(
+            self._read("snapshots", "--json", "--tag", _TAG, "--tag", _MISDATED_TAG)
+        )
         snapshots = (Snapshot(row["id"], datetime.fromisoformat(row["time"]), row["tags"]) for row in rows)
         return sorted(snapshots, key=lambda each: each.time)
 
     def _run_with_ids(self, arguments: list[str], snapshots: list[Snapshot]) -> None:
         for start in range(0, len(snapshots), _IDS_PER_COMMAND):
             self._run(*arguments, *(each.id for each in snapshots[start : start + _IDS_PER_COMMAND]))
+
+    def _read(self, *arguments: str) -> str:
+        """Like `_run`, without a lock, which would make another machine's job fail to delete old snapshots."""
+        return self._run(*arguments, "--no-lock")
 
     def _run(self, *arguments: str) -> str:
         """Run restic, and return its output. Its errors go to the job's stderr."""
