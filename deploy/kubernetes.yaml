@@ -156,6 +156,8 @@ spec:
             - {name: WK_TOKENAUTHON, value: "true"}
             # Without 3, 6 and 11, through which strangers and blocked users can write: docs/security.md.
             - {name: DEFAULT_WK_WUKONG_CLIENTCHANNELTYPES, value: 1 2 4 5 7 8 9 10 12}
+            # For the hourly CronJob below.
+            - {name: DEFAULT_WK_WUKONG_BACKUPOVERDUEAFTER, value: 3h}
             # Whoever reaches it can be any of its users.
             - {name: WK_DEMO_ON, value: "false"}
             # A node serves on while balancers in front of the cluster hear that it stops, as a preStop hook would make it.

@@ -116,7 +116,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.of }} is running out of space on its data disk"
-          what: "The node stops storing new data when free space falls below wukong.diskReserveBytes. Enlarge the disk, or keep fewer messages. See docs/retention.md."
+          what: "The node stops storing new data when free space falls below wukong.diskReserveBytes. Enlarge the disk, or move backups off it. See docs/operating.md, A disk that fills up."
 
       - alert: DataDamaged
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="damaged"}) > 0
@@ -130,7 +130,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} is rejecting messages, because the disks of most nodes are full"
-          what: "Delete old messages with `wukong retention`, or enlarge the disks. See docs/operating.md, A disk that fills up."
+          what: "Enlarge the disks, or move backups off them. As a last resort, run `wukong retention` and then `wukong purge --all`, which cannot be undone. See docs/operating.md, A disk that fills up."
 
       - alert: BackupOverdue
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="backup"}) > 0
@@ -139,6 +139,14 @@ groups:
         annotations:
           summary: "a backup of {{ or $labels.cluster $labels.job }}, or its copy to another machine, is overdue"
           what: "Run `wukong backup`, and check the scheduled backup job. See docs/operating.md, Backups."
+
+      - alert: PurgeOverdue
+        expr: max by (cluster, job, of, advice) (wukong_problems{problem="purge"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.of }} still has erased content on its disk after the deadline"
+          what: "Check for a running backup, and look for a failed purge in the node's log. See docs/operating.md, An overdue purge."
 
       - alert: NodeLags
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="behind"}) > 0

@@ -159,6 +159,7 @@ def test_init_with_a_domain_has_the_settings_that_nginx_expects(wukong: RunWukon
         assert written[key] == (written[key] | value if isinstance(value, dict) else value)
     config, warnings = load_config(file, {}, local_defaults=False)
     assert (config.mode, warnings) == ("release", [])
+    assert config.wukong.backup_overdue_after_ms == 3 * 3_600_000
     assert all(address.is_loopback for address in config.listeners().values())
 
 

@@ -46,6 +46,7 @@ class Machine:
         self._wukong = wukong
         self.root, self.config = folder / "root", folder / "wk.yaml"
         self.settings = yaml.safe_load(SETTINGS) | {"managerToken": TOKEN}
+        self.configure({"wukong.backupOverdueAfter": "3h"})
 
     def configure(self, keys: dict[str, object]) -> None:
         for path, value in keys.items():
@@ -102,6 +103,13 @@ def test_for_the_settings_of_the_samples_it_writes_the_samples(machine: Machine)
     assert files[JOB_SETTINGS] == f"WUKONG_API=http://127.0.0.1:5001\nWUKONG_TOKEN={TOKEN}\n"
     assert [(machine.root / name).stat().st_mode & 0o777 for name in (JOB_SETTINGS, "backups")] == [0o600, 0o700]
     assert machine.set_up()["changed"] == []
+
+
+def test_it_asks_for_a_limit_that_suits_hourly_backups_unless_the_operator_has_set_one(machine: Machine) -> None:
+    assert machine.set_up("--only", "backup")["notes"] == []
+    del machine.settings["wukong"]["backupOverdueAfter"]
+    assert "backupOverdueAfter: 3h" in machine.set_up("--only", "backup")["notes"][0]
+    assert machine.set_up("--only", "service")["notes"] == []
 
 
 def test_nginx_gets_the_host_and_the_ports_of_the_configuration(machine: Machine) -> None:

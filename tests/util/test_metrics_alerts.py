@@ -180,6 +180,7 @@ RAISED: dict[str, Series] = {
     "NothingStored": {"wukong_storing_refused": UP},
     "CertificateEnds": found("certificate"),
     "BackupOverdue": found("backup"),
+    "PurgeOverdue": found("purge"),
     "NodeLags": found("behind"),
     "SendersDisconnected": {'wukong_before_send_disconnecting{entry="probe"}': UP},
     "MessagesUnchecked": {'wukong_before_send_failing{entry="http://a/"}': UP},

@@ -83,6 +83,7 @@ def setup(
     from wukong.cli.setup.services import HOME, find_config_file
     from wukong.config import load_config
     from wukong.config.line_numbers import with_line_numbers
+    from wukong.config.wukong_section import WukongConfig
     from wukong.errors import ConfigError
 
     plan, parts = Plan(root), set(only or Part)
@@ -109,6 +110,11 @@ def setup(
         _add_service(plan, config, config_file, is_update=is_update)
     if Part.BACKUP in parts and (only or is_update or not (config and config.cluster.is_front)):
         _add_backup_job(plan, None if is_update else config, backups)
+        if config is not None and config.wukong.backup_overdue_after_ms == WukongConfig().backup_overdue_after_ms:
+            plan.notes.append(
+                "to be warned within hours if backups stop, set `backupOverdueAfter: 3h` in the section `wukong` of "
+                f"{config_file} on every node, and reload the nodes"
+            )
     failure = ""
     if config is not None and Part.NGINX in parts:
         failure = _add_proxy(plan, config, backend, is_requested=bool(only))
