@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.scenarios.recovery.accidents.site import Site
-from tests.scenarios.recovery.accidents.steps import EVENTS, Step, begin, play_round
+from tests.scenarios.recovery.accidents.steps import EVENTS, Step, begin, damaged_database, play_round
 from tests.support.released import released_program
 from tests.support.second_user import public_folder
 from tests.support.seeds import seeds
@@ -57,3 +57,8 @@ def test_a_restore_has_all_that_was_saved_and_the_job_deletes_only_what_is_repla
         for event in plan.events:
             print(f"seed {plan.seed}: {event.__name__}")
             play_round(site, event)
+
+
+def test_a_single_server_with_a_damaged_database_loses_nothing(backed_up_site: Site) -> None:
+    """The usual seed has three nodes, for which this event takes another course."""
+    play_round(backed_up_site, damaged_database)

@@ -277,6 +277,17 @@ class Site:
             self.repair_files()
         cluster.check_downloads(cluster.unharmed_files())
 
+    def start_with_same_files(self, backup: Saved) -> None:
+        """Go on with a new single server from a backup. It adopts the file store of the old one."""
+        store, cluster = self.cluster.store, self.new_cluster()
+        self.cluster, cluster.store, cluster.history = cluster, store, backup.history
+        self.must("restore", backup.path, "--data-dir", cluster.nodes[0].data_dir, "--node-id", 1, "--without-files")
+        cluster.start()
+        if cluster.has_files:
+            wait_until(lambda: "unclaimed" not in cluster.store_problems(), "the claim of the file store")
+            self.must("files", "adopt", "--yes", *cluster.api)
+            wait_until(lambda: cluster.store_problems() == {""}, "the file store")
+
     def recover(self, backup: Saved) -> None:
         """Replace the cluster with a restored one, and take a full backup."""
         self.cluster.kill()

@@ -11,6 +11,7 @@ from tests.scenarios.recovery.accidents.record import Saved
 from tests.scenarios.recovery.accidents.site import FILE_SIZES_BYTES, FIRST_MESSAGE_BYTES, Site, Snapshot
 from tests.scenarios.recovery.accidents.stores import Bucket, Directory
 from tests.support import second_user
+from tests.support.cluster import NodeProcess
 from tests.support.released import released_program
 from wukong.limits import DAY_MS, HOUR_MS
 
@@ -171,7 +172,11 @@ def emptied_volume_of_one_node(site: Site) -> None:
     if len(cluster.nodes) == 1:
         emptied_volumes(site)
         return
-    node = site.rng.choice(cluster.nodes)
+    _replace_disk(site, site.rng.choice(cluster.nodes))
+
+
+def _replace_disk(site: Site, node: NodeProcess) -> None:
+    cluster = site.cluster
     node.kill()
     shutil.rmtree(node.data_dir)
     cluster.start()
@@ -186,7 +191,57 @@ def lost_machine(site: Site) -> None:
     site.fetch(copy)
 
 
+def forgotten_timer(site: Site) -> None:
+    """The server moves by backup and restore. The job of the old machine goes on, although its server is stopped."""
+    site.copy_elsewhere()
+    if site.rng.random() < 0.5:
+        site.back_up_by_hand(site.program)
+    old_backups, old_api = shutil.copytree(site.backups, site.shell.new_path("old")), site.cluster.api
+    site.recover(_newest_restorable_backup(site))
+    site.chat()
+    hourly_job(site)
+    snapshots = site.list_snapshots()
+    done = site.wukong("backup", "job", old_backups, *old_api)
+    assert done.status and site.list_snapshots() == snapshots, done.output
+    site.job(is_daily=site.rng.random() < 0.5)
+
+
+def restore_from_outdated_backups(site: Site) -> None:
+    """The job moves to a machine with an empty directory. That is lost, and the old machine's backups are restored."""
+    site.copy_elsewhere()
+    outdated = _newest_restorable_backup(site)
+    old_backups = site.backups.rename(site.shell.new_path("old"))
+    site.backups.mkdir()
+    site.chat()
+    site.copy_elsewhere()
+    lost = site.cluster.history
+    _replace(site.backups, old_backups)
+    site.recover(outdated)
+    site.resolve_divergence(lost)
+
+
 # -- disks
+
+
+def damaged_database(site: Site) -> None:
+    """A single server is rescued from its log, and keeps its file store. A cluster's node gets a new disk instead."""
+    cluster = site.cluster
+    node = site.rng.choice(cluster.nodes)
+    node.kill()
+    for path in sorted((node.data_dir / "store").iterdir()):
+        if path.suffix == ".sst" or path.name.startswith("MANIFEST"):
+            path.write_bytes(bytes(path.stat().st_size))
+    done = site.wukong("backup", site.backups, "--data", node.data_dir, "--incremental")
+    added = site.record.add_new(cluster.mark())
+    if len(cluster.nodes) > 1:
+        assert done.status and not added and "Replace a disk" in done.output, done.output
+        _replace_disk(site, node)
+        return
+    assert done.status == 0 and added, done.output
+    files = cluster.unharmed_files()
+    site.start_with_same_files(added[0])
+    site.cluster.check_downloads(files)
+    site.back_up_by_hand(site.program)
 
 
 def full_backup_disk(site: Site) -> None:
@@ -258,7 +313,7 @@ def backup_by_another_user(site: Site) -> None:
 def rehearsal(site: Site) -> None:
     """A restore is tried out on spare machines, whose job writes into the same directory by mistake."""
     real = site.cluster
-    site.start_restored(max(_restorable_backups(site), key=lambda each: len(each.history)))
+    site.start_restored(_newest_restorable_backup(site))
     site.chat()
     for _ in range(site.rng.randint(1, KEEP_COUNT)):
         daily_job(site)
@@ -275,11 +330,19 @@ def _restorable_backups(site: Site) -> list[Saved]:
     return [each for each in own if each.has_intact_way]
 
 
+def _newest_restorable_backup(site: Site) -> Saved:
+    return max(_restorable_backups(site), key=lambda each: len(each.history))
+
+
 EVENTS = (
     *(boot_from_a_snapshot, boot_from_a_snapshot_with_the_backups, cloned_machine, backup_of_a_stale_disk),
     *(power_cut, wrong_clock, emptied_volumes, emptied_volume_of_one_node, lost_machine),
     *(full_backup_disk, damaged_backup, damaged_file_store, purge, rehearsal, restore_of_an_earlier_backup),
-    backup_by_another_user,
+    *(backup_by_another_user, forgotten_timer, restore_from_outdated_backups, damaged_database),
+)
+_EVENTS_WITH_COPIES = (
+    *(boot_from_a_snapshot_with_the_backups, cloned_machine, lost_machine, backup_by_another_user),
+    restore_from_outdated_backups,
 )
 
 
@@ -333,7 +396,7 @@ def play_round(site: Site, event: Step) -> None:
         done = site.try_restore()
     if done.lists_histories:
         site.choose_history(done)
-    if event in (boot_from_a_snapshot_with_the_backups, cloned_machine, lost_machine, backup_by_another_user):
+    if event in _EVENTS_WITH_COPIES:
         site.copy_elsewhere()
         site.try_restore(source=site.fetch_newest())
     if len(site.record.ends()) == 1 and rng.random() < 0.3:
