@@ -22,7 +22,7 @@ from wukong.channel.schema import row_keys
 from wukong.channel.schema.rows import OriginRow, encode
 from wukong.errors import DataError
 
-SEEDS = seeds([*range(8), 9, 80, 148, 400927001, 400927005])
+SEEDS = seeds([*range(8), 9, 80, 148, 1216, 5038, 400927001, 400927005])
 
 
 def ends(saved: Saved) -> list[tuple[int, int]]:

@@ -75,10 +75,12 @@ def divide_into_sides(backups: list[Backup]) -> list[Side]:
     bases = {each.manifest.base for each in backups}
     origins = OriginReader(by_id)
     sides, lagging = [Side()], []
-    for backup in sorted(backups, key=_order):
-        log = _saved_log(backup, by_id, origins)
+    ordered = sorted(backups, key=_order)
+    logs = [_saved_log(each, by_id, origins) for each in ordered]
+    early_ids = _find_early_disks(logs)
+    for backup, log in zip(ordered, logs, strict=True):
         is_lagging = log.find_confirmed and not any(all(map(log.reaches, each.front)) for each in sides)
-        if is_lagging and backup.manifest.id not in bases:
+        if (is_lagging or log.id in early_ids) and log.id not in bases:
             lagging.append((backup, log))
             continue
         # After a gap, a backup can fit several sides. It is then more likely to be of the one that went on last.
@@ -92,6 +94,18 @@ def divide_into_sides(backups: list[Backup]) -> list[Side]:
         likely = sorted(sides, key=lambda each: (not any(own.reaches(log) for own in each.front), -each.at_ms))
         _find_side(likely, backup, log, sides).add(backup, log)
     return sorted(sides, key=lambda each: each.backups[-1].manifest.at_ms)
+
+
+def _find_early_disks(logs: list[Log]) -> set[str]:
+    """The ids of disks that lag so far in some slots that they sort before a backup that they lead in others."""
+    ids: set[str] = set()
+    shortest_later: list[Log] = []
+    for log in reversed(logs):
+        if not log.find_confirmed:
+            shortest_later = [log, *(each for each in shortest_later if not each.reaches(log))]
+        elif any(not each.reaches(log) and continues(each, log) for each in shortest_later):
+            ids.add(log.id)
+    return ids
 
 
 def _find_side(likely: list[Side], backup: Backup, log: Log, sides: list[Side]) -> Side:
