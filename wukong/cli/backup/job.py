@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from wukong.api.monitoring.status import ClusterStatus
 from wukong.backup.access import describe_access_fix
@@ -120,8 +120,9 @@ class Job:
         self._taken = backup
         self.lines.append(result.text)
         if is_incremental and not backup.manifest.base:
+            reason = cast("dict[str, object]", result.value)["full_reason"]
             warn(
-                f"this hourly backup became a full one, because {result.value['full_reason']}. Each extra full backup "
+                f"this hourly backup became a full one, because {reason}. Each extra full backup "
                 "counts toward KEEP_FULL_BACKUPS, and so shortens the period that is kept by a day. To keep the "
                 "earlier days, raise KEEP_FULL_BACKUPS before the nightly run. If this happens again, check the free "
                 "space on the node's disk"
