@@ -175,6 +175,8 @@ def test_no_workflow_uses_an_action_that_needs_node_20() -> None:
         "actions/configure-pages": 6,
         "actions/deploy-pages": 5,
         "actions/download-artifact": 7,
+        "actions/setup-go": 6,
+        "actions/setup-java": 5,
         "actions/setup-node": 5,
         "actions/setup-python": 6,
         "actions/upload-artifact": 6,
