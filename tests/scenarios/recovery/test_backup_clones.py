@@ -131,6 +131,24 @@ def test_after_a_restore_to_an_earlier_time_the_job_succeeds_once_the_operator_h
         succeed(site.job(is_daily=True))
 
 
+def test_a_restore_from_outdated_backups_is_reported_even_if_the_first_comparison_fails(backed_up_site: Site) -> None:
+    site = backed_up_site
+    site.chat()
+    site.copy_elsewhere()
+    *_, outdated, last = site.record.present()
+    site.cluster.kill()
+    shutil.rmtree(last.path)
+    site.start_restored(outdated)
+    restic = site.backups.with_name("restic")
+    script = restic.read_text()
+    restic.write_text(script.replace("exec ", "[ $1 = ls ] && exit 1\nexec "))
+    first = run_job(site)
+    restic.write_text(script)
+    second = run_job(site)
+    assert second.status and "has diverged" in second.output
+    assert first.status and "copied the directory" in first.output and "restic tag" in first.output
+
+
 def test_the_job_of_a_stopped_server_copies_its_last_backup_once_and_raises_no_alarm(backed_up_site: Site) -> None:
     site = backed_up_site
     site.back_up_by_hand(ROOT, "--incremental")

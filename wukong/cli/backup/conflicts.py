@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Iterable
 from itertools import pairwise
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from wukong.backup.branch import RETIRED, Branch
 from wukong.backup.divergence import find_missing_branches, is_one_history
@@ -20,6 +20,8 @@ from wukong.backup.manifest import MANIFEST, MANIFEST_COPY
 from wukong.backup.times import format_time
 from wukong.cli.backup.restic import DIVERGED_TAG, Repository, Snapshot
 from wukong.errors import WukongError
+
+_CLEAR_COMMAND: Final = f"restic tag --tag {DIVERGED_TAG} --remove {DIVERGED_TAG}"
 
 
 class Conflict(NamedTuple):
@@ -85,7 +87,15 @@ class ConflictFinder:
         if any(DIVERGED_TAG in each.tags for each in snapshots):
             # A job tags its copy if the previous snapshot is of the other branch.
             previous = [before for before, each in pairwise(related) if DIVERGED_TAG in each.tags]
-            raise self._explain(self.find(previous[-1:]))
+            try:
+                conflict = self.find(previous[-1:])
+            except WukongError as error:
+                error.add_note(
+                    f"Snapshot {previous[-1].id[:8]} may have messages that the server lacks, so no snapshots are "
+                    f"deleted. If it stays unreadable, clear this error: {_CLEAR_COMMAND}"
+                )
+                raise
+            raise self._explain(conflict)
 
     def _explain(self, conflict: Conflict | None) -> WukongError:
         """Return an error with the steps that remain. conflict: None if only the tag is left of it."""
@@ -109,7 +119,7 @@ class ConflictFinder:
         steps += [
             f"Compare the branches with `wukong backup list {quoted}`. If two are current, give one up with "
             "`wukong backup retire BACKUP`",
-            f"Clear this error: restic tag --tag {DIVERGED_TAG} --remove {DIVERGED_TAG}",
+            f"Clear this error: {_CLEAR_COMMAND}",
             'If you gave up the running branch, restore the server. See "Resolve a diverged repository" in the manual',
         ]
         for number, step in enumerate(steps, 1):

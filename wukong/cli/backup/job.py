@@ -173,8 +173,10 @@ class Job:
                     conflict = finder.find(latest)
         if conflict and conflict.is_only_ahead:
             conflict = await self._compare_with_new_backup(repository, conflict)
+        # Later runs compare only the new snapshot, so they wouldn't notice what a restore has left out.
+        is_unchecked_restore = _COMPARISON in self.failed and not all(map(repository.is_of_this_cluster, latest))
         with interruptible():
-            is_complete = repository.copy(is_diverged=conflict is not None)
+            is_complete = repository.copy(is_diverged=conflict is not None or is_unchecked_restore)
             self.lines.append("copied the directory with restic")
             self._state.note_copy()
             snapshots = repository.list_snapshots()

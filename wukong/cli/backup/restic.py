@@ -101,10 +101,13 @@ class Repository:
     def mark_diverged(self, snapshots: list[Snapshot]) -> None:
         self._run_with_ids(["tag", "--add", DIVERGED_TAG], snapshots)
 
+    def is_of_this_cluster(self, snapshot: Snapshot) -> bool:
+        return self._cluster_tag in snapshot.tags
+
     def select_related(self, snapshots: list[Snapshot]) -> list[Snapshot]:
         """The snapshots that may be of this installation, including those that earlier versions have made."""
         installations = "", self._installation, f"cluster-{self._cluster}"
-        return [each for each in snapshots if each.installation in installations or self._cluster_tag in each.tags]
+        return [each for each in snapshots if each.installation in installations or self.is_of_this_cluster(each)]
 
     def select_latest(self, snapshots: list[Snapshot]) -> list[Snapshot]:
         """The last related snapshot, and the last one that a clock has dated in the future since the previous run."""
