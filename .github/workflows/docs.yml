@@ -1,4 +1,5 @@
-# Publishes the documentation site to GitHub Pages. CONTRIBUTING.md says what the repository needs once.
+# Publishes the documentation site to GitHub Pages.
+# docs/design/checklists.md says what the repository needs once.
 name: docs
 
 on:

@@ -1,5 +1,6 @@
 # A tag such as v0.3.0 runs all checks, and then drafts a release with the wheels, the other packages and the API's page.
-# Publishing the draft pushes the image, and sends the JavaScript package to npm. CONTRIBUTING.md says what npm needs once.
+# Publishing the draft pushes the image, and sends the JavaScript package to npm.
+# docs/design/checklists.md says what npm needs once.
 name: release
 
 on:
