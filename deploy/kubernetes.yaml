@@ -22,7 +22,7 @@ spec:
     - {name: cluster, port: 11110}
     - {name: api, port: 5001}
 ---
-# For back ends and operators.
+# For backends and operators.
 apiVersion: v1
 kind: Service
 metadata:
@@ -152,7 +152,7 @@ spec:
               valueFrom: {secretKeyRef: {name: wukong, key: manager-token, optional: true}}
             - name: WK_BACKENDTOKEN
               valueFrom: {secretKeyRef: {name: wukong, key: backend-token, optional: true}}
-            # Everybody reaches the port of clients. Your back end gives them tokens.
+            # The client port is public, so clients need a token from your backend.
             - {name: WK_TOKENAUTHON, value: "true"}
             # Without 3, 6 and 11, through which strangers and blocked users can write: docs/security.md.
             - {name: DEFAULT_WK_WUKONG_CLIENTCHANNELTYPES, value: 1 2 4 5 7 8 9 10 12}
