@@ -42,7 +42,7 @@ CopiesFiles = Annotated[
     typer.Option(
         "--files/--without-files",
         help="Include or omit the files that users have uploaded. The default is the value of BACKUP_FILES. "
-        "Without it, files are included, unless they are in a bucket that version 0.8 omitted from the backups in DIR.",
+        "Without it, files are included. For an exception after an upgrade, see docs/upgrade-notes.md.",
         show_default=False,
     ),
 ]
