@@ -198,6 +198,8 @@ def test_examples_work_with_a_server(
             )
             # That directory is of another installation.
             line = line.replace("/backups --data /data", "of-stopped --data stopped --files-dir stopped-files")
+            if "--incremental" in line:  # reads only the log, and rejects --files-dir
+                line = line.replace(" --files-dir stopped-files", "")
             result = wukong(*split_arguments(line.replace("/backups", str(tmp_path / "backups"))), text="a line\n")
             if result.exit_code != 0:
                 failures[example] = result.output
