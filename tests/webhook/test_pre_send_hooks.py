@@ -60,6 +60,8 @@ LARGEST = msgspec.to_builtins({"payload": b"x" * MAX_EDIT_BYTES})
         ({"allow": False, "reason_code": 200}, HookResult(None, 200)),
         ({"allow": False, "reason": 100}, HookResult(None, 100)),
         ({"allow": False}, HookResult(None, 11)),
+        ({"allow": False, "reason": "spam"}, HookResult(None, 11)),
+        ({"allow": False, "reason_code": 200, "reason": "spam", "payload": {}}, HookResult(None, 200)),
         ({"allow": False, "reason_code": 1}, HookResult(None, 11)),
         ({"allow": False, "reason_code": 256, "payload": "aGk="}, HookResult(None, 11)),
         (LARGEST, HookResult(b"x" * MAX_EDIT_BYTES)),

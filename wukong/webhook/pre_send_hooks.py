@@ -32,16 +32,27 @@ class _Response(msgspec.Struct):
     reason_code: int | None = None
 
 
+class _Rejection(msgspec.Struct):
+    """With `"allow": false`, no invalid field may count as a failure, after which the message might be stored."""
+
+    allow: bool | None = None
+    reason: object = None
+    reason_code: object = None
+
+
 _decode = msgspec.json.Decoder(_Response).decode
+_decode_rejection = msgspec.json.Decoder(_Rejection).decode
 
 
 def _parse_result(body: bytes) -> HookResult:
     """Parse the response of a back end. Raises DecodeError or ValueError."""
+    rejection = _decode_rejection(body)
+    if rejection.allow is False:
+        reason = rejection.reason_code or rejection.reason
+        if isinstance(reason, int) and 1 < reason <= MAX_REASON:
+            return HookResult(None, reason)
+        return HookResult(None, int(ReasonCode.NOT_ALLOW_SEND))
     response = _decode(body)
-    if response.allow is False:
-        # An invalid code must not count as a failure of the hook, after which the message might be stored.
-        reason = response.reason_code or response.reason or 0
-        return HookResult(None, reason if 1 < reason <= MAX_REASON else int(ReasonCode.NOT_ALLOW_SEND))
     # An object with other fields only, such as {"refuse": true}, is a mistake. {} is valid.
     has_result = response.allow or not (response.payload is response.reason is msgspec.UNSET)
     if not has_result and msgspec.json.decode(body, type=dict[str, msgspec.Raw]):
