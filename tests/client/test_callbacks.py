@@ -39,6 +39,8 @@ async def test_a_failing_function_is_retried_with_one_warning_per_outage(
             await server.until_logged_in("a", outages_count + 1)
             await a.wait_for(State.SYNCED)
             assert caplog.text.count("a cannot connect to") == outages_count
+    if isinstance(failure, Exception):
+        assert f": {type(failure).__name__}: {failure}" in caplog.text
 
 
 async def test_the_first_attempt_is_retried_only_on_request_and_never_after_a_bug(server: FakeServer) -> None:

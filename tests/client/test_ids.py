@@ -64,6 +64,7 @@ async def test_missing_and_nested_ids_are_checked_too(server: FakeServer) -> Non
     for call in (
         admin.send_message("g", 2, "x", from_uid=0),
         admin.send_message("g", None, "x"),
+        admin.send_message("g", 2, None),
         admin.max_message_seq("g", "group"),
         admin.subscribers(None),
         admin.search("x", uid=None),
@@ -101,4 +102,10 @@ def test_connect_rejects_bytes_without_showing_them(option: str) -> None:
     options: dict[str, Any] = {option: b"secret"}
     with pytest.raises(ValueError, match=option) as caught:
         connect("127.0.0.1:1", "a", **options)
+    assert "secret" not in str(caught.value)
+
+
+def test_the_admin_client_rejects_a_token_of_bytes_without_showing_it() -> None:
+    with pytest.raises(ValueError, match="token has the type bytes") as caught:
+        AdminClient("127.0.0.1:1", token=b"secret")  # type: ignore[arg-type]
     assert "secret" not in str(caught.value)

@@ -168,6 +168,8 @@ def json_payload(content: Mapping[str, Any]) -> bytes:
 
 def payload_bytes(payload: Payload) -> bytes:
     """Encode a payload: bytes stay as they are, text becomes UTF-8, and a mapping JSON."""
+    if payload is None:
+        raise ValueError("the payload is None; give a mapping, a text or bytes")
     if isinstance(payload, bytes | bytearray | memoryview):
         return bytes(payload)
     if isinstance(payload, str):
