@@ -119,3 +119,10 @@ chatTest("a chat stays open until its last subscriber has left", async (world, t
   closeOther();
   assert.deepEqual(await world.callsOf(() => team.hint("message_reacted")), []);
 });
+
+chatTest("content that lacks an await is neither sent nor used for an edit", async (world) => {
+  const { chat } = await world.start({ isOpen: true });
+  await chat.send("hi");
+  await assert.rejects(chat.send(Promise.resolve("new")), /await it/);
+  await assert.rejects(chat.edit(chat.lastMessage, Promise.resolve("new")), /await it/);
+});

@@ -3,7 +3,7 @@
 const TEXT_ID = /(^|_)(uid|channel_id|client_msg_no)$/;
 const TEXT_IDS = /^(uids|subscribers|client_msg_nos)$/;
 /** These fields can contain any JSON. */
-const APP_DATA = ["payload", "data", "body"];
+export const APP_DATA = ["payload", "data", "body"];
 /** Throws TypeError for a wrong id in a body, or in the objects of its lists. A body that is a list contains uids. */
 export function checkBodyIds(body) {
     for (const [name, given] of Object.entries(Array.isArray(body) ? { uids: body } : (body ?? {}))) {
@@ -30,6 +30,9 @@ export function checkBodyIds(body) {
 /** Throws TypeError for a wrong id among the parameters of a URL. Exact numbers and objects with a text are valid. */
 export function checkParameterIds(parameters) {
     for (const [name, value] of Object.entries(parameters)) {
+        if (name === "channel_type" && "channel_id" in parameters && parameters.channel_id && Number.isNaN(value)) {
+            throw new TypeError("channel_type must be a finite number, not NaN");
+        }
         if (value === undefined || !(TEXT_ID.test(name) || name === "message_id")) {
             continue;
         }

@@ -2,6 +2,8 @@
 import { ApiError } from "./errors.js";
 
 const STORE_FULL = 507;
+/** A timer with a longer delay fires immediately. */
+const TIMER_LIMIT_MS = 2 ** 31 - 1;
 const RETRY_DELAYS_MS = [250, 500, 1_000, 2_000];
 const UPLOAD_DELAYS_MS = [250, 1_000];
 /** After these responses and errors, an upload with a new URL may succeed. */
@@ -187,7 +189,8 @@ export class Transport {
     signal?.throwIfAborted();
     const controller = new AbortController();
     const abort = () => controller.abort();
-    const timer = setTimeout(() => controller.abort(new Error(`timeout after ${limitMs} ms`)), limitMs);
+    const timeOut = () => controller.abort(new Error(`timeout after ${limitMs} ms`));
+    const timer = setTimeout(timeOut, Math.min(limitMs, TIMER_LIMIT_MS));
     signal?.addEventListener("abort", abort);
     try {
       // A redirect would take the token to another address.

@@ -1,4 +1,5 @@
 /** Removes the keys of stored files from what the user sends. A key would let every reader download as this user. */
+import { checkContent } from "../../json-content.js";
 import type { RawContent } from "../content.js";
 import { encodeText } from "../payload.js";
 
@@ -46,6 +47,7 @@ export function stripKeys(text: string): string {
 
 /** Returns the payload in base64 for any JSON value that the user sends. */
 export function toPayload(content: unknown): string {
+  checkContent("content", content);
   const json = JSON.stringify(content, stripBytes) ?? "";
   const stripped = stripKeys(json);
   return encodeText(stripped === json ? json : moveMentions(stripped, JSON.parse(json)));

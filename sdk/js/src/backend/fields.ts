@@ -1,0 +1,30 @@
+/** Rejects values that JSON would lose, so that the server would carry out another request than the caller meant. */
+import { checkContent } from "../json-content.js";
+import { APP_DATA } from "./ids.js";
+
+/** Without `channel_type`, these endpoints use type 0, as in WuKongIM. */
+const TYPE_ZERO_PATHS = ["/message/send", "/channel/info", "/channel/delete", "/channel/subscriber_remove"];
+/** Without `channel_id`, these endpoints act on all channels. */
+const ALL_CHANNELS_PATHS = ["/user/mute", "/user/unmute", "/erase", "/retention/run"];
+/** For paging, the server's default is a valid result of code such as `limit: Number(query.limit)`. */
+const PAGING_FIELD = /^(limit|msg_count|page|page_size|pull_mode|version|(start|end)_message_seq)$/;
+
+/** Throws TypeError for a body with an incomplete channel, or with a field that would become null or `{}`. */
+export function checkFields(path: string, body: object): void {
+  for (const [name, value] of Object.entries(body)) {
+    const meansDefault = PAGING_FIELD.test(name) || (name === "expire" && value === Infinity);
+    if (typeof value === "number" && !Number.isFinite(value) && !meansDefault) {
+      throw new TypeError(`${name} must be a finite number, not ${value}`);
+    }
+    if (APP_DATA.includes(name)) {
+      checkContent(name, value);
+    }
+  }
+  const { channel_id, channel_type } = body as Record<string, unknown>;
+  if (TYPE_ZERO_PATHS.includes(path) && channel_id && (channel_type === undefined || channel_type === null)) {
+    throw new TypeError("channel_type is missing: pass 1 for a one-to-one chat, or 2 for a group");
+  }
+  if (ALL_CHANNELS_PATHS.includes(path) && channel_type && "channel_id" in body && channel_id === undefined) {
+    throw new TypeError("channel_id is missing: pass it, or omit channel_type to act on all channels");
+  }
+}
