@@ -1,4 +1,4 @@
-# A pod with the backups of deploy/kubernetes.yaml, in which you run `wukong restore`: docs/backup.md.
+# A pod with the backups of deploy/kubernetes.yaml, in which you run `wukong restore`: docs/backup-jobs.md.
 apiVersion: v1
 kind: Pod
 metadata:

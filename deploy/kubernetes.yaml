@@ -228,7 +228,7 @@ spec:
     # Seven full backups of a node's volume, the one being written, the incremental ones, and one copy of the users' files.
     requests: {storage: 100Gi}
 ---
-# docs/backup.md
+# docs/backup-jobs.md
 apiVersion: batch/v1
 kind: CronJob
 metadata:

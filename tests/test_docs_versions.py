@@ -15,13 +15,12 @@ USER_PAGES = [
     "sdk/README*.md",
     "sdk/js/README*.md",
 ]
-NOT_YET_CLEANED = {"backup.md", "cluster.md", "operating.md", "restoring.md", "retention.md"}
 
 # Only the surrounding words distinguish a version from a quantity such as 0.5 seconds.
 VERSION = r"0\.[1-9]\d?(?:\.\d+)?(?!\.?\d| ?(?:%|m?s\b|seconds|times|[KMG]i?B|毫?秒|倍))"
 HISTORY = re.compile(
     rf"(?:\b(?:versions?|releases?|Wukong|from|since|before|until|in|of|runs?|back to)|版本|从|回滚到|升级到) {VERSION}"
-    rf"|(?<![\d.]){VERSION} (?:(?:or|and) (?:older|earlier|newer|later)|[或及]更|版|之前)"
+    rf"|(?<![\d.])(?<!restic ){VERSION} (?:(?:or|and) (?:older|earlier|newer|later)|[或及]更|版|之前)"
     r"|(?:\bformats?|格式) \d+",
     re.IGNORECASE,
 )
@@ -33,7 +32,7 @@ def history_in(page: str) -> list[str]:
 
 @pytest.mark.slow
 def test_only_the_upgrade_notes_mention_earlier_versions_and_numbered_log_formats() -> None:
-    pages = [page for pattern in USER_PAGES for page in ROOT.glob(pattern) if page.name not in NOT_YET_CLEANED]
+    pages = [page for pattern in USER_PAGES for page in ROOT.glob(pattern)]
     found = {str(page.relative_to(ROOT)): remarks for page in pages if (remarks := history_in(page.read_text()))}
     assert found.pop("docs/upgrade-notes.md")
     assert found.pop("docs/zh/upgrade-notes.md")

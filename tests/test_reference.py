@@ -29,7 +29,7 @@ def test_the_configuration_page_lists_the_keys_that_are_ignored() -> None:
     assert {each.lower() for each in named} == {*(pattern.lower() for pattern in IGNORED_KEYS), *UNSUPPORTED_KEYS}
 
 
-@pytest.mark.parametrize("page", ["operating.md", "metrics.md"])
+@pytest.mark.parametrize("page", ["operating.md", "resources.md", "troubleshooting.md", "metrics.md"])
 def test_every_metric_that_a_page_names_exists(page: str) -> None:
     named = set(re.findall(r"`(wukong_[a-z_]+)", (ROOT / "docs" / page).read_text()))
     assert named - metrics.find_metrics().keys() == set()

@@ -17,7 +17,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ or $labels.cluster $labels.job }} has no majority: only {{ $value }} of its nodes respond"
-          what: "The cluster cannot serve users. Start the other nodes. See docs/cluster.md, More than half of the nodes are lost."
+          what: "The cluster cannot serve users. Start the other nodes. See docs/node-failures.md, More than half of the nodes are lost."
 
       - alert: NodeDown
         expr: up{job=~"wukong.*"} == 0
@@ -25,7 +25,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} is not responding"
-          what: "Check this node's log. The other nodes keep serving as long as they are a majority. See docs/cluster.md, Replace a node."
+          what: "Check this node's log. The other nodes keep serving as long as they are a majority. See docs/nodes.md, Replace a node."
 
       - alert: NodeNotServing
         expr: wukong_serving == 0
@@ -116,21 +116,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.of }} is running out of space on its data disk"
-          what: "The node stops storing new data when free space falls below wukong.diskReserveBytes. Enlarge the disk, or move backups off it. See docs/operating.md, A disk that fills up."
+          what: "The node stops storing new data when free space falls below wukong.diskReserveBytes. Enlarge the disk, or move backups off it. See docs/resources.md, A disk that fills up."
 
       - alert: DataDamaged
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="damaged"}) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.of }} has found damaged or unreadable data in its database"
-          what: "Keep its data directory. A restart ends this alert but repairs nothing. See docs/operating.md, Damaged data."
+          what: "Keep its data directory. A restart ends this alert but repairs nothing. See docs/damaged-data.md."
 
       - alert: NothingStored
         expr: wukong_storing_refused > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.node }} is rejecting messages, because the disks of most nodes are full"
-          what: "Enlarge the disks, or move backups off them. As a last resort, run `wukong retention` and then `wukong purge --all`, which cannot be undone. See docs/operating.md, A disk that fills up."
+          what: "Enlarge the disks, or move backups off them. As a last resort, run `wukong retention` and then `wukong purge --all`, which cannot be undone. See docs/resources.md, A disk that fills up."
 
       - alert: BackupOverdue
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="backup"}) > 0
@@ -138,7 +138,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a backup of {{ or $labels.cluster $labels.job }}, or its copy to another machine, is overdue"
-          what: "Run `wukong backup`, and check the scheduled backup job. See docs/operating.md, Backups."
+          what: "Run `wukong backup`, and check the scheduled backup job. See docs/backup.md, An overdue backup."
 
       - alert: PurgeOverdue
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="purge"}) > 0
@@ -146,7 +146,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.of }} still has erased content on its disk after the deadline"
-          what: "Check for a running backup, and look for a failed purge in the node's log. See docs/operating.md, An overdue purge."
+          what: "Check for a running backup, and look for a failed purge in the node's log. See docs/troubleshooting.md, An overdue purge."
 
       - alert: NodeLags
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="behind"}) > 0
@@ -201,7 +201,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.of }} cannot store users' files"
-          what: "Uploads fail, but text messages are not affected. Run `wukong cluster status` to see the reason. See docs/operating.md, Files."
+          what: "Uploads fail, but text messages are not affected. Run `wukong cluster status` to see the reason. See docs/troubleshooting.md, A failing file store."
 
       - alert: FileTransfersFail
         expr: sum by (cluster, job, node, why) (increase(wukong_file_failures_total{why=~"store|busy"}[5m])) > 0
@@ -224,7 +224,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "deleted files are still in the file store of {{ or $labels.cluster $labels.job }}"
-          what: "An erasure may miss its deadline. Repair the file store, and enable files on every node. See docs/operating.md, Files."
+          what: "An erasure may miss its deadline. Repair the file store, and enable files on every node. See docs/troubleshooting.md, A failing file store."
 
       - alert: SlowClients
         expr: sum by (cluster, job, node) (rate(wukong_slow_sessions_closed_total[5m])) > 1
@@ -293,7 +293,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the clock of {{ $labels.of }} has jumped ahead by over a day, or the node was inactive for that long"
-          what: "If the clock is wrong, correct it within the hour, or messages and files are deleted too early. See docs/operating.md, A clock that jumps."
+          what: "If the clock is wrong, correct it within the hour, or messages and files are deleted too early. See docs/troubleshooting.md, A clock that jumps."
 
       - alert: CommandsPileUp
         expr: wukong_commands_in_flight > 6000

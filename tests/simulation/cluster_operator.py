@@ -1,6 +1,6 @@
 """An operator who changes the members of a simulated cluster while faults strike. See operated_world.py for the checks.
 
-Each episode is one task: a procedure of docs/cluster.md, or a mistake. Commands go through the product's
+Each episode is one task: a procedure of docs/nodes.md, or a mistake. Commands go through the product's
 `ClusterAdmin`, and end by the conditions of `wukong cluster`.
 """
 

@@ -37,7 +37,9 @@ from wukong.channel.schema.rows import decode_settings
 from wukong.errors import DataError
 from wukong.node.archive.files import ReadOnlyArchiveFiles
 
-_ADVICE: Final = 'Nothing was saved. Keep the data directory, and see "If the log can\'t be saved" in docs/operating.md'
+_ADVICE: Final = (
+    'Nothing was saved. Keep the data directory, and see "If the log can\'t be saved" in docs/damaged-data.md'
+)
 
 
 class LogBackup(NamedTuple):
@@ -58,7 +60,7 @@ def back_up_log(directory: Path, folder: Path, progress: ProgressCallback = lamb
         if any(log.voters() != (disk.info.node_id,) for log in disk.logs):
             raise DataError(
                 f"{disk.path} belongs to a node of a cluster, but --data with --incremental is only for a single "
-                'server. Follow "Replace a disk" in docs/cluster.md, which copies the data from the other nodes'
+                'server. Follow "Replace a disk" in docs/node-failures.md, which copies the data from the other nodes'
             )
         lineage = Lineage(directory)
         branch = _find_branch(lineage, disk)

@@ -89,7 +89,7 @@ class WukongConfig:
     """Acknowledge a change only after it has been flushed to disk. Disable this only for tests, because a power failure
     could lose acknowledged messages."""
     disk_reserve_bytes: int | None = declare_key("diskReserveBytes", values.size(MIB, 1024 * GIB), None, derived=True)
-    """Minimum free disk space. Below it, the server [rejects new data](operating.md#a-disk-that-fills-up). The default
+    """Minimum free disk space. Below it, the server [rejects new data](resources.md#a-disk-that-fills-up). The default
     is 1 GiB, or 5% of a disk that is smaller than 20 GiB. The server needs some space to keep working, so it raises a
     lower value to 768 MiB (less on a small disk)."""
     wal_segment_bytes: int = declare_key("walSegmentBytes", values.size(MIB, 4 * GIB), limits.DEFAULT_WAL_SEGMENT_BYTES)
@@ -196,8 +196,8 @@ class WukongConfig:
     backup_overdue_after_ms: int = declare_key(
         "backupOverdueAfter", values.or_off(values.duration(SECOND_MS)), 36 * HOUR_MS, reloadable=True
     )
-    """[Report a problem](operating.md#backups) if the last complete backup is older than this. Set it to `off` to
-    disable the check."""
+    """[Report a problem](backup.md#an-overdue-backup) if the last complete backup is older than this. Set it to `off`
+    to disable the check."""
     datasource_refresh_ms: int = declare_key("datasourceRefresh", values.duration(SECOND_MS, DAY_MS), 10 * MINUTE_MS)
     """How often the server fetches the system accounts from `datasource.addr`."""
     retention_interval_ms: int = declare_key("retentionInterval", values.duration(SECOND_MS, DAY_MS), 10 * MINUTE_MS)
@@ -249,7 +249,7 @@ class WukongConfig:
     `read`, `write`, `pin`, `members`, `presence`, `search`, `block`, `report`, `moderate` and `upload`. `write` is
     short for `react`, `edit` and `recall`, which you can also list individually. Requires `tokenAuthOn`."""
     backend_may_erase: bool = declare_key("backendMayErase", values.strict_bool, False, reloadable=True)
-    """Allow requests with `backendToken` to [erase a user](retention.md#delete-an-account), including all of the user's
+    """Allow requests with `backendToken` to [erase a user](erasure.md#delete-an-account), including all of the user's
     messages and files."""
     trust_all_clients: bool = declare_key("trustAllClients", values.strict_bool, False)
     """Allow clients to log in with any token and make all user calls. This is meant for the [Docker

@@ -26,7 +26,7 @@ _ANSWERS = frozenset(("next_node_idx", "response_vote", "pre_vote_answer", "read
 _ROLLBACK_ADVICE = (
     "Nodes were probably rolled back to snapshots, or started from copies of their data directories. This node may "
     "have the only copy of acknowledged messages, so do not empty or replace it. Stop its service, save a copy of its "
-    "data directory, and see docs/restoring.md#a-node-exits-after-a-rollback"
+    "data directory, and see docs/disk-snapshots.md#a-node-exits-after-a-rollback"
 )
 
 

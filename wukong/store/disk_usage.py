@@ -25,7 +25,7 @@ _MIN_RESERVE_SHARE = 0.25
 
 FULL_DISK_ADVICE = (
     "enlarge the disk, or move backups off it; as a last resort, delete old messages with wukong retention and then "
-    "run wukong purge --all, which can't be undone (see docs/operating.md, A disk that fills up)"
+    "run wukong purge --all, which can't be undone (see docs/resources.md, A disk that fills up)"
 )
 
 

@@ -8,13 +8,14 @@ from tests.support.cluster import FORM_TIMEOUT_S, NodeProcess
 from tests.support.forkserver import run_wukong
 from tests.support.pages import DOCS, blocks_of
 
+PAGES = "".join((DOCS / f"{name}.md").read_text() for name in ("cluster", "nodes", "node-failures"))
 LOOP = re.compile(r"until (wukong .*); do sleep \d+; done")
 _PAUSE_S = 0.2
 
 
 def blocks_under(heading: str) -> list[str]:
-    """Return the code blocks in a section of docs/cluster.md."""
-    sections = re.split(r"^#+ ", (DOCS / "cluster.md").read_text(), flags=re.MULTILINE)
+    """Return the code blocks in a section of the pages about clusters."""
+    sections = re.split(r"^#+ ", PAGES, flags=re.MULTILINE)
     [section] = [each for each in sections if each.startswith(f"{heading}\n")]
     return [block.text.strip() for block in blocks_of(section)]
 

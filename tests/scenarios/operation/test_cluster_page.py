@@ -1,4 +1,4 @@
-"""The procedures of docs/cluster.md, with its configurations, commands and output, and with the test's addresses."""
+"""The procedures for clusters, with the manual's configurations, commands and output, and the test's addresses."""
 
 import asyncio
 import contextlib
@@ -178,7 +178,8 @@ async def add_and_remove_a_node(site: Site) -> None:
 
 
 async def replace_a_disk(site: Site) -> None:
-    wait, result = blocks_under("Replace a disk")
+    restart, result = blocks_under("Replace a disk")
+    wait = restart.splitlines()[-1]
     await site.erase_disk(2)
     site[2].launch()
     await site.run(2, wait, result)
@@ -204,7 +205,7 @@ async def reuse_an_id(site: Site) -> None:
     await site.run(1, CHECK, "3 nodes, 3 vote")
     assert not site[5].is_healthy
 
-    [add] = re.findall(r"`(wukong cluster add 1002 .*?)`", (DOCS / "cluster.md").read_text())
+    [add] = re.findall(r"`(wukong cluster add 1002 .*?)`", (DOCS / "node-failures.md").read_text())
     assert await asyncio.to_thread(site[2].stop) == 0
     await site.run(1, add, "node 1002 is a member")
     await site.run(5, f"until {CHECK}; do sleep 5; done", "3 nodes, 3 vote")

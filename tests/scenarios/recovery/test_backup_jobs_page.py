@@ -24,7 +24,7 @@ TOKEN = "an-operator-s-token"
 
 
 def block_with(text: str) -> str:
-    page = (DOCS / "backup.md").read_text()
+    page = (DOCS / "backup.md").read_text() + (DOCS / "backup-jobs.md").read_text()
     (found,) = [each.text for each in blocks_of(page) if text in each.text]
     return found
 

@@ -25,8 +25,9 @@ from wukong.backup.times import format_time
 pytestmark = [pytest.mark.timeout(280), pytest.mark.skipif(sys.platform != "linux", reason="the job is for Linux")]
 EXAMPLE_TIME = "2026-03-01 14:05:30 UTC"
 TOKEN = "an-operator-s-token"
-PAGES = "".join((DOCS / f"{name}.md").read_text() for name in ("operating", "backup", "restoring"))
-SECTIONS = dict(each.split("\n", 1) for each in re.split(r"\n###? ", PAGES)[1:])
+NAMES = ("backup", "restoring", "undoing", "point-in-time", "node-failures", "damaged-data", "resources")
+PAGES = "\n".join((DOCS / f"{name}.md").read_text() for name in NAMES)
+SECTIONS = dict(each.split("\n", 1) for each in re.split(r"(?<=\n)\n#+ ", PAGES)[1:])
 CHATS = ({"channel_id": "lunch", "channel_type": 2}, {"channel_id": "bob", "channel_type": 1})
 
 

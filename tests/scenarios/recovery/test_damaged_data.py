@@ -1,4 +1,4 @@
-"""A bit flips in a node's database, and the operator follows "Damaged data" in docs/operating.md."""
+"""A bit flips in a node's database, and the operator follows docs/damaged-data.md."""
 
 import asyncio
 import random

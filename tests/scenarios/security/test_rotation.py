@@ -1,4 +1,4 @@
-"""Rotation of a cluster's secrets, tokens and addresses, following docs/security.md and docs/cluster.md.
+"""Rotation of a cluster's secrets, tokens and addresses, following docs/security.md and docs/nodes.md.
 
 Meanwhile a back end sends 50 messages a second to connected clients. No request fails, and a client is disconnected
 only when its node restarts.

@@ -1,4 +1,4 @@
-"""POST /erase: erases what a user wrote, in one channel or in all (docs/retention.md).
+"""POST /erase: erases what a user wrote, in one channel or in all (docs/erasure.md).
 
 No index leads from a user to all channels that have their content, so a paced scan finds those channels. Channels are
 named by their stored ids.

@@ -1,4 +1,4 @@
-"""POST /user/erase: erases what a user wrote and forgets the user, for "Delete my account" (docs/retention.md).
+"""POST /user/erase: erases what a user wrote and forgets the user, for "Delete my account" (docs/erasure.md).
 
 It runs the work of /erase and /user/forget as steps. Each step can be repeated, and the cursor has all progress, so any
 node can continue.

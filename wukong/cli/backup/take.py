@@ -110,7 +110,7 @@ def back_up_stopped_log(directory: Path, data: Path) -> Result:
     value, text = _summarize(backup, time.monotonic() - started)
     text += (
         "\nNo uploaded files were copied. If the server has any, leave them in place, restore with --without-files, "
-        'and then run `wukong files adopt`. See "Recover a single server" in docs/operating.md.'
+        'and then run `wukong files adopt`. See "Recover a single server" in docs/damaged-data.md.'
     )
     if lost_end:
         warn(f"{lost_end}. The backup contains all earlier changes, and can be restored")

@@ -45,7 +45,7 @@ async def refuse_after_rollback(admin: FailoverClient, directory: Path) -> None:
                 raise WukongError(
                     f"nothing was changed: this cluster has diverged from {branch.newest.path}, which contains changes "
                     "that the cluster lacks. A repair could restore files that those changes erased. See "
-                    '"I have booted an old snapshot" in docs/restoring.md'
+                    '"I have booted an old snapshot" in docs/disk-snapshots.md'
                 )
 
 
