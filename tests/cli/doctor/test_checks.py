@@ -17,6 +17,7 @@ from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult
 from wukong.cli.doctor.checks import peer_addresses, run_checks
 from wukong.cli.doctor.cluster import NodeReport
 from wukong.config import Address, Config, load_config
+from wukong.store.rocks import RocksStore
 
 NOBODY = 65_534
 
@@ -92,6 +93,15 @@ def test_identity_of_the_data_directory(tmp_path: Path) -> None:
     write_node(tmp_path, node_id=3)
     (result,) = datadir.check_data(config(tmp_path), 0)[1]
     assert (result.level, "belongs to node 3" in result.text, bool(result.advice)) == (ERROR, True, True)
+
+
+def test_a_damaged_database_of_a_stopped_server_is_an_error(tmp_path: Path) -> None:
+    write_node(tmp_path)
+    RocksStore(tmp_path / "store").close()
+    assert levels(datadir.check_data(config(tmp_path), 0)[1]) == [OK, OK]
+    max(tmp_path.glob("store/MANIFEST-*")).write_bytes(b"damaged" * 9)
+    result = datadir.check_data(config(tmp_path), 0)[1][0]
+    assert (result.level, "The database is damaged" in result.text) == (ERROR, True)
 
 
 def test_the_marker_of_a_second_cluster_is_an_error(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Checks the data directory: its owner, permissions, identity and log. Changes nothing in it."""
+"""Checks the data directory: its owner, permissions, identity, database and log. Changes nothing in it."""
 
 import os
 import stat
@@ -16,6 +16,7 @@ from wukong.config import Config
 from wukong.errors import DataError
 from wukong.raft.wal import Wal
 from wukong.store.datadir import Formation, check_second_cluster, read_own_info
+from wukong.store.rocks import open_read_only
 
 PERMISSIONS: Final = "permissions"
 DATA: Final = "data"
@@ -24,6 +25,7 @@ LOG: Final = "log"
 ENTRIES_LIMIT: Final = 5_000
 """Files checked; further ones are skipped."""
 NAMED: Final = 3
+_FIX_FIRST: Final = "fix this first, because `wukong serve` does not start with this data directory"
 
 
 class FileEntry(NamedTuple):
@@ -124,7 +126,7 @@ def _named(paths: Sequence[Path]) -> str:
 
 
 def check_data(config: Config, pid: int) -> tuple[Identity, list[CheckResult]]:
-    """Check that the data directory fits the configured node id and slot count, and a stopped server's Raft log.
+    """Check that the data directory fits the node id and slot count, and a stopped server's database and log.
 
     `pid` is 0 if the server is stopped.
     """
@@ -143,19 +145,13 @@ def check_data(config: Config, pid: int) -> tuple[Identity, list[CheckResult]]:
                 f"{owner} is using this data directory, so the log was not checked; the server checks it at every start"
             )
             return identity, [*results, CheckResult(DATA, NOTE, text)]
+        results = _check_database(directory / "store") or results
         if not any(wal.glob("*.wal")):
             return identity, [*results, CheckResult(LOG, OK, "no log yet")]
         log = Wal.inspect(wal, node_id=node, group_count=slots)
     except DataError as error:
         if not results:
-            return identity, [
-                CheckResult(
-                    DATA,
-                    ERROR,
-                    str(error),
-                    "fix this first, because `wukong serve` does not start with this data directory",
-                )
-            ]
+            return identity, [CheckResult(DATA, ERROR, str(error), _FIX_FIRST)]
         text = f"torn or damaged log: {error}"
         return identity, [
             *results,
@@ -165,6 +161,20 @@ def check_data(config: Config, pid: int) -> tuple[Identity, list[CheckResult]]:
         check = LOG if results else DATA
         return identity, [*results, not_checked(check, f"{error.filename or directory}: {error.strerror}")]
     return identity, [*results, evaluate_log(log.size_bytes, log.torn_bytes)]
+
+
+def _check_database(path: Path) -> list[CheckResult]:
+    """Report a stopped server's database that cannot be opened. Its rows are not read."""
+    try:
+        # A first start that was interrupted may have left no database.
+        if (path / "CURRENT").exists() or any(path.glob("*.sst")):
+            with open_read_only(path):
+                pass
+    except DataError as error:
+        return [CheckResult(DATA, ERROR, str(error), _FIX_FIRST)]
+    except OSError as error:
+        return [not_checked(DATA, f"{error.filename or path}: {error.strerror}")]
+    return []
 
 
 def evaluate_log(size_bytes: int, torn_bytes: int) -> CheckResult:
