@@ -84,6 +84,14 @@ class DiskMonitor:
         """Free space that the log archive may take. It turns negative before the disk counts as low."""
         return self.available_bytes - int(low_limit_bytes(self.usage, self.reserve_bytes))
 
+    @property
+    def archive_floor_bytes(self) -> int:
+        """Size that the log archive may keep even without spare space. It falls to 0 as the disk becomes full.
+
+        A full backup may fill the disk down to twice the reserve before it is canceled. The incremental backup that
+        replaces it needs the newest entries."""
+        return 0 if self.is_full else min(self.reserve_bytes, self.available_bytes)
+
     def update(self, usage: DiskUsage) -> None:
         """Store a measurement of the free disk space, and derive from it whether the disk is low, full or critical."""
         if not usage.total_bytes:

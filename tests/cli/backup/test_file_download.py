@@ -59,7 +59,7 @@ async def test_a_damaged_copy_is_reported_and_fetched_again(site: Site, capsys: 
     assert stored_files((await site.back_up(is_incremental=True)).path) == {b"two"}
     second = await site.back_up()
     assert stored_files(second.path) == {b"one", b"two"}
-    assert "damaged copies of 1 file" in capsys.readouterr().err
+    assert "damaged copies of at least 1 file" in capsys.readouterr().err
     with (second.path / FILE_LIST).open("r+b") as lines:
         lines.write(b"?")
     assert (len(faults(second)), len(list(read_file_list(second)))) == (1, 1)

@@ -10,11 +10,14 @@ from tests.raft.runtime_environment import Machine, running
 from tests.support.clock import FakeClock
 from tests.support.disk import read_files
 from tests.support.waiting import until
+from wukong.backup.room import server_room_bytes
 from wukong.channel.commands import encode_entry, encode_pack
 from wukong.limits import DAY_MS, GIB, HOUR_MS, MINUTE_MS
 from wukong.node.archive import log_archive
 from wukong.node.archive.files import ArchiveFiles
+from wukong.node.disk_monitor import DiskMonitor
 from wukong.raft.config import RaftConfig
+from wukong.store.disk_usage import DiskUsage
 from wukong.util.tasks import cancel_and_wait
 
 
@@ -125,3 +128,15 @@ async def test_the_oldest_files_go_as_soon_as_the_disk_fills(site):
         await until(lambda: not oldest.exists())
         await cancel_and_wait([task])
         assert newest.exists()
+
+
+@pytest.mark.parametrize("total_bytes", [GIB // 2, 500 * GIB])
+async def test_the_archive_outlasts_a_canceled_full_backup_but_not_a_full_disk(site, total_bytes):
+    monitor, room_bytes = DiskMonitor(), server_room_bytes(total_bytes)
+    async with site.running():
+        for free_bytes, is_kept in ((room_bytes, True), (room_bytes // 3, False), (room_bytes - 1, False)):
+            monitor.update(DiskUsage(free_bytes, total_bytes))
+            site.archive.set_spare_disk_bytes(monitor.spare_bytes, monitor.archive_floor_bytes)
+            await site.write("entry")
+            await site.wait(HOUR_MS)
+            assert bool(site.files.size_bytes) == is_kept

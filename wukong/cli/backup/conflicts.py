@@ -24,6 +24,15 @@ from wukong.errors import WukongError
 _CLEAR_COMMAND: Final = f"restic tag --tag {DIVERGED_TAG} --remove {DIVERGED_TAG}"
 
 
+def fetch_command(snapshot_id: str, directory: Path) -> str:
+    """Return a shell command that adds a snapshot to a backup directory.
+
+    It skips the existing folders of uploads, because restic 0.14 deletes a hard link instead of overwriting it."""
+    quoted = shlex.quote(str(directory))
+    excludes = f"$(cd {quoted} && find . -maxdepth 2 -name files | sed 's/^./--exclude=/')"
+    return f"restic restore {snapshot_id} --target {quoted} {excludes}"
+
+
 class Conflict(NamedTuple):
     """A snapshot that has changes which the directory lacks."""
 
@@ -69,7 +78,7 @@ class ConflictFinder:
             return
         raise WukongError(
             f"nothing was copied, because {reason}. The job copies again once it has taken a backup. If the server "
-            "has moved to another machine, disable the job on this one"
+            "is unreachable because it has moved to another machine, disable the job on this one"
         )
 
     def check_after_copy(self, earlier: list[Snapshot], snapshots: list[Snapshot], conflict: Conflict | None) -> None:
@@ -115,7 +124,7 @@ class ConflictFinder:
             for description in conflict.descriptions:
                 error.add_note(f"  - Snapshot {snapshot_id} of {format_time(time_ms)} has {description}")
             error.add_note(f"  - {directory} has {self._lineage.describe(self._own)}")
-            steps.append(f"Fetch the other branch: restic restore {snapshot_id} --target {quoted}")
+            steps.append(f"Fetch the other branch: {fetch_command(snapshot_id, directory)}")
         steps += [
             f"Compare the branches with `wukong backup list {quoted}`. If two are current, give one up with "
             "`wukong backup retire BACKUP`",

@@ -36,9 +36,10 @@ def describe_files(backup: Backup, store_bytes: int = 0) -> str:
 def warn_of_faults(backup: Backup, faults: FileFaults, advice: str) -> int:
     """Warn of damaged and lacking files, and return the exit status. advice: for files that the store lacks."""
     if faults.damaged_copies_count:
+        files = format_count(faults.damaged_copies_count, "file")
         warn(
-            f"earlier backups have damaged copies of {format_count(faults.damaged_copies_count, 'file')}, which this "
-            "one doesn't use. Check the disk of the backups"
+            f"earlier backups have missing or damaged copies of at least {files}, which this one doesn't use. "
+            "Run `wukong backup verify` on each of them to find all, and check the disk of the backups"
         )
     if not (backup.manifest.files and (count := backup.manifest.files.lacking)):
         return 0

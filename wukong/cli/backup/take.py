@@ -58,8 +58,8 @@ async def take_backup(
     if download.gap_from_ms:
         warn(
             f"no time between {format_time(download.gap_from_ms)} and this backup can be restored, because the node's "
-            "log no longer has all changes. This is expected after a purge. Otherwise, back up more often, and list "
-            "all nodes in --api"
+            "log no longer has all changes. This is expected after a purge, or if the node's disk was almost full. "
+            "Otherwise, back up more often, and list all nodes in --api"
         )
     if download.full_reason:
         text += f"\nThis is a full backup, because {download.full_reason}."

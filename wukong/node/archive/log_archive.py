@@ -68,9 +68,9 @@ class LogArchive:
         except OSError as error:
             self._warn(str(error))
 
-    def set_spare_disk_bytes(self, spare_bytes: int) -> None:
-        """Limit the archive's growth after a measurement of the disk. With a negative number, it shrinks."""
-        self._limit_bytes = max(0, min(self._configured_bytes, self._files.size_bytes + spare_bytes))
+    def set_spare_disk_bytes(self, spare_bytes: int, floor_bytes: int = 0) -> None:
+        """Limit the archive's growth after a measurement of the disk. A negative number shrinks it, to the floor."""
+        self._limit_bytes = min(self._configured_bytes, max(floor_bytes, self._files.size_bytes + spare_bytes))
         if self._files.size_bytes > self._limit_bytes:
             self._is_too_large.set()
 
