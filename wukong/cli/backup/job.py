@@ -124,7 +124,7 @@ class Job:
             warn(
                 f"this hourly backup became a full one, because {reason}. Each extra full backup "
                 "counts toward KEEP_FULL_BACKUPS, and so shortens the period that is kept by a day. To keep the "
-                "earlier days, raise KEEP_FULL_BACKUPS before the nightly run. If this happens again, check the free "
+                "earlier days, raise KEEP_FULL_BACKUPS before the nightly run. Unless you ran a purge, check the free "
                 "space on the node's disk"
             )
         # The backup counts nevertheless: it has the messages, and the next incremental one fetches what it lacks.
