@@ -129,11 +129,18 @@ class Cluster:
             self.call("/channel", {"channel_id": group, "channel_type": 2, "subscribers": USERS})
 
     def settle(self) -> None:
-        """Wait until each running node has applied all that is confirmed."""
+        """Wait until each running node has all that is confirmed on its disk."""
+
+        def is_replicated(slot: dict) -> bool:
+            # Every node reports the leader's indexes, so only `match` shows that a follower lags.
+            running_ids = {node.node_id for node in self.running}
+            members = [each for each in slot["members"] if each["node"] in running_ids]
+            return bool(slot["leader"]) and all((each["match"] or 0) >= slot["commit"] for each in members)
 
         def is_settled() -> bool:
             views = [node.slots() for node in self.running]
-            return all(view == views[0] for view in views) and all(slot.leader for slot in views[0])
+            slots = self.call("/cluster/status")["slots"]
+            return all(view == views[0] for view in views) and all(map(is_replicated, slots))
 
         wait_until(is_settled, "the followers")
         self.log_format = self.call("/cluster/status")["format"]

@@ -26,6 +26,7 @@ from tests.support import second_user
 from tests.support.released import released_program
 from tests.support.seaweed import Seaweed
 from tests.support.server import ROOT
+from wukong.cli.backup.conflicts import fetch_command
 
 FIRST_MESSAGE_BYTES = 20_000
 FILE_SIZES_BYTES = (300, 200_000)
@@ -153,8 +154,7 @@ class Site:
         return self._copies[-1]
 
     def fetch(self, copy: Copy) -> None:
-        done = self.shell.restic("restore", copy.id, "--target", self.backups)
-        assert done.status == 0, f"the last copy of the real server is gone:\n{done.output}"
+        self.shell.paste(fetch_command(copy.id, self.backups))
         self.record.retired |= copy.retired
 
     def resolve_divergence(self, lost: History) -> None:
