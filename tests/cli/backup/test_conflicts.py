@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.cli.backup.file_site import Site
+from tests.support.debian import program
 from tests.support.files import stored_files
-from tests.support.skips import ROOT, require_programs
+from tests.support.server import ROOT
 from wukong.cli.backup.conflicts import fetch_command
 
 
@@ -16,7 +17,7 @@ from wukong.cli.backup.conflicts import fetch_command
 async def test_fetching_a_snapshot_keeps_linked_uploads_and_adds_missing_ones(
     site: Site, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    require_programs("restic")
+    monkeypatch.setenv("PATH", str(Path(program("restic", "restic")).parent), prepend=":")
     monkeypatch.setenv("RESTIC_PASSWORD", "password")
     for name in ("RESTIC_REPOSITORY", "RESTIC_CACHE_DIR"):
         monkeypatch.setenv(name, str(tmp_path_factory.mktemp("restic")))
