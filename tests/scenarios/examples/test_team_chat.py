@@ -696,7 +696,7 @@ async def test_names_reverse_no_text_and_a_blocked_users_mention_marks_no_chat(
             await expect(link.locator(".badge")).to_have_text(badge)
 
         await link.click()
-        await page.get_by_role("article").hover()
+        await page.get_by_role("article").filter(has_text="gpj.exe").hover()
         await button(page, "Reply").click()
         await button(page, "Members").click()
         await expect(page.get_by_role("group")).to_contain_text(["Rita", "ecila"])

@@ -108,5 +108,7 @@ async def test_a_voice_message_of_one_engine_seeks_and_plays_in_the_other(
         await ben.evaluate("all('audio')[0].muted = true")
         await ben.click(".toggle")
         await ben.expect("all('audio')[0]?.ended")
-        start_s, length_s = await ben.evaluate("[all('audio')[0].played.start(0), all('audio')[0].duration]")
+        # On a busy page, Chromium plays a few milliseconds before the event that lets the element seek.
+        start_s = await ben.evaluate("all('audio')[0].played.start(all('audio')[0].played.length - 1)")
+        length_s = await ben.evaluate("all('audio')[0].duration")
         assert 0.5 < start_s < length_s < content["second"] + 2
