@@ -53,7 +53,7 @@ class Server:
 
 @pytest.fixture
 def server(tmp_path: Path) -> Server:
-    """It has one message in a backup, and a second one only in its log."""
+    """A single server with one message in a backup, and a second one only in its log."""
     server = Server(tmp_path)
     server.write()
     back_up_directories(server.backups, [server.data])

@@ -104,11 +104,12 @@ async def test_a_voice_message_of_one_engine_seeks_and_plays_in_the_other(
 
     async with engines.opening(reader_engine, site.page_url(site.ben)) as ben:
         await ben.click(".sound input")
+        # The element seeks once the file has opened. On a busy page, Chromium would play a few milliseconds first.
+        await ben.evaluate("Object.assign(all('audio')[0], {preload: 'auto'}).load()")
+        await ben.expect("all('audio')[0].currentTime > 0 && !all('audio')[0].seeking")
         # Without a sound card, Firefox plays only muted audio.
         await ben.evaluate("all('audio')[0].muted = true")
         await ben.click(".toggle")
         await ben.expect("all('audio')[0]?.ended")
-        # On a busy page, Chromium plays a few milliseconds before the event that lets the element seek.
-        start_s = await ben.evaluate("all('audio')[0].played.start(all('audio')[0].played.length - 1)")
-        length_s = await ben.evaluate("all('audio')[0].duration")
+        start_s, length_s = await ben.evaluate("[all('audio')[0].played.start(0), all('audio')[0].duration]")
         assert 0.5 < start_s < length_s < content["second"] + 2
