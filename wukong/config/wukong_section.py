@@ -252,9 +252,10 @@ class WukongConfig:
     """Allow requests with `backendToken` to [erase a user](erasure.md#delete-an-account), including all of the user's
     messages and files."""
     trust_all_clients: bool = declare_key("trustAllClients", values.strict_bool, False)
-    """Allow clients to log in with any token and make all user calls. This is meant for the [Docker
-    demo](install.md#docker). It only takes effect on a single node that has no configuration file or tokens, and whose
-    API listens on all addresses."""
+    """Allow clients to log in with any token and make all user calls, and serve `/docs`. It only takes effect in a
+    trial without tokens: on a single node that has no configuration file and whose API listens on all addresses, such
+    as the [Docker demo](install.md#docker), in a [Compose trial](containers.md#try-a-compose-cluster), and in a cluster
+    that uses only loopback addresses and no `cluster.secret`, such as `wukong cluster dev`."""
     client_channel_types: tuple[int, ...] | None = declare_key(
         "clientChannelTypes", values.channel_types, None, reloadable=True
     )

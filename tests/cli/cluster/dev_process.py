@@ -20,8 +20,8 @@ def free_base_port(count: int, other_ports: Iterable[int] = ()) -> int:
     """Reserve the ports of a cluster of this many nodes, and return their base port.
 
     other_ports: more ports to reserve, as they would be with the default base port."""
-    nodes = plan_cluster(count, base_port=DEFAULT_BASE_PORT).nodes
-    ports = {*other_ports, *(port for node in nodes for port in node.ports())}
+    plan = plan_cluster(count, base_port=DEFAULT_BASE_PORT)
+    ports = {*other_ports, plan.demo_port, *(port for node in plan.nodes for port in node.ports())}
     return reserve_ports([port - DEFAULT_BASE_PORT for port in ports])
 
 
@@ -37,8 +37,7 @@ class DevProcess:
                 stderr=stderr_file,
                 # Ctrl-C must not reach both the tests and this process.
                 start_new_session=True,
-                # A single node would serve the chat demo on its default port.
-                env={**os.environ, "PYTHONUNBUFFERED": "1", "DEFAULT_WK_DEMO_ON": "false"},
+                env={**os.environ, "PYTHONUNBUFFERED": "1"},
             )
 
     def ready(self) -> dict[str, Any]:  # any: JSON

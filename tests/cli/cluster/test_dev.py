@@ -1,12 +1,15 @@
 import asyncio
 import json
 import os
+import re
 import signal
 import socket
+import subprocess
 import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
@@ -18,6 +21,7 @@ from tests.support.http import open_api
 from wukong.cli.cluster.dev import data_directory, startup_progress
 from wukong.cli.cluster.layout import plan_cluster
 from wukong.cli.cluster.probe import ask
+from wukong.client import AdminClient, connect, text_payload
 
 WITHIN_S = 60.0
 
@@ -157,6 +161,63 @@ def test_crashed_node_is_restarted(tmp_path: Path, wukong: RunWukong) -> None:
         assert process.interrupt() == 0, process.stderr_text
     assert not any(is_alive(node["pid"]) for node in nodes)
     assert (directory / "node-1003" / "server.log").read_text().count("ready: api") == 2
+
+
+async def read_offline_message(api: str, tcp: str, uid: str) -> str | None:
+    async with AdminClient(api) as admin:
+        await admin.add_subscribers(f"team-{uid}", 2, ["alice", uid])
+        await admin.send_message(f"team-{uid}", 2, text_payload("hello"), from_uid="alice")
+    async with asyncio.timeout(WITHIN_S), connect(tcp, uid, calls=True, start="unread") as client:
+        return (await anext(client)).text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", ["0", "1"])
+def test_the_cluster_offers_user_calls_the_api_reference_and_the_chat_demo(
+    workers: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DEFAULT_WK_WUKONG_WORKERS", workers)
+    with closing(DevProcess(tmp_path, "--base-port", str(free_base_port(3)))) as process:
+        found = process.ready()
+        for node in found["nodes"]:
+            assert asyncio.run(read_offline_message(node["api"], node["tcp"], f"bob{node['id']}")) == "hello"
+        for url in (found["demo"], *(f"{node['api']}/docs" for node in found["nodes"])):
+            with urlopen(url, timeout=WITHIN_S) as response:
+                assert response.headers.get_content_type() == "text/html"
+        assert process.interrupt() == 0, process.stderr_text
+
+
+@pytest.mark.slow
+def test_the_cluster_starts_without_the_demo_if_its_port_is_in_use(tmp_path: Path) -> None:
+    base_port = free_base_port(1)
+    with (
+        socket.create_server(("127.0.0.1", base_port + 172)),
+        closing(DevProcess(tmp_path, "--nodes", "1", "--base-port", str(base_port))) as process,
+    ):
+        assert (process.ready()["demo"], process.interrupt()) == ("", 0)
+    assert "the chat demo is off" in process.stderr_text
+
+
+@pytest.mark.slow
+def test_each_node_in_turn_is_killed_and_restarted_with_the_printed_command(tmp_path: Path) -> None:
+    def read_line(node: int, start: str) -> str:
+        pattern = re.compile(rf"{node} \| {start} (.*)\n")
+        wait_until(lambda: bool(pattern.search(process.stderr_text)), f"not printed: {start}")
+        return pattern.findall(process.stderr_text)[0]
+
+    base_port, new_pids = free_base_port(3), []
+    with closing(DevProcess(tmp_path, "--base-port", str(base_port))) as process:
+        nodes = process.ready()["nodes"]
+        for node in nodes:
+            os.kill(node["pid"], signal.SIGKILL)
+            api = read_line(node["id"], "to check the cluster: wukong cluster status --api")
+            assert api in {other["api"] for other in nodes if other is not node}
+            subprocess.run(["sh", "-c", read_line(node["id"], "to restart it:")], check=True, timeout=WITHIN_S)
+            new_pids.append(int(read_line(node["id"], "restarted with pid")))
+            wait_until(lambda: not any(ask("127.0.0.1", base_port + each) for each in (1, 2, 3)), "a node is down")
+        assert all(map(is_alive, new_pids))
+        assert process.interrupt() == 0, process.stderr_text
+    assert not any(map(is_alive, new_pids))
 
 
 @pytest.mark.slow

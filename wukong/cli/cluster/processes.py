@@ -97,6 +97,8 @@ class NodeProcess:
     """Called with the node's id and a description when the process ends without a request."""
     restart: bool = False
     verbose: bool = False
+    on_restart: NodeCallback | None = None
+    """Called with the node's id and a description when another process has replaced the first one."""
 
     def __post_init__(self) -> None:
         self.pid = 0
@@ -155,6 +157,8 @@ class NodeProcess:
             start_new_session=True,
             preexec_fn=_terminate_with_parent(os.getpid()),
         )
+        if self.pid and self.on_restart is not None:
+            self.on_restart(self.node, f"restarted with pid {process.pid}")
         self.pid = process.pid
         if self._stopping.is_set():
             self._signal(signal.SIGTERM)
