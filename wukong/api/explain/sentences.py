@@ -34,7 +34,7 @@ END_REASONS = {
     "kicked": "it was logged out",
     "replaced": "the same device logged in again",
     "let_go": "the node asked it to reconnect",
-    "token_ended": "its token was revoked",
+    "token_ended": "its token expired",
     "fenced": "the node lost the connection to the cluster",
     "stopped": "the node was stopped",
     "node_ended": "its node stopped or restarted",

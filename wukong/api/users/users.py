@@ -97,7 +97,10 @@ class Users:
 
     @post("/user/device_quit", example={"uid": "alice", "device_flag": 1}, in_console=True, for_admins=True)
     async def quit_devices(self, body: QuitBody) -> Ok:
-        """Log a user's device out and delete its token."""
+        """Log a user's device out and delete its stored token.
+
+        A signed token stays valid until it expires, unless you ban the user.
+        """
         require(body.uid, _UID_EMPTY)
         flags = list(range(MAX_DEVICE_FLAG + 1)) if body.device_flag == ALL_DEVICES else [body.device_flag]
         if 0 <= flags[0] <= MAX_DEVICE_FLAG:

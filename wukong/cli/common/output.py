@@ -156,7 +156,7 @@ def explain_error(error: BaseException) -> tuple[str, int]:
         case client.ConnectFailed():
             return text, EXIT_UNREACHABLE
         case client.LoginRefused(reason=ReasonCode.AUTH_FAIL):
-            advice = "Set it with --user-token. `wukong user UID --new-token` creates one and revokes the user's others"
+            advice = "Set it with --user-token. `wukong user UID --new-token` replaces the user's stored token"
             return f"{text}. {advice}; `wukong send --http` needs none.", EXIT_REFUSED
         case client.SendRefused(reason=ReasonCode.SUBSCRIBER_NOT_EXIST):
             return f"{text}. `wukong channel add CHANNEL UID` adds them.", EXIT_REFUSED
