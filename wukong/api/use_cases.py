@@ -59,6 +59,7 @@ class UseCases:
         payload_limit_bytes: int = MAX_PAYLOAD_BYTES,
         sends_app_commands: bool = False,
         is_command_sync_on: bool = True,
+        requires_tokens: bool = False,
         pushes: DeliveryFacts | None = None,
         probes: LatencyProbes | None = None,
         indexer: SearchIndex | None = None,
@@ -68,6 +69,8 @@ class UseCases:
         files_config: FilesConfig | None = None,
         file_store: FileStore | None = None,
     ) -> None:
+        self.requires_tokens = requires_tokens
+        """This node's own tokenAuthOn, which applies even if the cluster's setting is off."""
         self.plugins = plugins or Plugins(node, Path("plugins"))
         self.slots = Slots(node, timeout_ms=timeout_ms)
         self.members = Members(self.slots)

@@ -174,12 +174,7 @@ CASES = {
     ),
     "differing settings are listed with their nodes": (
         cluster_status(*map(node_status, ALL), slots=[LED], settings_differ=["token_auth_on", "1002:manager_uid"]),
-        [
-            (
-                "configuration differs from the cluster's settings, which take precedence: token_auth_on (node "
-                "1001), manager_uid (node 1002)"
-            )
-        ],
+        [("configuration differs from the cluster's settings: token_auth_on (node 1001), manager_uid (node 1002)")],
     ),
     "a backup in time": (cluster_status(slots=[], last_backup=BackupStatus(1, 7_199, 7_200)), []),
     "an overdue copy": (
@@ -378,7 +373,16 @@ NODE_CASES = {
             "warning programs that can reach 0.0.0.0:5001 can read and send all messages: managerToken is not set",
         ],
     ),
-    "tokens are in the file, and not in force": (
+    "a node requires tokens before the cluster does": (
+        NodeMetrics(tokens_wanted=True, checks_tokens=True),
+        [
+            (
+                "warning tokenAuthOn is on in a node's configuration, but off in the cluster's settings: only nodes "
+                "with this configuration reject clients without a valid token"
+            )
+        ],
+    ),
+    "tokens are in the file of a node before 0.12, and not in force": (
         NodeMetrics(tokens_wanted=True),
         [
             (

@@ -124,7 +124,7 @@ def test_a_missing_peer_is_reported_by_a_node_and_from_outside(nodes: ClusterPro
     assert "missing peer: node 3" in outside.stdout
 
 
-def test_tokens_enabled_in_a_file_are_reported_as_off_until_the_cluster_adopts_them(
+def test_tokens_enabled_in_a_file_are_reported_until_the_cluster_adopts_them(
     nodes: ClusterProcesses,
 ) -> None:
     node, address = nodes[2], ("--api", nodes[2].http_url)
@@ -132,10 +132,10 @@ def test_tokens_enabled_in_a_file_are_reported_as_off_until_the_cluster_adopts_t
     node.settings["tokenAuthOn"] = True
     node.start()
     nodes.wait_healthy()
-    words = "clients can log in as any user"
+    words = "tokenAuthOn is on in a node's configuration"
     assert words in run_wukong("cluster", "status", *address)[1]
     assert doctor(config_of(node)).has_finding("warning", "cluster", words)
-    assert "tokenAuthOn: OFF in the cluster's settings" in node.log_path.read_text()
+    assert "This node rejects clients without a valid token" in node.log_path.read_text()
     assert run_wukong("cluster", "settings", "adopt", "--yes", *address)[0] == 0
     assert words not in run_wukong("cluster", "status", *address)[1]
 
