@@ -187,6 +187,8 @@ def test_todays_types_can_replace_the_released_ones(project: Path, version: str,
         ("0.9", "page", ["package"]),
         # This server has private files, but sends no `key_version`.
         ("0.9", "server", ["private-files"]),
+        ("0.10", "nothing", ["backend"]),
+        ("0.10", "page", ["package"]),
         (NEWEST, "nothing", ["backend", "package", "client"]),
         (NEWEST, "page", ["package"]),
         (NEWEST, "package", ["backend", "client", "files"]),

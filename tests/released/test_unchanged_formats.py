@@ -1,4 +1,4 @@
-"""Operators can roll back to 0.10 at any time, even with an installation that today's version has created."""
+"""Operators can roll back to these releases at any time, even with an installation that today's version created."""
 
 import asyncio
 import json
@@ -21,9 +21,8 @@ from tests.support.waiting import TIMEOUT_S
 from wukong.backup import manifest, slot_file
 from wukong.channel.schema.formats import NEWEST_FORMAT
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.timeout(300), pytest.mark.parametrize("release", ["0.10", "0.11"])]
 
-RELEASE = "0.10"
 CHAT = {"channel_id": "lunch", "channel_type": 2}
 
 
@@ -49,16 +48,18 @@ async def send_menu(server: ServerProcess, number: int) -> None:
                 await asyncio.sleep(0.05)
 
 
-def test_the_log_and_the_backups_have_the_formats_of_the_release() -> None:
-    consequence = f"operators could no longer roll back to {RELEASE}"
-    assert FORMATS[RELEASE] == NEWEST_FORMAT, consequence
-    assert NEWER_COMMANDS[RELEASE] == (), consequence
+def test_the_log_and_the_backups_have_the_formats_of_the_release(release: str) -> None:
+    consequence = f"operators could no longer roll back to {release}"
+    assert FORMATS[release] == NEWEST_FORMAT, consequence
+    assert NEWER_COMMANDS[release] == (), consequence
     assert (manifest.FORMAT, slot_file.VERSION) == (1, 1), consequence
 
 
 @pytest.mark.slow
-async def test_both_versions_take_turns_with_a_data_directory_its_search_index_and_its_files(tmp_path: Path) -> None:
-    server, released = make_server(tmp_path), released_program(RELEASE)
+async def test_both_versions_take_turns_with_a_data_directory_its_search_index_and_its_files(
+    tmp_path: Path, release: str
+) -> None:
+    server, released = make_server(tmp_path), released_program(release)
     with started(server):
         await send_menu(server, 1)
         await run(ROOT, server, "cluster", "upgrade", "--yes")
@@ -77,8 +78,10 @@ async def test_both_versions_take_turns_with_a_data_directory_its_search_index_a
 
 
 @pytest.mark.slow
-async def test_the_release_continues_todays_backups_and_both_versions_restore_them(tmp_path: Path) -> None:
-    server, released = make_server(tmp_path), released_program(RELEASE)
+async def test_the_release_continues_todays_backups_and_both_versions_restore_them(
+    tmp_path: Path, release: str
+) -> None:
+    server, released = make_server(tmp_path), released_program(release)
     (backups := tmp_path / "backups").mkdir()
     count = 0
     for server_program in (ROOT, released):
@@ -96,6 +99,6 @@ async def test_the_release_continues_todays_backups_and_both_versions_restore_th
     for name, program in (("released", released), ("today", ROOT)):
         restored = make_server(tmp_path / name)
         restored.program = program
-        await run(program, server, "restore", backups, *restore_options(restored.directory, RELEASE))
+        await run(program, server, "restore", backups, *restore_options(restored.directory, release))
         with started(restored):
             await send_menu(restored, count + 1)
