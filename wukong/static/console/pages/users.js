@@ -125,7 +125,7 @@ function User({ uid, query, isAdmin }) {
   const quit = () =>
     openDialog({
       title: t("Log out every device of {uid}?", { uid }),
-      text: t("Their tokens are revoked and their connections are closed. If the server requires tokens, they need a new one to log in."),
+      text: t("Their connections are closed, and their stored tokens are revoked. A token that your backend signed works until it expires, unless you ban the user."),
       confirm: t("Log out"),
       danger: true,
       action: () => post("/user/device_quit", { uid, device_flag: -1 }),
