@@ -4,6 +4,7 @@ import time
 from typing import Any
 
 import jwt
+import msgspec
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
@@ -52,7 +53,7 @@ class ManagerApi(Api):
         self.operators, self.logins, self.nodes = OperatorTokens(token, OWN_TOKEN, readonly), logins(), NodeRpc(NODE_ID)
         parts = {"cluster": None, "nodes": self.nodes, "logins": self.logins, "registry": CollectorRegistry(), **parts}
         self.audit_log = AuditLog(NODE_ID, None, self.stack.clock)
-        options = ApiOptions(operators=self.operators, audit_log=self.audit_log)
+        options = msgspec.structs.replace(options, operators=self.operators, audit_log=self.audit_log)
         return build_manager_app(self.stack.use_cases, options, **parts, **self.more_parts())
 
     def more_parts(self) -> dict[str, Any]:

@@ -7,6 +7,7 @@ import msgspec
 from aiohttp import web
 
 from wukong.api.http import responses
+from wukong.api.http.origin import is_forwarded
 from wukong.api.http.request import GET, Handler, build_route
 from wukong.api.http.route import Operation, bind_route, routes_of
 from wukong.api.monitoring.metrics import Metrics, build_registry
@@ -31,6 +32,7 @@ body {{ max-width: 46rem; margin: 15vh auto; padding: 0 1rem }}</style>
 """
 # A script instead of a meta refresh, which would drop the login token after the URL's #.
 _SCRIPT = f"setTimeout(() => location.reload(), {PAGE_LIFE_S * 1000});\n"
+_HIDDEN_REASON = "run `wukong cluster status` on the node's machine to see why"
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'; script-src 'self'; frame-ancestors 'none'"
 
 Status = Callable[[], Awaitable[bytes]]
@@ -55,13 +57,19 @@ def build_startup_app(
     request_handler = RequestHandler(options, access)
     app = request_handler.create_app()
 
+    def hides_reason(request: web.Request) -> bool:
+        """Reasons contain hosts and directories, and a proxy may publish the console's login page."""
+        operators = options.operators
+        return is_forwarded(request) and not (operators.token_name_of(request) or operators.has_backend_token(request))
+
     async def cluster_status(request: web.Request) -> web.Response:
         return responses.encoded_json_response(await status())
 
     async def page(request: web.Request) -> web.Response:
         cluster = msgspec.json.decode(await status(), type=ClusterStatus)
         state = "is not a member of the cluster" if is_outside() else "does not serve yet"
-        text = _PAGE.format(node=node, state=state, troubles="".join(map(_item, cluster.troubles or ())))
+        items = [f"<li>{_HIDDEN_REASON}</li>"] if hides_reason(request) else map(_item, cluster.troubles or ())
+        text = _PAGE.format(node=node, state=state, troubles="".join(items))
         return _file(text, "text/html")
 
     async def script(request: web.Request) -> web.Response:
@@ -71,6 +79,8 @@ def build_startup_app(
         return web.Response(status=307, headers={"Location": "web/"})
 
     async def refuse(request: web.Request) -> web.Response:
+        if hides_reason(request):
+            return responses.error_response(f"this node does not serve yet: {_HIDDEN_REASON}", http_status=503)
         reason = wait_reason() if is_outside() else f"this node does not serve yet: {wait_reason()}"
         return responses.error_response(reason, http_status=503)
 

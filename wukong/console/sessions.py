@@ -36,6 +36,8 @@ class ConsoleUser(NamedTuple):
     """Checked again at each request, since the configuration may revoke them; None for a login by link."""
     is_moderator: bool = False
     """May call the routes of moderators.py, including their changes, and no others."""
+    token_generation: int = 0
+    """For a login by link: `OperatorTokens.generation` when the link was created."""
 
     @property
     def role(self) -> str:

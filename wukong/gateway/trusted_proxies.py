@@ -32,7 +32,7 @@ class TrustedProxies:
         return address is not None and any(address in network for network in self._networks)
 
     def client_address(self, peer: Peer, headers: Mapping[str, str]) -> Peer:
-        """Determine the client's address of a WebSocket request from the headers of trusted proxies.
+        """Determine the client's address of an HTTP or WebSocket request from the headers of trusted proxies.
 
         Takes the last address in `X-Forwarded-For` that is not a trusted proxy itself, because the client can forge the
         ones before it. Otherwise `X-Real-IP`. headers: names in lower case.
@@ -92,7 +92,8 @@ def _parse_address(text: str) -> IPv4Address | IPv6Address | None:
     elif text.count(":") == 1:
         text = text.partition(":")[0]
     try:
-        address = ip_address(text)
+        # The zone of an IPv6 address can be any text, which must not reach logs and records.
+        address = ip_address(text.partition("%")[0])
     except ValueError:
         return None
     # Dual-stack listeners show IPv4 peers as ::ffff:a.b.c.d.

@@ -15,7 +15,7 @@ from tests.support.server import free_ports
 pytestmark = pytest.mark.timeout(240)
 
 
-def fetch(url: str) -> tuple[int, str]:
+def fetch(url: str | urllib.request.Request) -> tuple[int, str]:
     """Return the status and body. The status is 0 for a refused connection."""
     try:
         with urllib.request.urlopen(url, timeout=30) as answer:
@@ -45,6 +45,11 @@ def check_waiting(node: NodeProcess, manager: str, why: str) -> None:
     assert fetch(f"{manager}/cluster/status")[0] == 401
     status, page = fetch(f"{manager}/")
     assert status == 200 and "Node 1 does not serve yet" in page and why in page
+    for path in ("/web/", "/web/session", "/manager/login"):
+        _, public = fetch(urllib.request.Request(manager + path, headers={"X-Forwarded-For": "203.0.113.7"}))
+        assert "does not serve yet" in public and why not in public
+    operator = {"X-Forwarded-For": "203.0.113.7", "token": (node.data_dir / "operator.token").read_text()}
+    assert why in fetch(urllib.request.Request(f"{node.http_url}/route", headers=operator))[1]
     for command, code in ((["cluster", "status"], 0), (["doctor"], 1), (["top", "--once"], 0)):
         found, out, errors = run_wukong(*command, "--api", node.http_url)
         assert found == code, errors

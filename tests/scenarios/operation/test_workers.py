@@ -79,7 +79,8 @@ def receiver() -> Iterator[WebhookReceiver]:
 def node(
     starts_server: None, tmp_path_factory: pytest.TempPathFactory, receiver: WebhookReceiver
 ) -> Iterator[ServerProcess]:
-    settings = {"wukong": {"workers": 2, "sendsPerSecond": RATE}, "webhook": {"httpAddr": receiver.address}}
+    wukong = {"workers": 2, "sendsPerSecond": RATE, "trustedProxies": ["127.0.0.1"]}
+    settings = {"wukong": wukong, "webhook": {"httpAddr": receiver.address}}
     server = ServerProcess(tmp_path_factory.mktemp("workers"), settings | {"cluster": {"nodeId": 7}})
     server.start()
     yield server
@@ -252,6 +253,9 @@ async def test_a_worker_records_the_changes_of_operators_in_the_audit_log(node: 
     assert (await api.call("POST", "/channel", channel, headers=headers)).status == 200
     newest = (await api.get("/manager/changes"))["changes"][0]
     assert (newest["what"], newest["of"], newest["node"], newest["address"]) == ("/channel", channel, 7, "127.0.0.1")
+    async with open_api(node.http_url) as proxy:
+        await proxy.call("POST", "/channel", channel, headers=headers | {"X-Forwarded-For": "203.0.113.7"})
+    assert (await api.get("/manager/changes"))["changes"][0]["address"] == "203.0.113.7"
 
 
 async def test_a_worker_that_dies_or_hangs_loses_only_its_own_clients(own_server: Callable[..., ServerProcess]) -> None:

@@ -19,6 +19,7 @@ from aiohttp import web
 from wukong.api.access.auth import is_change
 from wukong.api.data.node_rpc import NodeRpc
 from wukong.api.http.body import BodyError, Int, read_strict_body
+from wukong.api.http.origin import client_address
 from wukong.api.http.request import Handler, page_size, read_raw_body
 from wukong.api.http.route import IS_UNFINISHED, get, operation_at_path
 from wukong.errors import RequestRefused
@@ -170,7 +171,8 @@ class AuditLog:
                 raise
             finally:
                 path = operation.audit_batch or request.path[:_MAX_TEXT_CHARS]
-                self.record(operator, request.remote or "", path, fields, outcome, is_batch=bool(operation.audit_batch))
+                address = client_address(request)
+                self.record(operator, address, path, fields, outcome, is_batch=bool(operation.audit_batch))
 
         return record_change
 

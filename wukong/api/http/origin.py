@@ -9,6 +9,23 @@ from urllib.parse import SplitResult, urlsplit
 
 from aiohttp import web
 
+from wukong.gateway.trusted_proxies import TrustedProxies
+from wukong.util.printable import printable
+
+TRUSTED_PROXIES = web.AppKey("trusted_proxies", TrustedProxies)
+
+
+def client_address(request: web.Request) -> str:
+    """The caller's IP address, as reported by `wukong.trustedProxies`. Only for records and rate limits."""
+    # HAProxy adds its own header line after the client's, instead of extending that line.
+    headers = {name: ",".join(request.headers.getall(name, ())) for name in ("x-forwarded-for", "x-real-ip")}
+    return request.app[TRUSTED_PROXIES].client_address((request.remote or "", 0), headers)[0]
+
+
+def is_forwarded(request: web.Request) -> bool:
+    """Whether the request says that it came through a proxy, trusted or not."""
+    return any(name in request.headers for name in ("Forwarded", "X-Forwarded-For", "X-Real-IP", "Via"))
+
 
 def is_same_origin(request: web.Request) -> bool:
     """Whether the request has no Origin header, or one that matches its Host header."""
@@ -23,10 +40,18 @@ def explain_refused_change(request: web.Request, rule: str) -> str:
     """
     if is_same_origin(request):
         return rule
-    return (
+    return printable(
         f"the page is at {request.headers['Origin']}, but the request names the host {request.host}. If a proxy is "
         "between them, let it keep the Host header; in nginx: proxy_set_header Host $http_host;"
     )
+
+
+def requested_host(request: web.Request) -> str:
+    """The name or IP address in the Host header, without the port; "" if the header is invalid."""
+    try:
+        return request.url.host or ""
+    except ValueError:
+        return ""
 
 
 def is_addressed_by_ip(request: web.Request) -> bool:
@@ -45,9 +70,10 @@ def is_addressed_by_ip(request: web.Request) -> bool:
 
 def is_local_caller(request: web.Request) -> bool:
     """Whether the caller appears to be on this machine. Sufficient only for data that is not secret."""
-    passed_on = any(name in request.headers for name in ("Forwarded", "X-Forwarded-For", "X-Real-IP", "Via"))
+    if is_forwarded(request):
+        return False
     try:
-        return ip_address(request.remote or "").is_loopback and is_addressed_by_ip(request) and not passed_on
+        return ip_address(request.remote or "").is_loopback and is_addressed_by_ip(request)
     except ValueError:
         return False
 
