@@ -109,7 +109,7 @@ class ManagerConfig:
 class DemoConfig:
     on: bool = declare_key("on", values.go_bool, False, derived=True)
     """Serve the [chat demo](quickstart.md#the-chat-demo). By default, the demo is enabled only on a single node whose
-    API listens on a loopback address and requires no token, and on the first node of a trial cluster."""
+    API listens on a loopback address and requires no token, and in a trial cluster (`wukong.trustAllClients`)."""
     addr: Address = declare_key("addr", values.address(), Address("127.0.0.1", 5172))
     """Address that the chat demo listens on."""
 

@@ -29,8 +29,8 @@ QUICK_START = (DOCS / "quickstart.md").read_text().partition("\nNext: ")[0]
 JAVA = (DOCS / "connecting.md").read_text().partition("## Store tokens")[0]
 
 
-async def chat_in_two_browsers(browser: Browser, url: str) -> None:
-    async with visiting(browser) as alice, visiting(browser) as bob:
+async def chat_in_two_browsers(browser: Browser, url: str, forgiven: tuple[str, ...] = ()) -> None:
+    async with visiting(browser, forgiven=forgiven) as alice, visiting(browser, forgiven=forgiven) as bob:
         await alice.page.goto(url)
         await bob.page.goto(url)
         await bob.page.get_by_role("link", name="Bob").click()

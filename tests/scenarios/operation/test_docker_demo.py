@@ -88,6 +88,7 @@ async def test_two_users_chat_in_the_demo_and_in_the_page_of_the_quick_start(bro
             assert set(sockets) == {place.moved("ws://127.0.0.1:5200")}, "only the published port is reachable"
             assert visit.complaints == []
         async with open_api(place.moved("http://127.0.0.1:5001")) as api:
+            assert "paths" in await api.get("/docs/openapi.json")
             await api.create("photos", ["carol"])
             url, _ = await send_file(api, "carol", "photos", b"a picture")
         assert (url.startswith(place.moved("http://127.0.0.1:5400/")), await download(url)) == (True, b"a picture")
