@@ -83,6 +83,11 @@ class HistoryBody(LogBody):
     event_summary_mode: Annotated[str, "basic: omit the content of streamed messages"] = ""
     uid: Annotated[str, READER_UID] = ""
     extras: Annotated[Int, _EXTRAS] = 0
+    as_member: Annotated[
+        Int,
+        "1: return only messages that were sent while the reader was a member. Requires pull_mode 1, and "
+        "start_message_seq 0 then starts at the oldest of them",
+    ] = 0
 
 
 class NumberQuery(ChannelQuery):
@@ -156,6 +161,23 @@ class HistoryPage:
         """The fields of the response besides `messages`. They are known after the last message."""
         more = self._count >= self._page.limit if self._page.has_more is None else self._page.has_more
         return _range(self._body.start_message_seq, self._body.end_message_seq, more=more)
+
+
+class MemberHistoryPage(HistoryPage):
+    """A page for `as_member`. It continues after an absence, because SDKs take a short page for the last one."""
+
+    def __init__(self, slots: Slots, chat: ChatReader, page: PageRange, body: HistoryBody, dialect: Dialect) -> None:
+        super().__init__(slots, chat, page, body, dialect)
+        self._memberships = chat.access.seqs_as_member(page.seqs.start - 1)
+        self._visibility = chat.access.visibility
+
+    async def _read_pieces(self) -> AsyncIterator[list[Message]]:
+        chat, page = self._chat, self._page
+        for membership in self._memberships:
+            seqs = range(membership.start, min(membership.stop, page.seqs.stop))
+            async for piece in chat.read_page(seqs, page.limit - self._count):
+                self._count += len(piece)
+                yield [self._visibility.without_later_text(chat.state, chat.part, each) for each in piece]
 
 
 class History:
@@ -260,6 +282,11 @@ class History:
         is_newest_page = dialect is V3 and start == end == 0
         newer = body.pull_mode == NEWER and not is_newest_page
         page = cut(chat.last_seq, start=start, end=end, limit=body.limit, newer=newer)
+        if body.as_member:
+            refuse_if(body.pull_mode != NEWER, "as_member requires pull_mode 1")
+            refuse_if(chat.is_cmd, "as_member is not supported for command messages; use /message/sync")
+            page = PageRange(range(start, end or chat.last_seq + 1), page.limit)
+            return MemberHistoryPage(self._slots, chat, page, body, dialect)
         return HistoryPage(self._slots, chat, page, body, dialect)
 
     @get("/channel/max_message_seq", example=EXAMPLE_GROUP, missing=_NO_CHANNEL)

@@ -115,7 +115,7 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
 def _read_nearest(chat: ChatReader, fields: HistoryFields, limit: int) -> list[Message]:
     """Read the candidates for a page, the nearest to the requested seq first. Any prefix of them has no gap."""
     if fields.as_member:
-        memberships = chat.access.seqs_as_member(fields.above or 0)
+        memberships = chat.access.seqs_as_member(fields.above or 0, is_vouched=chat.access.is_vouched)
         pieces = (chat.read_piece(seqs, limit, ANSWER_LIMIT_BYTES, newest=False) for seqs in memberships)
         return next(filter(None, pieces), [])
     newer, older = call_page(chat.last_seq, below=fields.below, above=fields.above, around=fields.around)

@@ -183,16 +183,27 @@ class ChatView(msgspec.Struct, gc=False):
     def begin_seq(self) -> int:
         """The messages of the history that were sent to the user begin after this seq."""
         row = self.row
-        if row is None or not row.intervals or self.uid in implicit_members(self.channel):
+        if row is None or self.uid in implicit_members(self.channel):
             return self.first_seq - 1
-        # A member who was added again may still have unread messages from their earlier membership.
-        return max(min(row.intervals[0].from_seq, row.read_seq), self.first_seq - 1)
+        # A user may still have unread messages from a membership whose period the row has forgotten.
+        read_seq = max(row.read_seq, row.deleted_seq)
+        seq = min(row.intervals[0].from_seq, read_seq) if row.intervals else read_seq
+        return max(seq, self.first_seq - 1)
 
-    def seqs_as_member(self, after_seq: int) -> list[range]:
-        """The seqs after one, without those from before the user joined and from their absences."""
+    def seqs_as_member(self, after_seq: int, *, is_vouched: bool = False) -> list[range]:
+        """The seqs after one, without those from before the user joined and from their absences.
+
+        is_vouched: the back end vouches for the user, who needs no stored membership then."""
         row = self.row or UserRow()
+        if self.uid in implicit_members(self.channel) or (is_vouched and not row.is_member):
+            return [range(after_seq + 1, self.last_seq + 1)]
+        if not row.is_member and row.until_seq < 0:
+            return []
         # The row forgets the absences below its read position, but may still have the periods around them.
-        passed = ((old.until_seq, min(new.from_seq, row.read_seq)) for old, new in pairwise(row.intervals))
+        read_seq = max(row.read_seq, row.deleted_seq)
+        passed = [(old.until_seq, min(new.from_seq, read_seq)) for old, new in pairwise(row.intervals)]
+        if row.intervals and not row.is_member:
+            passed.append((row.intervals[-1].until_seq, read_seq))
         start, found = max(after_seq, self.begin_seq) + 1, []
         for left_seq, rejoined_seq in (*(each for each in passed if each[0] < each[1]), *row.absences):
             found.append(range(start, left_seq + 1))
