@@ -389,3 +389,12 @@ async def test_call_returns_a_page_only_from_a_route_that_has_one() -> None:
         assert await admin.call("GET", "/docs") == await admin.call("POST", "/plugins/mine/form") == b"<html>"
         with pytest.raises(ApiUnavailable, match="it is no JSON"):
             await admin.call("POST", "/retention/set", body={})
+
+
+@pytest.mark.parametrize("channel_type", [None, 0])
+async def test_members_are_added_to_and_removed_from_a_group_by_default(server: FakeServer, channel_type: Any) -> None:
+    server.answers["/channel/subscriber_remove"] = 200, {"status": 200}
+    async with AdminClient(server.url) as admin:
+        await admin.add_subscribers("g", channel_type, ["a"])
+        await admin.remove_subscribers("g", channel_type, ["a"])
+    assert [each.body["channel_type"] for each in server.requests] == [2, 2]

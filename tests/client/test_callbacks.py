@@ -3,6 +3,7 @@
 import asyncio
 import json
 import logging
+from itertools import product
 
 import pytest
 
@@ -21,8 +22,10 @@ def capture_warnings(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.WARNING, "wukong.client")
 
 
-@pytest.mark.parametrize("failure", [BackendDown("502"), KeyError("token"), asyncio.CancelledError(), None])
-@pytest.mark.parametrize("option", ["token", "address"])
+FAILURES = [BackendDown("502"), KeyError("token"), asyncio.CancelledError()]
+
+
+@pytest.mark.parametrize(("option", "failure"), [*product(["token", "address"], FAILURES), ("address", None)])
 async def test_a_failing_function_is_retried_with_one_warning_per_outage(
     server: FakeServer, option: str, failure: BaseException | None, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -41,6 +44,18 @@ async def test_a_failing_function_is_retried_with_one_warning_per_outage(
             assert caplog.text.count("a cannot connect to") == outages_count
     if isinstance(failure, Exception):
         assert f": {type(failure).__name__}: {failure}" in caplog.text
+
+
+@pytest.mark.parametrize("retry_first", [False, True])
+async def test_the_client_stops_when_its_function_returns_no_token(server: FakeServer, retry_first: bool) -> None:
+    tokens = iter(["t", None, None])
+    options = {"token": lambda: next(tokens), "backoff": QUICK, "retry_first": retry_first}
+    async with connect(server.tcp, "a", **options) as a:
+        server.of("a").cut()
+        with pytest.raises(ValueError, match="function for the token"):
+            await anext(a)
+    with pytest.raises(ValueError, match="function for the token"):
+        await connect(server.tcp, "a", **options)
 
 
 async def test_the_first_attempt_is_retried_only_on_request_and_never_after_a_bug(server: FakeServer) -> None:

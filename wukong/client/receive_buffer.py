@@ -34,7 +34,7 @@ class ClientLimits(msgspec.Struct, frozen=True, kw_only=True):
     receive_count: int = 1_000
     """Messages that the application has not received yet. At the limit the client stops reading the socket."""
     channels_count: int = 10_000
-    """Channels whose position is remembered. With `calls`, the user's list of chats comes on top."""
+    """Channels whose position is remembered. With `calls` or `sync`, the user's list of chats comes on top."""
 
     def __post_init__(self) -> None:
         if min(self.in_flight_count, self.receive_count, self.channels_count) < 1:

@@ -285,8 +285,9 @@ async def test_a_full_buffer_does_not_block_calls_and_loses_nothing(scene: Scene
 
 
 async def test_unread_chats_beyond_the_limit_arrive_and_an_old_chat_returns_without_its_history(
-    scene: Scene, monkeypatch: pytest.MonkeyPatch
+    scene: Scene, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    caplog.set_level("WARNING", "wukong.client")
     monkeypatch.setattr(chat_list, "NEWEST_LIMIT_COUNT", 1)
     monkeypatch.setattr(chat_list, "PAGE_LIMIT_COUNT", 20)
     old = await scene.new_group("old 1", "old 2", "old 3")
@@ -304,6 +305,7 @@ async def test_unread_chats_beyond_the_limit_arrive_and_an_old_chat_returns_with
         await scene.write("read elsewhere", "unread", to=old)
         await scene.admin.user_call(scene.ben, "read", {"channel_id": old, "channel_type": GROUP, "seq": 4})
     assert await scene.texts(2) == ["read elsewhere", "unread"]
+    assert caplog.text.count("skips the older chats that have no unread messages") == 1
     assert scene.call_count("changes") == 0
 
 

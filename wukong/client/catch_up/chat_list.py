@@ -74,6 +74,7 @@ class ChatList:
         self.epoch = None if epoch is None else Epoch.parse(epoch)
         self._entries: dict[BufferKey, _Entry] = {}
         self._has_listed = False
+        self._has_warned = False
         # Positions with an epoch come from an earlier client, and name all chats unless its list had reached its limit.
         self._knows_old_chats = epoch is not None and len(buffer.channels) < NEWEST_LIMIT_COUNT
         # The server's time at the first login.
@@ -126,6 +127,10 @@ class ChatList:
             pass
         if page.beyond and len(self._entries) >= LIST_LIMIT_COUNT:
             log.warning("the list ends at %d chats: older ones deliver only new messages", LIST_LIMIT_COUNT)
+        elif page.beyond and not self._has_warned:
+            self._has_warned = True
+            text = "the user has more than %d chats, so the client skips the older chats that have no unread messages"
+            log.warning(text, NEWEST_LIMIT_COUNT)
         for key, entry in self._entries.items():
             channel = self._buffer.channels.get(key)
             if channel is None or channel.order.position is None:

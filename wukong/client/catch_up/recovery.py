@@ -16,6 +16,7 @@ from wukong.client.backoff import Backoff
 from wukong.client.callbacks import call_function, is_bug
 from wukong.client.errors import SyncRefused, describe_error
 from wukong.client.message import Message
+from wukong.client.provider_timeout import provider_timeout
 from wukong.client.receive_buffer import BufferKey, ReceiveBuffer
 from wukong.client.sync import PAGE_COUNT, ChannelHead, CommandProvider, PartOfPage, SyncProvider
 from wukong.constants import ChannelType
@@ -60,6 +61,17 @@ class Recovery:
         self._targets: dict[BufferKey, int] = {}
         self._tasks_by_channel: dict[BufferKey, asyncio.Task[None]] = {}
         self._pulls = asyncio.Semaphore(PULLS_LIMIT_COUNT)
+        self._has_warned = False
+
+    def warn_without_provider(self, event: str) -> None:
+        """Log once that a client without a provider may have missed messages."""
+        if self.provider is None and not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "the client %s, and skips any messages that it missed. To fetch them, pass calls=True or "
+                "sync=HttpSyncProvider(admin, uid) to connect()",
+                event,
+            )
 
     async def load_positions(self) -> None:
         """Before the client is open, set the start position of the channels for which the application gave none."""
@@ -187,6 +199,7 @@ class Recovery:
         position = self.buffer.open_channel(key).order.position
         assert position is not None
         if provider is None:
+            self.warn_without_provider(f"found a gap in channel {channel_id!r}")
             self.buffer.skip(key, target)
             return
         page: Sequence[Message] = ()
@@ -195,9 +208,10 @@ class Recovery:
                 page = await self.call_provider(
                     "history", lambda: provider.pull(channel_id, channel_type, position, PAGE_COUNT)
                 )
+                # Holding the semaphore keeps the pages of thousands of chats from piling up for a slow application.
+                await self.buffer.wait_for_queue()
         except SyncRefused as fault:
             log.warning("skipping messages %d to %d of channel %s: %s", position + 1, target, channel_id, fault)
-        await self.buffer.wait_for_queue()
         for message in page:
             is_command = message.sync_once
             if self.is_own(message) or (is_command and self.buffer.knows_command(message.message_id)):
@@ -223,7 +237,7 @@ class Recovery:
         failures_count = 0
         while True:
             try:
-                async with asyncio.timeout(self.timeout_s):
+                async with provider_timeout(self.timeout_s):
                     return await call_function(request)
             except Exception as fault:
                 if isinstance(fault, SyncRefused) or is_bug(fault):
