@@ -150,7 +150,8 @@ def explain_error(error: BaseException) -> tuple[str, int]:
             advice = "`wukong cluster status` shows whether enough nodes are up, `wukong doctor` finds other problems."
             return f"{text}. {advice}", EXIT_UNREACHABLE
         case client.ApiUnavailable():
-            return f"{text}. {_NOT_RUNNING} --api or WUKONG_API sets its address.", EXIT_UNREACHABLE
+            advice = "--api or WUKONG_API sets its address. In a cluster, try another node's address."
+            return f"{text}. {_NOT_RUNNING} {advice}", EXIT_UNREACHABLE
         case client.ConnectFailed(cause=OSError()):
             return f"{text}. {_NOT_RUNNING} --tcp or WUKONG_TCP sets its address.", EXIT_UNREACHABLE
         case client.ConnectFailed():
