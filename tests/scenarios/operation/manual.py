@@ -4,23 +4,24 @@ import re
 import shlex
 import time
 
-from tests.support.cluster import FORM_TIMEOUT_S, NodeProcess
+from tests.support.cluster import FORM_TIMEOUT_S
 from tests.support.forkserver import run_wukong
 from tests.support.pages import DOCS, blocks_of
+from tests.support.server import ServerProcess
 
-PAGES = "".join((DOCS / f"{name}.md").read_text() for name in ("cluster", "nodes", "node-failures"))
+PAGES = "".join((DOCS / f"{name}.md").read_text() for name in ("cluster", "nodes", "node-failures", "security"))
 LOOP = re.compile(r"until (wukong .*); do sleep \d+; done")
 _PAUSE_S = 0.2
 
 
 def blocks_under(heading: str) -> list[str]:
-    """Return the code blocks in a section of the pages about clusters."""
+    """Return the code blocks in a section of the pages about clusters and security."""
     sections = re.split(r"^#+ ", PAGES, flags=re.MULTILINE)
     [section] = [each for each in sections if each.startswith(f"{heading}\n")]
     return [block.text.strip() for block in blocks_of(section)]
 
 
-def run_on(node: NodeProcess, command: str) -> str:
+def run_on(node: ServerProcess, command: str) -> str:
     """Run a command or an `until` loop as on a node's machine. Returns its last output as one line."""
     loop = LOOP.fullmatch(command)
     _, *arguments = shlex.split(loop[1] if loop else command)

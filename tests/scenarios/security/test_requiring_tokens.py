@@ -1,0 +1,61 @@
+"""The procedure of docs/security.md for a cluster that was first tried without tokens."""
+
+import asyncio
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from tests.scenarios.conftest import open_clients
+from tests.scenarios.operation.manual import blocks_under, run_on
+from tests.support.cluster import ClusterProcesses, merged, running_cluster
+from tests.support.http import open_api
+from tests.support.wire import CallFailed, Kind, LoginRefused
+from wukong.client import sign_token
+
+SECRET = "a secret that signs the tokens of this test"
+PRODUCTION = {
+    "tokenAuthOn": True,
+    "customerService": {"visitorsOn": True, "visitorsSuffix": "-guest"},
+    "wukong": {"tokenSecret": SECRET, "userCalls": ["read"]},
+}
+WARNING = "reject clients without a valid token"
+
+
+async def check_logins(cluster: ClusterProcesses) -> None:
+    async with open_clients() as clients:
+        for server, kind in product(cluster.all, Kind):
+            with pytest.raises(LoginRefused, match=r"reason 2$"):
+                await clients.connect("ann", kind, to=server, token="made up")
+            stored = await clients.connect("ann", kind, to=server, token="stored")
+            signed = await clients.connect("ann", kind, to=server, token=sign_token(SECRET, "ann"))
+            visitor = await clients.connect("a-guest", kind, to=server)
+            if kind is Kind.JSON:
+                assert (await stored.call("sync"))["chats"] == (await signed.call("sync"))["chats"] == []
+                with pytest.raises(CallFailed, match="log in again as a user"):
+                    await visitor.call("sync")
+
+
+@pytest.mark.cluster
+async def test_nodes_workers_and_fronts_check_tokens_before_and_after_the_adoption(tmp_path: Path) -> None:
+    settings = {"wukong": {"slotCount": 2, "searchOn": False}}
+    with running_cluster(tmp_path, 2, settings, secret=SECRET, fronts=1, proxied=False) as cluster:
+        async with open_api(cluster.http_url) as api:
+            await api.post("/user/token", {"uid": "ann", "token": "stored"})
+        cluster.kill()
+        for workers, node in enumerate(cluster):
+            node.settings = merged(merged(node.settings, PRODUCTION), {"wukong": {"workers": workers}})
+        await asyncio.to_thread(cluster.start)
+        await check_logins(cluster)
+        async with open_api(cluster.http_url) as api:
+            assert (await api.post("/import/tokens", {"tokens": []}))["checked"]
+        status = await asyncio.to_thread(run_on, cluster[1], "wukong cluster status")
+        assert (WARNING in status, "as any user" in status) == (True, False)
+        for text in (status, cluster[1].log_path.read_text()):
+            assert "issue tokens to your users" in text and "or set tokenAuthOn: false" in text
+
+        [block] = blocks_under("Require tokens in an existing cluster")
+        for command in block.splitlines():
+            assert "token_auth_on" in await asyncio.to_thread(run_on, cluster[1], command)
+        await check_logins(cluster)
+    assert cluster.complaints() == []
