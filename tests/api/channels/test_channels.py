@@ -135,7 +135,7 @@ async def members(api: Api, channel: str = "channel_id=g&channel_type=2") -> lis
     [
         pytest.param([(ADD, ["b", "", "a", " ", "b"], {})], ["a", "b"], id="blanks and repeats are dropped"),
         pytest.param([(ADD, MANY, {"channel_type": 0})], MANY, id="adding defaults to a group"),
-        pytest.param([(ADD, MANY, {}), (REMOVE, ["a"], {"channel_type": 0})], MANY, id="removing has no default type"),
+        pytest.param([(ADD, MANY, {}), (REMOVE, ["a"], {"channel_type": 0})], MANY[1:], id="removing does too"),
         *[
             pytest.param([(path, MANY, {}), (path, ["c"], {"reset": reset})], left, id=f"{path}, reset: {reset}")
             for path in (CREATE, ADD)

@@ -76,17 +76,17 @@ def check_real_type(state: State, channel: ChannelId) -> str:
 
     Returns a hint if no channel has the id, because a back end may create the channel afterwards, and else "".
     """
-    if _is_in_use(state, channel):
+    if is_in_use(state, channel):
         return ""
     # Type 1 with this id would be a user's own record.
-    others = [each for each in channels_with_id(state, channel.id) if each.type != PERSON and _is_in_use(state, each)]
+    others = [each for each in channels_with_id(state, channel.id) if each.type != PERSON and is_in_use(state, each)]
     types = " or ".join(str(each.type) for each in others)
     missing = f"no channel of type {channel.type} has this channel_id"
     refuse_if(bool(others), f"{missing}, but one of type {types}: name that channel_type, or create the channel first")
     return f"So far, {missing}. The setting applies once you create the channel."
 
 
-def _is_in_use(state: State, channel: ChannelId) -> bool:
+def is_in_use(state: State, channel: ChannelId) -> bool:
     """Whether a channel was created or has messages. A mute or slow mode alone also gives it a row."""
     head = state.peek_head(channel_part(channel))
     return head is not None and bool(head.known or head.last_seq or head.cmd_seq)

@@ -76,8 +76,15 @@ def describe_stray_blanks(request: Any) -> str:
     for name in _ID_FIELDS:
         if value := getattr(request, name, ""):
             for text in value[:_CHECKED_IDS_LIMIT_COUNT] if isinstance(value, list) else [value]:
-                if text.strip() and (_is_blank(text[0]) or _is_blank(text[-1])):
-                    return f"`{name}` starts or ends with a blank: it is not the same id as without the blank."
+                if hint := describe_stray_blank(name, text):
+                    return hint
+    return ""
+
+
+def describe_stray_blank(name: str, text: str) -> str:
+    """Write the hint for one id in the field `name`; "" unless the id starts or ends with a blank."""
+    if text.strip() and (_is_blank(text[0]) or _is_blank(text[-1])):
+        return f"`{name}` starts or ends with a blank: it is not the same id as without the blank."
     return ""
 
 

@@ -1,0 +1,133 @@
+"""Hints for accepted changes of members, denylists and allowlists that probably don't do what the caller meant.
+
+A hint never quotes the request, because it is sent in a header and logged.
+"""
+
+import re
+from itertools import islice
+from typing import Any, Final
+
+from wukong.api.data.channel_names import is_in_use
+from wukong.api.data.slots import Slots
+from wukong.api.http.body import parse_json
+from wukong.api.http.encoding import to_utf_8
+from wukong.api.http.hints import describe_stray_blank
+from wukong.channel.schema.ids import ChannelId
+from wukong.constants import GROUP, PERSON, TEMP, ChannelType
+from wukong.limits import KIB
+from wukong.protocol.packets import is_valid_uid
+from wukong.util.work_queue import TimeSlice
+
+_PARSED_LIMIT_BYTES: Final = 128 * KIB
+_FIELDS_LIMIT_COUNT: Final = 100
+_UIDS_PER_STEP: Final = 1_000
+_LIST_NAME: Final = re.compile(r"(subscriber|member|user|uid)(_?u?id)?s?")
+
+
+# -- the body --
+
+
+async def describe_addition(body: Any, data: bytes) -> str:
+    """Write the hint for a request that adds or replaces users; "" if it looks right. data: the body as it was sent."""
+    fields = _read_fields(data)
+    name, uids = _get_list(body)
+    # Only a list makes a body too long to be parsed again.
+    if not uids and (len(data) > _PARSED_LIMIT_BYTES or _has_misnamed_list(fields, name)):
+        return f"The list was treated as empty, because unknown fields are ignored. Put the uids in `{name}`."
+    for flag in ("reset", "temp_subscriber"):
+        if getattr(body, flag, 0) not in (0, 1):
+            return f"`{flag}` was ignored, because only the value 1 enables it."
+    if fields.get("temp_subscriber") and not hasattr(body, "temp_subscriber"):
+        return "`temp_subscriber` was ignored. Add temporary members with /channel/subscriber_add."
+    return _describe_ignored_type(body, fields) or await _describe_uids(body, is_removal=False)
+
+
+async def describe_list_addition(body: Any, data: bytes) -> str:
+    """Write the hint for a request that adds to a denylist or allowlist; "" if it looks right."""
+    if _read_fields(data).get("reset"):
+        return "`reset` was ignored. To replace the list, use the endpoint that ends in `_set`."
+    return await _describe_uids(body, is_removal=False)
+
+
+async def describe_removal(body: Any, data: bytes) -> str:
+    """Write the hint for a request that removes the listed users; "" if it looks right."""
+    return _describe_ignored_type(body, _read_fields(data)) or await _describe_uids(body, is_removal=True)
+
+
+async def describe_clearing(body: Any, data: bytes) -> str:
+    """Write the hint for a request that removes everyone; "" unless it lists users."""
+    if not _lists_users(data):
+        return ""
+    return "Everyone was removed, not only the listed users. To remove some users, use the endpoint without `_all`."
+
+
+async def describe_ignored_members(body: Any, data: bytes) -> str:
+    """Write the hint for a request that only sets a channel's flags; "" unless it lists users."""
+    if not _lists_users(data):
+        return ""
+    return "The listed users were ignored. Change members with /channel/subscriber_add or /channel/subscriber_remove."
+
+
+def _get_list(body: Any) -> tuple[str, list[str]]:
+    return ("uids", body.uids) if hasattr(body, "uids") else ("subscribers", body.subscribers)
+
+
+def _read_fields(data: bytes) -> dict[str, Any]:
+    """The fields of an accepted body, including unknown ones, with names in lower case. Empty for a long body."""
+    fields = parse_json(to_utf_8(data)) if len(data) <= _PARSED_LIMIT_BYTES else None
+    return {name.casefold(): value for name, value in islice((fields or {}).items(), _FIELDS_LIMIT_COUNT)}
+
+
+def _lists_users(data: bytes) -> bool:
+    fields = _read_fields(data)
+    return any(isinstance(fields.get(name), list) and fields[name] for name in ("subscribers", "uids"))
+
+
+def _has_misnamed_list(fields: dict[str, Any], right_name: str) -> bool:
+    """Whether another field seems to contain the uids. An omitted list alone is valid, as Go omits empty lists."""
+    return fields.get(right_name) is None and any(
+        isinstance(value, list) or (isinstance(value, str) and _LIST_NAME.fullmatch(name))
+        for name, value in fields.items()
+        if value
+    )
+
+
+def _describe_ignored_type(body: Any, fields: dict[str, Any]) -> str:
+    if not hasattr(body, "channel_type"):
+        if fields.get("channel_type") not in (None, 0, TEMP):
+            return f"`channel_type` was ignored, because this endpoint only changes temporary channels (type {TEMP})."
+    elif not body.channel_type and fields.get("channeltype") not in (None, 0, GROUP):
+        return "`channelType` was ignored, so the request applied to a group. Name the field `channel_type`."
+    return ""
+
+
+async def _describe_uids(body: Any, *, is_removal: bool) -> str:
+    name, uids = _get_list(body)
+    time_slice = TimeSlice()
+    for start in range(0, len(uids), _UIDS_PER_STEP):
+        for uid in uids[start : start + _UIDS_PER_STEP]:
+            if not uid.strip():
+                return f"`{name}` contains null or a blank string, which was skipped. Check that every user has a uid."
+            # Removing such a uid corrects the mistake.
+            if not is_removal and not is_valid_uid(uid):
+                return f"`{name}` contains a uid with @, # or &, which can't log in. Use ids, not email addresses."
+            if hint := describe_stray_blank(name, uid):
+                return hint
+        await time_slice.yield_if_expired()
+    return ""
+
+
+# -- the channel --
+
+
+def describe_wrong_channel(slots: Slots, channel: ChannelId, *, must_exist: bool = False) -> str:
+    """Write the hint for a channel that doesn't exist, if it must or if another type has its id; otherwise ""."""
+    state = slots.local_state(channel.id)
+    # A user's own lists need no channel.
+    if channel.type == PERSON or is_in_use(state, channel):
+        return ""
+    others = [kind for kind in ChannelType if kind != PERSON and is_in_use(state, ChannelId(kind, channel.id))]
+    missing = f"No channel of type {channel.type} had this `channel_id`"
+    if others:
+        return f"{missing}. If you meant the channel of type {others[0]}, specify that `channel_type`."
+    return f"{missing}, so nobody was removed. Check the id and `channel_type`." if must_exist else ""
