@@ -88,13 +88,24 @@ async def test_unambiguous_values_of_other_types_are_accepted(server: FakeServer
             admin.max_message_seq(42, "2", login_uid=None),
             admin.send_message("g", 2, "x", from_uid=None, client_msg_no=None),
             admin.user_call("a", "edit", {"payload": b"bob", "channel_id": 5}),
+            admin.call("POST", "/messages", body={"login_uid": "a", "uid": None}),
         ):
             with pytest.raises(ApiRefused):
                 await call
-    read, send, edit = server.requests
+    read, send, edit, _ = server.requests
     assert read.query == {"channel_id": "42", "channel_type": "2", "login_uid": ""}
     assert send.body["from_uid"] == "____system"
     assert edit.body["body"] == {"payload": "Ym9i", "channel_id": 5}
+
+
+async def test_none_is_skipped_in_a_list_unless_nothing_else_is_left(server: FakeServer) -> None:
+    admin: Any = AdminClient(server.url)
+    async with admin:
+        with pytest.raises(ValueError, match="NoneType"):
+            await admin.set_whitelist("g", 2, [None, None])
+        with contextlib.suppress(ApiRefused):
+            await admin.set_whitelist("g", 2, iter([None, "ann"]))
+    assert [each.body["uids"] for each in server.requests] == [["ann"]]
 
 
 @pytest.mark.parametrize("option", ["token", "device_id", "on_state"])

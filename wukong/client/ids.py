@@ -66,8 +66,9 @@ def prepare_texts(value: object, name: str = "the body") -> object:
 def prepare_body(body: object) -> object:
     """Return the body of an HTTP request with plain texts. Raises ValueError for an id that is not a text."""
     if isinstance(body, dict):
-        # None omits an optional id.
-        names = [name for name in body if name in _ID_FIELDS and (body[name] is not None or name == "uid")]
+        # None omits an optional id. `uid` is optional only where it repeats `login_uid`.
+        required = () if "login_uid" in body else ("uid",)
+        names = [name for name in body if name in _ID_FIELDS and (body[name] is not None or name in required)]
         body = body | {name: to_text(name, body[name]) for name in names}
     return prepare_texts(body)
 

@@ -33,8 +33,11 @@ def channel_body(channel_id: str, channel_type: int, **more: object) -> Json:
 
 
 def string_list(strings: Iterable[str]) -> list[str]:
-    """Convert an argument such as uids to a list of texts. Raises ValueError for anything else."""
-    return [each if type(each) is str else to_text("an item of the list", each) for each in to_list(strings)]
+    """Convert an argument such as uids to a list of texts, and skip None. Raises ValueError for anything else."""
+    given = to_list(strings)
+    # None may come from a nullable column. A list of nothing else is a mistake, which could empty a group.
+    items = [each for each in given if each is not None] or given
+    return [each if type(each) is str else to_text("an item of the list", each) for each in items]
 
 
 def int_flags(**flags: bool) -> dict[str, int]:
