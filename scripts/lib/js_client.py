@@ -82,6 +82,15 @@ class Generator(TypeWriter):
                 found[name] = kind
         return found
 
+    def field_names(self, schema: Schema | None) -> list[str]:
+        """The fields of a body. Those of the objects in its lists have names such as `channels.channel_id`."""
+        if not schema:
+            return []
+        if "$ref" in schema:
+            return self.field_names(self._schemas[schema["$ref"].rpartition("/")[2]])
+        fields = schema.get("properties", {})
+        return [*fields, *(f"{name}.{each}" for name in fields for each in self.field_names(fields[name].get("items")))]
+
     def answer_types(self, schema: Schema) -> list[str]:
         """The types of a route's answers, without SoftStatus, for which the client throws."""
         return [each for each in map(self.type_of, schema.get("anyOf", [schema])) if each != "SoftStatus"] or ["any"]
@@ -122,6 +131,8 @@ class Generator(TypeWriter):
                     "isText": JSON not in content,
                     "hasOkForEmpty": has_ok_for_empty(route),
                     "answers": None if marks == ["ok"] or JSON not in content else marks,
+                    "parameters": [each["name"] for each in operation.get("parameters", [])],
+                    "fields": self.field_names(body),
                     "request": self.kinds(body),
                     "response": self.kinds(answer),
                 }

@@ -4609,6 +4609,21 @@ var ENGLISH = {
   "error.version_conflict": "This message was edited elsewhere in the meantime. Save again to replace that text."
 };
 
+// src/elements/texts/explanations.ts
+var SETTING_CODES = ["not_granted", "search_off", "files_off"];
+var CODES_LIMIT_COUNT = 100;
+var loggedCodes = /* @__PURE__ */ new WeakMap();
+function logExplanation(client, error) {
+  const { status, message } = Object(error);
+  const code = errorCode(error);
+  const isUnexplained = !(`error.${code}` in ENGLISH) || SETTING_CODES.includes(code) || status === 501;
+  const logged = loggedCodes.get(client) ?? /* @__PURE__ */ new Set();
+  if (status && isUnexplained && !logged.has(code) && logged.size < CODES_LIMIT_COUNT) {
+    loggedCodes.set(client, logged.add(code));
+    console.warn(`Wukong: ${message} (${code})`);
+  }
+}
+
 // src/elements/texts/zh.ts
 var CHINESE = {
   // The list of chats
@@ -4949,6 +4964,7 @@ var Words = class _Words {
     return line || ("isStreaming" in message && message.isStreaming ? "\u2026" : this.get("message"));
   }
   describeError(error) {
+    logExplanation(this.#client, error);
     const { code: exactCode, sizes } = Object(error);
     const reason = this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
     return sizes ? this.addFileLimit(reason, sizes.limitBytes) : reason;
@@ -8361,6 +8377,7 @@ var Notices = class {
       client.on("error", (error) => this.#onError(error))
     ];
     this.#onState({ state: client.state, reason: "" });
+    logExplanation(client, client.lastRefusal);
   }
   /** The client keeps trying to log in, but nothing loads or is sent until the ban ends. */
   get isBanned() {
@@ -8437,6 +8454,7 @@ var Notices = class {
   /** Shows a photo that was not shrunk, and the failure of an action from before a reload. The client repeats other work. */
   #onError(error) {
     const { action, channelId = "", channelType = 0 } = error;
+    logExplanation(this.#context.client, error);
     if (errorCode(error) === "shrink_failed" && this.#showsChat({ channelId, channelType })) {
       this.showError(error);
     } else if (action && action.name !== "read" && this.#showsChat(action)) {

@@ -24,7 +24,7 @@ test("an incomplete channel, and a number that would become null, are rejected",
   const { api, requests } = serve(context);
   for (const channel_type of [undefined, null, NaN, Infinity]) {
     await rejects(api.messageSend({ channel_id: "g", channel_type }), /^channel_type/);
-    await rejects(api.channelSubscriberRemove({ channel_id: "g", channel_type }), /^channel_type/);
+    await rejects(api.channelDelete({ channel_id: "g", channel_type }), /^channel_type/);
   }
   for (const method of ["userMute", "userUnmute", "erase", "retentionRun"]) {
     await rejects(api[method](group(undefined)), /^channel_id is missing/);
@@ -59,4 +59,65 @@ test("a very long timeout doesn't end a request immediately", async (context) =>
     await api.userMute({ uid: "bob" });
     assert.equal(requests[0].signal.aborted, false);
   }
+});
+
+test("an undefined list replaces nothing, but an omitted, null or empty one does", async (context) => {
+  const { api, requests } = serve(context);
+  const lists = { channel: "subscribers", channelBlacklistSet: "uids", channelWhitelistSet: "uids" };
+  for (const [method, name] of Object.entries(lists)) {
+    const replace = (fields) => api[method]({ ...group("g"), reset: 1, ...fields });
+    await rejects(replace({ [name]: undefined }), /is undefined/);
+    await rejects(replace({ [name]: [null, null] }), /must be a string, not null/);
+    await Promise.all([{}, { [name]: null }, { [name]: [] }, { [name]: ["ann", null] }].map(replace));
+    assert.equal(requests.splice(0).length, 4);
+  }
+  await api.channel({ ...group("g"), subscribers: undefined });
+});
+
+test("a removal without a type names a group, so that it works with older servers", async (context) => {
+  const { api, requests } = serve(context);
+  for (const channel_type of [undefined, null, 0, 9]) {
+    const row = { channel_id: "g", channel_type, subscribers: ["ann"] };
+    for (const body of [row, { toJSON: () => row }]) {
+      await api.channelSubscriberRemove(body);
+      assert.deepEqual(requests.pop().json, { ...row, channel_type: channel_type || 2 });
+    }
+  }
+  await rejects(api.channelSubscriberRemove({ channel_id: "g", channel_type: NaN }), /^channel_type/);
+});
+
+test("fields that an endpoint ignores can have any value", async (context) => {
+  const { api, requests } = serve(context, ({ path }) => (path.includes("sync") ? [] : { ...OK, subscribers: [] }));
+  const row = { ...group("g"), owner_uid: 7, uid: 1.5, uids: 12, score: NaN, data: new Map(), members: [{ uid: 7 }] };
+  await api.channelSubscriberAdd({ ...row, subscribers: ["ann"] });
+  await api.conversationSyncByChannels({ uid: "ann", channels: [row] });
+  await api.listSubscribers(row);
+  assert.equal(requests.length, 3);
+});
+
+test("null omits an optional id in a URL, but never widens a filter to other users", async (context) => {
+  const { api, requests } = serve(context, () => ({ tcp_addr: "", message_seq: 0, channel_id: "", data: [] }));
+  await api.getRoute({ uid: null });
+  await api.getChannelMaxMessageSeq({ login_uid: null });
+  await api.getMessageExplain({ client_msg_no: null });
+  await api.getClusterMessages({ message_id: null });
+  assert.doesNotMatch(requests.map((each) => each.path).join(), /\?/);
+  for (const method of ["getMessageSearch", "getConnz", "getUserLogins"]) {
+    await rejects(api[method]({ uid: null }), /^uid must be a string/);
+  }
+});
+
+test("each client logs the first hint of each endpoint", async (context) => {
+  const { mock } = context.mock.method(console, "warn", () => {});
+  const server = serve(context);
+  await server.api.channel(group("g"));
+  server.answer = () => Response.json({ ...OK, tcp_addr: "" }, { headers: { "X-Wukong-Hint": "Check it." } });
+  for (const api of [server.api, new WukongApi({ url: "http://a.test" })]) {
+    for (const uid of ["ann", "ben"]) {
+      await api.channel(group(uid));
+      await api.getRoute({ uid });
+    }
+  }
+  const paths = mock.calls.map((each) => each.arguments[0].match(/(\/\S+) .*Check it\.$/)[1]);
+  assert.deepEqual(paths, ["/channel", "/route", "/channel", "/route"]);
 });

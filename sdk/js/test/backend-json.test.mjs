@@ -92,7 +92,7 @@ test("a uid or channel id that would arrive as another one is rejected before an
   for (const [call, alsoWrong] of [
     [(id) => api.messageSend({ from_uid: id }), [7]],
     [(id) => api.messageSendbatch({ client_msg_no: id }), [7]],
-    [(id) => api.channelSubscriberRemove({ subscribers: ["ann", id] }), [undefined, null]],
+    [(id) => api.channelSubscriberRemove({ subscribers: ["ann", id] }), [undefined]],
     [(id) => api.userOnlinestatus([id]), [undefined]],
     [(id) => api.conversationSyncByChannels({ channels: [group(id)] }), []],
     [(id) => api.getChannelSubscribers(group(id)), [null]],

@@ -331,6 +331,21 @@ for (const busyCount of [2, 6]) {
   });
 }
 
+outboxTest("a load that runs out of time is repeated without a login", async ({ world, storage, client, chat }) => {
+  client.pause();
+  watch(chat.send("waiting"));
+  await world.pass();
+  let isBusy = true;
+  const getAllKeys = () => (isBusy ? never() : storage.getAllKeys());
+  const token = () => Promise.reject(new TypeError("Failed to fetch"));
+  const page = await world.reload({ ...OPTIONS, token, storage: { ...storage, getAllKeys } });
+  assert.equal(textsOf(page.chat).includes("waiting"), false);
+  isBusy = false;
+  await world.pass(10_000);
+  assert.equal(textsOf(page.chat).at(-1), "waiting");
+  assert.match(String(world.errors.splice(0)), /has not answered/);
+});
+
 outboxTest("stored actions fail if later ones have overtaken them", async ({ world, team, storage, client, chat }) => {
   client.pause();
   [chat.send("first"), chat.setMuted(true), chat.setPinned(true)].map(watch);

@@ -10,8 +10,9 @@ from playwright.async_api import Browser, Locator, Route, expect
 
 from tests.scenarios.demo_page import button, chat, choose, line, say
 from tests.scenarios.elements_site import open_site, serving, unread_count, wait_for_frames
-from tests.support.browser import AWAY, PHONE
+from tests.support.browser import AWAY, PHONE, visiting
 from tests.support.server import ROOT, ServerProcess
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.timeout(180)
 PICTURE = ROOT / "docs/images/demo-light-1280.png"
@@ -618,6 +619,17 @@ async def test_messages_that_came_while_an_own_one_waited_stay_new(
         assert await ann.page.evaluate("inbox.chat.isMarkedUnread")
         await button(ann, "Go to the newest message").click()
         await expect(ann.locator(".badge")).to_have_count(0)
+
+
+async def test_with_calls_off_the_console_shows_the_servers_explanation_once(tmp_path: Path, browser: Browser) -> None:
+    with serving(tmp_path, grants=()) as server:
+        async with open_site(server, browser) as site, visiting(browser) as visit:
+            await visit.page.goto(site.page_url(site.ann, opens_team=False))
+            await until(lambda: visit.complaints)
+            await visit.page.evaluate("(channel) => { Object.assign(inbox, { channel, channelType: 2 }) }", site.team)
+            await expect(visit.page.get_by_role("log")).to_contain_text("That has not worked")
+            await wait_for_frames(visit.page.locator("wukong-inbox"))
+            assert ["wukong.userCalls" in each for each in visit.complaints] == [True]
 
 
 async def test_a_banned_user_has_no_field_and_waits_for_nothing(node: ServerProcess, browser: Browser) -> None:

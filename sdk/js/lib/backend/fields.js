@@ -3,14 +3,20 @@
 import { checkContent } from "../json-content.js";
 import { APP_DATA } from "./ids.js";
 /** Without `channel_type`, these endpoints use type 0, as in WuKongIM. */
-const TYPE_ZERO_PATHS = ["/message/send", "/channel/info", "/channel/delete", "/channel/subscriber_remove"];
+const TYPE_ZERO_PATHS = ["/message/send", "/channel/info", "/channel/delete"];
 /** Without `channel_id`, these endpoints act on all channels. */
 const ALL_CHANNELS_PATHS = ["/user/mute", "/user/unmute", "/erase", "/retention/run"];
+const RESET_PATHS = ["/channel", "/channel/subscriber_add"];
 /** For paging, the server's default is a valid result of code such as `limit: Number(query.limit)`. */
 const PAGING_FIELD = /^(limit|msg_count|page|page_size|pull_mode|version|(start|end)_message_seq)$/;
 /** Throws TypeError for a body with an incomplete channel, or with a field that would become null or `{}`. */
-export function checkFields(path, body) {
-    for (const [name, value] of Object.entries(body)) {
+export function checkFields({ path, fields }, body) {
+    const { channel_id, channel_type, reset } = body;
+    const replacesList = path.endsWith("_set") || (reset === 1 && RESET_PATHS.includes(path));
+    for (const [name, value] of Object.entries(body).filter(([each]) => fields?.includes(each))) {
+        if (replacesList && (name === "subscribers" || name === "uids") && value === undefined) {
+            throw new TypeError(`${name} is undefined: pass an array with all uids of the new list`);
+        }
         const meansDefault = PAGING_FIELD.test(name) || (name === "expire" && value === Infinity);
         if (typeof value === "number" && !Number.isFinite(value) && !meansDefault) {
             throw new TypeError(`${name} must be a finite number, not ${value}`);
@@ -19,7 +25,6 @@ export function checkFields(path, body) {
             checkContent(name, value);
         }
     }
-    const { channel_id, channel_type } = body;
     if (TYPE_ZERO_PATHS.includes(path) && channel_id && (channel_type === undefined || channel_type === null)) {
         throw new TypeError("channel_type is missing: pass 1 for a one-to-one chat, or 2 for a group");
     }

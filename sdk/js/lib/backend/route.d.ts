@@ -19,6 +19,10 @@ export interface Route {
     hasOkForEmpty?: boolean;
     /** The forms of the answer: "ok" for `status` 200, which is the default, a JSON type, ".FIELD", or "any". */
     answers?: string[];
+    /** The parameters of the URL that the server reads. */
+    parameters?: string[];
+    /** The fields of the body that the server reads, with names such as `channels.channel_id` inside lists. */
+    fields?: string[];
     request?: Kinds;
     response?: Kinds;
 }

@@ -15,6 +15,8 @@ export class Background {
   syncsCount = 0;
   /** Answers are used only once this has resolved. */
   prerequisite: Promise<unknown> | undefined;
+  /** The newest error with which the server has refused a read. */
+  lastRefusal: unknown;
   readonly timer = new Timer();
   readonly backoff = new Backoff();
   #calls: Calls;
@@ -51,7 +53,9 @@ export class Background {
       return;
     }
     this.report(error);
-    if (!isRefusal(error) && !this.timer.isRunning) {
+    if (isRefusal(error)) {
+      this.lastRefusal = error;
+    } else if (!this.timer.isRunning) {
       this.timer.start(this.backoff.nextDelayMs(), this.#sync);
     }
   }

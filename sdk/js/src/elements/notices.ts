@@ -5,6 +5,7 @@ import type { BaseContext } from "./base-context.js";
 import { drawIconButton } from "./controls.js";
 import { type Child, h } from "./dom.js";
 import type { TextName } from "./options.js";
+import { logExplanation } from "./texts/explanations.js";
 
 const CONFIRMATION_MS = 4_000;
 
@@ -30,6 +31,7 @@ export class Notices {
       client.on("error", (error) => this.#onError(error)),
     ];
     this.#onState({ state: client.state, reason: "" });
+    logExplanation(client, client.lastRefusal);
   }
 
   /** The client keeps trying to log in, but nothing loads or is sent until the ban ends. */
@@ -118,6 +120,7 @@ export class Notices {
   /** Shows a photo that was not shrunk, and the failure of an action from before a reload. The client repeats other work. */
   #onError(error: Error & Partial<ChatName> & { action?: ChatName & { name: string } }): void {
     const { action, channelId = "", channelType = 0 } = error;
+    logExplanation(this.#context.client, error);
     if (errorCode(error) === "shrink_failed" && this.#showsChat({ channelId, channelType })) {
       this.showError(error);
     } else if (action && action.name !== "read" && this.#showsChat(action)) {

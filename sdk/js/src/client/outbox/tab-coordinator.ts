@@ -16,6 +16,7 @@ const UNREACHABLE_MS = 15_000;
 const EXPLANATION_MS = 500;
 /** Messages wait while the stored actions load, so a storage that always hangs must not be asked at every login. */
 const LOAD_ATTEMPTS_COUNT = 3;
+const LOAD_RETRY_MS = 1_000;
 const OVERTAKEN_LIMIT_COUNT = 10_000;
 
 export class TabCoordinator {
@@ -24,6 +25,7 @@ export class TabCoordinator {
   #context: OutboxContext;
   #items: ActionRegistry;
   #timer = new Timer();
+  #loadTimer = new Timer();
   /** The actions about which no tab has answered, with the tab that each had at the question. */
   #unanswered = new Map<string, string>();
   #startsCount = 0;
@@ -57,6 +59,7 @@ export class TabCoordinator {
       return;
     }
     const start = ++this.#startsCount;
+    this.#loadTimer.stop();
     this.isRestoring = true;
     this.#endedWhileRestoring.clear();
     for (const item of items.all.filter((each) => !each.saving)) {
@@ -83,6 +86,10 @@ export class TabCoordinator {
     }
     if (!this.#mayLoadAgain) {
       this.#overtaken.clear();
+    }
+    // A load can run out of time on a busy device, and while the server is down, no login would repeat it.
+    if (this.#failedLoadsCount === 1 && !this.#context.connection.isLoggedIn) {
+      this.#loadTimer.start(LOAD_RETRY_MS, () => void this.restore());
     }
     this.isRestoring = false;
     items.advanceAll();
@@ -117,6 +124,7 @@ export class TabCoordinator {
     this.#startsCount++;
     this.isRestoring = false;
     this.#timer.stop();
+    this.#loadTimer.stop();
   }
 
   async saveFile(item: Item): Promise<void> {

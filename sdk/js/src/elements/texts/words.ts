@@ -7,6 +7,7 @@ import { isolate, toLine } from "../text-model/characters.js";
 import { EVERYBODY } from "../text-model/mentions.js";
 import { MessageTexts, type ParsedText } from "../text-model/message-text.js";
 import { ENGLISH } from "./en.js";
+import { logExplanation } from "./explanations.js";
 import { CHINESE } from "./zh.js";
 
 const DAY_MS = 86_400_000;
@@ -163,6 +164,7 @@ export class Words {
   }
 
   describeError(error: unknown): string {
+    logExplanation(this.#client, error);
     // The number of an app's pre-send hook is more exact than the client's code for it.
     const { code: exactCode, sizes } = Object(error);
     const reason =
