@@ -61,6 +61,8 @@ REQUIRED_FIELDS = [
     if isinstance(operation.example, dict)
     for name in required_fields(operation.body or operation.query or object)
     if name in operation.example
+    # This field has a default, and is only marked as required so that generated clients keep their types.
+    if (operation.path, name) != ("/channel/subscriber_remove", "channel_type")
 ]
 
 

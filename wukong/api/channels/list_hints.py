@@ -96,7 +96,7 @@ def _describe_ignored_type(body: Any, fields: dict[str, Any]) -> str:
     if not hasattr(body, "channel_type"):
         if fields.get("channel_type") not in (None, 0, TEMP):
             return f"`channel_type` was ignored, because this endpoint only changes temporary channels (type {TEMP})."
-    elif not body.channel_type and fields.get("channeltype") not in (None, 0, GROUP):
+    elif not fields.get("channel_type") and fields.get("channeltype") not in (None, 0, GROUP):
         return "`channelType` was ignored, so the request applied to a group. Name the field `channel_type`."
     return ""
 
