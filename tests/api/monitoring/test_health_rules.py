@@ -386,8 +386,8 @@ NODE_CASES = {
         NodeMetrics(tokens_wanted=True),
         [
             (
-                "warning clients can log in as any user: tokenAuthOn is on in a configuration file, but off in the "
-                "cluster's settings, which take precedence"
+                "warning clients can log in as any user on node 7: its version ignores tokenAuthOn in its "
+                "configuration until the cluster has adopted the setting"
             )
         ],
     ),
