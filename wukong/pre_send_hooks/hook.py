@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from wukong.channel.permissions import SYSTEM_ERROR
 from wukong.limits import MAX_PAYLOAD_BYTES, edit_limit_bytes
 from wukong.pre_send_hooks.adaptive_limit import AdaptiveLimit
-from wukong.pre_send_hooks.messages import STORE, HookClient, HookFailed, HookRequest, HookResult
+from wukong.pre_send_hooks.messages import STORE, HookClient, HookConnectTimeout, HookFailed, HookRequest, HookResult
 from wukong.util.clock import Clock
 from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import Histogram
@@ -159,13 +159,15 @@ class PreSendHook:
         try:
             async with asyncio.timeout(self.timeout_ms / 1000):
                 result = self._validated(request, await self.client.call(request))
-        except TimeoutError:
+        except TimeoutError as timeout:
             if self._succeeded_at >= started_at:
                 # Other requests succeeded meanwhile, so the hook is overloaded, not down.
                 self._failures = 0
                 if started_at >= self._halved_at:
                     self._halved_at = self.clock.monotonic()
                     self._limit.halve()
+            if isinstance(timeout, HookConnectTimeout):
+                return self._record_failure(request, str(timeout), was_sent=False)
             return self._record_failure(request, f"no answer within {self.timeout_ms} ms")
         except HookFailed as failure:
             return self._record_failure(request, str(failure))
@@ -197,7 +199,7 @@ class PreSendHook:
             raise HookFailed(f"its result has the reason {reason}; it must be 0 to {MAX_REASON}")
         return result
 
-    def _record_failure(self, request: HookRequest, error: str) -> HookOutcome:
+    def _record_failure(self, request: HookRequest, error: str, *, was_sent: bool = True) -> HookOutcome:
         self.last_error = error
         self._failures += 1
         if self.is_failing:
@@ -205,7 +207,7 @@ class PreSendHook:
         if self._log_throttle():
             consequence = "disconnecting the senders" if self.refuses_on_failure else "storing messages unchecked"
             log.warning("the pre-send hook %s failed (%s); %s", self.name, error, consequence)
-        if self.refuses_on_failure and self._is_at_fault(request):
+        if self.refuses_on_failure and was_sent and self._is_at_fault(request):
             log.warning(
                 "refusing a message of %s: the pre-send hook %s fails on it each time",
                 printable(request.from_uid),

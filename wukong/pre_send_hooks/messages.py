@@ -94,6 +94,10 @@ class HookFailed(Exception):
     """A pre-send hook gave no usable result. The text is for operators and contains no address and no payload."""
 
 
+class HookConnectTimeout(TimeoutError):
+    """There was no connection to a pre-send hook in time, so the hook has not seen the message."""
+
+
 class HookClient(Protocol):
     """Transports a request to one pre-send hook: over HTTP, or to a plugin."""
 

@@ -10,18 +10,20 @@ from wukong.config import Config
 from wukong.config.pre_send_hooks import masked_url
 from wukong.limits import KIB, MAX_EDIT_BYTES
 from wukong.pre_send_hooks.hook import MAX_REASON, REQUESTS_LIMIT_COUNT, HookConfig, PreSendHook
-from wukong.pre_send_hooks.messages import HookFailed, HookRequest, HookResult
+from wukong.pre_send_hooks.messages import HookConnectTimeout, HookFailed, HookRequest, HookResult
 from wukong.pre_send_hooks.pipeline import PreSendHooks
 from wukong.protocol.reasons import ReasonCode
 from wukong.util import process
 from wukong.util.clock import Clock
 from wukong.util.tasks import cancel_and_wait
 from wukong.webhook.signature import signed_headers
-from wukong.webhook.transport import DeliveryFailed, HttpTransport
+from wukong.webhook.transport import DeliveryFailed, HttpTransport, Outcome
 
 # A payload in base64, and the other fields.
 _RESPONSE_LIMIT_BYTES: Final = MAX_EDIT_BYTES * 4 // 3 + 4 * KIB
 _MIN_CONNECTIONS: Final = 8
+# Connecting must give up before the hook's timeout, which cannot tell whether the backend has seen the message.
+_CONNECT_SHARE: Final = 0.9
 
 
 class _Response(msgspec.Struct):
@@ -70,6 +72,9 @@ class HttpHookClient:
         self._clock = clock
         self._transport = HttpTransport(url, connections=connections, response_limit_bytes=_RESPONSE_LIMIT_BYTES)
 
+    def set_timeout(self, timeout_ms: int) -> None:
+        self._transport.limit_connect_time(_CONNECT_SHARE * timeout_ms / 1000)
+
     async def call(self, request: HookRequest) -> HookResult:
         """Post a message to the hook's back end before it is stored, and return its decision. Raises HookFailed."""
         body = request.body
@@ -78,6 +83,8 @@ class HttpHookClient:
             # A redirect would double the time that each message waits, so it counts as a mistake in the configuration.
             return _parse_result(await self._transport.request(body, headers, follow_redirects=False))
         except DeliveryFailed as failure:
+            if failure.outcome is Outcome.UNREACHABLE and isinstance(failure.__cause__, TimeoutError):
+                raise HookConnectTimeout(str(failure)) from None
             raise HookFailed(str(failure)) from None
         except (msgspec.DecodeError, ValueError, RecursionError):
             raise HookFailed(
@@ -133,7 +140,8 @@ class ConfiguredHooks:
                 )
                 self._by_url[name, url] = hook, client
                 self._hooks.add(hook)
-        for _, client in self._by_url.values():
+        for hook, client in self._by_url.values():
+            client.set_timeout(hook.timeout_ms)
             client.secret = config.wukong.webhook_secret
 
     def _remove(self, hook: PreSendHook, client: HttpHookClient) -> None:
