@@ -1,7 +1,6 @@
 """Spreading slot leaders over the nodes, and transferring them before a stop."""
 
 import asyncio
-import math
 from collections import Counter
 from itertools import combinations
 from typing import Any
@@ -12,6 +11,7 @@ from tests.cluster.control_fakes import ReconcilerEnvironment, voters
 from wukong.channel.commands import StartNodeRemoval
 from wukong.cluster import leader_balancer
 from wukong.cluster.leader_balancer import LeaderBalancer, LeaderBalancerOptions, preferred_leaders
+from wukong.cluster.leader_ranking import Fitness, LeaderRanking
 from wukong.raft.log import Member
 
 
@@ -47,11 +47,12 @@ class Environment(ReconcilerEnvironment):
         super().__init__(count=6)
         self.unhealthy: set[int] = set()
         self.announced: list[tuple[int, int]] = []
+        self.ranking = LeaderRanking(1)
         self.balancer = LeaderBalancer(
             self.context,
             LeaderBalancerOptions(**options),
+            self.ranking,
             on_requested_transfer=lambda slot, node: self.announced.append((slot, node)),
-            healthy_s=lambda node: 0.0 if node in self.unhealthy else math.inf,
         )
         sleep = asyncio.sleep
 
@@ -61,10 +62,18 @@ class Environment(ReconcilerEnvironment):
 
         monkeypatch.setattr(leader_balancer.asyncio, "sleep", pass_time)
 
+    def update_ranking(self) -> None:
+        now, nodes = self.clock.monotonic(), (1, 2, 3)
+        own, *others = [Fitness(reaches=nodes, is_intact=True, is_serving=node not in self.unhealthy) for node in nodes]
+        for node, report in enumerate(others, 2):
+            self.ranking.record_peer(node, report, now)
+        self.ranking.update(own, set(nodes), now)
+
     async def run(self, seconds: float) -> None:
         end = self.clock.monotonic() + seconds
         while self.clock.monotonic() < end:
             self.led_slots.refresh()
+            self.update_ranking()
             self.balancer.step()
             await asyncio.sleep(0.2)
 
@@ -160,7 +169,7 @@ async def test_an_unhealthy_leader_gives_all_slots_to_healthy_nodes(env: Environ
     await env.run(12)
     assert env.groups.leaders == [1] * 6, "no other node is better"
     env.unhealthy = {1, 2}
-    await env.run(3)
+    await env.run(LeaderBalancerOptions().min_reachable_s + 3)
     assert env.groups.leaders == [3] * 6
 
 
@@ -215,10 +224,12 @@ async def test_a_stopping_node_transfers_slots_that_it_wins(env: Environment) ->
 
 async def test_before_a_stop_healthy_nodes_are_preferred(env: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
     env.unhealthy = {1, 3}
+    env.update_ranking()
     assert await env.balancer.transfer_all_slots(5.0) == 0
     assert env.groups.leaders == [2] * 6
     env = Environment(monkeypatch)
     env.unhealthy = {1, 2, 3}
+    env.update_ranking()
     assert await env.balancer.transfer_all_slots(5.0) == 0
     assert Counter(env.groups.leaders) == {2: 3, 3: 3}
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from tests.simulation.calls import NotAccepted, UnknownOutcome, call
 from tests.simulation.faults import Faults
+from tests.simulation.lasting_cut import LastingCut
 from tests.simulation.operated_world import ABSENCE_S, NOTICED_AFTER_S, OperatedWorld
 from tests.simulation.server import Server
 from tests.simulation.world import SERVE_BOUND_S
@@ -497,8 +498,11 @@ class Operator:
 
     @task(2, smallest=3)
     def partial_partition(self) -> Task:
-        """A firewall separates two nodes."""
-        yield from self._cut([tuple(self.rng.sample(self.world.ids, 2))], 30, 10)
+        """A firewall separates two nodes: first among other faults, and then until the cluster has settled."""
+        world = self.world
+        yield from self._cut([tuple(self.rng.sample(world.ids, 2))], 30, 10)
+        yield from self._wait_until("the faults end", lambda: world.is_calm and world.members_complete())
+        yield from LastingCut(world).run()
 
     @task(3, smallest=3)
     def second_process(self) -> Task:

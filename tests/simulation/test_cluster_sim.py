@@ -5,6 +5,7 @@ python -m tests.simulation.cluster_sim --first 1000 --count 500 --episodes 10
 """
 
 import os
+import random
 import re
 import subprocess
 import sys
@@ -13,11 +14,14 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from tests.simulation.bugs import BUGS
 from tests.simulation.cluster_sim import MAX_SEEDS, Result, find_bug, first_size, run_seed
 from tests.simulation.faults import CATCH_UP_STEPS
+from tests.simulation.world import Options, draw_options
 from tests.support.seeds import OFFSET, seeds
+from wukong.cluster.leader_balancer import LeaderBalancerOptions
 from wukong.store.interface import Reader
 
 
@@ -40,6 +44,23 @@ def test_invariants_hold_while_an_operator_changes_the_members(seed: int) -> Non
     print(result)
     assert result.violations == []
     assert result.counts["episodes"] == 5 and result.counts["acknowledged"] > 20
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(range(1, 9)))
+def test_leadership_settles_and_all_nodes_serve_while_a_link_stays_cut(
+    seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def draw_with_real_delays(rng: random.Random, nodes: int) -> Options:
+        options = draw_options(rng, nodes)
+        control = replace(options.control, balance=LeaderBalancerOptions())
+        return options._replace(slots=1 if seed % 4 < 2 else options.slots, control=control)
+
+    monkeypatch.setattr("tests.simulation.world.draw_options", draw_with_real_delays)
+    result = run_seed(seed, (3, 5)[seed % 2], episodes=1, operated=True, only=["partial_partition"])
+    print(result)
+    assert result.violations == []
+    assert result.counts["lasting cut"] == result.counts["episodes"] == 1
 
 
 @pytest.mark.slow

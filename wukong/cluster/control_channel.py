@@ -6,7 +6,7 @@ Bodies are maps with an `op`:
   progress   commits: [[slot, commit index]] of slots that the sender leads; well: whether the sender serves clients;
              clock_ms; no_room: whether its disk is full (below the reserve); watermark_ms: see
              wukong.node.watermarks; write_ms: how long its writes to the log take; ahead_ms: how far its clock was
-             ahead of the receiver's last clock_ms when that arrived
+             ahead of the receiver's last clock_ms when that arrived; fitness: see wukong.cluster.leader_ranking
   transfer   slot, to: transfer the slot to this voter, if you lead it
   pin        slot: an operator moves this slot to you, keep it for a while
   ask        id: request for a report, answered by `told` with id and report
@@ -17,6 +17,8 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 from typing import Any
+
+import msgspec
 
 from wukong.cluster.links.kinds import CONTROL
 
@@ -67,7 +69,7 @@ class ControlChannel:
         try:
             if isinstance(body, dict):
                 self._handlers[body["op"]](node, body)
-        except (KeyError, TypeError, ValueError) as error:
+        except (KeyError, TypeError, ValueError, msgspec.ValidationError) as error:
             log.debug("node %d sent a control message that cannot be read: %r", node, error)
 
     async def fetch_reports(self, nodes: Iterable[int], timeout_s: float) -> dict[int, Body]:

@@ -1,19 +1,19 @@
 """Spreads slot leaders evenly over the voters, and transfers them to other nodes before a planned stop.
 
-The preferred leader of a slot follows from the slot number and the voters alone. A node that returns, or whose link
-flaps, gets its slots back one by one, after it has been reachable for a while without interruption. See
-docs/design/cluster.md.
+Among the voters with the highest rank, the preferred leader of a slot follows from the slot number. A node that
+returns, or whose link flaps, gets its slots back one by one, after it has been reachable for a while without
+interruption. See docs/design/cluster.md.
 """
 
 import asyncio
 import logging
-import math
 from collections.abc import Callable, Collection, Mapping
 
 import msgspec
 
 from wukong.channel.cluster import nodes
 from wukong.channel.cluster.nodes import NodeRow
+from wukong.cluster.leader_ranking import BEST, LeaderRanking
 from wukong.cluster.reconciler import Context, Reconciler
 from wukong.util.tasks import cancel_and_wait
 
@@ -60,22 +60,21 @@ class LeaderBalancerOptions(msgspec.Struct, frozen=True, kw_only=True):
 class LeaderBalancer(Reconciler):
     """Transfers slots led by this node to their preferred leaders, and starts transfers that operators request.
 
-    on_requested_transfer: called with (slot, node) before a transfer that an operator requested. healthy_s: for how
-    many seconds a node has been healthy without interruption; while it is 0 for this node, it gives its slots away.
+    on_requested_transfer: called with (slot, node) before a transfer that an operator requested.
     """
 
     def __init__(
         self,
         context: Context,
         options: LeaderBalancerOptions,
+        ranking: LeaderRanking,
         *,
         on_requested_transfer: Callable[[int, int], object] = lambda slot, node: None,
-        healthy_s: Callable[[int], float] = lambda node: math.inf,
     ) -> None:
         super().__init__(context)
         self._options = options
         self._on_requested_transfer = on_requested_transfer
-        self._healthy_s = healthy_s
+        self._ranking = ranking
         self._next_transfer_at = 0.0
         self._is_transferring_all = False
         self._balancing_task: asyncio.Task[bool] | None = None
@@ -94,7 +93,7 @@ class LeaderBalancer(Reconciler):
             return
         if now < self._next_transfer_at or not (self._balancing_task is None or self._balancing_task.done()):
             return
-        is_healthy = self._healthy_s(self._peers.node_id) > 0
+        is_healthy = self._ranking.rank(self._peers.node_id) == BEST
         for slot in self._led_slots.slots():
             if is_healthy and self._pinned_until.get(slot, 0.0) > now:
                 continue
@@ -112,9 +111,12 @@ class LeaderBalancer(Reconciler):
     def request_transfer(self, slot: int, node: int) -> bool:
         """Start to transfer a slot to another voter on an operator's request.
 
-        Returns False if this node does not lead the slot, or if the target is no voter, is unreachable or lags behind.
+        Returns False if this node does not lead the slot, or if the target is no voter, is unreachable, lags behind
+        or ranks lower.
         """
         if not (0 <= slot < self._groups.group_count and self._groups.is_leader(slot) and self._can_lead(slot, node)):
+            return False
+        if self._ranking.would_hand_back(node, self._peers.node_id):
             return False
         if slot not in self._transfers:
             self._on_requested_transfer(slot, node)
@@ -133,14 +135,14 @@ class LeaderBalancer(Reconciler):
         return sum(self._groups.is_leader(slot) for slot in range(self._groups.group_count))
 
     def _transfer_all(self, table: Mapping[int, NodeRow], timeout_s: float) -> list[asyncio.Task[bool]]:
-        transfers = []
+        transfers, rank = [], self._ranking.rank
         for slot in range(self._groups.group_count):
             if not self._groups.is_leader(slot):
                 continue
             targets = [node for node in self._candidates(slot, table) if self._can_lead(slot, node)]
             if targets:
                 # Prefer a healthy node: one that is stopping too would have to transfer the slot again.
-                targets.sort(key=lambda node: self._healthy_s(node) <= 0)
+                targets.sort(key=lambda node: (rank(node).is_serving, rank(node)), reverse=True)
                 transfers.append(self._transfers.get(slot) or self._start_transfer(slot, targets[0], timeout_s))
         return transfers
 
@@ -151,17 +153,17 @@ class LeaderBalancer(Reconciler):
 
     def _better_leader(self, slot: int, table: Mapping[int, NodeRow], now: float) -> int | None:
         """The node that should lead a slot instead of this one, or None."""
-        options = self._options
-        is_new_leader = self._led_slots.age_s(slot) < options.min_leadership_s
+        options, ranking = self._options, self._ranking
+        own_rank = ranking.rank(self._peers.node_id)
+        # If a node with a cut link wins an election, it must hand over before the other node disconnects its clients.
+        is_new_leader = own_rank.has_all_links and self._led_slots.age_s(slot) < options.min_leadership_s
         if is_new_leader or self._retry_at.get(slot, 0.0) > now or slot in self._transfers:
             return None
-        for node in self._candidates(slot, table):
+        for node in sorted(self._candidates(slot, table), key=ranking.rank, reverse=True):
             if node == self._peers.node_id:
-                if self._healthy_s(node) > 0:
-                    return None
-                continue
-            stable_s = min(self._peers.reachable_for_s(node), self._healthy_s(node))
-            if stable_s >= options.min_reachable_s and self._can_lead(slot, node):
+                return None
+            is_link_stable = self._peers.reachable_for_s(node) >= options.min_reachable_s
+            if is_link_stable and ranking.may_take_over(node, options.min_reachable_s) and self._can_lead(slot, node):
                 return node
         return None
 

@@ -3,13 +3,17 @@
 import asyncio
 from pathlib import Path
 
+from tests.support.ports import free_ports
+from tests.support.waiting import until
 from wukong.api.monitoring.backend_checks import (
     BackendAddress,
+    BackendChecks,
     UnreachableBackend,
     configured_backends,
     find_unreachable,
 )
 from wukong.config import Config, load_config
+from wukong.util.tasks import cancel_and_wait
 
 
 def config(data_dir: Path, **keys: str) -> Config:
@@ -32,6 +36,18 @@ async def test_a_reachability_check_sends_no_data(tmp_path: Path) -> None:
         await server.wait_closed()
         lost = UnreachableBackend("webhook", "webhook.httpAddr", f"127.0.0.1:{port}", "nothing listens there")
         assert await find_unreachable(hook) == [lost]
+
+
+async def test_each_webhook_counts_as_reached_only_after_its_own_check(tmp_path: Path) -> None:
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0) as server:
+        up, down = (f"http://127.0.0.1:{port}/" for port in (server.sockets[0].getsockname()[1], *free_ports(1)))
+        keys = {"WK_WEBHOOK_HTTPADDR": up, "WK_AGENT_WEBHOOK_HTTPADDR": down, "WK_DATASOURCE_ADDR": down}
+        checks = BackendChecks(config(tmp_path, **keys))
+        assert checks.reached_webhooks == {}
+        running = asyncio.create_task(checks.run())
+        await until(lambda: checks.unreachable)
+        await cancel_and_wait([running])
+    assert checks.reached_webhooks == {"webhook.httpAddr": True, "agent.webhook.httpAddr": False}
 
 
 def test_every_configured_back_end_is_checked_without_its_secrets(tmp_path: Path) -> None:

@@ -42,11 +42,16 @@ class BackendChecks:
     def __init__(self, config: Config) -> None:
         self.config = config
         self.unreachable: list[UnreachableBackend] = []
+        self.reached_webhooks: dict[str, bool] = {}
+        """Whether the last check could connect to each webhook, by the name of its setting."""
 
     async def run(self) -> None:
         """Check all back ends every INTERVAL_S until cancelled, so that an outage shows before the first event."""
         while True:
+            webhooks = [each.key for each in configured_backends(self.config) if each.kind == "webhook"]
             self.unreachable = await find_unreachable(self.config)
+            failed = {each.key for each in self.unreachable}
+            self.reached_webhooks = {key: key not in failed for key in webhooks}
             await asyncio.sleep(INTERVAL_S)
 
 
