@@ -4515,7 +4515,7 @@ var ENGLISH = {
   checkingFiles: "Not sent yet: checking the files\u2026",
   fileTooLarge: "{names} is too large.",
   filesTooLarge: "{names} are too large.",
-  withFileLimit: "{reason} A file can have up to {size}.",
+  withFileLimit: "{reason} The maximum file size is {size}.",
   confirmPosition: "{names} may reveal where it was taken.",
   confirmPositions: "{names} may reveal where they were taken.",
   sendAnyway: "Send anyway",
@@ -4579,7 +4579,7 @@ var ENGLISH = {
   "error.disbanded": "This group was disbanded.",
   "error.file_lost": "The file is no longer here. Attach it again.",
   "error.files_off": "Files cannot be sent here.",
-  "error.limit_reached": "The limit is reached. Remove an earlier one first.",
+  "error.limit_reached": "You have reached the limit. Remove an existing item first.",
   "error.may_have_position": "The file was held back because it may reveal where it was taken.",
   "error.message_locked": "This message cannot be changed.",
   "error.message_not_found": "This message no longer exists.",
@@ -4604,7 +4604,7 @@ var ENGLISH = {
   "error.too_late": "It is too late to change this message.",
   "error.too_many_mentions": "This message mentions too many users.",
   "error.unavailable": "The server has not confirmed this. Try again.",
-  "error.unknown": "That has not worked. Try again.",
+  "error.unknown": "Something went wrong. Try again.",
   "error.upload_failed": "The upload has failed.",
   "error.version_conflict": "This message was edited elsewhere in the meantime. Save again to replace that text."
 };

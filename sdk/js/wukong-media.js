@@ -877,9 +877,13 @@ function waitForEvent(target, name, timeoutMs, signal) {
   let timer;
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted();
-    timer = setTimeout(() => reject(new Error(`no event ${name} in time`)), timeoutMs);
+    timer = setTimeout(() => reject(new Error(`the browser did not fire the ${name} event in time`)), timeoutMs);
     target.addEventListener(name, (event) => resolve(event), options);
-    target.addEventListener("error", () => reject(new Error(`an error instead of the event ${name}`)), options);
+    target.addEventListener(
+      "error",
+      () => reject(new Error(`the browser reported an error before the ${name} event`)),
+      options
+    );
     signal?.addEventListener("abort", () => reject(signal.reason), options);
   }).finally(() => {
     clearTimeout(timer);

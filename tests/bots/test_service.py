@@ -373,7 +373,7 @@ async def test_a_refused_answer_ends_the_question(caplog: pytest.LogCaptureFixtu
         await env.say(LUNCH, "noon?")
         await until(lambda: env.bots.counts["failed"] == 1)
         assert env.texts(LUNCH) == ["alice: noon?"]
-        assert "an answer of the bot helper is refused: ReasonInBlacklist" in caplog.text
+        assert "an answer from the bot helper was rejected: ReasonInBlacklist" in caplog.text
 
 
 async def test_two_bots_in_one_group_do_not_answer_each_other_for_ever() -> None:

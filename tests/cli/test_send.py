@@ -80,7 +80,7 @@ def test_refusal_by_a_denylist_names_the_list(on_node: RunWukong, node: ServerPr
 
     run(work())
     expected = {
-        muted: "(25): the channel is muted",
+        muted: "(25): the channel or the sender is muted",
         denied: "(4): the sender is on the channel's denylist",
         listed: "(13): the channel has an allowlist, and the sender is not on it",
         bob: "(4): the receiver has the sender on their denylist",

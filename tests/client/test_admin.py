@@ -260,7 +260,7 @@ async def test_requests_contain_the_manager_token() -> None:
 def test_address_without_scheme_and_token_with_line_break() -> None:
     admin = AdminClient("127.0.0.1:5001, https://im.example/", "secret\n")
     assert (admin._urls, admin.headers) == (["http://127.0.0.1:5001", "https://im.example"], {"token": "secret"})
-    with pytest.raises(ValueError, match="no address is given"):
+    with pytest.raises(ValueError, match="the API URL is missing"):
         AdminClient(" , ")
 
 
@@ -273,7 +273,7 @@ async def test_redirected_post_names_the_new_address() -> None:
 
     async with await asyncio.start_server(proxy, "127.0.0.1", 0) as server:
         address = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        with pytest.raises(ApiRefused, match=f"moved to {address}/im: use that address"):
+        with pytest.raises(ApiRefused, match=f"moved to {address}/im: use that URL"):
             await AdminClient(address).delete_channel("g")
 
 
@@ -311,7 +311,7 @@ async def test_a_refusal_has_the_status_of_the_response_and_of_its_body(
     ("path", "answer", "text"),
     [
         *(("/channel", (status, {"msg": "no leader", "status": status}), "no leader") for status in (500, 503)),
-        ("/message/send", OK, "without data"),
+        ("/message/send", OK, "no `data` field"),
         ("/health", (500, {"message": "slot not ready", "status": "error"}), "slot not ready"),
         *(
             ("/channel/max_message_seq", (200, body), "invalid response")
@@ -333,7 +333,7 @@ async def test_refused_connection_names_the_address(unused_address: str) -> None
 async def test_slow_response_times_out() -> None:
     async with FakeServer({}) as api, AdminClient(api.url, timeout_s=0.05) as admin:
         api.delay_s = 5
-        with pytest.raises(ApiUnavailable, match=r"no answer in 0\.05 s"):
+        with pytest.raises(ApiUnavailable, match=r"no response within 0\.05 s"):
             await admin.health()
 
 
@@ -387,7 +387,7 @@ async def test_call_returns_a_page_only_from_a_route_that_has_one() -> None:
     async with FakeServer() as api, AdminClient(api.url) as admin:
         api.other_answer = (200, "<html>")
         assert await admin.call("GET", "/docs") == await admin.call("POST", "/plugins/mine/form") == b"<html>"
-        with pytest.raises(ApiUnavailable, match="it is no JSON"):
+        with pytest.raises(ApiUnavailable, match="the body is not JSON"):
             await admin.call("POST", "/retention/set", body={})
 
 

@@ -52,9 +52,9 @@ async def test_the_client_stops_when_its_function_returns_no_token(server: FakeS
     options = {"token": lambda: next(tokens), "backoff": QUICK, "retry_first": retry_first}
     async with connect(server.tcp, "a", **options) as a:
         server.of("a").cut()
-        with pytest.raises(ValueError, match="function for the token"):
+        with pytest.raises(ValueError, match=r"token function returned .* stops the client"):
             await anext(a)
-    with pytest.raises(ValueError, match="function for the token"):
+    with pytest.raises(ValueError, match=r"token function returned .* stops the client"):
         await connect(server.tcp, "a", **options)
 
 

@@ -386,13 +386,13 @@ async def test_async_with_await(server: FakeServer) -> None:
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"uid": 5}, "give a text"),
-        ({"uid": ""}, "give a text"),
+        ({"uid": 5}, "must be a non-empty string"),
+        ({"uid": ""}, "must be a non-empty string"),
         ({"uid": "ann@example.com"}, "without @"),
         ({"ack": "yes"}, "handed"),
         ({"start": "all"}, "unread"),
         ({"positions": {"g1": 5}}, "lunch"),
-        ({"address": None}, "no address"),
+        ({"address": None}, "address is missing"),
         ({"address": "http://x:1"}, "ws://"),
         ({"address": ("127.0.0.1", 5100)}, "host:port"),
     ],
@@ -403,7 +403,7 @@ def test_invalid_options_are_refused(options: dict[str, Any], message: str) -> N
 
 
 async def test_http_port_is_explained(server: FakeServer) -> None:
-    with pytest.raises(ConnectFailed, match="an HTTP server answers there"):
+    with pytest.raises(ConnectFailed, match="this is an HTTP port"):
         await connect(server.ws.removeprefix("ws://"), "a")
 
 

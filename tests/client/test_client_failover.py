@@ -57,7 +57,7 @@ async def test_one_reachable_address_is_enough(server: FakeServer, unused_addres
 async def test_error_names_all_unreachable_addresses(unused_address: str) -> None:
     with pytest.raises(ConnectFailed, match=f"{unused_address}, {unused_address}: connection refused"):
         await connect([unused_address, unused_address], "a")
-    with pytest.raises(ValueError, match="no address is given"):
+    with pytest.raises(ValueError, match="the server address is missing"):
         connect(" , ", "a")
 
 

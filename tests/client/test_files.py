@@ -88,7 +88,7 @@ async def test_wrong_arguments_say_what_to_do(node, admin, tmp_path: Path) -> No
     async with await user(node, admin, "dan", calls=False) as dan:
         with pytest.raises(RuntimeError, match="calls=True"):
             await dan.send_file("ben", PERSON, b"x", name="x")
-    for file, text in ((b"x", "needs a name"), (tmp_path, "not a regular file")):
+    for file, text in ((b"x", "name is required"), (tmp_path, "not a regular file")):
         with pytest.raises(ValueError, match=text):
             await admin.send_file("ben", PERSON, file)
 
@@ -230,7 +230,7 @@ async def test_an_upload_waits_while_the_user_has_too_many(monkeypatch: pytest.M
 async def test_a_silent_port_ends_the_upload(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(files, "SILENCE_S", 0.05)
     async with stand_in(lambda _: asyncio.Event().wait()) as admin:
-        with pytest.raises(ApiUnavailable, match="no answer in time"):
+        with pytest.raises(ApiUnavailable, match="timed out"):
             await admin.upload_file("ben", PERSON, b"x", name="x")
 
 
@@ -242,7 +242,7 @@ async def test_a_file_that_shrinks_is_not_blamed_on_the_network(tmp_path: Path) 
         return files.UploadTarget(f"{admin.base_url}/upload/{SECRET}", "")
 
     async with stand_in(lambda _: asyncio.Event().wait()) as admin:
-        with pytest.raises(ValueError, match="has become shorter"):
+        with pytest.raises(ValueError, match="was truncated"):
             await files.upload(path, "", "", reserve)
 
 
@@ -251,5 +251,5 @@ async def test_a_login_page_is_not_taken_for_a_file() -> None:
         return web.Response(text="<html>")
 
     async with stand_in(page) as admin:
-        with pytest.raises(ApiUnavailable, match="it is no file"):
+        with pytest.raises(ApiUnavailable, match="no Wukong file id"):
             await anext(admin.download_file("x"))

@@ -76,7 +76,7 @@ async def test_missing_and_nested_ids_are_checked_too(server: FakeServer) -> Non
         anext(admin.download_file(b"id")),
         HttpSyncProvider(admin, "a").recall(b"", 1, 7),  # type: ignore[arg-type]
     ):
-        with pytest.raises(ValueError, match=r"give a|pass a list"):
+        with pytest.raises(ValueError, match=r"(pass|decode it to) a string|must be a|pass a list"):
             await call
     assert server.requests == []
 

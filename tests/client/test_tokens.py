@@ -38,7 +38,7 @@ def test_a_token_can_be_limited_to_a_kind_of_device_and_an_audience() -> None:
         ("alice", SECRET, 1, "tokenSecret"),
         (SECRET, "", 1, "uid"),
         (SECRET, 7, 1, "uid"),
-        *((SECRET, uid, 1, "without @, # and &") for uid in ("ann@example.com", "a#1", "a&b", " ")),
+        *((SECRET, uid, 1, "without @, # or &") for uid in ("ann@example.com", "a#1", "a&b", " ")),
         pytest.param(SECRET, "长" * 1_000, 1, "shorter uid", id="a long token"),
         pytest.param(SECRET, "长" * 11_000, 1, "32767 bytes", id="a long uid"),
         (SECRET, "a", 0, "lifetime_s"),

@@ -16,7 +16,7 @@ async def test_a_front_is_healthy_only_when_its_client_ports_are_open(tmp_path: 
     with closing(ClusterProcesses(tmp_path, 1, {}, secret=unique("a-secret"), fronts=1, proxied=False)) as cluster:
         node, front = cluster.all
         front.launch()
-        await until(lambda: "no clients are served" in front.log_tail())
+        await until(lambda: "this front cannot serve clients" in front.log_tail())
         with socket.create_server(("127.0.0.1", front.tcp_port)):
             node.start()
             await until(lambda: "clients are served for node" in front.log_tail())

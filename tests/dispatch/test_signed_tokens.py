@@ -26,6 +26,7 @@ from wukong.dispatch.signed_tokens import CLOCK_SKEW_S, TokenGrant, TokenRefused
 
 SECRET = "a secret of the back end and of the server"
 NOW_S = int(time.time())
+WRONG_KEY = "the token's signature does not match wukong.tokenSecret or wukong.tokenPublicKey"
 ENDS_S = NOW_S + 3_600
 PRIVATE: dict[str, Callable[[], Any]] = {
     "RS256": lambda: rsa.generate_private_key(65_537, 2_048),
@@ -73,7 +74,7 @@ def test_tokens_of_all_key_types_are_valid_until_they_expire(algorithm: str, tmp
     assert looks_signed(token)
     assert verify_token(a_login(token), keys, (), NOW_S) == TokenGrant(1, ENDS_S + CLOCK_SKEW_S)
     assert verify_token(a_login(signed(private, algorithm, device_level=2)), keys, (), NOW_S).level == 2
-    assert refusal(signed(other, algorithm), keys) == "its token is signed with another key"
+    assert refusal(signed(other, algorithm), keys) == WRONG_KEY
 
 
 @pytest.mark.parametrize("algorithm", ["HS256", "HS384", "HS512"])
@@ -84,7 +85,7 @@ def test_a_secret_is_valid_with_every_hash(algorithm: str, length: int) -> None:
         token = signed(secret, algorithm)
     with warnings.catch_warnings(action="error"):
         assert verify_token(a_login(token), keys_of(secret), (), NOW_S).level == 0
-    assert refusal(token, keys_of(secret + "t")) == "its token is signed with another key"
+    assert refusal(token, keys_of(secret + "t")) == WRONG_KEY
 
 
 def test_a_token_for_another_service_is_refused() -> None:
@@ -93,7 +94,7 @@ def test_a_token_for_another_service_is_refused() -> None:
         assert verify_token(a_login(signed(aud=accepted)), keys, audiences, NOW_S)
         assert verify_token(a_login(signed(aud=accepted)), keys, (), NOW_S)
     for claims in ({"aud": "shop"}, {"aud": ["shop", {}]}, {"aud": None}, {"aud": []}, {}):
-        with pytest.raises(TokenRefused, match=r"`aud` in its token names no service of wukong\.tokenAudience"):
+        with pytest.raises(TokenRefused, match=r"`aud` claim matches no entry of wukong\.tokenAudience"):
             verify_token(a_login(signed(**claims)), keys, audiences, NOW_S)
 
 
@@ -101,7 +102,7 @@ def test_an_old_and_a_new_secret_are_valid_together() -> None:
     keys = keys_of(SECRET, SECRET[::-1])
     for secret in (SECRET, SECRET[::-1]):
         assert verify_token(a_login(signed(secret)), keys, (), NOW_S) == TokenGrant(0, ENDS_S + CLOCK_SKEW_S)
-    assert refusal(signed(SECRET * 2), keys) == "its token is signed with another key"
+    assert refusal(signed(SECRET * 2), keys) == WRONG_KEY
 
 
 def test_a_public_key_cannot_be_used_as_a_secret_and_a_signature_is_required(tmp_path: Path) -> None:
@@ -117,27 +118,31 @@ def test_a_public_key_cannot_be_used_as_a_secret_and_a_signature_is_required(tmp
 
     with_public_key = forged("HS256", lambda text: hmac.digest(pem(private), text, hashlib.sha256))
     assert refusal(with_public_key, keys) == (
-        "its token is signed with 'HS256', and the keys here are for PS256, PS384, PS512, RS256, RS384, RS512"
+        "the token is signed with 'HS256', but the server's keys support only PS256, PS384, PS512, RS256, RS384, RS512"
     )
     for none in ("none", "None", "NONE"):
         unsigned = forged(none, lambda text: b"")
-        assert "the keys here are for HS256, HS384, HS512, PS256" in refusal(unsigned, [*keys, *keys_of(SECRET)])
-    assert refusal(signed(private, "RS256"), keys_of(SECRET)).endswith("the keys here are for HS256, HS384, HS512")
+        assert "the server's keys support only HS256, HS384, HS512, PS256" in refusal(
+            unsigned, [*keys, *keys_of(SECRET)]
+        )
+    assert refusal(signed(private, "RS256"), keys_of(SECRET)).endswith(
+        "the server's keys support only HS256, HS384, HS512"
+    )
 
 
 @pytest.mark.parametrize(
     ("claims", "login", "why"),
     [
-        ({"exp": NOW_S - CLOCK_SKEW_S}, {}, "its token ended at 20"),
-        ({"exp": None}, {}, "`exp` in its token is missing"),
-        ({"exp": ENDS_S * 1000}, {}, "no time in unix seconds"),
-        ({"exp": "soon"}, {}, "no time in unix seconds"),
+        ({"exp": NOW_S - CLOCK_SKEW_S}, {}, "the token expired at 20"),
+        ({"exp": None}, {}, "`exp` claim is missing"),
+        ({"exp": ENDS_S * 1000}, {}, "not a time in unix seconds"),
+        ({"exp": "soon"}, {}, "not a time in unix seconds"),
         ({"nbf": NOW_S + 60}, {}, "not valid yet"),
-        ({"sub": "bob"}, {}, "another user in `sub`"),
-        ({}, {"uid": "bob"}, "another user in `sub`"),
-        ({"device_flag": 1}, {}, "for another device_flag than 0"),
-        ({"device_level": 3}, {}, "not 0, 1 or 2"),
-        ({"device_level": True}, {}, "not 0, 1 or 2"),
+        ({"sub": "bob"}, {}, "`sub` claim does not match"),
+        ({}, {"uid": "bob"}, "`sub` claim does not match"),
+        ({"device_flag": 1}, {}, "does not match the login's device_flag 0"),
+        ({"device_level": 3}, {}, "must be 0, 1 or 2"),
+        ({"device_level": True}, {}, "must be 0, 1 or 2"),
         ({"more": "x" * 5_000}, {}, "longer than"),
     ],
 )
@@ -147,7 +152,7 @@ def test_a_refused_token_has_a_reason(claims: dict[str, Any], login: dict[str, A
 
 def test_other_tokens_do_not_look_signed() -> None:
     assert not any(map(looks_signed, ("", "secret", "ey", "a.b.c", "a-token-of-a-device")))
-    assert refusal("eyJub3.such.thing", keys_of(SECRET)) == "its token is no JWT"
+    assert refusal("eyJub3.such.thing", keys_of(SECRET)) == "the token is not a JWT"
 
 
 async def test_a_session_ends_when_its_token_expires() -> None:

@@ -141,7 +141,7 @@ async def test_a_full_store_says_so(serve: Serve) -> None:
 async def test_a_store_that_is_down_fails_within_seconds(unused_address: str) -> None:
     async with asyncio.timeout(bucket.STEP_TIMEOUT_S / 2):
         (text,) = await errors_of_all_methods(BucketStore(replace(KEYS, endpoint=f"http://{unused_address}")))
-    assert f"s3://chat at http://{unused_address}: it cannot be reached" in text
+    assert f"s3://chat at http://{unused_address}: the file store cannot be reached" in text
 
 
 @pytest.mark.slow
@@ -176,7 +176,7 @@ async def test_an_object_whose_name_the_library_rejects_is_explained(serve: Serv
 async def test_a_store_that_never_answers_fails_each_use(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bucket, "STEP_TIMEOUT_S", 0.2)
     (text,) = await errors_of_all_methods((await serve(hang)).store)
-    assert text.endswith("it does not respond")
+    assert text.endswith("the file store does not respond")
 
 
 async def test_an_upload_that_the_store_does_not_read_stops_reading_and_fails(
@@ -247,7 +247,7 @@ async def test_a_download_that_breaks_before_any_byte_is_not_repeated_forever(se
         response.force_close()
         return response
 
-    with pytest.raises(StoreError, match="connection has broken"):
+    with pytest.raises(StoreError, match="connection was interrupted"):
         await read((await serve(answer)).store, new_id(), 0, MIB)
 
 
@@ -427,4 +427,4 @@ async def test_the_role_is_used_despite_keys_in_the_environment(
 
 async def test_a_machine_without_a_role_is_explained(with_role: Callable[..., Any]) -> None:
     (text,) = await errors_of_all_methods(BucketStore(await with_role(KEYS, refuse(404))))
-    assert "role gives no credentials" in text
+    assert "cannot get credentials from the machine's IAM role" in text

@@ -45,7 +45,7 @@ async def test_a_range_has_its_own_bytes_whatever_the_store_sends(bucket: OddBuc
     file_id, bucket.send_range = await put(store, data := random.randbytes(SIZE)), send_range
     for start, end in RANGES:
         assert await read(store, file_id, start, end) == data[start:end]
-    with pytest.raises(StoreError, match="too short"):
+    with pytest.raises(StoreError, match="shorter than expected"):
         await read(store, file_id, 0, SIZE + 1)
 
 
@@ -106,7 +106,7 @@ async def test_a_store_that_lists_as_s3_is_not_read_from_its_start_for_each_page
 @pytest.mark.parametrize(
     ("change", "cause"),
     [
-        ({"page_count": 0}, "repeats the pages"),
+        ({"page_count": 0}, "returns the same page"),
         (
             {"list_names": lambda names, after: [x for x in names[1:-1] + names[:1] if x > after or x == names[0]]},
             "part",

@@ -113,7 +113,7 @@ async def test_any_range_is_read(store: FileStore) -> None:
 
 async def test_a_file_that_is_too_short_is_an_error_without_its_id(store: FileStore) -> None:
     file_id = await put(store, b"short")
-    with pytest.raises(StoreError, match="too short") as raised:
+    with pytest.raises(StoreError, match="shorter than expected") as raised:
         await read(store, file_id, 0, 6)
     assert file_id not in str(raised.value)
 

@@ -188,7 +188,7 @@ async def test_a_slow_reader_is_closed_and_others_lose_nothing(
         if env.gateway.counters.slow_closed:
             break
     assert env.gateway.counters.slow_closed == 1
-    assert "of slow: the client does not read" in caplog.text
+    assert "of slow: the client is not reading" in caplog.text
     await env.until_logged_out("slow")
     env.gateway.deliver(make_view(number + 1), [1, 2])
     assert (await fast.recv()).message_seq == number + 1

@@ -48,7 +48,7 @@ def test_frames_are_decoded_from_chunks_of_any_size() -> None:
 @pytest.mark.parametrize(
     ("raw", "why"),
     [
-        (b"GET / HTTP/1.1\r\n", "no frame"),
+        (b"GET / HTTP/1.1\r\n", "not a valid frame"),
         (b"WUKONG\x03\xff\xff\xff\xff", "the limit is"),
         (b"WUKONG\x09\x00\x00\x00\x08" + bytes(8), "type 9"),
         (b"WUKONG\x03\x00\x00\x00\x02ab", "truncated"),

@@ -53,4 +53,4 @@ async def test_files_with_another_hash_type_or_size_are_not_installed(
     assert os.listdir(tmp_path) == []
     told = [record.getMessage().removeprefix("plugin.install: ") for record in caplog.records]
     assert [each.partition(" ")[0] for each in told] == ["none.wkp", "c.wkp", "large.wkp", "d.wkp"]
-    assert "HTTP 404" in told[0] and "is expected" in told[1]
+    assert "HTTP 404" in told[0] and "was expected" in told[1]

@@ -111,7 +111,7 @@ async def test_a_refused_configuration_is_logged_once(
     monkeypatch.setattr(env.plugins, "call", call)
     await env.stack.node.execute(0, PutPlugin(0, "probe", b'{"name":"Ada"}'))
     await until(lambda: len(asked) > 3)
-    assert caplog.text.count("refuses its configuration") == 1
+    assert caplog.text.count("rejected its configuration") == 1
 
 
 @pytest.mark.slow
@@ -173,7 +173,7 @@ async def test_messages_wait_until_a_plugin_is_ready(env: PluginEnvironment) -> 
 async def test_a_plugin_continues_after_a_lost_connection(env: PluginEnvironment) -> None:
     install_fake_plugin(env.folder)
     await env.until_followed()
-    with pytest.raises(PluginCallFailed, match="went away"):
+    with pytest.raises(PluginCallFailed, match="plugin disconnected"):
         await env.plugins.route("probe", HttpRequest("GET", "/drop"))
     await until(lambda: recorded_lines(env.folder) == [f"started {NODE_ID} True "] * 2)
     await env.say("one")
@@ -194,7 +194,7 @@ async def test_of_two_programs_of_one_plugin_the_newer_runs(env: PluginEnvironme
     install_fake_plugin(env.folder, file="old")
     await until(lambda: env.plugins.running)
     install_fake_plugin(env.folder, file="new")
-    await until(lambda: any("newer program" in why for why in env.plugins.problems.values()))
+    await until(lambda: any("newer executable" in why for why in env.plugins.problems.values()))
     await until(lambda: [each.info.name for each in env.plugins.running.values()] == ["new.wkp"])
     assert list(env.plugins.problems) == ["old.wkp"]
 
@@ -264,7 +264,7 @@ async def test_only_a_stale_socket_is_replaced(tmp_path: Path) -> None:
     first.close()
     second, _ = await listen(tmp_path, str(path), asyncio.Protocol)  # type: ignore[arg-type]
     second.close()
-    with pytest.raises(Unavailable, match="lower case"):
+    with pytest.raises(Unavailable, match="must be lowercase"):
         await listen(tmp_path, str(tmp_path / "A.sock"), asyncio.Protocol)  # type: ignore[arg-type]
 
 

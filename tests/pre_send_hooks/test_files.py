@@ -79,6 +79,6 @@ async def test_no_hook_is_asked_by_a_node_that_may_have_missed_the_upload(site, 
         raise Unavailable("no leader")
 
     monkeypatch.setattr(site.stack.node, "barrier", fail)
-    with pytest.raises(AssertionError, match="files of the message cannot be looked up"):
+    with pytest.raises(AssertionError, match="attached files cannot be looked up"):
         await site.send(url)
     assert scanner.requests == []

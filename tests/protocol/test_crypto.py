@@ -135,7 +135,7 @@ def test_payloads_and_keys_may_contain_line_breaks() -> None:
 
 @pytest.mark.parametrize(("key", "iv"), [(b"short", IV), (KEY, b"short"), (KEY * 2, IV), (KEY, IV + b"x")])
 def test_keys_and_ivs_of_another_length_are_refused(key: bytes, iv: bytes) -> None:
-    with pytest.raises(ValueError, match="both must have 16"):
+    with pytest.raises(ValueError, match="must be 16 bytes each"):
         Cipher(key, iv)
 
 
@@ -261,5 +261,5 @@ def test_a_salt_has_16_letters_and_digits() -> None:
     assert len(salts) == 200
     assert all(len(salt) == 16 and salt.isascii() and salt.isalnum() for salt in salts)
     assert make_salt(b"\xff" * 16) == make_salt(b"\xff" * 16)
-    with pytest.raises(ValueError, match="16 are needed"):
+    with pytest.raises(ValueError, match="requires 16 random bytes"):
         make_salt(b"\xff" * 15)

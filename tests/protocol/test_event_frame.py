@@ -30,5 +30,5 @@ def test_the_json_notification_has_the_data_as_text_and_is_cached() -> None:
 
 
 def test_an_event_without_an_id_is_refused() -> None:
-    with pytest.raises(ValueError, match="has an id"):
+    with pytest.raises(ValueError, match="id must not be empty"):
         SharedEvent(Event("", "stream.delta", 1))

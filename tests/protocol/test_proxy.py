@@ -85,7 +85,7 @@ def test_only_the_clients_address_in_a_header_matters(line: bytes, host: str) ->
 def test_a_version_1_header_over_the_limit_is_refused() -> None:
     longest = b"PROXY UNKNOWN".ljust(105) + b"\r\n"
     assert read_header(longest) == ProxyHeader(107, None)
-    with pytest.raises(ProtocolError, match="without an end"):
+    with pytest.raises(ProtocolError, match="does not end within"):
         read_header(b"PROXY UNKNOWN".ljust(106) + b"\r\n")
     assert read_header(b"PROXY UNKNOWN".ljust(106)) is None
 

@@ -45,7 +45,7 @@ async def test_the_process_has_a_low_priority_and_its_requests_fail_when_it_is_k
         assert os.getpriority(os.PRIO_PROCESS, pid) == min(19, os.nice(0) + 5)
         os.kill(pid, signal.SIGKILL)
         for _ in ("in progress", "afterwards"):
-            with pytest.raises(Unavailable, match="has ended"):
+            with pytest.raises(Unavailable, match="has stopped"):
                 await process.request(lambda number: LastSeqsRequest(number, []), TIMEOUT_S)
 
 

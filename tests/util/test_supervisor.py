@@ -144,7 +144,7 @@ async def test_a_killed_child_is_replaced_and_its_cpu_time_still_counts(
     assert usage.memory_bytes > 0
     node.processes[0].kill()
     await node.until_failed()
-    assert caplog.messages == ["the child has ended: it has exited with status -9. Another one starts in 0 s"]
+    assert caplog.messages == ["the child has ended: it has exited with status -9. Restarting it in 0 s"]
     assert usage.memory_bytes == 0
     first_cpu_s, node.allowed_starts = usage.cpu_s, 1
     second = await node.started_child(1)
@@ -171,7 +171,7 @@ async def test_the_last_log_record_of_a_child_arrives_although_the_node_writes_b
     await node.until_failed()
     assert caplog.messages == [
         r"cannot read file\udcff",
-        "the child has ended: it has exited with status 3. Another one starts in 0 s",
+        "the child has ended: it has exited with status 3. Restarting it in 0 s",
     ]
 
 
@@ -229,7 +229,7 @@ async def test_failed_starts_are_repeated_after_delays_that_grow_until_a_run_is_
     node.run()
     await node.until_failed(4)
     assert caplog.messages == [
-        f"the child has ended: it could not be started: {error}. Another one starts in {delay} s" for delay in delays
+        f"the child has ended: it could not be started: {error}. Restarting it in {delay} s" for delay in delays
     ]
     assert [child.is_end_planned for child in node.children] == [False] * 4
 

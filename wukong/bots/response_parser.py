@@ -101,7 +101,7 @@ def parse_payload(body: bytes) -> bytes | None:
             return payload
         return b64decode(msgspec.json.decode(payload, type=str), validate=True)
     except (msgspec.MsgspecError, UnicodeDecodeError, binascii.Error, ValueError):
-        raise BadResponse('it answers something else than {"payload": {…}}, {"payload": "BASE64"} or {}') from None
+        raise BadResponse('its response must be {"payload": {…}}, {"payload": "BASE64"} or {}') from None
 
 
 def parse_text(payload: bytes) -> str | None:

@@ -251,7 +251,11 @@ class Bots:
         self._discarding.discard((slot, bot.uid))
         self.counts[DROPPED] += 0 if reply is None else reply.count
         if self._log_throttle(("dropped", bot.uid)):
-            log.error("dropping the oldest questions for the bot %s: too many wait", printable(bot.uid))
+            log.error(
+                "the queue of the bot %s is full, so its oldest questions are dropped; check that its program is "
+                "running and keeps up",
+                printable(bot.uid),
+            )
 
     def _on_answered(self, bot: BotQueues, queue: ChatQueue, task: asyncio.Task[None]) -> None:
         del self._tasks[task]
@@ -316,7 +320,7 @@ class Bots:
             bot.finish(queue)
         except ReplyRefused as fault:
             if self._log_throttle(("refused", bot.uid)):
-                log.warning("an answer of the bot %s is refused: %s", printable(bot.uid), fault)
+                log.warning("an answer from the bot %s was rejected: %s", printable(bot.uid), fault)
             self.counts[FAILED] += 1
             bot.finish(queue)
         except BadResponse as fault:
@@ -363,7 +367,7 @@ class Bots:
         request = build_question(bot.uid, question.channel, message)
         if not program.url:
             if self.plugins is None:
-                raise Unreachable("no plugin runs here")
+                raise Unreachable("the bot's plugin is not running on this node")
             await self.plugins.deliver([each.number for each in program.plugins], request)
             answer.is_by_plugin = True
             return
@@ -452,7 +456,7 @@ class Bots:
             self._retry_later(bot, queue, _LOG_PAUSE_S)
             return
         if self._log_throttle(f"{bot.uid} given up"):
-            log.warning("giving up a question to the bot %s after %d attempts", printable(bot.uid), first.failures)
+            log.warning("giving up on a question to the bot %s after %d attempts", printable(bot.uid), first.failures)
         self.counts[FAILED] += 1
         bot.finish(queue)
 
@@ -460,7 +464,7 @@ class Bots:
         bot.last_error = why
         bot.failing_since = bot.failing_since or self._clock.monotonic()
         if self._log_throttle(bot.uid):
-            log.warning("the program of the bot %s does not answer (%s); %s", printable(bot.uid), why, consequence)
+            log.warning("the request to the bot %s failed (%s); %s", printable(bot.uid), why, consequence)
 
     # -- reports on the slots that this node leads --
 

@@ -24,7 +24,7 @@ class Backoff(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if not 0 < self.base_s <= self.cap_s:
-            raise ValueError(f"base_s {self.base_s} must be over 0 and not over cap_s {self.cap_s}")
+            raise ValueError(f"base_s ({self.base_s}) must be greater than 0 and at most cap_s ({self.cap_s})")
         if self.attempts_limit is not None and self.attempts_limit < 1:
             raise ValueError("attempts_limit must be at least 1, or None")
 

@@ -34,7 +34,7 @@ async def call_function(function: Callable[[], T | Awaitable[T]]) -> T:
         if (task := asyncio.current_task()) and task.cancelling():
             raise
         # The function has awaited another task, whose cancellation must not end the client.
-        raise ConnectionLost("a task of the application's function was cancelled") from None
+        raise ConnectionLost("your token, address or sync function awaited a task that was cancelled") from None
 
 
 class Callbacks:

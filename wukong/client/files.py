@@ -31,7 +31,7 @@ _PIECE_BYTES: Final = 256 * KIB
 _ANSWER_LIMIT_BYTES: Final = 4 * KIB
 # The formats that all browsers draw, unlike HEIC and TIFF. An SVG file can contain scripts.
 _PICTURE_TYPE: Final = re.compile(r"image/(p?jpe?g|a?png|gif|webp|avif|(x-ms-)?bmp|x-icon|vnd\.microsoft\.icon)", re.I)
-_ADDRESS_ADVICE: Final = "check that the server's wukong.files.url leads from here to its port for files"
+_ADDRESS_ADVICE: Final = "check that the server's wukong.files.url points to its file port and is reachable from here"
 
 File = str | os.PathLike[str] | bytes
 """A file's path, or its content."""
@@ -69,7 +69,9 @@ class _OpenFile(NamedTuple):
             self.content.seek(start)
             piece = self.content.read(wanted_bytes)
         if len(piece) < wanted_bytes:
-            raise ValueError(f"{self.name} has become shorter during its upload")
+            raise ValueError(
+                f"{self.name} was truncated during the upload; retry when the file is no longer being changed"
+            )
         return piece
 
 
@@ -120,7 +122,9 @@ def requiring_files() -> Iterator[None]:
     except ApiRefused as error:
         if error.http_status != 404 or error.code not in ("", "unknown_call"):
             raise
-        refusal = ApiRefused(error.path, 404, 404, "this server stores no files; they need Wukong 0.8 or newer")
+        refusal = ApiRefused(
+            error.path, 404, 404, "this server does not support files; upgrade it to Wukong 0.8 or newer"
+        )
         refusal.code = "files_off"
         raise refusal from None
 
@@ -129,7 +133,7 @@ def _open(file: File, name: str, media_type: str) -> _OpenFile:
     content: BinaryIO
     if isinstance(file, bytes):
         if not name:
-            raise ValueError("a file that is given as bytes needs a name")
+            raise ValueError("name is required when you pass a file as bytes")
         content, size_bytes = io.BytesIO(file), len(file)
     else:
         path = Path(file)
@@ -204,9 +208,9 @@ def _check_answer(folder: str, http_status: int, content: bytes) -> None:
     if isinstance(body.code, str) and body.code:
         code, text = body.code, body.msg
     elif http_status == 413:
-        code, text = "too_large", "a proxy refuses a file of this size; raise its limit for bodies"
+        code, text = "too_large", "a proxy rejected the file as too large; raise the proxy's limit on request body size"
     else:
-        code, text = UPLOAD_FAILED, f"the answer is not Wukong's; {_ADDRESS_ADVICE}"
+        code, text = UPLOAD_FAILED, f"the response did not come from Wukong; {_ADDRESS_ADVICE}"
     error = (
         ApiRefused(folder, http_status, http_status, text)
         if 400 <= http_status < 500

@@ -31,7 +31,7 @@ def to_text(name: str, value: object) -> str:
             value = msgspec.to_builtins(value, builtin_types=_BYTES)
     if not isinstance(value, str):
         # The value may be a secret.
-        advice = "decode it to give a text" if isinstance(value, _BYTES) else "give a text"
+        advice = "decode it to a string first" if isinstance(value, _BYTES) else "pass a string"
         raise ValueError(f"{name} has the type {type(value).__name__}; {advice}")
     # This rejects unpaired surrogates, and removes a subclass, which msgspec cannot encode.
     return str.encode(value).decode()
@@ -40,7 +40,7 @@ def to_text(name: str, value: object) -> str:
 def to_integer(name: str, value: object) -> int:
     """Convert a number, which may be an IntEnum or one of NumPy, to a plain int. Raises ValueError otherwise."""
     if isinstance(value, bool) or not isinstance(value, Integral):
-        raise ValueError(f"{name} is {value!r:.100}; give an integer")
+        raise ValueError(f"{name} must be an integer, not {value!r:.100}")
     return int(value)
 
 
@@ -85,7 +85,7 @@ def prepare_query(query: Mapping[str, object]) -> dict[str, str]:
         texts[name] = to_text(name, value)
     if not texts.get("channel_type", "0").isdecimal():
         # The server would read it as type 0.
-        raise ValueError(f"channel_type is {query['channel_type']!r}; give a ChannelType")
+        raise ValueError(f"channel_type must be a ChannelType, not {query['channel_type']!r}")
     return texts
 
 

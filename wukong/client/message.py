@@ -169,7 +169,7 @@ def json_payload(content: Mapping[str, Any]) -> bytes:
 def payload_bytes(payload: Payload) -> bytes:
     """Encode a payload: bytes stay as they are, text becomes UTF-8, and a mapping JSON."""
     if payload is None:
-        raise ValueError("the payload is None; give a mapping, a text or bytes")
+        raise ValueError("payload must be a mapping, a string or bytes, not None")
     if isinstance(payload, bytes | bytearray | memoryview):
         return bytes(payload)
     if isinstance(payload, str):

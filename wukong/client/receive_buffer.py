@@ -38,7 +38,7 @@ class ClientLimits(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         if min(self.in_flight_count, self.receive_count, self.channels_count) < 1:
-            raise ValueError("every limit must be at least 1")
+            raise ValueError("in_flight_count, receive_count and channels_count must each be at least 1")
 
 
 BufferKey = tuple[str, int, bool]

@@ -28,7 +28,9 @@ def api_version_2() -> Iterator[None]:
 def channel_body(channel_id: str, channel_type: int, **more: object) -> Json:
     if channel_id is None or channel_type is None or isinstance(channel_type, float):
         # The server would read null, which NaN becomes too, as "" or 0.
-        raise ValueError(f"the channel is {channel_id!r}, {channel_type!r}; give a text and a ChannelType")
+        raise ValueError(
+            f"channel_id must be a string and channel_type a ChannelType, not {channel_id!r} and {channel_type!r}"
+        )
     return {"channel_id": channel_id, "channel_type": channel_type, **more}
 
 

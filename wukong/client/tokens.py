@@ -18,10 +18,11 @@ def check_uid(uid: object) -> None:
     """Raise ValueError if no client can log in with a uid. The server would only close the connection."""
     if not isinstance(uid, str) or not is_valid_uid(uid):
         raise ValueError(
-            f"the uid is {uid!r:.100}; give a text without @, # and &, such as the user's id in your database"
+            "uid must be a non-empty string without @, # or &, such as the user's id in your database; got "
+            f"{uid!r:.100}"
         )
     if len(uid.encode()) > MAX_STRING_BYTES:
-        raise ValueError(f"the uid has over {MAX_STRING_BYTES} bytes; give a shorter one")
+        raise ValueError(f"uid must not be longer than {MAX_STRING_BYTES} bytes")
 
 
 def sign_token(
@@ -57,7 +58,9 @@ def sign_token(
     text = ".".join(_to_base64(json.dumps(part, ensure_ascii=False).encode()) for part in parts)
     token = f"{text}.{_to_base64(hmac.digest(secret.encode(), text.encode(), 'sha256'))}"
     if len(token) > MAX_SIGNED_TOKEN_CHARS:
-        raise ValueError(f"the server refuses a token of over {MAX_SIGNED_TOKEN_CHARS} characters; use a shorter uid")
+        raise ValueError(
+            f"the token would exceed the server's limit of {MAX_SIGNED_TOKEN_CHARS} characters; use a shorter uid"
+        )
     return token
 
 

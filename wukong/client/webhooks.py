@@ -41,10 +41,15 @@ def verify_webhook(
     signed = f"{timestamp}.{request_id}.".encode() + body
     expected = [f"v1={hmac.digest(each.encode(), signed, 'sha256').hex()}" for each in secrets]
     if not any(hmac.compare_digest(signature, each) for each in expected):
-        raise InvalidSignature("wrong signature; use the server's wukong.webhookSecret, and the unchanged body")
+        raise InvalidSignature(
+            "wrong signature; pass the server's wukong.webhookSecret and the unmodified request body"
+        )
     is_recent = abs(time.time() - int(timestamp)) <= tolerance_s
     if not is_recent:
-        raise InvalidSignature(f"the request's time is over {tolerance_s} s from now; compare the machines' clocks")
+        raise InvalidSignature(
+            f"the request's timestamp differs from the current time by more than {tolerance_s} s; check both "
+            "machines' clocks"
+        )
     return json.loads(body)
 
 
@@ -53,5 +58,8 @@ def _read_headers(headers: Mapping[str, str]) -> list[str]:
     by_name = {name.lower(): value for name, value in headers.items()}
     for name, pattern in _HEADER_FORMATS.items():
         if not re.fullmatch(pattern, by_name.get(name.lower(), ""), re.ASCII):
-            raise InvalidSignature(f"{name} is missing or malformed; the server signs only with wukong.webhookSecret")
+            raise InvalidSignature(
+                f"the header {name} is missing or malformed; the server signs requests only if wukong.webhookSecret "
+                "is set"
+            )
     return [by_name[name.lower()] for name in _HEADER_FORMATS]

@@ -80,7 +80,7 @@ class AudienceAudit:
             try:
                 self.check_some_channels()
             except Exception:
-                log.exception("the audit of audiences failed")
+                log.exception("the background check of the channels' live delivery lists failed")
 
     def check_some_channels(self) -> None:
         """Audit the fan-out index of a few random channels within TIME_LIMIT_S, only counting and logging errors."""
@@ -105,13 +105,19 @@ class AudienceAudit:
         self.checked_channels += 1
         for session in self._audience_sample(channel):
             if not session.is_online or not state.is_member(part, session.uid):
-                self._record(channel, session.uid, "is in the audience but no member with a session here")
+                self._record(
+                    channel,
+                    session.uid,
+                    "is on the live delivery list, but is not a member with a session on this node",
+                )
             if self._clock.monotonic() >= deadline:
                 return
         audience = self._audience.sessions_in(channel)
         for uid in self._candidates(state, part):
             if self._is_missing(uid, audience) and state.is_member(part, uid):
-                self._record(channel, uid, "is a member with a session here but not in the audience")
+                self._record(
+                    channel, uid, "is a member with a session on this node, but is missing from the live delivery list"
+                )
             if self._clock.monotonic() >= deadline:
                 return
 

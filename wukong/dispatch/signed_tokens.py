@@ -48,47 +48,51 @@ def verify_token(login: Login, keys: Sequence[TokenKey], audiences: Sequence[str
     claims = _claims(login.token, keys)
     audience = claims.get("aud")
     if audiences and not any(each in audiences for each in (audience if isinstance(audience, list) else [audience])):
-        raise TokenRefused("`aud` in its token names no service of wukong.tokenAudience")
+        raise TokenRefused("the token's `aud` claim matches no entry of wukong.tokenAudience")
     if claims.get("sub") != login.uid:
-        raise TokenRefused("its token names another user in `sub`")
+        raise TokenRefused("the token's `sub` claim does not match the uid")
     flag, level = claims.get("device_flag"), claims.get("device_level", LEVEL_SLAVE)
     if flag is not None and flag != login.device_flag:
-        raise TokenRefused(f"its token is for another device_flag than {login.device_flag}")
+        raise TokenRefused(
+            f"the token's `device_flag` claim does not match the login's device_flag {login.device_flag}"
+        )
     if type(level) is not int or level not in list(DeviceLevel):
-        raise TokenRefused("`device_level` in its token is not 0, 1 or 2")
+        raise TokenRefused("the token's `device_level` claim must be 0, 1 or 2")
     begins_s, ends_s = _time(claims, "nbf", 0), _time(claims, "exp")
     if now_s < begins_s - CLOCK_SKEW_S:
-        raise TokenRefused("its token is not valid yet")
+        raise TokenRefused("the token is not valid yet; check the clock of the machine that signed it")
     if now_s >= ends_s + CLOCK_SKEW_S:
         ended = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(ends_s))  # as the log writes times
-        raise TokenRefused(f"its token ended at {ended}")
+        raise TokenRefused(f"the token expired at {ended}")
     return TokenGrant(level, ends_s + CLOCK_SKEW_S)
 
 
 def _claims(token: str, keys: Sequence[TokenKey]) -> dict[str, Any]:  # any: JSON
     if len(token) > MAX_SIGNED_TOKEN_CHARS:
-        raise TokenRefused(f"its token is longer than {MAX_SIGNED_TOKEN_CHARS} characters")
+        raise TokenRefused(f"the token is longer than {MAX_SIGNED_TOKEN_CHARS} characters")
     try:
         algorithm = jwt.get_unverified_header(token).get("alg")
     except jwt.InvalidTokenError:
-        raise TokenRefused("its token is no JWT") from None
+        raise TokenRefused("the token is not a JWT") from None
     candidates = [each for each in keys if algorithm in each.algorithms]
     if not candidates:
         algorithms = ", ".join(sorted({name for each in keys for name in each.algorithms}))
-        raise TokenRefused(f"its token is signed with {str(algorithm)[:20]!r}, and the keys here are for {algorithms}")
+        raise TokenRefused(
+            f"the token is signed with {str(algorithm)[:20]!r}, but the server's keys support only {algorithms}"
+        )
     for each in candidates:
         try:
             return jwt.decode(token, each.key, algorithms=each.algorithms, options=_ONLY_SIGNATURE)
         except jwt.InvalidSignatureError:
             continue
         except jwt.InvalidTokenError as fault:
-            raise TokenRefused(f"its token is not right: {fault}") from None
-    raise TokenRefused("its token is signed with another key")
+            raise TokenRefused(f"the token is invalid: {fault}") from None
+    raise TokenRefused("the token's signature does not match wukong.tokenSecret or wukong.tokenPublicKey")
 
 
 def _time(claims: dict[str, Any], name: str, default: float | None = None) -> float:
     value = claims.get(name, default)
     if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value < 1e11:
         # The limit refuses milliseconds, which would never expire.
-        raise TokenRefused(f"`{name}` in its token is missing, or no time in unix seconds")
+        raise TokenRefused(f"the token's `{name}` claim is missing or is not a time in unix seconds")
     return value

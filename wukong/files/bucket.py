@@ -87,7 +87,7 @@ class BucketStore:
             text = f"{type(error).__name__}: {error}"
             if may_be_missing and is_missing_object(text):
                 raise FileMissing from None
-            cause = "it does not respond" if type(error) is TimeoutError else explain(text)
+            cause = "the file store does not respond" if type(error) is TimeoutError else explain(text)
             raise (StoreFull if is_full(text) else StoreError)(
                 f"{self.location} at {self._endpoint}: {cause}"
             ) from None
@@ -224,7 +224,9 @@ class BucketStore:
                 offset += len(chunk)
                 # The last bytes wait for the response's end, so that a wrong range never completes a download.
                 if offset > stream_end or (offset == stream_end and await self._next_chunk(stream, may_break=True)):
-                    raise StoreError(f"{self.location} sends more bytes than its response names; use another store")
+                    raise StoreError(
+                        f"{self.location} sent more bytes than its response headers declared; use another file store"
+                    )
                 if chunk := chunk[max(0, len(chunk) - offset + start) : len(chunk) - offset + end]:
                     start, may_break = start + len(chunk), True
                     yield chunk

@@ -67,10 +67,12 @@ def create_client(config: BucketConfig) -> S3Store:
                 disable_bulk_delete=True,
             )
     except ValueError:
-        raise StoreError(f"{KEYS}.prefix has an empty part, `.`, `..` or a control character; remove it") from None
+        raise StoreError(
+            f"{KEYS}.prefix must not contain a control character, or a path segment that is empty, `.` or `..`"
+        ) from None
     except BaseError:
         raise StoreError(
-            "no client can be created; install the package ca-certificates, or set SSL_CERT_FILE"
+            "cannot create the S3 client; install the package ca-certificates, or set SSL_CERT_FILE"
         ) from None
 
 
@@ -78,7 +80,7 @@ def endpoint_of(config: BucketConfig) -> URL:
     """The address to which requests go. Raises StoreError."""
     for key, name in (("bucket", config.bucket), ("region", config.region)):
         if not re.fullmatch(_NAME, name):
-            raise StoreError(f"{KEYS}.{key} is not a name; write only letters, digits, dots and hyphens")
+            raise StoreError(f"{KEYS}.{key} is invalid; use only letters, digits, dots and hyphens")
     domain = "amazonaws.com.cn" if config.region.startswith("cn-") else "amazonaws.com"
     try:
         url = URL(config.endpoint or f"https://s3.{config.region}.{domain}")
@@ -88,9 +90,11 @@ def endpoint_of(config: BucketConfig) -> URL:
     is_ip = _is_ip_address(host)
     has_extras = "@" in url.raw_authority or url.query_string or url.fragment
     if url.scheme not in ("http", "https") or not (is_ip or re.fullmatch(_HOST_NAME, host)) or has_extras:
-        raise StoreError(f"{KEYS}.endpoint is not a plain address; write one such as https://s3.example.com")
+        raise StoreError(f"{KEYS}.endpoint must be a plain URL, such as https://s3.example.com")
     if config.virtual_hosted and is_ip:
-        raise StoreError(f"{KEYS}.virtualHosted needs an endpoint with a host name; remove it for an IP address")
+        raise StoreError(
+            f"{KEYS}.virtualHosted cannot be used if the endpoint is an IP address; remove it, or use a host name"
+        )
     return url.with_host(f"{config.bucket}.{host}") if config.virtual_hosted else url
 
 
@@ -108,13 +112,16 @@ def credentials_of(config: BucketConfig) -> "S3Config":
         return cast("S3Config", {name.lower(): os.environ[name] for name in _ROLE_VARIABLES if os.environ.get(name)})
     if not (config.access_key_id and config.secret_access_key):
         # Without keys the library would ask the cloud's metadata address.
-        raise StoreError(f"there are no keys; set {KEYS}.accessKeyId and secretAccessKey, or useRole")
+        raise StoreError(f"the S3 credentials are missing; set {KEYS}.accessKeyId and secretAccessKey, or useRole")
     # A session token belongs to the keys beside it.
     has_keys_of_environment = config.access_key_id == os.environ.get("AWS_ACCESS_KEY_ID")
     token = os.environ.get("AWS_SESSION_TOKEN", "") if has_keys_of_environment else ""
     # Both go into headers, and the library panics at a character that a header cannot have.
     if not re.fullmatch("[!-~]+", config.access_key_id + token):
-        raise StoreError(f"{KEYS}.accessKeyId or AWS_SESSION_TOKEN has a space, a line break or the like; remove it")
+        raise StoreError(
+            f"{KEYS}.accessKeyId or AWS_SESSION_TOKEN contains an invalid character, such as a space or a line break; "
+            "remove that character"
+        )
     keys: S3Config = {"access_key_id": config.access_key_id, "secret_access_key": config.secret_access_key}
     return {**keys, "session_token": token} if token else keys
 

@@ -9,16 +9,20 @@ from typing import Final
 from wukong.files.bucket_access import KEYS
 
 _CLOCK: Final = "the clocks of this machine and of the store differ; synchronize them"
-_REGION: Final = f"the bucket is in another region; correct {KEYS}.region, and the endpoint if it names one"
+_REGION: Final = f"the bucket is in another region; correct {KEYS}.region, and the endpoint if it contains a region"
 _CAUSES: Final = (
     (
         # The addresses of EC2, of ECS and EKS, and of the token service, which the library hides.
         r"/latest/(api/token|meta-data/iam)|/v\d/credentials|performing POST REDACTED|Failed to read .*token file",
-        f"the machine's role gives no credentials; attach a role, or set keys instead of {KEYS}.useRole",
+        "cannot get credentials from the machine's IAM role; attach a role, or set access keys instead of "
+        f"{KEYS}.useRole",
     ),
     ("<Code>NoSuchBucket<", f"there is no such bucket; create it, or correct {KEYS}.bucket"),
     ("<Code>InvalidAccessKeyId<", f"the store does not know the access key; correct {KEYS}.accessKeyId"),
-    ("<Code>SignatureDoesNotMatch<", f"the signature is refused; correct {KEYS}.secretAccessKey"),
+    (
+        "<Code>SignatureDoesNotMatch<",
+        f"the file store rejected the request's signature; correct {KEYS}.secretAccessKey",
+    ),
     ("<Code>(ExpiredToken|InvalidToken)<", "the session token has expired or is wrong; renew it, and restart"),
     ("<Code>RequestTimeTooSkewed<|Request has expired|Request is not (yet valid|valid yet)", _CLOCK),
     ("<Code>(Authorization(HeaderMalformed|QueryParametersError)|(Permanent|Temporary)Redirect)<", _REGION),
@@ -31,22 +35,27 @@ _CAUSES: Final = (
         "<Code>AccessDenied<",
         "access is denied; check the bucket's name, and allow s3:GetObject, PutObject, DeleteObject and ListBucket",
     ),
-    ("<Code>InvalidRange<", "it has a file that is too short; run `wukong files check`"),
-    ("<Code>RequestTimeout<", "the store has ended an upload whose sender paused for too long"),
-    ("<Code>SlowDown<", "the store limits the rate of requests"),
+    ("<Code>InvalidRange<", "a stored file is shorter than expected; run `wukong files check`"),
+    ("<Code>RequestTimeout<", "the file store aborted the upload because the sender paused for too long"),
+    ("<Code>SlowDown<", "the file store is rate-limiting requests; retry later"),
     (
         "Encountered object with invalid path",
-        f"another program's object has a name that cannot be listed; set {KEYS}.prefix",
+        f"the bucket cannot be listed because another program's object has an unsupported name; set {KEYS}.prefix to "
+        "keep Wukong's files separate",
     ),
     (
         "invalid peer certificate|InvalidCertificate|certificate verify failed",
-        "its certificate is not trusted, has expired or is for another name; SSL_CERT_FILE can name its authority",
+        "the file store's certificate is not trusted, has expired or is for another host; to trust your own CA, set "
+        "SSL_CERT_FILE",
     ),
-    ("InvalidContentType|WRONG_VERSION_NUMBER", f"it does not use TLS at this port; correct {KEYS}.endpoint"),
-    ("dns error|ClientConnectorDNSError", f"its host name is not found; check {KEYS}.endpoint and the DNS"),
+    (
+        "InvalidContentType|WRONG_VERSION_NUMBER",
+        f"the file store does not use TLS on this port; correct {KEYS}.endpoint",
+    ),
+    ("dns error|ClientConnectorDNSError", f"the file store's host name is not found; check {KEYS}.endpoint and DNS"),
     (
         "kind: Connect|ConnectError|ClientConnector|ConnectionTimeout",
-        f"it cannot be reached; check that it runs, {KEYS}.endpoint and the firewall",
+        f"the file store cannot be reached; check that it is running, and check {KEYS}.endpoint and the firewall",
     ),
 )
 _FULL: Final = "<Code>(QuotaExceeded|XMinioStorageFull|XMinioAdminBucketQuotaExceeded)<|status code: 507"
@@ -69,12 +78,12 @@ def is_full(text: str) -> bool:
 def explain(text: str) -> str:
     """The cause of an error with this text, and what to do. It is the same each time, so that it is logged once."""
     if is_full(text):
-        return "it is full; make room there, or raise its quota"
+        return "the file store is full; free up space, or raise its quota"
     if cause := next((cause for pattern, cause in _CAUSES if re.search(pattern, text)), None):
         region = re.search("<Region>([a-z0-9-]{1,30})<", text)
         return f"{cause}. The store expects {region[1]}" if region and cause == _REGION else cause
     if (status := re.search(r"status code: (\d{3})", text)) is None:
-        return "the connection has broken, or the answer is not that of an S3 store"
+        return "the connection was interrupted, or the response did not come from an S3 service"
     code = re.search("<Code>([A-Za-z]{1,40})<", text)
     advice = "see the store's log" if status[1] >= "500" else f"check {KEYS}.endpoint and virtualHosted"
-    return f"it answers with status {status[1]}{f' ({code[1]})' if code else ''}; {advice}"
+    return f"the file store responded with status {status[1]}{f' ({code[1]})' if code else ''}; {advice}"

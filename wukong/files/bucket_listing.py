@@ -39,7 +39,7 @@ class BucketListing:
         async with aclosing(self._read_pages(object_name(after) if after and was_trusted else None)) as pages:
             async for page in pages:
                 if (first_name := page[0]["path"]) in first_names:
-                    raise self._error("repeats the pages of its list")
+                    raise self._error("returns the same page repeatedly when it lists objects")
                 first_names.add(first_name)
                 files = _files_of(page)
                 ids = [last_id, *(file.id for file in files)]
@@ -47,9 +47,12 @@ class BucketListing:
                 objects_count, files_count = objects_count + len(page), files_count + len(files)
                 if was_trusted and not is_sorted:
                     # Earlier calls may have left files out, so their caller must not reach the end.
-                    raise self._error("lists only a part of its objects in the order of their names")
+                    raise self._error("does not list its objects consistently in name order")
                 if files_count > SCAN_LIMIT_COUNT:
-                    raise self._error(f"has over {SCAN_LIMIT_COUNT} files, and lists them unsorted or from the start")
+                    raise self._error(
+                        f"has over {SCAN_LIMIT_COUNT} files, and cannot list them in name order starting after a "
+                        "given name"
+                    )
                 found = sorted({*found, *(file for file in files if file.id > after)})[:limit]
                 if is_sorted and (was_trusted or objects_count >= SAMPLE_COUNT):
                     self._is_trusted = True
@@ -60,7 +63,7 @@ class BucketListing:
         return found
 
     def _error(self, cause: str) -> StoreError:
-        return StoreError(f"{self._location} {cause}; copy its objects to a store that lists them as S3 does")
+        return StoreError(f"{self._location} {cause}; copy its objects to a file store with S3-compatible listing")
 
 
 def _files_of(page: list["ObjectMeta"]) -> list[StoredFile]:

@@ -169,7 +169,9 @@ class DirectoryStore:
             if (chunk := await self._run(partial(_unless_missing, partial(read_chunk, start)))) is None:
                 raise FileMissing
             if not chunk:
-                raise StoreError(f"{self.location} has a file that is too short; run `wukong files check`")
+                raise StoreError(
+                    f"{self.location} contains a file that is shorter than expected; run `wukong files check`"
+                )
             start += len(chunk)
             yield chunk
 

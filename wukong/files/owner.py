@@ -30,7 +30,10 @@ async def read_owner(store: FileStore) -> Owner | None:
     try:
         return None if data is None else msgspec.json.decode(data, type=Owner)
     except msgspec.DecodeError:
-        raise StoreError(f"{store.location} has an object `{OWNER_NAME}` that Wukong has not written") from None
+        raise StoreError(
+            f"{store.location} contains an object `{OWNER_NAME}` that Wukong did not write; use a directory or prefix "
+            "that no other program uses"
+        ) from None
 
 
 async def write_owner(store: FileStore, owner: Owner) -> None:

@@ -18,11 +18,11 @@ RETRY_DELAY_S: Final = 0.3
 _SIZE_BYTES: Final = 4 * KIB
 _RANGE: Final = (1000, 3000)
 _STEP_NAMES: Final[dict[Step, str]] = {
-    "write": "write a probe",
-    "read": "read a probe",
-    "range": "read a range of a probe",
-    "list": "list a probe",
-    "delete": "delete a probe",
+    "write": "write a test file",
+    "read": "read a test file",
+    "range": "read part of a test file",
+    "list": "list a test file",
+    "delete": "delete a test file",
 }
 
 
@@ -87,9 +87,13 @@ class Probe:
             async with aclosing(self._store.read(self._id, start, end)) as chunks:
                 data = b"".join([chunk async for chunk in chunks])
         except FileMissing:
-            raise self._error("lacks what was just written; check the store, and any cache before it") from None
+            raise self._error(
+                "cannot find a file that was just written; check the file store and any cache in front of it"
+            ) from None
         if data != self._data[start:end]:
-            raise self._error("returns other bytes than were written; check the store, and any cache before it")
+            raise self._error(
+                "returns different bytes than were written; check the file store and any cache in front of it"
+            )
 
     async def _list(self) -> None:
         if self._id not in await self._store.list_probes():
@@ -99,4 +103,6 @@ class Probe:
         self.versions = await self._store.delete(self._id)
         # Without the right to list, S3 refuses to say that an object is missing.
         if not self.failures and await self._store.size_of(self._id) is not None:
-            raise self._error("confirms a deletion, but keeps the object; check the store, and any cache before it")
+            raise self._error(
+                "confirms a deletion, but keeps the object; check the file store and any cache in front of it"
+            )

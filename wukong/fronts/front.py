@@ -173,7 +173,9 @@ class Front:
             self._attempts[seed] += 1
             self.problem = f"node {seed.node_id}: {node_link.link.error or node_link.problem}"
             self._link_context.log.write(
-                logging.WARNING, ("home", seed.node_id), f"no clients are served. {self.problem}"
+                logging.WARNING,
+                ("home", seed.node_id),
+                f"this front cannot serve clients until it connects to a node; {self.problem}",
             )
             return False
         self.problem = f"the link to node {seed.node_id} has ended"

@@ -95,7 +95,9 @@ class MessagePipe:
     def _handle(self, kind: int, group: int, body: object) -> None:
         try:
             if kind != FRONT or not isinstance(body, bytes):
-                raise MalformedFrame("it is not a front, but uses the secret for fronts")
+                raise MalformedFrame(
+                    "the peer authenticated with the secret for fronts, but sent a message that fronts never send"
+                )
             self.on_message(body)
         except (MalformedFrame, msgspec.MsgspecError) as error:
             self._connection.fail("malformed", f"sent an invalid message: {error}")

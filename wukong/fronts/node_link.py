@@ -24,7 +24,7 @@ from wukong.util.clock import Clock
 _answer_decoder = msgspec.msgpack.Decoder(Welcome | Refused)
 _UNDERSTOOD: Final = ToFront | messages.ChangeContent | messages.CallResponse
 _message_decoder = msgspec.msgpack.Decoder(_UNDERSTOOD)
-_NO_ANSWER: Final = "it does not answer; versions before 0.3 do not support fronts"
+_NO_ANSWER: Final = "the node does not respond; versions before 0.3 do not support fronts"
 
 
 class _NodeTransport:
@@ -89,7 +89,7 @@ class NodeLink:
         self.runner: GatewayRunner | None = None
         self.is_draining = False
         self.changed = asyncio.Event()
-        self.problem = "it has closed the connection"
+        self.problem = "the node closed the connection"
         self._config = config
         self._addresses = addresses
         self._clock = clock

@@ -23,13 +23,17 @@ class CloseReason(NamedTuple):
 
 
 SLOW: Final = CloseReason(
-    login.SLOW, CloseCode.TRY_AGAIN, "slow_closed", "the client does not read", log_level=logging.INFO
+    login.SLOW,
+    CloseCode.TRY_AGAIN,
+    "slow_closed",
+    "the client is not reading its data fast enough",
+    log_level=logging.INFO,
 )
 IDLE: Final = CloseReason(login.IDLE, CloseCode.NORMAL, "timeouts", "the client has sent nothing for too long")
-NO_LOGIN: Final = CloseReason(login.IDLE, CloseCode.POLICY, "timeouts", "no login in time")
+NO_LOGIN: Final = CloseReason(login.IDLE, CloseCode.POLICY, "timeouts", "the client did not log in before the timeout")
 LOGIN_REFUSED: Final = CloseReason(login.PROTOCOL_ERROR, CloseCode.POLICY, "refused_logins", "the login was refused")
 LOGIN_UNANSWERED: Final = CloseReason(
-    login.RECONNECT, CloseCode.TRY_AGAIN, "unanswered_logins", "the login cannot be decided now"
+    login.RECONNECT, CloseCode.TRY_AGAIN, "unanswered_logins", "the server cannot check the login right now"
 )
 INVALID_DATA: Final = CloseReason(
     login.PROTOCOL_ERROR, CloseCode.PROTOCOL_ERROR, "protocol_errors", "invalid WebSocket frame"

@@ -50,7 +50,7 @@ def read_request(data: bytes) -> UpgradeRequest | None:
             # A WKProto login or TLS, in which the end of a request head would never come.
             raise UpgradeRefused("400 Bad Request", _WEBSOCKET_ONLY)
         if len(data) >= REQUEST_LIMIT_BYTES:
-            raise UpgradeRefused("431 Request Header Fields Too Large", "the request head is too long")
+            raise UpgradeRefused("431 Request Header Fields Too Large", "the request line and headers are too long")
         return None
     first, *lines = data[:end].split(b"\r\n")
     line = _REQUEST_LINE.fullmatch(first)
@@ -60,7 +60,7 @@ def read_request(data: bytes) -> UpgradeRequest | None:
     if line[1] != b"GET" or line[3] == b"0":
         raise UpgradeRefused(
             "405 Method Not Allowed",
-            f"a WebSocket is opened with GET and HTTP/1.1; {DEFAULT_PORTS}",
+            f"a WebSocket handshake must use GET and HTTP/1.1; {DEFAULT_PORTS}",
             headers="Allow: GET\r\n",
         )
     # Firefox sends `keep-alive, Upgrade`.
@@ -103,4 +103,4 @@ def _parse_key(headers: dict[str, str]) -> bytes:
     with suppress(ValueError):
         if len(b64decode(text, validate=True)) == 16:
             return text.encode("ascii")
-    raise UpgradeRefused("400 Bad Request", "Sec-WebSocket-Key is not 16 bytes in base64")
+    raise UpgradeRefused("400 Bad Request", "Sec-WebSocket-Key must be 16 bytes in base64")

@@ -79,7 +79,7 @@ class PluginConnection(asyncio.Protocol):
             self.plugin = frame.path
             self._write(Frame(framing.CONNACK, frame.number))
         elif not self.plugin:
-            raise ValueError("a frame before its connect")
+            raise ValueError("a frame before its connect request")
         elif frame.kind == framing.REQUEST:
             self._host.handle_request(self, frame)
         elif frame.kind == framing.RESPONSE:
@@ -92,7 +92,7 @@ class PluginConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         for future in self._responses.values():
             if not future.done():
-                future.set_exception(PluginCallFailed("the plugin went away"))
+                future.set_exception(PluginCallFailed("the plugin disconnected"))
         self._stop_freeze_timer()
         self._host.handle_disconnect(self)
 
@@ -114,7 +114,7 @@ class PluginConnection(asyncio.Protocol):
         if transport is None or transport.is_closing():
             return
         if transport.get_write_buffer_size() > UNREAD_LIMIT_BYTES:
-            log.warning("disconnecting %s: it does not read what it is sent", self.plugin)
+            log.warning("disconnecting %s: it is not reading the data that the server sends", self.plugin)
             transport.abort()
             return
         transport.write(framing.encode(frame))
@@ -130,7 +130,7 @@ class PluginConnection(asyncio.Protocol):
             async with asyncio.timeout(timeout_s):
                 frame: Frame = await future
         except TimeoutError:
-            raise PluginCallFailed(f"no answer within {timeout_s:g} s") from None
+            raise PluginCallFailed(f"no response within {timeout_s:g} s") from None
         finally:
             del self._responses[number]
             if is_send and future.cancelled() and self._freeze_timer is None and not self.is_closed:
@@ -178,7 +178,7 @@ async def listen(
     path = Path(configured_path) if configured_path else directory / "wukong.sock"
     if problem := _path_problem(path):
         if configured_path:
-            raise Unavailable(f"plugin.socketPath: {problem}; choose another one")
+            raise Unavailable(f"plugin.socketPath: {problem}; choose another path")
         path = Path(tempfile.mkdtemp(prefix="wukong-", dir="/tmp")) / "plugins.sock"
     await asyncio.to_thread(_remove_stale_socket, path)
     listener = socket.socket(socket.AF_UNIX)
@@ -199,11 +199,17 @@ def _remove_stale_socket(path: Path) -> None:
         return
     with socket.socket(socket.AF_UNIX) as other:
         if other.connect_ex(str(path)) == 0:
-            raise Unavailable(f"another server has its plugins at {path}")
+            raise Unavailable(
+                f"another server is using the plugin socket {path}; stop that server, or change plugin.socketPath"
+            )
     path.unlink()
 
 
 def _path_problem(path: Path) -> str:
     if len(os.fsencode(path)) > _PATH_LIMIT_BYTES:
-        return f"{path} has more than {_PATH_LIMIT_BYTES} bytes"
-    return f"plugins turn {path} into lower case, and do not find it" if str(path) != str(path).lower() else ""
+        return f"{path} is longer than {_PATH_LIMIT_BYTES} bytes"
+    return (
+        f"{path} must be lowercase, because plugins convert the path to lowercase"
+        if str(path) != str(path).lower()
+        else ""
+    )

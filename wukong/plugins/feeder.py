@@ -107,7 +107,9 @@ class MessageFeeder:
             suspect = self._poison.suspects[slot] = SuspectRecord(id=first.id, accepted_id=suspect.accepted_id)
         if suspect.faults > 1:
             log.error(
-                "skipped a message in %s for %s: it fails on this one and accepts others", first.channel, self._follower
+                "skipped a message in %s for %s: the plugin repeatedly fails on this message, but accepts others",
+                first.channel,
+                self._follower,
             )
             return first.id
         if suspect.faults and others:

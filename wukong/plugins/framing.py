@@ -90,7 +90,7 @@ def _decode(kind: int, raw: bytes) -> Frame:
         elif kind == MESSAGE:
             (message,), at = struct.unpack_from("<I", raw, at), at + 12
         else:
-            raise ValueError(f"a frame of type {kind}")
+            raise ValueError(f"a frame of the unsupported type {kind}")
         (size,) = struct.unpack_from("<I", raw, at)
     except (struct.error, IndexError) as error:
         raise ValueError("a truncated frame") from error
@@ -113,7 +113,7 @@ class FrameDecoder:
         try:
             while len(buffer) - at > len(_MAGIC):
                 if not buffer.startswith(_MAGIC, at):
-                    raise ValueError("bytes that are no frame")
+                    raise ValueError("data that is not a valid frame")
                 kind = buffer[at + len(_MAGIC)]
                 if kind == PING:
                     at += len(_MAGIC) + 1

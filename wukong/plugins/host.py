@@ -74,7 +74,9 @@ class PluginHost:
         call = schema.FROM_PLUGIN.get(frame.path)
         if call is None:
             # WuKongIM does not answer, and the plugin waits for 5 s.
-            connection.respond(frame.number, framing.UNKNOWN, f"{frame.path}: this server does not know that".encode())
+            connection.respond(
+                frame.number, framing.UNKNOWN, f"{frame.path}: this server does not support this plugin call".encode()
+            )
             return
         try:
             request: Any = protobuf.decode(frame.body, call.request)
@@ -148,7 +150,7 @@ class PluginHost:
         """Call a method of a plugin on this node and return its answer. Raises PluginCallFailed."""
         connection = self._plugins.get(plugin)
         if connection is None:
-            raise PluginCallFailed("the plugin is away", framing.UNKNOWN)
+            raise PluginCallFailed("the plugin is not connected", framing.UNKNOWN)
         try:
             body = request if isinstance(request, bytes) else protobuf.encode(request)
             return protobuf.decode(await connection.request(path, body, timeout_s), answer)

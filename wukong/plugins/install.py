@@ -44,7 +44,7 @@ async def install_plugins(directory: Path, entries: tuple[str, ...]) -> None:
             log.info("installed the plugin %s", path.name)
         except (InstallFailed, ClientError, OSError, ValueError) as error:
             # Not the whole URL: it may contain a password.
-            log.error("plugin.install: %s is not installed: %s", path.name, describe_error(error))
+            log.error("plugin.install: could not install %s: %s", path.name, describe_error(error))
 
 
 async def _fetch(url: str, digest: str, path: Path) -> None:
@@ -62,11 +62,11 @@ async def _fetch(url: str, digest: str, path: Path) -> None:
                 async for chunk in response.content.iter_chunked(_CHUNK_BYTES):
                     size += len(chunk)
                     if size > SIZE_LIMIT_BYTES:
-                        raise InstallFailed(f"more than {SIZE_LIMIT_BYTES} bytes")
+                        raise InstallFailed(f"the download is larger than {SIZE_LIMIT_BYTES} bytes")
                     sha256.update(chunk)
                     await asyncio.to_thread(file.write, chunk)
         if sha256.hexdigest() != digest:
-            raise InstallFailed(f"its hash is {sha256.hexdigest()}, and {digest} is expected")
+            raise InstallFailed(f"the download's SHA-256 hash is {sha256.hexdigest()}, but {digest} was expected")
         os.chmod(partial, 0o700)
         partial.rename(path)
     finally:

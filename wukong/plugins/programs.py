@@ -123,7 +123,7 @@ class PluginPrograms:
     async def retire(self, program: Program) -> None:
         """Stop a program for good because a newer one connected as the same plugin."""
         program.is_replaced = True
-        self._set_problem(program, "a newer program is the same plugin; delete this one")
+        self._set_problem(program, "a newer executable provides the same plugin; delete this older file")
         await self.stop(program)
 
     async def run(self, socket: Path) -> None:

@@ -178,7 +178,10 @@ class Plugins:
             raise Unavailable("nodes of an older version are in the cluster; try again when all are upgraded")
         reply = await self._node.guard.execute(0, command, self._node.execute)
         if reply is None or reply.reason != 1:
-            raise RequestRefused(f"{command.plugin}: too large, or one plugin too many")
+            raise RequestRefused(
+                f"cannot save the plugin {command.plugin}: its data is too large, or the cluster already has the "
+                "maximum number of plugins"
+            )
 
     # -- events and calls from the host --
 
@@ -196,7 +199,7 @@ class Plugins:
     def on_program_problem(self, program: str, problem: str) -> None:
         self.problems.pop(program, None)
         if problem:
-            log.warning("the plugin %s does not run: %s", program, problem)
+            log.warning("the plugin %s is not running: %s", program, problem)
             self.problems[program] = problem
 
     def on_disconnected(self, name: str) -> None:
@@ -371,4 +374,4 @@ class Plugins:
             # `run` tries again each time; log it once.
             if plugin.refused_config != (config := self.config(plugin.info.no)):
                 plugin.refused_config = config
-                log.warning("%s refuses its configuration: %s", plugin.info.no, failure)
+                log.warning("the plugin %s rejected its configuration: %s", plugin.info.no, failure)

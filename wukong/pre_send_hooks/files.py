@@ -25,7 +25,7 @@ async def find_new_files(node: Node, request: HookRequest) -> list[NewFile]:
         # Another node may have taken the upload.
         await node.barrier((slot,))
     except Unavailable:
-        raise HookFailed("the files of the message cannot be looked up now") from None
+        raise HookFailed("the message's attached files cannot be looked up right now; try again") from None
     part, rows = channel_part(request.channel), ((each, read_file(node.states[slot], each)) for each in file_ids)
     return [
         NewFile(file_id, row.size_bytes, row.media_type)

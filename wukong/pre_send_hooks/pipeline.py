@@ -137,7 +137,7 @@ class PreSendHooks:
             )
             if outcome.is_failure:
                 if hook.refuses_on_failure:
-                    raise HookFailed(f"{hook.name} did not answer whether the message may be stored")
+                    raise HookFailed(f"the pre-send hook {hook.name} failed, so the message was not stored; try again")
                 continue
             reason = result.reason if result.is_refusal else 0
             if reason and not hook.can_lift_refusals:

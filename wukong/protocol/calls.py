@@ -39,7 +39,7 @@ class CallError(msgspec.Struct, frozen=True, gc=False):
 def read_call(request_id: str, params: Raw | None) -> ClientCall:
     """Decode a request with the method `call`. An invalid one has a `problem`, so that it is answered like a call."""
     if not 0 < len(request_id.encode()) <= ID_LIMIT_BYTES:
-        return ClientCall(request_id, problem=f"id must have 1 to {ID_LIMIT_BYTES} bytes")
+        return ClientCall(request_id, problem=f"id must be 1 to {ID_LIMIT_BYTES} bytes long")
     try:
         fields = Fields(params or b"{}", "params")
         name = fields.text("name")

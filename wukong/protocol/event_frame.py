@@ -24,7 +24,7 @@ class SharedEvent:
 
     def __init__(self, packet: Event, stream: StreamedMessage | None = None) -> None:
         if not packet.id:
-            raise ValueError("an event has an id")
+            raise ValueError("an event's id must not be empty")
         self.packet = packet
         self.stream = stream
         self.is_deleted = False

@@ -57,7 +57,7 @@ def _read_v1(data: bytes) -> ProxyHeader | None:
     line_end = data.find(b"\n", 0, _V1_LIMIT_BYTES)
     if line_end < 0:
         if len(data) >= _V1_LIMIT_BYTES:
-            raise BadProxyHeader(f"PROXY header without an end in {_V1_LIMIT_BYTES} bytes")
+            raise BadProxyHeader(f"PROXY header does not end within {_V1_LIMIT_BYTES} bytes")
         return None
     if data[line_end - 1 : line_end] != b"\r":
         raise BadProxyHeader("PROXY header does not end with CR LF")
@@ -65,7 +65,7 @@ def _read_v1(data: bytes) -> ProxyHeader | None:
     if words[1] == "UNKNOWN":
         return ProxyHeader(line_end + 1, None)
     if len(words) != 6 or words[1] not in ("TCP4", "TCP6"):
-        raise BadProxyHeader("PROXY header without family, two addresses and two ports")
+        raise BadProxyHeader("PROXY header must contain an address family, two addresses and two ports")
     family = IPv4Address if words[1] == "TCP4" else IPv6Address
     try:
         # Only the client's address is parsed: behind another proxy, nginx may write its own in another family.
@@ -93,7 +93,7 @@ def _read_v2(data: bytes) -> ProxyHeader | None:
         return None
     version, command = data[12] >> 4, data[12] & 0x0F
     if version != 2 or command > 1:
-        raise BadProxyHeader(f"PROXY header with version {version} and command {command}")
+        raise BadProxyHeader(f"PROXY header has an unsupported version ({version}) or command ({command})")
     size_bytes = _V2_FIXED_BYTES + int.from_bytes(data[14:16], "big")
     if size_bytes > HEADER_LIMIT_BYTES:
         raise BadProxyHeader(f"PROXY header of {size_bytes} bytes is over the limit of {HEADER_LIMIT_BYTES}")

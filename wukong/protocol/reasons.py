@@ -61,8 +61,8 @@ _REFUSALS: dict[int, str] = {
     ReasonCode.BAN: "the channel is banned",
     ReasonCode.NOT_SUPPORT_CHANNEL_TYPE: "clients may not send to this channel type (wukong.clientChannelTypes)",
     ReasonCode.DISBAND: "the channel was disbanded",
-    ReasonCode.SEND_BAN: "the channel is muted (its send_ban is set), or else the sender is (theirs is)",
-    ReasonCode.IDEMPOTENCY_CONFLICT: "another sender's stream has this client_msg_no",
+    ReasonCode.SEND_BAN: "the channel or the sender is muted (send_ban is set)",
+    ReasonCode.IDEMPOTENCY_CONFLICT: "another sender's stream already uses this client_msg_no; choose a unique value",
     ReasonCode.SLOW_MODE: "the channel is in slow mode: wait before you send again",
     ReasonCode.TOO_MANY_MENTIONS: "the message mentions too many users for a channel with such a long id",
 }

@@ -35,8 +35,8 @@ async def is_package_replaced() -> bool:
 @cache
 def _log_once(installed: str) -> None:
     log.error(
-        "this node runs version %s, but %s is installed now: restart the node. Until then, it starts no worker or "
-        "search process",
+        "this node runs version %s, but %s is installed now: restart the node. Until then, it cannot start worker or "
+        "search processes",
         _RUNNING_VERSION,
         installed or "none",
     )

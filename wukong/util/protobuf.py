@@ -99,7 +99,7 @@ def decode(raw: bytes, struct_type: type[T]) -> T:
     try:
         return _to_struct(_codec(struct_type).message_class.FromString(raw), struct_type)
     except DecodeError as error:
-        raise ValueError(f"not a {struct_type.__name__}: {error}") from None
+        raise ValueError(f"invalid protobuf message of type {struct_type.__name__}: {error}") from None
 
 
 def _to_struct(message: Message, struct_type: type[T]) -> T:

@@ -23,4 +23,7 @@ def describe_lone_surrogate(data: bytes) -> str:
         json.loads(data, object_pairs_hook=check_fields)
     if not names:
         return ""
-    return f"{json.dumps(names[0][:_NAME_LIMIT_CHARS])} is not valid Unicode: cut texts only between characters"
+    return (
+        f"{json.dumps(names[0][:_NAME_LIMIT_CHARS])} is not valid Unicode: it contains an unpaired surrogate, such as "
+        "half of an emoji"
+    )

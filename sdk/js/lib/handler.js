@@ -10,7 +10,7 @@ const SCRIPTS = new Map([
 ]);
 /** With these statuses the server refuses the user's call; with 507 a file. The others are faults of the back end or the server. */
 const REFUSAL_STATUSES = [400, 403, 404, 409, 413, 422, 429, 507];
-const UNAVAILABLE = "the chat is not available now; the back end's log says why";
+const UNAVAILABLE = "the chat is not available now; see the backend's log for the cause";
 /** Serves the calls of WukongClient below any path, and the client itself as wukong-client.js and wukong-media.js. */
 // biome-ignore lint/suspicious/noExplicitAny: an `authenticate` without a declared type works with every framework
 export function createHandler(api, options) {

@@ -5,15 +5,15 @@ export const ID_LIMIT_BYTES = 32_767;
 /** Returns why no client can log in with a uid, or nothing. */
 export function findUidProblem(uid) {
     if (typeof uid !== "string" || !uid.trim()) {
-        return "a uid is a string that is not empty";
+        return "uid must be a non-empty string";
     }
     if (/[@#&]/.test(uid)) {
-        return "a uid can't contain @, # or &; use the user's id in your database, not an e-mail address";
+        return "uid must not contain @, # or &; use the user's id in your database, not an e-mail address";
     }
     if (/[\ud800-\udfff]/u.test(uid)) {
-        return "a uid must be valid Unicode; cut texts only between characters";
+        return "uid must be valid Unicode, but it contains an unpaired surrogate, such as half of an emoji";
     }
-    return countUtf8Bytes(uid) > ID_LIMIT_BYTES ? `a uid has at most ${ID_LIMIT_BYTES} bytes` : undefined;
+    return countUtf8Bytes(uid) > ID_LIMIT_BYTES ? `uid must not be longer than ${ID_LIMIT_BYTES} bytes` : undefined;
 }
 /** @internal Mini programs have no TextEncoder. */
 export function countUtf8Bytes(text) {

@@ -21,7 +21,7 @@ const SCRIPTS = new Map([
 
 /** With these statuses the server refuses the user's call; with 507 a file. The others are faults of the back end or the server. */
 const REFUSAL_STATUSES = [400, 403, 404, 409, 413, 422, 429, 507];
-const UNAVAILABLE = "the chat is not available now; the back end's log says why";
+const UNAVAILABLE = "the chat is not available now; see the backend's log for the cause";
 
 export interface HandlerOptions<R> extends BackendOptions {
   /** Returns the uid of the request's user, from your own login, or nothing to refuse the request with 401. */

@@ -61,7 +61,7 @@ test("a call with a wrong name, user or body reaches neither the rules nor the s
 
 test("wrong options fail when the back end is created", (context) => {
   const { api } = serveCalls(context);
-  assert.throws(() => createBackend(api, 7), /a uid is a string, not number/);
+  assert.throws(() => createBackend(api, 7), /uid must be a string, not number/);
   for (const grants of ["read", ["read", "history"]]) {
     assert.throws(() => createBackend(api, "ann", { grants }), /read, write, pin/);
   }

@@ -127,7 +127,7 @@ test("the page gets the refusals of its call, and they are not logged", async (c
 test("only the log gets the faults of the server and of the back end", async (context) => {
   const allow = ({ call }) => call !== "session" || Promise.reject(Object.assign(new Error("mine"), { status: 403 }));
   const { post, server, errors } = start(context, { allow });
-  const json = { msg: "the chat is not available now; the back end's log says why", code: "unavailable" };
+  const json = { msg: "the chat is not available now; see the backend's log for the cause", code: "unavailable" };
   for (const status of [401, 405, 500]) {
     server.answer = () => refuse(status, { msg: "internal address", code: "internal" });
     assert.deepEqual(await post("logout"), { status: 503, json });

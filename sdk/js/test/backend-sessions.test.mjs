@@ -33,7 +33,7 @@ test("a token needs a secret of 32 bytes, a uid, and a lifetime that ends", asyn
     await assert.rejects(signToken(secret, "ann"), /wukong.tokenSecret/);
   }
   for (const uid of ["", " ", 7, undefined]) {
-    await assert.rejects(signToken(SECRET, uid), /a uid is a string that is not empty/);
+    await assert.rejects(signToken(SECRET, uid), /uid must be a non-empty string/);
   }
   for (const uid of ["ann@example.com", "a#1", "a&b"]) {
     await assert.rejects(signToken(SECRET, uid), /@, # or &; use the user's id/);

@@ -68,7 +68,7 @@ test("a request that was not sent goes to the next node, which also gets the lat
 
 test("if no node is reached, each is tried once, and the outcome is known", async (context) => {
   const server = serve(context, refuseConnection, CLUSTER);
-  const message = "no answer from http://c/route: refused; is the server running, and is this its httpAddr?";
+  const message = "no response from http://c/route: refused; is the server running, and is this its httpAddr?";
   const error = await server.api.getRoute().catch((each) => each);
   assert.deepEqual([error.status, error.isOutcomeUnknown, error.message], [0, false, message]);
   assert.equal(error.cause.message, "fetch failed");
@@ -78,7 +78,7 @@ test("if no node is reached, each is tried once, and the outcome is known", asyn
 
 test("a change that may have arrived is not repeated, but the next request avoids its node", async (context) => {
   const server = serveInTurn(context, loseAnswer, () => refuse(500));
-  const message = "no answer from http://a/channel: reset";
+  const message = "no response from http://a/channel: reset";
   await assert.rejects(server.api.channel({}), { status: 0, isOutcomeUnknown: true, message });
   await assert.rejects(server.api.channel({}), { status: 500, isOutcomeUnknown: true });
   await server.api.channel({});

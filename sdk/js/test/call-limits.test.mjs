@@ -200,7 +200,7 @@ timedTest("a call is posted below the address with fresh headers, and aborted wh
 
 timedTest("a back end's failure has a status unless its answer was lost", async (_, context) => {
   const respond = (status, text) => async () => ({ ok: status === 200, status, text: async () => text });
-  const lost = { status: undefined, message: /^no answer from \/chat\/read: / };
+  const lost = { status: undefined, message: /^no response from \/chat\/read: / };
   const refusal = '{"msg":"wait","code":"rate","retry_after_ms":7}';
   let current;
   setGlobal(context, "fetch", () => current());

@@ -128,8 +128,8 @@ timedTest("a refused login is final only for a wrong token that cannot change", 
 timedTest("a uid that can never log in stops the client with the reason", async () => {
   for (const [uid, expected] of [
     ["ann@example.com", /@, # or &/],
-    [42, /is a string/],
-    [" ", /not empty/],
+    [42, /must be a non-empty string/],
+    [" ", /non-empty/],
     ["长".repeat(10_923), /32767 bytes/],
   ]) {
     const { server, log } = startConnection({ hasFixedToken: false, getLogin: () => ({ ...LOGIN, uid }) });
@@ -287,7 +287,7 @@ timedTest("parts are joined, but not with those of an earlier frame or connectio
   }
   assert.deepEqual(log.notifications, [1, 2]);
   await writePart("<html>", true);
-  assert.deepEqual(log.states.at(-1), { state: "waiting", reason: "a frame is not JSON" });
+  assert.deepEqual(log.states.at(-1), { state: "waiting", reason: "the server sent a frame that is not JSON" });
 });
 
 timedTest("a pause closes the socket as soon as the last request is given up", async (clock) => {

@@ -243,7 +243,10 @@ sendTest("any error of the app's upload counts as temporary while the client is 
 
 sendTest("a file that the storage could not keep fails after a reload", async ({ world, send }) => {
   await send(textFile("x".repeat(1_100_000)));
-  assert.match((await world.reload({ ...OPTIONS, upload })).chat.messages[1].error.message, /not kept/);
+  assert.match(
+    (await world.reload({ ...OPTIONS, upload })).chat.messages[1].error.message,
+    /no longer available on this device/,
+  );
 });
 
 sendTest("an uploaded file is not uploaded again after a reload", async ({ world, team, puts, send }) => {
@@ -336,6 +339,6 @@ sendTest("the app's own upload is repeated after a mini program's network error"
 sendTest("a file fails if the option upload returns nothing that recipients could load", async ({ openTab }) => {
   for (const answer of [undefined, "", "cloud://a", { upload_url: "/put", url: "/a" }]) {
     const { chat } = await openTab({ upload: () => answer });
-    await assert.rejects(chat.sendFile(PICKED), /must return an http or https address/);
+    await assert.rejects(chat.sendFile(PICKED), /must return an http or https URL/);
   }
 });

@@ -289,7 +289,7 @@ for (const way of ["reconnect", "reload", "slow reload"]) {
       }
       await world.pass();
       assert.deepEqual([textsOf(shown), team.rows.length], [["1", "2", "waiting"], 2]);
-      assert.match(shown.messages[2].error.message, /installed anew/);
+      assert.match(shown.messages[2].error.message, /reinstalled/);
       assert.doesNotMatch(world.storedText, /"old"/);
     },
   );
@@ -343,7 +343,7 @@ outboxTest("a load that runs out of time is repeated without a login", async ({ 
   isBusy = false;
   await world.pass(10_000);
   assert.equal(textsOf(page.chat).at(-1), "waiting");
-  assert.match(String(world.errors.splice(0)), /has not answered/);
+  assert.match(String(world.errors.splice(0)), /did not respond/);
 });
 
 outboxTest("stored actions fail if later ones have overtaken them", async ({ world, team, storage, client, chat }) => {

@@ -168,7 +168,7 @@ draftTest("a file that is cancelled during its check lets its text go, and neith
 });
 
 draftTest("the draft refuses a file above the limit, unless it will shrink", async ({ page, queued, drop, say }) => {
-  const limit = "A file can have up to 1 MB.";
+  const limit = "The maximum file size is 1 MB.";
   await drop(createPhoto("a.jpg", LIMIT_BYTES), createZip("b.zip", LIMIT_BYTES + 1), createZip("c.zip", LIMIT_BYTES));
   assert.deepEqual(page.read(".files li, .problem"), ["a.jpg", "c.zip", `b.zip is too large. ${limit}`]);
   await page.click("Full size");
@@ -198,7 +198,7 @@ draftTest("a failed file names the limit, and offers Retry only when that can he
     [1_299, "1.2 kB"],
   ]) {
     await announce({ max_bytes });
-    const reason = `The message or file is too large. A file can have up to ${text}.`;
+    const reason = `The message or file is too large. The maximum file size is ${text}.`;
     assert.equal(await fail(max_bytes + 1), `Not sent: ${reason} Discard`);
   }
   assert.match(await fail(1, 404, { code: "unknown_call" }), /here\. Discard$/);

@@ -38,7 +38,7 @@ chatTest("a write that hangs neither delays nor undoes a removal", async (world)
   assert.equal(world.values.size, 0);
   await world.pass(7_000);
   assert.equal(world.values.size, 0);
-  assert.match(world.errors.pop(), /not answered/);
+  assert.match(world.errors.pop(), /did not respond/);
 });
 
 test("a write to IndexedDB is committed without waiting for its result", async (context) => {

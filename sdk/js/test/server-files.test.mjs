@@ -250,7 +250,7 @@ filesTest("a picked file has its true size, or else the one that it names", asyn
       [5, 5, 9],
     );
   }
-  assert.match(chat.lastMessage.error.message, /give it the field size/);
+  assert.match(chat.lastMessage.error.message, /set its size field/);
 });
 
 // -- between the upload and the acknowledgement

@@ -83,7 +83,7 @@ timedTest("a back end gets more time for a large body, and for reads after a rea
   const call = createTransport(createWebHost(), defer);
   const reads = [31, 61, 121, 241, 241].map((limitS) => ["history", limitS]);
   for (const [name, limitS] of [["edit", 31], ...reads, ["edit", 31]]) {
-    const message = `no answer to the call ${name} in ${limitS} seconds`;
+    const message = `no response to the call ${name} within ${limitS} seconds`;
     assert.equal(await clock.untilRejection(call(name, answerOfSize(4_000)), { message }), limitS * 1000);
   }
 });

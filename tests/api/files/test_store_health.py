@@ -66,10 +66,10 @@ def is_gauge_failing(site: Site) -> bool:
 @pytest.mark.parametrize(
     ("fault", "step", "text"),
     [
-        ({"denied": "PUT|DELETE"}, "write", "cannot write a probe or delete a probe: s3://chat-files at"),
+        ({"denied": "PUT|DELETE"}, "write", "cannot write a test file or delete a test file: s3://chat-files at"),
         ({"denied": "GET probes"}, "read", "access is denied"),
-        ({"ignored": "PUT"}, "read", "lacks what was just written"),
-        ({"send_range": lambda data, a, b: ranged(data, a, b, body=data[: b - a + 1])}, "range", "other bytes"),
+        ({"ignored": "PUT"}, "read", "cannot find a file that was just written"),
+        ({"send_range": lambda data, a, b: ranged(data, a, b, body=data[: b - a + 1])}, "range", "different bytes"),
         ({"denied": "LIST"}, "list", "access is denied"),
         ({"list_names": lambda names, after: []}, "list", "does not list"),
         ({"denied": "DELETE"}, "delete", "access is denied"),
@@ -85,7 +85,7 @@ async def test_the_step_that_fails_is_named_until_the_store_works_again(bucket, 
         assert text in found["detail"]
     assert is_gauge_failing(on_bucket)
     assert len(bucket.contents) == 1 + (step == "delete")
-    assert ("delete a probe" in on_bucket.sweeper.obstacle) == (step in ("write", "delete"))
+    assert ("delete a test file" in on_bucket.sweeper.obstacle) == (step in ("write", "delete"))
     vars(bucket).update(healthy)
     assert await on_bucket.store.list_files("", 9) == []
     async with watching(on_bucket):

@@ -49,7 +49,7 @@ async def test_errors_are_the_same_with_and_without_aiohttp(
 async def test_timeout_and_refused_connection_differ(calls: None, unused_address: str) -> None:
     async with FakeServer() as node, LocalAdminClient(node.url, timeout_s=0.05) as admin:
         node.delay_s = 5
-        with pytest.raises(ApiUnavailable, match=r"no answer in 0\.05 s"):
+        with pytest.raises(ApiUnavailable, match=r"no response within 0\.05 s"):
             await admin.health()
     async with LocalAdminClient(f"http://{unused_address}") as admin:
         with pytest.raises(ApiUnavailable, match="connection refused"):

@@ -33,7 +33,7 @@ from wukong.client import (
         (SendRefused(3, "n"), 1, ["wukong channel add"]),
         (SendRefused(77, "n"), 1, ["77"]),
         (SendRefused(100, "n"), 1, ["(100): a pre-send hook has rejected it"]),
-        (SendTimeout(5, "n"), 1, ["no answer"]),
+        (SendTimeout(5, "n"), 1, ["did not acknowledge"]),
         (ApiRefused("/channel", 400, 400, "频道ID不能为空！"), 1, ["400: the channel id is empty"]),
         (ApiRefused("/channel", 400, 400, "这是新的"), 1, ["这是新的"]),
         (ApiRefused("/channel", 401, 401, ""), 1, ["401: a manager token is needed", "--token"]),

@@ -123,7 +123,7 @@ def test_sent_file_is_shown_with_its_name_and_address(site: Site, on_site: RunWu
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("server_kind", "cause"),
-    [("on", ""), ("off", "set wukong.files.url"), ("0.7", "they need Wukong 0.8 or newer")],
+    [("on", ""), ("off", "set wukong.files.url"), ("0.7", "upgrade it to Wukong 0.8 or newer")],
 )
 def test_a_user_sends_a_file_or_learns_why_not(wukong: RunWukong, tmp_path: Path, server_kind: str, cause: str) -> None:
     own = {"slotCount": 4, "userCalls": ["read"] + ["upload"] * (server_kind != "0.7")}

@@ -154,7 +154,8 @@ async def test_refusals_have_the_code_of_the_server(chat: Chat) -> None:
 
 def test_a_code_that_is_no_text_is_ignored() -> None:
     error = AdminClient().refusal("/p", HttpResponse(400, "", b'{"msg":"no","code":17}'))
-    assert (error.code, str(error)) == ("", "/p refused with 400: no")
+    assert (error.code, str(error)) == ("", "/p was rejected with HTTP 400: no")
+    assert str(ApiRefused("/p", 200, 19, "no")) == "/p was rejected: no"
 
 
 async def test_concurrent_edits_without_a_version_are_all_applied(chat: Chat) -> None:
@@ -194,7 +195,7 @@ async def test_a_client_without_changes_gets_neither_changes_nor_events(chat: Ch
         assert (await receive(ben, 1), events) == ([("end", 0, False)], [])
         with pytest.raises(RuntimeError, match="changes="):
             await ben.recall(chat.group, GROUP, noon)
-    with pytest.raises(ValueError, match="needs sync="):
+    with pytest.raises(ValueError, match="requires sync="):
         chat.connect(chat.ben, sync=None)
 
 

@@ -392,7 +392,7 @@ async def test_after_a_lost_answer_a_read_is_repeated_but_not_a_change(scene: Sc
     await until(lambda: scene.call_count("pins") and scene.call_count("set_chat"))
     scene.link.cut()
     assert (await reading)["messages"] == []
-    with pytest.raises(ApiUnavailable, match="the connection ended"):
+    with pytest.raises(ApiUnavailable, match="the connection closed before"):
         await changing
     assert (scene.call_count("pins"), scene.call_count("set_chat")) == (2, 1)
 
@@ -400,7 +400,7 @@ async def test_after_a_lost_answer_a_read_is_repeated_but_not_a_change(scene: Sc
 async def test_a_call_waits_for_a_connection_until_its_timeout_or_the_close(scene: Scene) -> None:
     client = await scene.connect()
     async with scene.offline():
-        with pytest.raises(ApiUnavailable, match=r"read: no answer in 0\.01 s: not connected"):
+        with pytest.raises(ApiUnavailable, match=r"read: no response within 0\.01 s: not connected"):
             await client.call("read", scene.chat, timeout=0.01)
         waiting = asyncio.create_task(client.call("read", scene.chat))
     assert await waiting == {"status": 200}
@@ -415,13 +415,13 @@ async def test_invalid_calls_and_options_are_refused_before_they_are_sent(scene:
     client = await scene.connect()
     for body, text in (
         ({"text": "x" * (1 << 20)}, "over the limit"),
-        ({"text": object()}, "not JSON"),
+        ({"text": object()}, "cannot be encoded as JSON"),
         ([], "mapping"),
     ):
         with pytest.raises(ValueError, match=text):
             await client.call("search", body)
     assert scene.call_count("search") == 0
-    with pytest.raises(ValueError, match="replaces sync="):
+    with pytest.raises(ValueError, match="cannot be combined with sync="):
         connect("host:1", "a", calls=True, sync=client._chats)
     with pytest.raises(ValueError, match="calls=True"):
         connect("host:1", "a", epoch="0")
@@ -489,7 +489,7 @@ async def test_tls_works_over_a_proxy_and_over_websocket(tmp_path: Path) -> None
     ("settings", "error", "text"),
     [
         ({}, ApiRefused, r"tokenAuthOn: true and wukong\.userCalls"),
-        ({"wukong": {"userCalls": ["read"]}}, ApiRefused, "has to set tokenAuthOn"),
+        ({"wukong": {"userCalls": ["read"]}}, ApiRefused, "this server; set tokenAuthOn"),
         ({"disableJSONRPC": True}, ConnectFailed, "disableJSONRPC"),
     ],
 )

@@ -79,7 +79,7 @@ async def test_a_purge_ends_and_fails_if_the_keys_cannot_delete(own_server):
         bucket.denied = "DELETE"
         assert (await run(server, "erase", "a", "--yes"))[0] == 0
         code, out = await run(server, "purge", "--yes")
-        assert (code, "not purged: the node cannot delete a probe" in out) == (1, True)
+        assert (code, "not purged: the node cannot delete a test file" in out) == (1, True)
         assert (await run(server, "files", "check"))[0] == 0
         bucket.denied = ""
         assert await run(server, "purge", "--yes") == (0, "node 1001: purged\n")

@@ -627,7 +627,7 @@ async def test_with_calls_off_the_console_shows_the_servers_explanation_once(tmp
             await visit.page.goto(site.page_url(site.ann, opens_team=False))
             await until(lambda: visit.complaints)
             await visit.page.evaluate("(channel) => { Object.assign(inbox, { channel, channelType: 2 }) }", site.team)
-            await expect(visit.page.get_by_role("log")).to_contain_text("That has not worked")
+            await expect(visit.page.get_by_role("log")).to_contain_text("Something went wrong")
             await wait_for_frames(visit.page.locator("wukong-inbox"))
             assert ["wukong.userCalls" in each for each in visit.complaints] == [True]
 

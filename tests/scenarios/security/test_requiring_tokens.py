@@ -32,7 +32,7 @@ async def check_logins(cluster: ClusterProcesses) -> None:
             visitor = await clients.connect("a-guest", kind, to=server)
             if kind is Kind.JSON:
                 assert (await stored.call("sync"))["chats"] == (await signed.call("sync"))["chats"] == []
-                with pytest.raises(CallFailed, match="log in again as a user"):
+                with pytest.raises(CallFailed, match="log in again with a signed token"):
                     await visitor.call("sync")
 
 

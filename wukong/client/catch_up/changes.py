@@ -65,7 +65,7 @@ class ChangeFollower:
         listed_cursors: Callable[[], Mapping[BufferKey, str]] | None = None,
     ) -> None:
         if recovery.provider is None:
-            raise ValueError("changes= needs sync=, which lists the channels; one HttpSyncProvider serves as both")
+            raise ValueError("changes= requires sync=; you can pass the same HttpSyncProvider for both")
         self.provider = provider
         self._history = recovery.provider
         self._buffer = buffer

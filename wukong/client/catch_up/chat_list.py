@@ -102,7 +102,7 @@ class ChatList:
         if known.content == epoch.content and not is_replaced:
             self.epoch = epoch if installation_id else known
             return False
-        cause = "installed anew" if is_replaced else "restored from a backup"
+        cause = "reinstalled" if is_replaced else "restored from a backup"
         log.warning("the server was %s: earlier messages may be gone or have changed", cause)
         for key, position in self._buffer.forget_channels().items():
             self._void_positions[key] = position, self._newest_id
@@ -116,7 +116,7 @@ class ChatList:
         """Convert a `Client.epoch` for the body of a call. Raises ApiRefused if it is from another installation."""
         epoch = Epoch.parse(text)
         if self.epoch is not None and self.epoch.is_other_installation(epoch):
-            refusal = ApiRefused(call, 409, 409, "the server was installed anew: read the chat again")
+            refusal = ApiRefused(call, 409, 409, "the server was reinstalled; reload the chat before you retry")
             refusal.code = "content_epoch_conflict"
             raise refusal
         return epoch.content
@@ -126,7 +126,10 @@ class ChatList:
         while (page := await self._read_pass()).more:
             pass
         if page.beyond and len(self._entries) >= LIST_LIMIT_COUNT:
-            log.warning("the list ends at %d chats: older ones deliver only new messages", LIST_LIMIT_COUNT)
+            log.warning(
+                "the chat list has reached its limit of %d chats, so missed messages of older chats are not fetched",
+                LIST_LIMIT_COUNT,
+            )
         elif page.beyond and not self._has_warned:
             self._has_warned = True
             text = "the user has more than %d chats, so the client skips the older chats that have no unread messages"

@@ -23,7 +23,7 @@ REPEATABLE_CALLS: Final = frozenset(
     ("sync", "history", "messages", "changes", "pins", "members", "presence", "search", "edit", "recall")
 )
 """Reads, and changes that the server applies only once. Repeating another call could undo a newer change."""
-_NO_CALLS: Final = "this server has no calls; upgrade it and its fronts to version 0.5 or newer"
+_NO_CALLS: Final = "this server does not support user calls; upgrade it and its fronts to version 0.5 or newer"
 
 T = TypeVar("T")
 
@@ -57,7 +57,14 @@ class Caller:
         self._connection = None
         self._can_continue.clear()
         for number in list(self._answers):
-            self.handle_answer(CallAnswer(number, 503, "unavailable", "the connection ended before the answer"))
+            self.handle_answer(
+                CallAnswer(
+                    number,
+                    503,
+                    "unavailable",
+                    "the connection closed before the response arrived, so the call may or may not have run",
+                )
+            )
 
     def fail(self, error: Exception) -> None:
         """Raise `error` in all waiting and later calls, when the client ends."""
@@ -78,7 +85,7 @@ class Caller:
         try:
             data = msgspec.json.encode(prepare_texts(body))
         except TypeError as fault:
-            raise ValueError(f"the body is not JSON: {fault}") from None
+            raise ValueError(f"the body cannot be encoded as JSON: {fault}") from None
         if len(data) + len(name) > BODY_LIMIT_BYTES:
             raise ValueError(f"call of {len(data) + len(name)} bytes is over the limit of {BODY_LIMIT_BYTES}")
         answer = await self._exchange(name, data)

@@ -49,19 +49,21 @@ class Connection:
         while not self.wire.logged_in:
             data = await self._transport.receive()
             if not data:
-                setting = "has disableJSONRPC, " if isinstance(self.wire, JsonProtocol) else ""
+                setting = "have disableJSONRPC set, " if isinstance(self.wire, JsonProtocol) else ""
                 raise ConnectionLost(
-                    f"closed without an answer: it is stopping, {setting}needs wss://, or is another port; "
-                    f"{DEFAULT_PORTS}"
+                    f"the server closed the connection without a response. It may be stopping, {setting}or require "
+                    f"wss://, or the port may be wrong; {DEFAULT_PORTS}"
                 )
             if data.startswith(b"HTTP/"):
-                raise ConnectionLost(f"an HTTP server answers there; {DEFAULT_PORTS}")
+                raise ConnectionLost(f"this is an HTTP port, not the port for TCP clients; {DEFAULT_PORTS}")
             if events := self.wire.receive_data(data):
                 first, *self._early_events = events
                 if isinstance(first, Disconnect):
                     raise Kicked(first.reason_code, first.reason)
                 if not isinstance(first, Connack):
-                    raise ProtocolError("the first packet is not CONNACK")
+                    raise ProtocolError(
+                        "the server's first packet is not CONNACK; check that this is Wukong's client port"
+                    )
                 if first.reason_code != ReasonCode.SUCCESS:
                     raise LoginRefused(first.reason_code)
 

@@ -108,12 +108,12 @@ def split_address(address: str, transport: str) -> tuple[str, str]:
         return "tls", target
     address = address.removeprefix("tcp://")
     if "://" in address:
-        raise ValueError(f"{address!r} is neither host:port nor a ws:// or wss:// URL")
+        raise ValueError(f"the address must be host:port or a ws:// or wss:// URL, not {address!r}")
     host_and_port(address)
     if transport == "ws":
         return "ws", f"ws://{address}"
     if transport != "tcp":
-        raise ValueError(f"transport {transport!r} is neither tcp nor ws")
+        raise ValueError(f"transport must be 'tcp' or 'ws', not {transport!r}")
     return "tcp", address
 
 
@@ -121,7 +121,7 @@ def host_and_port(address: str) -> tuple[str, int]:
     """Split "host:port" or "[ipv6]:port". Raises ValueError."""
     host, separator, port = address.rpartition(":")
     if not separator or not host or not port.isascii() or not port.isdigit() or not 0 < int(port) < 65_536:
-        raise ValueError(f"{address!r} is not host:port")
+        raise ValueError(f"the address must be host:port, not {address!r}")
     return host.removeprefix("[").removesuffix("]"), int(port)
 
 
@@ -139,10 +139,10 @@ class Addresses:
         self._get_address = given if callable(given) else None
         addresses = [] if callable(given) else given.split(",") if isinstance(given, str) else list(given or ())
         if not all(isinstance(address, str) for address in addresses):
-            raise ValueError(f"the address is {given!r}; give host:port as one text")
+            raise ValueError(f"the address must be a 'host:port' string or a list of such strings, not {given!r}")
         self._addresses = [address.strip() for address in addresses if address.strip()]
         if not self._addresses and self._get_address is None:
-            raise ValueError("no address is given")
+            raise ValueError("the server address is missing; pass host:port or a ws:// or wss:// URL")
         for address in self._addresses:
             split_address(address, transport)
         # All addresses, for error messages.
@@ -159,5 +159,5 @@ class Addresses:
             return self._addresses[-1]
         result: str | Route = await call_function(self._get_address)
         if not isinstance(result, Route):
-            return to_text("the result of the function for the address", result)
+            return to_text("the result of the address function", result)
         return result.tcp_addr if self._transport == "tcp" else result.wss_addr or result.ws_addr

@@ -72,6 +72,6 @@ async def open_websocket(url: str, tls: ssl.SSLContext | None, *, close_timeout_
         await session.close()
         if isinstance(fault, aiohttp.ClientError) and not isinstance(fault, OSError):
             reason = describe_error(fault).removesuffix(f"; {DEFAULT_PORTS}")
-            raise ConnectionLost(f"no WebSocket at {url}: {reason}; {DEFAULT_PORTS}") from fault
+            raise ConnectionLost(f"cannot open a WebSocket to {url}: {reason}; {DEFAULT_PORTS}") from fault
         raise
     return WebSocketTransport(session, socket, close_timeout_s)

@@ -152,7 +152,7 @@ class ClientProtocol:
 
     def _handle_connack(self, packet: Connack) -> None:
         if self.logged_in:
-            raise ProtocolError("a second CONNACK")
+            raise ProtocolError("the server sent a second CONNACK on the same connection")
         if packet.reason_code != ReasonCode.SUCCESS:
             return
         self.version = min(self.version, 3 if packet.server_version is None else packet.server_version)

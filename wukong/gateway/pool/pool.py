@@ -210,9 +210,9 @@ class GatewayPool:
     def front_refusal(self) -> str:
         """Why the node cannot accept another front (a remote gateway) now; empty if it can."""
         if self._is_stopping or not self.is_open:
-            return "this node accepts no clients now"
+            return "this node is not accepting clients right now"
         is_full = len(self.fronts) >= SESSION_NUMBER_STEP - self._first_front
-        return "this node has the maximum number of fronts" if is_full else ""
+        return "this node already has the maximum number of fronts" if is_full else ""
 
     def add_front(self, make_front: Callable[[int, MessageHandler], GatewayHandle]) -> None:
         """Add a front (remote gateway) that has connected as a gateway. Call only while `front_refusal` is empty."""
@@ -550,4 +550,4 @@ class GatewayPool:
 def _log_end(front: GatewayHandle, ended: asyncio.Future[str]) -> None:
     if not ended.cancelled():
         level = logging.WARNING if front.sessions else logging.INFO
-        log.log(level, "%s disconnected: %s. Its %d clients reconnect", front, ended.result(), len(front.sessions))
+        log.log(level, "%s disconnected: %s. Its %d clients will reconnect", front, ended.result(), len(front.sessions))

@@ -11,7 +11,7 @@ const DEFAULT_GRANTS = ["read", "write", "pin"];
 /** The calls of one user without HTTP: the option `backend` of a client in your back end, such as a bot. */
 export function createBackend(api, uid, options = {}) {
     if (typeof uid !== "string") {
-        throw new TypeError(`a uid is a string, not ${typeof uid}`);
+        throw new TypeError(`uid must be a string, not ${typeof uid}`);
     }
     checkOptions(options);
     const { grants = DEFAULT_GRANTS } = options;

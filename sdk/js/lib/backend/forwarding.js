@@ -8,7 +8,7 @@ const COMMAND_PAGES_LIMIT_COUNT = 100;
 /** Pages of hits that one search reads. The client's next call continues. */
 const SEARCH_PAGES_LIMIT_COUNT = 50;
 const HITS_LIMIT_COUNT = 20;
-const TOO_OLD = "this Wukong server has no POST /user/call: upgrade all its nodes before the package wukong-im-client";
+const TOO_OLD = "this Wukong server has no POST /user/call: upgrade all its nodes before you upgrade wukong-im-client";
 const UNKNOWN_GRANT = "grants can have";
 /** The forwarded calls of one user. */
 export class Forwarder {
@@ -73,7 +73,7 @@ export class Forwarder {
                 return readable;
             }
         }
-        throw new CallRefused(503, "unavailable", "many commands of hidden chats are waiting; repeat the call");
+        throw new CallRefused(503, "unavailable", "still skipping command messages from chats that this user cannot read; retry the call");
     }
     async #search(body) {
         if ((body.channel_id ?? body.channel_type ?? null) !== null) {

@@ -15,7 +15,7 @@ export function fillPath(template, parameters) {
         const parts = name === "path" ? value.split("/") : [value];
         // Empty parts and dots would lead to another route.
         if (parts.some((part) => /^\.{0,2}$/.test(part))) {
-            throw new TypeError(`${template} needs a valid parameter ${name}`);
+            throw new TypeError(`${template} has a missing or invalid parameter ${name}`);
         }
         rest.delete(name);
         return parts.map(encodeURIComponent).join("/");
@@ -73,8 +73,8 @@ function hasForm(answer, form) {
     return form === typeof answer;
 }
 export function foreignAnswerError({ url = "" }) {
-    const advice = "check that url leads to Wukong's HTTP API, and not to a proxy's login page or another server";
-    return new ApiError(`${url.split("?")[0]} does not answer as Wukong does: ${advice}`, {
+    const advice = "check that the url option points to Wukong's HTTP API, and not to a proxy's login page or another server";
+    return new ApiError(`${url.split("?")[0]} did not return a Wukong response: ${advice}`, {
         status: 502,
         isOutcomeUnknown: true,
     });

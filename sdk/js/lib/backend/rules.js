@@ -29,7 +29,7 @@ export class Rules {
     }
     async checkAllowed(access) {
         if (!(await this.#askAllow(access))) {
-            throw new CallRefused(403, "not_allowed", "you may not do this");
+            throw new CallRefused(403, "not_allowed", "the backend's rules do not allow this action");
         }
     }
     /** Judges each chat of the rows once. Resolves to a function that returns whether the user may read a row. */

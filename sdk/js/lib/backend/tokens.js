@@ -27,7 +27,7 @@ export async function signToken(secret, uid, options = {}) {
     const signature = await crypto.subtle.sign(HMAC, key, Buffer.from(text));
     const token = `${text}.${Buffer.from(signature).toString("base64url")}`;
     if (token.length > TOKEN_LIMIT_CHARS) {
-        throw new TypeError(`the server refuses a token of over ${TOKEN_LIMIT_CHARS} characters; use a shorter uid`);
+        throw new TypeError(`the token would exceed the server's limit of ${TOKEN_LIMIT_CHARS} characters; use a shorter uid`);
     }
     return token;
 }

@@ -96,7 +96,7 @@ export class Transport {
             signal?.throwIfAborted();
             const cause = thrown;
             const reason = (cause.cause ?? cause);
-            const text = `no answer to ${place}: ${reason.message}; can this program reach wukong.files.url?`;
+            const text = `no response to ${place}: ${reason.message}; can this program reach wukong.files.url?`;
             const mayPass = BROKEN_CODES.includes(reason.code ?? "");
             return { error: new ApiError(text, { code: "upload_failed", cause }), mayPass };
         }
@@ -160,7 +160,7 @@ export class Transport {
                 : "pass the server's backendToken or managerToken: new WukongApi({ token })";
         }
         else if (location) {
-            hint = `the API has moved to ${location}: use that address`;
+            hint = `the API has moved to ${location}: use that URL`;
         }
         const reason = refusal.msg ?? refusal.message ?? `HTTP ${status}`;
         const details = {
@@ -187,7 +187,7 @@ function explainNoAnswer(url, error) {
     const isSent = !NOT_SENT_CODES.includes(cause.code ?? "") && cause.syscall !== "connect";
     const advice = isSent ? "" : "; is the server running, and is this its httpAddr?";
     return {
-        error: new ApiError(`no answer from ${url.split("?")[0]}: ${cause.message}${advice}`, { cause: error }),
+        error: new ApiError(`no response from ${url.split("?")[0]}: ${cause.message}${advice}`, { cause: error }),
         isSent,
     };
 }

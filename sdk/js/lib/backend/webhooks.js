@@ -37,11 +37,11 @@ export async function verifyWebhook(secret, headers, body, options = {}) {
         return crypto.subtle.verify(HMAC, key, signature, signed);
     }));
     if (!matches.includes(true)) {
-        throw invalidSignature("wrong signature; use the server's wukong.webhookSecret, and the unchanged body");
+        throw invalidSignature("wrong signature; pass the server's wukong.webhookSecret and the unmodified request body");
     }
     const isRecent = Math.abs(Date.now() / 1000 - Number(timestamp)) <= toleranceS;
     if (!isRecent) {
-        throw invalidSignature(`the request's time is over ${toleranceS} s from now; compare the machines' clocks`);
+        throw invalidSignature(`the request's timestamp differs from the current time by more than ${toleranceS} s; check both machines' clocks`);
     }
     return parseAnswer(bytes.toString());
 }
@@ -49,7 +49,7 @@ function readHeader(headers, name, format) {
     const entries = Symbol.iterator in headers ? [...headers] : Object.entries(headers);
     const value = entries.find(([each]) => each.toLowerCase() === name.toLowerCase())?.[1];
     if (typeof value !== "string" || !format.test(value)) {
-        throw invalidSignature(`${name} is missing or malformed; the server signs only with wukong.webhookSecret`);
+        throw invalidSignature(`the header ${name} is missing or malformed; the server signs requests only if wukong.webhookSecret is set`);
     }
     return value;
 }

@@ -23,7 +23,7 @@ export interface BackendOptions extends RuleOptions, SessionOptions {
 /** The calls of one user without HTTP: the option `backend` of a client in your back end, such as a bot. */
 export function createBackend(api: WukongApi, uid: string, options: BackendOptions = {}): Backend {
   if (typeof uid !== "string") {
-    throw new TypeError(`a uid is a string, not ${typeof uid}`);
+    throw new TypeError(`uid must be a string, not ${typeof uid}`);
   }
   checkOptions(options);
   const { grants = DEFAULT_GRANTS } = options;

@@ -72,6 +72,6 @@ function checkText(name: string, value: unknown): void {
     throw new TypeError(`${name} must be a string, not ${value === null ? "null" : typeof value}`);
   }
   if (!value.isWellFormed()) {
-    throw new TypeError(`${name} is not valid Unicode: cut texts only between characters`);
+    throw new TypeError(`${name} is not valid Unicode: it contains an unpaired surrogate, such as half of an emoji`);
   }
 }

@@ -83,7 +83,7 @@ export class Rules {
 
   async checkAllowed(access: Omit<Access, "uid">): Promise<void> {
     if (!(await this.#askAllow(access))) {
-      throw new CallRefused(403, "not_allowed", "you may not do this");
+      throw new CallRefused(403, "not_allowed", "the backend's rules do not allow this action");
     }
   }
 

@@ -142,7 +142,7 @@ export class Transport {
       signal?.throwIfAborted();
       const cause = thrown as Error;
       const reason = (cause.cause ?? cause) as NetworkError;
-      const text = `no answer to ${place}: ${reason.message}; can this program reach wukong.files.url?`;
+      const text = `no response to ${place}: ${reason.message}; can this program reach wukong.files.url?`;
       const mayPass = BROKEN_CODES.includes(reason.code ?? "");
       return { error: new ApiError(text, { code: "upload_failed", cause }), mayPass };
     }
@@ -212,7 +212,7 @@ export class Transport {
         ? "token is not the server's backendToken or managerToken"
         : "pass the server's backendToken or managerToken: new WukongApi({ token })";
     } else if (location) {
-      hint = `the API has moved to ${location}: use that address`;
+      hint = `the API has moved to ${location}: use that URL`;
     }
     const reason = refusal.msg ?? refusal.message ?? `HTTP ${status}`;
     const details = {
@@ -249,7 +249,7 @@ function explainNoAnswer(url: string, error: Error): Failure {
   const isSent = !NOT_SENT_CODES.includes(cause.code ?? "") && cause.syscall !== "connect";
   const advice = isSent ? "" : "; is the server running, and is this its httpAddr?";
   return {
-    error: new ApiError(`no answer from ${url.split("?")[0]}: ${cause.message}${advice}`, { cause: error }),
+    error: new ApiError(`no response from ${url.split("?")[0]}: ${cause.message}${advice}`, { cause: error }),
     isSent,
   };
 }

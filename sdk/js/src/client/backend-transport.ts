@@ -42,13 +42,15 @@ async function post(
 ) {
   const headers = { "Content-Type": "application/json", ...(typeof source === "function" ? await source() : source) };
   const response = await host.post(url, headers, body, cancellation).catch((error: Error) => {
-    throw new BackendError(`no answer from ${url}: ${error.message}`, undefined, "offline");
+    throw new BackendError(`no response from ${url}: ${error.message}`, undefined, "offline");
   });
   const answer = parseAnswer(response.text);
   if (response.status < 300 && answer) {
     return answer;
   }
-  const text = answer?.msg ?? `${url} answers ${response.status} without JSON: does the back end serve the chat there?`;
+  const text =
+    answer?.msg ??
+    `${url} returned ${response.status} without JSON: check that your backend serves the chat at this URL`;
   throw createCallError(text, response.status, answer ?? {});
 }
 

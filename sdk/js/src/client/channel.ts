@@ -28,6 +28,6 @@ export function toChatId(id: string, type: number, uid: string): string {
 /** @internal */
 export function checkChannel(id: string, type: number): void {
   if (typeof id !== "string" || typeof type !== "number") {
-    throw new TypeError("a channel's id is a string, and its type a number");
+    throw new TypeError("the channel id must be a string, and the channel type a number");
   }
 }

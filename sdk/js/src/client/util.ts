@@ -57,7 +57,7 @@ export class Cancellation {
 
   throwIfCancelled(): void {
     if (this.#isCancelled) {
-      throw new BackendError("the request was ended", undefined, "stopped");
+      throw new BackendError("the request was cancelled", undefined, "stopped");
     }
   }
 }
@@ -74,7 +74,9 @@ export function withTimeLimit<Result>(
     const setLimit = (limitMs: number) => {
       timer?.stop();
       timer?.start(limitMs, () => {
-        reject(new BackendError(`no answer to ${what} in ${Math.round(limitMs / 1000)} seconds`, undefined, "offline"));
+        reject(
+          new BackendError(`no response to ${what} within ${Math.round(limitMs / 1000)} seconds`, undefined, "offline"),
+        );
         cancellation.cancel();
       });
     };

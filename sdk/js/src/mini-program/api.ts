@@ -77,7 +77,7 @@ export function resolveApi(api: MiniProgramApi): MiniProgramApi {
     return api;
   }
   if (typeof uni === "undefined" || api !== uni) {
-    throw new TypeError("createMiniProgramOptions needs the object wx or uni");
+    throw new TypeError("pass the global wx or uni object to createMiniProgramOptions");
   }
   return {
     connectSocket: uni.connectSocket,

@@ -19,7 +19,7 @@ export function getSwitches(chat: Chat): ChatSwitches {
 export function setSwitch(chat: Chat, name: keyof ChatSwitches, isOn: boolean): Promise<void> {
   // The call has other fields too, such as `deleted`.
   if (!CHAT_SWITCHES.includes(name)) {
-    throw new TypeError(`a chat has the switches ${CHAT_SWITCHES.join(", ")}`);
+    throw new TypeError(`the name of a chat switch must be one of: ${CHAT_SWITCHES.join(", ")}`);
   }
   return chat.change({ name: "set_chat", body: { [name]: isOn } });
 }

@@ -9,7 +9,7 @@ import type { Message } from "../message.js";
 import { findFileId, toPresentUrl } from "./urls.js";
 
 const NOT_FORWARDED =
-  "the server's files are private, but the back end does not forward the call file_urls: " +
+  "the server's files are private, but the backend does not forward the call file_urls: " +
   "upgrade its wukong-im-client to 0.9 or later, or forward that call as it does history";
 
 export function isFileAddress(url: unknown): boolean {
@@ -68,16 +68,18 @@ export class ServerFiles {
     const settings = this.#settings;
     // Programs for earlier versions expect a TypeError if they lack the option.
     if (settings === null) {
-      const text = "the server stores no files: set its wukong.files.url, or give the client the option upload";
+      const text = "the server has file storage disabled: set wukong.files.url, or pass the client's upload option";
       return withCode(new TypeError(text), "files_off");
     }
     if (settings && !settings.can_upload) {
-      const text = "sendFile needs the grant upload and a cluster that has finished its upgrade, or the option upload";
+      const text = "sendFile requires the upload grant on a fully upgraded cluster, or the client's upload option";
       return withCode(new TypeError(text), "not_granted");
     }
     if (settings && sizeBytes > settings.max_bytes) {
       const sizes = { fileBytes: sizeBytes, limitBytes: settings.max_bytes };
-      return Object.assign(giveUp("too_large", `a file can have up to ${settings.max_bytes} bytes`), { sizes });
+      return Object.assign(giveUp("too_large", `the file exceeds the server's limit of ${settings.max_bytes} bytes`), {
+        sizes,
+      });
     }
     return undefined;
   }
@@ -122,7 +124,7 @@ export class ServerFiles {
     try {
       const answer = await background.read("file_urls", body, true);
       if (answer.urls?.length !== body.urls.length) {
-        throw new BackendError("the answer of file_urls lacks its URLs", 501);
+        throw new BackendError("the response to the file_urls call is missing the requested URLs", 501);
       }
       return answer;
     } catch (error) {

@@ -294,17 +294,20 @@ export class Item {
     // The file isn't uploaded again: some tab may have sent the message, and before format 13 a new URL makes a second one.
     const uploaded = this.isMessage() ? this.action.uploaded : undefined;
     if (uploaded && now + EXPIRY_MARGIN_S > uploaded.expiresAt) {
-      return giveUp("file_lost", "the server has deleted the file, because it was not sent in time; send it anew");
+      return giveUp("file_lost", "the server has deleted the file, because it was not sent in time; send it again");
     }
     const isRestored = epoch !== undefined && epoch !== (uploaded?.epoch ?? epoch);
     if (uploaded && (isRestored || installation.differsFrom(uploaded.installation))) {
-      return giveUp("file_lost", "the server was restored or installed anew after the upload; send the file anew");
+      return giveUp("file_lost", "the server was restored or reinstalled after the upload; send the file again");
     }
     if (installation.differsFrom(this.action.installation)) {
-      return this.#toError("the server was installed anew while it waited", "installation_changed");
+      return this.#toError("the server was reinstalled while this action was pending", "installation_changed");
     }
     if (Date.now() - this.action.createdAtMs > AGE_LIMIT_H * 3_600_000) {
-      return this.#toError(`it has waited for more than ${AGE_LIMIT_H} hours`, "too_old");
+      return this.#toError(
+        `this action expired after waiting to be sent for more than ${AGE_LIMIT_H} hours`,
+        "too_old",
+      );
     }
     return undefined;
   }

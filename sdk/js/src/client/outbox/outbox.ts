@@ -52,7 +52,7 @@ export class Outbox {
     return this.#allowUnhandled(() => {
       checkIds(channelId, channelType, clientMsgNo);
       if (this.#items.messagesCount >= MESSAGES_LIMIT_COUNT) {
-        throw giveUp("limit_reached", "too many messages wait");
+        throw giveUp("limit_reached", "too many messages are waiting to be sent; try again later");
       }
       const sending: Sending = {
         name: "send",
@@ -84,7 +84,7 @@ export class Outbox {
     return this.#allowUnhandled(() => {
       const item = this.#find(chat, clientMsgNo).find((each) => each.error);
       if (!item) {
-        throw new TypeError("retry needs a failed message");
+        throw new TypeError("only a message that failed to send can be retried");
       }
       const origin = this.#items.createOrigin(this.#items.findQueue(item.action), chat);
       item.retry(origin, !this.#context.connection.isLoggedIn);
@@ -175,7 +175,13 @@ export class Outbox {
       return this.#changeWhileStopped(item);
     }
     if (items.changesCount >= CHANGES_LIMIT_COUNT) {
-      return Promise.reject(new BackendError(`${CHANGES_LIMIT_COUNT} changes wait`, 400, "limit_reached"));
+      return Promise.reject(
+        new BackendError(
+          `${CHANGES_LIMIT_COUNT} changes are already waiting to be sent; try again later`,
+          400,
+          "limit_reached",
+        ),
+      );
     }
     const queue = items.findQueue(item.action);
     const earlier = findLast(queue.changes, (each) => this.#isReplaced(each, change));
@@ -279,6 +285,6 @@ function checkIds(channelId: string, channelType: number, clientMsgNo: string): 
     throw new TypeError("clientMsgNo must be a string");
   }
   if ([channelId, clientMsgNo].some((each) => countUtf8Bytes(each) > ID_LIMIT_BYTES)) {
-    throw new TypeError(`a channel's id and a clientMsgNo have at most ${ID_LIMIT_BYTES} bytes`);
+    throw new TypeError(`the channel id and clientMsgNo must each be at most ${ID_LIMIT_BYTES} bytes`);
   }
 }

@@ -51,7 +51,11 @@ export async function callChange(context: Context, item: ChangeItem, isWanted: (
     return false;
   }
   if (unseen) {
-    throw new BackendError("new messages have arrived while this change waited", 409, "chat_changed");
+    throw new BackendError(
+      "the change was not applied, because new messages arrived while it was pending",
+      409,
+      "chat_changed",
+    );
   }
   const needsEpoch = name === "edit" && body.epoch === undefined;
   const epoch = needsEpoch ? (await calls.call("history", { ...chat.fields, limit: 1 })).epoch : undefined;

@@ -127,7 +127,7 @@ class FileUpload {
         this.#target = undefined;
         throw ++this.spentCount < URLS_LIMIT_COUNT
           ? new BackendError((error as Error).message, 0, "upload_failed")
-          : giveUp("upload_failed", `the upload has broken off ${URLS_LIMIT_COUNT} times`);
+          : giveUp("upload_failed", `the upload was interrupted ${URLS_LIMIT_COUNT} times`);
       }
       throw hasStatus(error, 507) ? new BackendError("the server has no room for files", 507, "store_full") : error;
     }
@@ -155,7 +155,7 @@ async function findSize(host: Host, upload: Upload): Promise<number> {
       : undefined;
   const size = measured ?? file.size;
   if (size === undefined || !Number.isSafeInteger(size)) {
-    throw giveUp("file_lost", "the file's size cannot be read: if the file exists, give it the field size, in bytes");
+    throw giveUp("file_lost", "the file's size cannot be read: if the file exists, set its size field, in bytes");
   }
   return size;
 }

@@ -81,7 +81,13 @@ export class TabCoordinator {
       }
       const loaded = !item && items.find(action.id);
       if (loaded && !loaded.error && !loaded.found && this.#overtaken.has(this.#findOrderKey(action))) {
-        items.fail(loaded, giveUp("lost", "a later action has overtaken it while the storage failed"));
+        items.fail(
+          loaded,
+          giveUp(
+            "lost",
+            "this action was skipped because a later action was sent first while the client's storage was failing",
+          ),
+        );
       }
     }
     if (!this.#mayLoadAgain) {

@@ -40,12 +40,12 @@ export async function uploadFile(
   upload: Upload,
   askApp: (onProgress: OnProgress) => UploadTarget | string | Promise<UploadTarget | string>,
 ): Promise<string> {
-  const answer = await runStep("the option upload", upload, (_, onProgress) => askApp(onProgress));
+  const answer = await runStep("the upload function", upload, (_, onProgress) => askApp(onProgress));
   if (typeof answer === "string" && toSafeUrl(answer)) {
     return answer;
   }
   if (typeof answer === "string" || !answer?.uploadUrl) {
-    throw giveUp("upload_failed", "the option upload must return an http or https address, or { uploadUrl, url }");
+    throw giveUp("upload_failed", "the upload function must return an http or https URL, or { uploadUrl, url }");
   }
   await transfer(host, upload, answer);
   return answer.url;
@@ -63,7 +63,7 @@ export async function transfer(host: Host, upload: Upload, target: UploadTarget)
     throw new BackendError(`the upload has failed: ${toError(thrown).message}`, 0, "upload_failed");
   });
   if (status === "unreadable") {
-    throw giveUp("file_lost", "the file cannot be read");
+    throw giveUp("file_lost", "the file cannot be read; attach it again");
   }
   if (status < 200 || status >= 300) {
     throw new BackendError(`the upload has failed: ${status}`, status, status === 413 ? "too_large" : "upload_failed");

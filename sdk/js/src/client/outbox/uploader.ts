@@ -40,7 +40,10 @@ export class Uploader {
       return undefined;
     }
     if (!item.action.isForServer) {
-      return giveUp("upload_failed", "the file was meant for the option upload, which this client lacks");
+      return giveUp(
+        "upload_failed",
+        "the file was queued by a client with the upload option, but this client does not have that option",
+      );
     }
     // A photo may still shrink below the limit.
     const video = item.original?.type.startsWith("video/") ? item.original : undefined;
@@ -106,7 +109,7 @@ export class Uploader {
         throw new BackendError(toError(error).message, 0, "upload_failed");
       });
     if (!prepared) {
-      throw giveUp("upload_failed", "this platform cannot prepare the file");
+      throw giveUp("upload_failed", "this platform cannot process the photo or video before the upload");
     }
     return prepared;
   }
@@ -180,11 +183,11 @@ function describeFailure({ action }: MessageItem, file: File, failure: NonNullab
 
 async function checkFile(file: File | PickedFile | undefined): Promise<File | PickedFile> {
   if (!file) {
-    throw giveUp("file_lost", "the file was not kept");
+    throw giveUp("file_lost", "the queued file is no longer available on this device; attach it again");
   }
   // An upload reports such a file like a lost connection, so it would be repeated and hold up the chat.
   if (!("uri" in file) && (await isUnreadable(file))) {
-    throw giveUp("file_lost", "the file cannot be read");
+    throw giveUp("file_lost", "the file cannot be read; attach it again");
   }
   return file;
 }

@@ -164,7 +164,10 @@ export class SafeStorage {
   async #try<Result>(action: () => Promise<Result>): Promise<Result | undefined> {
     let timer: ReturnType<typeof setTimeout> | undefined;
     const timeout = new Promise<never>((_, reject) => {
-      timer = setTimeout(() => reject(new Error(`the storage has not answered in ${TIMEOUT_MS} ms`)), TIMEOUT_MS);
+      timer = setTimeout(
+        () => reject(new Error(`the client's storage did not respond within ${TIMEOUT_MS} ms`)),
+        TIMEOUT_MS,
+      );
     });
     try {
       return await Promise.race([action(), timeout]);

@@ -75,7 +75,9 @@ const upload: Host["upload"] = async (file, { uploadUrl, headers = {}, fields },
     }
     request.upload.onprogress = ({ loaded, total }) => onProgress(loaded / (total || 1));
     request.onloadend = () =>
-      request.status ? resolve(request.status) : reject(new Error("no answer, or no CORS rule"));
+      request.status
+        ? resolve(request.status)
+        : reject(new Error("the upload URL is unreachable, or its CORS rules block this page"));
     cancellation.listen(() => request.abort());
     request.send(body);
   });
