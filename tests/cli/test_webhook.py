@@ -37,4 +37,4 @@ def test_discarding_all_events_needs_confirmation(on_node: RunWukong) -> None:
 
 def test_unknown_event_id_is_refused(on_node: RunWukong) -> None:
     result = on_node("webhook", "repeat", "lunch")
-    assert result.exit_code == 1 and "no such id" in result.stderr
+    assert result.exit_code == 1 and "invalid event id" in result.stderr

@@ -20,7 +20,7 @@ READINESS_PATH: Final = "/readyz"
 HEALTH_PATHS: Final = (HEALTH_PATH, LIVENESS_PATH, READINESS_PATH)
 
 # The real reason may name hosts and directories, and /readyz needs no token at any port.
-_NOT_READY: Final = "this node does not serve clients; GET /health says why"
+_NOT_READY: Final = "this node is not serving clients; see GET /health for the reason"
 
 
 class Health(msgspec.Struct):

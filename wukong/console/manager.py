@@ -43,9 +43,13 @@ PUBLIC_PATHS = (LOGIN_PATH, "/web", "/metrics", *HEALTH_PATHS)
 
 NOT_LOGGED_IN = "log in, or send managerToken in the header `token`"
 OPERATORS_CHANGE_CLUSTER = (
-    "no account changes the cluster: log in with managerToken, or by the link that `wukong console` prints"
+    "console accounts cannot change the cluster; log in with managerToken, or with the link that `wukong console` "
+    "prints"
 )
-FOREIGN_PAGE = "a change needs Content-Type: application/json, and pages of other origins cannot make changes"
+FOREIGN_PAGE = (
+    "a request that changes data must have Content-Type: application/json, and must not come from a page of another "
+    "origin"
+)
 
 JSON = "application/json"
 _VISITOR: web.RequestKey[ConsoleUser | None] = web.RequestKey("visitor")

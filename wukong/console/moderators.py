@@ -16,7 +16,7 @@ from wukong.api.users.moderation import BY_MODERATOR, ERASE_PATH, BanBody, LiftB
 from wukong.api.users.reports import MessageBody, Reports
 from wukong.errors import RequestRefused
 
-MODERATION_ONLY: Final = "a moderator can only use the page Moderation"
+MODERATION_ONLY: Final = "moderators can only use the Moderation page"
 NOT_REPORTED: Final = "this message has no open report, so a moderator cannot delete it"
 OTHER_NAME: Final = "`by` must be the moderator's own name"
 

@@ -40,10 +40,10 @@ async def test_passwords_in_addresses_are_masked(api: Api) -> None:
     [
         ({"uid": "helper"}, "url"),
         ({"uid": "", "url": URL}, "uid is empty"),
-        ({"uid": "a@b", "url": URL}, "a uid has no @"),
+        ({"uid": "a@b", "url": URL}, "uid must not contain @"),
         ({"uid": "____system", "url": URL}, "____system is the system account"),
         ({"uid": "helper", "url": "ftp://a"}, "is not a URL; write http://HOST:PORT/PATH"),
-        ({"uid": "helper", "url": URL + "x" * 2_048}, "a url has 2048 bytes at most"),
+        ({"uid": "helper", "url": URL + "x" * 2_048}, "url must be at most 2048 bytes long"),
         ({"uid": "helper", "url": URL, "whole": 2}, "whole"),
     ],
 )

@@ -74,7 +74,7 @@ async def test_gaps_neither_shorten_pages_nor_count_as_unread(api_version: int) 
 
 async def test_an_edit_continues_from_the_imported_version(api: Api) -> None:
     body = {**CHANNEL, "messages": [row(1, version=3, updated_at_ms=5)]}
-    assert "needs after_seq" in await api.refused("/import/messages", body)
+    assert "after_seq is required" in await api.refused("/import/messages", body)
     await api.post("/import/messages", body | {"after_seq": 0})
     await api.post("/message/update", edit({**CHANNEL, "message_id": str(row(1)["message_id"])}, version=3))
     await api.post("/import/messages", body | {"after_seq": 0})
@@ -161,9 +161,9 @@ async def test_large_payloads_are_cut_by_their_bytes(api: Api) -> None:
 
 async def test_a_gap_or_a_different_message_is_a_conflict(api: Api) -> None:
     for first in (2, 10):
-        assert "does not follow: the log ends with 0" in await import_conflict(api, rows(1, first=first))
+        assert "a gap, because the channel ends with message 0" in await import_conflict(api, rows(1, first=first))
     await api.post("/message/send", {**CHANNEL, "from_uid": "bob", "payload": "aGk="})
-    assert "message 1 of its own" in await import_conflict(api, rows(3))
+    assert "a different message with seq 1," in await import_conflict(api, rows(3))
     assert (await api.post("/import/compare", CHANNEL))["last_seq"] == 1
 
 
@@ -171,14 +171,14 @@ async def test_a_gap_or_a_different_message_is_a_conflict(api: Api) -> None:
 async def test_requests_have_limits(api: Api) -> None:
     for count in (0, MAX_MESSAGES + 1):
         text = await api.refused("/import/messages", {**CHANNEL, "messages": rows(count)})
-        assert "a request has 1 to 1000" in text
+        assert "a request must contain 1 to 1000" in text
     for name, key in (("chats", "chats"), ("commands", "positions")):
         listed = [{"uid": f"u{n}", "read_seq": 0} for n in range(MAX_CONVERSATIONS + 1)]
         assert "at most 1000" in await api.refused(f"/import/{name}", {**CHANNEL, key: listed})
     payload = b64encode(b"x" * (MAX_IMPORTED_PAYLOAD_BYTES + 1)).decode()
     for field, text in (
-        ({"payload": payload}, "a payload of 3145729 bytes; the limit is 3145728"),
-        ({"from_uid": "x" * 32_768}, "an id of"),
+        ({"payload": payload}, "payload is too large: 3145729 bytes; the limit is 3145728"),
+        ({"from_uid": "x" * 32_768}, "an id is too long"),
     ):
         assert text in await api.refused("/import/messages", {**CHANNEL, "messages": rows(1, **field)})
 

@@ -98,7 +98,7 @@ async def test_a_request_with_an_unreadable_stream_restores_none_of_its_batches(
         {"channel_id": "g", "channel_type": 2, "trim_count": 1, "messages": saved},
         {"channel_id": "h", "channel_type": 2, "events": b64encode(msgspec.msgpack.encode(events)).decode()},
     ]
-    assert "not messages of a backup" in await api.refused("/restore/undelete", {"batches": batches})
+    assert "not in the backup format" in await api.refused("/restore/undelete", {"batches": batches})
     assert api.stack.messages(GROUP) == []
 
 

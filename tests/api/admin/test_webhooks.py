@@ -118,7 +118,7 @@ async def test_events_that_the_back_end_does_not_receive_are_not_retried(api: Ap
     (one, *_) = await list_refused(api, "&event=msg.notify")
     await api.stack.execute(0, PutSettings(encode(Settings(webhook_on=True, webhook_events=["msg.offline"]))))
     for body in ({"ids": [one["id"]]}, {"all": True, "event": "msg.notify"}):
-        assert "does not receive msg.notify" in await api.refused("/webhook/refused/repeat", body)
+        assert "not configured to receive msg.notify" in await api.refused("/webhook/refused/repeat", body)
     assert await api.post("/webhook/refused/repeat", {"all": True}) == {"events": 6, "more": False}
     assert (await api.get("/webhook/refused"))["counts"] == NONE | {"msg.notify": 5}
 

@@ -76,7 +76,7 @@ async def test_the_admin_client_sets_and_reads_all_three(api: Api) -> None:
 @pytest.mark.parametrize("value", [b"1e999", b'[{"a": -1.8E+308}]', b'1e999, "n": 1', b"9" * 309], ids=range(4))
 async def test_data_with_a_number_that_clients_cannot_read_is_refused(api: Api, value: bytes) -> None:
     body = b'{"channel_id": "g", "data": {"n": %b}}' % value
-    assert "data has a number" in await api.refused("/channel/data", raw=body)
+    assert "data contains a number" in await api.refused("/channel/data", raw=body)
 
 
 @pytest.mark.slow
@@ -115,7 +115,7 @@ async def test_data_keeps_its_bytes_and_a_page_of_large_entries_its_size(api: Ap
         ("data", {"channel_type": 9, "data": {}}, "channel_type"),
         ("moderator_add", {"uids": []}, "uids"),
         ("moderator_add", {"uids": ["a"] * 101}, "100"),
-        ("moderator_add", {"uids": ["a", "z"]}, "uids: z is no subscriber"),
+        ("moderator_add", {"uids": ["a", "z"]}, "uids: z is not a member"),
         ("moderator_add", {**PAIR, "uids": ["a"]}, "channel_type"),
     ],
 )

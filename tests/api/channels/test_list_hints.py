@@ -50,7 +50,7 @@ async def test_no_other_endpoint_defaults_to_a_group(api: Api) -> None:
 
 @pytest.mark.parametrize(("path", "name"), LIST_NAMES.items())
 async def test_unusable_uids_get_a_hint_anywhere_in_a_list(api: Api, path: str, name: str) -> None:
-    expected = {None: "was skipped", "": "was skipped", " ": "was skipped", "cy ": "ends with a blank", "张 三": ""}
+    expected = {None: "was skipped", "": "was skipped", " ": "was skipped", "cy ": "ends with a space", "张 三": ""}
     # Removing such a uid corrects the mistake.
     expected |= dict.fromkeys(["cy@example.com", "cy#1", "r&d"], "" if path.endswith("remove") else "can't log in")
     for uid, words in expected.items():

@@ -137,9 +137,9 @@ async def test_slow_mode_refuses_a_users_next_message_until_the_interval_has_pas
 @pytest.mark.parametrize(
     ("path", "body", "text"),
     [
-        ("slow_mode", ROOM, "seconds is 1 to 86400"),
-        ("slow_mode", {**ROOM, "seconds": 86_401}, "seconds is 1 to 86400"),
-        ("slow_mode", {**ROOM, "channel_type": 1, "seconds": 1}, "not for chats of two"),
+        ("slow_mode", ROOM, "seconds must be 1 to 86400"),
+        ("slow_mode", {**ROOM, "seconds": 86_401}, "seconds must be 1 to 86400"),
+        ("slow_mode", {**ROOM, "channel_type": 1, "seconds": 1}, "does not support one-to-one chats"),
         ("slow_mode", {**ROOM, "channel_id": "a@b", "seconds": 1}, "cannot contain @"),
         ("subscriber_add", {**ROOM, "subscribers": ["a"], "temp_subscriber": 1, "reset": 1}, "临时订阅者"),
     ],
@@ -195,7 +195,7 @@ async def test_a_setting_that_misses_the_channels_type_is_refused(
     api: Api, path: str, body: dict, real_type: int
 ) -> None:
     await api.post("/channel", {"channel_id": "x", "channel_type": real_type})
-    assert f"one of type {real_type}" in await api.refused(path, body | {"channel_id": "x"})
+    assert f"but a channel of type {real_type}" in await api.refused(path, body | {"channel_id": "x"})
     answer = await api.call("POST", path, body | {"channel_id": "x", "channel_type": real_type})
     assert (answer.body, answer.headers.get("x-wukong-hint")) == ({"status": 200}, None)
     for _ in range(2):

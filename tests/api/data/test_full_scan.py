@@ -249,7 +249,7 @@ async def test_too_many_rows_are_refused_without_a_filter(stack: Stack) -> None:
 async def test_one_scan_runs_at_a_time_with_a_timeout(stack: Stack) -> None:
     hasty = FullScan(stack.use_cases.slots, timeout_s=0.02)
     async with hasty._lock:
-        with pytest.raises(Unavailable, match="takes longer"):
+        with pytest.raises(Unavailable, match="timed out after"):
             await hasty.find_channels()
     hasty._timeout_s = 60.0
     assert await hasty.find_channels() == ([], False)

@@ -30,7 +30,7 @@ class Nodes(NodeRpc):
         super().__init__(1)
         self.log = InProcessLog(leader=1)
         self.own, self.other = (Stack(slot_count=2, node_id=node, log=self.log) for node in (1, 2))
-        self.refusal, self.call_count = "the other node has too many calls at once", 0
+        self.refusal, self.call_count = "the other node is handling too many requests; try again", 0
         self.has_link = True
         self.slots = self.own.use_cases.slots
         Logouts(self.own.node, self.slots, self, WorkerRpc())

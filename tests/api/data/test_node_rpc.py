@@ -77,7 +77,7 @@ async def test_an_internal_error_of_the_other_node_is_logged_there_and_refused_h
     with pytest.raises(RequestRefused) as caught:
         await pair.one.call(2, "fail", {})
     assert "secret" not in caught.value.text
-    assert "could not be answered" in caplog.text
+    assert "failed to handle a request" in caplog.text
 
 
 async def test_a_lost_call_times_out() -> None:
@@ -119,7 +119,7 @@ async def test_calls_are_limited_on_both_sides(pair: Pair) -> None:
     pair.two.register("wait", wait)
     pending = [asyncio.create_task(pair.one.call(2, "wait", {})) for _ in range(SERVED_CALLS_LIMIT_COUNT)]
     await asyncio.sleep(0)
-    with pytest.raises(RequestRefused, match="other node has too many"):
+    with pytest.raises(RequestRefused, match="other node is handling too many"):
         await pair.one.call(2, "wait", {})
     gate.set()
     assert await asyncio.gather(*pending) == [b"done"] * SERVED_CALLS_LIMIT_COUNT

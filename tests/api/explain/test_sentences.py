@@ -58,7 +58,7 @@ RESULTS: list[tuple[dict[str, Any], str, str]] = [
     (
         {"sync": Sync(way="history")},
         "error",
-        "Not delivered: it was not pushed, and their conversation list lacks the channel",
+        "Not delivered: it was not pushed, and the channel is not in their chat list",
     ),
     ({"sessions": [session()]}, "warning", "Not delivered yet: comes with the next sync"),
     ({}, "warning", "Not delivered yet: was not connected; comes with the next sync"),
@@ -67,7 +67,7 @@ DETAILS: list[tuple[dict[str, Any], list[str]]] = [
     ({"membership": MEMBERSHIP}, [REASONS["member"], "added {added_ms}, after seq {seq} (log index {index})"]),
     ({"membership": ENDED}, ["removed {removed_ms}, after seq {seq}"]),
     ({"earlier": ENDED}, ["was a member before, until seq {seq}"]),
-    ({"why": "no_member", "recipient": False}, ["it is a chat of two other users"]),
+    ({"why": "no_member", "recipient": False}, ["it is a one-to-one chat between other users"]),
     ({"certain": False}, ["records of former members are kept for a limited time"]),
     ({"denied": True}, ["on the denylist now: cannot send, but still receives"]),
     ({"blocks_sender": True}, ["blocks the sender now: in groups, their app may hide the message"]),
@@ -76,7 +76,7 @@ DETAILS: list[tuple[dict[str, Any], list[str]]] = [
         {"sessions": [session(**ACKNOWLEDGED)]},
         [
             "{device} on node {node}: pushed {pushed_ms}, acknowledged {acknowledged_ms}",
-            "not read yet: sync brings it too, from seq {seq} on",
+            "not read yet: the next sync also returns it, starting at seq {seq}",
         ],
     ),
     (
@@ -104,9 +104,9 @@ DETAILS: list[tuple[dict[str, Any], list[str]]] = [
         ["{device} on node {node}: connected {opened_ms}; not pushed here: the sending session gets no push"],
     ),
     ({"sync": READ}, ["read or acknowledged"]),
-    ({"sync": UNREAD}, ["comes by sync, from seq {seq} on"]),
+    ({"sync": UNREAD}, ["the next sync returns it, starting at seq {seq}"]),
     ({"sync": Sync(way="none")}, ["not stored, so no sync contains it"]),
-    ({"sync": Sync(way="history")}, ["only in the history: their list does not show the conversation"]),
+    ({"sync": Sync(way="history")}, ["only in the history: the channel is not in their chat list"]),
 ]
 
 

@@ -163,7 +163,7 @@ async def test_a_mount_that_vanishes_during_a_deletion_keeps_the_rows_for_its_re
         patch.setattr(site.store, "delete", delete_after_unmount)
         await site.sweep_after(8 * DAY_S)
     assert await read_owner(site.store) is None
-    assert "no owner" in site.sweeper.obstacle
+    assert "not marked as this cluster's" in site.sweeper.obstacle
     (tmp_path / "away").rename(site.directory)
     await site.files.ownership.check()
     await site.sweep_after(1)

@@ -143,7 +143,7 @@ BAD_FORMS = {
     "an epilogue": (FILE + END + bytes(MIB), 413, "65536 bytes"),
     "many headers": (FILE_HEAD + b"a: b\r\n" * MIB, 413, "headers"),
     "no file": (FIELD * 500 + END, 400, "no file"),
-    "no end": (FILE[:-4], 400, "ends inside"),
+    "no end": (FILE[:-4], 400, "ends before its file"),
 }
 
 
@@ -152,7 +152,7 @@ BAD_FORMS = {
 async def test_a_costly_form_is_refused_with_its_cause_and_uses_up_the_url(site, name):
     (form, status, cause), target = BAD_FORMS[name], await site.reserve()
     found, text = await exchange(site, "POST", target["uploadUrl"], chunked(form), FORM_TYPE, CHUNKED)
-    assert (found, cause in text, "new URL" in text) == (status, True, True), text
+    assert (found, cause in text, "new upload URL" in text) == (status, True, True), text
     assert await site.code("PUT", target["uploadUrl"], data=DATA) == (409, "upload_used")
     await site.send(target["url"])
     assert await site.download(target["url"]) == 404
@@ -168,7 +168,7 @@ NESTED = b"--b\r\nContent-Disposition: form-data; name=file\r\nContent-Type: mul
         pytest.param(FIELD * 2_000 + FILE + END, "A: b", 413, "65536 bytes", id="length"),
         pytest.param(gzip.compress(bytes(MIB)), "Content-Encoding: gzip", 415, "Content-Encoding", id="gzip"),
         pytest.param(FILE_HEAD + b"Content-Transfer-Encoding: base64\r\n\r\n", "A: b", 415, "Transfer", id="base64"),
-        pytest.param(NESTED, "A: b", 400, "parts of its own", id="nested"),
+        pytest.param(NESTED, "A: b", 400, "nested multipart", id="nested"),
     ],
 )
 async def test_a_form_that_is_refused_at_its_start_keeps_the_url(site, form, header, status, cause):

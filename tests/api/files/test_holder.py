@@ -199,7 +199,7 @@ async def test_a_node_that_cannot_keep_its_mark_says_so_and_deletes_nothing(tmp_
         await site.sweep_after(9 * DAY_S)
         status = await site.api.get("/file/status")
         assert (len(await site.store.list_files("", 9)), status["conflict"]) == (1, "")
-        assert "cannot check for a clone" in status["detail"] == site.sweeper.obstacle
+        assert "cannot check whether a clone" in status["detail"] == site.sweeper.obstacle
         bucket.denied = ""
         assert (await site.api.get("/file/status"))["problem"] == ""
 

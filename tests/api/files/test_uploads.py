@@ -237,7 +237,7 @@ async def test_a_failure_says_to_try_again_only_if_the_url_still_works(
         response = await site.request("PUT", url, data=DATA)
     body = await response.json()
     assert (response.status, body["code"]) == refusal
-    assert ("new URL" in body["msg"], "try again" in body["msg"]) == (is_used, not is_used)
+    assert ("new upload URL" in body["msg"], "try again" in body["msg"]) == (is_used, not is_used)
     assert await site.code("PUT", url, data=DATA) == ((409, "upload_used") if is_used else (200, ""))
 
 

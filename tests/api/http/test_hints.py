@@ -131,7 +131,7 @@ async def test_error_responses_explain_how_to_correct_the_request(
     ("headers", "expected"),
     [
         ({}, "header `token`"),
-        ({"Authorization": "Bearer new"}, "header Authorization is not used"),
+        ({"Authorization": "Bearer new"}, "does not read the token from the header Authorization"),
         ({"token": "old"}, "replaced"),
     ],
     ids=["no token", "the wrong header", "an old token"],
@@ -147,7 +147,7 @@ async def test_a_missing_token_is_explained(headers: dict[str, str], expected: s
 
 @pytest.mark.parametrize(
     ("method", "path", "expected"),
-    [("GET", "/message/send", "use POST, not GET"), ("POST", "/message/sned", "no such route at this port")],
+    [("GET", "/message/send", "use POST, not GET"), ("POST", "/message/sned", "no such endpoint on this port")],
 )
 async def test_an_unknown_route_is_explained_in_a_header(api: Api, method: str, path: str, expected: str) -> None:
     answer = await api.call(method, path)
@@ -236,10 +236,10 @@ async def test_a_blank_around_an_id_is_pointed_out(api: Api, caplog: pytest.LogC
     caplog.set_level(logging.INFO, "wukong.api.request_handler")
     answer = await api.call("POST", "/channel/subscriber_add", {**GROUP, "subscribers": ["alice", "bob "]})
     assert (answer.status, answer.body) == (200, {"status": 200})
-    assert "`subscribers` starts or ends with a blank" in answer.headers["x-wukong-hint"]
+    assert "`subscribers` starts or ends with a space" in answer.headers["x-wukong-hint"]
     assert "bob" not in caplog.text
     sent = await api.post("/message/send", {**SEND, "channel_id": "\u3000bob", "channel_type": 1})
-    assert "`channel_id` starts or ends with a blank" in sent["hint"]
+    assert "`channel_id` starts or ends with a space" in sent["hint"]
     assert "hint" not in await api.post("/message/send", {**SEND, "channel_id": "Bob Ross", "channel_type": 1})
 
 

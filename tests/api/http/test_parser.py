@@ -156,10 +156,10 @@ async def test_messages_of_simple_http_clients_are_accepted(port: int, request_:
 
 
 INVALID = {
-    "words": (b"hello\r\n\r\n", 400, "no HTTP request"),
+    "words": (b"hello\r\n\r\n", 400, "invalid HTTP request"),
     "TLS": (b"\x16\x03\x01\x00\xa5\x01\x00", 400, "HTTPS"),
     "no host": (b"GET /health HTTP/1.1\r\n\r\n", 400, "Host"),
-    "blank in the address": (get("/health?uid=a b"), 400, "no HTTP request"),
+    "blank in the address": (get("/health?uid=a b"), 400, "invalid HTTP request"),
     "two lengths": (get("/health", b"Content-Length: 0\r\nContent-Length: 1\r\n"), 400, "Length"),
     "too long": (get("/health", b"A: " + b"x" * HEAD_LIMIT_BYTES + b"\r\n"), 431, str(HEAD_LIMIT_BYTES)),
     "too many headers": (get("/health", b"A: 1\r\n" * HEADERS_LIMIT_COUNT), 431, str(HEADERS_LIMIT_COUNT)),

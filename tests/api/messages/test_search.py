@@ -100,7 +100,7 @@ async def test_a_chat_of_two_is_found_with_its_uids_in_any_order(api: Api, stack
     for name in ("alice@bob", "bob@alice"):
         found, _ = await search_all(api, channel_id=name, channel_type=PERSON)
         assert found == [(person_id("alice", "bob"), 1)]
-    assert "named by both" in await api.refused("/message/search?channel_id=bob&channel_type=1", method="GET")
+    assert "must contain both uids" in await api.refused("/message/search?channel_id=bob&channel_type=1", method="GET")
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,10 @@ async def test_a_chat_of_two_is_found_with_its_uids_in_any_order(api: Api, stack
     ],
 )
 async def test_an_invalid_number_is_refused_on_routes_for_operators(api: Api, path: str, field: str) -> None:
-    assert await api.refused(f"{path}&{field}", method="GET") == f"{field}: not a number, or out of range"
+    assert (
+        await api.refused(f"{path}&{field}", method="GET")
+        == f"{field}: the value is not a whole number, or is out of range"
+    )
 
 
 async def test_time_alone_and_a_wrong_cursor_are_refused(api: Api) -> None:

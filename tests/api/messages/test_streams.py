@@ -187,12 +187,12 @@ async def test_exceeded_limits_are_refused_with_a_reason(api: Api) -> None:
     piece = "x" * (MAX_EVENT_PAYLOAD_BYTES - 100)
     for _ in range(MAX_EVENT_LANE_BYTES // len(piece)):
         await post_text(api, piece)
-    assert f"{MAX_EVENT_LANE_BYTES} bytes at most" in await refusal(piece)
+    assert f"must not exceed {MAX_EVENT_LANE_BYTES} bytes" in await refusal(piece)
     for number in range(MAX_EVENT_LANES - 1):
         await post_text(api, "x", event_key=f"k{number}")
-    assert f"{MAX_EVENT_LANES} streams at most" in await refusal("x", event_key="one more")
+    assert f"more than {MAX_EVENT_LANES} streams" in await refusal("x", event_key="one more")
     for name in ("channel_id", "client_msg_no", "event_id", "event_key", "from_uid", "visibility"):
-        assert "an id of" in await refusal("x", **{name: "y" * 40_000})
+        assert "an id is too long" in await refusal("x", **{name: "y" * 40_000})
 
 
 async def test_a_channel_id_with_the_command_suffix_names_the_channel(api: Api) -> None:

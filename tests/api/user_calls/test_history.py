@@ -51,7 +51,7 @@ async def test_as_member_leaves_out_the_messages_from_before_joining_and_from_ab
     assert await page(8) == ([11], False)
     assert seqs((await User(api).in_group("history", above=8))["messages"]) == [9, 10, 11]
     status, answer = await User(api).over_connection("history", **GROUP, as_member=True)
-    assert (status, answer["msg"]) == (400, "as_member needs above")
+    assert (status, answer["msg"]) == (400, "`as_member` can only be used together with `above`")
 
 
 async def test_as_member_leaves_out_an_absence_after_a_membership_that_is_kept_for_its_commands(api: Api) -> None:

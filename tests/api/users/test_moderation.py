@@ -85,10 +85,10 @@ async def test_a_mute_applies_to_one_channel_or_to_all(api: Api, send_as: Any) -
     [
         ("/user/ban", {}, "uid"),
         ("/user/ban", {"uid": " "}, "uid is empty"),
-        ("/user/ban", {"uid": "a@b"}, "a uid has no @"),
+        ("/user/ban", {"uid": "a@b"}, "uid must not be empty or contain @"),
         ("/user/ban", {"uid": "____system"}, "the server's own"),
-        ("/user/ban", {"uid": "a", "seconds": -1}, "seconds is 0 to"),
-        ("/user/ban", {"uid": "a", "seconds": 1 << 62}, "seconds is 0 to"),
+        ("/user/ban", {"uid": "a", "seconds": -1}, "seconds must be 1 to"),
+        ("/user/ban", {"uid": "a", "seconds": 1 << 62}, "seconds must be 1 to"),
         ("/user/ban", {"uid": "a", "why": "x" * 501}, "500 characters"),
         ("/user/ban", {"uid": "a", "until": 5}, "until"),
         ("/user/mute", {"uid": "a", "channel_id": "b", "channel_type": 1}, "/channel/blacklist_add"),

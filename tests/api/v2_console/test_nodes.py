@@ -155,12 +155,12 @@ async def test_unknown_nodes_and_slots_are_refused(api: Api, path: str, text: st
         (f"{SLOT}/election", "nobody", ""),
         ("/cluster/slots/x/election", "", ""),
         ("/cluster/slots/9/election", "boss", "slot not found"),
-        (f"{CHANNEL}/start", "boss", "no group of their own"),
+        (f"{CHANNEL}/start", "boss", "not individual channels"),
         (f"{CHANNEL}/start", "clerk", ""),
-        (f"{CHANNEL}/stop", "boss", "no group of their own"),
+        (f"{CHANNEL}/stop", "boss", "not individual channels"),
         (f"{CHANNEL}/stop", "", ""),
-        (f"{CHANNEL}/migrate", "boss", "no group of their own"),
-        (f"{CHANNEL}/migrate", "", "no group of their own"),
+        (f"{CHANNEL}/migrate", "boss", "not individual channels"),
+        (f"{CHANNEL}/migrate", "", "not individual channels"),
     ],
 )
 async def test_refused_changes_name_the_alternative_to_permitted_users(

@@ -92,7 +92,7 @@ async def test_a_plugin_is_listed_configured_and_removed(env: Served) -> None:
     form = {**shown, "name": "Bea", "count": "", "more": None}
     assert await api.post(path, {"node_id": NODE_ID, "config": form}) == OK
     assert json.loads(recorded_lines(env.folder)[-1].removeprefix("config ")) == {"name": "Bea", "password": "secret"}
-    assert await api.refused(path, {"node_id": NODE_ID, "config": {"count": "3"}}) == "count: a number is needed"
+    assert await api.refused(path, {"node_id": NODE_ID, "config": {"count": "3"}}) == "count must be a number"
     assert await api.refused(path, {"node_id": NODE_ID, "config": [1]}) == "config must be an object"
     assert await api.refused("/plugin/uninstall", {"plugin_no": "other"}) == "plugin not found"
     assert await api.post("/plugin/uninstall", {"plugin_no": "probe", "node_id": NODE_ID}) == OK

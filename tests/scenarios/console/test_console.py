@@ -107,7 +107,7 @@ async def test_an_operator_creates_a_channel_adds_a_member_and_sees_the_recipien
         users = page.get_by_role("region", name="Users")
         carol = users.get_by_role("row").filter(has_text="carol")
         await expect(carol).to_contain_text("Not delivered yet: was not connected; comes with the next sync")
-        await expect(carol).to_contain_text("comes by sync, from seq 2 on")
+        await expect(carol).to_contain_text("the next sync returns it, starting at seq 2")
 
         await page.go_back()
         await page.get_by_role("button", name="Remove bob").click()
@@ -404,4 +404,4 @@ async def test_the_startup_link_opens_the_console_once_and_leaves_no_code_in_the
         assert visit.complaints == []
     async with visiting(browser) as other:
         await other.page.goto(link)
-        await expect(other.page.get_by_role("alert")).to_contain_text("this link was opened before")
+        await expect(other.page.get_by_role("alert")).to_contain_text("this link was already used")

@@ -66,7 +66,7 @@ async def test_a_disabled_feature_deletes_the_data_it_had_written(tmp_path: Path
         (folder / "words").write_text("a secret")
     await asyncio.to_thread(server.start)
     async with open_api(server.http_url) as api:
-        with pytest.raises(ApiError, match="search is off here"):
+        with pytest.raises(ApiError, match="search is off on this node"):
             await texts(api, "secret")
     assert [folder for folder in folders if folder.exists()] == []
     assert await asyncio.to_thread(server.stop) == 0

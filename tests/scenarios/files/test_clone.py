@@ -85,7 +85,7 @@ async def test_a_purge_after_a_restart_succeeds_and_waits_only_after_a_crash(own
     await asyncio.to_thread(server.start)
     assert await erase_and_purge(server) == (0, "node 1001: purged\n")
     assert not stored_files(server.directory / "files")
-    assert ("no clone uses" in server.log_path.read_text()) == (end == "kill")
+    assert ("no clone of it uses" in server.log_path.read_text()) == (end == "kill")
 
 
 @pytest.mark.cluster

@@ -31,7 +31,7 @@ def load_or_create_secret(path: Path, *, accept_readable: bool = False) -> str:
     """
     if path.is_dir():
         # Container engines create a directory if a file to mount does not exist.
-        raise DataError(f"{path} is a directory; remove it, and the node creates the file")
+        raise DataError(f"{path} must be a file, but is a directory; remove it so that the node can create the file")
     if existing := _read(path, accept_readable):
         return existing
     path.unlink(missing_ok=True)

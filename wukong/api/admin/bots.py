@@ -100,7 +100,7 @@ class Bots:
             address = url.read(address)
         except ToleratedValueError as fault:
             raise RequestRefused(f"url {fault}") from None
-        refuse_if(len(address.encode()) > MAX_BOT_URL_BYTES, f"a url has {MAX_BOT_URL_BYTES} bytes at most")
+        refuse_if(len(address.encode()) > MAX_BOT_URL_BYTES, f"url must be at most {MAX_BOT_URL_BYTES} bytes long")
         await self._bind(BindBot(uid, OP_SET, url=address, is_whole=is_whole))
 
     async def bind_to_plugin(self, uid: str, plugin: str) -> None:
@@ -108,19 +108,24 @@ class Bots:
         # Back ends may bind plugins, but only operators may replace an address.
         refuse_if(
             bot is not None and bool(bot.url),
-            f"an HTTP service answers for {uid} already; remove it first: wukong bot remove {uid}",
+            f"{uid} is already a bot with an HTTP service; remove it first: wukong bot remove {uid}",
         )
         await self._bind(BindBot(uid, OP_ADD, plugin=check_id(plugin)))
 
     async def _bind(self, command: BindBot) -> None:
         uid = check_id(command.uid)
         require(uid, _UID_EMPTY)
-        refuse_if(has_reserved_characters(uid), "a uid has no @, #, & or control characters")
+        refuse_if(has_reserved_characters(uid), "uid must not contain @, #, & or control characters")
         refuse_if(uid == self._slots.settings.system_uid, f"{uid} is the system account, which cannot be a bot")
         bots = await self.by_uid()
-        refuse_if(uid not in bots and len(bots) >= MAX_BOTS, f"there are {MAX_BOTS} bots, and cannot be more")
+        refuse_if(
+            uid not in bots and len(bots) >= MAX_BOTS,
+            f"the limit of {MAX_BOTS} bots has been reached; remove a bot first",
+        )
         others = {plugin.number for plugin in bots[uid].plugins} - {command.plugin} if uid in bots else set()
-        refuse_if(len(others) >= MAX_BOT_PLUGINS, f"a user has {MAX_BOT_PLUGINS} plugins at most")
+        refuse_if(
+            len(others) >= MAX_BOT_PLUGINS, f"a user can have at most {MAX_BOT_PLUGINS} plugins; unbind one first"
+        )
         require_format(self._slots.settings, BOTS_FORMAT)
         if uid not in bots:
             # The questions of a removed bot are only dropped when its next attempt is due.

@@ -79,10 +79,10 @@ class RetentionRuns:
                     await self._slots.catch_up_slot(0)
                     await run.in_slot(RunPosition(slot))
             except (RequestRefused, Unavailable) as fault:
-                log.warning("retention in slot %d: %s; retrying in the next pass", slot, fault)
+                log.warning("retention failed in slot %d: %s; retrying in the next pass", slot, fault)
             except Exception:
                 # An unexpected error in one slot must not stop the work in others.
-                log.exception("retention in slot %d", slot)
+                log.exception("retention failed in slot %d", slot)
         return run.search_s
 
     @operator_post("/retention/run", example=EXAMPLE_GROUP)

@@ -97,7 +97,7 @@ class Webhooks:
     @get("/webhook/refused", has_cors=False)
     async def show(self, query: RefusedQuery) -> RefusedListShape:
         """List the webhook events that your backend rejected, with its last response to each."""
-        refuse_if(not 0 < query.limit <= MAX_LIMIT, f"limit is 1 to {MAX_LIMIT}")
+        refuse_if(not 0 < query.limit <= MAX_LIMIT, f"limit must be 1 to {MAX_LIMIT}")
         kinds, after = _kinds(query.event), self._parse_id(query.cursor) if query.cursor else EventId(0, 0, 0)
         counted = [dead_letter_count(state).events for state in await self._slots.read_all()]
         counts = {name: sum(each[KIND_INDEXES[kind]] for each in counted) for kind, name in EVENT_NAMES.items()}
@@ -119,9 +119,9 @@ class Webhooks:
         return await self._release(body, repeat=False)
 
     async def _release(self, body: ReleaseBody, *, repeat: bool) -> ReleasedShape:
-        refuse_if(bool(body.ids) == body.all, "set either ids or all")
-        refuse_if(bool(body.event) and not body.all, "event can only be used with all")
-        refuse_if(len(body.ids) > MAX_LIMIT, f"more than {MAX_LIMIT} ids")
+        refuse_if(bool(body.ids) == body.all, "specify either `ids` or `all`, but not both")
+        refuse_if(bool(body.event) and not body.all, "`event` can only be used together with `all`")
+        refuse_if(len(body.ids) > MAX_LIMIT, f"ids must not contain more than {MAX_LIMIT} entries")
         if body.all:
             kinds = _kinds(body.event)
             if repeat and body.event:
@@ -176,7 +176,8 @@ class Webhooks:
         for kind in sorted(kinds):
             refuse_if(
                 not kind & enabled_kinds(self._slots.settings),
-                f"the back end does not receive {EVENT_NAMES[kind]}: see webhook.httpAddr and webhook.focusEvents",
+                f"the webhook is not configured to receive {EVENT_NAMES[kind]}; check webhook.httpAddr and "
+                "webhook.focusEvents",
             )
 
     async def _iterate(self, kinds: list[int], after: EventId) -> AsyncIterator[tuple[EventId, DeadLetter]]:
@@ -210,12 +211,12 @@ class Webhooks:
             event_id = EventId(*map(int, parts))
             if event_id.slot < self._slots.slot_count and event_id.kind in EVENT_NAMES and event_id.id:
                 return event_id
-        raise RequestRefused("no such id: use the ids that GET /webhook/refused gives")
+        raise RequestRefused("invalid event id; use the ids that GET /webhook/refused returns")
 
 
 def _kinds(event: str) -> list[int]:
     kinds = sorted(kind for kind, name in EVENT_NAMES.items() if event in ("", name))
-    refuse_if(not kinds, f"event is one of {', '.join(EVENT_NAMES.values())}")
+    refuse_if(not kinds, f"event must be one of {', '.join(EVENT_NAMES.values())}")
     return kinds
 
 

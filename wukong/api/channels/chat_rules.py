@@ -40,7 +40,7 @@ _CHATS_OF_TWO: Final = (PERSON, AGENT)
 _CHANGE: Final[dict[str, Any]] = {"strict": True, "is_routine": True, "coded_errors": (400, 503)}
 _READ: Final[dict[str, Any]] = {"example": EXAMPLE_GROUP, "missing": CHANNEL_ID_MISSING, "coded_errors": (400, 503)}
 _NULL: Final = b"null"
-_HUGE_NUMBER: Final = "data has a number that is too large for a 64-bit float; send it as a text"
+_HUGE_NUMBER: Final = "data contains a number that is too large for a 64-bit float; send it as a string"
 
 Seconds = Annotated[int, msgspec.Meta(ge=0, le=MAX_CHANGE_TIME_S)]
 
@@ -101,12 +101,14 @@ class ChatRuleRoutes:
 
     async def _set_moderators(self, body: ModeratorsBody, *, on: bool) -> Ok:
         channel = _channel_of(body)
-        refuse_if(channel.type in _CHATS_OF_TWO, "channel_type: a chat of two has no moderators")
+        refuse_if(channel.type in _CHATS_OF_TWO, "channel_type: a one-to-one chat cannot have moderators")
         async for uids in self._slots.batches(channel, [check_id(uid) for uid in body.uids]):
             reply = await self._slots.execute(channel.id, SetModerators(channel, uids, on))
             if reply.reason == TARGET_NOT_A_MEMBER:
                 check_real_type(self._slots.local_state(channel.id), channel)
-                raise RequestRefused(f"uids: {printable(uids[reply.count][:100])} is no subscriber; add them first")
+                raise RequestRefused(
+                    f"uids: {printable(uids[reply.count][:100])} is not a member of the channel; add them first"
+                )
         return OK
 
     @get("/channel/moderators", **_READ)
@@ -138,7 +140,10 @@ class ChatRuleRoutes:
             "reports": None if body.reports is UNSET else body.reports == "moderators",
         }
         for name in (name for name, is_on in limits.items() if is_on and channel.type in _CHATS_OF_TWO):
-            raise RequestRefused(f"{name}: nobody joins or moderates a chat of two, so it has only time limits")
+            raise RequestRefused(
+                f"{name}: this rule cannot be set for a one-to-one chat, which supports only edit_seconds and "
+                "recall_seconds"
+            )
         command = SetChatRules(
             channel,
             history_from_joining=limits["history"],
@@ -149,7 +154,9 @@ class ChatRuleRoutes:
             recall_s=_time_limit(body.recall_seconds),
             moderators_see_reports=limits["reports"],
         )
-        refuse_if(command == SetChatRules(channel), f"name at least one of {', '.join(RulesShape.__struct_fields__)}")
+        refuse_if(
+            command == SetChatRules(channel), f"specify at least one of {', '.join(RulesShape.__struct_fields__)}"
+        )
         return await self._change(command)
 
     @get("/channel/rules", **_READ)
@@ -167,7 +174,10 @@ class ChatRuleRoutes:
         """
         channel = _channel_of(body)
         is_unlisted = channel.type in TYPES_WITHOUT_CONVERSATIONS
-        refuse_if(is_unlisted, "channel_type: live and temporary channels are in no list, so no client would get data")
+        refuse_if(
+            is_unlisted,
+            "channel_type: data cannot be set for live or temporary channels, because they do not appear in chat lists",
+        )
         return await self._change(SetChatData(channel, _checked_data(bytes(body.data))))
 
     @get("/channel/data", **_READ)
@@ -189,9 +199,15 @@ class ChatRuleRoutes:
 def _channel_of(request: ChatBody | ChatQuery) -> ChannelId:
     channel = parse_operator_channel(check_new_id(request.channel_id), request.channel_type)
     ids = split_pair(channel.id) if channel.type in _CHATS_OF_TWO else (channel.id,)
-    refuse_if(not all(ids), "channel_id: the chat with an agent is named uid@agent")
-    refuse_if("@" in channel.id and channel.type not in _CHATS_OF_TWO, "channel_type: a chat of two has type 1")
-    refuse_if(any(map(has_reserved_characters, ids)), "channel_id: an id has no # or &, and @ only between two uids")
+    refuse_if(not all(ids), "channel_id must have the form uid@agent for a chat with an agent")
+    refuse_if(
+        "@" in channel.id and channel.type not in _CHATS_OF_TWO,
+        "channel_type must be 1 for a one-to-one chat; the channel_id of a group must not contain @",
+    )
+    refuse_if(
+        any(map(has_reserved_characters, ids)),
+        "channel_id must not contain # or &, and may contain @ only between two uids",
+    )
     return channel
 
 

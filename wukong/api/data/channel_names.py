@@ -67,7 +67,7 @@ def parse_operator_channel(channel_id: str, channel_type: int) -> ChannelId:
     """Validate a stored channel id and type that an operator typed; refuses a chat of two with only one uid."""
     channel = parse_channel(channel_id, channel_type)
     lacks_uid = channel.type == PERSON and not all(split_pair(channel.id))
-    refuse_if(lacks_uid, "a chat of two is named by both uids: alice@bob")
+    refuse_if(lacks_uid, "channel_id must contain both uids for a one-to-one chat, such as alice@bob")
     return channel
 
 
@@ -82,7 +82,10 @@ def check_real_type(state: State, channel: ChannelId) -> str:
     others = [each for each in channels_with_id(state, channel.id) if each.type != PERSON and is_in_use(state, each)]
     types = " or ".join(str(each.type) for each in others)
     missing = f"no channel of type {channel.type} has this channel_id"
-    refuse_if(bool(others), f"{missing}, but one of type {types}: name that channel_type, or create the channel first")
+    refuse_if(
+        bool(others),
+        f"{missing}, but a channel of type {types} does; specify that channel_type, or create the channel first",
+    )
     return f"So far, {missing}. The setting applies once you create the channel."
 
 
@@ -94,7 +97,7 @@ def is_in_use(state: State, channel: ChannelId) -> bool:
 
 def check_channel_type(channel_type: int) -> int:
     refuse_if(channel_type == 0, CHANNEL_TYPE_ZERO)
-    refuse_if(not 0 < channel_type <= MAX_CHANNEL_TYPE, "channel_type is no byte")
+    refuse_if(not 0 < channel_type <= MAX_CHANNEL_TYPE, "channel_type must be 1 to 255")
     return channel_type
 
 

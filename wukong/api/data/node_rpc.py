@@ -180,7 +180,7 @@ class ClusterRpc(NodeRpc):
     async def _call_remote(self, node: int, name: str, args: Body) -> bytes:
         unreachable = Unavailable(f"node {node} cannot be reached now")
         if len(self._pending) >= PENDING_CALLS_LIMIT_COUNT:
-            raise Unavailable("too many calls to other nodes at once")
+            raise Unavailable("too many requests to other nodes are in progress; try again")
         self._next_id += 1
         key = node, self._next_id
         future = self._pending[key] = asyncio.get_running_loop().create_future()
@@ -213,7 +213,7 @@ class ClusterRpc(NodeRpc):
         if handler is None or not isinstance(args, dict):
             respond(refused=f"{UNKNOWN_CALL} call")
         elif len(self._served) >= SERVED_CALLS_LIMIT_COUNT:
-            respond(refused="the other node has too many calls at once")
+            respond(refused="the other node is handling too many requests; try again")
         else:
             task = asyncio.get_running_loop().create_task(self._answer(node, call_id, handler, args), name="other-node")
             self._served.add(task)
@@ -230,6 +230,6 @@ class ClusterRpc(NodeRpc):
         except TimeoutError:
             return
         except Exception:
-            log.exception("a call of node %d could not be answered", node)
+            log.exception("failed to handle a request from node %d", node)
             response = {"refused": "internal error"}
         self._controller.control.send(node, "called", id=call_id, **response)

@@ -67,7 +67,7 @@ async def run_hooks_for_edit(
     )
     decision = await _run(hooks, request)
     if decision.reason:
-        text = f"a pre-send hook refuses the new payload (reason {decision.reason})"
+        text = f"a pre-send hook rejected the new payload (reason {decision.reason})"
         raise RequestRefused(text, status=403, error_code="message_refused")
     return payload if decision.payload is None else decision.payload
 
@@ -93,7 +93,7 @@ async def run_hooks_for_reaction(hooks: PreSendHooks, state: State, channel: Cha
     )
     decision = await _run(hooks, request)
     if decision.reason:
-        why = f"refuses the reaction (reason {decision.reason})"
+        why = f"rejected the reaction (reason {decision.reason})"
     elif decision.payload is None:
         return text
     else:
@@ -101,7 +101,7 @@ async def run_hooks_for_reaction(hooks: PreSendHooks, state: State, channel: Cha
             changed = msgspec.json.decode(decision.payload, type=_Text).content
             if 0 < len(changed.encode()) <= MAX_EMOJI_BYTES:
                 return changed
-        why = f"has changed the reaction to something other than a text of 1 to {MAX_EMOJI_BYTES} bytes"
+        why = f"returned an invalid reaction; it must be a string of 1 to {MAX_EMOJI_BYTES} bytes"
     raise RequestRefused(f"a pre-send hook {why}", status=403, error_code="message_refused")
 
 

@@ -7,7 +7,7 @@ from wukong.api.http.request import refuse_if
 
 # Maximum duration of the work for one request.
 RUN_LIMIT_S = 3.0
-BAD_CURSOR = "the cursor is none of an answer"
+BAD_CURSOR = "invalid cursor: use the cursor of the previous response"
 
 
 class RunPosition(NamedTuple):

@@ -64,7 +64,7 @@ class RowScan:
         Raises Unavailable if too many scans wait or this one takes too long.
         """
         if self._scan_count >= SCANS_LIMIT_COUNT:
-            raise Unavailable("too many scans of all data at once; try again")
+            raise Unavailable("too many requests are scanning the whole database; try again")
         self._scan_count += 1
         requested_at = monotonic()
         try:
@@ -72,7 +72,10 @@ class RowScan:
                 self._pace, self._requested_at = PacedSlice(), requested_at
                 yield
         except TimeoutError:
-            raise Unavailable(f"scanning all data takes longer than {self._timeout_s:.0f} s") from None
+            raise Unavailable(
+                f"scanning the whole database timed out after {self._timeout_s:.0f} s; narrow the query, or try again "
+                "later"
+            ) from None
         finally:
             self._scan_count -= 1
 
@@ -90,7 +93,7 @@ class RowScan:
         seen = 0
         async for slot, rows in self._slots.scan_pages(read_page, _PAGE_ROWS):
             if seen > self._rows_limit:
-                raise RequestRefused(f"there are more than {self._rows_limit} rows; filter by an id")
+                raise RequestRefused(f"the query would scan more than {self._rows_limit} rows; filter by an id")
             seen += _PAGE_ROWS
             for row in rows:
                 yield slot, row

@@ -97,7 +97,7 @@ class Peer:
         for task in self._served:
             task.cancel()
         for number in self._pending:
-            self.handle(Answer(number, b"", "a worker of this node has ended; try again"))
+            self.handle(Answer(number, b"", "a worker process of this node has stopped; try again"))
 
     async def _answer(self, call: Call) -> None:
         try:

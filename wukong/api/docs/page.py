@@ -133,10 +133,11 @@ class DocsRoutes:
 def _disabled_response() -> web.Response:
     return responses.json_response(
         DocsClosed(
-            "documentation is closed",
+            "the API documentation is disabled",
             "this server runs with mode: release, which disables the documentation",
             "release",
-            "start a server for tests with mode: debug, or run scripts/generate-api-docs api.html in the clone",
+            "start a test server with mode: debug, or run scripts/generate-api-docs api.html in a clone of the "
+            "repository",
         ),
         403,
     )

@@ -103,7 +103,8 @@ class MessageExplainer:
         channel_id, has_suffix = strip_command_suffix(query.channel_id, channel_type, self._slots.settings.cmd_suffix)
         if channel_type in (PERSON, AGENT) and "@" not in channel_id:
             uid_missing = (
-                f"a chat of two needs both: channel_id={channel_id}&login_uid=UID, or channel_id={channel_id}@UID"
+                f"specify both users of a one-to-one chat: channel_id={channel_id}&login_uid=UID, or "
+                f"channel_id={channel_id}@UID"
             )
             refuse_if(not query.login_uid, uid_missing)
             channel = channel_for_user(channel_id, channel_type, query.login_uid)
@@ -118,11 +119,11 @@ class MessageExplainer:
         many of these requests.
         """
         require(query.channel_id, _CHANNEL_ID_MISSING)
-        refuse_if(query.channel_type == 0, "channel_type is no number from 1 to 255")
+        refuse_if(query.channel_type == 0, "channel_type must be a number from 1 to 255")
         refuse_if(
             min(query.message_seq, query.message_id) < 0
             or not (query.message_seq or query.message_id or query.client_msg_no),
-            "message_seq or message_id is missing, or no number above 0",
+            "specify message_seq or message_id as a number greater than 0",
         )
         channel_log = self._requested_log(query)
         if self._running_count >= RUNNING_LIMIT_COUNT:
@@ -202,7 +203,7 @@ class MessageExplainer:
         """Answer another node's request for this node's delivery records."""
         uids = args["uids"]
         if not isinstance(uids, list) or len(uids) > MAX_LIMIT:
-            raise RequestRefused("too many users at once")
+            raise RequestRefused(f"uids must be a list of at most {MAX_LIMIT} users")
         channel = ChannelId(int(args["channel_type"]), str(args["channel_id"]))
         facts = await self.delivery_facts.collect(
             channel, int(args["message_id"]), [str(uid) for uid in uids], str(args.get("client_msg_no", ""))
@@ -353,7 +354,7 @@ NodeAnswers = dict[int, NodeFacts | None]
 def _explain_missing(state: State, part: bytes, seq: int, *, is_cmd: bool) -> str:
     """Say why a log has no message at a seq that it has passed."""
     if seq > imported_seq(state, part, is_cmd=is_cmd):
-        return "it had one, which is not kept any more"
+        return "the message existed, but is no longer stored"
     if not is_cmd and any(before < seq <= last for before, last in read_gaps(state, part, state.peek_head(part))):
         return "the old server had no message with this seq, so the import skipped it"
     return "it was deleted, or the import skipped this seq"

@@ -14,14 +14,14 @@ from wukong.constants import LOCKED
 _DEVICES = {0: "App", 1: "Web", 2: "PC"}
 REASONS = {
     "member": "a member when it was sent",
-    "implicit": "a member by the channel's id",
+    "implicit": "a member, because the channel id contains their uid",
     "named": "the sender named them as a recipient",
     "not_named": "the sender named other recipients",
     "joined_later": "added after the message",
     "removed_before": "removed before the message",
     "removed_after": "removed after the message; it is unknown since when they were a member",
     "no_member": "removed, or never a member",
-    "pushed": "a node pushed it to them; their membership at that time was discarded",
+    "pushed": "a node pushed it to them; their membership at that time is no longer on record",
     "not_kept": "the message is not stored, so the members at that time are unknown",
     "system_account": "the system account gets no pushes",
 }
@@ -44,7 +44,7 @@ HOOK_OUTCOMES = {
     "changed": "{by} changed it in {took} ms",
     "refused": "{by} refused it with reason {reason} in {took} ms",
     "failed": "{by} did not answer in {took} ms",
-    "unasked": "{by} was skipped, because it had not answered before",
+    "unasked": "{by} was skipped, because it had stopped responding",
 }
 
 
@@ -89,10 +89,10 @@ def _describe_hook(request: HookRequestFacts) -> Sentence:
 def _describe_gap(node: NodeShape) -> Sentence:
     """Write the sentence that says why the pushes of a node are unknown."""
     if not node.answered:
-        return sentence("Node {node} does not answer: its pushes are unknown.", WARNING, node=node.node)
+        return sentence("Node {node} is not responding, so its pushes are unknown.", WARNING, node=node.node)
     if not node.recording:
         return sentence("Node {node} does not record its pushes.", WARNING, node=node.node)
-    return sentence("Node {node} has discarded a part of its records of that time.", WARNING, node=node.node)
+    return sentence("Node {node} no longer has all of its delivery records from that time.", WARNING, node=node.node)
 
 
 def _result(user: UserFacts, message: MessageFacts, *, covers: bool) -> Sentence:
@@ -105,7 +105,7 @@ def _result(user: UserFacts, message: MessageFacts, *, covers: bool) -> Sentence
         first = min(session.acknowledged_ms for session in acknowledged)
         return sentence("Delivered {first_at} to {devices}", GOOD, first_at=first, devices=_devices(acknowledged))
     if user.hidden_by_import:
-        return sentence("No sync brings it: the old server had hidden it from them")
+        return sentence("Will not be synced: it was hidden from them on the server that it was imported from")
     if user.sender:
         return sentence("Sent it", GOOD)
     if user.recipient and sync is not None and sync.done:
@@ -121,7 +121,7 @@ def _result(user: UserFacts, message: MessageFacts, *, covers: bool) -> Sentence
         is_likely = covers or user.why == "joined_later"
         return sentence("Most likely not delivered: {why}" if is_likely else "Unknown: {why}", why=_reason(user))
     if user.hidden:
-        return sentence("No sync brings it: the chat's rules hide it from them", WARNING)
+        return sentence("Will not be synced: the chat's rules hide it from them", WARNING)
     connected = [session for session in user.sessions if _was_connected(session, message.sent_ms)]
     is_stored = sync is not None and sync.way != "none"
     if not covers or not all(session.known for session in connected):
@@ -130,14 +130,14 @@ def _result(user: UserFacts, message: MessageFacts, *, covers: bool) -> Sentence
     if not is_stored:
         return sentence("Not delivered: neither pushed nor stored", ERROR)
     if sync is not None and sync.way == "history":
-        return sentence("Not delivered: it was not pushed, and their conversation list lacks the channel", ERROR)
+        return sentence("Not delivered: it was not pushed, and the channel is not in their chat list", ERROR)
     before = "" if connected else "was not connected; "
     return sentence(f"Not delivered yet: {before}comes with the next sync", WARNING)
 
 
 def _reason(user: UserFacts) -> str:
     if user.why == "no_member" and user.recipient is False:
-        return "it is a chat of two other users"
+        return "it is a one-to-one chat between other users"
     return REASONS.get(user.why, user.why)
 
 
@@ -202,10 +202,10 @@ def _describe_sync(sync: Sync, *, was_pushed: bool) -> Sentence:
     if sync.done:
         return sentence("read or acknowledged")
     if sync.way == "history":
-        return sentence("only in the history: their list does not show the conversation")
+        return sentence("only in the history: the channel is not in their chat list")
     if was_pushed:
-        return sentence("not read yet: sync brings it too, from seq {seq} on", seq=sync.from_seq)
-    return sentence("comes by sync, from seq {seq} on", seq=sync.from_seq)
+        return sentence("not read yet: the next sync also returns it, starting at seq {seq}", seq=sync.from_seq)
+    return sentence("the next sync returns it, starting at seq {seq}", seq=sync.from_seq)
 
 
 def _was_connected(session: SessionFacts, sent_ms: int) -> bool:

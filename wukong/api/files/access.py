@@ -98,12 +98,14 @@ class FileAccess:
         """The cipher of the keys; None in the mode `link`. Catch up with slot 0 first. Raises Unavailable."""
         await self._close_if_required()
         if (secret := self._secret) is None and self._can_require:
-            raise Unavailable("the files have just been opened, and this node closes them again")
+            raise Unavailable(
+                "files were just made public, but this node's wukong.files.access makes them private again; try again"
+            )
         if secret is None:
             return None
         state = self._slots.local_slot_state(0)
         if is_content_epoch_due(state):
-            raise Unavailable("the cluster was restored, and its new content epoch has not begun yet")
+            raise Unavailable("private files are unavailable while the cluster finishes its restore; try again")
         # Nodes of version 0.9 could not read a key that is bound to an epoch.
         return KeyCipher(secret, content_epoch(state) if state.settings.format >= KEY_GENERATIONS_FORMAT else 0)
 
@@ -135,10 +137,14 @@ class FileAccess:
         if not self.is_private:
             return True
         if claims is not None and (secret, claims.generation) != (self._secret, self.generation_of(claims.uid)):
-            raise key_refusal("expired", "this key has expired")
+            raise key_refusal("expired", "this download key has expired")
         if claims is not None and self._reads_message(claims, row):
             return True
-        raise RequestRefused("you may not read the message of this file", status=403, error_code="file_not_accessible")
+        raise RequestRefused(
+            "you do not have access to the message that contains this file",
+            status=403,
+            error_code="file_not_accessible",
+        )
 
     def _reads_message(self, claims: Claims, row: FileRow) -> bool:
         actor = Actor(claims.uid, CALLS, is_vouched=claims.is_vouched)

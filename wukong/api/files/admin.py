@@ -139,7 +139,7 @@ class FileAdmin:
         if await self._files.read_row(file_id) is None:
             raise no_such_file()
         await self._slots.execute_in_slot(slot_of_file(file_id), DeleteFile(file_id))
-        with explaining("the file is no longer served, and its bytes are deleted once that is possible: "):
+        with explaining("the file is no longer served, but its deletion from the file store is delayed: "):
             await self._sweeper.delete_bytes([file_id])
         return OK
 

@@ -52,7 +52,7 @@ class FileCopies:
             # A short file would break the response off, which a backup cannot tell from an outage.
             with explaining():
                 if await self._files.store.size_of(file_id) not in (None, row.size_bytes):
-                    text = "the file store has this file with another size"
+                    text = "the file is damaged: its size in the file store differs from its size at upload"
                     raise RequestRefused(text, status=404, error_code="file_not_found")
         await self._files.catch_up(file_id)
         return await send_file(self._files, request, file_id, lambda row: row.state in _EXPORTED_STATES)
@@ -65,8 +65,14 @@ class FileCopies:
         """
         file_id, size_bytes = parse_file_id(query.file), request.content_length or 0
         channel = parse_operator_channel(query.channel_id, query.channel_type)
-        refuse_if(request.content_length is None or size_bytes > MAX_FILE_BYTES, "send the file's Content-Length")
-        refuse_if(slot_of_file(file_id) != self._slots.chat_of(channel)[0], "the file is not of this channel")
+        refuse_if(
+            request.content_length is None or size_bytes > MAX_FILE_BYTES,
+            f"the Content-Length header is required, and must be at most {MAX_FILE_BYTES}",
+        )
+        refuse_if(
+            slot_of_file(file_id) != self._slots.chat_of(channel)[0],
+            "the file does not belong to this channel; check channel_id and channel_type",
+        )
         refuse_if(not re.fullmatch("([0-9a-f]{64})?", query.digest), "digest must have 64 hexadecimal digits")
         if (row := await self._files.read_row(file_id)) is not None and row.state in COMPLETE_STATES:
             await self._replace(request, file_id, row)
@@ -82,11 +88,16 @@ class FileCopies:
         """Overwrite the bytes of a file that the cluster still has. Its row stays, so the log has no part in this."""
         files = self._files
         if request.content_length != row.size_bytes:
-            raise RequestRefused(f"this file has {row.size_bytes} bytes", error_code="wrong_size")
+            raise RequestRefused(
+                f"Content-Length must match the file's original size of {row.size_bytes} bytes", error_code="wrong_size"
+            )
         async with upload_permit(files, request):
             await require_writable_store(files)
             if not row.digest and await files.store.size_of(file_id) == row.size_bytes:
-                text = "the file store has this file, and no checksum from its upload shows which bytes are right"
+                text = (
+                    "the file already exists in the file store, and was not replaced because there is no checksum to "
+                    "verify the new content"
+                )
                 raise RequestRefused(text, status=409, error_code="file_present")
             await store_bytes(files, request, request.content.readany, file_id, row.size_bytes, row.digest)
             # A deletion during the write may have found no bytes to delete.

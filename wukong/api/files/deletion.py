@@ -139,7 +139,7 @@ class FileSweeper:
                     await self._slots.execute_in_slot(slot, ExpireFiles(each.ids, each.state, each.until_ms))
                 await self.delete_bytes(each.ids)
         except (DeletionsPaused, RequestRefused, Unavailable) as error:
-            log.warning("files of slot %d are deleted later: %s", slot, error)
+            log.warning("cannot delete the files of slot %d now, and will retry: %s", slot, error)
         except StoreError as error:
             self._files.record_store_failure(error)
         else:

@@ -62,7 +62,7 @@ class Files:
     def require_on(self) -> None:
         """Raise RequestRefused if files are off."""
         if not self.is_on:
-            text = "this server stores no files; its operator has to set wukong.files.url"
+            text = "file uploads are not enabled on this server; its operator must set wukong.files.url"
             raise RequestRefused(text, status=403, error_code="files_off")
 
     @property
@@ -123,9 +123,11 @@ class Files:
         """Count and log a failure of the store. Returns the answer for users, which doesn't name the store."""
         self.failures["store"] += 1
         if self._may_log():
-            log.warning("the store of files has failed (logged once a minute): %s", error)
+            log.warning("the file store has failed (logged once a minute): %s", error)
         if isinstance(error, StoreFull):
-            return RequestRefused("the server has no room for further files", status=507, error_code="store_full")
+            return RequestRefused(
+                "the server's file store is full; its operator must free up space", status=507, error_code="store_full"
+            )
         return RequestRefused("files are not available now; try again", status=503, error_code="unavailable")
 
     def metrics(self) -> list[MetricSpec]:
@@ -153,7 +155,9 @@ class Files:
 
 
 def no_such_file() -> RequestRefused:
-    return RequestRefused("there is no such file, or its message is gone", status=404, error_code="file_not_found")
+    return RequestRefused(
+        "the file does not exist, or its message was deleted", status=404, error_code="file_not_found"
+    )
 
 
 def parse_file_id(text: str) -> str:
@@ -161,5 +165,5 @@ def parse_file_id(text: str) -> str:
     if is_file_id(text):
         return text
     if not (found := named_files(text.partition(f"{PATH}/")[2].encode())):
-        raise RequestRefused(f"name a file by its address, which has {PATH}/wkfile, or by the id in it")
+        raise RequestRefused(f"file must be a file's URL, which contains {PATH}/wkfile, or the file id from that URL")
     return found[0]

@@ -30,7 +30,7 @@ class FormReader:
         media_type = content_type.encode(errors="replace")
         boundary = _parameters(media_type[:KIB]).get(b"boundary", b"")
         if not media_type.lower().startswith(b"multipart/form-data") or not 0 < len(boundary) <= _BOUNDARY_LIMIT_BYTES:
-            raise _malformed("the body is no form")
+            raise _malformed("the body is not a multipart form")
         self._delimiter = b"\r\n--" + boundary
         self._read_body = read_body
         # The first delimiter needs no line break before it.
@@ -60,7 +60,7 @@ class FormReader:
                 piece, self._buffer, self._position = self._buffer[start:end], self._buffer[end:], 0
                 return piece
             if self._is_in_file and not await self._fill():
-                raise _malformed("the form ends inside its file")
+                raise _malformed("the form ends before its file is complete")
         while await self._skip_field() and await self._read_head() is not None:
             pass
         await self._skip_epilogue()
@@ -75,7 +75,7 @@ class FormReader:
         self._position += size_bytes
         self.skipped_bytes += size_bytes
         if self.skipped_bytes > MAX_FORM_BYTES:
-            raise _too_large(f"a form can have {MAX_FORM_BYTES} bytes beside its file")
+            raise _too_large(f"the form must not contain more than {MAX_FORM_BYTES} bytes in addition to the file")
 
     async def _skip_field(self) -> bool:
         """Skip past the next delimiter. False if the body ends before one."""
@@ -94,14 +94,14 @@ class FormReader:
         while not self._buffer.startswith(b"--", self._position):
             if blank := _BLANK_LINE.search(self._buffer, self._position, self._position + _HEAD_LIMIT_BYTES):
                 if self.parts_count == MAX_FORM_PARTS:
-                    raise _too_large(f"a form can have {MAX_FORM_PARTS} parts")
+                    raise _too_large(f"the form must not contain more than {MAX_FORM_PARTS} parts")
                 self.parts_count += 1
                 head = self._buffer[self._position : blank.end()]
                 self._skip(len(head))
                 return head.lower()
             if len(self._buffer) - self._position >= _HEAD_LIMIT_BYTES:
                 self._skip(_HEAD_LIMIT_BYTES)
-                raise _too_large(f"the headers of a form's part can have {_HEAD_LIMIT_BYTES} bytes")
+                raise _too_large(f"the headers of each form part must not exceed {_HEAD_LIMIT_BYTES} bytes")
             if not await self._fill():
                 break
         return None
@@ -123,7 +123,7 @@ def _is_file(head: bytes) -> bool:
     if not has_name and parameters.get(b"name") != b"file":
         return False
     if not has_name and headers.get(b"content-type", b"").startswith(b"multipart/"):
-        raise _malformed("the field `file` has parts of its own")
+        raise _malformed("the field `file` must not contain nested multipart data")
     for name in ("Content-Encoding", "Content-Transfer-Encoding"):
         if headers.get(name.lower().encode(), b"") not in _PLAIN_ENCODINGS:
             raise encoded_body(name)
@@ -135,7 +135,11 @@ def _parameters(header: bytes) -> dict[bytes, bytes]:
 
 
 def encoded_body(header: str) -> RequestRefused:
-    return RequestRefused(f"send the file's bytes as they are, without {header}", status=415, error_code="encoded_body")
+    return RequestRefused(
+        f"{header} is not supported; upload the file without compressing or encoding it",
+        status=415,
+        error_code="encoded_body",
+    )
 
 
 def _malformed(cause: str) -> RequestRefused:

@@ -110,7 +110,9 @@ class Holder:
             if self._standing is Standing.ALONE and Standing.CHECKING not in self._other_nodes.values():
                 return
             if loop.time() >= deadline_s:
-                raise DeletionsPaused(f"the cluster is still checking that no clone uses {self._store.location}")
+                raise DeletionsPaused(
+                    f"the cluster is still checking that no clone of it uses {self._store.location}; try again later"
+                )
             await asyncio.sleep(CHECK_INTERVAL_S / 5)
 
     async def check(self) -> None:
@@ -123,7 +125,10 @@ class Holder:
         except StoreError as error:
             # A store that is down has a problem of its own, which may end sooner.
             if await self._ownership.check() is None:
-                self.failure = f"the node deletes no files, because it cannot check for a clone: {error}"
+                self.failure = (
+                    "file deletion is paused, because the node cannot check whether a clone of it uses the same file "
+                    f"store: {error}"
+                )
         await self._ask_other_nodes()
 
     async def release(self) -> None:
@@ -179,7 +184,9 @@ class Holder:
             log.error("%s", self.conflict)
         elif self._standing is Standing.ALONE:
             self._standing = Standing.CHECKING
-            log.info("files are deleted again once it is clear that no clone uses %s", self._store.location)
+            log.info(
+                "file deletion is paused until this node has verified that no clone of it uses %s", self._store.location
+            )
         if self._standing is not Standing.CLONED or now_s >= self._reply_due_s:
             await self._claim(mark.process)
 

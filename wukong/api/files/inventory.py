@@ -113,7 +113,7 @@ class FileInventory:
 
 def _check_cursor(cursor: str) -> str:
     if cursor and not is_file_id(cursor):
-        raise RequestRefused("the cursor is not from a previous response")
+        raise RequestRefused("invalid cursor: use the cursor of the previous response")
     return cursor
 
 

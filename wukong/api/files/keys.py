@@ -68,14 +68,16 @@ class KeyCipher:
     def read_key(self, file_id: str, key: str, now_s: int) -> Claims:
         """Raise RequestRefused unless this cluster has made the key for this file, and it has not expired."""
         if not key:
-            raise key_refusal("missing", "this file is private, and its URL has no key")
+            raise key_refusal("missing", "this file is private, and its URL has no download key")
         try:
             generation, content = self._decrypt(file_id, urlsafe_b64decode(key + "=="))
         except (InvalidTag, ValueError):
-            raise key_refusal("invalid", "this key is not for this file, or no longer valid on this server") from None
+            raise key_refusal(
+                "invalid", "this download key is for another file, or is no longer valid on this server"
+            ) from None
         expires_s, is_vouched, has_whole_history = _HEAD.unpack_from(content)
         if not now_s < expires_s <= now_s + _LONGEST_S:
-            raise key_refusal("expired", "this key has expired")
+            raise key_refusal("expired", "this download key has expired")
         return Claims(expires_s, is_vouched, has_whole_history, content[_HEAD.size :].decode(), generation)
 
     def _decrypt(self, file_id: str, encrypted: bytes) -> tuple[int, bytes]:
@@ -89,5 +91,5 @@ class KeyCipher:
 
 def key_refusal(fault: str, text: str) -> RequestRefused:
     """The 403 after which a client asks for a new key."""
-    advice = "open the file again from its chat, or get a key with the call file_urls"
+    advice = "open the file again from its chat, or get a new URL with the user call file_urls"
     return RequestRefused(f"{text}; {advice}", status=403, error_code=f"file_key_{fault}")

@@ -40,7 +40,7 @@ class MoveEnd:
             try:
                 await self.step()
             except StoreError as error:
-                log.debug("the move of the files ends later: %s", error)
+                log.debug("cannot finish moving the files yet: %s", error)
             await asyncio.sleep(_INTERVAL_S)
 
     async def step(self) -> None:

@@ -42,19 +42,22 @@ def judge_owner(owner: Owner | None, place: str, installation: str, epoch: int) 
     """Why the cluster with this installation id and content epoch may not change the store at a place."""
     if owner is None:
         advice = (
-            "mount it, and give all nodes the same store. To change to it, restart with the previous store, and run "
-            "`wukong files move`. `wukong files adopt --force` gives up a lost store"
+            "check that it is mounted, and that all nodes use the same file store. To switch to it, restart with the "
+            "previous file store, and run `wukong files move`. If the previous file store is lost, run `wukong files "
+            "adopt --force`"
         )
-        return StoreProblem("no_owner", f"{place} is not this cluster's store, because it has no owner: {advice}")
+        return StoreProblem("no_owner", f"{place} is not marked as this cluster's file store: {advice}")
     if owner.installation != installation:
-        return StoreProblem("foreign", f"{place} belongs to another installation; configure an empty store")
+        return StoreProblem("foreign", f"{place} belongs to another installation; configure an empty file store")
     if owner.epoch != epoch:
-        advice = "if this cluster replaces that one for good, run `wukong files adopt`"
-        return StoreProblem("restored", f"{place} belongs to this installation before or after a restore; {advice}")
+        advice = "if this cluster permanently replaces that copy, run `wukong files adopt`"
+        return StoreProblem(
+            "restored", f"{place} belongs to a different copy of this cluster, from before or after a restore; {advice}"
+        )
     if owner.state in ("moving", "filling"):
-        return StoreProblem("moving", f"{place} is being moved; if `wukong files move` has ended, run it again")
+        return StoreProblem("moving", f"{place} is being moved; if `wukong files move` was interrupted, run it again")
     if owner.state == "moved":
-        return StoreProblem("moved", f"the files have left {place}; restart this node with the new store")
+        return StoreProblem("moved", f"the files were moved out of {place}; restart this node with the new file store")
     return None
 
 
@@ -101,7 +104,9 @@ class Ownership:
         except StoreError as error:
             problem = StoreProblem("unreachable", str(error))
         except Unavailable:
-            problem = StoreProblem("unclaimed", f"{self.store.location} is claimed once the cluster is available")
+            problem = StoreProblem(
+                "unclaimed", f"{self.store.location} cannot be set up until the cluster is available"
+            )
         self._log_change(problem)
         self.problem = problem
         return problem
@@ -129,8 +134,8 @@ class Ownership:
         if self.identity is not None:
             owner = await self._claim_or_keep(owner, self.identity)
         if owner is None and not was_claimed and (claim := self._claim()) is not None:
-            advice = "if that node is gone for good, run `wukong files adopt --force`"
-            return StoreProblem("unclaimed", f"node {claim.node} is about to claim the store; {advice}")
+            advice = "if that node is permanently lost, run `wukong files adopt --force`"
+            return StoreProblem("unclaimed", f"node {claim.node} has not finished setting up the file store; {advice}")
         if (problem := self._judge(owner)) is not None:
             return problem
         if owner is not None and owner.awaits_nodes:
@@ -160,7 +165,9 @@ class Ownership:
             return await self._take(identity)
         if (owner.installation, owner.epoch) == (own.installation, own.epoch):
             if owner.is_contested:
-                log.warning("another cluster has tried to adopt %s; this one keeps it", self.store.location)
+                log.warning(
+                    "another cluster has tried to adopt %s; this cluster remains its owner", self.store.location
+                )
                 await write_owner(self.store, replace(owner, is_contested=False))
             await self._complete_claim(identity)
         return owner
@@ -195,7 +202,11 @@ class Ownership:
         if problem.name == "foreign" or (not is_forced and (owner is None or owner.state in ("moved", "filling"))):
             raise RequestRefused(problem.text, status=409)
         if owner is None and self._claim() is None:
-            raise RequestRefused(f"{self.store.location} has files, but this cluster has never had any", status=409)
+            raise RequestRefused(
+                f"{self.store.location} contains files, but this cluster has never had any; configure an empty file "
+                "store",
+                status=409,
+            )
         if owner is not None and owner.epoch != own.epoch:
             await self._contest(owner)
         await self._take(self.identity)
@@ -212,5 +223,5 @@ class Ownership:
         await write_owner(self.store, contested := replace(owner, is_contested=True))
         await asyncio.sleep(CONTEST_CHECKS_COUNT * CHECK_INTERVAL_S)
         if await read_owner(self.store) != contested:
-            text = f"the cluster that owns {self.store.location} is still running; stop it, or use another store"
+            text = f"the cluster that owns {self.store.location} is still running; stop it, or use another file store"
             raise RequestRefused(text, status=409)

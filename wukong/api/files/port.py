@@ -40,7 +40,7 @@ def build_files_app(files: Files) -> web.Application:
 
     async def download(request: web.Request) -> web.StreamResponse:
         if request.body_exists:
-            raise RequestRefused("request a download without a body")
+            raise RequestRefused("a download request must not have a body")
         file_id, name = request.match_info["id"], request.match_info.get("name", "")
         await files.catch_up(file_id, 0)
         if (row := files.local_row(file_id)) is None or row.state is not FileState.LIVE:

@@ -71,8 +71,11 @@ class FileRoutes:
         The file doesn't count against any user's quota.
         """
         require(body.channel_id, CHANNEL_ID_MISSING)
-        refuse_if(has_reserved_characters(body.channel_id), "channel_id is a group's id, or the uid of the recipient")
-        refuse_if(body.size < 0, "size is the file's size in bytes")
+        refuse_if(
+            has_reserved_characters(body.channel_id),
+            "channel_id must be a group's id or the recipient's uid, without @, # or &",
+        )
+        refuse_if(body.size < 0, "size must be the file's size in bytes, and must not be negative")
         files = self._files
         uid = check_new_id(body.from_uid) if body.from_uid.strip() else files.slots.settings.system_uid
         channel = channel_for_user(body.channel_id, check_channel_type(body.channel_type), uid)

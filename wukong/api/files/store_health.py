@@ -173,7 +173,7 @@ class StoreHealth:
             log.log(logging.WARNING if self.versions == "kept" else logging.INFO, "%s", self.versions_warning)
         old_text = "" if previous is None else previous.describe_failures()
         if probe.failures and probe.describe_failures() != old_text:
-            log.warning("the file store fails: %s", probe.describe_failures())
+            log.warning("the file store is failing: %s", probe.describe_failures())
         elif old_text and not probe.failures:
             log.info("the file store works again")
             self._repaired_s, self._retry_s = started_s, RETRY_S

@@ -42,9 +42,9 @@ _TAIL_BYTES: Final = KIB
 _SLOWEST_BYTES_PER_S: Final = KIB
 _THREADED_HASH_BYTES: Final = 64 * KIB
 """Smaller pieces are hashed in less time than a thread needs to take them."""
-_AGAIN: Final = "ask for a new URL"
+_AGAIN: Final = "request a new upload URL"
 _REFUSALS: Final = {
-    NOT_FOUND: (404, "upload_not_found", f"no upload has this URL; {_AGAIN}"),
+    NOT_FOUND: (404, "upload_not_found", f"this upload URL is unknown; {_AGAIN}"),
     UPLOAD_USED: (409, "upload_used", f"this URL has been used; {_AGAIN}"),
     UPLOAD_EXPIRED: (410, "upload_expired", f"this URL has expired; {_AGAIN}"),
 }
@@ -71,7 +71,7 @@ async def check_new_file(files: Files, channel: ChannelId, size_bytes: int) -> N
     """Raise RequestRefused or Unavailable if the upload of a file would fail, before it counts against a quota."""
     ownership, limit_bytes = files.ownership, files.config.max_bytes
     if size_bytes > limit_bytes:
-        text = f"a file can have up to {limit_bytes} bytes ({format_bytes(limit_bytes)})"
+        text = f"the file is too large; the limit is {limit_bytes} bytes ({format_bytes(limit_bytes)})"
         raise RequestRefused(text, status=413, error_code="too_large")
     await files.slots.read_in_format(channel.id, FILES_FORMAT)
     # A call never waits for a store that is down, because its connection's other calls would wait too.
@@ -121,7 +121,7 @@ async def receive_upload(files: Files, request: web.Request, token: str) -> None
     _check_headers(request, row.size_bytes)
     running = files.uploads_by_user
     if running[row.uploader] >= MAX_UPLOADS_PER_USER:
-        text = f"a user can upload {MAX_UPLOADS_PER_USER} files at once; wait"
+        text = f"a user can upload at most {MAX_UPLOADS_PER_USER} files concurrently; wait for an upload to finish"
         raise RequestRefused(text, status=429, error_code="rate_limited")
     running[row.uploader] += 1
     try:
@@ -148,7 +148,10 @@ def _check_headers(request: web.Request, size_bytes: int) -> None:
     if (length := request.content_length) is None:
         return
     if request.method == "POST" and length > size_bytes + MAX_FORM_BYTES:
-        text = f"this URL takes a file of {size_bytes} bytes, in a form with up to {MAX_FORM_BYTES} bytes beside it"
+        text = (
+            f"the form is too large: this URL accepts a file of {size_bytes} bytes, plus up to {MAX_FORM_BYTES} bytes "
+            "of other form data"
+        )
         raise RequestRefused(text, status=413, error_code="too_large")
     if length < size_bytes or (length > size_bytes and request.method != "POST"):
         raise _wrong_size(size_bytes, length)
@@ -253,7 +256,10 @@ async def store_bytes(
 
     async def read_and_compare() -> bytes:
         if not (piece := await read_and_hash()) and known_digest and checksum.digest() != known_digest:
-            raise RequestRefused("these bytes differ from those of the file's upload", error_code="wrong_digest")
+            raise RequestRefused(
+                "the content does not match the checksum of the original upload; send an intact copy of the file",
+                error_code="wrong_digest",
+            )
         return piece
 
     async with aclosing(_exact_pieces(files, read_and_compare, size_bytes)) as pieces:
@@ -293,7 +299,7 @@ async def _waiting_for_client(files: Files, request: web.Request, deadline: floa
     # aiohttp raises RuntimeError if the connection was closed between two reads.
     except (TimeoutError, ConnectionError, RuntimeError, HttpProcessingError, web.RequestPayloadError):
         files.failures["broken"] += 1
-        text = f"the upload has broken off or is too slow; {_AGAIN}"
+        text = f"the upload was interrupted or is too slow; {_AGAIN}"
         raise RequestRefused(text, status=408, error_code="upload_broken") from None
 
 
@@ -333,6 +339,6 @@ async def _exact_pieces(files: Files, read: ReadPiece, size_bytes: int) -> Async
 
 
 def _wrong_size(expected_bytes: int, found_bytes: int) -> RequestRefused:
-    text = f"this URL takes a file of exactly {expected_bytes} bytes; {_AGAIN} with the file's true size"
+    text = f"the file must be exactly {expected_bytes} bytes long for this URL; {_AGAIN} with the file's actual size"
     status, error_code = (413, "too_large") if found_bytes > expected_bytes else (400, "wrong_size")
     return RequestRefused(text, status=status, error_code=error_code)

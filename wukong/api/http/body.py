@@ -191,7 +191,7 @@ def parse_json(data: bytes) -> Any:
         if trailing:
             return parse_json(data[: int(trailing[1]) - 1])
         if len(data) > LENIENT_LIMIT_BYTES:
-            raise BodyError(f"{len(data)} bytes that are not JSON: {error}") from None
+            raise BodyError(f"the body of {len(data)} bytes is not valid JSON: {error}") from None
         try:
             return _parse_leniently(data.decode().lstrip(" \t\r\n"))
         except UnicodeDecodeError:
@@ -200,7 +200,7 @@ def parse_json(data: bytes) -> Any:
 
 def _check_count(data: bytes, *separators: bytes) -> None:
     if sum(map(data.count, separators)) > VALUES_LIMIT_COUNT:
-        raise BodyError(f"more than {VALUES_LIMIT_COUNT} values")
+        raise BodyError(f"the body must not contain more than {VALUES_LIMIT_COUNT} values")
 
 
 def _refuse_constant(text: str) -> Any:

@@ -157,7 +157,9 @@ class HttpConnections:
         self._update_unread(loop.time())
         while not self._free_chunks:
             if loop.time() > deadline:
-                raise Unavailable("too many clients do not read their responses; try again")
+                raise Unavailable(
+                    "the server is busy, because too many clients are not reading their responses; try again"
+                )
             await asyncio.sleep(CHECK_INTERVAL_S)
             self._update_unread(loop.time())
         self._free_chunks -= 1

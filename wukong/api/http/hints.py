@@ -17,18 +17,18 @@ from wukong.util.printable import is_invisible
 
 # Go's name of a type -> what to send.
 _EXPECTED_TEXTS = {
-    "string": "a text in quotation marks",
-    "[]string": 'a list of texts, as ["alice", "bob"]',
-    "[]uint8": "text in base64",
+    "string": "a string in quotation marks",
+    "[]string": 'a list of strings, such as ["alice", "bob"]',
+    "[]uint8": "a base64 string",
     "slice": "a list in square brackets",
-    "map[string]string": "an object whose values are texts",
+    "map[string]string": "an object whose values are strings",
     "uint8": "a whole number from 0 to 255, without quotation marks",
     "uint32": "a whole number from 0 to 4294967295, without quotation marks",
-    "uint64": "a whole number from 0 on, without quotation marks",
+    "uint64": "a whole number of 0 or more, without quotation marks",
     "int": "a whole number, without quotation marks",
     "int64": "a whole number, without quotation marks",
 }
-_ACTUAL_TEXTS = {"bool": "true or false", "string": "a text", "array": "a list", "object": "an object"}
+_ACTUAL_TEXTS = {"bool": "true or false", "string": "a string", "array": "a list", "object": "an object"}
 
 _ID_FIELDS = ("uid", "uids", "channel_id", "from_uid", "login_uid", "subscribers")
 _CHECKED_IDS_LIMIT_COUNT = 1_000
@@ -84,7 +84,7 @@ def describe_stray_blanks(request: Any) -> str:
 def describe_stray_blank(name: str, text: str) -> str:
     """Write the hint for one id in the field `name`; "" unless the id starts or ends with a blank."""
     if text.strip() and (_is_blank(text[0]) or _is_blank(text[-1])):
-        return f"`{name}` starts or ends with a blank: it is not the same id as without the blank."
+        return f"`{name}` starts or ends with a space or an invisible character, which makes it a different id."
     return ""
 
 
@@ -120,7 +120,7 @@ def hint_for_body(error: BodyError, kind: Any, example: Any) -> str:
         return f"The body is {actual}; it has to be {expected}.{_example_text(example)}"
     explanation = f"{_describe_field(kind, error.field)}{_example_text(example)}"
     if error.actual == "text":
-        return f"`{error.field}` is text that is not base64. {explanation}"
+        return f"`{error.field}` is not valid base64. {explanation}"
     return f"`{error.field}` is {actual}; it has to be {expected}. {explanation}"
 
 

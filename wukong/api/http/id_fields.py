@@ -25,7 +25,9 @@ def check_id_fields(received: object) -> None:
     for name, limit_bytes in ids:
         text = getattr(received, name)
         if text and len(text) > limit_bytes // 4 and (size := len(text.encode())) > limit_bytes:
-            raise RequestRefused(f"an id of {size} bytes; the limit is {MAX_STRING_BYTES}", hint=f"Shorten `{name}`.")
+            raise RequestRefused(
+                f"an id is too long: {size} bytes; the limit is {MAX_STRING_BYTES}", hint=f"Shorten `{name}`."
+            )
     for name in lists:
         for item in getattr(received, name):
             check_id_fields(item)

@@ -41,8 +41,8 @@ def explain_refused_change(request: web.Request, rule: str) -> str:
     if is_same_origin(request):
         return rule
     return printable(
-        f"the page is at {request.headers['Origin']}, but the request names the host {request.host}. If a proxy is "
-        "between them, let it keep the Host header; in nginx: proxy_set_header Host $http_host;"
+        f"the page is at {request.headers['Origin']}, but the request's Host header is {request.host}. If you use a "
+        "proxy, configure it to keep the Host header; in nginx: proxy_set_header Host $http_host;"
     )
 
 

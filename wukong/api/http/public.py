@@ -62,7 +62,7 @@ class PublicRequestParser(LenientRequestParser):
             self._chunks_count > _FREE_CHUNKS_COUNT + content_bytes // _AVERAGE_CHUNK_BYTES
             or self._body_bytes - content_bytes > _FREE_FRAMING_BYTES + content_bytes // 16
         ):
-            text = f"the chunks of the body carry too little; send at least {_AVERAGE_CHUNK_BYTES} bytes in each"
+            text = f"the chunks of the body are too small; send at least {_AVERAGE_CHUNK_BYTES} bytes in each"
             self.body.set_exception(BadChunks(text))
         return result
 

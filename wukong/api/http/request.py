@@ -79,7 +79,7 @@ def page_size(requested: int, default: int, maximum: int) -> int:
 def check_url_encoding(request: web.Request) -> None:
     """Raise RequestRefused if the path or query is not in UTF-8: aiohttp would replace the bytes."""
     if "%" in request.raw_path and (problem := describe_invalid_utf_8(unquote_to_bytes(request.raw_path))):
-        raise RequestRefused(f"the address of the request: {problem}")
+        raise RequestRefused(f"the request's URL is invalid: {problem}")
 
 
 async def read_raw_body(request: web.Request, limit_bytes: int = 0) -> bytes:
@@ -105,4 +105,4 @@ async def _read_limited_body(request: web.Request, limit_bytes: int) -> bytes:
         if not more:
             return body
         body += more
-    raise RequestRefused(f"a body of more than {limit_bytes} bytes", status=413)
+    raise RequestRefused(f"the body is over the limit of {limit_bytes} bytes", status=413)

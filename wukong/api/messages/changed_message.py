@@ -32,7 +32,7 @@ class ChangedMessageBody(ChannelBody):
 def changed_message(body: ChangedMessageBody, settings: Settings) -> tuple[ChannelId, int]:
     """The channel and the id of the message that a request wants to change. Raises RequestRefused."""
     require(body.channel_id, CHANNEL_ID_MISSING)
-    refuse_if(body.channel_type == PERSON and not body.login_uid.strip(), "a chat of two needs login_uid")
+    refuse_if(body.channel_type == PERSON and not body.login_uid.strip(), "login_uid is required for a one-to-one chat")
     message_id = read_decimal(body.message_id, "message_id")
     refuse_if(not message_id, "message_id cannot be 0")
     channel, is_cmd = log_for_user(body.channel_id, check_channel_type(body.channel_type), body.login_uid, settings)
@@ -43,5 +43,7 @@ def changed_message(body: ChangedMessageBody, settings: Settings) -> tuple[Chann
 
 def read_decimal(text: str, name: str) -> int:
     """Parse a request's field with an unsigned 64-bit number as text. Raises RequestRefused, which names the field."""
-    refuse_if(not _DECIMAL.fullmatch(text) or int(text) >= 1 << 64, f'{name} must be a number as text, such as "12"')
+    refuse_if(
+        not _DECIMAL.fullmatch(text) or int(text) >= 1 << 64, f'{name} must be a number in a string, such as "12"'
+    )
     return int(text)

@@ -327,7 +327,7 @@ class History:
         require(body.login_uid, LOGIN_UID_EMPTY)
         refuse_if(
             not 0 < len(body.items) <= BATCH_MAX_ITEMS,
-            f"items has 1 to {BATCH_MAX_ITEMS} entries, not {len(body.items)}",
+            f"items must contain 1 to {BATCH_MAX_ITEMS} entries, not {len(body.items)}",
         )
         for item in body.items:
             require(item.channel_id, CHANNEL_ID_MISSING)

@@ -125,7 +125,10 @@ class PluginAdmin:
         infos = {name: info for name in plugins if (info := self._plugins.info(name)) is not None}
         candidates = [name for name, info in infos.items() if RECEIVE in info.methods]
         if not candidates:
-            raise Unreachable(f"{', '.join(plugins)}: not installed, or does not answer for users")
+            raise Unreachable(
+                f"{', '.join(plugins)}: the plugin is not installed, or cannot act as a bot because it has no Receive "
+                "method"
+            )
         name = max(candidates, key=lambda plugin: (infos[plugin].priority, plugin))
         packet = RecvPacket(
             question.from_uid, question.to_uid, question.channel_id, question.channel_type, question.payload
@@ -137,7 +140,7 @@ class PluginAdmin:
                 with contextlib.suppress(RequestRefused, Unavailable):
                     if await self._call_node(node, _RECEIVE, {"plugin": name, "packet": _pack(packet)}, bool):
                         return
-        raise Unreachable(f"{name} does not run")
+        raise Unreachable(f"the plugin {name} is not running")
 
     async def _handle_receive(self, args: Body) -> bytes:
         return _pack(self._plugins.receive(*_unpack_call(args, "packet", RecvPacket)))
@@ -185,11 +188,11 @@ def _unpack_call(args: Body, name: str, kind: type[T]) -> tuple[str, T]:
     """Return the plugin that another node's call is for, and the call's decoded argument `name`."""
     plugin, packed = args.get("plugin"), args.get(name)
     if not isinstance(plugin, str) or not isinstance(packed, bytes):
-        raise RequestRefused("invalid arguments")
+        raise RequestRefused("another node sent a plugin request with invalid arguments")
     return plugin, msgspec.msgpack.decode(packed, type=kind)
 
 
 def _check_config_value(key: str, value: Any, kind: str) -> None:
-    refuse_if(kind == "number" and type(value) not in (int, float), f"{key}: a number is needed")
-    refuse_if(kind == "bool" and not isinstance(value, bool), f"{key}: true or false is needed")
-    refuse_if(kind in ("string", "secret") and not isinstance(value, str), f"{key}: a text is needed")
+    refuse_if(kind == "number" and type(value) not in (int, float), f"{key} must be a number")
+    refuse_if(kind == "bool" and not isinstance(value, bool), f"{key} must be true or false")
+    refuse_if(kind in ("string", "secret") and not isinstance(value, str), f"{key} must be a string")

@@ -12,5 +12,5 @@ def refuse_at_daily_limit(reply: Reply, allowed: str) -> None:
     if reply.reason == DAILY_LIMIT:
         wait_ms = max(reply.retry_after_ms, CALL_RETRY_AFTER_MS)
         hours, minutes = divmod(ceil(wait_ms / MINUTE_MS), 60)
-        text = f"you can {allowed} in 24 hours; try again in {hours} h {minutes} min"
+        text = f"daily limit reached: you can {allowed} in 24 hours; try again in {hours} h {minutes} min"
         raise RequestRefused(text, status=429, error_code="daily_limit", retry_after_ms=wait_ms)

@@ -26,8 +26,8 @@ from wukong.errors import RequestRefused
 ROUNDS_LIMIT_COUNT: Final = 3
 """How often an erasure runs through its steps while the user keeps logging in."""
 CLOSED: Final = (
-    "backendToken opens this route only if the server's configuration has `wukong.backendMayErase: true`; ask the "
-    "operator to set that on every node"
+    "backendToken is accepted for this endpoint only if the server's configuration has `wukong.backendMayErase: "
+    "true`; ask the operator to set that on every node"
 )
 _KEEPS_LOGGING_IN: Final = (
     "the user keeps logging in, so their newest messages may remain; ban them with /user/ban, and erase them again"
@@ -122,8 +122,8 @@ class UserErasure:
         await self._slots.read_all_in_format(LIVE_ROOMS_FORMAT)
         state = self._slots.local_slot_state(0)
         advice = "an operator can erase its messages with `wukong erase`"
-        refuse_if(is_system(state, uid), f"this uid is a system account; {advice}")
-        refuse_if(uid in state.bots, f"this uid is a bot; {advice}")
+        refuse_if(is_system(state, uid), f"this uid is a system account, which this endpoint cannot erase; {advice}")
+        refuse_if(uid in state.bots, f"this uid is a bot, which this endpoint cannot erase; {advice}")
 
     async def _run_step(self, uid: str, position: _Position, budget: TimeBudget, result: UserErasedShape) -> _Position:
         """Work on one step until it is complete or the time is up, and add what it has done to `result`."""

@@ -37,7 +37,7 @@ from wukong.util.work_queue import TimeSlice
 MAX_RESTRICTION_S = 3_650 * 24 * 3_600
 
 UID_EMPTY = "uid is empty"
-_LASTS_LONGER = "the user's present ban or mute lasts longer, and stays; to shorten it, lift it first"
+_LASTS_LONGER = "the user already has a ban or mute that lasts longer; to shorten it, lift it first"
 _CONFLICT = 409
 RestrictionRow = tuple[str, str, Restriction | None, ChannelId | None]
 """uid, kind, the restriction and its channel, None for all channels."""
@@ -130,7 +130,11 @@ class Moderation:
             await self._restrict(RestrictUser(body.uid, MUTE_USER, *terms), request)
             return ok_with_hint("")
         state = await self._slots.read(channel.id)
-        refuse_if(is_system(state, body.uid), "uid is a system account, which only a mute in all channels stops")
+        refuse_if(
+            is_system(state, body.uid),
+            "uid is a system account, which cannot be muted in a single channel; omit channel_id to mute it in all "
+            "channels",
+        )
         hint = check_real_type(state, channel)
         try:
             await self._restrict(MuteInChannel(channel, body.uid, *terms), request)
@@ -138,7 +142,7 @@ class Moderation:
             if refused.status == _CONFLICT or state.settings.format >= FAIR_LIMITS_FORMAT:
                 raise
             raise RequestRefused(
-                f"{refused}; a channel has {MUTES_PER_CHANNEL} mutes at most; {UNTIL_UPGRADE}"
+                f"{refused}; a channel can have at most {MUTES_PER_CHANNEL} mutes; {UNTIL_UPGRADE}"
             ) from None
         return ok_with_hint(hint)
 
@@ -252,9 +256,15 @@ class Moderation:
         require(body.uid, UID_EMPTY)
         settings = self._slots.settings
         check_uid(body.uid)
-        refuse_if(body.uid in (settings.system_uid, settings.manager_uid), f"{body.uid} is the server's own account")
-        refuse_if(not 0 <= body.seconds <= MAX_RESTRICTION_S, f"seconds is 0 to {MAX_RESTRICTION_S}; 0 for no end")
-        refuse_if(len(body.why) > MAX_REASON_CHARS, f"why has {MAX_REASON_CHARS} characters at most")
+        refuse_if(
+            body.uid in (settings.system_uid, settings.manager_uid),
+            f"{body.uid} is the server's own account, which cannot be banned or muted",
+        )
+        refuse_if(
+            not 0 <= body.seconds <= MAX_RESTRICTION_S,
+            f"seconds must be 1 to {MAX_RESTRICTION_S}, or 0 for no time limit",
+        )
+        refuse_if(len(body.why) > MAX_REASON_CHARS, f"`why` must be at most {MAX_REASON_CHARS} characters long")
         check_id(body.by)
         require_format(settings, RESTRICTIONS_FORMAT)
 
@@ -262,5 +272,8 @@ class Moderation:
         return self._slots.now_ms + body.seconds * SECOND_MS if body.seconds else 0
 
     def _group_of(self, body: UnmuteBody | MuteBody) -> ChannelId:
-        refuse_if(body.channel_type == PERSON, "in a chat of two, block the user instead: POST /channel/blacklist_add")
+        refuse_if(
+            body.channel_type == PERSON,
+            "a user cannot be muted in a one-to-one chat; block the user instead: POST /channel/blacklist_add",
+        )
         return parse_operator_channel(body.channel_id, body.channel_type)

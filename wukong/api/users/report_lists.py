@@ -152,9 +152,9 @@ class ReportLists:
 
         Later pages may use the order from the time of the first page.
         """
-        refuse_if(not 0 < query.limit <= MESSAGES_LIMIT_COUNT, f"limit is 1 to {MESSAGES_LIMIT_COUNT}")
+        refuse_if(not 0 < query.limit <= MESSAGES_LIMIT_COUNT, f"limit must be 1 to {MESSAGES_LIMIT_COUNT}")
         refuse_if(
-            not 0 <= query.per_channel <= PER_CHANNEL_LIMIT_COUNT, f"per_channel is 1 to {PER_CHANNEL_LIMIT_COUNT}"
+            not 0 <= query.per_channel <= PER_CHANNEL_LIMIT_COUNT, f"per_channel must be 1 to {PER_CHANNEL_LIMIT_COUNT}"
         )
         after = _parse_cursor(query.cursor) if query.cursor else None
         ranking = self._rankings.get(_filters(query))
@@ -247,9 +247,11 @@ class ReportLists:
     )
     async def list_reports(self, query: ReportsQuery) -> AsyncIterator[ComplaintShape]:
         """List open reports, grouped by message."""
-        refuse_if(query.limit < 0, "limit is a positive number")
-        refuse_if(query.message_seq < 0, "message_seq is a positive number")
-        refuse_if(query.message_seq > 0 and not query.channel_id, "message_seq needs channel_id")
+        refuse_if(query.limit < 0, "limit must not be negative")
+        refuse_if(query.message_seq < 0, "message_seq must not be negative")
+        refuse_if(
+            query.message_seq > 0 and not query.channel_id, "message_seq can only be used together with channel_id"
+        )
         room_bytes, count, previous = REPORTED_PAYLOADS_LIMIT_BYTES, 0, None
         async with aclosing(self._read_reports(query)) as found:
             async for position, report in found:
@@ -319,4 +321,4 @@ def _parse_cursor(text: str) -> Position:
         key, number = text.split(".")
         return int(number), bytes.fromhex(key)
     except ValueError:
-        raise RequestRefused("cursor is not one that this route has returned") from None
+        raise RequestRefused("invalid cursor: use the cursor of the previous response") from None

@@ -33,7 +33,10 @@ from wukong.limits import (
     MAX_REASON_CHARS,
 )
 
-_NO_MESSAGE = "there is no message with this message_seq (channel_type: 2 if absent, 1 for two persons)"
+_NO_MESSAGE = (
+    "there is no message with this message_seq; check channel_type too, which defaults to 2 and must be 1 for a "
+    "one-to-one chat"
+)
 _EXAMPLE_MESSAGE = {**EXAMPLE_GROUP, "message_seq": 1}
 
 
@@ -79,7 +82,7 @@ class Reports:
     async def report(self, body: ReportBody) -> Ok:
         """Report a message to the operators on behalf of a user."""
         require(body.uid, "uid is empty")
-        refuse_if(len(body.why) > MAX_REASON_CHARS, f"why has {MAX_REASON_CHARS} characters at most")
+        refuse_if(len(body.why) > MAX_REASON_CHARS, f"`why` must be at most {MAX_REASON_CHARS} characters long")
         is_peer = body.channel_type == PERSON and "@" not in body.channel_id
         channel_id = person_id(check_id(body.uid), body.channel_id) if is_peer else body.channel_id
         channel = parse_operator_channel(channel_id, body.channel_type)
@@ -98,7 +101,7 @@ class Reports:
         try:
             reply = await self._slots.execute(channel.id, command)
         except RequestRefused:
-            raise RequestRefused(f"too many reports wait for an operator; {UNTIL_UPGRADE}", status=503) from None
+            raise RequestRefused(f"too many reports are waiting for an operator; {UNTIL_UPGRADE}", status=503) from None
         refuse_if(reply.reason == TOO_MANY_REPORTS, _describe_limit(state))
 
     @get(
@@ -149,8 +152,11 @@ class Reports:
 
 def _describe_limit(state: State) -> str:
     if state.settings.format < FAIR_LIMITS_FORMAT:
-        return "too many reports of this user, or in this channel, wait for an operator; close some first"
-    return f"{MAX_OPEN_REPORTS_PER_USER} reports of this user wait for an operator; close some first"
+        return "there are too many open reports by this user or in this channel; an operator must close some first"
+    return (
+        f"this user has reached the limit of {MAX_OPEN_REPORTS_PER_USER} open reports; an operator must close some "
+        "first"
+    )
 
 
 async def read_message(slots: Slots, channel: ChannelId, seq: int, reader: str = "") -> Message:

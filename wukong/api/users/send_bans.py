@@ -25,7 +25,11 @@ from wukong.errors import NotProposed, RequestRefused
 _REFUSALS: Final = {
     NOT_FOUND: (404, "channel_not_found", "there is no such channel"),
     DISBAND: (409, "channel_disbanded", "the channel is disbanded"),
-    VERSION_CONFLICT: (409, "version_conflict", "the send ban has another version by now; read it again"),
+    VERSION_CONFLICT: (
+        409,
+        "version_conflict",
+        "the send ban has changed since you read it; read it again, and retry with its current version",
+    ),
 }
 
 
@@ -88,7 +92,10 @@ class SendBans:
         """Stop a user from sending in all channels, or allow it again. They can still log in and receive."""
         user, settings = _user_record(body.uid), self._slots.settings
         is_own_account = body.uid in (settings.system_uid, settings.manager_uid)
-        refuse_if(is_own_account and body.send_ban == 1, f"{body.uid} is the server's own account")
+        refuse_if(
+            is_own_account and body.send_ban == 1,
+            f"{body.uid} is the server's own account, which cannot be banned from sending",
+        )
         return UserSendBanShape(200, UserSendBanData(*_fields(await self._set(user, body)), body.uid))
 
     @get("/user/send_ban", example={"uid": "troll"}, missing=UID_EMPTY, coded_errors=(400, 503))
@@ -111,7 +118,7 @@ class SendBans:
         """
         channel = self._channel(body)
         is_useless = channel.type in WITHOUT_CHANNEL_FLAGS and body.send_ban == 1
-        refuse_if(is_useless, f"channels of type {channel.type} have no send ban")
+        refuse_if(is_useless, f"channels of type {channel.type} do not support send bans")
         ban = await self._set(channel, body)
         return ChannelSendBanShape(200, ChannelSendBanData(*_fields(ban), body.channel_id, body.channel_type))
 
@@ -130,7 +137,9 @@ class SendBans:
     def _channel(self, request: ChannelSendBanBody | ChannelQuery) -> ChannelId:
         channel = parse_operator_channel(request.channel_id, request.channel_type)
         _, is_cmd = strip_command_suffix(channel.id, channel.type, self._slots.settings.cmd_suffix)
-        refuse_if(is_cmd, "command messages have no send ban of their own")
+        refuse_if(
+            is_cmd, "a command channel cannot have its own send ban; specify the channel_id without the command suffix"
+        )
         return channel
 
     async def _read(self, channel: ChannelId) -> SendBan:
@@ -141,15 +150,15 @@ class SendBans:
         return read_send_ban(state, channel, head, self._slots.now_ms)
 
     async def _set(self, channel: ChannelId, body: SendBanBody) -> SendBan:
-        refuse_if(body.send_ban not in (0, 1), "send_ban is 0 or 1")
+        refuse_if(body.send_ban not in (0, 1), "send_ban must be 0 or 1")
         expected = None
         if body.expected_version is not None:
             # No ban reaches the largest version that a command can have, so larger ones still conflict.
             expected = min(read_decimal(body.expected_version, "expected_version"), MAX_I63)
         if (await self._slots.read(check_id(channel.id))).settings.format < EXTRAS_FORMAT:
             raise NotProposed(
-                "send bans have no versions while the cluster can still be downgraded: run `wukong cluster upgrade` "
-                "once every node has the new version, or use /channel/info"
+                "this endpoint is unavailable while the cluster can still be downgraded: run `wukong cluster "
+                "upgrade` once every node has the new version, or use /channel/info"
             )
         reply = await self._slots.execute(channel.id, SetSendBan(channel, body.send_ban == 1, expected))
         if reply.reason in _REFUSALS:

@@ -117,7 +117,7 @@ class Users:
         """
         if not body:
             return OK  # as WuKongIM answers
-        refuse_if(len(body) > ONLINE_LIMIT_COUNT, f"more than {ONLINE_LIMIT_COUNT} uids")
+        refuse_if(len(body) > ONLINE_LIMIT_COUNT, f"a request must not contain more than {ONLINE_LIMIT_COUNT} uids")
         if query.last_seen == 1:
             await self._slots.read_in_format(body[0], LIVE_ROOMS_FORMAT)
         entries: list[OnlineShape] = []

@@ -25,7 +25,7 @@ USE_TRANSFER = "to move a leader, use POST /cluster/transfer or `wukong cluster 
 USE_REPLACE = (
     "to replace a node, use POST /cluster/member/replace or `wukong cluster replace`; its slots follow automatically"
 )
-NO_CHANNEL_GROUPS = "channels have no group of their own: each belongs to a slot"
+NO_CHANNEL_GROUPS = "this endpoint is not supported, because Wukong replicates slots and not individual channels"
 
 _SLOT = "/cluster/slots/{id}"
 _CHANNEL = "/cluster/channels/{channel_id}/{channel_type}"

@@ -153,7 +153,7 @@ class StoredDataRoutes:
     )
     async def channel_status(self, body: StatusBody) -> list[dict[str, Any]]:
         """Get the newest message_seq of several channels."""
-        refuse_if(len(body.channels) > _MAX_CHANNELS, f"more than {_MAX_CHANNELS} channels")
+        refuse_if(len(body.channels) > _MAX_CHANNELS, f"a request must not contain more than {_MAX_CHANNELS} channels")
         heads = await self._full_scan.read_heads(
             [channel_from_stored_id(channel.channel_id, channel.channel_type) for channel in body.channels]
         )
@@ -330,7 +330,7 @@ def _partial_mark(full_scan: FullScan, channel_id: str, channel_type: int = 0) -
 
 def _path_channel(request: web.Request) -> ChannelId:
     kind = path_int(request, "channel_type")
-    refuse_if(kind > _MAX_TYPE, "channel_type is out of range")
+    refuse_if(kind > _MAX_TYPE, f"channel_type must be at most {_MAX_TYPE}")
     return channel_from_stored_id(request.match_info["channel_id"], kind)
 
 

@@ -28,7 +28,7 @@ function NewChat({ user, onDone }) {
 
 function SearchOff() {
   return html`<small slot="list-header" class="search-off">
-    ${t("Search is off on this server. To turn it on, set this key and restart:")} <code>wukong.searchOn: true</code>
+    ${t("Search is off on this server. To enable it, add this setting and restart:")} <code>wukong.searchOn: true</code>
   </small>`;
 }
 

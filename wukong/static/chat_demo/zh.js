@@ -31,7 +31,7 @@ export default {
   "Open chat": "打开会话",
   "Group name": "群名",
   "Create group": "建群",
-  "Search is off on this server. To turn it on, set this key and restart:":
+  "Search is off on this server. To enable it, add this setting and restart:":
     "这台服务器关闭了搜索。要开启，请设置此项并重启：",
   Members: "成员",
   "Add a member": "添加成员",

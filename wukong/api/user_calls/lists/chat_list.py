@@ -63,8 +63,11 @@ class SyncAnswer(msgspec.Struct, kw_only=True):
 async def sync(call: Call, fields: SyncFields) -> SyncAnswer:
     """A page of the listed chats whose tags the client lacks, and the tags that are gone."""
     joined, slots, channels = fields.have or b"", call.slots, _named_channels(call, fields)
-    refuse_if(len(joined) % TAG_BYTES != 0, "have must consist of whole tags, joined without a separator")
-    refuse_if(len(joined) > TAGS_LIMIT_COUNT * TAG_BYTES, f"have has more than {TAGS_LIMIT_COUNT} tags")
+    refuse_if(
+        len(joined) % TAG_BYTES != 0,
+        "`have` must consist of whole tags from earlier responses, joined without a separator",
+    )
+    refuse_if(len(joined) > TAGS_LIMIT_COUNT * TAG_BYTES, f"`have` must not contain more than {TAGS_LIMIT_COUNT} tags")
     if channels is None:
         await slots.read_chats(call.uid)
     else:
@@ -91,7 +94,7 @@ def _named_channels(call: Call, fields: SyncFields) -> list[ChannelId] | None:
     channel = fields.channel(call.uid, call.slots.settings)
     if fields.chats is None:
         return None if channel is None else [channel]
-    refuse_if(channel is not None, "chats excludes channel_id and channel_type")
+    refuse_if(channel is not None, "chats cannot be combined with channel_id or channel_type")
     # A name that no chat can have is not listed. Refusing it would keep the other chats from the client.
     named = (each for each in fields.chats if each.is_storable(call.uid))
     return list(dict.fromkeys(stored_channel(each.channel_id, each.channel_type, call.uid) for each in named))

@@ -21,7 +21,10 @@ class SetChatFields(ChatFields, kw_only=True):
     deleted: Switch = None
 
     def __post_init__(self) -> None:
-        refuse_if(not requested_switches(self) and not self.deleted, f"name {', '.join(CHAT_SWITCHES)} or deleted")
+        refuse_if(
+            not requested_switches(self) and not self.deleted,
+            f"specify at least one of {', '.join(CHAT_SWITCHES)} or deleted",
+        )
 
 
 async def read(call: Call, fields: MarkFields) -> Ok:

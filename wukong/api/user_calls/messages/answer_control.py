@@ -13,7 +13,10 @@ class StopAnswerFields(MessageFields, kw_only=True):
     bot_uid: str
 
     def __post_init__(self) -> None:
-        refuse_if(not 0 < len(self.bot_uid.encode()) <= MAX_STRING_BYTES, f"bot_uid has 1 to {MAX_STRING_BYTES} bytes")
+        refuse_if(
+            not 0 < len(self.bot_uid.encode()) <= MAX_STRING_BYTES,
+            f"bot_uid must be 1 to {MAX_STRING_BYTES} bytes long",
+        )
 
 
 async def stop_answer(call: Call, fields: StopAnswerFields) -> Ok:

@@ -38,5 +38,5 @@ def parse_cursor(text: str, end: Cursor) -> Cursor:
     first, dot, rest = text.partition(".")
     changes, extras = read_cursor(first, end.changes.owner), _EXTRAS.fullmatch(rest)
     if changes is None or (dot and extras is None):
-        raise RequestRefused("cursor was not returned for this user and chat; begin again with an empty one")
+        raise RequestRefused("cursor is not valid for this user and chat; start again with an empty cursor")
     return Cursor(changes) if extras is None else Cursor(changes, int(extras[1]), int(extras[2]))

@@ -78,8 +78,11 @@ class PinsAnswer(msgspec.Struct):
 async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     """A page of a chat's messages, with the cursor from which `changes` keeps it up to date."""
     is_around = fields.around is not None
-    refuse_if(is_around and (fields.above is not None or bool(fields.below)), "around excludes above and below")
-    refuse_if(bool(fields.as_member) and fields.above is None, "as_member needs above")
+    refuse_if(
+        is_around and (fields.above is not None or bool(fields.below)),
+        "`around` cannot be combined with `above` or `below`",
+    )
+    refuse_if(bool(fields.as_member) and fields.above is None, "`as_member` can only be used together with `above`")
     limit = min(max(DEFAULT_LIMIT_COUNT if fields.limit is None else fields.limit, 1), MESSAGES_LIMIT_COUNT)
     chat = await call.open_chat(fields, lambda chat: _read_nearest(chat, fields, limit))
     first, last = chat.first_seq, chat.last_seq

@@ -123,5 +123,7 @@ def target_of(call: Call, fields: MessageFields) -> tuple[ChannelId, Actor, int]
     channel = call.channel_of(fields)
     if not _MESSAGE_ID.fullmatch(fields.message_id):
         # Version 0.4 has the same status for an id that no message can have.
-        raise RequestRefused("message_id is not the id of a message", status=404, error_code="message_not_found")
+        raise RequestRefused(
+            "message_id must be a message's id, as a string of digits", status=404, error_code="message_not_found"
+        )
     return channel, call.actor, int(fields.message_id)

@@ -36,7 +36,11 @@ async def search(call: Call, fields: SearchFields) -> SearchAnswer:
     channel = fields.channel(call.uid, call.slots.settings)
     await (call.check_user() if channel is None else call.open_chat(fields))
     if not call.chats.search.is_on:
-        raise RequestRefused("search is off on this server", status=403, error_code="search_off")
+        raise RequestRefused(
+            "search is off on this server; its operator can enable it with wukong.searchOn",
+            status=403,
+            error_code="search_off",
+        )
 
     def may_read(each: ChannelId) -> bool:
         if call.is_searched is not None and not call.is_searched(shown_id(each, call.uid), each.type):

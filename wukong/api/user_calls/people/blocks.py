@@ -33,8 +33,8 @@ class BlockFields(Fields, kw_only=True):
     uid: str
 
     def __post_init__(self) -> None:
-        refuse_if(not is_valid_uid(self.uid), "uid is not empty, and has no @, # or &")
-        refuse_if(len(self.uid.encode()) > MAX_STRING_BYTES, f"uid has more than {MAX_STRING_BYTES} bytes")
+        refuse_if(not is_valid_uid(self.uid), "uid must not be empty or contain @, # or &")
+        refuse_if(len(self.uid.encode()) > MAX_STRING_BYTES, f"uid must be at most {MAX_STRING_BYTES} bytes long")
 
 
 class BlockedFields(Fields, kw_only=True):

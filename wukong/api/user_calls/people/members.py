@@ -44,7 +44,7 @@ class PresenceFields(ChatFields, kw_only=True):
 
     def __post_init__(self) -> None:
         is_long = any(len(uid.encode()) > MAX_STRING_BYTES for uid in self.uids)
-        refuse_if(is_long, f"uids has a uid of more than {MAX_STRING_BYTES} bytes")
+        refuse_if(is_long, f"each uid in uids must be at most {MAX_STRING_BYTES} bytes long")
 
 
 class UserPresence(msgspec.Struct, gc=False):

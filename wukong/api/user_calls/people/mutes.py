@@ -30,7 +30,7 @@ class UnmuteFields(ChatFields, kw_only=True):
     uid: str
 
     def __post_init__(self) -> None:
-        refuse_if(not 0 < len(self.uid.encode()) <= MAX_STRING_BYTES, f"uid has 1 to {MAX_STRING_BYTES} bytes")
+        refuse_if(not 0 < len(self.uid.encode()) <= MAX_STRING_BYTES, f"uid must be 1 to {MAX_STRING_BYTES} bytes long")
 
 
 class MuteFields(UnmuteFields, kw_only=True):
@@ -67,7 +67,7 @@ async def prepare_mute(call: Call, fields: UnmuteFields) -> MuteAsModerator:
     seconds = fields.seconds if isinstance(fields, MuteFields) else 0
     refuse_for(check_mute(access, fields.uid, seconds))
     if seconds and is_system(access.state, fields.uid):
-        raise RequestRefused("a mute would not stop a system account", status=403, error_code="not_allowed")
+        raise RequestRefused("a system account cannot be muted in a chat", status=403, error_code="not_allowed")
     return MuteAsModerator(access.channel, fields.uid, call.uid, seconds)
 
 
