@@ -50,7 +50,7 @@ def test_a_part_is_replaced_and_the_text_around_it_stays() -> None:
 
 def test_a_name_goes_into_the_table_with_the_longest_pattern_and_needs_one() -> None:
     assert select_names(["b", "a.x", "a.y"], ["a.*"], ["*", "a.*", "a.y*"]) == ["a.x"]
-    with pytest.raises(CannotGenerate, match="no table takes b"):
+    with pytest.raises(CannotGenerate, match="b matches no table"):
         select_names(["b", "a.x"], ["a.*"], ["a.*"])
 
 

@@ -145,7 +145,7 @@ def test_on_a_python_that_is_too_old_the_command_names_a_fix() -> None:
         ("rocksdict", "sys.version_info = (3, 15)", "the server needs Python 3.11 to 3.14"),
         ("zstandard", "sys.version_info = (3, 15)", "the server needs Python 3.11 to 3.14"),
         ("uvloop", "sys.platform = 'win32'", "need Linux or macOS"),
-        ("uvloop", "pass", "leave out pip's --no-deps"),
+        ("uvloop", "pass", "again without pip's --no-deps"),
     ],
 )
 def test_the_server_names_the_cause_of_a_missing_dependency(missing: str, system: str, cause: str) -> None:

@@ -17,4 +17,4 @@ def test_bot_is_added_listed_and_removed(on_node: RunWukong) -> None:
 
 def test_invalid_address_is_refused(on_node: RunWukong) -> None:
     result = on_node("bot", "add", "helper", "nowhere at all")
-    assert result.exit_code == 1 and "write http://HOST:PORT/PATH" in result.stderr
+    assert result.exit_code == 1 and "use the form http://HOST:PORT/PATH" in result.stderr

@@ -117,7 +117,7 @@ def test_commands_print_what_changed(on_node: RunWukong, name: str) -> None:
     assert output("add", "ann", "ben") == "1 member added; were members already: ann"
     on_node("send", name, "minutes", "--uid", "ann")
     assert [output("delete"), output("delete")] == ["closed", "was closed already"]
-    assert "it is closed" in output("add", "ann")
+    assert "the channel is closed" in output("add", "ann")
     assert output("create", "cid") == "existed already, reopened; 1 member added; keeps its 2 members; 1 message so far"
     assert output("create", "cid", "dan", "--reset") == "existed already; 1 member added; 2 removed; 1 message so far"
 

@@ -25,7 +25,7 @@ def test_only_the_named_rules_change_and_a_refused_send_says_why(on_node: RunWuk
     on_node("channel", "rules", name, "--post", "moderators", "--edit-seconds", "0", "--recall-seconds", "5")
     shown = on_node("channel", "rules", name, "--recall-seconds", "none").stdout.splitlines()
     assert {"history: all", "post: moderators", "edit_seconds: 0", "recall_seconds: none"} <= set(shown)
-    assert "--edit-seconds is a number" in on_node("channel", "rules", name, "--edit-seconds", "soon").stderr
+    assert "--edit-seconds must be a number" in on_node("channel", "rules", name, "--edit-seconds", "soon").stderr
     assert "only moderators may post" in on_node("send", name, "hello", "--uid", "ben").stderr
 
 
@@ -33,5 +33,5 @@ def test_data_is_replaced_shown_and_deleted(on_node: RunWukong, name: str) -> No
     text = '{"name": "午饭", "price": 1.10}'
     assert on_node("channel", "data", name, text).stdout == f"{text}\n"
     assert json_output(on_node("channel", "data", name, "--json")) == {"name": "午饭", "price": 1.1}
-    assert "not JSON" in on_node("channel", "data", name, "{name}").stderr
+    assert "not valid JSON" in on_node("channel", "data", name, "{name}").stderr
     assert on_node("channel", "data", name, "null").stdout == "null\n"

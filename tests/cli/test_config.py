@@ -126,7 +126,7 @@ def test_init_makes_files_private_only_on_request(
     assert wukong("config", "init", "--app", *options, str(path)).exit_code == 0
     assert load_config(str(path), {}, local_defaults=False)[0].wukong.files.access == access
     path.write_text(re.sub("#?access: members", "access: member", path.read_text()))
-    assert "give one of: link, members" in wukong("config", "check", str(path)).output
+    assert "use one of: link, members" in wukong("config", "check", str(path)).output
 
 
 def test_init_gives_the_back_end_only_its_own_secrets(wukong: RunWukong, tmp_path: Path) -> None:
@@ -180,14 +180,14 @@ def test_init_for_an_app_writes_both_files_or_none(wukong: RunWukong, tmp_path: 
 @pytest.mark.parametrize(
     ("options", "advice"),
     [
-        ("--webhook http://127.0.0.1:8080/", "add --app"),
-        ("--domain im.example.com", "add --app"),
-        ("--private-files", "add --app"),
+        ("--webhook http://127.0.0.1:8080/", "requires --app"),
+        ("--domain im.example.com", "requires --app"),
+        ("--private-files", "requires --app"),
         ("--app --public --domain im.example.com", "behind nginx"),
-        ("--app --webhook 127.0.0.1:8080", "a whole URL"),
-        ("--app --webhook http:///webhook", "a whole URL"),
-        ("--app --domain https://im.example.com", "only a host name"),
-        ("--app --domain=", "only a host name"),
+        ("--app --webhook 127.0.0.1:8080", "a complete URL"),
+        ("--app --webhook http:///webhook", "a complete URL"),
+        ("--app --domain https://im.example.com", "plain ASCII host name"),
+        ("--app --domain=", "plain ASCII host name"),
     ],
 )
 def test_init_refuses_options_that_give_no_working_file(

@@ -62,7 +62,7 @@ def test_tail_continues_after_a_server_restart(
     with tailing("lunch") as (tail, output, errors):
         assert output.readline().endswith("ann: one\n")
         server.stop()
-        assert "Retrying until the server answers" in errors.readline()
+        assert "Retrying until the server responds" in errors.readline()
         server.run_with(server.write_config())
         server.wait_ready()
         wukong("send", "lunch", "two", "-u", "ann", "--http")

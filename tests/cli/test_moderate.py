@@ -114,7 +114,7 @@ def test_the_reports_of_one_channel_are_listed_and_closed_together(on_node: RunW
 
 def test_time_without_a_unit_is_refused(on_node: RunWukong) -> None:
     result = on_node("moderate", "ban", "troll", "--for", "a while")
-    assert result.exit_code == 2 and "write 30m, 12h or 7d" in result.stderr
+    assert result.exit_code == 2 and "such as 30m, 12h or 7d" in result.stderr
 
 
 def test_commands_print_what_changed_and_what_remains(on_node: RunWukong) -> None:
@@ -128,7 +128,7 @@ def test_commands_print_what_changed_and_what_remains(on_node: RunWukong) -> Non
     assert output("ban", "--for", "1h").endswith("; replaces the ban until lifted")
     output("mute", "--in", room)
     assert output("unban") == f"may log in again; still muted in group {room}"
-    assert output("unmute") == f"had no mute; still muted in group {room}"
+    assert output("unmute") == f"was not muted; still muted in group {room}"
     output("mute")
     assert output("unmute", "--in", room) == f"mute lifted in group {room}; still muted everywhere"
     assert output("unmute") == "may write again"

@@ -91,7 +91,7 @@ def test_erase_needs_confirmation(on_node: RunWukong, name: str) -> None:
 def test_forget_without_confirmation_lists_its_effects_line_by_line(on_node: RunWukong) -> None:
     lines = on_node("erase", "ann", "--forget").stderr.splitlines()
     assert [line.split(": ")[1] for line in lines[:3]] == ["erases", "deletes", "keeps"]
-    assert lines[3:] == ["wukong: Forget ann, for good? Confirm with --yes"]
+    assert lines[3:] == ["wukong: Forget ann permanently? Confirm with --yes"]
 
 
 def test_forget_erases_the_messages_and_then_the_memberships(on_node: RunWukong, name: str) -> None:
@@ -139,7 +139,7 @@ TOO_OLD = (503, {"status": 503, "msg": "run `wukong cluster upgrade`"})
         ([(404, "404 page not found")], 1, "nothing was changed"),
         ([TOO_OLD], 3, "nothing was changed"),
         ([FORGOTTEN, TOO_OLD], 3, "2 messages of ann erased in all channels, but the user is not completely forgotten"),
-        ([FORGOTTEN, FORGOTTEN], 0, "pending: node 3 did not answer"),
+        ([FORGOTTEN, FORGOTTEN], 0, "pending: node 3 did not respond"),
     ],
 )
 def test_forget_says_how_far_it_got(

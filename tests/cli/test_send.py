@@ -37,7 +37,7 @@ def test_empty_text_is_refused(on_node: RunWukong) -> None:
     for text in ("", "-"):
         result = on_node("send", "bob", text, "-u", "alice", "-t", "person", text="\n")
         assert result.exit_code == 2
-        assert "the text is empty" in result.stderr
+        assert "the message text must not be empty" in result.stderr
 
 
 def test_repeated_client_msg_no_is_stored_once(on_node: RunWukong, node: ServerProcess) -> None:

@@ -155,7 +155,7 @@ def test_nginx_exposes_neither_a_remote_webhook_nor_a_console_without_a_url(mach
 
 def test_without_a_proxy_nginx_is_left_out(machine: Machine) -> None:
     machine.configure({"external": {}, "wsAddr": "ws://0.0.0.0:80"})
-    assert "nginx is left out" in machine.set_up()["notes"][0]
+    assert "nginx was skipped" in machine.set_up()["notes"][0]
     assert not (machine.root / "etc/nginx").exists()
     assert "AmbientCapabilities=CAP_NET_BIND_SERVICE" in machine.files()[UNIT]
     assert machine.run("--only", "nginx").exit_code == 2
@@ -207,7 +207,7 @@ def test_below_another_root_it_reads_the_sites_of_that_root(machine: Machine) ->
     assert UNIT not in machine.files()
 
     machine.write("etc/nginx/sites-available/shop", "server { listen [::]:80 default_server; }")
-    assert "nginx has not tested" in machine.set_up()["notes"][-1]
+    assert "not tested with `nginx -t`" in machine.set_up()["notes"][-1]
     assert re.findall("listen (.*);", machine.files()[SITE]) == ["80", "[::]:80", "443 ssl", "[::]:443 ssl"]
 
 

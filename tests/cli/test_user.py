@@ -75,7 +75,7 @@ async def test_only_that_user_is_affected_on_nodes_workers_and_fronts(wukong: Ru
         cluster[3].kill()
         partial = await to_thread(wukong, "user", "ann", "--kick", "--api", cluster.http_url)
         assert partial.exit_code == 1
-        assert "node 3 does not answer, so its connections may still be open" in partial.stdout
+        assert "node 3 does not respond, so its connections may still be open" in partial.stdout
     finally:
         cluster.close()
 

@@ -89,7 +89,7 @@ def test_a_bucket_takes_both_keys_from_one_source_and_hides_them() -> None:
     bucket = config.wukong.files.s3
     assert (bucket.access_key_id, bucket.secret_access_key, config.files_dir) == (*AWS.values(), None)
     assert "-of-aws" not in f"{config!r} {masked_settings(config)}"
-    assert "not both set" in errors_of(f"{BUCKET}      accessKeyId: ours", QUIET | AWS)[0]
+    assert "both are required" in errors_of(f"{BUCKET}      accessKeyId: ours", QUIET | AWS)[0]
     assert load(f"{BUCKET}      useRole: true", QUIET | AWS)[0].wukong.files.s3.access_key_id == ""
     assert load(ON, QUIET | AWS)[0].wukong.files.s3.access_key_id == ""
 
@@ -98,11 +98,11 @@ def test_a_bucket_takes_both_keys_from_one_source_and_hides_them() -> None:
 @pytest.mark.parametrize(
     ("text", "error"),
     [
-        (BUCKET, "not both set"),
-        (f"{BUCKET}      useRole: true\n      accessKeyId: ours", "useRole: set together with keys"),
+        (BUCKET, "both are required"),
+        (f"{BUCKET}      useRole: true\n      accessKeyId: ours", "useRole: cannot be combined with access keys"),
         (f"{ON}    s3: {{endpoint: 'https://s3.example'}}", "s3.bucket: not set"),
         (f"{ON}    maxBytes: 2GiB", "dailyBytes: less than"),
-        (f"{ON}    dir: /srv/data/files\ndataDir: /srv/data", "dir: within dataDir"),
+        (f"{ON}    dir: /srv/data/files\ndataDir: /srv/data", "dir: is inside dataDir"),
         (f"{ON}    addr: 0.0.0.0:5200", "already used by wsAddr"),
         (ON.replace("example", "example/wukong-files/"), "the server appends"),
         (ON.replace("example", "example/?key=1"), "the server appends"),
@@ -116,7 +116,7 @@ def test_combinations_that_cannot_work_are_refused(text: str, error: str) -> Non
 
 def test_a_bucket_without_an_address_causes_a_warning() -> None:
     (warning,) = load("wukong: {files: {s3: {bucket: chat}}}")[1]
-    assert "files are off; set wukong.files.url" in warning
+    assert "files are disabled; set wukong.files.url" in warning
 
 
 def test_a_loopback_address_causes_a_warning_if_clients_are_elsewhere() -> None:

@@ -4,8 +4,8 @@ import json
 from collections import Counter
 
 from tests.config.loading import without_file
-from wukong.config import cluster_settings, config_keys, masked_settings
-from wukong.config.keys import environment_name
+from wukong.config import Config, cluster_settings, config_keys, masked_settings
+from wukong.config.keys import CLUSTER_SETTING_PATHS, environment_name
 
 
 def test_paths_and_environment_names_are_unique() -> None:
@@ -84,6 +84,12 @@ SETTINGS: dict[str, tuple[str, str, object, object]] = {
     # per slot
     "webhook_backlog_bytes": ("WUKONG_WEBHOOKBACKLOGBYTES", "1MiB", 67_108_864, 65_536),
 }
+
+
+def test_every_cluster_setting_has_its_name_in_the_configuration_file() -> None:
+    assert set(cluster_settings(Config())) - set(CLUSTER_SETTING_PATHS) == {"system_uid", "cmd_suffix"}
+    paths = {path for text in CLUSTER_SETTING_PATHS.values() for path in text.split(" or ")}
+    assert paths <= {key.path for key in config_keys()}
 
 
 def test_cluster_settings_follow_the_configuration() -> None:

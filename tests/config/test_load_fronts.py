@@ -29,4 +29,4 @@ def test_node_with_data_does_not_become_a_front(tmp_path: Path) -> None:
     config, warnings = load(tmp_path, nodeId="1", initNodes="1@a 2@b:7000")
     assert not config.cluster.is_front
     assert config.cluster.founders == {1, 2}
-    assert any("starting as replica" in warning and "has the data of a node" in warning for warning in warnings)
+    assert any("starting as replica" in warning and "contains the data of a node" in warning for warning in warnings)

@@ -60,27 +60,39 @@ def test_hooks_from_the_environment(text: str, urls: list[str]) -> None:
 @pytest.mark.parametrize(
     ("text", "line", "message"),
     [
-        ("- url: 10.0.0.5/check", 3, "[1].url: is not a URL; write http://"),
-        ("- url: ftp://10.0.0.5", 3, "[1].url: is not a URL; write http://"),
-        ("- http://a/\n    - timeout: 2s", 4, "[2]: has no url; write url: http://"),
-        ("- url: http://a/\n      timeout: 2 sec", 4, "[1].timeout: '2 sec' is not a duration; write one like 500ms"),
-        ("- url: http://a/\n      timeout: 2h", 4, "[1].timeout: 2h is out of range; give 10ms to 1m"),
+        ("- url: 10.0.0.5/check", 3, "[1].url: is not a URL; use the form http://"),
+        ("- url: ftp://10.0.0.5", 3, "[1].url: is not a URL; use the form http://"),
+        ("- http://a/\n    - timeout: 2s", 4, "[2]: has no url; add url: http://"),
+        (
+            "- url: http://a/\n      timeout: 2 sec",
+            4,
+            "[1].timeout: '2 sec' is not a duration; use a value such as 500ms",
+        ),
+        ("- url: http://a/\n      timeout: 2h", 4, "[1].timeout: 2h is out of range; it must be 10ms to 1m"),
         (
             "- url: http://a/\n      onFailure: close",
             4,
-            "[1].onFailure: 'close' is unknown; give one of: store, refuse",
+            "[1].onFailure: 'close' is unknown; use one of: store, refuse",
         ),
-        ("- url: http://a/\n      channelTypes: [300]", 4, "[1].channelTypes: 300 is out of range; give 0 to 255"),
-        ("- url: http://a/\n      channelTypes: {a: b}", 4, "[1].channelTypes: takes a list, like [0, 255]"),
-        ("- url: http://a/\n      form: all", 4, "[1].form: is unknown; an entry has url, plugin, timeout"),
-        ("- url: http://a/\n      plugin: p", 3, "[1]: has both url and plugin; leave one out"),
-        ("- url: http://a/\n      from: api", 4, "[1].from: 'api' is unknown; give one of: clients, all"),
-        ("- {url: http://a/}\n    - []", 4, "[2]: is not an entry; write {url: http://HOST/PATH, timeout: 1s}"),
-        ("- http://a/\n" * 17, 2, ": has 17 entries; leave at most 16"),
+        (
+            "- url: http://a/\n      channelTypes: [300]",
+            4,
+            "[1].channelTypes: 300 is out of range; it must be 0 to 255",
+        ),
+        ("- url: http://a/\n      channelTypes: {a: b}", 4, "[1].channelTypes: must be a list, like [0, 255]"),
+        ("- url: http://a/\n      form: all", 4, "[1].form: is unknown; the allowed fields are url, plugin, timeout"),
+        ("- url: http://a/\n      plugin: p", 3, "[1]: has both url and plugin; remove one of them"),
+        ("- url: http://a/\n      from: api", 4, "[1].from: 'api' is unknown; use one of: clients, all"),
+        (
+            "- {url: http://a/}\n    - []",
+            4,
+            "[2]: is not a valid hook; use the form {url: http://HOST/PATH, timeout: 1s}",
+        ),
+        ("- http://a/\n" * 17, 2, ": has 17 entries, but at most 16 are allowed"),
         (
             "url: http://a/",
             3,
-            ".url: wukong.beforeSend takes a list, like [{url: http://HOST/PATH}], not keys below it",
+            ".url: wukong.beforeSend must be a list, like [{url: http://HOST/PATH}], not a section with nested keys",
         ),
     ],
 )
@@ -91,5 +103,5 @@ def test_errors_name_the_line_and_a_correct_form(text: str, line: int, message: 
 
 
 def test_invalid_json_in_a_variable_is_an_error() -> None:
-    with pytest.raises(ConfigError, match=r"WK_WUKONG_BEFORESEND.*is not YAML or JSON; write \[\{url"):
+    with pytest.raises(ConfigError, match=r"WK_WUKONG_BEFORESEND.*is not valid YAML or JSON; use the form \[\{url"):
         without_file(WK_WUKONG_BEFORESEND='[{"url": "http://a/"')

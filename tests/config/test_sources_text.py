@@ -32,7 +32,7 @@ def test_unicode_encodings(content: bytes) -> None:
 
 def test_file_in_another_encoding_is_reported_with_its_line() -> None:
     (error,) = errors_of(b"mode: release\n" + TEXT.encode("gbk"))
-    assert error.startswith("wk.yaml:2: is not UTF-8 text, perhaps GBK; save the file as UTF-8")
+    assert error.startswith("wk.yaml:2: is not UTF-8 text (it may be GBK); save the whole file as UTF-8")
 
 
 def test_tabs_around_a_value() -> None:

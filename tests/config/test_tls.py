@@ -30,12 +30,16 @@ def test_errors_of_certificates_and_keys_have_advice() -> None:
         (write("order.pem", issuers + own), good_key, "put the server's certificate before"),
         (write("im.der", certificate.public_bytes(DER)), good_key, "openssl x509 -inform DER"),
         (good, write("der.key", der_key), "openssl pkey -inform DER"),
-        (good, write("locked.key", locked), "the server cannot ask for its pass phrase; openssl pkey -in"),
+        (
+            good,
+            write("locked.key", locked),
+            "the server cannot ask for its pass phrase; remove the pass phrase with `openssl pkey -in",
+        ),
         (good_key, good, "has no certificate"),
         (write("bom.pem", b"\xef\xbb\xbf" + own), good_key, "save it as ASCII"),
         (good, write("bom.key", plain.decode().encode("utf-16")), "save it as ASCII"),
         (write("joined.pem", own.strip() + issuers), good_key, "start a new line before each -----BEGIN"),
-        (write("cut.pem", own[:200]), good_key, "set a PEM certificate and its key"),
+        (write("cut.pem", own[:200]), good_key, "specify a PEM certificate and its key"),
         ("missing.pem", good_key, "there is no file 'missing.pem'"),
     ]
     for cert_file, key_file, advice in cases:

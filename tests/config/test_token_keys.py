@@ -25,7 +25,7 @@ def test_short_secrets_and_pem_keys_as_secrets_are_errors() -> None:
     [
         (b"no key", "has no public key in PEM format"),
         (b"-----BEGIN PUBLIC KEY-----\nbm8=\n-----END PUBLIC KEY-----\n", "has no public key in PEM format"),
-        (P256.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()), "has a private key"),
+        (P256.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()), "contains a private key"),
         *((key.public_key().public_bytes(Encoding.PEM, SPKI), "an unsupported type of key") for key in UNSUPPORTED),
     ],
 )

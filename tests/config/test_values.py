@@ -89,18 +89,18 @@ READ: list[tuple[ValueType[Any], values.RawValue, object]] = [
 ]
 
 REFUSED: list[tuple[ValueType[Any], values.RawValue, str]] = [
-    (values.duration(SECOND_MS), "180", "180 means nanoseconds; write a unit, like 180s"),
+    (values.duration(SECOND_MS), "180", "180 has no unit, so it means nanoseconds; add a unit, as in 180s"),
     *((values.go_bool, text, f"'{text}' is not a boolean") for text in ("yes", "on", "maybe")),
     (values.strict_bool, "maybe", "'maybe' is not a boolean"),
     *((SIZE, text, "is not a size") for text in ("1MB", "1.5MiB", "-1", "big")),
     (SIZE_OR_OFF, "1", "out of range"),
-    (values.number(1, 1023), "1024", "1024 is out of range; give 1 to 1023"),
+    (values.number(1, 1023), "1024", "1024 is out of range; it must be 1 to 1023"),
     (values.number(), "-1", "-1 is out of range"),
     (values.number(), "1.5", "is not a whole number"),
-    (values.number(0, 4), "debug", "is not a whole number; give 0 to 4"),
-    (values.seeds, "10.0.0.1:11110", "write ID@HOST:PORT"),
-    (values.seeds, "2048@a", "give 1 to 1023"),
-    (values.text, ["a", "b"], "takes one value, not a list"),
+    (values.number(0, 4), "debug", "is not a whole number; it must be 0 to 4"),
+    (values.seeds, "10.0.0.1:11110", "use the form ID@HOST:PORT"),
+    (values.seeds, "2048@a", "it must be 1 to 1023"),
+    (values.text, ["a", "b"], "must be one value, not a list"),
     (values.networks, "proxy.example", "is not an IP address or network"),
     (values.url, "hook:hunter2@10.0.0.1", "is not a URL"),
     *((values.accounts, [f"boss{rest}"], "account") for rest in ("", ":hunter2", ":hunter2:read")),
@@ -130,7 +130,7 @@ def test_durations_are_parsed_as_by_go() -> None:
     "text", ["", "s", "5x", "5 s", "-5s", "1h 30m", "ms500", "1.2.3s", "1e3s", "10sec", "5S", "١s"]
 )
 def test_invalid_duration_is_refused_with_an_example(text: str) -> None:
-    with pytest.raises(ValueError, match="write one like 500ms, 10s, 3m, 1h or 7d"):
+    with pytest.raises(ValueError, match="use a value such as 500ms, 10s, 3m, 1h or 7d"):
         parse_duration_ms(text)
 
 

@@ -101,7 +101,7 @@ LOOPBACK_CLIENTS = PUBLIC_CLIENTS.replace(":5100", "127.0.0.1:5100")
         ("WK_GATEWAY_LISTENERS", "[", "addr: 127.0.0.1:1\nwsAddr: 127.0.0.1:2", "set WK_ADDR instead"),
         ("WK_GATEWAY_TOKEN_AUTH_ON", "false", "", "set WK_TOKENAUTHON instead"),
         ("WK_GATEWAY_TOKEN_AUTH_ON", "true", "tokenAuthOn: true", "set WK_TOKENAUTHON instead"),
-        ("WK_MESSAGE_PERSON_WHITELIST_ENABLED", "0", "", "to the opposite instead"),
+        ("WK_MESSAGE_PERSON_WHITELIST_ENABLED", "0", "", "to the opposite value instead"),
         ("WK_MESSAGE_SYSTEM_UID", "notices", "", "/user/systemuids_add"),
     ],
 )

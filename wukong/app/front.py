@@ -42,7 +42,10 @@ class _PublicAccess:
     """Access policy of a front's HTTP port: no authentication, and 404 with the addresses of nodes for other routes."""
 
     def __init__(self, nodes: str) -> None:
-        self._text = f"this is a front, which only serves health checks and /metrics; ask a node: {nodes}"
+        self._text = (
+            "this is a front (a connection proxy), which only serves health checks and /metrics; send the request to "
+            f"a node: {nodes}"
+        )
 
     def refusal(self, request: web.Request) -> web.Response | None:
         is_known_route = request.match_info.http_exception is None

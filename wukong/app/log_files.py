@@ -73,4 +73,6 @@ class _RotatingFile(RotatingFileHandler):
         """Report a failed write to the log file on stderr once, not for every line."""
         if not self._has_failed:
             self._has_failed = True
-            sys.stderr.write(f"wukong: {self.baseFilename} cannot be written, lines are missing: {sys.exc_info()[1]}\n")
+            sys.stderr.write(
+                f"wukong: {self.baseFilename} cannot be written, so log lines are being lost: {sys.exc_info()[1]}\n"
+            )

@@ -88,4 +88,4 @@ def configure_logging(*, level: str, log_format: str, node_id: int, directory: P
         handler.setFormatter(JsonFormatter(node_id) if log_format == JSON else LineFormatter())
     logging.basicConfig(level=level, handlers=handlers)
     if error_text:
-        logging.getLogger("wukong").warning("logger.dir: no log files are written in %s: %s", directory, error_text)
+        logging.getLogger("wukong").warning("logger.dir: cannot write log files in %s: %s", directory, error_text)

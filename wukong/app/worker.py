@@ -87,7 +87,7 @@ class Worker:
 
     def _fail(self, error: Exception) -> NoReturn:
         """A worker that has missed a message must not serve anybody."""
-        log.error("a worker cannot go on: %s", error, exc_info=None if isinstance(error, Diverged) else error)
+        log.error("this worker process has to exit: %s", error, exc_info=None if isinstance(error, Diverged) else error)
         self._report_damage()
         self.parent.exit(_FAILED)
 

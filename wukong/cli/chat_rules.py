@@ -124,7 +124,7 @@ async def rules(
 
 def _parse_time_limit(name: str, text: str) -> int | None:
     if text != _NO_LIMIT and not text.isdecimal():
-        raise ValueError(f"--{name.replace('_', '-')} is a number of seconds, or {_NO_LIMIT} for no limit")
+        raise ValueError(f"--{name.replace('_', '-')} must be a number of seconds, or {_NO_LIMIT} for no limit")
     return None if text == _NO_LIMIT else int(text)
 
 
@@ -148,7 +148,7 @@ async def data(
         try:
             new = msgspec.json.decode(text, type=msgspec.Raw)
         except msgspec.DecodeError as error:
-            raise ValueError(f"the data is not JSON: {error}") from None
+            raise ValueError(f"the channel data is not valid JSON: {error}") from None
         await admin.call("POST", "/channel/data", body={**named, "data": new})
     found = (await admin.ask(RawData, "GET", "/channel/data", query=named)).data
     return Result(found, printable(msgspec.json.format(bytes(found), indent=0).decode()))

@@ -25,7 +25,7 @@ def add(name: Name, api: Api = DEFAULT_API, tcp: Tcp = "", token: Token = "") ->
     Example: wukong context add prod --api http://node1:5001 --token "$TOKEN"
     """
     if not name.strip():
-        raise typer.BadParameter("the name is empty", param_hint="NAME")
+        raise typer.BadParameter("the server's name must not be empty", param_hint="NAME")
     tcp = tcp or default_tcp_address(parse_api_urls(api)[0])
     saved = contexts.load()
     saved.servers[name] = contexts.Server(api, tcp, token)

@@ -84,7 +84,7 @@ class _Commands(Group):
         name = args[0]
         groups = [group for group, item in self.commands.items() if name in getattr(item, "commands", ())]
         if groups and name not in self.commands:
-            ctx.fail(f"No such command {name!r}; there is " + ", ".join(f"`wukong {group} {name}`" for group in groups))
+            ctx.fail(f"No such command {name!r}; try " + ", ".join(f"`wukong {group} {name}`" for group in groups))
         return super().resolve_command(ctx, args)
 
 

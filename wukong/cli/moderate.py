@@ -31,7 +31,7 @@ def parse_seconds(text: str | int) -> int:
     try:
         return duration(SECOND_MS, 3_650 * DAY_MS).read(text) // SECOND_MS
     except ValueError as error:
-        raise typer.BadParameter(f"{error}; write 30m, 12h or 7d") from None
+        raise typer.BadParameter(f"{error}; use a duration such as 30m, 12h or 7d") from None
 
 
 Uid = Annotated[str, typer.Argument(help="User id.")]
@@ -129,7 +129,7 @@ async def unmute(admin: FailoverClient, uid: Uid, where: ChannelOption = "", kin
     await admin.unmute(uid, where, kind)
     old = _find(before, "mute", where, kind)
     remaining = _describe_remaining(before, old)
-    outcome = "had no mute" if old is None else "mute lifted" if remaining else "may write again"
+    outcome = "was not muted" if old is None else "mute lifted" if remaining else "may write again"
     text = f"{printable(uid)}: {outcome}{_where(where, kind)}{remaining}"
     return Result({"uid": uid, "channel_id": where, "lifted": old is not None}, text)
 

@@ -20,7 +20,7 @@ _STATES: Final = {
     "done": "purged",
     "idle": "not purged, because it has restarted; run the command again",
     "failed": "not purged: {detail}; correct that, and run the command again",
-    "away": "not purged, because it does not answer; run the command again when it is back",
+    "away": "not purged, because it does not respond; run the command again when it is back",
     "unsupported": "not purged, because it has an older version or is starting; run the command again later",
 }
 
@@ -67,12 +67,21 @@ def _warn_of_consequences(status: dict[str, Any]) -> None:
     since = "your last backup (none is recorded)"
     if backup_ms := status["last_backup_ms"]:
         since = f"the last backup ({datetime.fromtimestamp(backup_ms // 1000).astimezone()})"
-    warn(f"a purge deletes the log: `restore --until` will reach no time between {since} and the next one")
-    warn("messages that were sent since then and deleted by retention can no longer be restored; back up first")
+    warn(
+        f"a purge deletes the Raft log, so `restore --until` cannot restore to any time between {since} and the next "
+        "backup"
+    )
+    warn(
+        "messages that were sent since the last backup and deleted by retention can no longer be restored; back up "
+        "first"
+    )
     warn("the next backup will be a full one; existing backups keep the erased content")
     for node in status["nodes"]:
         if node["state"] == "away":
-            warn(f"node {node['node_id']} is away: it will not be purged, and will copy all rows when it is back")
+            warn(
+                f"node {node['node_id']} is unavailable: it will not be purged, and will copy all data from the other "
+                "nodes when it is back"
+            )
         elif node["state"] == "unsupported":
             warn(f"node {node['node_id']} has an older version: it will not be purged")
 

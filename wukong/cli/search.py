@@ -24,7 +24,10 @@ if TYPE_CHECKING:
 _PAGES_LIMIT_COUNT: Final = 100
 """A page can be short or empty. Each has a hit unless the server has skipped thousands of hidden messages."""
 _INCOMPLETE: Final = "some messages aren't searchable yet, because the node is still indexing them; search again later"
-_TOO_BROAD: Final = "the search ended early, because too many hidden messages have these words; add words or --channel"
+_TOO_BROAD: Final = (
+    "the search ended early, because too many hidden messages contain these words; narrow it with more words or "
+    "--channel"
+)
 
 
 @api_command

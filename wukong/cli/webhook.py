@@ -69,13 +69,13 @@ async def drop(
     selection = _selection(ids, all_, event)
     if not yes:
         selected = f"all refused {event or 'events'}" if all_ else format_count(len(ids or []), "refused event")
-        confirm(f"Discard {selected}? The back end will never get them.", as_json=as_json, allow_unattended=not all_)
+        confirm(f"Discard {selected}? The backend will never receive them.", as_json=as_json, allow_unattended=not all_)
     return await _release(admin, "drop", selection, "discarded")
 
 
 def _selection(ids: list[str] | None, all_: bool, event: str) -> dict[str, Any]:
     if bool(ids) == all_:
-        raise typer.BadParameter("give the ids of events, or --all")
+        raise typer.BadParameter("specify either event ids or --all")
     if event and not all_:
         raise typer.BadParameter("--event needs --all")
     return {"all": True, "event": event} if all_ else {"ids": ids}
@@ -102,7 +102,7 @@ def _describe_events(refused_events: dict[str, Any], event: str) -> str:
     ]
     total = sum(count for name, count in refused_events["counts"].items() if event in ("", name))
     if total > len(lines):
-        lines.append(f"and {total - len(lines):,} more: --limit")
+        lines.append(f"and {total - len(lines):,} more; raise --limit to show them")
     return "\n".join(lines) or "no refused events"
 
 
@@ -111,5 +111,5 @@ def _describe_event(event: dict[str, Any]) -> str:
         return " ".join(event["entries"])
     message = f"message {event['message_idstr']} by {event['from_uid']}" if event["message_id"] else "a deleted message"
     if "change" in event:
-        message = f"{event['change']} by {event['from_uid'] or 'the back end'} at message_seq {event['message_seq']}"
+        message = f"{event['change']} by {event['from_uid'] or 'the backend'} at message_seq {event['message_seq']}"
     return f"{message} in {channel_name(event['channel_type'], event['channel_id'])}"

@@ -85,9 +85,9 @@ class _TreeBuilder:
         Raises yaml.MarkedYAMLError."""
         self._count += 1
         if self._count > MAX_VALUES:
-            raise _yaml_error(node, f"more than {MAX_VALUES:,} keys and values")
+            raise _yaml_error(node, f"the file has more than {MAX_VALUES:,} keys and values")
         if depth > MAX_DEPTH:
-            raise _yaml_error(node, f"nested deeper than {MAX_DEPTH} levels")
+            raise _yaml_error(node, f"values are nested deeper than {MAX_DEPTH} levels")
         if not node.tag.startswith(_TAG) or "/" in node.tag.removeprefix(_TAG):
             raise _yaml_error(node, f"the tag {node.tag} is not supported")
         if isinstance(node, yaml.ScalarNode):
@@ -106,7 +106,7 @@ class _TreeBuilder:
         merged: dict[str, object] = {}
         for key, value in node.value:
             if not isinstance(key, yaml.ScalarNode):
-                raise _yaml_error(key, "a key is not a text")
+                raise _yaml_error(key, "a key must be a string")
             key_path = f"{path}.{key.value}" if path else key.value
             self.lines.setdefault(key_path, _line(key.start_mark))
             if key.tag == f"{_TAG}merge":
@@ -114,7 +114,7 @@ class _TreeBuilder:
                     tree = self.build(source, key_path, depth + 1)
                     merged = {**tree, **merged} if isinstance(tree, dict) else merged
             elif key.value in mapping:
-                raise _yaml_error(key, f"the key {key.value!r} exists twice; merge both into one")
+                raise _yaml_error(key, f"the key {key.value!r} appears twice; merge the two entries")
             else:
                 mapping[key.value] = self.build(value, key_path, depth + 1)
         return {**merged, **mapping}
@@ -128,7 +128,7 @@ def read_toml(text: str) -> Document:
     """Parse the text of a TOML configuration file, with the line number of each key. Raises ValueError."""
     if match := _LONG_TOML_KEY.search(text):
         line = text.count("\n", 0, match.start()) + 1
-        raise ValueError(f"a key has more than {MAX_DEPTH} parts (at line {line})")
+        raise ValueError(f"a key has more than {MAX_DEPTH} dot-separated parts (at line {line})")
     return Document(tomllib.loads(text), dict(_toml_lines(text)))
 
 

@@ -47,37 +47,45 @@ def check_files(config: Config, errors: list[str], warnings: list[str]) -> None:
     files = config.wukong.files
     if not files.on:
         if files.s3.bucket:
-            warnings.append(f"{_PREFIX}s3.bucket: has no effect, because files are off; set {_PREFIX}url")
+            warnings.append(f"{_PREFIX}s3.bucket: has no effect, because files are disabled; set {_PREFIX}url")
         return
     url = urlsplit(files.url)
     if url.query or url.fragment or "@" in url.netloc or url.path.rstrip("/").endswith("/wukong-files"):
         errors.append(
-            f"{_PREFIX}url: the server appends /wukong-files/ and the rest to it, and shows it to all users; write "
-            "only the address of the server, such as https://chat.example.com"
+            f"{_PREFIX}url: must be only the server's base URL, such as https://chat.example.com, because all users "
+            "see it and the server appends /wukong-files/ itself"
         )
     clients_url = config.external_addresses().ws_addr
     if is_loopback_url(files.url) and config.public_client_addresses() and not is_loopback_url(clients_url):
         warnings.append(
-            f"{_PREFIX}url: only works on this machine, but clients connect to {clients_url}. Messages keep this "
-            "address forever; set it to the one at which clients reach the files"
+            f"{_PREFIX}url: only works on this machine, but clients connect to {clients_url}. Messages keep this URL "
+            "forever, so set it to a URL that clients can reach"
         )
     if files.daily_bytes < files.max_bytes:
-        errors.append(f"{_PREFIX}dailyBytes: less than {_PREFIX}maxBytes, so no large file would fit; raise it")
+        errors.append(
+            f"{_PREFIX}dailyBytes: less than {_PREFIX}maxBytes, so a file of the maximum size would exceed the daily "
+            "quota; raise it"
+        )
     if files.s3.bucket:
         _check_bucket(files.s3, errors)
     elif files.s3 != BucketConfig():
-        errors.append(f"{_PREFIX}s3.bucket: not set, but other keys of {_PREFIX}s3 are; set it, or remove them")
+        errors.append(f"{_PREFIX}s3.bucket: not set, but other settings in {_PREFIX}s3 are; set it, or remove them")
     elif files.dir.resolve().is_relative_to(config.data_dir.resolve()):
-        errors.append(f"{_PREFIX}dir: within dataDir, which a restore needs empty; choose a directory beside it")
+        errors.append(
+            f"{_PREFIX}dir: is inside dataDir, which must be empty for a restore; choose a directory outside dataDir"
+        )
 
 
 def _check_bucket(bucket: BucketConfig, errors: list[str]) -> None:
     has_keys = bucket.access_key_id, bucket.secret_access_key
     if bucket.use_role and any(has_keys):
-        errors.append(f"{_PREFIX}s3.useRole: set together with keys; remove one of the two")
+        errors.append(
+            f"{_PREFIX}s3.useRole: cannot be combined with access keys; remove either useRole or the access keys"
+        )
     elif not bucket.use_role and not all(has_keys):
         # Otherwise the library would ask the cloud's metadata address, and act with whatever role the machine has.
         errors.append(
-            f"{_ACCESS_KEY}, {_SECRET_KEY}: not both set; set them here, or AWS_ACCESS_KEY_ID and "
-            f"AWS_SECRET_ACCESS_KEY in the environment. For the role of the machine, set {_PREFIX}s3.useRole: true"
+            f"{_ACCESS_KEY}, {_SECRET_KEY}: both are required; set them here, or set AWS_ACCESS_KEY_ID and "
+            "AWS_SECRET_ACCESS_KEY in the environment. To use the machine's IAM role instead, set "
+            f"{_PREFIX}s3.useRole: true"
         )

@@ -49,7 +49,7 @@ def _parse(raw: RawValue) -> tuple[PreSendHookConfig, ...]:
     entries = [entry for item in (raw if isinstance(raw, list) else [raw]) for entry in _expand_item(item)]
     result = [_parse_entry(entry, f"[{number}]", errors) for number, entry in enumerate(entries, 1)]
     if len(entries) > MAX_HOOKS:
-        errors.append(("", f"has {len(entries)} entries; leave at most {MAX_HOOKS}"))
+        errors.append(("", f"has {len(entries)} entries, but at most {MAX_HOOKS} are allowed"))
     if errors:
         raise NestedValueError(errors)
     return tuple(entry for entry in result if entry is not None)
@@ -67,34 +67,36 @@ def _expand_item(item: object) -> Iterator[object]:
         try:
             result = read_yaml(item).tree
         except yaml.YAMLError as error:
-            raise ValueError("is not YAML or JSON; write [{url: http://HOST/PATH, timeout: 1s}]") from error
+            raise ValueError(
+                "is not valid YAML or JSON; use the form [{url: http://HOST/PATH, timeout: 1s}]"
+            ) from error
     for element in result if isinstance(result, list) else [result]:
         yield {"url": element} if isinstance(element, str) else element
 
 
 def _parse_entry(entry: object, path: str, errors: list[tuple[str, str]]) -> PreSendHookConfig | None:
     if not isinstance(entry, Mapping):
-        errors.append((path, "is not an entry; write {url: http://HOST/PATH, timeout: 1s}"))
+        errors.append((path, "is not a valid hook; use the form {url: http://HOST/PATH, timeout: 1s}"))
         return None
     result: dict[str, Any] = {}
     for key, value in entry.items():
         name = _FIELD_NAMES.get(str(key).lower())
         if name is None:
-            errors.append((f"{path}.{key}", f"is unknown; an entry has {', '.join(_FIELDS)}"))
+            errors.append((f"{path}.{key}", f"is unknown; the allowed fields are {', '.join(_FIELDS)}"))
             continue
         attribute, value_type = _FIELDS[name]
         if value is None or value in ("", []):
             continue
         try:
             if not all(isinstance(element, str) for element in (value if isinstance(value, list) else [value])):
-                raise ValueError(f"takes {value_type.expected_form}")
+                raise ValueError(f"must be {value_type.expected_form}")
             result[attribute] = value_type.read(value) or PreSendHookConfig._field_defaults.get(attribute)
         except ValueError as error:
             errors.append((f"{path}.{name}", str(error)))
             result[attribute] = None
     if ("url" in result) == ("plugin" in result):
-        has_both = "has both url and plugin; leave one out"
-        errors.append((path, has_both if "url" in result else "has no url; write url: http://HOST/PATH"))
+        has_both = "has both url and plugin; remove one of them"
+        errors.append((path, has_both if "url" in result else "has no url; add url: http://HOST/PATH"))
         return None
     return PreSendHookConfig(**result)
 

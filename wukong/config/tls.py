@@ -75,7 +75,7 @@ def load_tls_context(cert_file: str, key_file: str) -> ssl.SSLContext:
         context.load_cert_chain(cert_file, key_file, password=_refuse_pass_phrase)
     except _KeyEncrypted:
         text = f"{key_file} is encrypted, and the server cannot ask for its pass phrase"
-        advice = f"openssl pkey -in {key_file} -out PLAIN.key removes it"
+        advice = f"remove the pass phrase with `openssl pkey -in {key_file} -out PLAIN.key`"
         raise ConfigError([f"wssConfig.keyFile: {text}; {advice}"]) from None
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
@@ -83,7 +83,7 @@ def load_tls_context(cert_file: str, key_file: str) -> ssl.SSLContext:
             advice = "put the server's certificate before those of its issuers, or set the right key"
         else:
             text = f"cannot be used with the key {key_file} ({error.reason or error})"
-            advice = "set a PEM certificate and its key"
+            advice = "specify a PEM certificate and its key"
         raise ConfigError([f"wssConfig.certFile: {cert_file}: {text}; {advice}"]) from error
     return context
 
@@ -104,13 +104,16 @@ def _check_pem_file(key_path: str, name: str, kind: bytes) -> list[str]:
     except FileNotFoundError:
         return [f"{key_path}: there is no file {name!r}; set the path of the PEM file"]
     except OSError as error:
-        return [f"{key_path}: {name} cannot be read: {error.strerror}; set a PEM file that this user may read"]
+        return [f"{key_path}: {name} cannot be read: {error.strerror}; specify a PEM file that this user can read"]
     if content.startswith((BOM_UTF8, BOM_UTF16_LE, BOM_UTF16_BE)):
         return [f"{key_path}: {name} begins with a byte-order mark; save it as ASCII, without a mark"]
     if b"----------BEGIN " in content:
-        return [f"{key_path}: {name} has two parts on one line; start a new line before each -----BEGIN"]
+        return [f"{key_path}: {name} has two PEM blocks on one line; start a new line before each -----BEGIN"]
     if any(line.startswith(b"-----BEGIN ") and kind + b"-----" in line for line in content.splitlines()):
         return []
     expected = "certificate" if kind == b"CERTIFICATE" else "private key"
     command = "openssl x509 -inform DER" if kind == b"CERTIFICATE" else "openssl pkey -inform DER"
-    return [f"{key_path}: {name} has no {expected} in PEM format; if it is DER: {command} -in {name} -out NEW.pem"]
+    return [
+        f"{key_path}: {name} has no {expected} in PEM format; if it is in DER format, convert it with `{command} -in "
+        f"{name} -out NEW.pem`"
+    ]

@@ -35,11 +35,12 @@ def load_token_keys(secrets: Iterable[str], files: Iterable[str]) -> tuple[list[
     for secret in secrets:
         if "-----BEGIN " in secret:
             errors.append(
-                "wukong.tokenSecret: is a PEM key, which may be public; set its file as wukong.tokenPublicKey"
+                "wukong.tokenSecret: must not be a PEM key, which may be public; set wukong.tokenPublicKey to the "
+                "path of the key file instead"
             )
         elif len(secret.encode()) < MIN_SECRET_BYTES:
             text = f"shorter than {MIN_SECRET_BYTES} characters, so it can be guessed from a token"
-            errors.append(f"wukong.tokenSecret: {text}; openssl rand -hex {MIN_SECRET_BYTES} makes one")
+            errors.append(f"wukong.tokenSecret: {text}; generate a secret with `openssl rand -hex {MIN_SECRET_BYTES}`")
         else:
             # HMAC pads keys with zeros itself. PyJWT warns of each token whose key is shorter than its hash.
             keys.append(TokenKey(_HMAC_ALGORITHMS, secret.encode().ljust(_LONGEST_HASH_BYTES, b"\0")))
@@ -47,7 +48,9 @@ def load_token_keys(secrets: Iterable[str], files: Iterable[str]) -> tuple[list[
         try:
             keys.append(_read_public_key(name))
         except OSError as error:
-            errors.append(f"wukong.tokenPublicKey: {name} cannot be read: {error.strerror}; set a PEM file")
+            errors.append(
+                f"wukong.tokenPublicKey: {name} cannot be read: {error.strerror}; specify a readable PEM file"
+            )
         except ValueError as error:
             errors.append(f"wukong.tokenPublicKey: {name} {error}")
     return keys, errors
@@ -62,12 +65,15 @@ def _read_public_key(name: str) -> TokenKey:
         content = file.read(_FILE_LIMIT_BYTES)
     if b"PRIVATE KEY-----" in content:
         raise ValueError(
-            f"has a private key, which only your back end needs; openssl pkey -in {name} -pubout prints the public one"
+            "contains a private key, which only your backend should have; extract the public key with `openssl pkey "
+            f"-in {name} -pubout`"
         )
     try:
         key = load_pem_public_key(content)
     except (ValueError, UnsupportedAlgorithm):
-        raise ValueError("has no public key in PEM format; openssl pkey -in PRIVATE.pem -pubout creates one") from None
+        raise ValueError(
+            "has no public key in PEM format; create one with `openssl pkey -in PRIVATE.pem -pubout`"
+        ) from None
     if isinstance(key, rsa.RSAPublicKey) and key.key_size >= _MIN_RSA_BITS:
         return TokenKey(_RSA_ALGORITHMS, key)
     if isinstance(key, ec.EllipticCurvePublicKey) and key.curve.name in _EC_ALGORITHMS:

@@ -35,15 +35,16 @@ def report_unknown_keys(settings: Mapping[str, Setting], errors: list[str], warn
         elif is_section:
             if not setting.is_empty:
                 (errors if f"{lowered}." == OWN_PREFIX else warnings).append(
-                    f"{setting}: is a section; write its keys below it, as `name: value` with a plain colon and a space"
+                    f"{setting}: is a section and cannot have a value; indent its settings below it, as `name: value` "
+                    "with an ASCII colon and a space"
                 )
         elif (parent := _parent_key(lowered, known)) is not None:
             if parent not in nested:
-                errors.append(f"{setting}: {parent} takes {forms[parent]}, not keys below it")
+                errors.append(f"{setting}: {parent} must be {forms[parent]}, not a section with nested keys")
             nested.add(parent)
         elif (unknown_count := unknown_count + 1) <= _MAX_REPORTED:
             similar = _similar_key(setting, known)
-            hint = f"did you mean {similar}?" if similar else "docs/configuration.md lists the keys"
+            hint = f"did you mean {similar}?" if similar else "see docs/configuration.md for all settings"
             if invisible := next(filter(is_invisible, setting.path), ""):
                 hint = f"it contains the character U+{ord(invisible):04X}; use a plain space"
             warnings.append(f"{setting}: unknown key, ignored; {hint}")

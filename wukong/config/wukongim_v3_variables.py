@@ -55,7 +55,7 @@ def check_v3_variables(
     # v3 needs both of these, so they show that the whole configuration was made for it.
     if values.keys() >= {"node.id", "node.data_dir"} and _TOKENS not in values and "tokenauthon" not in settings:
         errors.append(
-            "tokenAuthOn: not set, so any token logs in, but WK_NODE_ID and WK_NODE_DATA_DIR are variables of "
+            "tokenAuthOn: not set, so any token is accepted, but WK_NODE_ID and WK_NODE_DATA_DIR are variables of "
             "WuKongIM v3, which checks tokens by default; set WK_TOKENAUTHON to true or false"
         )
     warnings += [
@@ -67,14 +67,14 @@ def check_v3_variables(
 
 def _advice(key: str) -> str:
     if key == _ALLOWLISTS:
-        return "set WK_WHITELISTOFFOFPERSON to the opposite instead"
+        return "set WK_WHITELISTOFFOFPERSON to the opposite value instead"
     return f"set {environment_name(OUR_KEYS[key])} instead" if key in OUR_KEYS else NOTES.get(key, "remove it")
 
 
 def _lost_checks(values: Mapping[str, object], config: Config) -> Iterator[tuple[str, str]]:
     """Yield v3's keys that turn on a check that the configuration lacks, each with the consequence and the remedy."""
     if is_on(values.get(_TOKENS, False)) and not config.token_auth_on:
-        yield _TOKENS, "any token would log in; set tokenAuthOn or WK_TOKENAUTHON to true instead"
+        yield _TOKENS, "any token would be accepted; set tokenAuthOn or WK_TOKENAUTHON to true instead"
     if is_on(values.get(_ALLOWLISTS, False)) and config.whitelist_off_of_person:
         remedy = "set whitelistOffOfPerson or WK_WHITELISTOFFOFPERSON to false instead"
         yield _ALLOWLISTS, f"users' allowlists would not be checked; {remedy}"
@@ -91,7 +91,7 @@ def _opened_addresses(values: Mapping[str, object], config: Config) -> Iterator[
     listeners = config.listeners()
     for key, ours, wanted in _wanted_addresses(values):
         if ours in listeners and _is_wider(listeners[ours], wanted):
-            yield key, f"it would listen on {listeners[ours]}; set {environment_name(ours)} instead"
+            yield key, f"the server would listen on {listeners[ours]}; set {environment_name(ours)} instead"
 
 
 def _wanted_addresses(values: Mapping[str, object]) -> Iterator[tuple[str, str, str]]:

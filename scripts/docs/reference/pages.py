@@ -33,7 +33,10 @@ def select_names(names: Iterable[str], patterns: list[str], all_patterns: list[s
     def best_pattern(name: str) -> str:
         matching = [pattern for pattern in all_patterns if fnmatchcase(name, pattern)]
         if not matching:
-            raise CannotGenerate(f"no table takes {name}; add a pattern for it to a marker, in both languages")
+            raise CannotGenerate(
+                f"{name} matches no table in the manual; add a pattern for it to a table's marker comment, in both "
+                "languages"
+            )
         return max(matching, key=len)
 
     return sorted((name for name in names if best_pattern(name) in patterns), key=str.lower)
@@ -60,7 +63,9 @@ def fill_page(page: str, texts: dict[str, str], language: str) -> str:
             case "commands":
                 content = commands.format_commands()
             case unknown:
-                raise CannotGenerate(f"a marker asks for {unknown!r}, which is no kind of part")
+                raise CannotGenerate(
+                    f"a marker comment specifies the unknown content type {unknown!r}; check its spelling"
+                )
         return f"{part['start']}\n\n{content}\n\n<!-- end -->"
 
     return _PART.sub(fill, page)

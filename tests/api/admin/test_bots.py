@@ -42,7 +42,7 @@ async def test_passwords_in_addresses_are_masked(api: Api) -> None:
         ({"uid": "", "url": URL}, "uid is empty"),
         ({"uid": "a@b", "url": URL}, "uid must not contain @"),
         ({"uid": "____system", "url": URL}, "____system is the system account"),
-        ({"uid": "helper", "url": "ftp://a"}, "is not a URL; write http://HOST:PORT/PATH"),
+        ({"uid": "helper", "url": "ftp://a"}, "is not a URL; use the form http://HOST:PORT/PATH"),
         ({"uid": "helper", "url": URL + "x" * 2_048}, "url must be at most 2048 bytes long"),
         ({"uid": "helper", "url": URL, "whole": 2}, "whole"),
     ],

@@ -26,7 +26,7 @@ async def test_call_fails_if_a_process_has_died() -> None:
     async with GeneratorPool(1) as generators:
         generators._processes[0].kill()
         generators._processes[0].join()
-        with pytest.raises(WukongError, match="has ended"):
+        with pytest.raises(WukongError, match="exited unexpectedly"):
             await generators.call_all("reset")
 
 

@@ -110,7 +110,11 @@ async def test_chat_works_without_the_http_api(terminal: Script) -> None:
     refused = {"/channel/messagesync": (400, {"msg": "not today", "status": 400})}
     async with FakeServer() as server, FakeServer(refused) as api, AdminClient(api.url) as admin:
         for number, (admin_client, fault) in enumerate(
-            ((None, "the HTTP API is not available (--api)"), (admin, "not today")), 1
+            (
+                (None, "this command needs the HTTP API, which is not available; restart the chat with --api URL"),
+                (admin, "not today"),
+            ),
+            1,
         ):
             terminal.enter("/history", "hello", None)
             await talk(server, terminal, admin=admin_client)
@@ -127,7 +131,7 @@ async def test_unknown_commands_and_messages_without_recipient_are_not_sent(term
         async with connect(server.tcp, "ann") as client:
             await conversation.run(client)
         assert server.sends == []
-    faults = [f"{line}: no such command; /help lists them" for line in lines]
+    faults = [f"{line}: no such command; /help lists the commands" for line in lines]
     assert terminal.shown == [(fault, "fault") for fault in (*faults, "choose a recipient first: /to UID or /group ID")]
 
 

@@ -226,7 +226,7 @@ def test_command_ends_with_the_last_node(tmp_path: Path) -> None:
         os.kill(process.ready()["nodes"][0]["pid"], signal.SIGKILL)
         assert process.wait() == 1
     assert "--restart" in process.stderr_text
-    assert "no node is left" in process.stderr_text
+    assert "all nodes have exited" in process.stderr_text
 
 
 @pytest.mark.slow
@@ -250,7 +250,7 @@ def test_node_that_cannot_start_ends_the_command(tmp_path: Path) -> None:
         (directory / "node-1001" / "data").write_text("")
     with closing(DevProcess(tmp_path, *options)) as process:
         assert process.wait() == 1
-    assert "node 1001 does not start" in process.stderr_text
+    assert "node 1001 failed to start" in process.stderr_text
     assert "server.log" in process.stderr_text
 
 
@@ -261,4 +261,4 @@ def test_timeout_without_a_majority(tmp_path: Path) -> None:
         assert process.wait() == 1
     assert "not healthy within 1 s" in process.stderr_text
     assert "node 1002:" in process.stderr_text
-    assert "files are off on these nodes" in process.stderr_text
+    assert "files are disabled on these nodes" in process.stderr_text

@@ -24,7 +24,7 @@ def answering(status: int, body: object, host: str = "127.0.0.1") -> AbstractCon
         (200, b"<html>", "it answered 200"),
         (200, b'"ok"', "it answered 200"),
         (500, b"", "it answered 500"),
-        (401, b"", "it requires its managerToken"),
+        (401, b"", "the server requires its managerToken"),
     ],
 )
 def test_reasons_in_health_responses(status: int, body: bytes, reason: str) -> None:
@@ -34,7 +34,7 @@ def test_reasons_in_health_responses(status: int, body: bytes, reason: str) -> N
 def test_probe_sends_the_token() -> None:
     with answering(200, {"status": "ok"}) as node:
         node.token = "open sesame"
-        assert ask("127.0.0.1", node.port) == "it requires its managerToken"
+        assert ask("127.0.0.1", node.port) == "the server requires its managerToken"
         assert ask("127.0.0.1", node.port, "open sesame") == ""
 
 
@@ -52,7 +52,7 @@ def test_address_and_token_from_the_environment(tmp_path: Path) -> None:
 def test_exit_status_of_the_probe() -> None:
     with answering(200, {"status": "ok"}) as node:
         assert _program(f"0.0.0.0:{node.port}") == (0, "healthy\n")
-    assert _program(f"0.0.0.0:{node.port}") == (1, "nothing listens there\n")
+    assert _program(f"0.0.0.0:{node.port}") == (1, "nothing is listening on that address\n")
 
 
 @pytest.mark.slow
@@ -76,7 +76,7 @@ def test_node_whose_token_has_changed(tmp_path: Path) -> None:
         node.token = "own"
         address = f"127.0.0.1:{node.port}"
         assert _program(address, WK_MANAGERTOKEN="old", WK_DATADIR=str(tmp_path)) == (0, "healthy\n")
-        assert _program(address, WK_MANAGERTOKEN="old") == (1, "it requires its managerToken\n")
+        assert _program(address, WK_MANAGERTOKEN="old") == (1, "the server requires its managerToken\n")
 
 
 @pytest.mark.slow

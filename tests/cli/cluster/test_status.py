@@ -12,7 +12,7 @@ LED = slot_status(0, 1, ALL)
 
 def test_healthy_cluster_has_no_problems() -> None:
     assert cluster_problems(healthy_cluster()) == []
-    assert summary(healthy_cluster()).endswith("3 nodes, 3 vote in all of 4 slots; survives the loss of one.")
+    assert summary(healthy_cluster()).endswith("3 nodes, 3 vote in all of 4 slots; can tolerate 1 node failure.")
 
 
 def test_a_removed_node_that_is_still_listed_is_not_counted() -> None:
@@ -22,12 +22,19 @@ def test_a_removed_node_that_is_still_listed_is_not_counted() -> None:
 
 @pytest.mark.parametrize(
     ("voters", "away", "losses"),
-    [(0, 0, "none"), (2, 0, "none"), (3, 0, "one"), (3, 1, "none"), (5, 0, "2"), (5, 1, "one more")],
+    [
+        (0, 0, "cannot tolerate any node failures"),
+        (2, 0, "cannot tolerate any node failures"),
+        (3, 0, "can tolerate 1 node failure"),
+        (3, 1, "cannot tolerate any more node failures"),
+        (5, 0, "can tolerate 2 node failures"),
+        (5, 1, "can tolerate 1 more node failure"),
+    ],
 )
 def test_tolerated_failures(voters: int, away: int, losses: int) -> None:
     nodes = [node_status(number, connected=number > away) for number in range(1, voters + 1)]
     text = summary(cluster_status(*nodes, slots=[slot_status(0, voters, range(1, voters + 1))]))
-    assert text.endswith(f"survives the loss of {losses}.")
+    assert text.endswith(f"; {losses}.")
 
 
 def test_the_summary_names_a_missing_majority() -> None:

@@ -39,14 +39,14 @@ def test_api_address_without_scheme(text: str, url: str) -> None:
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("ws://im.example", "no http"),
+        ("ws://im.example", "not an http"),
         ("5001", r"127\.0\.0\.1:5001"),
         (" ", "empty"),
-        ("im.example:abc", "write http://HOST:PORT"),
-        ("http://im.example:99999", "write http://HOST:PORT"),
-        ("im.example：5001", "write http://HOST:PORT"),
-        ("http:/im.example:5001", "write http://HOST:PORT"),
-        ("http://[::1", "write http://HOST:PORT"),
+        ("im.example:abc", "use the form http://HOST:PORT"),
+        ("http://im.example:99999", "use the form http://HOST:PORT"),
+        ("im.example：5001", "use the form http://HOST:PORT"),
+        ("http:/im.example:5001", "use the form http://HOST:PORT"),
+        ("http://[::1", "use the form http://HOST:PORT"),
     ],
 )
 def test_invalid_api_address_is_refused_with_the_reason(text: str, words: str) -> None:

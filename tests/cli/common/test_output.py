@@ -26,7 +26,7 @@ from wukong.client import (
     [
         (ApiUnavailable("http://h:1", "/route", "connection refused"), 3, ["http://h:1", "wukong serve", "--api"]),
         (ConnectFailed("h:1", ConnectionRefusedError()), 3, ["h:1", "connection refused", "--tcp"]),
-        (ApiUnavailable("http://h:1", "/channel", "503 no leader"), 3, ["503 no leader. `wukong cluster status`"]),
+        (ApiUnavailable("http://h:1", "/channel", "503 no leader"), 3, ["503 no leader. Run `wukong cluster status`"]),
         (LoginRefused(2), 1, ["--user-token"]),
         (LoginRefused(19), 1, ["banned"]),
         (LoginRefused(15), 1, ["ReasonSystemError"]),

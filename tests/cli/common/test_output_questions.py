@@ -29,10 +29,10 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> None:
 
 # Questions by command.
 QUESTIONS = {
-    "retention set NAME --count 1": "channel NAME: keeps 1 message. Delete 2 messages in 1 channel, for good?",
+    "retention set NAME --count 1": "channel NAME: keeps 1 message. Delete 2 messages in 1 channel permanently?",
     "retention default set --count 1": "every group: keeps 1 message. Delete ",
-    "erase ANN --channel NAME": "Erase all messages and files of ANN in channel NAME, for good?",
-    "erase ANN --forget": "backups and log files\nForget ANN, for good?",
+    "erase ANN --channel NAME": "Erase all messages and files of ANN in channel NAME permanently?",
+    "erase ANN --forget": "backups and log files\nForget ANN permanently?",
     "channel delete NAME": "Close group NAME?",
     "channel create NAME bob --reset": "Replace the 1 member of group NAME by 1?",
     "user ANN --new-token": "Create a new token for ANN?",

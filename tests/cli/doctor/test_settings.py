@@ -54,6 +54,28 @@ def test_exposed_api_and_secret_file_are_warnings(tmp_path: Path, text: str, mod
 
 
 @pytest.mark.parametrize(
+    ("text", "is_secret"),
+    [
+        ("wukong.files.url: http://127.0.0.1:5450", False),
+        ("webhook.httpAddr: http://127.0.0.1/events", False),
+        ("wukong.beforeSend: [{url: 'http://127.0.0.1/check'}, {plugin: filter}]", False),
+        ("webhook.httpAddr: http://ann:password@127.0.0.1/events", True),
+        ("webhook.httpAddr: http://127.0.0.1/events?key=abc", True),
+        ("wukong.beforeSend: [{url: 'http://token@127.0.0.1/check'}]", True),
+        ("managerToken: looks://like-a-url", True),
+        ("auth.users: ['ann:password:*']", True),
+    ],
+)
+def test_a_url_counts_as_a_secret_only_with_credentials(tmp_path: Path, text: str, is_secret: bool) -> None:
+    file = tmp_path / "wk.yaml"
+    file.write_text(text)
+    file.chmod(0o644)
+    config, results = settings.read_config(file, {"HOME": str(tmp_path)})
+    assert config is not None, results
+    assert any("contains secrets" in result.text for result in results) == is_secret
+
+
+@pytest.mark.parametrize(
     ("types", "expected"),
     [("", [(WARNING, "3, 6, 11")]), ("[1, 11]", [(NOTE, "11")]), ("[1, 2, 10]", []), ("[]", [])],
 )

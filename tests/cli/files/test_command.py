@@ -109,7 +109,7 @@ def test_adopt_says_what_follows_and_takes_only_what_it_may(site: Site, on_site:
 def test_sent_file_is_shown_with_its_name_and_address(site: Site, on_site: RunWukong, tmp_path: Path) -> None:
     (path := tmp_path / "午餐.png").write_bytes(bytes(3000))
     sending = ("send", "lunch", "--file", path, "--uid", "ann")
-    assert "with --http" in on_site(*sending).stderr
+    assert "add --http" in on_site(*sending).stderr
     url = json_output(on_site(*sending, "--http", "--json"))["url"]
     assert asyncio.run(download(url)) == bytes(3000)
     assert on_site("history", "lunch").stdout.endswith(f"ann: [picture] 午餐.png (2.9 KiB) {url}\n")

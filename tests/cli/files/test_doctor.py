@@ -87,7 +87,7 @@ def test_a_wrong_address_a_missing_file_and_each_wrong_store_of_a_stopped_node(w
         assert findings(wukong, site.config)[0].startswith(text.format(site.store))
 
     site.data_dir.rename(tmp_path / "away")
-    assert "because this node has no data yet" in findings(wukong, site.config)[0]
+    assert "has an owner, but this node has no data yet" in findings(wukong, site.config)[0]
     shutil.rmtree(site.store)
     assert findings(wukong, site.config)[0].startswith(f"ok: {site.store} is empty")
     (tmp_path / "away").rename(site.data_dir)
@@ -99,7 +99,10 @@ async def test_a_new_node_takes_no_store_with_files(tmp_path: Path) -> None:
     put_file(tmp_path / "files", "wkfile" + "0" * 36, b"x")
     keys = {"WK_WUKONG_FILES_DIR": str(tmp_path / "files"), "WK_WUKONG_FILES_URL": "http://127.0.0.1:1"}
     [result] = await file_store.check_store(config(tmp_path / "data", **keys), 0, [])
-    assert (result.level, result.text) == ("error", f"{tmp_path}/files contains files, but has no owner")
+    assert (result.level, result.text) == (
+        "error",
+        f"{tmp_path}/files contains files, but no cluster is recorded as its owner",
+    )
 
 
 def test_a_directory_that_cannot_be_written_or_created(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -97,10 +97,10 @@ def test_import_is_resumed(on_node: RunWukong, users: Path, tmp_path: Path) -> N
 @pytest.mark.parametrize(
     ("arguments", "status", "words"),
     [
-        ((), 2, "set --users or --channels"),
+        ((), 2, "specify --users or --channels"),
         (("--users", "MISSING"), 2, "does not exist"),
         (("--channels", "BAD"), 2, "line 1"),
-        (("--users", "USERS"), 3, "Is the old server running? --from sets"),
+        (("--users", "USERS"), 3, "Is the old server running? Check its address in --from"),
     ],
 )
 def test_errors_are_explained(

@@ -256,7 +256,7 @@ async def test_of_several_exports_the_leader_has_the_messages(target: Target, tm
 @pytest.mark.parametrize(
     ("change", "cause"),
     [
-        (lambda rows: rows["floors"].pop(3), "the query lacks group trimmed"),
+        (lambda rows: rows["floors"].pop(3), "the --floors query lacks group trimmed"),
         (lambda rows: rows["floors"][3].pop("retention_through_seq"), "line 4: Object missing required field"),
         (lambda rows: rows["floors"].append(rows["floors"][0] | {"channel_id": "far"}), "such as group far"),
         (lambda rows: rows.pop(MEMBERSHIPS), "lists no file of the kind"),
@@ -303,7 +303,7 @@ async def test_a_dry_run_reads_a_query_in_pages_and_writes_nothing(empty: Target
     pages = query_page(floors[:2], slots=98, cursor="x") + query_page([*floors[2:], floors[0] | {"channel_id": "new"}])
     path.write_text(pages.decode(), encoding="utf-16", newline="\r\n")
     assert (await empty.report(*OPTIONS[:3], str(path), "--dry-run", "--allow-missing"))["message_count"] == 10
-    assert "set --floors" in await empty.refusal(*OPTIONS[:2])
+    assert "requires --floors" in await empty.refusal(*OPTIONS[:2])
 
 
 async def test_a_v3_with_other_data_than_the_export_is_refused(empty: Target, tmp_path: Path) -> None:
@@ -311,7 +311,7 @@ async def test_a_v3_with_other_data_than_the_export_is_refused(empty: Target, tm
     del rows[MESSAGES][5]
     async with serving_history(recorded_history) as url, serving_history(lambda body: None) as other:
         assert "message 5 in group lunch" in await empty.refusal(*write_export(tmp_path / "old", rows), "--from", url)
-        assert "refuses every channel" in await empty.refusal(*OPTIONS, "--from", other)
+        assert "rejects the request for every channel" in await empty.refusal(*OPTIONS, "--from", other)
 
 
 def test_a_server_with_the_rules_of_v2_is_refused(on_node: RunWukong, tmp_path: Path) -> None:

@@ -147,7 +147,7 @@ async def test_the_command_purges_at_once_and_names_a_node_that_is_away(tmp_path
         purge = ("purge", "--api", cluster.http_url)
         status, _, warnings = await asyncio.to_thread(run_wukong, *purge)
         assert status == 2
-        assert warnings.index("restore --until") < warnings.index("node 3 is away") < warnings.index("--yes")
+        assert warnings.index("restore --until") < warnings.index("node 3 is unavailable") < warnings.index("--yes")
         assert kinds_in(cluster[1]) >= ERASED
         answer = await wukong(*purge, "--yes", status=1)
         assert [node["state"] for node in answer["nodes"]] == ["done", "done", "away"]

@@ -165,7 +165,7 @@ async def test_a_signal_ends_a_node_whose_disk_hangs_within_five_seconds(own_ser
                 await asyncio.to_thread(urllib.request.urlopen, *request, 0.5)
         took_s = await end(server)
         print(f"{hang}: ended in {took_s:.2f} s")
-        assert "the next start recovers from the log" in server.log_tail(), hang
+        assert "will recover from its Raft log at the next start" in server.log_tail(), hang
         server.before = ""
         await asyncio.to_thread(server.start)
         await end(server)

@@ -61,7 +61,7 @@ async def test_workers_are_refused_and_not_recommended(tmp_path: Path, monkeypat
     config, _ = load_config(path, {}, local_defaults=False)
     monkeypatch.setattr(sys, "platform", "darwin")
     assert process.fitting_worker_count(16, 0) == 0
-    with pytest.raises(ConfigError, match=r"wukong\.workers: macOS .* set it to 0"):
+    with pytest.raises(ConfigError, match=r"wukong\.workers: not supported on macOS, .* set it to 0"):
         await Server(config).start()
 
 

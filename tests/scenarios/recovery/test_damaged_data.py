@@ -101,7 +101,7 @@ async def test_two_damaged_nodes_are_replaced_in_turn_from_the_third(tmp_path: P
 
         set_data_aside(other)
         other.start()
-        await until(lambda: "survives the loss of one" in run_on(intact, "wukong cluster status"))
+        await until(lambda: "can tolerate 1 node failure" in run_on(intact, "wukong cluster status"))
         assert await read_messages(other) == payloads
         await until(lambda: nodes_with("damaged", intact) == {f"node {leader.node_id}"})
 

@@ -169,7 +169,7 @@ async def test_the_local_command_line_authenticates_and_never_sends_its_secret_e
         for command in commands:
             status, printed = await wukong(*command, "--api", url)
             assert status == 1, printed
-            assert "call this where the server itself runs" in printed and "--token" in printed
+            assert "run this command where the server itself runs" in printed and "--token" in printed
         assert b"POST /cluster/transfer" in relay.seen
         assert secret.encode() not in relay.seen
         # A caller that has the secret may send it directly.

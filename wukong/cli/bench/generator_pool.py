@@ -88,7 +88,7 @@ class GeneratorPool:
                 pipe.send((name, arguments))
                 result: tuple[bool, Any] = pipe.recv()
             except (EOFError, OSError):
-                return False, "the generator process has ended"
+                return False, "the load generator process exited unexpectedly"
             return result
 
         calls = [(pipe, part) for pipe, part in zip(self._pipes, parts, strict=True) if part is not None]

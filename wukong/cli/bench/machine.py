@@ -72,7 +72,7 @@ class MachineBenchmark:
                 while not process.is_running or await self._get_unready_reason():
                     if running.done():
                         tail = "\n".join(process.log_filter.tail)
-                        raise WukongError(f"the temporary server does not start:\n{tail}")
+                        raise WukongError(f"the temporary server failed to start:\n{tail}")
                     await asyncio.sleep(POLL_S)
             async with FailoverClient([self._node.api], "") as admin:
                 server, address = ServerProcesses([process.pid]), (layout.HOST, self._node.port("TCP"))
@@ -140,10 +140,10 @@ class MachineBenchmark:
 
 
 DESCRIPTIONS: Final = {
-    "messages_per_s_core": "messages a second and core, in chats of two, 10 in flight per sender",
+    "messages_per_s_core": "messages per second per core, in one-to-one chats, 10 in flight per sender",
     "messages_alone_per_s_core": "the same, 1 in flight",
-    "logins_per_s_core": "logins a second and core",
-    "deliveries_per_s_core": "deliveries a second and core, in a group of 1,000",
+    "logins_per_s_core": "logins per second per core",
+    "deliveries_per_s_core": "deliveries per second per core, in a group of 1,000",
     "send_to_receive_ms": "milliseconds from sending to receiving, at 20 messages a second",
     "message_bytes": f"bytes on disk for a message of {PAYLOAD_BYTES} bytes",
     "member_bytes": "bytes on disk for a member of a group",

@@ -57,7 +57,9 @@ class ServerProcesses:
             # Include the workers.
             self._processes = {process for server in servers for process in (server, *server.children())}
         except psutil.NoSuchProcess as error:
-            raise ValueError(f"no process {error.pid} on this machine (--pid)") from None
+            raise ValueError(
+                f"--pid: there is no process {error.pid} on this machine; specify the server's process id"
+            ) from None
 
     def cpu_s(self) -> float | None:
         """Return the user and system CPU seconds that the server's processes have used; None without pids."""

@@ -38,7 +38,7 @@ def chat(
     Example: wukong chat --uid alice --group lunch
     """
     if to and group:
-        raise typer.BadParameter("give either --to or --group")
+        raise typer.BadParameter("specify either --to or --group")
     import logging
 
     from wukong.cli.chat.session import ChatSession
@@ -53,7 +53,10 @@ def chat(
                 await admin.health()
             except ApiError as error:
                 has_api = False
-                warn(f"no history, and no messages that are missed while the connection is lost: {error}")
+                warn(
+                    "cannot load history or fetch missed messages after a reconnect, because the HTTP API is "
+                    f"unavailable: {error}"
+                )
             session = ChatSession(open_terminal(), uid, admin if has_api else None)
             session.select_channel(group or to, ChannelType.GROUP if group else ChannelType.PERSON)
             if not unread:

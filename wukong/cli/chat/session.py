@@ -192,13 +192,17 @@ class ChatSession:
             case "add", [_, *_]:
                 await self._with_api(lambda admin: self._add(admin, arguments))
             case _:
-                self._terminal.show(f"/{' '.join(parts)}: no such command; /help lists them", "fault")
+                self._terminal.show(f"/{' '.join(parts)}: no such command; /help lists the commands", "fault")
         return True
 
     async def _with_api(self, action: Callable[[AdminClient], Awaitable[None]]) -> None:
         if self._admin is None or not self._channel_id:
             no_recipient = "choose a recipient first: /to UID or /group ID"
-            text = "the HTTP API is not available (--api)" if self._admin is None else no_recipient
+            text = (
+                "this command needs the HTTP API, which is not available; restart the chat with --api URL"
+                if self._admin is None
+                else no_recipient
+            )
             self._terminal.show(text, "fault")
             return
         try:

@@ -71,15 +71,15 @@ def has_left(node: int) -> Condition:
         warning = ""
         if status.format < ADMISSION_FORMAT:
             warning = (
-                f"never start node {node} with its old data again: this cluster's upgrade is not complete, so it "
-                "might admit that data again"
+                f"never start node {node} with its old data again: until the cluster's upgrade is complete, the "
+                "cluster might let the node rejoin with that outdated data"
             )
         if _is_answer_of_removed(status, node):
             return Progress(total, total, f"node {node} was removed", warning=warning)
         left_count = sum(not _role(slot, node) for slot in status.slots)
         text = f"node {node} has left {left_count} of {len(status.slots)} slots"
         if node in (voters := status.voters()) and not status.has_majority(voters - {node}):
-            text += "; it stays until most of the other voters are available"
+            text += "; it stays until a majority of the other voters is available"
         elif node in voters and (absent := [each.id for each in status.members() if _is_awaited(each)]):
             text += f"; it stays until node {absent[0]} has joined or is removed"
         is_listed = any(each.id == node and each.state == "leaving" for each in status.nodes)

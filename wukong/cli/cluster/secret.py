@@ -32,7 +32,7 @@ def secret(
     if file is None:
         return Result({"secret": value}, value)
     is_written = write_if_absent(file, value)
-    text = f"{file}: written" if is_written else f"{file}: exists already and is unchanged"
+    text = f"{file}: written" if is_written else f"{file}: already exists and was not changed"
     return Result({"file": str(file), "made": is_written}, text)
 
 

@@ -30,7 +30,7 @@ from wukong.errors import ConfigError
 
 _LOCK: Final = "lock"
 _TOKEN_LIMIT_BYTES: Final = 256
-_TOKEN_HINT: Final = "or give the server's managerToken with --token or WUKONG_TOKEN"
+_TOKEN_HINT: Final = "or pass the server's managerToken with --token or WUKONG_TOKEN"
 
 IpAddress = IPv4Address | IPv6Address
 
@@ -139,18 +139,21 @@ def _accepting_sockets(address: IpAddress, sockets: list[ListeningSocket]) -> li
 
 def _find_token(sockets: list[ListeningSocket]) -> tuple[str, str]:
     if not sockets:
-        return "", f"call this as the server's user, or in its container, {_TOKEN_HINT}"
+        return "", f"run this command as the server's user, or in its container, {_TOKEN_HINT}"
     uid, pid = sockets[0].uid, first_pid(sockets)
     if not pid:
         # A process of another user, or hidden from this container: try the default data directory.
         if token := _read_token(_default_data_dir(), uid):
             return token, ""
         user = user_name(uid)
-        return "", f"the server there runs as {user}: call this as {user}, or in its container, {_TOKEN_HINT}"
+        return "", f"the server runs as {user}: run this command as {user}, or in the server's container, {_TOKEN_HINT}"
     for file in open_files(pid):
         if file.name == _LOCK and (token := _read_token(file.parent, uid)):
             return token, ""
-    return "", f"{describe_process(pid)} listens there: call this where the server itself runs, {_TOKEN_HINT}"
+    return (
+        "",
+        f"that port belongs to {describe_process(pid)}: run this command where the server itself runs, {_TOKEN_HINT}",
+    )
 
 
 def _default_data_dir() -> Path:

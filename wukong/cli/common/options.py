@@ -33,25 +33,25 @@ def parse_channel_type(text: str | int) -> int:
         return CHANNEL_TYPES[text.lower()]
     if text.isascii() and text.isdigit() and 0 < int(text) < 256:
         return int(text)
-    raise typer.BadParameter(f"{text!r} is not a channel type; give a number or one of {', '.join(CHANNEL_TYPES)}")
+    raise typer.BadParameter(f"{text!r} is not a channel type; specify a number or one of {', '.join(CHANNEL_TYPES)}")
 
 
 def parse_api_url(text: str) -> str:
     """Check the address of an HTTP API, such as --api, and return it with a scheme and without a slash at the end."""
     if not text.strip():
-        raise typer.BadParameter("the address is empty")
+        raise typer.BadParameter("the address is empty; specify http://HOST:PORT")
     if text.strip().isdecimal():
-        raise typer.BadParameter(f"{text} is a port; write 127.0.0.1:{text}")
+        raise typer.BadParameter(f"{text} is only a port; include the host, as in 127.0.0.1:{text}")
     if "://" not in text:
         text = f"http://{text}"
     if not text.startswith(("http://", "https://")):
-        raise typer.BadParameter(f"{text!r} is no http:// or https:// address")
+        raise typer.BadParameter(f"{text!r} is not an http:// or https:// URL")
     try:
         is_address = urlsplit(text).port != 0 and not urlsplit(text).netloc.endswith(":")
     except ValueError:
         is_address = False
     if not is_address:
-        raise typer.BadParameter(f"{text!r} is no address; write http://HOST:PORT")
+        raise typer.BadParameter(f"{text!r} is not a valid URL; use the form http://HOST:PORT")
     return text.rstrip("/")
 
 

@@ -130,12 +130,12 @@ def explain_error(error: BaseException) -> tuple[str, int]:
         case client.ApiUnavailable() | client.ConnectFailed() if any(word in text for word in _HAS_ADVICE):
             return text, EXIT_UNREACHABLE
         case client.ApiUnavailable() if error.text.startswith(client.INVALID_RESPONSE):
-            return f"{text}. --api or WUKONG_API sets the address.", EXIT_UNREACHABLE
+            return f"{text}. Set the address with --api or WUKONG_API.", EXIT_UNREACHABLE
         case client.ApiUnavailable(code=client.UPLOAD_FAILED):
             return text, EXIT_UNREACHABLE
         case client.ApiUnavailable(base_url="", code=str(code)) if code:
             # The server has answered a user's call.
-            return f"{text}. `wukong doctor` finds the cause.", EXIT_UNREACHABLE
+            return f"{text}. Run `wukong doctor` to find the cause.", EXIT_UNREACHABLE
         case client.ApiRefused(path="/message/send", http_status=200):
             why = f"{_REJECTED_BY_HOOK} (reason {error.status})" if error.status in _HOOK_REASONS else error.msg
             return f"message refused: {why}", EXIT_REFUSED
@@ -144,35 +144,41 @@ def explain_error(error: BaseException) -> tuple[str, int]:
         case client.ApiRefused(code=str(code)) if code:
             return text, EXIT_REFUSED
         case client.ApiRefused(http_status=404 | 405) | client.ApiUnavailable(text="404 page not found"):
-            return f"{text}. The address belongs to another server, or to an older version", EXIT_REFUSED
+            return (
+                f"{text}. Check --api: it points to another server, or to an older version that lacks this endpoint",
+                EXIT_REFUSED,
+            )
         case client.ApiUnavailable() if error.text.startswith("5"):
             # The server answers, but cannot execute the request.
-            advice = "`wukong cluster status` shows whether enough nodes are up, `wukong doctor` finds other problems."
+            advice = (
+                "Run `wukong cluster status` to check that enough nodes are up, and `wukong doctor` to find other "
+                "problems."
+            )
             return f"{text}. {advice}", EXIT_UNREACHABLE
         case client.ApiUnavailable():
-            advice = "--api or WUKONG_API sets its address. In a cluster, try another node's address."
+            advice = "set its address with --api or WUKONG_API. In a cluster, try another node's address."
             return f"{text}. {_NOT_RUNNING} {advice}", EXIT_UNREACHABLE
         case client.ConnectFailed(cause=OSError()):
-            return f"{text}. {_NOT_RUNNING} --tcp or WUKONG_TCP sets its address.", EXIT_UNREACHABLE
+            return f"{text}. {_NOT_RUNNING} set its address with --tcp or WUKONG_TCP.", EXIT_UNREACHABLE
         case client.ConnectFailed():
             return text, EXIT_UNREACHABLE
         case client.LoginRefused(reason=ReasonCode.AUTH_FAIL):
-            advice = "Set it with --user-token. `wukong user UID --new-token` replaces the user's stored token"
-            return f"{text}. {advice}; `wukong send --http` needs none.", EXIT_REFUSED
+            advice = "Pass the user's token with --user-token, or replace it with `wukong user UID --new-token`"
+            return f"{text}. {advice}; `wukong send --http` needs no user token.", EXIT_REFUSED
         case client.SendRefused(reason=ReasonCode.SUBSCRIBER_NOT_EXIST):
-            return f"{text}. `wukong channel add CHANNEL UID` adds them.", EXIT_REFUSED
+            return f"{text}. Add the sender with `wukong channel add CHANNEL UID`.", EXIT_REFUSED
         case client.ApiRefused(http_status=401) if "-token" not in error.msg:
-            return f"{text}: give the managerToken with --token or WUKONG_TOKEN", EXIT_REFUSED
+            return f"{text}: pass the managerToken with --token or WUKONG_TOKEN", EXIT_REFUSED
         case UnicodeEncodeError(encoding="utf-8") | UnicodeDecodeError(encoding="utf-8"):
             return "an argument or the input is not UTF-8 text", EXIT_USAGE
         case ValueError():
             return text, EXIT_USAGE
         case FileNotFoundError(errno=int(), filename=None):
-            return "the current directory was deleted; change to another", EXIT_REFUSED
+            return "the current directory was deleted; change to another directory", EXIT_REFUSED
         case OSError() if error.filename:
             text = f"{error.filename}: {error.strerror}"
             advice = file_error_advice(error.errno)
-            return f"{text}; {advice}, or name another place" if advice else text, EXIT_REFUSED
+            return f"{text}; {advice}, or specify another path" if advice else text, EXIT_REFUSED
     return text, EXIT_REFUSED
 
 
@@ -180,7 +186,7 @@ _HAS_ADVICE: Final = ("certificate", "TLS", "--from", "stop the clone")
 _HOOK_REASONS: Final = range(100, 256)
 """The reason codes that pre-send hooks define for themselves."""
 _REJECTED_BY_HOOK: Final = "a pre-send hook has rejected it"
-_NOT_RUNNING: Final = "Is the server running? `wukong serve` starts one;"
+_NOT_RUNNING: Final = "Is the server running? Start it with `wukong serve`, or"
 
 
 def print_json(value: object) -> None:

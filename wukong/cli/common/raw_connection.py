@@ -84,7 +84,7 @@ class RawConnection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self.closed = True
         if not self._login.done():
-            self._login.set_exception(ConnectionLost("closed without an answer to CONNECT"))
+            self._login.set_exception(ConnectionLost("the server closed the connection without responding to CONNECT"))
 
     def close(self) -> None:
         if self._transport is not None:

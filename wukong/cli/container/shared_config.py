@@ -63,9 +63,9 @@ def find_faults(config: Config, environ: Mapping[str, str], mounts: Sequence[Mou
     for key, urls in targets.items():
         if any(map(is_loopback_url, filter(None, urls))) and not environ.get(environment_name(key)):
             yield (
-                f"{key}: a loopback address leads to this container itself. In wk.yaml, write a host that containers "
-                "reach: the name of a service, or host.docker.internal for the machine that runs Docker. If the "
-                f"program does share this container's network, set {environment_name(key)} instead"
+                f"{key}: a loopback address leads to this container itself. In wk.yaml, specify a host that "
+                "containers can reach: the name of a service, or host.docker.internal for the machine that runs "
+                f"Docker. If the program does share this container's network, set {environment_name(key)} instead"
             )
     directory = config.files_dir
     if directory is None or config.cluster.is_single_node or environ.get("WK_WUKONG_FILES_DIR"):
@@ -84,12 +84,12 @@ def find_warnings(file: Path, config: Config, environ: Mapping[str, str]) -> Ite
         variable = environment_name(key)
         if environ.get(variable) and _read_value(file, key) not in ("", environ[variable].strip()):
             yield (
-                f"{key}: {variable} overrides the token in wk.yaml, so requests with that one get 401. Remove the "
-                "token from .env or from the Secret wukong, or put the same one into wk.yaml"
+                f"{key}: {variable} overrides the token in wk.yaml, so requests with the token from wk.yaml get 401. "
+                "Remove the token from .env or from the Secret wukong, or put the same token into wk.yaml"
             )
     proxies = config.wukong.trusted_proxies
     if proxies and all(each.is_loopback for each in proxies) and not environ.get("WK_WUKONG_TRUSTEDPROXIES"):
         yield (
-            "wukong.trustedProxies: a proxy outside this container has no loopback address, so all clients appear "
-            "with the proxy's address. In wk.yaml, add the network from which your proxy or Ingress connects"
+            "wukong.trustedProxies: a loopback address does not match a proxy outside this container, so all clients "
+            "appear with the proxy's address. In wk.yaml, add the network from which your proxy or Ingress connects"
         )

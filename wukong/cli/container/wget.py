@@ -23,7 +23,7 @@ def main(arguments: Sequence[str]) -> int:
     options, positional = _options().parse_known_args(arguments)
     urls = [argument for argument in positional if not argument.startswith("-")]
     if not urls:
-        sys.stderr.write("wget: no URL\n")
+        sys.stderr.write("wget: missing URL\n")
         return EXIT_FAILED
     url = urls[-1] if "://" in urls[-1] else f"http://{urls[-1]}"
     headers = dict(argument.split(":", 1) for argument in options.header if ":" in argument)

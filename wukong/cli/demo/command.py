@@ -1,13 +1,20 @@
 """`wukong demo`: checks that a new member of a channel gets the next message."""
 
 from dataclasses import asdict
-from typing import Annotated
+from typing import Annotated, Final
 
 import typer
 
 from wukong.cli.common.command import FailoverClient, api_command
 from wukong.cli.common.options import Tcps
 from wukong.cli.common.output import EXIT_REFUSED, Result, make_table
+
+_LEGEND: Final = (
+    "scene:    the example above",
+    "fresh:    a user is added to a new channel, and a message follows immediately",
+    "stream:   users are added while messages are being sent continuously",
+    "commands: a user is added between two command messages",
+)
 
 
 @api_command
@@ -43,7 +50,7 @@ async def demo(
     with progress() as update:
         received, results = await Demo([*admin.nodes], addresses, update, wait).run(count)
     columns = ("expected", "missed", "duplicates", "out of order", "refused", "seconds")
-    results_table = make_table("variant", *columns, numbers=columns)
+    results_table = make_table("test", *columns, numbers=columns)
     for result in results:
         name, *numbers, seconds = asdict(result).values()
         style = None if result.is_clean else "bold red"
@@ -55,6 +62,6 @@ async def demo(
     success = "Every member got every message sent after they were added, once and in order."
     failure = "Members missed messages sent after they were added, or got them twice or out of order."
     title = "\nDeliveries to members:"
-    text = Group(*lines, title, results_table, "", success if is_clean else failure)
+    text = Group(*lines, title, results_table, "", *_LEGEND, "", success if is_clean else failure)
     value = {"scene": received, "variants": [asdict(result) for result in results]}
     return Result(value, text, 0 if is_clean else EXIT_REFUSED)

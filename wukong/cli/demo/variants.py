@@ -111,7 +111,7 @@ class Demo:
     async def run(self, rounds_count: int) -> tuple[dict[str, list[str]], list[VariantResult]]:
         """Run all delivery tests. Return the texts that each user of the first test received, and the results."""
         self._token = await self._in_turn(0, self.addresses, lambda node: shared_login_token(*node))
-        self.on_progress("the scene")
+        self.on_progress("adding two users to a channel")
         scene, received = await self.run_scene()
         return received, [
             scene,

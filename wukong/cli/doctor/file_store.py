@@ -90,7 +90,7 @@ def check_directory(directory: Path) -> list[CheckResult]:
 def _evaluate_new_store(config: Config, place: str, *, has_files: bool) -> CheckResult:
     if has_files:
         advice = "configure an empty store, because this cluster has never had files"
-        return CheckResult(CHECK, ERROR, f"{place} contains files, but has no owner", advice)
+        return CheckResult(CHECK, ERROR, f"{place} contains files, but no cluster is recorded as its owner", advice)
     text = f"{place} is empty; the cluster claims it unless it already has a file store"
     if config.cluster.is_single_node or config.wukong.files.s3.bucket:
         return CheckResult(CHECK, OK, text)
@@ -100,7 +100,7 @@ def _evaluate_new_store(config: Config, place: str, *, has_files: bool) -> Check
 def _evaluate_owner(config: Config, place: str, owner: Owner | None, ids: ClusterIds | None) -> CheckResult:
     if ids is None:
         if config.cluster.is_single_node and not (config.data_dir / "node.json").exists():
-            text = f"{place} belongs to another installation, because this node has no data yet"
+            text = f"{place} belongs to another installation: it already has an owner, but this node has no data yet"
             return CheckResult(CHECK, ERROR, text, "correct dataDir, or configure an empty store")
         return not_checked(CHECK, f"whether this cluster owns {place}; use --api and --token to query a running node")
     if owner is not None and (owner.installation, owner.epoch) == (ids.installation, None):

@@ -18,7 +18,7 @@ async def check_front(config: Config, token: str) -> list[CheckResult]:
             CheckResult(
                 CHECK,
                 NOTE,
-                "the front requires its managerToken; not checked",
+                "the front requires its managerToken, so it was not checked",
                 "pass the token with --token or WUKONG_TOKEN",
             )
         ]

@@ -80,7 +80,9 @@ async def check(
     findings, missing_ids = await _compare(admin, status.files_count, deletes_extra=False)
     if delete_extra and findings.extra_count:
         if not yes:
-            warn("a restore to a later time, or another cluster that has used this store, may still need them")
+            warn(
+                "a restore to a later time, or another cluster that has used this store, may still need the extra files"
+            )
             extra = format_count(findings.extra_count, "extra file")
             confirm(f"Delete {extra} from {printable(status.location)} permanently?", as_json=as_json)
         findings, missing_ids = await _compare(admin, status.files_count, deletes_extra=True)

@@ -117,8 +117,8 @@ class Move:
         await _change_owner(self._source, active, moving)
         if (await read_status(self._admin)).problem != "moving":
             raise WukongError(
-                f"the cluster has not noticed the pause, so {self._source.location} is only a copy of its store "
-                f"{self._status.location}, or their mount caches changes"
+                f"the cluster has not noticed that uploads were paused: either {self._source.location} is only a copy "
+                f"of its file store {self._status.location}, or the mount caches changes. Check --config and the mount"
             )
         with counting_files("uploads are paused; copying the rest", self._status.files_count) as add:
             await mirror.update(add)
@@ -141,7 +141,7 @@ class Move:
                     if await self._source.size_of(pair.id) == pair.wanted_bytes:
                         raise WukongError(
                             f"{self._target.location} has lost a file that was copied; check that store. If the old "
-                            "one is marked as moved, `wukong files adopt --force` makes it usable again"
+                            "file store is marked as moved, `wukong files adopt --force` makes it usable again"
                         )
                     missing_count += 1
                 elif pair.wanted_bytes is not None and pair.id in damaged_ids:

@@ -8,7 +8,7 @@ import msgspec
 from wukong.cli.common.command import FailoverClient
 from wukong.errors import WukongError
 
-FILES_OFF: Final = "files are off on this server; set wukong.files.url to enable them (docs/files.md)"
+FILES_OFF: Final = "files are disabled on this server; set wukong.files.url to enable them (docs/files.md)"
 OWNED: Final = ("", "full")
 """With these problems, the cluster owns its store."""
 PROBE_TIMEOUT_S: Final = 80.0

@@ -18,7 +18,7 @@ async def open_stores(old_path: Path | None, new_path: Path) -> AsyncIterator[tu
     old, new = _load(old_path), _load(new_path)
     if not new.wukong.files.on:
         raise ValueError(
-            f"{new_path} does not enable files; set wukong.files.url there, as `wukong files status` shows it"
+            f"{new_path} does not enable files; set wukong.files.url there to the URL that `wukong files status` shows"
         )
     if (place := _place(old)) == (new_place := _place(new)):
         raise ValueError(
@@ -66,6 +66,6 @@ def _check_user(config: Config) -> None:
     elif (uid := path.stat().st_uid) != os.geteuid():
         user = user_name(uid)
         raise ValueError(
-            f"run this as {user}, who owns {path}: the server could not read what {user_name(os.geteuid())} writes "
-            f"into {directory}"
+            f"run this as {user}, who owns {path}: the server would be unable to read the files that "
+            f"{user_name(os.geteuid())} writes into {directory}"
         )

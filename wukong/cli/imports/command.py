@@ -132,11 +132,20 @@ def import_data(
         from wukong.cli.imports.v3_run import ExportRun
 
         if users or channels or allow_unknown:
-            raise typer.BadParameter("--users, --channels and --allow-unknown are for v2: an export is copied whole")
+            raise typer.BadParameter(
+                "--users, --channels and --allow-unknown cannot be combined with --export, because a v3 export is "
+                "always imported completely"
+            )
         if not floors:
-            raise typer.BadParameter("set --floors, or deleted messages come back; docs/migration.md has the query")
+            raise typer.BadParameter(
+                "--export requires --floors, because deleted messages would otherwise reappear; see docs/migration.md "
+                "for the query that creates this file"
+            )
         if resume is None and not dry_run:
-            raise typer.BadParameter("set --resume DIR: without its state, an interrupted import cannot continue")
+            raise typer.BadParameter(
+                "--export requires --resume DIR, where the import saves its progress so that it can continue after an "
+                "interruption"
+            )
         run = ExportRun(
             exports=_parse_exports(exports),
             floors=floors,
@@ -155,9 +164,11 @@ def import_data(
     if floors or dry_run or allow_missing or command_suffix != CMD_SUFFIX:
         raise typer.BadParameter("--floors, --dry-run, --allow-missing and --command-suffix need --export")
     if source is None:
-        raise typer.BadParameter("set --from for WuKongIM v2, or --export for v3")
+        raise typer.BadParameter("specify the source: --from for WuKongIM v2, or --export for v3")
     if users is None and channels is None:
-        raise typer.BadParameter("set --users or --channels: the old server does not list all its data")
+        raise typer.BadParameter(
+            "specify --users or --channels, because the old server cannot list all of its users and channels"
+        )
     from wukong.cli.imports.input_files import Users, read_channels, read_users
     from wukong.cli.imports.old_server import OldServer, UnsupportedSource
     from wukong.cli.imports.report import to_result
@@ -202,7 +213,7 @@ def import_data(
             if resume is not None:
                 warn("run the same command again to resume")
             elif isinstance(end, KeyboardInterrupt):
-                warn("copied data is kept; with --resume DIR an import can be resumed")
+                warn("the data copied so far is kept; pass --resume DIR to make an import resumable")
             raise
     return to_result(comparison)
 
@@ -215,7 +226,7 @@ def _parse_exports(values: list[str]) -> dict[int, Path]:
         has_node = node.isdecimal() and directory
         exports[int(node) if has_node else 0] = file(directory if has_node else value)
     if len(values) > 1 and (0 in exports or len(exports) < len(values)):
-        raise typer.BadParameter("give each export the id of its node: --export 1=dump1 --export 2=dump2")
+        raise typer.BadParameter("each export needs the id of its own node, as in --export 1=dump1 --export 2=dump2")
     return exports
 
 

@@ -50,7 +50,7 @@ _TEXTS: Final[dict[Cause, tuple[str, str]]] = {
     ),
     "copied_earlier": (
         "Chats that an earlier run has copied before v3 returned all their streamed text and flags",
-        f"A copied message cannot get them later, so {_AGAIN}.",
+        f"Text and flags cannot be added to a message that is already copied, so {_AGAIN}.",
     ),
     "without_from": (
         "Messages that may lack streamed text and flags, because only a running v3 has those",
@@ -58,12 +58,12 @@ _TEXTS: Final[dict[Cause, tuple[str, str]]] = {
     ),
     "unreadable": (
         "Messages that may lack streamed text and flags, because v3 returns them to no member",
-        "No request gets them. They are in disbanded channels, or hidden from all members. Switch if nobody needs "
-        "that text, and otherwise keep v3's data.",
+        "These messages are in disbanded channels or hidden from all members, so the import cannot fetch their "
+        "streamed text. Switch to the new server if nobody needs that text, and otherwise keep v3's data.",
     ),
     "broken_stream": (
         "Streamed messages without text, because v3 forgets a stream that is open when it stops",
-        "v3 has lost that text too, so you can switch.",
+        "v3 has lost that text too, so you can switch to the new server.",
     ),
     "missing_log": (
         "Channels that the export lacks, and that may have had messages",
@@ -71,16 +71,17 @@ _TEXTS: Final[dict[Cause, tuple[str, str]]] = {
     ),
     "missing_beginning": (
         "Seqs before a chat's first exported message that the query does not mark as deleted",
-        f"Make the export and the query again, both while v3 is stopped, and {_AGAIN}.",
+        f"Run the export and the --floors query again, both while v3 is stopped, and {_AGAIN}.",
     ),
     "unknown_data": (
         "Rows of unknown kinds, and unknown values of messages, which are left out",
-        "This v3 is newer than the import. Look at them in the export, and switch if you don't need them.",
+        "This version of v3 is newer than the import supports. Review these rows in the export, and switch to the new "
+        "server if you don't need them.",
     ),
     "lists": (
         "Channels and users whose denylist or allowlist the old server does not list",
-        "Let your back end set these lists on the new server before you switch. The --channels file can have those "
-        "of channels.",
+        "Have your backend set these lists on the new server before you switch. You can also put the lists of "
+        "channels into the --channels file.",
     ),
     "commands": (
         "Users whose waiting command messages the old server does not list",

@@ -104,7 +104,9 @@ def _json_uid(data: bytes) -> str:
     values = {normalize_name(name): value for name, value in item.items()}
     uid = next((values[name] for name in _UIDS if name in values), None)
     if type(uid) not in (str, int):
-        raise ValueError(f"an object without a uid as text or whole number: {data[:200].decode(errors='replace')}")
+        raise ValueError(
+            f"each object must have a uid that is a string or an integer: {data[:200].decode(errors='replace')}"
+        )
     return str(uid)
 
 
@@ -142,9 +144,11 @@ def _parse_channel(row: TableRow, columns: list[int] | None) -> ChannelOverrides
         type_text, _, id_ = (row.cells[0] if len(row.cells) == 1 else row.text).partition(" ")
     kind = _parse_type(type_text)
     if type_text and not kind:
-        layout = "" if columns else ". A line is `TYPE ID`, and a table has the header channel_type,channel_id"
+        layout = (
+            "" if columns else ". Each line must be `TYPE ID`, or the file must have the header channel_type,channel_id"
+        )
         raise ValueError(
-            f"{type_text!r} is no channel type: write a name such as group, or a number from 1 to 255{layout}"
+            f"{type_text!r} is not a channel type: use a name such as group, or a number from 1 to 255{layout}"
         )
     return _validated(ChannelOverrides(_checked_id(strip_invisible(id_)), kind))
 
@@ -160,11 +164,13 @@ def _parse_type(text: str) -> int:
 
 def _validated(given: ChannelOverrides) -> ChannelOverrides:
     if not 0 < given.channel_type <= MAX_CHANNEL_TYPE:
-        raise ValueError("the type is missing: a name or a number from 1 to 255, then the id")
+        raise ValueError(
+            "the channel type is missing: put a name such as group, or a number from 1 to 255, before the id"
+        )
     if not given.channel_id:
         raise ValueError("the channel's id is missing")
     if given.channel_type == PERSON and given.subscribers:
-        raise ValueError("a person channel has no subscribers")
+        raise ValueError("a person channel must not have subscribers; remove them from this entry")
     return given
 
 

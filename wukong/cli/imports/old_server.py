@@ -162,8 +162,8 @@ class OldServer:
             # v3 has replaced /health by /healthz and /readyz.
             if refusal.http_status == 404 and (await self._server.exchange("GET", "/healthz")).status == 200:
                 raise UnsupportedSource(
-                    f"{self._server.base_url} is a WuKongIM v3 server, whose API does not return all data. Export "
-                    "them, and pass --export and --floors (docs/migration.md)"
+                    f"{self._server.base_url} is a WuKongIM v3 server, whose API does not return all data. Export its "
+                    "data, and pass --export and --floors (docs/migration.md)"
                 ) from None
             raise
 
@@ -275,7 +275,9 @@ class OldServer:
             return [*await self._by_channels(uid, channels[:middle]), *await self._by_channels(uid, channels[middle:])]
         rows = response or []
         if len(rows) != len(channels):
-            raise OldServerError(f"{len(channels)} conversations requested, {len(rows)} received")
+            raise OldServerError(
+                f"the old server returned {len(rows)} conversations, but {len(channels)} were requested"
+            )
         conversations = []
         for channel, row in zip(channels, rows, strict=True):
             # The conversation with the system account is always hidden, deleted or not.

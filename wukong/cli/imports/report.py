@@ -134,8 +134,8 @@ _NOTHING: Final = "Nothing: such a message does not affect the others."
 _ADVICE: Final = (
     (
         "lost: ",
-        "To get what is lost, export again with --page-size 1000000 once all nodes of v3 have caught up, and import "
-        "into an empty server.",
+        "To recover the missing data, export again with --page-size 1000000 once all nodes of v3 have caught up, and "
+        "import into an empty server.",
     ),
     (
         "v3 lists",
@@ -143,14 +143,15 @@ _ADVICE: Final = (
     ),
     (
         "refuse an id",
-        "Let your back end continue in a channel with another id. Members can read the old one until you remove them.",
+        "Have your backend create a channel with a valid id, and use that from now on. Members can read the old "
+        "channel until you remove them.",
     ),
     (
         "but the history ended",
-        "Stop all changes on the old server, and run the same command again. If this remains, the old server no "
-        "longer returns these messages, and new ones will get their seqs.",
+        "Stop all changes on the old server, and run the same command again. If the difference remains, the old "
+        "server no longer returns these messages, and new ones will get their seqs.",
     ),
-    ("refuse a uid", "Let your back end give these users other uids."),
+    ("refuse a uid", "Have your backend assign valid uids to these users."),
     ("of its own", "The channel was used on the new server before. Back that server up, and start with an empty one."),
     (
         "started on the new server",
@@ -164,7 +165,7 @@ _ADVICE: Final = (
         "an empty one.",
     ),
     ("members unknown", 'Add them to the --channels file, as JSON with "subscribers".'),
-    ("members differ", "If the new server has more, remove those who have left with `wukong channel remove`."),
+    ("members differ", "If the new server has more members, remove those who have left with `wukong channel remove`."),
     (
         "unknown to the old server",
         "Check the uids in the file. Users who never logged in may be left out, or accepted with --allow-unknown.",
@@ -179,13 +180,13 @@ _ADVICE: Final = (
     ("replaced by an empty message", _NOTHING),
     (
         "set on the new server",
-        "Nothing, if your back end has set it since the last import. Otherwise use --replace-tokens.",
+        "Nothing, if your backend has set the token since the last import. Otherwise use --replace-tokens.",
     ),
     (
         "does not list device tokens",
-        "Another run cannot copy the tokens. Let your back end set them on the new server before the apps switch.",
+        "Another run cannot copy the tokens. Have your backend set them on the new server before the apps switch.",
     ),
-    ("no channel can have", "Let your back end create the channel with another id. Its messages stay in the export."),
+    ("no channel can have", "Have your backend create the channel with another id. Its messages stay in the export."),
     ("every node", "Upgrade the other nodes, and run the command again."),
     (
         "unread messages differ",

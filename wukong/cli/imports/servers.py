@@ -57,7 +57,7 @@ class SourceClient(RetryingClient):
         except AnswerTooLarge:
             raise
         except ApiUnavailable as error:
-            advice = f"{error.text}. Is the old server running? --from sets its address"
+            advice = f"{error.text}. Is the old server running? Check its address in --from"
             raise ApiUnavailable(self.base_url, path, advice) from None
         except ApiRefused as error:
             # The base class looks for a local token on this machine, but this error must name --from-token.

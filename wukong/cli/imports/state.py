@@ -101,7 +101,12 @@ class ImportState:
     """
 
     def __init__(
-        self, directory: Path, *, source: str, advice: str = "give another directory", is_source_fixed: bool = False
+        self,
+        directory: Path,
+        *,
+        source: str,
+        advice: str = "specify another directory with --resume",
+        is_source_fixed: bool = False,
     ) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self._db = sqlite3.connect(directory / FILE, timeout=1.0, isolation_level=None)

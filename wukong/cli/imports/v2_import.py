@@ -249,7 +249,11 @@ class Importer(Transfer):
     def _unknown_users(self) -> list[Difference]:
         """For the report, return a difference for each user in the --users file who is unknown to the old server."""
         if not self.state.count("users") and not self.state.count("channels"):
-            return [Difference("the old server lists no users, and the files name none", None, "")]
+            return [
+                Difference(
+                    "there is nothing to import: the old server lists no users, and the input files are empty", None, ""
+                )
+            ]
         uids = self.state.users_not_found()
         # Without the administrative routes, the old server does not report users who have no conversations.
         if self.allow_unknown or not (self.old.has_cluster_routes or len(uids) == self.state.count("named")):

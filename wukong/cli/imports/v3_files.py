@@ -198,7 +198,7 @@ class Export:
         path = self.directory / MANIFEST
         if not path.is_file():
             raise ValueError(
-                f"{directory} has no {MANIFEST}. Name the --output directory of a finished `wkcli db export`"
+                f"{directory} has no {MANIFEST}. Specify the --output directory of a finished `wkcli db export`"
             )
         try:
             manifest = msgspec.json.decode(read_text(path), type=_Manifest, strict=False)
@@ -302,16 +302,19 @@ def read_floors(paths: list[Path], hash_slot_count: int) -> Iterator[Floor]:
             scanned = max(item.scanned_hash_slots or [hash_slot_count - 1]) + 1
             if not item.has_more and scanned != hash_slot_count:
                 raise ValueError(
-                    f"the export was made with --hash-slot-count {hash_slot_count}, and {path} with {scanned}. "
-                    "Make both with the cluster's hash_slot_count"
+                    f"the export was made with --hash-slot-count {hash_slot_count}, and {path} with {scanned}. Create "
+                    "both with the cluster's hash_slot_count"
                 )
             ends.append(item)
             count = 0
         if count or len(ends) == earlier_pages:
-            raise ValueError(f'{path} is cut off: it does not end with a line of "type":"stats". Run the query again')
+            raise ValueError(f'{path} is cut off: its last line must contain "type":"stats". Run the query again')
     if all(end.has_more for end in ends):
         query = f"{FLOORS_QUERY} cursor '{ends[-1].next_cursor}'"
-        raise ValueError(f'the query has further pages. Append the result of "{query}" to {paths[-1]}')
+        raise ValueError(
+            f'the --floors file is incomplete, because the query has further pages. Append the result of "{query}" to '
+            f"{paths[-1]}"
+        )
 
 
 def _read_query(path: Path) -> Iterator[tuple[int, Floor | _PageEnd]]:

@@ -36,7 +36,7 @@ _LIST_ID: Final = re.compile(r"__wk_internal_memberlist__/(\w+)/(\d{1,3})/([\w-]
 _PROGRESS_ROWS: Final = 10_000
 _CHECK_COUNT: Final = "Check that --hash-slot-count was the cluster's hash_slot_count"
 EXPORT_AGAIN: Final = (
-    "v3 was used after the export, or the exported node was behind. Let v3 run without clients and back ends until all "
+    "v3 was used after the export, or the exported node was behind. Let v3 run without clients and backends until all "
     "nodes have caught up, and export again with --page-size 1000000"
 )
 
@@ -160,7 +160,10 @@ class ExportIndex:
                 "no node of this cluster has all channels. Pass each node's export as --export NODE_ID=DIR"
             )
         if nodes != {0} and (missing := leaders - nodes):
-            raise ValueError(f"node {min(missing)} leads channels. Add its export with --export {min(missing)}=DIR")
+            raise ValueError(
+                f"node {min(missing)} leads channels, but its export is missing. Add its export with --export "
+                f"{min(missing)}=DIR"
+            )
 
     def _add_export(self, node: int, lines: Iterable[files.Line]) -> Counter[str]:
         """Add the rows of one node. Returns a digest of each hash slot's rows, which ignores their order."""
@@ -250,7 +253,7 @@ class ExportIndex:
         key = self._key(name.channel_type, name.channel_id)
         if self._db.execute(f"SELECT 1 FROM logs {_OF_CHANNEL}", key).fetchone() is None:
             raise ValueError(
-                f"the query lacks {channel_name(*key)}, so its deleted messages are unknown. {_CHECK_COUNT} "
+                f"the --floors query lacks {channel_name(*key)}, so its deleted messages are unknown. {_CHECK_COUNT} "
                 "in the export and the query, and that --floors has every page from every exported node"
             )
         self._add_channel(key)
@@ -307,9 +310,10 @@ class ExportIndex:
         count, *key = self._db.execute("SELECT count(*), type, min(id) FROM logs WHERE NOT is_found").fetchone()
         if count and not allow_missing:
             raise ValueError(
-                f"the export lacks {count:,} of the channels that the query names, such as {channel_name(*key)}. "
-                "Export again with --page-size 1000000, or v3's tool skips channels. With more nodes than replicas, "
-                "pass each node's export as --export NODE_ID=DIR. To import without their messages, add --allow-missing"
+                f"the export lacks {count:,} of the channels that the --floors query lists, such as "
+                f"{channel_name(*key)}. Export again with --page-size 1000000, or v3's tool skips channels. With more "
+                "nodes than replicas, pass each node's export as --export NODE_ID=DIR. To import without their "
+                "messages, add --allow-missing"
             )
         self.skipped["logs that only the query names"] += count
         if not self._db.execute("SELECT 1 FROM positions UNION ALL SELECT 1 FROM devices").fetchone():

@@ -59,7 +59,7 @@ async def fetch_list(server: RetryingClient, uid: str) -> dict[ChannelId, Listed
             limit = max(1, limit // 4)
             continue
         if page.unresolved:
-            raise UnresolvedChats(server.base_url, _PATH, "some conversations are unresolved")
+            raise UnresolvedChats(server.base_url, _PATH, "v3 reports that it could not load some conversations")
         for row in page.conversations or ():
             last = row.last_message or _LastMessage()
             is_extra = last.client_msg_no == EXTRA_MESSAGE_NO
@@ -68,5 +68,5 @@ async def fetch_list(server: RetryingClient, uid: str) -> dict[ChannelId, Listed
         if page.done or not page.next_cursor:
             return chats
         if page.next_cursor == cursor:
-            raise server.invalid_response(_PATH, "its cursor does not advance")
+            raise server.invalid_response(_PATH, "v3 keeps returning the same cursor for the next page")
         cursor = page.next_cursor

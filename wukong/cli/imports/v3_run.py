@@ -19,7 +19,9 @@ from wukong.cli.imports.v3_index import ExportIndex
 from wukong.cli.imports.v3_server import V3Server
 
 _ADVICE = "A server did not respond, or the new one was changed. Run the same command again."
-_WITHOUT_LISTS = "Users' lists were not compared with v3's: --from has no /conversation/list."
+_WITHOUT_LISTS = (
+    "Users' conversation lists were not compared with v3's, because the server at --from has no /conversation/list."
+)
 
 
 @dataclass(kw_only=True)
@@ -89,7 +91,7 @@ class ExportRun:
         assert self.resume is not None
         # Messages that were copied without their streams and flags cannot get them later.
         source = f"the export {index.fingerprint} {'with' if old else 'without'} --from"
-        advice = f"this is {source}. To start again, use another directory and an empty server"
+        advice = f"this run imports {source}. To start again, use another directory and an empty server"
         with closing(ImportState(self.resume, source=source, advice=advice, is_source_fixed=True)) as state:
             try:
                 return await ExportImporter(index, forecast, old, new, state, progress, self.replace_tokens).run()

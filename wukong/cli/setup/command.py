@@ -185,7 +185,7 @@ def _add_proxy(plan: "Plan", config: "Config", backend: str | None, *, is_reques
     except nginx.NotReady as reason:
         if is_requested:
             raise ValueError(f"cannot configure nginx, because {reason}") from None
-        plan.notes.append(f"nginx is left out, because {reason}")
+        plan.notes.append(f"nginx was skipped, because {reason}")
     except nginx.AlreadyBroken as error:
         return (
             f"nginx was not changed, because `nginx -t` already fails: {error}. Fix that and run `wukong setup` again. "

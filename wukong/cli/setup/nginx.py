@@ -44,7 +44,7 @@ def add_nginx(plan: Plan, config: Config, url: SplitResult, backend: str | None)
     before = files.parse()
     for location in before.find("http", "server", "location"):
         if location.file == files.main and location.arguments in (["/wukong/"], ["/wukong-files/"]):
-            plan.notes.append(f"nginx is left out, because {files.main} already serves Wukong; see docs/upgrading.md")
+            plan.notes.append(f"nginx was skipped, because {files.main} already serves Wukong; see docs/upgrading.md")
             return
 
     site_file, stream_file = _choose_site_file(files, before), files.main.with_name("wukong-stream.conf")
@@ -76,7 +76,9 @@ def add_nginx(plan: Plan, config: Config, url: SplitResult, backend: str | None)
             for port in plan.ports_to_reopen
         ]
     elif plan.read(files.main) is not None:
-        plan.notes.append("nginx has not tested these files, because that requires the root user and no --root")
+        plan.notes.append(
+            "these files were not tested with `nginx -t`; to test them, run the setup as root and without --root"
+        )
     for path in files.edited:
         plan.add_file(_follow_link(plan, path), files.texts[path], is_for_nginx=True)
     _limit_send_queues(plan)

@@ -61,7 +61,7 @@ def render_site(
     files_path = _find_path(notes, "wukong.files.url", files.url, url) or ""
     console_path = _find_path(notes, "manager.url", config.manager.url, url) if config.manager.on else None
     if console_path in ("", "/wukong"):
-        raise ValueError(f"manager.url: needs a path of its own behind nginx, such as https://{host}/console")
+        raise ValueError(f"manager.url: must include a path when nginx is used, such as https://{host}/console")
     return render(
         "nginx-site.conf",
         host=host,

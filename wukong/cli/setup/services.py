@@ -120,9 +120,9 @@ def _sandbox_showing(paths: Iterable[Path]) -> dict[str, str]:
 
 def _check_path(name: str, path: Path) -> Path:
     if not path.is_absolute() or ".." in path.parts:
-        raise ValueError(f"{name}: a service needs an absolute path without `..`, not {path}")
+        raise ValueError(f"{name}: must be an absolute path without `..`, not {path}")
     if not str(path).isprintable() or re.search(r"""["'\\]""", str(path)):
-        raise ValueError(f"{name}: choose a path without quotation marks, backslashes and control characters")
+        raise ValueError(f"{name}: the path must not contain quotation marks, backslashes or control characters")
     return path
 
 

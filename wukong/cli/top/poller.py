@@ -20,7 +20,7 @@ class Poller:
 
     def __init__(self, urls: Sequence[str], token: str) -> None:
         if not urls:
-            raise ValueError("--api is empty; give a node's address")
+            raise ValueError("--api is empty; specify a node's URL, such as http://127.0.0.1:5001")
         self._token = token
         self._initial_urls = list(dict.fromkeys(urls))[:NODES_LIMIT]
         self._node_ids: dict[str, int] = {}
@@ -83,7 +83,7 @@ class Poller:
         except ApiRefused as refusal:
             if refusal.http_status == 401:
                 raise
-            return None, None, refusal.msg or f"answers with status {refusal.http_status}"
+            return None, None, refusal.msg or f"responds with status {refusal.http_status}"
         except ApiUnavailable as error:
             return None, None, error.text
         except ValueError as error:

@@ -88,7 +88,7 @@ def parse_metrics(text: str, at_s: float) -> NodeMetrics:
             elif not sample.labels:
                 values[sample.name] = sample.value
     if not (values or node):
-        raise ValueError("the response has none; check that the address leads to Wukong's HTTP API")
+        raise ValueError("the response contains no metrics; check that the address leads to Wukong's HTTP API")
     return NodeMetrics(at_s=at_s, node=node, version=version, values=values, fsync_buckets=fsync_buckets)
 
 
@@ -140,7 +140,7 @@ def _state(status: NodeStatus | None, metrics: NodeMetrics | None, error: str) -
     if metrics is not None:
         health = (health or "serves no clients") if metrics.values.get("wukong_serving") == 0 else ""
     elif error or (status is not None and not status.connected):
-        return "down", error or "the others cannot reach it"
+        return "down", error or "the other nodes cannot reach it"
     if health:
         return "ill", health
     if status is not None and status.standby:
