@@ -51,6 +51,6 @@ async def test_files_with_another_hash_type_or_size_are_not_installed(
         monkeypatch.setattr(module, "SIZE_LIMIT_BYTES", 100)
         await install_plugins(tmp_path, (f"{url}/large.wkp{HASH}", f"nonsense/d.wkp{HASH}"))
     assert os.listdir(tmp_path) == []
-    told = [record.getMessage().removeprefix("plugin.install: ") for record in caplog.records]
-    assert [each.partition(" ")[0] for each in told] == ["none.wkp", "c.wkp", "large.wkp", "d.wkp"]
+    told = [record.getMessage().removeprefix("plugin.install: could not install ") for record in caplog.records]
+    assert [each.partition(": ")[0] for each in told] == ["none.wkp", "c.wkp", "large.wkp", "d.wkp"]
     assert "HTTP 404" in told[0] and "was expected" in told[1]

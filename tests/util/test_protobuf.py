@@ -49,7 +49,7 @@ def test_unknown_fields_are_skipped() -> None:
 
 @pytest.mark.parametrize("raw", [b"\x0a", b"\x0a\x05ab", b"\x0a\x01\xff", b"\xff" * 20, b"\x0b", b"\x0d\x01"])
 def test_invalid_messages_raise_value_error(raw: bytes) -> None:
-    with pytest.raises(ValueError, match="not a User"):
+    with pytest.raises(ValueError, match="invalid protobuf message of type User"):
         decode(raw, schema.User)
 
 

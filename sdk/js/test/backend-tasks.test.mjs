@@ -49,7 +49,7 @@ test("a download ends with its signal, takes no other server's page, and keeps t
   server.answer = () => "<html>";
   await assert.rejects(server.api.downloadFile("secret"), { status: 502 });
   server.answer = () => Promise.reject(new TypeError("fetch failed", { cause: { code: "ECONNREFUSED" } }));
-  await assert.rejects(server.api.downloadFile("secret"), { message: /^(?!.*secret)no answer/ });
+  await assert.rejects(server.api.downloadFile("secret"), { message: /^(?!.*secret)no response/ });
 });
 
 test("an edit has the version and epoch of an unchecked read, and gives up after ten conflicts", async (context) => {

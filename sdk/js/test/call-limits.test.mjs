@@ -206,7 +206,7 @@ timedTest("a back end's failure has a status unless its answer was lost", async 
   setGlobal(context, "fetch", () => current());
   for (const [answer, expected] of [
     [respond(429, refusal), { status: 429, message: "wait", code: "rate", retryAfterMs: 7 }],
-    [respond(200, "<html>"), { status: 200, message: /answers 200 without JSON/ }],
+    [respond(200, "<html>"), { status: 200, message: /returned 200 without JSON/ }],
     [rejectWith(), lost],
     [async () => ({ ok: true, text: rejectWith() }), lost],
   ]) {

@@ -230,7 +230,7 @@ outboxTest(
     world.isOffline = false;
     await world.pass(15_000);
     assert.deepEqual([statesOf(next.chat), team.rows.length], [["sent", "failed"], 1]);
-    assert.match(world.errors.pop(), /^pin has failed.*lost/);
+    assert.match(world.errors.pop(), /^pin has failed.*no longer in the client's storage/);
     assert.match(world.storedText, /"old"/);
   },
 );
@@ -360,7 +360,7 @@ outboxTest("stored actions fail if later ones have overtaken them", async ({ wor
   await world.pass(5_000);
   assert.deepEqual([textsOf(page.chat), statesOf(page.chat).at(-1)], [["old", "second", "first"], "failed"]);
   assert.deepEqual([team.state.muted, team.state.pinned], [false, true]);
-  assert.match(String(world.errors.splice(0)), /overtaken/);
+  assert.match(String(world.errors.splice(0)), /a later action was sent first/);
 });
 
 chatTest("a missing copy is stored again only when the app has confirmed the login", async (world, team) => {

@@ -113,7 +113,7 @@ async def test_a_request_is_forwarded_to_a_plugin_without_credentials(env: Serve
 async def test_a_plugin_that_does_not_respond_is_an_error(env: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "ROUTE_TIMEOUT_S", 0.2)
     answer = await env.api.call("GET", "/plugins/probe/hang")
-    assert (answer.status, answer.body) == (500, "no answer within 0.2 s")
+    assert (answer.status, answer.body) == (500, "no response within 0.2 s")
 
 
 async def plugin_call(env: Served, path: str, **request: object) -> str:
@@ -130,7 +130,7 @@ async def test_a_plugin_sends_and_reads_messages(env: Served) -> None:
     channels = await plugin_call(env, "/conversation/channels", uid="alice")
     assert channels == "0 Channels(channels=[Channel(channel_id='lunch', channel_type=2)])"
     assert await plugin_call(env, "/message/send", **TO_LUNCH) == "1 the payload is empty"
-    assert await plugin_call(env, "/nowhere") == "2 /nowhere: this server does not know that"
+    assert await plugin_call(env, "/nowhere") == "2 /nowhere: this server does not support this plugin call"
 
 
 async def test_a_stream_of_a_plugin_is_a_message_with_events(env: Served) -> None:
