@@ -145,7 +145,7 @@ def test_a_folder_without_data_is_refused_with_advice(tmp_path: Path) -> None:
 def test_a_node_without_its_data_yet_is_refused(tmp_path: Path) -> None:
     directory = data_of(tmp_path, 1, messages=1)
     with closing(RocksStore(str(directory / "store"))) as store:
-        store.write({slot_prefix(0, 0) + APPLIED_KEY: None})
+        store.write({slot_prefix(slot, 0) + APPLIED_KEY: None for slot in range(SLOTS)})
     shutil.rmtree(directory / "wal")
     Wal.open(directory / "wal", node_id=1, group_count=SLOTS).close()
     with pytest.raises(DataError, match="holds nothing of slot 0"):

@@ -3,19 +3,23 @@
 import zlib
 from collections.abc import Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import combinations
 from pathlib import Path
 
 from wukong.backup.continuity import Log, continues
 from wukong.backup.manifest import Mark
-from wukong.errors import DataError
+from wukong.channel.cluster.nodes import node_table
+from wukong.channel.state import State
+from wukong.errors import DataError, LogDamaged
 from wukong.node.archive.files import ReadOnlyArchiveFiles
 from wukong.node.node import APPLIED_KEY, read_applied
-from wukong.raft.log import FIRST_INDEX, Entry, GroupLog
+from wukong.raft.log import FIRST_INDEX, Entry, GroupLog, Member, Snapshot
+from wukong.raft.rawnode import start_index
 from wukong.raft.wal import Wal
-from wukong.store.datadir import DataDirInfo, prevent_server_start, read_info
+from wukong.store.datadir import DataDirInfo, check_log_exists, prevent_server_start, read_info
 from wukong.store.generations import current_prefixes
+from wukong.store.overlay import Overlay
 from wukong.store.rocks import REPAIR_ADVICE, RocksStore, open_read_only
 
 
@@ -57,6 +61,8 @@ class Disk(DiskLog):
     store: RocksStore
     prefixes: list[bytes]
     """Key prefix of each slot's rows."""
+    log_fault: str = ""
+    """Why the log is unusable, if it is. `logs` then has no entries, and ends where the rows do."""
 
     def read_applied(self, slot: int) -> tuple[int, int]:
         """Index and term of the last entry that a slot's rows include. Both are 0 if it has no rows."""
@@ -66,6 +72,8 @@ class Disk(DiskLog):
 
 def open_disks(folders: Sequence[Path], stack: ExitStack) -> list[Disk]:
     """Open data directories until the stack closes. Raises DataError unless they are of one cluster and history."""
+    if len(folders) == 1:
+        return [_open_only_disk(folders[0], stack)]
     disks = [open_database(open_log(folder, stack), stack) for folder in folders]
     for one, other in combinations(disks, 2):
         if (one.cluster, one.info.slot_count) != (other.cluster, other.info.slot_count):
@@ -76,6 +84,39 @@ def open_disks(folders: Sequence[Path], stack: ExitStack) -> list[Disk]:
                 "cloned. Back up the disks of each history with a separate command"
             )
     return disks
+
+
+def _open_only_disk(folder: Path, stack: ExitStack) -> Disk:
+    """Open a data directory, which needs no intact log if it belongs to a single server."""
+    path, info = _lock_data_dir(folder, stack)
+    try:
+        disk = open_database(_read_log(path, info), stack)
+        for log in disk.logs:
+            # Only the rows show that a log has lost its end.
+            start_index(log, disk.read_applied(log.group))
+    except LogDamaged as error:
+        return _open_without_log(path, info, error.fault, stack)
+    return disk
+
+
+def _open_without_log(path: Path, info: DataDirInfo, fault: str, stack: ExitStack) -> Disk:
+    """Open a single server's database as if its log had been trimmed up to the rows. Raises DataError."""
+    logs = [GroupLog(slot) for slot in range(info.slot_count)]
+    archive = ReadOnlyArchiveFiles(path / "archive", info.slot_count, info.disk)
+    disk = open_database(DiskLog(path, info, logs, 0, archive), stack)
+    # node.json has only the founders, so it doesn't show that a server has grown into a cluster.
+    nodes = list(node_table(State(0, Overlay(disk.store).view(disk.prefixes[0]))))
+    if nodes != [info.node_id]:
+        raise DataError(
+            f"{fault}. Nothing was saved, because only a single server can be backed up without its log (nodes in "
+            f"this database: {', '.join(map(str, nodes)) or 'none'}). Keep the data directory, and follow "
+            '"Repair a node of a cluster" in docs/damaged-data.md, or restore an earlier backup'
+        )
+    for log in logs:
+        index, term = disk.read_applied(log.group)
+        log.finish_install(Snapshot(index or FIRST_INDEX, term, (Member(info.node_id, info.disk, voter=True),)))
+    archive.load([log.last_index for log in logs])
+    return replace(disk, log_fault=fault)
 
 
 def furthest_disk(disks: Sequence[Disk], slot: int) -> Disk:
@@ -112,6 +153,8 @@ def _find_data_dir(folder: Path) -> Path:
         return found[0]
     if found:
         raise DataError(f"{folder} holds several data directories. Name one: {', '.join(map(str, found))}")
+    if (folder / "wal").exists():
+        return folder  # `read_info` has the advice for a lost node.json
     raise DataError(
         f"{folder} is no data directory: neither it nor a folder in it has a node.json. See `dataDir` in the node's "
         "configuration"
@@ -120,10 +163,20 @@ def _find_data_dir(folder: Path) -> Path:
 
 def open_log(folder: Path, stack: ExitStack) -> DiskLog:
     """Read the log of a data directory, in which no server can start until the stack closes. Raises DataError."""
+    return _read_log(*_lock_data_dir(folder, stack))
+
+
+def _lock_data_dir(folder: Path, stack: ExitStack) -> tuple[Path, DataDirInfo]:
     path = _find_data_dir(folder)
     stack.enter_context(prevent_server_start(path))
-    info = read_info(path)
-    if info is None or not any((path / "wal").glob("*.wal")):
+    if (info := read_info(path)) is None:
+        raise DataError(f"{path} holds no data yet")
+    return path, info
+
+
+def _read_log(path: Path, info: DataDirInfo) -> DiskLog:
+    check_log_exists(path, info)
+    if not any((path / "wal").glob("*.wal")):
         raise DataError(f"{path} holds no data yet")
     wal = Wal.inspect(path / "wal", node_id=info.node_id, group_count=info.slot_count)
     archive = ReadOnlyArchiveFiles(path / "archive", info.slot_count, info.disk)

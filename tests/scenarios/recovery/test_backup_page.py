@@ -92,9 +92,9 @@ class Site:
         assert (done.returncode == 0) == succeeds, f"{text}\n{done.stdout}\n{done.stderr}"
         return done.stdout + done.stderr
 
-    def follow(self, section: str, **replacements: str) -> str:
+    def follow(self, section: str, first_block: int = 0, **replacements: str) -> str:
         """Run the lines of a section's shell blocks, without those of its subsections. Returns their output."""
-        script = "".join(each.text for each in blocks_of(SECTIONS[section]) if each.language == "sh")
+        script = "".join(each.text for each in blocks_of(SECTIONS[section])[first_block:] if each.language == "sh")
         assignments, output = "", ""
         for line in script.replace(" && systemctl", "\nsystemctl").splitlines():
             if line.startswith("systemctl stop") and line.endswith(" wukong"):
@@ -178,6 +178,32 @@ def test_a_single_server_whose_database_does_not_open_loses_no_change(site: Site
     assert site.payloads() == latest
     site.shell("wukong backup job /backups && wukong purge --yes")
     assert stored_files(site.node.directory / "files") == {each for each in latest if each.isdigit()}
+
+
+def test_a_single_server_whose_log_is_lost_keeps_its_messages_and_files(site: Site) -> None:
+    site.node.stop()
+    shutil.rmtree(site.node.data_dir / "wal")
+    output = site.follow("Recover from a damaged log", **{"--without-files": "--without-files; test $? = 1"})
+    assert "only the database was saved" in output and "the newest changes may be missing" in output
+    site.follow("Recover a single server", first_block=1)
+    assert site.payloads() == site.before
+    site.shell("wukong backup job /backups")
+
+
+@pytest.mark.parametrize("has_backups", [True, False])
+def test_a_single_server_whose_node_json_is_lost_loses_no_change(site: Site, has_backups: bool) -> None:
+    site.node.kill()
+    (site.node.data_dir / "node.json").unlink()
+    assert "Recover without node.json" in site.shell('wukong backup /backups --data "$DATA"', succeeds=False)
+    values = {":16,": ":2,"}
+    if has_backups:
+        (values["1f3a9c2e5b7d4086"],) = re.findall(r"Cluster (\w+)", site.shell("wukong backup list /backups"))
+    else:
+        site.shell("rm -r /backups && mkdir /backups")
+    site.follow("Recover without node.json", **values)
+    site.follow("Recover a single server", first_block=1)
+    assert site.payloads() == site.before
+    site.shell("wukong backup job /backups")
 
 
 def test_the_advice_for_a_full_disk_removes_old_uploads(site: Site) -> None:

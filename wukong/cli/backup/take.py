@@ -73,18 +73,24 @@ async def take_backup(
 
 
 def back_up_stopped_node(directory: Path, data: list[Path], files: FileSource) -> Result:
-    """Back up data directories. Says so if an earlier backup has more than they do."""
+    """Back up data directories. Says so if an earlier backup has more than they do. Fails if the log was unusable."""
     from wukong.backup import offline
 
     started = time.monotonic()
     with show_progress("reading") as on_progress, os_errors_at(directory), interruptible():
         files = files._replace(progress=on_progress.show_files)
-        backup, late, source_nodes, faults = offline.back_up_directories(directory, data, on_progress, files)
+        backup, late, source_nodes, faults, log_fault = offline.back_up_directories(directory, data, on_progress, files)
     give_to_owner(backup.path)
     value, text = _summarize(backup, time.monotonic() - started)
     text += describe_files(backup)
-    text += f"\nIncludes {format_count(late, 'change')} that may not have been committed"
-    text += "; senders may have got an acknowledgement." if late else "."
+    if log_fault:
+        warn(
+            f"only the database was saved, because the log is unusable ({log_fault}). The backup can be restored, but "
+            'the newest changes may be missing. Continue with "Recover from a damaged log" in docs/damaged-data.md'
+        )
+    else:
+        text += f"\nIncludes {format_count(late, 'change')} that may not have been committed"
+        text += "; senders may have got an acknowledgement." if late else "."
     branch = Lineage(directory).branch_of(backup)
     if branch.rollback and branch.backups == [backup]:
         warn(DIVERGED_WARNING)
@@ -96,7 +102,8 @@ def back_up_stopped_node(directory: Path, data: list[Path], files: FileSource) -
             f"Restore {directory}, not this backup alone: each slot then comes from the backup that has most of it."
         )
     value |= {"late_entries": late, "slots_of": source_nodes, "slots_behind": len(ahead)}
-    return Result(value, text, warn_of_stopped_faults(backup, faults, files.directory))
+    exit_status = warn_of_stopped_faults(backup, faults, files.directory)
+    return Result(value, text, EXIT_REFUSED if log_fault else exit_status)
 
 
 def back_up_stopped_log(directory: Path, data: Path) -> Result:
@@ -113,7 +120,10 @@ def back_up_stopped_log(directory: Path, data: Path) -> Result:
         'and then run `wukong files adopt`. See "Recover a single server" in docs/damaged-data.md.'
     )
     if lost_end:
-        warn(f"{lost_end}. The backup contains all earlier changes, and can be restored")
+        warn(
+            f"{lost_end}. The backup contains all earlier changes, and can be restored. The database may still have "
+            'the newest changes, so follow "Recover from a damaged log" in docs/damaged-data.md'
+        )
     return Result(value, text, EXIT_REFUSED if lost_end else 0)
 
 
