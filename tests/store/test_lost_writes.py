@@ -105,3 +105,27 @@ def test_a_gap_between_two_logs_is_refused(unfinished_flush: Path) -> None:
     min(unfinished_flush.glob("*.log")).write_bytes(b"")
     with pytest.raises(DataError, match="has lost changes before"):
         RocksStore(unfinished_flush)
+
+
+@pytest.mark.parametrize("zero_bytes", [7, 4096, 32768])
+def test_zeros_at_the_start_of_a_log_are_refused_if_later_writes_would_be_replayed(
+    tmp_path: Path, zero_bytes: int
+) -> None:
+    with closing(RocksStore(tmp_path / "open")) as store:
+        store.write({b"a": b"x" * 32743})
+        assert max(tmp_path.glob("open/*.log")).stat().st_size == 32768, "the next record begins a block"
+        store.write({b"b": b"x"})
+        log = max(shutil.copytree(store.path, tmp_path / "killed").glob("*.log"))
+    log.write_bytes(bytes(zero_bytes) + log.read_bytes()[zero_bytes:])
+    with pytest.raises(DataError, match="has lost changes before"):
+        RocksStore(log.parent)
+    log.unlink()
+    assert keys_after_start(log.parent) == []
+
+
+@pytest.mark.parametrize("zero_bytes", [4096, 32768, 100_000])
+def test_zeros_of_a_power_loss_that_leave_no_gap_are_not_damage(unfinished_flush: Path, zero_bytes: int) -> None:
+    log = max(unfinished_flush.glob("*.log"))
+    log.write_bytes(bytes(zero_bytes) + log.read_bytes()[zero_bytes:])
+    assert keys_after_start(unfinished_flush) == KEYS[:20]
+    assert keys_after_start(unfinished_flush) == KEYS[:20]

@@ -2,7 +2,8 @@
 
 RocksDB takes a damaged end of its manifest for an unfinished write. It then deletes the table files that the lost
 records name, and replays its newer write-ahead logs. The applied indexes move past the missing rows, so Raft does not
-restore them. The same happens if a log that is not the newest one ends early, between two records.
+restore them. The same happens if a log that is not the newest one ends early, between two records, or if
+a log begins with zeros.
 
 Every change has a sequence number, so each log must continue where the table files and the older logs end. An
 unfinished flush or compaction leaves no gap, because a log is deleted only after the manifest has been synced.
@@ -13,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 # A log begins with the checksum, length and type of a record, followed by the sequence number of its first change.
-_LOG_START = struct.Struct("<7xQ")
+_LOG_START = struct.Struct("<4xHBQ")
 
 
 def find_log_after_gap(directory: Path, last_sequence_without: Callable[[list[Path]], int]) -> Path | None:
@@ -26,7 +27,14 @@ def find_log_after_gap(directory: Path, last_sequence_without: Callable[[list[Pa
             start = file.read(_LOG_START.size)
         if len(start) < _LOG_START.size:
             continue
-        previous = _LOG_START.unpack(start)[0] - 1
+        length, kind, first_sequence = _LOG_START.unpack(start)
+        if length == kind == 0:
+            # RocksDB skips this block of 32 KiB, and continues if a later one begins with a new record. Zeros after
+            # which it replays nothing are normal after a power loss.
+            if last_sequence_without(logs[position:]) < last_sequence_without(logs[position + 1 :]):
+                return log
+            continue
+        previous = first_sequence - 1
         # The second comparison excludes a log that RocksDB discards, because it is torn or follows a torn record.
         if last_sequence_without(logs[position:]) < previous <= last_sequence_without(logs[position + 1 :]):
             return log
