@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections.abc import AsyncIterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pytest
@@ -16,6 +16,7 @@ from wukong.channel.commands import EraseMessages, PutChannel, React, RecallMess
 from wukong.channel.queries import log_key
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import MESSAGE
+from wukong.errors import DataError
 from wukong.limits import HOUR_MS, KIB
 from wukong.node import compaction, purge
 from wukong.node.compaction import Compactor
@@ -37,8 +38,13 @@ class Environment(Stack):
         self.compactor = Compactor(store, self.node, lambda: False)
         self.node._on_deleted = self.compactor.add_deleted
         self.purger = Purger(
-            store, self.node, self.compactor, retention_ms=RETENTION_MS, purge_log=run_pending, purge_index=None
+            store, self.node, self.compactor, retention_ms=RETENTION_MS, purge_log=self.purge_log, purge_index=None
         )
+        self.has_log = True
+
+    async def purge_log(self) -> None:
+        await run_pending()
+        self.has_log = False
 
     def has_secret(self) -> bool:
         return bool(find_in_files(self.path, [SECRET]))
@@ -57,6 +63,7 @@ class Environment(Stack):
 async def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Environment]:
     monkeypatch.setattr(compaction, "DELAY_S", 0.0)
     monkeypatch.setattr(purge, "_FILES_POLL_S", 0.01)
+    monkeypatch.setattr(purge, "_RESUME_S", 0.0)
     with closing(RocksStore(tmp_path, write_buffer_bytes=64 * KIB, has_secondaries=False)) as store:
         env = await Environment(store).start()
         await env.execute(GROUP.id, PutChannel(GROUP, None, ["ann", "ben"]))
@@ -111,6 +118,7 @@ async def test_a_purge_is_not_done_while_a_backup_reads_old_files(env: Environme
     env.purger.request(of_all_rows=False)
     await until(lambda: "backup" in env.purger.status()[1])
     assert env.has_secret()
+    assert not env.has_log
     view.close()
     await until(lambda: env.purger.status()[0] == "done")
     assert not env.has_secret()
@@ -146,6 +154,40 @@ async def test_after_a_snapshot_a_purge_is_overdue_only_a_deadline_after_it_has_
     await until(lambda: env.purger.overdue_s == 0)
 
 
+@pytest.mark.parametrize("finder", ["the purge", "a reader"])
+async def test_a_purge_keeps_the_log_of_a_damaged_store(env: Environment, finder: str) -> None:
+    await env.fill(3)
+    table = max(env.path.glob("*.sst"), key=lambda each: each.stat().st_size)
+    with table.open("r+b") as file:
+        file.seek(table.stat().st_size // 2)
+        file.write(b"damaged")
+    if finder == "a reader":
+        with pytest.raises(DataError):
+            env.store.scan(b"", META_PREFIX)
+    env.purger.request(of_all_rows=finder == "the purge")
+    await until(lambda: env.purger.status()[0] != "running")
+    assert env.has_log
+    assert "The database is damaged" in env.purger.status()[1]
+    with suppress(OSError):
+        env.store.close()
+
+
+async def test_a_purge_on_a_full_disk_uses_the_space_of_the_log(
+    env: Environment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    compact = env.store.compact
+
+    def compact_if_it_fits(start: bytes, end: bytes) -> None:
+        if env.has_log:
+            raise OSError("no space")
+        compact(start, end)
+
+    monkeypatch.setattr(env.store, "compact", compact_if_it_fits)
+    env.purger.request(of_all_rows=True)
+    await until(lambda: env.purger.status()[0] != "running")
+    assert env.purger.status() == ("done", "") and not env.stale.ranges
+
+
 async def test_a_failed_purge_is_reported_and_repeated(env: Environment, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(start: bytes, end: bytes) -> None:
         raise OSError("no space")
@@ -157,6 +199,7 @@ async def test_a_failed_purge_is_reported_and_repeated(env: Environment, monkeyp
         patch.setattr(env.store, "compact", fail)
         env.purger.request(of_all_rows=False)
         await until(lambda: env.purger.status() == ("failed", "no space"))
+        assert not env.has_log
     await env.pass_deadline()
     assert not env.has_secret()
 
