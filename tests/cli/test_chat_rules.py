@@ -18,7 +18,7 @@ def test_moderators_are_added_removed_and_listed(on_node: RunWukong, name: str) 
     assert on_node("channel", "moderators", name).stdout == f"channel {name} has no moderators\n"
     assert on_node("channel", "moderators", name, "--add", "ben", "--add", "ann").stdout == "ann\nben\n"
     assert json_output(on_node("channel", "moderators", name, "--remove", "ben", "--json")) == ["ann"]
-    assert "cid is no subscriber" in on_node("channel", "moderators", name, "--add", "cid").stderr
+    assert "cid is not a member" in on_node("channel", "moderators", name, "--add", "cid").stderr
 
 
 def test_only_the_named_rules_change_and_a_refused_send_says_why(on_node: RunWukong, name: str) -> None:

@@ -166,7 +166,7 @@ def test_forget_takes_reactions_back_if_the_server_can(wukong: RunWukong, is_old
 def test_refusal_has_the_servers_message(on_node: RunWukong) -> None:
     result = on_node("retention", "set", "ann", "--type", "person", "--days", "1")
     assert result.exit_code == 1
-    assert "named by both" in result.stderr
+    assert "must contain both uids" in result.stderr
 
 
 @pytest.mark.parametrize("command", ["retention set NAME --days 3", "retention run NAME", "erase ann --yes -c NAME"])

@@ -70,7 +70,7 @@ async def test_a_refusal_names_the_token_to_use(api: Api, path: str) -> None:
 @pytest.mark.parametrize(
     ("sent", "text"),
     [
-        ('"of-a-back-end"', "the header `token`: quotation marks"),
+        ('"of-a-back-end"', "the header `token` is invalid: quotation marks"),
         ("in-quotes", "backendToken in the server's configuration contains quotation marks"),
         ("", "Send the value of backendToken"),
     ],

@@ -82,7 +82,10 @@ async def test_a_user_uses_up_only_their_own_reports_and_closing_one_makes_room(
     bodies = [{"uid": "alice", **IN_ROOM, "message_seq": seq} for seq in seqs]
     answers = await asyncio.gather(*(api.call("POST", "/message/report", body) for body in bodies))
     refused = {seq: answer.body["msg"] for seq, answer in zip(seqs, answers, strict=True) if answer.status == 400}
-    assert list(refused.values()) == ["this user has reached the limit of 50 open reports; an operator must close some first"] * 2
+    assert (
+        list(refused.values())
+        == ["this user has reached the limit of 50 open reports; an operator must close some first"] * 2
+    )
     await report(api, "bob", min(refused))
     await api.post("/message/report/close", {**IN_ROOM, "message_seq": min(set(seqs) - set(refused))})
     await report(api, "alice", min(refused))

@@ -114,7 +114,9 @@ async def test_each_connection_is_listed_in_the_order_of_the_request(api: Api) -
     assert await api.post("/user/onlinestatus", ["nobody"]) == []
     # In slices.
     assert await api.post("/user/onlinestatus", [*map(str, range(2_000)), "v"]) == [v]
-    assert "a request must not contain more than 100000 uids" in await api.refused("/user/onlinestatus", ["u"] * 100_001)
+    assert "a request must not contain more than 100000 uids" in await api.refused(
+        "/user/onlinestatus", ["u"] * 100_001
+    )
 
 
 @pytest.mark.parametrize("raw", [b"[]", b"null"])

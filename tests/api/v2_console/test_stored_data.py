@@ -60,7 +60,7 @@ async def test_members_and_lists_of_a_channel_are_uids(api: Api) -> None:
         assert await api.get(f"/cluster/channels/g/2/{name}") == uids
         assert await api.get(f"/cluster/channels/none/2/{name}") == []
     assert "invalid syntax" in await api.refused("/cluster/channels/g/x/subscribers", method="GET")
-    assert "range" in await api.refused("/cluster/channels/g/256/subscribers", method="GET")
+    assert "channel_type must be at most 255" in await api.refused("/cluster/channels/g/256/subscribers", method="GET")
     uids = sorted(f"u{number}" for number in range(2_500))
     await api.post("/channel", {"channel_id": "long", "channel_type": 2, "subscribers": uids})
     assert await api.get("/cluster/channels/long/2/subscribers") == uids, "long lists are whole"

@@ -84,7 +84,7 @@ def test_delete_needs_confirmation_and_can_be_repeated(site: Site, on_site: RunW
     assert json_output(on_site("files", "delete", url, "--yes", "--json")) == {"deleted": True}
     assert (asyncio.run(download(url)), contents_of(site.store)) == (404, {})
     assert json_output(on_site("files", "delete", url, "--yes", "--json")) == {"deleted": False}
-    assert "name a file by its address" in on_site("files", "delete", "menu.pdf", "--yes").stderr
+    assert "file must be a file's URL" in on_site("files", "delete", "menu.pdf", "--yes").stderr
 
 
 @pytest.mark.usefixtures("terminal")

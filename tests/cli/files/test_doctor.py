@@ -39,7 +39,7 @@ def test_a_running_node_reports_its_store_once(site: Site, wukong: RunWukong) ->
     (site.store / "owner").unlink()
     run(until(lambda: b"has no owner" in site.open("/cluster/status", 30).read()))
     result = wukong("doctor", "--config", site.config)
-    assert (result.exit_code, result.stdout.count("because it has no owner")) == (1, 1)
+    assert (result.exit_code, result.stdout.count("not marked as this cluster's file store")) == (1, 1)
     assert not (site.store / "owner").exists()
 
 
@@ -79,9 +79,9 @@ def test_a_wrong_address_a_missing_file_and_each_wrong_store_of_a_stopped_node(w
     owner = json.loads((site.store / "owner").read_text())
     for change, text in (
         ({"installation": "other"}, "error: {} belongs to another installation"),
-        ({"epoch": 7}, "error: {} belongs to this installation before or after a restore"),
+        ({"epoch": 7}, "error: {} belongs to a different copy of this cluster, from before or after a restore"),
         ({"epoch": None}, "ok: {} contains restored files"),
-        ({"state": "moved"}, "error: the files have left {}"),
+        ({"state": "moved"}, "error: the files were moved out of {}"),
     ):
         (site.store / "owner").write_text(json.dumps(owner | change))
         assert findings(wukong, site.config)[0].startswith(text.format(site.store))
@@ -91,7 +91,7 @@ def test_a_wrong_address_a_missing_file_and_each_wrong_store_of_a_stopped_node(w
     shutil.rmtree(site.store)
     assert findings(wukong, site.config)[0].startswith(f"ok: {site.store} is empty")
     (tmp_path / "away").rename(site.data_dir)
-    assert "because it has no owner: mount it" in findings(wukong, site.config)[0]
+    assert "not marked as this cluster's file store: check that it is mounted" in findings(wukong, site.config)[0]
     assert not site.store.exists()
 
 

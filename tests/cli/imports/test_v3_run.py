@@ -234,8 +234,8 @@ async def test_hidden_messages_and_skipped_seqs_are_explained(target: Target, tm
         str((await target.api.call("GET", f"/message/explain?channel_id=lunch&uid=carol&message_seq={seq}")).body)
         for seq in (1, 7, 6)
     ]
-    assert "old server had hidden" in hidden and "next sync" not in hidden
-    assert "old server had hidden" not in shown and "next sync" in shown
+    assert "hidden from them on the server" in hidden and "next sync" not in hidden
+    assert "hidden from them on the server" not in shown and "next sync" in shown
     assert "the old server had no message with this seq" in skipped
 
 

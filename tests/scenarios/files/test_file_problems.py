@@ -38,7 +38,7 @@ async def test_the_status_reports_a_lost_mount_and_overdue_deletions_until_it_is
         message = {"channel_id": "g", "channel_type": 2, "message_id": str(sent["message_id"])}
         await api.post("/user/call", {"uid": "a", "call": "recall", "body": message})
         failing, _ = await until_problems(api, "file_store", "file_deletion")
-        assert f"cannot store files: {store} is not this cluster's store" in failing
+        assert f"cannot store files: {store} is not marked as this cluster's file store" in failing
         away.rename(store)
         await until_problems(api)
         assert list(store.rglob("wkfile*")) == []
