@@ -100,7 +100,7 @@ async def test_a_silent_node_is_down_after_two_seconds(
         assert polling.done()
     rows, events = polling.result()
     assert [(row.state, row.send_per_s) for row in rows] == [("ok", 0), ("ok", 0), ("down", None)]
-    assert events == ["node 1003: down: no answer in 2 s"]
+    assert events == ["node 1003: down: no response within 2 s"]
 
 
 async def test_first_node_may_fail_later(apis: list[FakeMetricsApi]) -> None:
