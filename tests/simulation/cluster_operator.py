@@ -501,6 +501,8 @@ class Operator:
         """A firewall separates two nodes: first among other faults, and then until the cluster has settled."""
         world = self.world
         yield from self._cut([tuple(self.rng.sample(world.ids, 2))], 30, 10)
+        if self.only is TASKS:
+            return  # settling takes a minute or more, so it runs only if this task was asked for
         yield from self._wait_until("the faults end", lambda: world.is_calm and world.members_complete())
         yield from LastingCut(world).run()
 
