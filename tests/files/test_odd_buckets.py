@@ -109,7 +109,7 @@ async def test_a_store_that_lists_as_s3_is_not_read_from_its_start_for_each_page
         ({"page_count": 0}, "returns the same page"),
         (
             {"list_names": lambda names, after: [x for x in names[1:-1] + names[:1] if x > after or x == names[0]]},
-            "part",
+            "consistently in name order",
         ),
         ({"list_names": as_rclone_lists}, "has over 2700 files"),
     ],

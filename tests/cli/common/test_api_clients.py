@@ -34,7 +34,7 @@ async def test_request_and_response(calls: None) -> None:
         ((400, {"msg": "no such thing", "status": 400}), ApiRefused, "no such thing"),
         ((404, "404 page not found"), ApiRefused, "404"),
         ((503, {"msg": "electing", "status": 503}), ApiUnavailable, "503 electing"),
-        ((200, "x" * 2_000), AnswerTooLarge, "over 1000 bytes"),
+        ((200, "x" * 2_000), AnswerTooLarge, "larger than 1000 bytes"),
     ],
 )
 async def test_errors_are_the_same_with_and_without_aiohttp(
