@@ -17,10 +17,18 @@ ALIASES = "".join(f"a{n}: &a{n} {{{', '.join(f'k{item}: *a{n - 1}' for item in r
 LARGE = {
     "many keys": ("yaml", "".join(f"key{n}: value\n" for n in range(50_000)), "more than 10,000 keys and values"),
     "nested aliases": ("yaml", "a0: &a0 {b: c}\n" + ALIASES, "more than 10,000 keys and values"),
-    "40 levels": ("yaml", "\n".join(" " * n + "a:" for n in range(40)), "line 34: nested deeper than 32 levels"),
+    "40 levels": (
+        "yaml",
+        "\n".join(" " * n + "a:" for n in range(40)),
+        "line 34: values are nested deeper than 32 levels",
+    ),
     "1,300 levels": ("yaml", "\n".join(" " * n + "a:" for n in range(1_300)), "nested too deeply"),
     "a long value": ("yaml", "managerToken: " + "${" * 400_000, "managerToken: is longer than 16,384 characters"),
-    "a TOML key of many parts": ("toml", f"mode = 'release'\n[{'a . ' * 100_000}a]", "more than 32 parts (at line 2)"),
+    "a TOML key of many parts": (
+        "toml",
+        f"mode = 'release'\n[{'a . ' * 100_000}a]",
+        "more than 32 dot-separated parts (at line 2)",
+    ),
     "brackets in TOML": ("toml", "a = " + "[" * 900_000, "nested too deeply"),
 }
 

@@ -251,7 +251,7 @@ def test_node_that_cannot_start_ends_the_command(tmp_path: Path) -> None:
     with closing(DevProcess(tmp_path, *options)) as process:
         assert process.wait() == 1
     assert "node 1001 failed to start" in process.stderr_text
-    assert "server.log" in process.stderr_text
+    assert "server.log):\n  " in process.stderr_text
 
 
 @pytest.mark.slow

@@ -34,7 +34,7 @@ QUESTIONS = {
     "erase ANN --channel NAME": "Erase all messages and files of ANN in channel NAME permanently?",
     "erase ANN --forget": "backups and log files\nForget ANN permanently?",
     "channel delete NAME": "Close group NAME?",
-    "channel create NAME bob --reset": "Replace the 1 member of group NAME by 1?",
+    "channel create NAME bob --reset": "Replace the 1 member of group NAME with 1?",
     "user ANN --new-token": "Create a new token for ANN?",
     "webhook drop 1.2.3": "Discard 1 refused event?",
     "webhook drop --all": "Discard all refused events?",

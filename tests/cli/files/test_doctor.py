@@ -37,7 +37,7 @@ def test_a_running_node_reports_its_store_once(site: Site, wukong: RunWukong) ->
         f"ok: {url}/wukong-files/ reaches the file port",
     ]
     (site.store / "owner").unlink()
-    run(until(lambda: b"has no owner" in site.open("/cluster/status", 30).read()))
+    run(until(lambda: b"not marked as this cluster" in site.open("/cluster/status", 30).read()))
     result = wukong("doctor", "--config", site.config)
     assert (result.exit_code, result.stdout.count("not marked as this cluster's file store")) == (1, 1)
     assert not (site.store / "owner").exists()

@@ -21,6 +21,7 @@ from wukong.cli.cluster import layout
 from wukong.cli.cluster.probe import ask
 from wukong.cli.cluster.processes import NodeProcess
 from wukong.cli.common.api_clients import FailoverClient
+from wukong.cli.common.output import with_details
 from wukong.cli.common.progress import ProgressCallback
 from wukong.client.admin import AdminClient
 from wukong.constants import ChannelType
@@ -72,7 +73,7 @@ class MachineBenchmark:
                 while not process.is_running or await self._get_unready_reason():
                     if running.done():
                         tail = "\n".join(process.log_filter.tail)
-                        raise WukongError(f"the temporary server failed to start:\n{tail}")
+                        raise with_details(WukongError("the temporary server failed to start:"), tail)
                     await asyncio.sleep(POLL_S)
             async with FailoverClient([self._node.api], "") as admin:
                 server, address = ServerProcesses([process.pid]), (layout.HOST, self._node.port("TCP"))

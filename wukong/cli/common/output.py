@@ -113,6 +113,13 @@ def exit_with_error(error: BaseException, *, as_json: bool = False) -> NoReturn:
     raise typer.Exit(status) from None
 
 
+def with_details(error: Exception, details: str) -> Exception:
+    """Attach several lines, such as the end of a log, to an error. They are printed indented below its message."""
+    for line in details.splitlines():
+        error.add_note(f"  {line}")
+    return error
+
+
 def warn_of_error(text: str, error: BaseException) -> None:
     """Print an error's message, and below it its notes, each on one line."""
     for line in (text, *getattr(error, "__notes__", ())):
