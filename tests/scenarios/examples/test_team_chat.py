@@ -339,7 +339,7 @@ async def test_two_users_talk_reply_edit_react_search_mute_and_part(
             await admin.send_message("general", GROUP, old.encode(), from_uid="alice")
             await expect(bob.get_by_alt_text("old.png")).to_have_js_property("naturalWidth", 1280)
             await attach(alice, "film.mp4", "video/mp4", bytes(FILE_LIMIT_BYTES + 1))
-            await expect(alice.get_by_role("alert")).to_contain_text(f"the limit is {FILE_LIMIT_BYTES} bytes")
+            await expect(alice.get_by_role("alert")).to_contain_text(f"server's limit of {FILE_LIMIT_BYTES} bytes")
             await check_page(wide, narrow)
             await button(alice, "Discard").click()
 
