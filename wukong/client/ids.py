@@ -48,6 +48,8 @@ def to_list(values: Iterable[T]) -> list[T]:
     """Convert an argument with several ids to a list. Raises ValueError for one string, which would be split."""
     if isinstance(values, (str, *_BYTES)):
         raise ValueError(f"{values!r} is a single string; pass a list: [{values!r}]")
+    if values is None:
+        raise TypeError("the list of ids is None; pass a list, or [] for an empty list")
     return list(values)
 
 

@@ -33,7 +33,8 @@ async def describe_addition(body: Any, data: bytes) -> str:
     name, uids = _get_list(body)
     # Only a list makes a body too long to be parsed again.
     if not uids and (len(data) > _PARSED_LIMIT_BYTES or _has_misnamed_list(fields, name)):
-        return f"The list was treated as empty, because unknown fields are ignored. Put the uids in `{name}`."
+        effect = " With `reset`, that removed all members." if getattr(body, "reset", 0) == 1 else ""
+        return f"The list was treated as empty, because unknown fields are ignored.{effect} Put the uids in `{name}`."
     for flag in ("reset", "temp_subscriber"):
         if getattr(body, flag, 0) not in (0, 1):
             return f"`{flag}` was ignored, because only the value 1 enables it."
