@@ -89,7 +89,7 @@ def test_a_node_with_another_slot_count_does_not_take_part_in_the_formation() ->
 def test_a_directory_that_does_not_fit_the_cluster_is_refused_with_advice() -> None:
     bootstrap = Bootstrap(4, 14, 16, frozenset())
     bootstrap.handle_node_info(1, NodeInfo(11, 64, 77, FORMED.members))
-    with pytest.raises(DataError, match=r"64 slots.*made with 16.*wukong.slotCount 64"):
+    with pytest.raises(DataError, match=r"64 slots.*created with 16.*wukong.slotCount 64"):
         bootstrap.find_formation(1)
 
 

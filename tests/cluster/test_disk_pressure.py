@@ -58,7 +58,7 @@ def test_the_free_space_that_the_error_asks_for_is_enough(reserve_mib: int, pend
     monitor = env.disks.monitor = DiskMonitor(reserve_bytes=reserve_mib * MIB)
     monitor.update(DiskUsage(0, 7 * GIB, pending_mib * MIB))
     env.disks.step()
-    [(number, unit)] = re.findall(r"before (\S+) (.)iB", env.replica.refusal_reason)
+    [(number, unit)] = re.findall(r"until (\S+) (.)iB", env.replica.refusal_reason)
     monitor.update(monitor.usage._replace(free_bytes=int(float(number) * {"M": MIB, "G": GIB}[unit])))
     assert not monitor.is_full
 

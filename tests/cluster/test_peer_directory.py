@@ -461,7 +461,7 @@ def test_problems_of_a_node_info_are_logged_once_until_they_change(
     assert messages == [
         "node 2 at h:2 belongs to another cluster",
         "node 9 at h:9 belongs to another cluster",
-        "node 8 sent a node info that cannot be read",
+        "node 8 sent node information that cannot be read",
     ]
     directory.receive(2, NODE_2)
     directory.receive(2, NodeInfo(12, 64, 77, OURS.members, "h:2"))

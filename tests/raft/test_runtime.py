@@ -51,7 +51,7 @@ async def test_a_state_ahead_of_the_log_is_refused_at_start(tmp_path: Path) -> N
     machine = Machine()
     machine.positions = {1: (50, 1)}
     runtime, _, _ = build(tmp_path, machine)
-    with pytest.raises(DataError, match="group 1: the state stands at index 50"):
+    with pytest.raises(DataError, match="group 1: the database is at index 50"):
         runtime.start()
     assert await runtime.stop()
 
@@ -213,7 +213,7 @@ async def test_a_barrier_has_a_time_limit(tmp_path: Path) -> None:
         await machine.put(0, b"a")
         runtime._applied[0], runtime._apply_queue.size_bytes = 2, 1  # as if applying hung
         runtime._step_scheduled = True
-        with pytest.raises(Unavailable, match="did not catch up within"):
+        with pytest.raises(Unavailable, match="did not catch up with the Raft log within"):
             await runtime.barrier([0], 0.01)
         runtime._applied[0], runtime._apply_queue.size_bytes, runtime._step_scheduled = 3, 0, False
 

@@ -80,10 +80,13 @@ def test_data_without_node_json_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_full_disk_error_names_the_directory(tmp_path: Path) -> None:
-    with pytest.raises(DataError, match=f"the disk of {tmp_path} is full; make room"):  # noqa: SIM117
+    with pytest.raises(DataError, match=f"the disk of {tmp_path} is full; free up space"):  # noqa: SIM117
         with translate_disk_errors(tmp_path), open("/dev/full", "wb", buffering=0) as full:
             full.write(b"x")
-    with pytest.raises(DataError, match=f"the disk of {tmp_path} is full; make room"), translate_disk_errors(tmp_path):
+    with (
+        pytest.raises(DataError, match=f"the disk of {tmp_path} is full; free up space"),
+        translate_disk_errors(tmp_path),
+    ):
         raise OSError(f"{tmp_path}/store: IO error: No space left on device: While appending to file: 000004.log")
 
 

@@ -53,7 +53,7 @@ async def test_a_grpc_webhook_is_unreachable(url: str, monkeypatch: pytest.Monke
 async def test_a_bot_is_unreachable(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wukong.bots.program_client.CONNECT_TIMEOUT_S", 0.02)
     client = ProgramClient(1_000)
-    with pytest.raises(Unreachable, match="no connection in time"):
+    with pytest.raises(Unreachable, match="timed out while connecting"):
         async with client.request(url, b"{}", {}):
             pass
     await client.close()
@@ -71,4 +71,4 @@ async def test_a_pre_send_hook_does_not_blame_the_message(
     ((hook, _),) = configured._by_url.values()
     outcome = await hook.call(make_request())
     await configured.stop()
-    assert (outcome.outcome, hook.last_error) == (FAILED, "no connection in time")
+    assert (outcome.outcome, hook.last_error) == (FAILED, "timed out while connecting")

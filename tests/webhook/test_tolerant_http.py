@@ -155,7 +155,7 @@ async def test_hooks_and_bots_get_the_body_of_an_odd_response(name: str) -> None
 @pytest.mark.parametrize("name", ["invalid chunk", "invalid gzip", "endless headers"])
 async def test_hooks_and_bots_do_not_wait_for_a_body_that_cannot_be_read(name: str) -> None:
     async with posting_to(WITHOUT_BODY[name]) as client:
-        with pytest.raises(DeliveryFailed, match="no whole answer"):
+        with pytest.raises(DeliveryFailed, match="incomplete or larger than"):
             await client.request(b"[]", {}, follow_redirects=False)
     with pytest.raises(BadResponse, match="broke off"):
         await ask_bot(WITHOUT_BODY[name])

@@ -119,7 +119,7 @@ async def test_redirects_to_another_host_are_not_followed(client: HttpTransport,
             "",
         ):
             receiver.location = location
-            assert await failure_of(client, "HTTP 307 to another host") is Outcome.REFUSED
+            assert await failure_of(client, "HTTP 307 redirects to another host") is Outcome.REFUSED
         assert not other.tries
     assert receiver.tries == 5
 
@@ -175,7 +175,7 @@ async def test_a_missing_response_is_a_failure(receiver: WebhookReceiver, monkey
 
     receiver.answer = late
     client = HttpTransport(receiver.address, connections=4)
-    assert await failure_of(client, "no answer in time") is Outcome.UNANSWERED
+    assert await failure_of(client, "timed out waiting for a response") is Outcome.UNANSWERED
     has_failed.set()
     await client.close()
 
@@ -300,7 +300,7 @@ async def test_a_response_may_have_any_framing_and_arrive_in_pieces(
     async with transport_to(answer) as (client, _):
         await client.post("msg.notify", b"[]", {})
         if body is None:
-            with pytest.raises(DeliveryFailed, match="no whole answer"):
+            with pytest.raises(DeliveryFailed, match="incomplete or larger than"):
                 await client.request(b"[]", {}, follow_redirects=False)
         else:
             assert await client.request(b"[]", {}, follow_redirects=False) == body
@@ -335,7 +335,7 @@ async def test_data_on_an_idle_connection_is_no_response_to_the_next_request(str
     [
         (b"HTTP/1.1 413 Large\r\nContent-Length: 0\r\n\r\n", "HTTP 413"),
         (b"+PONG\r\n", "not valid HTTP"),
-        (b"", "in time"),
+        (b"", "timed out"),
     ],
 )
 async def test_a_large_request_fails_by_an_early_response_or_without_one(

@@ -186,4 +186,4 @@ async def test_a_full_queue_keeps_the_newest_message_of_a_report_and_then_nothin
     for seqs in ((1, 2), (3, 4), (5, 6)):
         phones.report(seqs=seqs)
     assert [seq for seq, _ in await phones.events()] == [1, 2, 4]
-    assert "some cause no msg.offline" in caplog.text
+    assert "will not trigger msg.offline" in caplog.text

@@ -69,13 +69,17 @@ class DiskPressure(Reconciler):
         others_have_majority = 2 * healthy_voters > len(voters)
         if monitor.is_full:
             reason = f"the disk of node {self._peers.node_id} has only {format_bytes(monitor.usage.free_bytes)} left"
-            advice = "The other nodes have free space: send it to them" if others_have_majority else _ADVICE
+            advice = (
+                "The other nodes have free space: send the request to one of them" if others_have_majority else _ADVICE
+            )
             self._set_refusal(
-                f"{reason}, and nothing new is stored before {format_bytes(monitor.resume_bytes)} are free. {advice}"
+                f"{reason}, and nothing new is stored until {format_bytes(monitor.resume_bytes)} are free. {advice}"
             )
         elif full_voters and 2 * (healthy_voters + (self._peers.node_id in voters)) <= len(voters):
             which = f"node{'s' * (len(full_voters) > 1)} {', '.join(map(str, full_voters))}"
-            self._set_refusal(f"no majority of the nodes has free disk space: the disk of {which} is full. {_ADVICE}")
+            self._set_refusal(
+                f"too few nodes have free disk space to form a majority: the disk of {which} is full. {_ADVICE}"
+            )
         else:
             self._set_refusal("")
         self._set_suspended(monitor.is_critical and others_have_majority)

@@ -210,7 +210,9 @@ class PeerDirectory:
         Returns False if it is malformed, or comes from a process that does not get the links of this node id."""
         new = read_node_info(node, info)
         if new is None:
-            self._log_once(node, logging.WARNING, "sent a node info that cannot be read; it may run another version")
+            self._log_once(
+                node, logging.WARNING, "sent node information that cannot be read; it may run another version"
+            )
             return False
         previous = self.node_infos.get(node)
         if previous is not None and previous.boot == new.boot and previous.serial > new.serial:

@@ -40,7 +40,9 @@ class Proposer:
         def on_reply(reply: Reply | None) -> None:
             self._in_flight.discard(key)
             if reply is not None and reply.reason != SUCCESS:
-                log.error("slot %d refused %s with reason %d", slot, type(command).__name__, reply.reason)
+                log.error(
+                    "slot %d rejected the command %s with reason code %d", slot, type(command).__name__, reply.reason
+                )
 
         self._proposed_at.pop(key, None)
         self._proposed_at[key] = now

@@ -88,9 +88,12 @@ class ClusterStartup:
         wait = self._network.wait_for
         await wait("the log of every slot has a leader and is applied here", self._runtime.ready())
         await wait("a majority confirms the start of this node", self._node.go_live(None))
-        await wait("the sessions of its earlier workers have ended", self._node.end_workers_except(()))
         await wait(
-            "the cluster's settings are in force here", self._settings.publish(is_new_cluster=self._is_new_cluster)
+            "the sessions of this node's previous worker processes have ended", self._node.end_workers_except(())
+        )
+        await wait(
+            "the cluster's settings are applied on this node",
+            self._settings.publish(is_new_cluster=self._is_new_cluster),
         )
         self._watch_task = start_background_task(self._stop_if_second_cluster(), name="cluster-watch")
 

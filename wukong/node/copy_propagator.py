@@ -103,7 +103,9 @@ class CopyPropagator:
             if waiter.done():
                 continue
             if pending.is_aborted:
-                waiter.set_exception(Unavailable("the change is stored, but may not apply in every slot yet"))
+                waiter.set_exception(
+                    Unavailable("the change is stored, but may not have taken effect in every slot yet")
+                )
             else:
                 waiter.set_result(None)
 

@@ -10,7 +10,7 @@ from typing import Final
 
 # Directories of its message store and of its Raft log.
 _FOLDERS: Final = ("db/wukongimdb", "cluster/logdb")
-_IMPORT: Final = "`wukong import` copies them while the old server runs (docs/migration.md)"
+_IMPORT: Final = "`wukong import` copies that data while the old server runs (docs/migration.md)"
 
 
 def contains_wukongim_data(folder: Path) -> bool:

@@ -75,7 +75,8 @@ class BacklogLimit:
             await self._drop(slot, int(surplus_bytes * backlog.records / backlog.bytes) + 1)
             if self._log_throttle("waiting"):
                 log.error(
-                    "dropping webhook events: the backlog is full (wukong.webhookBacklogBytes); so far %d",
+                    "dropping webhook events: the backlog is full (wukong.webhookBacklogBytes); %d dropped so far. "
+                    "Check that the backend accepts webhooks",
                     sum(self._totals.dropped.values()),
                 )
 
@@ -110,4 +111,7 @@ class BacklogLimit:
             await self._node.execute(slot, ReleaseDeadLetters(kind, ids, False))
             self._totals.dropped[EVENT_NAMES[kind]] += len(ids)
             if self._log_throttle("refused"):
-                log.error("dropping refused webhook events: too many are kept (wukong.webhookRefusedBytes)")
+                log.error(
+                    "dropping refused webhook events: they exceed wukong.webhookRefusedBytes. List them with `wukong "
+                    "webhook refused`"
+                )

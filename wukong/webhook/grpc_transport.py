@@ -61,7 +61,7 @@ class GrpcTransport:
             name = getattr(code, "name", "error")
             raise DeliveryFailed(f"gRPC {name}", _OUTCOMES.get(name, Outcome.REFUSED)) from error
         if decode_status(answer) != _SUCCESS:
-            raise DeliveryFailed("the back end answered with an error", Outcome.REFUSED)
+            raise DeliveryFailed("the backend responded with an error", Outcome.REFUSED)
 
     async def _connect(self) -> bool:
         """Connect if necessary. Returns False if the back end is unreachable."""

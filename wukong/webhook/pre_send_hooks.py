@@ -88,7 +88,7 @@ class HttpHookClient:
             raise HookFailed(str(failure)) from None
         except (msgspec.DecodeError, ValueError, RecursionError):
             raise HookFailed(
-                'its answer is none of {}, {"payload": "BASE64"}, {"reason": 100} and {"allow": false}'
+                'the response must be {}, {"payload": "BASE64"}, {"reason": 100} or {"allow": false}'
             ) from None
 
     async def close(self) -> None:

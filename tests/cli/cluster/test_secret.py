@@ -45,7 +45,10 @@ def test_full_disk_is_explained(
     path = tmp_path / "file"
     result = wukong(*command, str(path))
     assert result.exit_code == 1
-    assert result.stderr == f"wukong: {path}: No space left on device; make room there, or specify another path\n"
+    assert (
+        result.stderr
+        == f"wukong: {path}: No space left on device; free up space on that disk, or specify another path\n"
+    )
 
 
 def test_failed_write_leaves_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

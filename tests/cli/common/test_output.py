@@ -53,7 +53,11 @@ from wukong.client import (
             ["/data: Permission denied; give this user access to it"],
         ),
         (OSError(30, "Read-only file system", "/a"), 1, ["/a: Read-only file system; mount its disk for writing, or"]),
-        (OSError(28, "No space left on device", "/a"), 1, ["/a: No space left on device; make room there, or"]),
+        (
+            OSError(28, "No space left on device", "/a"),
+            1,
+            ["/a: No space left on device; free up space on that disk, or"],
+        ),
     ],
     ids=lambda value: type(value).__name__ if isinstance(value, Exception) else None,
 )

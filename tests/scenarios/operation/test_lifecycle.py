@@ -224,7 +224,7 @@ async def test_a_port_in_use_is_reported_and_nothing_is_left_behind(own_server: 
             server.launch()
             assert await asyncio.to_thread(server.wait) not in (0, None)
             log = server.log_tail()
-            assert f"cannot listen on {address} (key {key})" in log
+            assert f"cannot listen on {address} (setting {key})" in log
             assert "another process" in log
             assert "Traceback" not in log
     # The data directory is unlocked and intact.

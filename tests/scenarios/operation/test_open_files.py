@@ -113,7 +113,7 @@ async def test_a_server_that_cannot_open_a_log_file_exits_with_the_reason_and_lo
             while len(seqs) < 100:
                 seqs.append((await ann.send("bob", os.urandom(100 * KIB), kind=PERSON)).message_seq)
         assert await asyncio.to_thread(server.wait) == 70
-        assert "this process can open no further file. Raise its limit" in server.log_tail()
+        assert "this process has too many open files. Raise its limit" in server.log_tail()
         assert "Traceback" not in server.log_tail()
         await asyncio.to_thread(server.start)
         async with aiohttp.ClientSession() as http:

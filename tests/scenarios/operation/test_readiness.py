@@ -126,7 +126,7 @@ def test_a_broken_configuration_is_never_ready(server: ServerProcess, systemd: S
 def check_taken_ports(node: NodeProcess, systemd: Systemd) -> None:
     for key, port in (("addr", node.tcp_port), ("wsAddr", node.ws_port), ("httpAddr", node.http_port)):
         with socket.create_server(("127.0.0.1", port)):
-            systemd.check_failed_start(node, f"(key {key})")
+            systemd.check_failed_start(node, f"(setting {key})")
 
 
 @pytest.mark.cluster

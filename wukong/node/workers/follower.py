@@ -149,7 +149,12 @@ class Follower:
         reader: asyncio.Future[str] = loop.create_future()
         self._readers[read.number].append(reader)
         # The core has the same limit, but may be frozen.
-        timer = loop.call_later(timeout_s, _end_read, reader, f"the log did not catch up within {timeout_s} s")
+        timer = loop.call_later(
+            timeout_s,
+            _end_read,
+            reader,
+            f"this node did not catch up with the Raft log within {timeout_s} s; try again",
+        )
         try:
             if error := await reader:
                 raise Unavailable(error)
