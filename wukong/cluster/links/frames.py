@@ -127,11 +127,11 @@ class Opener:
         nonce = self._count.to_bytes(_NONCE_BYTES, "big")
         self._count += 1
         if len(sealed) < TAG_BYTES:
-            raise UnauthenticFrame("frame is shorter than its tag")
+            raise UnauthenticFrame("frame is shorter than its authentication tag")
         try:
             return self._cipher.decrypt(nonce, sealed, None)
         except InvalidTag:
-            raise UnauthenticFrame("frame is not the next one of its sender") from None
+            raise UnauthenticFrame("frame was altered, replayed or sent out of order") from None
 
 
 def encode_message(kind: int, group: int, body: object) -> bytes:

@@ -118,7 +118,7 @@ def _step_of(frame: bytes) -> tuple[int, int]:
         raise HandshakeRefused(RefusalReason.MALFORMED, "handshake frame is too short")
     magic, step, major = _Start.unpack_from(frame)
     if magic != _MAGIC:
-        raise HandshakeRefused(RefusalReason.MALFORMED, "not a link of this server")
+        raise HandshakeRefused(RefusalReason.MALFORMED, "peer does not speak the protocol between nodes")
     return step, major
 
 
@@ -153,11 +153,15 @@ class DialerHandshake:
         if step == _REFUSED:
             raise self._refused(frame, major)
         if major != MAJOR:
-            raise HandshakeRefused(RefusalReason.VERSION, f"peer speaks link version {major}, this node {MAJOR}")
+            raise HandshakeRefused(
+                RefusalReason.VERSION, f"peer speaks link version {major}, but this node speaks {MAJOR}"
+            )
         if step == _CHALLENGE and not self._derived:
             node = _fields(_Challenge, frame)[4]
             if node != self.target:
-                raise HandshakeRefused(RefusalReason.IDENTITY, f"the address is that of node {node}")
+                raise HandshakeRefused(
+                    RefusalReason.IDENTITY, f"the address belongs to node {node}; check cluster.initNodes"
+                )
             self._derived = [_derive(secret, self.hello, frame) for secret in self._secrets]
             return _Start.pack(_MAGIC, _PROOF, MAJOR) + b"".join(derived.dialer_proof for derived in self._derived)
         if step == _WELCOME and self._derived and self.keys is None:
@@ -171,17 +175,19 @@ class DialerHandshake:
 
     def _refused(self, frame: bytes, major: int) -> HandshakeRefused:
         if major != MAJOR:
-            text = f"peer speaks link version {major}, this node {MAJOR}"
+            text = f"peer speaks link version {major}, but this node speaks {MAJOR}"
             return HandshakeRefused(RefusalReason.VERSION, text, by_peer=True)
         code = _fields(_Refused, frame)[3]
         texts = {
             RefusalReason.VERSION: "peer does not speak this node's link version",
-            RefusalReason.IDENTITY: "peer is another node, or has this node's own number",
+            RefusalReason.IDENTITY: "peer is not the expected node, or has the same cluster.nodeId as this node",
             RefusalReason.PROOF: "peer has another cluster.secret",
             RefusalReason.STRANGER: "peer does not know this node, or accepts no fronts",
         }
         reason = RefusalReason(code) if code in set(RefusalReason) else RefusalReason.MALFORMED
-        return HandshakeRefused(reason, texts.get(reason, "peer does not understand"), by_peer=True)
+        return HandshakeRefused(
+            reason, texts.get(reason, "peer does not understand this node's handshake"), by_peer=True
+        )
 
 
 class ListenerHandshake:
@@ -210,7 +216,7 @@ class ListenerHandshake:
         Raises HandshakeRefused, which ends the handshake."""
         step, major = _step_of(frame)
         if major != MAJOR:
-            text = f"a node speaks link version {major}, this node {MAJOR}"
+            text = f"a node speaks link version {major}, but this node speaks {MAJOR}"
             raise HandshakeRefused(RefusalReason.VERSION, text, answer=refusal(RefusalReason.VERSION))
         if step == _HELLO and not self._derived:
             return self._challenge(frame)

@@ -153,7 +153,12 @@ class ArchiveFiles:
             try:
                 return self._read_file(slot, file, after)
             except (DataError, OSError) as error:
-                log.warning("cannot read %s: %s. Its readers get a copy of slot %d", file.path, error, slot)
+                log.warning(
+                    "cannot read %s: %s. Backups and nodes that need this file get a full copy of slot %d",
+                    file.path,
+                    error,
+                    slot,
+                )
                 # A lack of file descriptors says nothing about the file.
                 if getattr(error, "errno", 0) not in (errno.EMFILE, errno.ENFILE):
                     with suppress(OSError):

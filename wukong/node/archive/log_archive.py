@@ -125,7 +125,8 @@ class LogArchive:
     def _warn(self, cause: str) -> None:
         if self._may_warn():
             log.warning(
-                "the log archive keeps less than wukong.logArchiveRetention: %s. Backups and nodes that need older "
+                "the log archive keeps less history than wukong.logArchiveRetention: %s. Backups and nodes that need "
+                "older "
                 "entries get full copies",
                 cause,
             )

@@ -51,14 +51,18 @@ class ForwardedPacks:
             # An unreadable pack in a committed entry would stop every node.
             (decoded,) = decode_entry(encode_entry([pack]))
         except ValueError:
-            log.error("node %d sent a pack for slot %d that cannot be read", from_node, slot)
+            log.error("node %d forwarded a batch of commands for slot %d that cannot be read", from_node, slot)
             return False
         if node_of(decoded.node) != from_node or not is_valid_pack(decoded):
             return False
         if decoded.now_ms > now_ms + PACK_MAX_AHEAD_MS:
             if slot not in self._clock_errors_logged:
                 self._clock_errors_logged.add(slot)
-                log.error("the clock of node %d is %d s ahead", from_node, (decoded.now_ms - now_ms) // 1000)
+                log.error(
+                    "the clock of node %d is %d s ahead; correct it, for example with NTP",
+                    from_node,
+                    (decoded.now_ms - now_ms) // 1000,
+                )
             decoded = msgspec.structs.replace(decoded, now_ms=now_ms)
             pack = encode(decoded)
         for piece, load in _split_by_load(self._states[slot], decoded):

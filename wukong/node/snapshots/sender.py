@@ -237,7 +237,7 @@ class SnapshotSender:
         try:
             snapshot = self._snapshot_at(slot, index)
         except ValueError as error:
-            logger.warning("slot %d: no snapshot at index %d: %s", slot, index, error)
+            logger.warning("slot %d: cannot take a snapshot at log index %d: %s", slot, index, error)
             rows.close()
             return None
         assert snapshot.term == term, f"slot {slot}: rows of term {term} at index {index}, the log says {snapshot.term}"

@@ -31,7 +31,7 @@ from wukong.util.tasks import CoalescedCallback
 _CATCH_UP_ATTEMPTS: Final = 10
 _MISSED_WRITES_LIMIT_COUNT: Final = 10
 _COMPARED_ROWS_COUNT: Final = 16
-_STORE_IS_BEHIND: Final = "its store does not show what the core has written"
+_STORE_IS_BEHIND: Final = "the worker's view of the database lacks writes of the core process"
 
 
 class Diverged(Exception):
@@ -104,7 +104,7 @@ class Follower:
         if self._catch_up(applied):
             self._missed_writes.clear()
             if not node.drop_unwritten(applied, _COMPARED_ROWS_COUNT):
-                raise Diverged("it has computed other rows than the core")
+                raise Diverged("the worker computed different rows than the core process")
         elif applied not in self._missed_writes:
             self._missed_writes.append(applied)
             if len(self._missed_writes) > _MISSED_WRITES_LIMIT_COUNT:
@@ -122,7 +122,7 @@ class Follower:
                 raise SlotReplaced("a snapshot has replaced a slot")
             # The core no longer waits for a worker that it has ended.
             if any(not found or found > due for found, due in zip(shown, applied.values(), strict=True)):
-                raise Diverged("its store is ahead of it")
+                raise Diverged("the database is ahead of the log entries that the worker has applied")
         return False
 
     # -- for the node --
