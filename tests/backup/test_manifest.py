@@ -44,10 +44,12 @@ def test_every_changed_byte_and_truncation_of_a_manifest_is_detected(tmp_path: P
 
 
 def test_a_folder_without_a_manifest_is_no_backup(tmp_path: Path) -> None:
-    with pytest.raises(DataError, match="written last"):
+    with pytest.raises(DataError, match="is not a complete backup"):
         read_backup(tmp_path)
     (tmp_path / "2026.unfinished").mkdir()
-    assert [each.problem for each in list_backups(tmp_path)] == ["was not finished; it may be deleted"]
+    assert [each.problem for each in list_backups(tmp_path)] == [
+        "was not finished; you can delete it unless a backup is still running"
+    ]
     with pytest.raises(DataError, match="contains no backups"):
         select_backup(tmp_path)
 
@@ -96,7 +98,7 @@ def test_a_missing_base_is_reported(tmp_path: Path) -> None:
 
 def test_a_base_of_another_cluster_or_index_is_reported(tmp_path: Path) -> None:
     first = full(tmp_path / "1")
-    with pytest.raises(DataError, match="two clusters"):
+    with pytest.raises(DataError, match="different clusters"):
         backup_chain(later(tmp_path / "2", first, cluster="c2"))
     other = make(tmp_path / "o" / "1", [("rows", 9, 2, ROW), ("rows", 9, 2, ROW)])
     (tmp_path / "o" / "2").parent.mkdir(exist_ok=True)
@@ -105,7 +107,7 @@ def test_a_base_of_another_cluster_or_index_is_reported(tmp_path: Path) -> None:
         [("entries", 10, 2, [entry_pair(10, 2, b"\1")]), ("rows", 9, 2, ROW)],
         Backup(other.path, first.manifest),
     )
-    with pytest.raises(DataError, match="slot 0 does not go on"):
+    with pytest.raises(DataError, match="slot 0 does not continue"):
         backup_chain(wrong)
 
 

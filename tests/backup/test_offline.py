@@ -137,7 +137,7 @@ def test_a_folder_without_data_is_refused_with_advice(tmp_path: Path) -> None:
     other = data_of(tmp_path / "other", 1, messages=1)
     facts = json.loads((other / "node.json").read_text())
     (other / "node.json").write_text(json.dumps(facts | {"cluster": 5}))
-    with pytest.raises(DataError, match="two clusters"):
+    with pytest.raises(DataError, match="different clusters"):
         offline.back_up_directories(tmp_path / "backups", [tmp_path / "nodes" / "data-1", other])
     assert list((tmp_path / "backups").glob("*")) == []
 
@@ -148,7 +148,7 @@ def test_a_node_without_its_data_yet_is_refused(tmp_path: Path) -> None:
         store.write({slot_prefix(slot, 0) + APPLIED_KEY: None for slot in range(SLOTS)})
     shutil.rmtree(directory / "wal")
     Wal.open(directory / "wal", node_id=1, group_count=SLOTS).close()
-    with pytest.raises(DataError, match="holds nothing of slot 0"):
+    with pytest.raises(DataError, match="has no data for slot 0"):
         offline.back_up_directories(tmp_path / "backups", [directory])
     assert list((tmp_path / "backups").iterdir()) == []
 

@@ -82,9 +82,9 @@ def test_log_entries_are_applied_to_the_restored_rows(tmp_path: Path, backup: Ba
 @pytest.mark.parametrize(
     ("entries", "index", "told"),
     [
-        ([entry_pair(11, 4, b"\1")], 11, "entry 11 follows entry 9"),
-        ([entry_pair(10, 4, b"\1")], 11, "leads to entry"),
-        ([entry_pair(10, 4, b"")], 10, "entry 10 follows"),
+        ([entry_pair(11, 4, b"\1")], 11, "entry 11 is empty or out of order after entry 9"),
+        ([entry_pair(10, 4, b"\1")], 11, "ends at log position"),
+        ([entry_pair(10, 4, b"")], 10, "entry 10 is empty"),
         ([entry_pair(10, 4, b"\0\xff")], 10, "cannot be applied"),
     ],
 )
@@ -121,7 +121,7 @@ def test_a_damaged_file_aborts_the_restore_and_leaves_no_files(tmp_path: Path, b
 
 def test_rows_with_a_different_index_than_the_manifest_are_refused(tmp_path: Path) -> None:
     wrong = make(tmp_path / "b" / "1", [("rows", 9, 2, rows_of(1, 8, 2))])
-    with pytest.raises(DataError, match="leads to entry"):
+    with pytest.raises(DataError, match="ends at log position"):
         restore(point_of(wrong.path), Target(1, tmp_path / "data"), FORMATION)
 
 
@@ -138,7 +138,7 @@ def test_a_directory_that_is_not_empty_is_refused(tmp_path: Path, backup: Backup
 
 def test_a_backup_of_a_newer_program_is_refused_before_anything_is_written(tmp_path: Path, backup: Backup) -> None:
     write_manifest(backup.path, replace(backup.manifest, entries=99))
-    with pytest.raises(DataError, match="newer program"):
+    with pytest.raises(DataError, match="newer version"):
         restore(point_of(backup.path), Target(1, tmp_path / "data"), FORMATION)
     assert not (tmp_path / "data").exists()
 

@@ -61,13 +61,13 @@ def test_every_truncation_is_detected(path: Path) -> None:
     whole = path.read_bytes()
     for end in range(len(whole)):
         path.write_bytes(whole[:end])
-        with pytest.raises(DataError, match=f"byte {end}: the file ends here"):
+        with pytest.raises(DataError, match=f"byte {end}: the file ends unexpectedly"):
             read(path)
 
 
 def test_bytes_after_the_trailer_are_detected(path: Path) -> None:
     path.write_bytes(path.read_bytes() + b"\0")
-    with pytest.raises(DataError, match="continues after its trailer"):
+    with pytest.raises(DataError, match="unexpected data after its trailer"):
         read(path)
 
 

@@ -126,12 +126,15 @@ def test_a_date_without_a_year_is_the_latest_one_that_has_begun_somewhere(
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ("2026-03-29 02:30", "skips it"),
-        ("2026-10-25 02:30", "twice, at 2026-10-25 00:30:00 UTC and 2026-10-25 01:30:00 UTC"),
+        ("2026-03-29 02:30", "does not exist in"),
+        (
+            "2026-10-25 02:30",
+            "twice in this machine's time zone, at 2026-10-25 00:30:00 UTC and 2026-10-25 01:30:00 UTC",
+        ),
         ("2026-02-30 10:00", "cannot use"),
         ("2026-03-01 10:00+25", "cannot use"),
         ("9999-12-31 23:59-10", "cannot use"),
-        ("2026-11-01 01:30 America/New_York", "America/New_York has it twice"),
+        ("2026-11-01 01:30 America/New_York", "occurs twice in America/New_York"),
         ("2026-03-01 10:00 CST", "CST is ambiguous"),
         ("2026年 03月 01日 星期日 17:05:00 CST", "CST is ambiguous"),
         ("Sun Mar  1 10:00:00 IST 2026", "IST is ambiguous"),  # codespell:ignore ist
@@ -143,8 +146,8 @@ def test_a_date_without_a_year_is_the_latest_one_that_has_begun_somewhere(
         ("03/01/2026 10:00", "the day or the month may come first"),
         ("3/1/2026, 2:05:30 PM", "the day or the month may come first"),
         ("26-03-01 10:00", "year of four digits"),
-        ("2026-03-01 14:00 AM", "hour 14 does not fit AM"),
-        ("2026-03-01 晚上12:00", "hour 12 does not fit"),
+        ("2026-03-01 14:00 AM", 'hour 14 contradicts "AM"'),
+        ("2026-03-01 晚上12:00", "hour 12 contradicts"),
         ("2026-03-01 下午2点半", "cannot read"),
         ("2026-03-01 10:00 or 11:00", "cannot read"),
         ("2026-03-01 10:00:5", "cannot read"),

@@ -50,7 +50,7 @@ async def test_both_jobs_take_turns_with_the_directory_of_a_new_server(tmp_path:
         url, _ = await send_file(api, "ann", "lunch", b"intact")
         (path := next((tmp_path / "files").rglob(parse_file_id(url)))).write_bytes(b"d4m4ge")
         await run(old, server, *job)
-        assert "the file store has damaged 1 file" in await run(ROOT, server, *job, status=1)
+        assert "the file store contains 1 damaged file" in await run(ROOT, server, *job, status=1)
         restore = "restore", backups, "--data-dir", tmp_path / "data-2", "--files-dir", tmp_path / "files-2"
         assert "no backup has an intact copy" in await run(ROOT, server, *restore, status=1)
         assert stored_files(tmp_path / "files-2") == set()

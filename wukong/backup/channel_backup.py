@@ -140,6 +140,6 @@ def open_channel(
         state = State(slot, overlay.view(slot_prefix(slot, 0)), head_limit=0)
         if state.head(part) is None:
             types = ", ".join(str(found.type) for found in channels_with_id(state, channel.id))
-            more = f"; there is one of type {types}: give --type" if types else ""
+            more = f". A channel with this id has type {types}; specify it with --type" if types else ""
             raise DataError(f"{backup.path} has no channel {channel.id} of type {channel.type}{more}")
         yield state

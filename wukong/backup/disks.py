@@ -77,7 +77,10 @@ def open_disks(folders: Sequence[Path], stack: ExitStack) -> list[Disk]:
     disks = [open_database(open_log(folder, stack), stack) for folder in folders]
     for one, other in combinations(disks, 2):
         if (one.cluster, one.info.slot_count) != (other.cluster, other.info.slot_count):
-            raise DataError(f"{one.path} and {other.path} are of two clusters")
+            raise DataError(
+                f"{one.path} and {other.path} belong to different clusters. Back up each cluster with a separate "
+                "command"
+            )
         if not continues(_log_of(one), _log_of(other)):
             raise DataError(
                 f"{one.path} and {other.path} have different histories, because the cluster was rolled back or "
@@ -152,12 +155,12 @@ def _find_data_dir(folder: Path) -> Path:
     if len(found) == 1:
         return found[0]
     if found:
-        raise DataError(f"{folder} holds several data directories. Name one: {', '.join(map(str, found))}")
+        raise DataError(f"{folder} holds several data directories. Specify one of them: {', '.join(map(str, found))}")
     if (folder / "wal").exists():
         return folder  # `read_info` has the advice for a lost node.json
     raise DataError(
-        f"{folder} is no data directory: neither it nor a folder in it has a node.json. See `dataDir` in the node's "
-        "configuration"
+        f"{folder} is not a data directory: neither it nor a folder in it has a node.json. See `dataDir` in the "
+        "node's configuration"
     )
 
 
@@ -170,14 +173,14 @@ def _lock_data_dir(folder: Path, stack: ExitStack) -> tuple[Path, DataDirInfo]:
     path = _find_data_dir(folder)
     stack.enter_context(prevent_server_start(path))
     if (info := read_info(path)) is None:
-        raise DataError(f"{path} holds no data yet")
+        raise DataError(f"{path} holds no data yet, so there is nothing to back up. Check the path in --data")
     return path, info
 
 
 def _read_log(path: Path, info: DataDirInfo) -> DiskLog:
     check_log_exists(path, info)
     if not any((path / "wal").glob("*.wal")):
-        raise DataError(f"{path} holds no data yet")
+        raise DataError(f"{path} holds no data yet, so there is nothing to back up. Check the path in --data")
     wal = Wal.inspect(path / "wal", node_id=info.node_id, group_count=info.slot_count)
     archive = ReadOnlyArchiveFiles(path / "archive", info.slot_count, info.disk)
     archive.load([log.last_index for log in wal.logs])

@@ -161,7 +161,10 @@ class Lineage:
             return histories[0]
         if self.branches:
             newest = self.branches[-1].newest.path
-            raise DataError(f"all backups in {self.directory} are retired. Name one of them, such as {newest}")
+            raise DataError(
+                f"all backups in {self.directory} are retired. Specify one of them instead of the directory, such as "
+                f"{newest}"
+            )
         self._check_newest_is_readable(None)
         raise DataError(f"{self.directory} contains no backups")
 
@@ -186,13 +189,13 @@ class Lineage:
         lines = [f"Not used: {each}." for each in faults[:_NAMED_FAULTS_COUNT]]
         if more := faults[_NAMED_FAULTS_COUNT:]:
             lines.append(f"Not used: {len(more):,} more damaged files.")
-        advice = "Other files of the backups stand in, as far as they can. Check their disk, and take a full backup."
+        advice = "Intact backup files are used instead where possible. Check the backup disk, and take a full backup."
         return [*lines, advice] if faults else []
 
     def _check_newest_is_readable(self, newest: Backup | None) -> None:
         if problem := next(reversed(self.unreadable_after(newest).values()), ""):
             advice = (
-                f". The newest readable one is restored by: wukong restore {shlex.quote(str(newest.path))}"
+                f". To restore the newest readable backup, run: wukong restore {shlex.quote(str(newest.path))}"
                 if newest
                 else ""
             )

@@ -103,7 +103,9 @@ def plan_pruning(
     obsolete = [each for each in backups if each.manifest.id not in kept_ids]
     unreadable = list(lineage.unreadable().values())
     incomplete = [each.path for each in kept if not each.is_complete()]
-    unreadable += [f"{path} has missing or incomplete files: it is not counted" for path in incomplete]
+    unreadable += [
+        f"{path} has missing or incomplete files, so it is not counted among the backups to keep" for path in incomplete
+    ]
     unreadable += [each for each in lineage.faults() if not any(each.startswith(str(path)) for path in incomplete)]
     unreadable += [
         f"{members[0].path} is kept, because newer backups lack copies of files that it has. Take a full backup"
@@ -111,7 +113,10 @@ def plan_pruning(
     ]
     has_copies = any(each.manifest.files and each.manifest.files.count for each in obsolete)
     if has_copies and all(each.manifest.files and each.manifest.files.was_left_out for each in kept):
-        unreadable.append("the kept backups leave the users' files out, so no copy of those remains")
+        unreadable.append(
+            "the backups that are kept omit uploaded files, so deleting the older backups leaves no backup of those "
+            "files. To back them up, run `wukong backup` with --files"
+        )
     obsolete_ids = {each.manifest.id for each in obsolete}
     unused_logs = [
         path / part.file

@@ -41,7 +41,9 @@ def read_entries(path: Path, part: SlotPart) -> Iterator[Entry]:
         for pair in pairs:
             index, term, command = read_entry(pair)
             if index != position[0] + 1 or not command:
-                raise DataError(f"{path}: entry {index} follows entry {position[0]}")
+                raise DataError(
+                    f"{path} is damaged: log entry {index} is empty or out of order after entry {position[0]}"
+                )
             try:
                 packs = decode_packs(command)
             except ValueError as error:
@@ -53,7 +55,10 @@ def read_entries(path: Path, part: SlotPart) -> Iterator[Entry]:
 
 def _check_position(position: tuple[int, int] | None, path: Path, part: SlotPart) -> None:
     if position != part.position:
-        raise DataError(f"{path} leads to entry {position}, the manifest says {part.position}")
+        raise DataError(
+            f"{path} does not match the backup's manifest: it ends at log position {position} instead of "
+            f"{part.position}. Use another backup"
+        )
 
 
 class SlotReplay:

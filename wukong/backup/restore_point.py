@@ -105,14 +105,18 @@ def _explain_damage(branch: Branch, backup: Backup, slots: list[int], progress: 
         backup_chain(backup)
     except DataError as problem:
         causes.append(str(problem))
-    error = DataError(causes[0] if causes else f"no backup leads to slot {slots[0]} of {backup.path}")
+    error = DataError(
+        causes[0] if causes else f"slot {slots[0]} of {backup.path} cannot be restored from the available backups"
+    )
     rank = [each.manifest.id for each in branch.backups].index(backup.manifest.id)
     for other in (*reversed(branch.backups[:rank]), *branch.backups[rank + 1 :]):
         if all(branch.intact_stretch_to(other, slot, progress) for slot in slots):
             error.add_note(f"  The nearest intact backup has the changes up to {format_time(other.manifest.began_ms)}.")
-            error.add_note(f"  To use it, give the same options to: wukong restore {shlex.quote(str(other.path))}")
+            error.add_note(f"  To use it, pass the same options to: wukong restore {shlex.quote(str(other.path))}")
             return error
-    error.add_note("  No other backup of this cluster can be restored. `wukong backup list` shows those of others")
+    error.add_note(
+        "  No other backup of this cluster can be restored. `wukong backup list` shows the backups of other clusters"
+    )
     return error
 
 
@@ -138,7 +142,8 @@ def _point_at_time(lineage: Lineage, named: Backup | None, time: ParsedTime, pro
     if len({each.identity for each in points}) > 1 and named is None:
         choices = ", ".join(f"{each.backup.path} for cluster {each.branch.cluster}" for each in points)
         raise DataError(
-            f"the backups of several clusters reach {time.description}. Instead of {lineage.directory}, give {choices}"
+            f"the backups of several clusters reach {time.description}. Instead of {lineage.directory}, specify "
+            f"{choices}"
         )
     if len({each.identity for each in points}) > 1 and len(histories) > 1:
         raise lineage.choice_error(histories)
@@ -226,7 +231,10 @@ def _newest_entry_ms(source: SlotSource) -> int:
 def _why_unreachable(lineage: Lineage, segments: list[Segment], at_ms: int) -> str:
     for branch in lineage.branches:
         if any(from_ms <= at_ms <= to_ms for from_ms, to_ms in branch.spans()):
-            return f"only a branch outside this history reaches it. To restore that one, give {branch.newest.path}"
+            return (
+                "only the backups of another branch of the cluster's history cover that time. To restore that "
+                f"branch, specify {branch.newest.path}"
+            )
     ends_ms = [end_ms for segment in segments for span in segment.branch.spans() for end_ms in span]
     earlier, later = [each for each in ends_ms if each < at_ms], [each for each in ends_ms if each > at_ms]
     if earlier and later:

@@ -23,6 +23,6 @@ def require_server_room(folder: Path, size_bytes: int) -> None:
     if usage.total_bytes and usage.free_bytes - size_bytes - _MANIFESTS_BYTES < room_bytes:
         raise OSError(
             errno.ENOSPC,
-            f"the full backup was canceled, because it would leave less than {format_bytes(room_bytes)} free on that "
-            "disk, which a server may need",
+            f"the full backup was canceled, because it would leave less than {format_bytes(room_bytes)} free on the "
+            "backup disk, which a server on the same disk may need. Free up space, or back up to another disk",
         )

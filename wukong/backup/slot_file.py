@@ -132,7 +132,7 @@ def read_slot(path: Path, slot: int, kind: int, expected: FileSummary | None = N
         nonlocal offset
         data = file.read(count)
         if len(data) < count:
-            raise fail(offset + len(data), "the file ends here, in the middle of a part: it was truncated")
+            raise fail(offset + len(data), "the file ends unexpectedly: it was truncated")
         file_digest.update(data)
         offset += count
         return data
@@ -142,9 +142,11 @@ def read_slot(path: Path, slot: int, kind: int, expected: FileSummary | None = N
         previous_digest = read(_DIGEST_BYTES)
         magic, version, own_slot, own_kind = _HEAD.unpack(head)
         if magic != _MAGIC or previous_digest != _digest(head):
-            raise fail(0, "the header is damaged, or this is no backup file")
+            raise fail(0, "the header is damaged, or this is not a backup file")
         if version != VERSION:
-            raise fail(8, f"format {version}; this program knows format {VERSION}. Upgrade wukong")
+            raise fail(
+                8, f"the file has format {version}, but this version only reads format {VERSION}. Upgrade wukong"
+            )
         if (own_slot, own_kind) != (slot, kind):
             raise fail(12, f"this is the file of slot {own_slot} (kind {own_kind}), not of {slot} (kind {kind})")
         total_pairs = total_bytes = 0
@@ -154,10 +156,10 @@ def read_slot(path: Path, slot: int, kind: int, expected: FileSummary | None = N
             digest = read(_DIGEST_BYTES)
             magic, stored_bytes, raw_bytes, pairs, codec = _PART.unpack(head)
             if magic not in (_CHUNK, _TAIL) or max(stored_bytes, raw_bytes) > FRAME_LIMIT_BYTES:
-                raise fail(part_offset, "the header of a part is damaged")
+                raise fail(part_offset, "the header of a data block is damaged")
             stored = read(stored_bytes)
             if _digest(previous_digest, head, stored) != digest:
-                raise fail(part_offset, f"a part of {_PART.size + _DIGEST_BYTES + stored_bytes} bytes is damaged")
+                raise fail(part_offset, f"a data block of {_PART.size + _DIGEST_BYTES + stored_bytes} bytes is damaged")
             previous_digest = digest
             if magic == _TAIL:
                 break
@@ -165,16 +167,16 @@ def read_slot(path: Path, slot: int, kind: int, expected: FileSummary | None = N
                 raw = zlib.decompress(stored) if codec == _ZLIB else stored
                 found = decode_pairs(raw)
             except (zlib.error, DataError) as error:
-                raise fail(part_offset, f"a part cannot be read: {error}") from error
+                raise fail(part_offset, f"a data block cannot be read: {error}") from error
             if (len(raw), len(found)) != (raw_bytes, pairs):
-                raise fail(part_offset, f"a part has {len(found)} rows instead of {pairs}")
+                raise fail(part_offset, f"a data block has {len(found)} rows instead of {pairs}")
             total_pairs += pairs
             total_bytes += raw_bytes
             yield found
         if stored != _TOTALS.pack(total_pairs, total_bytes):
-            raise fail(part_offset, "parts are missing")
+            raise fail(part_offset, "data blocks are missing")
         if file.read(1):
-            raise fail(offset, "the file continues after its trailer")
+            raise fail(offset, "the file has unexpected data after its trailer")
         written = FileSummary(total_pairs, total_bytes, offset, file_digest.hexdigest())
         if expected is not None and written != expected:
             raise DataError(f"{path} is complete, but not the file that the manifest describes. {DAMAGE_ADVICE}")

@@ -236,7 +236,7 @@ def _read_hour(hour: int, period: str) -> int:
     for meant in (hour % 12, hour % 12 + 12) if 0 < hour <= 12 else (hour,):
         if meant in _HOURS_OF_PERIODS[period.lower().replace(".", "")]:
             return meant
-    raise ValueError(f"the hour {hour} does not fit {period}")
+    raise ValueError(f'the hour {hour} contradicts "{period}"')
 
 
 def _fraction_ms(digits: str | None) -> int:
@@ -248,10 +248,10 @@ def _in_zone(moment: datetime, zone: tzinfo | None) -> datetime:
     moment, whose = moment.replace(tzinfo=zone), zone or "this machine's time zone"
     first_s, second_s = moment.timestamp(), moment.replace(fold=1).timestamp()
     if first_s > second_s:
-        raise ValueError(f"{whose} skips it, because the clocks are set forward")
+        raise ValueError(f"that time does not exist in {whose}, because the clocks are set forward")
     if first_s < second_s:
         both = " and ".join(format_time(int(each) * 1000) for each in (first_s, second_s))
-        raise ValueError(f"{whose} has it twice, at {both}")
+        raise ValueError(f"that time occurs twice in {whose}, at {both}")
     return moment if zone else moment.astimezone()
 
 

@@ -139,7 +139,7 @@ async def test_a_file_that_the_store_has_damaged_is_lacking_until_it_is_intact_a
     for file_id, data in ((saved, b"s4ved"), (damaged, b"d4maged")):
         site.path_of(file_id).write_bytes(data)
     assert stored_files((await site.back_up(is_incremental=True, status=1)).path) == {b"intact"}
-    assert "the file store has damaged 1 file" in capsys.readouterr().err
+    assert "the file store contains 1 damaged file" in capsys.readouterr().err
     backup = await site.back_up(status=1)
     assert (stored_files(backup.path), site.last_backup_ms) == ({b"saved", b"intact"}, backup.manifest.at_ms)
     assert [each.id for each in read_file_list(backup) if not each.sha256] == [damaged]

@@ -64,7 +64,7 @@ async def test_files_leave_room_for_messages_and_follow_once_there_is_more(site:
     assert await site.run_job() == FILES_FAILED
     assert sorted(map(len, stored_files(site.directory))) == [5, 3 * MIB, 3 * MIB]
     assert (len(site.exported), site.newest.manifest.files.lacking, site.last_backup_ms) == (3, 2, 0)
-    assert "its disk is too full" in capsys.readouterr().err
+    assert "the backup disk is too full" in capsys.readouterr().err
     disk_bytes = 0
     assert (await site.back_up(status=1)).manifest.files.count == 3, "links need no room"
     disk_bytes = GIB

@@ -124,4 +124,4 @@ async def test_pruning_keeps_the_last_copy_of_a_file_until_the_next_full_backup(
     latest = await site.back_up()
     assert plan_pruning(Lineage(site.directory), 1).kept == [latest]
     await site.back_up(files=False)
-    assert "no copy of those remains" in plan_pruning(Lineage(site.directory), 1).unreadable[-1]
+    assert "leaves no backup of those files" in plan_pruning(Lineage(site.directory), 1).unreadable[-1]

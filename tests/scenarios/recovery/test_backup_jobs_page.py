@@ -120,7 +120,7 @@ def test_a_wrong_setting_fails_the_job_but_not_its_backup(machine: Machine) -> N
     machine.configure(KEEP_FULL_BACKUPS="seven", RESTIC_PASSWORD="'a password'\r", AWS_PROFILE="backups\r")
     errors = machine.run(CRON_JOB, succeeds=False)
     assert 'KEEP_FULL_BACKUPS is "seven"' in errors and "RESTIC_PASSWORD" in errors and "Unix line ends" in errors
-    assert "the copy has failed: a carriage return ends AWS_PROFILE" in errors
+    assert "the copy has failed: there is a carriage return at the end of AWS_PROFILE" in errors
     assert machine.kinds() == ["full"]
 
 
@@ -154,7 +154,7 @@ def test_once_there_was_a_copy_the_job_and_the_cluster_notice_that_copies_stop(w
     machine.configure(RESTIC_PASSWORD="wrong")
     assert "the copy has failed" in machine.run(CRON_JOB, succeeds=False)
     machine.configure(RESTIC_PASSWORD="", RESTIC_REPOSITORY="")
-    assert "earlier runs made copies" in machine.run(CRON_JOB, succeeds=False)
+    assert "earlier runs copied the backups" in machine.run(CRON_JOB, succeeds=False)
     assert last_backup()["copy_at_ms"] == copied_ms < last_backup()["at_ms"]
     machine.configure(RESTIC_REPOSITORY="none")
     machine.run(CRON_JOB)

@@ -53,7 +53,9 @@ class FileRestore:
         names = await asyncio.to_thread(_list_names, self.directory)
         owner = await self._read_owner(store)
         if owner is None and names:
-            raise DataError(f"{self.directory} is not empty: it holds {', '.join(names[:5])}. Name an empty directory")
+            raise DataError(
+                f"{self.directory} is not empty: it holds {', '.join(names[:5])}. Specify an empty directory"
+            )
         return owner
 
     async def _read_owner(self, store: DirectoryStore) -> Owner | None:
@@ -62,15 +64,15 @@ class FileRestore:
             return owner
         if owner.epoch is None:
             raise DataError(
-                f"another restore, of cluster {owner.cluster}, has filled {self.directory}. Nothing was written there. "
-                "Give the same --cluster-id to take part in that restore, or name an empty directory"
+                f"another restore, of cluster {owner.cluster}, has filled {self.directory}. Nothing was written "
+                "there. Pass the same --cluster-id to take part in that restore, or specify an empty directory"
             )
         # The ids alone don't tell, because a restore may have its source's cluster id.
         is_later = owner.epoch > self._source.restored_ms
         if (owner.installation, owner.cluster) != (own.installation, own.cluster) or not is_later:
             raise DataError(
-                f"{self.directory} has the files of cluster {owner.cluster}. Nothing was written there. Name an empty "
-                "directory. To go on with this one instead, give --without-files"
+                f"{self.directory} has the files of cluster {owner.cluster}. Nothing was written there. Specify an "
+                "empty directory. To keep using the existing directory instead, pass --without-files"
             )
         self.is_taken = True
         return owner
@@ -119,7 +121,7 @@ class FileRestore:
             after = page[-1].id
         await self._read_owner(store)
         if has_others and not self.is_taken:
-            raise DataError(f"{self.directory} has files of a restore to another time. Name an empty directory")
+            raise DataError(f"{self.directory} has files of a restore to another time. Specify an empty directory")
 
 
 @asynccontextmanager

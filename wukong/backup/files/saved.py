@@ -144,5 +144,5 @@ def verify_files(backup: Backup, progress: FileProgress, *, is_new: bool = False
                 problems.append(f"{path} is missing or damaged. Take a full backup, which fetches it again")
         progress(number, part.count)
     if damaged_count > _NAMED_FAULTS_COUNT:
-        problems.append(f"{backup.path} has {damaged_count - _NAMED_FAULTS_COUNT:,} more such files")
+        problems.append(f"{backup.path} has {damaged_count - _NAMED_FAULTS_COUNT:,} more missing or damaged files")
     return problems

@@ -140,7 +140,10 @@ class FileSaver:
         reserve_bytes = self._reserve_bytes + (server_room_bytes(usage.total_bytes) if self._is_server_running else 0)
         if usage.total_bytes and usage.free_bytes - size_bytes < reserve_bytes:
             reserve = format_bytes(reserve_bytes)
-            raise _NoRoom(errno.ENOSPC, f"its disk is too full, since {reserve} stay free for messages; make room")
+            raise _NoRoom(
+                errno.ENOSPC,
+                f"the backup disk is too full, because {reserve} must stay free for messages; free up space",
+            )
 
     def add_copy(self, file: SavedFile, sha256: str) -> None:
         """List a copy that was just written from the store, or delete it if it is damaged. Raises OSError."""

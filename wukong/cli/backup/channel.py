@@ -95,8 +95,8 @@ async def restore_channel(
         )
     if unerased_uids:
         lines.append(
-            f"This or an earlier restore has undone erasures of: {printable(', '.join(unerased_uids))}. Repeat those "
-            "that were right. Erased messages that were sent after this backup stay empty."
+            f"This or an earlier restore has undone erasures of: {printable(', '.join(unerased_uids))}. Repeat the "
+            "erasures that should still apply. Erased messages that were sent after this backup stay empty."
         )
     elif run.empty:
         lines.append(

@@ -126,10 +126,10 @@ class ConflictFinder:
             error.add_note(f"  - {directory} has {self._lineage.describe(self._own)}")
             steps.append(f"Fetch the other branch: {fetch_command(snapshot_id, directory)}")
         steps += [
-            f"Compare the branches with `wukong backup list {quoted}`. If two are current, give one up with "
-            "`wukong backup retire BACKUP`",
+            f"Compare the branches with `wukong backup list {quoted}`. If two are current, retire the unwanted branch "
+            "with `wukong backup retire BACKUP`",
             f"Clear this error: {_CLEAR_COMMAND}",
-            'If you gave up the running branch, restore the server. See "Resolve a diverged repository" in the manual',
+            'If you retired the running branch, restore the server. See "Resolve a diverged repository" in the manual',
         ]
         for number, step in enumerate(steps, 1):
             error.add_note(f"  {number}. {step}")

@@ -25,7 +25,7 @@ def describe_files(backup: Backup, store_bytes: int = 0) -> str:
     if files.skips_bucket:
         return (
             f"\nThe users' files{size} are left out, because version 0.8 left their bucket out of these backups. To "
-            "include them from now on, make room for them, and set BACKUP_FILES=true or give --files once."
+            "include them from now on, make room for them, and set BACKUP_FILES=true or pass --files once."
         )
     if files.is_left_out:
         return f"\nThe users' files{size} are left out, as --without-files or BACKUP_FILES says."
@@ -45,8 +45,8 @@ def warn_of_faults(backup: Backup, faults: FileFaults, advice: str) -> int:
         return 0
     if faults.damaged_count:
         warn(
-            f"the file store has damaged {format_count(faults.damaged_count, 'file')}: the checksum differs from that "
-            "of the upload, so the backup has no copy. Check the disk of the store"
+            f"the file store contains {format_count(faults.damaged_count, 'damaged file')}, which could not be backed "
+            "up: the checksum has changed since the upload. Check the disk of the file store"
         )
     if faults.problem:
         advice = f"They could not be saved: {faults.problem}. The next backup will try again"

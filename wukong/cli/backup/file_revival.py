@@ -101,7 +101,7 @@ class FileRevival:
             lines.append(f"Not all files could be read: {verification.transfers.problem}. Repeat this command later.")
         if differing := verification.files_with("differing"):
             lines.append(
-                f"Left as they are: {name_files(differing)}, which differ from their copies in the backups and have no "
-                "checksum from their upload. `wukong files check --repair` lists them."
+                f"Left as they are: {name_files(differing)}. They differ from their backup copies, and no checksum "
+                "was saved at upload to tell which version is intact. `wukong files check --repair` lists them."
             )
         return lines

@@ -150,14 +150,14 @@ class Job:
         if not restic.is_configured():
             if self._state.has_made_copies():
                 raise WukongError(
-                    "earlier runs made copies, but this one has no RESTIC_REPOSITORY. Check how the job gets its "
-                    f"settings. To stop making copies, set RESTIC_REPOSITORY={_NO_COPIES}"
+                    "earlier runs copied the backups with restic, but this run has no RESTIC_REPOSITORY. Check how "
+                    f"the job gets its settings. To stop making copies, set RESTIC_REPOSITORY={_NO_COPIES}"
                 )
             return
         # restic reads the variables of many stores. A wrong value could select another repository.
         _check_line_ends(
             (name for name in os.environ if not name.startswith(_OWN_PREFIXES)),
-            ". If the repository's password ends with one too, first run `restic key passwd`",
+            ". If the repository's password ends with a carriage return too, first run `restic key passwd`",
         )
         branch = lineage.branch_of(self._taken) if self._taken else lineage.only_history().branch
         repository = restic.Repository(self._directory, lineage.installation_of(branch), branch.cluster, self._lock)
@@ -245,8 +245,9 @@ def _check_line_ends(variables: Iterable[str], advice: str = "") -> None:
     """Raise ValueError if a shell has read one of the variables from a file with Windows line endings."""
     if names := sorted(name for name in variables if os.environ[name].endswith("\r")):
         raise ValueError(
-            f"a carriage return ends {', '.join(names)}, because the job's settings have Windows line endings{advice}. "
-            "Convert the file to Unix line ends, for example with: sed -i 's/\\r$//' /etc/wukong/backup.env"
+            f"there is a carriage return at the end of {', '.join(names)}, because the job's settings have Windows "
+            f"line endings{advice}. Convert the file to Unix line ends, for example with: sed -i 's/\\r$//' "
+            "/etc/wukong/backup.env"
         )
 
 

@@ -41,7 +41,7 @@ def restore_nodes(
 ) -> Result:
     """Restore some or all nodes of a new cluster. The arguments are the command's options."""
     if data_dir and len(data_dir) != len(node_id):
-        raise typer.BadParameter("give one --node-id per --data-dir")
+        raise typer.BadParameter("specify one --node-id per --data-dir")
     try:
         members = [int(member) for member in nodes.split(",")] if nodes else node_id
         cluster = int(cluster_id, 16) if cluster_id else random_id()
@@ -49,9 +49,9 @@ def restore_nodes(
     except ValueError as error:
         raise typer.BadParameter(str(error)) from None
     if not set(node_id) <= set(members):
-        raise typer.BadParameter("--nodes lacks a node of --node-id")
+        raise typer.BadParameter("--nodes must include every id that you pass with --node-id")
     if set(node_id) != set(members) and not cluster_id:
-        raise typer.BadParameter("to restore the nodes in several runs, give each run the same new --cluster-id")
+        raise typer.BadParameter("to restore the nodes in several runs, pass the same new --cluster-id to each run")
     time = None if until is None else read_time("--until", until)
     if time and nodes and not time.has_zone:
         raise typer.BadParameter(
@@ -61,7 +61,7 @@ def restore_nodes(
     for directory in data_dir:
         check_empty(directory)
         if files_dir and files_dir.resolve().is_relative_to(directory.resolve()):
-            raise typer.BadParameter("--files-dir is within --data-dir; choose a directory beside it")
+            raise typer.BadParameter("--files-dir must not be within --data-dir; choose a separate directory")
     with show_progress("checking the backups") as on_progress:
         lineage, point = choose_point(path, time, partial(on_progress, 0))
     if cluster_id:

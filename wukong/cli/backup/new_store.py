@@ -30,8 +30,8 @@ _UPGRADE_ADVICE: Final = (
     "with 503 until you run `wukong cluster upgrade`."
 )
 _CHOICE: Final = (
-    "the messages have files. Give --files-dir with an empty directory for them, or --without-files if the new cluster "
-    "takes over the old directory"
+    "the backed-up cluster has uploaded files. Pass --files-dir with an empty directory for them, or --without-files "
+    "if the new cluster takes over the old directory"
 )
 
 

@@ -35,7 +35,7 @@ def make_plan(lineage: Lineage, point: RestorePoint, *, lists_all: bool = False)
         "",
     ]
     if changes:
-        lines += ["The restore undoes these later changes. Repeat those that were right:", *changes]
+        lines += ["The restore undoes these later changes. Repeat those that should still apply:", *changes]
     else:
         lines.append("The saved logs show no later change that took access or content away.")
     lines.append("The backups lack the changes of these periods. Look for such requests in your own records:")
@@ -73,8 +73,8 @@ def _list_warnings(lineage: Lineage, point: RestorePoint, later: LaterChanges) -
         )
     if point.misdated_count:
         warnings.append(
-            f"A wrong clock has dated {format_count(point.misdated_count, 'change')} around that time. They are left "
-            "out; a later --until includes them."
+            f"The timestamps of {format_count(point.misdated_count, 'change')} around that time come from a wrong "
+            "clock. These changes are left out; a later --until includes them."
         )
     if point.backup.manifest.at_ms > time.time() * 1000 + MAX_CLOCK_AHEAD_MS:
         warnings.append("The backup is dated in the future, so a clock is or was wrong. Don't rely on these times.")

@@ -157,9 +157,15 @@ class Repository:
         now = datetime.now().astimezone()
         times = [each.time for each in snapshots if each.installation == self._installation]
         if times[-1] > now:
-            warn(f"snapshots are dated in the future. `restic snapshots --tag {_MISDATED_TAG}` lists them")
+            warn(
+                "some restic snapshots are dated in the future. Check this machine's clock. `restic snapshots --tag "
+                f"{_MISDATED_TAG}` lists them"
+            )
         if len(past := [each for each in times if each <= now]) > 1 and past[-1] - past[-2] > _CLOCK_JUMP:
-            warn("the previous snapshot is days old, so no snapshot is deleted today. Check this machine's clock")
+            warn(
+                "the previous snapshot is days old, which may mean that the clock has jumped ahead, so no snapshot "
+                "is deleted today. Check this machine's clock"
+            )
             return
         # By default, restic would keep the last snapshots of a former host, and some unused data with erased messages.
         selection = "--tag", self._installation_tag, "--group-by="

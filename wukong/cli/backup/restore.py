@@ -143,16 +143,19 @@ def restore(
     if until is not None and not data_dir and (is_for_running_cluster or not dry_run):
         raise typer.BadParameter("--until creates a new cluster, and needs --data-dir")
     if (unverified or (dry_run and channel)) and deleted_since is None:
-        raise typer.BadParameter("--unverified, and --dry-run with --channel, need --deleted-since")
+        raise typer.BadParameter(
+            "--deleted-since is required when you use --unverified, or --dry-run together with --channel"
+        )
     if channel == "" and not data_dir:
         # An unset variable in a script must not select all channels.
-        raise typer.BadParameter("--channel is empty")
+        raise typer.BadParameter("--channel is empty; specify a channel id")
     if data_dir if is_for_running_cluster else not (data_dir or dry_run):
         raise typer.BadParameter(
-            "give --data-dir for a new node, or --channel or --deleted-since for messages of a running cluster"
+            "specify either --data-dir to restore a new node, or --channel or --deleted-since to restore messages "
+            "into a running cluster"
         )
     if (files_dir and without_files) or (is_for_running_cluster and (files_dir or without_files)):
-        raise typer.BadParameter("give either --files-dir or --without-files, and only with --data-dir")
+        raise typer.BadParameter("specify either --files-dir or --without-files, and only with --data-dir")
     if files_from and not is_for_running_cluster:
         raise typer.BadParameter("--files-from needs --channel or --deleted-since")
     if not is_for_running_cluster:

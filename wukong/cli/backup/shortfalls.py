@@ -32,8 +32,9 @@ class Reason(Enum):
         "backups, copy them into that directory and repeat this command"
     )
     BEFORE_BACKUPS = (
-        "they were deleted before the oldest usable backup. If you have older backups, copy them into {directory} and "
-        "repeat this command. Those from before a restore by 0.7 or older only work with `--channel` and no time"
+        "they were deleted before the oldest usable backup. If you have older backups, copy them into {directory} "
+        "and repeat this command. If the cluster was restored with version 0.7 or older, backups from before that "
+        "restore only work with `--channel` and without `--deleted-since`"
     )
 
 

@@ -98,8 +98,9 @@ def back_up_stopped_node(directory: Path, data: list[Path], files: FileSource) -
     ahead = [each.path.name for each, part in furthest if each.manifest.slots[part.slot].progress > part.progress]
     if ahead:
         text += (
-            f"\nThese disks lagged: {', '.join(sorted(set(ahead)))} has more of {format_count(len(ahead), 'slot')}. "
-            f"Restore {directory}, not this backup alone: each slot then comes from the backup that has most of it."
+            f"\nThese disks are behind an earlier backup: {', '.join(sorted(set(ahead)))} has newer data for "
+            f"{format_count(len(ahead), 'slot')}. Restore {directory}, not this backup alone: each slot then comes "
+            "from the backup with its newest data."
         )
     value |= {"late_entries": late, "slots_of": source_nodes, "slots_behind": len(ahead)}
     exit_status = warn_of_stopped_faults(backup, faults, files.directory)

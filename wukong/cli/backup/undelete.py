@@ -113,7 +113,7 @@ class Undeletion:
             try:
                 await self._restore_slot()
             except DataError as error:
-                self.faults.append(f"Not restored: the channels of slot {slot}, because of {error}.")
+                self.faults.append(f"Not restored: the channels of slot {slot}, because of this error: {error}.")
             await self._flush()
 
     async def _restore_slot(self) -> None:
@@ -263,7 +263,9 @@ async def restore_deleted(
     if run.present:
         lines.append(f"Back already: {format_count(run.present, 'message')}.")
     if not (run.restored or run.present or problems):
-        lines.append("Retention has deleted nothing there since then. If messages are missing, give an earlier time.")
+        lines.append(
+            "Retention has deleted nothing there since then. If messages are missing, specify an earlier time."
+        )
     value = {
         "since_ms": since.ms,
         "dry_run": is_dry_run,
@@ -285,8 +287,9 @@ async def _own_history(admin: RestoreClient, path: Path) -> tuple[Lineage, Histo
     status = await admin.read_status()
     if status.format < UNDELETE_FORMAT:
         raise WukongError(
-            f"the cluster has log format {status.format}, and this needs {UNDELETE_FORMAT}. Take a backup now, and run "
-            "`wukong cluster upgrade` once every node has the new version. Until then, use --channel without a time"
+            f"the cluster has log format {status.format}, but --deleted-since needs format {UNDELETE_FORMAT}. Take a "
+            "backup now, and run `wukong cluster upgrade` once every node has the new version. Until then, use "
+            "--channel without --deleted-since"
         )
     lineage, named = Lineage.around(path)
     if history := await admin.find_history(lineage, status, named):
