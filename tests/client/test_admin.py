@@ -398,3 +398,17 @@ async def test_members_are_added_to_and_removed_from_a_group_by_default(server: 
         await admin.add_subscribers("g", channel_type, ["a"])
         await admin.remove_subscribers("g", channel_type, ["a"])
     assert [each.body["channel_type"] for each in server.requests] == [2, 2]
+
+
+async def test_busy_callers_do_not_keep_the_connections_from_waiting_callers(
+    server: FakeServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("wukong.client.admin.CONNECTIONS_LIMIT_COUNT", 1)
+
+    async def add_repeatedly(group: str) -> None:
+        for _ in range(5):
+            await admin.add_subscribers(group, 2, ["a"])
+
+    async with AdminClient(server.url) as admin:
+        await asyncio.gather(*map(add_repeatedly, "xyz"))
+    assert {each.body["channel_id"] for each in server.requests[:4]} == set("xyz")
