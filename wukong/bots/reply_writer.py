@@ -230,6 +230,6 @@ class ReplyWriter:
 
     def _check(self, reply: LogReply | None) -> None:
         if reply is None:
-            raise Unavailable("the outcome of an answer is not known")
+            raise Unavailable("it is unknown whether the bot's answer was stored")
         if reply.reason != SUCCESS and reply.reason != EVENT_LATE:
             raise ReplyRefused(f"{reason_text(reply.reason)} (reason {reply.reason})")
