@@ -62,7 +62,7 @@ class Signals:
     def _exit_at_limit(self) -> None:
         while (left_s := self._ends_at - time.monotonic()) > 0:
             time.sleep(left_s)
-        os.write(2, b"wukong: the stop hangs, exiting; the next start recovers from the log\n")
+        os.write(2, b"wukong: the shutdown hangs; the node will recover from its Raft log at the next start\n")
         os._exit(0)
 
 

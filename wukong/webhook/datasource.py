@@ -75,7 +75,7 @@ class Datasource:
             has_changed = await self._users.set_datasource_system_uids(uids)
         except (DeliveryFailed, RequestRefused, Unavailable) as failure:
             if not failures:
-                log.warning("datasource.addr: %s; keeping the last list of system accounts, and retrying", failure)
+                log.warning("datasource.addr: %s; keeping the last list of system accounts and trying again", failure)
             return failures + 1
         except Exception:
             # A bug must not end the task.
