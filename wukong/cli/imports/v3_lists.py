@@ -59,7 +59,7 @@ async def fetch_list(server: RetryingClient, uid: str) -> dict[ChannelId, Listed
             limit = max(1, limit // 4)
             continue
         if page.unresolved:
-            raise UnresolvedChats(server.base_url, _PATH, "v3 reports that it could not load some conversations")
+            raise UnresolvedChats(server.base_url, _PATH, "v3 could not load some conversations (`unresolved`)")
         for row in page.conversations or ():
             last = row.last_message or _LastMessage()
             is_extra = last.client_msg_no == EXTRA_MESSAGE_NO
