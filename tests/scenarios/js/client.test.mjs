@@ -774,7 +774,7 @@ describe("the client", { concurrency: 4 }, () => {
 
 test("the constructor names an invalid option of the list", () => {
   for (const option of [{ chatCount: -1 }, { chatCount: 10.5 }, { previewBytes: Infinity }]) {
-    const message = new RegExp(`^${Object.keys(option)[0]} must be a non-negative integer`);
+    const message = new RegExp(`^${Object.keys(option)[0]} must be a whole number`);
     assert.throws(() => new WukongClient({ url: "ws://127.0.0.1:1", uid: "ann", ...option }), { message });
   }
 });

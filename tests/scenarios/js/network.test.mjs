@@ -154,7 +154,7 @@ describe("the client", { concurrency: true }, () => {
       client.on("state", ({ reason }) => reason && reasons.push(reason));
       client.start();
       await until(() => (resumes && askedCount === 1 ? client.resume() : client.state === "connected"));
-      assert.deepEqual(reasons, resumes ? [] : ["no response to the request for a token"]);
+      assert.deepEqual(reasons, resumes ? [] : ["no answer to the request for a token"]);
     }
   });
 

@@ -133,10 +133,7 @@ describe("the outbox", { concurrency: 4 }, () => {
     closed.stop();
     const chat = teamOf(await logIn(ann, options));
     await until(async () => `${await readStored(ann, team)}` === "after");
-    assert.equal(
-      chat.messages.find((each) => each.error).error.message,
-      "the queued file is no longer available on this device; attach it again",
-    );
+    assert.equal(chat.messages.find((each) => each.error).error.message, "the file was not kept");
   });
 
   scenario("marks as read only what the user saw", WAYS, async ({ way, ann, ben, team, logIn, teamOf }) => {

@@ -30,7 +30,7 @@ const NEWS = [`news-${suffix}`, GROUP];
 const STRANGERS = [`strangers-${suffix}`, GROUP];
 const CHATS = [TEAM, DIRECT, NEWS];
 /** A tab that wakes up may find its action gone from the storage before it gets the other tab's message about it. */
-const UNKNOWN_OUTCOME = "this action is no longer in the client's storage; another tab may have sent or discarded it";
+const UNKNOWN_OUTCOME = "another tab has sent or discarded it, or the storage has lost it";
 
 let randomState = Math.imul(SEED, 0x9e3779b1);
 function random() {

@@ -250,7 +250,7 @@ export class Connection {
   async #connect(): Promise<void> {
     const attempt = this.#attempt;
     this.#attemptStartMs = Date.now();
-    this.#loginTimer.start(APP_TIMEOUT_MS, () => this.reconnect("no response to the request for a token"));
+    this.#loginTimer.start(APP_TIMEOUT_MS, () => this.reconnect("no answer to the request for a token"));
     this.#setState({ state: "connecting", reason: "" });
     try {
       const login = await this.#handler.getLogin();

@@ -203,10 +203,7 @@ export class ActionRegistry {
 
   /** Gives up an action that is gone from the storage. Nothing is written, because a logout may have removed it. */
   failLost(item: Item): void {
-    const error = giveUp(
-      "lost",
-      "this action is no longer in the client's storage; another tab may have sent or discarded it",
-    );
+    const error = giveUp("lost", "another tab has sent or discarded it, or the storage has lost it");
     const isUnobserved = this.#isUnobserved(item);
     this.failHere(item, error);
     if (isUnobserved) {

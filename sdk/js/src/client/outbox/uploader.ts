@@ -183,7 +183,7 @@ function describeFailure({ action }: MessageItem, file: File, failure: NonNullab
 
 async function checkFile(file: File | PickedFile | undefined): Promise<File | PickedFile> {
   if (!file) {
-    throw giveUp("file_lost", "the queued file is no longer available on this device; attach it again");
+    throw giveUp("file_lost", "the file was not kept");
   }
   // An upload reports such a file like a lost connection, so it would be repeated and hold up the chat.
   if (!("uri" in file) && (await isUnreadable(file))) {
