@@ -243,10 +243,7 @@ sendTest("any error of the app's upload counts as temporary while the client is 
 
 sendTest("a file that the storage could not keep fails after a reload", async ({ world, send }) => {
   await send(textFile("x".repeat(1_100_000)));
-  assert.match(
-    (await world.reload({ ...OPTIONS, upload })).chat.messages[1].error.message,
-    /no longer available on this device/,
-  );
+  assert.match((await world.reload({ ...OPTIONS, upload })).chat.messages[1].error.message, /not kept/);
 });
 
 sendTest("an uploaded file is not uploaded again after a reload", async ({ world, team, puts, send }) => {

@@ -230,7 +230,7 @@ outboxTest(
     world.isOffline = false;
     await world.pass(15_000);
     assert.deepEqual([statesOf(next.chat), team.rows.length], [["sent", "failed"], 1]);
-    assert.match(world.errors.pop(), /^pin has failed.*no longer in the client's storage/);
+    assert.match(world.errors.pop(), /^pin has failed.*lost/);
     assert.match(world.storedText, /"old"/);
   },
 );
