@@ -143,7 +143,7 @@ async def test_new_blocks_have_a_limit_per_day_that_repeats_do_not_use_up(api: A
     assert (await a.over_connection("block", uid="late"))[1] == {
         "status": 429,
         "code": "daily_limit",
-        "msg": "you can block 100 users in 24 hours; try again in 23 h 0 min",
+        "msg": "daily limit reached: you can block 100 users in 24 hours; try again in 23 h 0 min",
         "retry_after_ms": DAY_MS - HOUR_MS,
     }
     assert await a.call("block", uid="first") == await user(api, "b").call("block", uid="late") == OK

@@ -78,7 +78,7 @@ async def test_the_limit_per_day_holds_for_many_callers_at_once(api: Api) -> Non
     answers = await asyncio.gather(*(user(api).over_connection("report", **GROUP, message_id=each) for each in ids * 2))
     assert sorted(status for status, _ in answers) == [200] * 2 * MAX_REPORTS_PER_DAY + [429] * 10
     assert {answer["msg"] for status, answer in answers if status == 429} == {
-        "you can report 20 messages in 24 hours; try again in 24 h 0 min"
+        "daily limit reached: you can report 20 messages in 24 hours; try again in 24 h 0 min"
     }
     assert len(await api.get("/message/reports")) == MAX_REPORTS_PER_DAY
     api.stack.clock.ms += DAY_MS
