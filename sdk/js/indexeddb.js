@@ -28,7 +28,8 @@ export function createIndexedDbStorage(name = "wukong") {
             // WebKit completes a committed transaction although its request has failed.
             transaction.oncomplete = () => (pending.error ? reject(pending.error) : resolve(pending.result));
             // A full disk shows only when the transaction ends.
-            transaction.onabort = () => reject(transaction.error ?? new Error("IndexedDB has aborted a transaction"));
+            transaction.onabort = () => reject(transaction.error ??
+                new Error("cannot access the client's storage: the browser aborted the IndexedDB transaction without giving a reason"));
         });
     }
     const get = (key) => run("readonly", (store) => store.get(key));

@@ -67,7 +67,7 @@ var FileWindow = class {
 };
 function check(condition) {
   if (!condition) {
-    throw new RangeError("the file is damaged");
+    throw new RangeError("cannot parse the media file: it is damaged or has an unexpected structure");
   }
 }
 function readNumber(bytes, start, length, isLittleEndian = false) {
@@ -798,7 +798,9 @@ async function scale(picture, area, size, isOpaque) {
     return void 0;
   }
   if (!isCanvasTruthful()) {
-    throw new Error("the browser hides the pixels of canvases to resist fingerprinting");
+    throw new Error(
+      "the browser's fingerprinting protection blocks reading canvas pixels, so the image cannot be resized"
+    );
   }
   const halved = createContext(halvedSize);
   let pausedAtMs = performance.now();
@@ -877,11 +879,18 @@ function waitForEvent(target, name, timeoutMs, signal) {
   let timer;
   return new Promise((resolve, reject) => {
     signal?.throwIfAborted();
-    timer = setTimeout(() => reject(new Error(`the browser did not fire the ${name} event in time`)), timeoutMs);
+    timer = setTimeout(
+      () => reject(
+        new Error(`the browser took too long to process the media file (no "${name}" event within ${timeoutMs} ms)`)
+      ),
+      timeoutMs
+    );
     target.addEventListener(name, (event) => resolve(event), options);
     target.addEventListener(
       "error",
-      () => reject(new Error(`the browser reported an error before the ${name} event`)),
+      () => reject(
+        new Error(`the browser failed to process the media file (it fired "error" instead of the "${name}" event)`)
+      ),
       options
     );
     signal?.addEventListener("abort", () => reject(signal.reason), options);
@@ -915,7 +924,7 @@ async function startWorker() {
   let url = "";
   let worker;
   try {
-    url = URL.createObjectURL(new Blob(['"use strict";(()=>{function b({width:e,height:t}){let n=Math.min(1,280/Math.max(e,t)),i=a=>Math.max(96,Math.round(a*n));return{width:i(e),height:i(t)}}var y=1200;var z=2;function M(e){return w(e,Math.min(1,y/Math.min(e.width,e.height)))}function P(e){let t=b(e),n=Math.min(e.width/t.width,e.height/t.height),{width:i,height:a}=w(t,n);return{area:{x:e.width-i>>1,y:e.height-a>>1,width:i,height:a},size:w(t,Math.min(n,z))}}function w({width:e,height:t},n){return{width:Math.max(1,Math.round(e*n)),height:Math.max(1,Math.round(t*n))}}var B=.75,I=.6,O=4096*4096,m=1024,T=10,_=[200,120,40,255],L=8;async function C(e,t){let{fullSize:n}=t,i=new Blob([await e.arrayBuffer()],{type:e.type}),a=await createImageBitmap(i,n&&{resizeWidth:p(n,2).width}),o={x:0,y:0,width:a.width,height:a.height},h=n??{width:o.width,height:o.height},f={size:h},u=e.type==="image/jpeg",r;try{if(t.shrinks){let l=M(h);r=await E(a,o,l,u),r&&(a.close(),f.small={blob:await x(r,B),size:l})}let s=t.wantsCover&&(r||u||!t.shrinks)&&await A(r??a);return s?{...f,cover:s}:f}catch(s){return{...f,failure:String(s)}}finally{a.close(),d(r)}}async function A(e){let{area:t,size:n}=P(e),i=await E(e,t,n,!1);return i&&x(i,I).finally(()=>d(i))}function x(e,t){return e.convertToBlob({type:"image/jpeg",quality:t})}async function E(e,t,n,i){let a=2**Math.max(0,Math.floor(Math.log2(t.width/n.width))),o=p(t,a);if(o.width*o.height>O)return;if(!D())throw new Error("the browser hides the pixels of canvases to resist fingerprinting");let h=g(o),f=performance.now();for(let{x:u,y:r,width:s,height:l}of R(t)){let c=g({width:s,height:l});if(c.drawImage(e,t.x+u,t.y+r,s,l,0,0,s,l),!i&&X(c)){d(c.canvas,h.canvas);return}for(let S=1;S<a;S*=2)c=v(c,p(c.canvas,2));h.drawImage(c.canvas,u/a,r/a),d(c.canvas),h.getImageData(0,0,1,1),performance.now()-f>T&&(await j(),f=performance.now())}return v(h,n).canvas}function*R({width:e,height:t}){for(let n=0;n<t;n+=m)for(let i=0;i<e;i+=m)yield{x:i,y:n,width:Math.min(m,e-i),height:Math.min(m,t-n)}}function p({width:e,height:t},n){return{width:Math.ceil(e/n),height:Math.ceil(t/n)}}function g({width:e,height:t}){return new OffscreenCanvas(e,t).getContext("2d",{willReadFrequently:!0})}function v(e,t){let n=g(t);return n.drawImage(e.canvas,0,0,t.width,t.height),d(e.canvas),n}function d(...e){for(let t of e)Object.assign(t??{},{width:0,height:0})}function X(e){let{data:t}=e.getImageData(0,0,e.canvas.width,e.canvas.height);for(let n=3;n<t.length;n+=4)if(t[n]!==255)return!0;return!1}function D(){let e=g({width:4,height:4});e.fillStyle=`rgb(${_.slice(0,3).join()})`,e.fillRect(0,0,4,4);let{data:t}=e.getImageData(0,0,4,4);return t.every((n,i)=>Math.abs(n-(_[i%4]??0))<=L)}function j(){let{port1:e,port2:t}=new MessageChannel;return new Promise(n=>{e.onmessage=()=>n(e.close()),t.postMessage(void 0)})}self.onmessage=async({data:{file:e,plan:t}})=>{postMessage(await C(e,t).catch(n=>({failure:String(n)})))};postMessage(typeof OffscreenCanvas<"u");})();\n'], { type: "text/javascript" }));
+    url = URL.createObjectURL(new Blob(['"use strict";(()=>{function b({width:e,height:t}){let n=Math.min(1,280/Math.max(e,t)),i=a=>Math.max(96,Math.round(a*n));return{width:i(e),height:i(t)}}var E=1200;var y=2;function M(e){return w(e,Math.min(1,E/Math.min(e.width,e.height)))}function P(e){let t=b(e),n=Math.min(e.width/t.width,e.height/t.height),{width:i,height:a}=w(t,n);return{area:{x:e.width-i>>1,y:e.height-a>>1,width:i,height:a},size:w(t,Math.min(n,y))}}function w({width:e,height:t},n){return{width:Math.max(1,Math.round(e*n)),height:Math.max(1,Math.round(t*n))}}var B=.75,I=.6,O=4096*4096,m=1024,T=10,_=[200,120,40,255],L=8;async function C(e,t){let{fullSize:n}=t,i=new Blob([await e.arrayBuffer()],{type:e.type}),a=await createImageBitmap(i,n&&{resizeWidth:p(n,2).width}),o={x:0,y:0,width:a.width,height:a.height},h=n??{width:o.width,height:o.height},f={size:h},u=e.type==="image/jpeg",r;try{if(t.shrinks){let l=M(h);r=await z(a,o,l,u),r&&(a.close(),f.small={blob:await x(r,B),size:l})}let s=t.wantsCover&&(r||u||!t.shrinks)&&await A(r??a);return s?{...f,cover:s}:f}catch(s){return{...f,failure:String(s)}}finally{a.close(),d(r)}}async function A(e){let{area:t,size:n}=P(e),i=await z(e,t,n,!1);return i&&x(i,I).finally(()=>d(i))}function x(e,t){return e.convertToBlob({type:"image/jpeg",quality:t})}async function z(e,t,n,i){let a=2**Math.max(0,Math.floor(Math.log2(t.width/n.width))),o=p(t,a);if(o.width*o.height>O)return;if(!D())throw new Error("the browser\'s fingerprinting protection blocks reading canvas pixels, so the image cannot be resized");let h=g(o),f=performance.now();for(let{x:u,y:r,width:s,height:l}of R(t)){let c=g({width:s,height:l});if(c.drawImage(e,t.x+u,t.y+r,s,l,0,0,s,l),!i&&X(c)){d(c.canvas,h.canvas);return}for(let S=1;S<a;S*=2)c=v(c,p(c.canvas,2));h.drawImage(c.canvas,u/a,r/a),d(c.canvas),h.getImageData(0,0,1,1),performance.now()-f>T&&(await j(),f=performance.now())}return v(h,n).canvas}function*R({width:e,height:t}){for(let n=0;n<t;n+=m)for(let i=0;i<e;i+=m)yield{x:i,y:n,width:Math.min(m,e-i),height:Math.min(m,t-n)}}function p({width:e,height:t},n){return{width:Math.ceil(e/n),height:Math.ceil(t/n)}}function g({width:e,height:t}){return new OffscreenCanvas(e,t).getContext("2d",{willReadFrequently:!0})}function v(e,t){let n=g(t);return n.drawImage(e.canvas,0,0,t.width,t.height),d(e.canvas),n}function d(...e){for(let t of e)Object.assign(t??{},{width:0,height:0})}function X(e){let{data:t}=e.getImageData(0,0,e.canvas.width,e.canvas.height);for(let n=3;n<t.length;n+=4)if(t[n]!==255)return!0;return!1}function D(){let e=g({width:4,height:4});e.fillStyle=`rgb(${_.slice(0,3).join()})`,e.fillRect(0,0,4,4);let{data:t}=e.getImageData(0,0,4,4);return t.every((n,i)=>Math.abs(n-(_[i%4]??0))<=L)}function j(){let{port1:e,port2:t}=new MessageChannel;return new Promise(n=>{e.onmessage=()=>n(e.close()),t.postMessage(void 0)})}self.onmessage=async({data:{file:e,plan:t}})=>{postMessage(await C(e,t).catch(n=>({failure:String(n)})))};postMessage(typeof OffscreenCanvas<"u");})();\n'], { type: "text/javascript" }));
     worker = new Worker(trustUrl(url));
     if ((await waitForEvent(worker, "message", START_TIMEOUT_MS, void 0)).data) {
       return worker;

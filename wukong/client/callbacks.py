@@ -34,7 +34,10 @@ async def call_function(function: Callable[[], T | Awaitable[T]]) -> T:
         if (task := asyncio.current_task()) and task.cancelling():
             raise
         # The function has awaited another task, whose cancellation must not end the client.
-        raise ConnectionLost("your token, address or sync function awaited a task that was cancelled") from None
+        raise ConnectionLost(
+            "a function that you passed to connect() (token, address or sync provider) raised CancelledError, "
+            "probably because it awaited a cancelled task"
+        ) from None
 
 
 class Callbacks:
@@ -62,7 +65,11 @@ class Callbacks:
         result.close()
         if not self._has_warned:
             self._has_warned = True
-            log.warning("skipping async callbacks while %d are running; make them return sooner", len(self._tasks))
+            log.warning(
+                "skipping new async callbacks, because %d are still running, which is the limit; "
+                "make your callbacks return sooner",
+                len(self._tasks),
+            )
 
     def _remove_task(self, callback: object, task: asyncio.Task[object]) -> None:
         self._tasks.discard(task)

@@ -139,7 +139,7 @@ def _open(file: File, name: str, media_type: str) -> _OpenFile:
         path = Path(file)
         name, size_bytes = name or path.name, path.stat().st_size
         if not path.is_file():
-            raise ValueError(f"{path} is not a regular file, so its size is unknown")
+            raise ValueError(f"{path} is not a regular file; pass the path of a regular file, or the content as bytes")
         content = path.open("rb")
     # Only the suffix, because a name would be read as a URL.
     guessed_type, _ = mimetypes.guess_type(f"file{Path(name).suffix}", strict=False)

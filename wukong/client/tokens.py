@@ -47,7 +47,8 @@ def sign_token(
     """
     if len(secret.encode()) < _SECRET_MIN_BYTES:
         raise ValueError(
-            f"the secret must be the server's wukong.tokenSecret, of {_SECRET_MIN_BYTES} characters or more"
+            f"the secret must have at least {_SECRET_MIN_BYTES} characters; "
+            "pass the value of the server's wukong.tokenSecret setting"
         )
     check_uid(uid)
     if not 0 < lifetime_s < math.inf:

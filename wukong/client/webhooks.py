@@ -32,10 +32,11 @@ def verify_webhook(
     secrets = [secret] if isinstance(secret, str) else secret
     if not secrets or any(len(each) < MIN_WEBHOOK_SECRET_CHARS for each in secrets):
         raise ValueError(
-            f"the secret must be the server's wukong.webhookSecret, of {MIN_WEBHOOK_SECRET_CHARS} characters or more"
+            f"the secret must have at least {MIN_WEBHOOK_SECRET_CHARS} characters; "
+            "pass the value of the server's wukong.webhookSecret setting"
         )
     if not isinstance(body, bytes | bytearray):
-        raise TypeError("the body must be the request's bytes, before they are decoded or parsed")
+        raise TypeError("the webhook body must be bytes; pass the raw request body, before it is decoded or parsed")
 
     timestamp, request_id, signature = _read_headers(headers)
     signed = f"{timestamp}.{request_id}.".encode() + body

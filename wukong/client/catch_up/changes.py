@@ -65,7 +65,9 @@ class ChangeFollower:
         listed_cursors: Callable[[], Mapping[BufferKey, str]] | None = None,
     ) -> None:
         if recovery.provider is None:
-            raise ValueError("changes= requires sync=; you can pass the same HttpSyncProvider for both")
+            raise ValueError(
+                "the argument changes= requires sync= as well; you can pass the same HttpSyncProvider for both"
+            )
         self.provider = provider
         self._history = recovery.provider
         self._buffer = buffer
@@ -190,7 +192,9 @@ class ChangeFollower:
         while has_more:
             page = await self._read_page(key, channel.change_cursor or "")
             if page.reset_required and channel.change_cursor:
-                log.warning("the server was restored: earlier messages of channel %s may have changed", key[0])
+                log.warning(
+                    "the server was restored from a backup: earlier messages of channel %s may have changed", key[0]
+                )
                 self.forget_versions()
             await self._buffer.wait_for_queue()
             for message in page.messages:

@@ -103,7 +103,7 @@ class ChatList:
             self.epoch = epoch if installation_id else known
             return False
         cause = "reinstalled" if is_replaced else "restored from a backup"
-        log.warning("the server was %s: earlier messages may be gone or have changed", cause)
+        log.warning("the server was %s, so messages that you received earlier may be gone or changed", cause)
         for key, position in self._buffer.forget_channels().items():
             self._void_positions[key] = position, self._newest_id
         self._entries.clear()

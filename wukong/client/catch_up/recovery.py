@@ -68,7 +68,7 @@ class Recovery:
         if self.provider is None and not self._has_warned:
             self._has_warned = True
             log.warning(
-                "the client %s, and skips any messages that it missed. To fetch them, pass calls=True or "
+                "the client %s and may have missed messages. To fetch missed messages, pass calls=True or "
                 "sync=HttpSyncProvider(admin, uid) to connect()",
                 event,
             )
@@ -107,7 +107,7 @@ class Recovery:
         try:
             heads: Sequence[ChannelHead] = await self.call_provider("channels", provider.channels)
         except SyncRefused as fault:
-            log.warning("skipping messages that were sent while offline: %s", fault)
+            log.warning("cannot fetch the messages that arrived while the client was offline, skipping them: %s", fault)
             heads = ()
         targets = {(head.channel_id, head.channel_type, False): head for head in heads}
         for key, head in targets.items():
@@ -136,7 +136,9 @@ class Recovery:
                 is_large = sum(len(row.payload) for row in rows) > FULL_BYTES
                 is_full = len(rows) == PAGE_COUNT or is_large or isinstance(rows, PartOfPage)
         except SyncRefused as fault:
-            log.warning("skipping command messages that were sent while offline: %s", fault)
+            log.warning(
+                "cannot fetch the command messages that arrived while the client was offline, skipping them: %s", fault
+            )
         self.buffer.release_commands()
 
     async def _hand_out_commands(self, provider: CommandProvider, rows: Sequence[Message]) -> None:
@@ -199,7 +201,7 @@ class Recovery:
         position = self.buffer.open_channel(key).order.position
         assert position is not None
         if provider is None:
-            self.warn_without_provider(f"found a gap in channel {channel_id!r}")
+            self.warn_without_provider(f"found a gap in the message sequence of channel {channel_id!r}")
             self.buffer.skip(key, target)
             return
         page: Sequence[Message] = ()
@@ -211,7 +213,13 @@ class Recovery:
                 # Holding the semaphore keeps the pages of thousands of chats from piling up for a slow application.
                 await self.buffer.wait_for_queue()
         except SyncRefused as fault:
-            log.warning("skipping messages %d to %d of channel %s: %s", position + 1, target, channel_id, fault)
+            log.warning(
+                "cannot fetch the missed messages %d to %d of channel %s, skipping them: %s",
+                position + 1,
+                target,
+                channel_id,
+                fault,
+            )
         for message in page:
             is_command = message.sync_once
             if self.is_own(message) or (is_command and self.buffer.knows_command(message.message_id)):

@@ -23,7 +23,10 @@ REPEATABLE_CALLS: Final = frozenset(
     ("sync", "history", "messages", "changes", "pins", "members", "presence", "search", "edit", "recall")
 )
 """Reads, and changes that the server applies only once. Repeating another call could undo a newer change."""
-_NO_CALLS: Final = "this server does not support user calls; upgrade it and its fronts to version 0.5 or newer"
+_NO_CALLS: Final = (
+    "this server does not support user calls (calls=True); upgrade it, including any proxy nodes, "
+    "to Wukong 0.5 or newer"
+)
 
 T = TypeVar("T")
 
@@ -87,7 +90,10 @@ class Caller:
         except TypeError as fault:
             raise ValueError(f"the body cannot be encoded as JSON: {fault}") from None
         if len(data) + len(name) > BODY_LIMIT_BYTES:
-            raise ValueError(f"call of {len(data) + len(name)} bytes is over the limit of {BODY_LIMIT_BYTES}")
+            raise ValueError(
+                f"the call's name and body are {len(data) + len(name)} bytes, which is over the limit of "
+                f"{BODY_LIMIT_BYTES} bytes"
+            )
         answer = await self._exchange(name, data)
         for _ in range(REPEATS_LIMIT_COUNT if name in REPEATABLE_CALLS else 0):
             # Building a search index takes longer than these repetitions.

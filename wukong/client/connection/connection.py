@@ -49,10 +49,10 @@ class Connection:
         while not self.wire.logged_in:
             data = await self._transport.receive()
             if not data:
-                setting = "have disableJSONRPC set, " if isinstance(self.wire, JsonProtocol) else ""
+                setting = ", has disableJSONRPC set," if isinstance(self.wire, JsonProtocol) else ""
                 raise ConnectionLost(
-                    f"the server closed the connection without a response. It may be stopping, {setting}or require "
-                    f"wss://, or the port may be wrong; {DEFAULT_PORTS}"
+                    "the server closed the connection without a response. Check whether the server is shutting "
+                    f"down{setting} or requires wss://, and whether the port is correct; {DEFAULT_PORTS}"
                 )
             if data.startswith(b"HTTP/"):
                 raise ConnectionLost(f"this is an HTTP port, not the port for TCP clients; {DEFAULT_PORTS}")

@@ -164,7 +164,7 @@ class JsonProtocol:
                     frame = self._add_part(_decode_part(frame.params)) or frame
                 event = _read_notification(frame) if frame.method else self._read_answer(frame)
             except (ValueError, msgspec.MsgspecError) as fault:
-                raise ProtocolError(f"invalid JSON-RPC: {fault}") from None
+                raise ProtocolError(f"the server sent invalid JSON-RPC: {fault}") from None
             if event is not None:
                 events.append(event)
         return events

@@ -152,7 +152,7 @@ class ClientProtocol:
 
     def _handle_connack(self, packet: Connack) -> None:
         if self.logged_in:
-            raise ProtocolError("the server sent a second CONNACK on the same connection")
+            raise ProtocolError("the server violated the protocol: it sent a second CONNACK (login response)")
         if packet.reason_code != ReasonCode.SUCCESS:
             return
         self.version = min(self.version, 3 if packet.server_version is None else packet.server_version)

@@ -15,7 +15,7 @@ export function fillPath(template, parameters) {
         const parts = name === "path" ? value.split("/") : [value];
         // Empty parts and dots would lead to another route.
         if (parts.some((part) => /^\.{0,2}$/.test(part))) {
-            throw new TypeError(`${template} has a missing or invalid parameter ${name}`);
+            throw new TypeError(`missing or invalid parameter ${name} for ${template}: a path segment must not be empty, "." or ".."`);
         }
         rest.delete(name);
         return parts.map(encodeURIComponent).join("/");

@@ -33,7 +33,7 @@ export async function signToken(secret, uid, options = {}) {
 }
 export function checkSecret(secret) {
     if (typeof secret !== "string" || Buffer.byteLength(secret) < SECRET_MIN_BYTES) {
-        throw new TypeError(`the secret must be the server's wukong.tokenSecret, of ${SECRET_MIN_BYTES} characters or more`);
+        throw new TypeError(`the secret must be a string of at least ${SECRET_MIN_BYTES} characters; pass the value of the server's wukong.tokenSecret setting`);
     }
 }
 function encodePart(part) {

@@ -20,10 +20,10 @@ export async function verifyWebhook(secret, headers, body, options = {}) {
     const { toleranceS = 300 } = options;
     const secrets = [secret].flat();
     if (secrets.length === 0 || secrets.some((each) => typeof each !== "string" || each.length < SECRET_MIN_CHARS)) {
-        throw new TypeError(`the secret must be the server's wukong.webhookSecret, of ${SECRET_MIN_CHARS} characters or more`);
+        throw new TypeError(`the secret must be a string of at least ${SECRET_MIN_CHARS} characters; pass the value of the server's wukong.webhookSecret setting`);
     }
     if (typeof body !== "string" && !ArrayBuffer.isView(body)) {
-        throw new TypeError("the body must be the request's bytes or text, before it is parsed");
+        throw new TypeError("the webhook body must be bytes or a string; pass the raw request body, before it is parsed");
     }
     const timestamp = readHeader(headers, "X-Wukong-Timestamp", /^\d{1,12}$/);
     // An id has no dot, so a forger cannot move the beginning of a signed body into it.

@@ -49,7 +49,7 @@ export async function signToken(secret: string, uid: string, options: TokenOptio
 export function checkSecret(secret: string): void {
   if (typeof secret !== "string" || Buffer.byteLength(secret) < SECRET_MIN_BYTES) {
     throw new TypeError(
-      `the secret must be the server's wukong.tokenSecret, of ${SECRET_MIN_BYTES} characters or more`,
+      `the secret must be a string of at least ${SECRET_MIN_BYTES} characters; pass the value of the server's wukong.tokenSecret setting`,
     );
   }
 }

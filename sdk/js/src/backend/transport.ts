@@ -189,7 +189,7 @@ export class Transport {
     signal?.throwIfAborted();
     const controller = new AbortController();
     const abort = () => controller.abort();
-    const timeOut = () => controller.abort(new Error(`timeout after ${limitMs} ms`));
+    const timeOut = () => controller.abort(new Error(`request timeout after ${limitMs} ms`));
     const timer = setTimeout(timeOut, Math.min(limitMs, TIMER_LIMIT_MS));
     signal?.addEventListener("abort", abort);
     try {

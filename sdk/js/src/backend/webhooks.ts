@@ -35,11 +35,11 @@ export async function verifyWebhook<Body = unknown>(
   const secrets = [secret].flat();
   if (secrets.length === 0 || secrets.some((each) => typeof each !== "string" || each.length < SECRET_MIN_CHARS)) {
     throw new TypeError(
-      `the secret must be the server's wukong.webhookSecret, of ${SECRET_MIN_CHARS} characters or more`,
+      `the secret must be a string of at least ${SECRET_MIN_CHARS} characters; pass the value of the server's wukong.webhookSecret setting`,
     );
   }
   if (typeof body !== "string" && !ArrayBuffer.isView(body)) {
-    throw new TypeError("the body must be the request's bytes or text, before it is parsed");
+    throw new TypeError("the webhook body must be bytes or a string; pass the raw request body, before it is parsed");
   }
 
   const timestamp = readHeader(headers, "X-Wukong-Timestamp", /^\d{1,12}$/);

@@ -96,7 +96,12 @@ export class Blocks {
     } while (cursor && uids.length < LIMIT_COUNT);
     if (cursor) {
       this.#background.report(
-        withCode(new Error(`the client hides only the first ${LIMIT_COUNT} blocked users`), "limit_reached"),
+        withCode(
+          new Error(
+            `the user has blocked more than ${LIMIT_COUNT} users; the client hides messages only from the first ${LIMIT_COUNT}`,
+          ),
+          "limit_reached",
+        ),
       );
     }
     return uids;

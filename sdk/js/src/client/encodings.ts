@@ -19,7 +19,7 @@ export function encodeBase64(bytes: Uint8Array): string {
 export function decodeBase64(base64: string): Uint8Array<ArrayBuffer> {
   const digits = base64.replace(/\s/g, "").replace(/==?$/, "");
   if (digits.length % 4 === 1 || /[^A-Za-z0-9+/]/.test(digits)) {
-    throw new SyntaxError("the text is not base64");
+    throw new SyntaxError("cannot decode a string that is not base64: it has an invalid character or length");
   }
   const bytes = new Uint8Array(Math.floor((digits.length * 3) / 4));
   for (let index = 0; index < bytes.length; index++) {

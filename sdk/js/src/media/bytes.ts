@@ -47,7 +47,7 @@ export class FileWindow {
 /** Ends the parsing of a file that breaks a rule of its format. */
 export function check(condition: unknown): asserts condition {
   if (!condition) {
-    throw new RangeError("the file is damaged");
+    throw new RangeError("cannot parse the media file: it is damaged or has an unexpected structure");
   }
 }
 

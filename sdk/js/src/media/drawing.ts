@@ -82,7 +82,9 @@ async function scale(
     return undefined;
   }
   if (!isCanvasTruthful()) {
-    throw new Error("the browser hides the pixels of canvases to resist fingerprinting");
+    throw new Error(
+      "the browser's fingerprinting protection blocks reading canvas pixels, so the image cannot be resized",
+    );
   }
   const halved = createContext(halvedSize);
   let pausedAtMs = performance.now();

@@ -12,11 +12,20 @@ export function waitForEvent<Type extends Event>(
   let timer: ReturnType<typeof setTimeout>;
   return new Promise<Type>((resolve, reject) => {
     signal?.throwIfAborted();
-    timer = setTimeout(() => reject(new Error(`the browser did not fire the ${name} event in time`)), timeoutMs);
+    timer = setTimeout(
+      () =>
+        reject(
+          new Error(`the browser took too long to process the media file (no "${name}" event within ${timeoutMs} ms)`),
+        ),
+      timeoutMs,
+    );
     target.addEventListener(name, (event) => resolve(event as Type), options);
     target.addEventListener(
       "error",
-      () => reject(new Error(`the browser reported an error before the ${name} event`)),
+      () =>
+        reject(
+          new Error(`the browser failed to process the media file (it fired "error" instead of the "${name}" event)`),
+        ),
       options,
     );
     signal?.addEventListener("abort", () => reject(signal.reason), options);

@@ -10,7 +10,7 @@ import { findFileId, toPresentUrl } from "./urls.js";
 
 const NOT_FORWARDED =
   "the server's files are private, but the backend does not forward the call file_urls: " +
-  "upgrade its wukong-im-client to 0.9 or later, or forward that call as it does history";
+  "upgrade wukong-im-client in the backend to 0.9 or later, or forward file_urls like the history call";
 
 export function isFileAddress(url: unknown): boolean {
   return findFileId(url) !== undefined;
@@ -124,7 +124,10 @@ export class ServerFiles {
     try {
       const answer = await background.read("file_urls", body, true);
       if (answer.urls?.length !== body.urls.length) {
-        throw new BackendError("the response to the file_urls call is missing the requested URLs", 501);
+        throw new BackendError(
+          "the response to the file_urls call does not contain one URL for each requested file; if your backend forwards calls, it must return the response unchanged",
+          501,
+        );
       }
       return answer;
     } catch (error) {

@@ -301,7 +301,10 @@ export class Item {
       return giveUp("file_lost", "the server was restored or reinstalled after the upload; send the file again");
     }
     if (installation.differsFrom(this.action.installation)) {
-      return this.#toError("the server was reinstalled while this action was pending", "installation_changed");
+      return this.#toError(
+        "this action was cancelled, because the server was reinstalled while it was pending",
+        "installation_changed",
+      );
     }
     if (Date.now() - this.action.createdAtMs > AGE_LIMIT_H * 3_600_000) {
       return this.#toError(

@@ -255,7 +255,9 @@ export class Outbox {
     this.#coordinator.stop();
     for (const item of this.#items.all.filter((each) => !each.error)) {
       if (item.isChange()) {
-        this.#items.endHere(item, { error: new BackendError("the client has stopped", undefined, "stopped") });
+        this.#items.endHere(item, {
+          error: new BackendError("the client stopped before the server confirmed this change", undefined, "stopped"),
+        });
       } else if (item.found) {
         this.#items.endHere(item, { sent: item.found });
       } else {

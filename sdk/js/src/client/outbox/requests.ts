@@ -52,7 +52,7 @@ export async function callChange(context: Context, item: ChangeItem, isWanted: (
   }
   if (unseen) {
     throw new BackendError(
-      "the change was not applied, because new messages arrived while it was pending",
+      "the chat was not deleted or marked as read, because new messages arrived in the meantime; retry if you still want to",
       409,
       "chat_changed",
     );

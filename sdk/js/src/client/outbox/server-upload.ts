@@ -129,7 +129,13 @@ class FileUpload {
           ? new BackendError((error as Error).message, 0, "upload_failed")
           : giveUp("upload_failed", `the upload was interrupted ${URLS_LIMIT_COUNT} times`);
       }
-      throw hasStatus(error, 507) ? new BackendError("the server has no room for files", 507, "store_full") : error;
+      throw hasStatus(error, 507)
+        ? new BackendError(
+            "the server's file storage is full; try again later, or ask its operator to free up space",
+            507,
+            "store_full",
+          )
+        : error;
     }
   }
 

@@ -66,7 +66,11 @@ export async function transfer(host: Host, upload: Upload, target: UploadTarget)
     throw giveUp("file_lost", "the file cannot be read; attach it again");
   }
   if (status < 200 || status >= 300) {
-    throw new BackendError(`the upload has failed: ${status}`, status, status === 413 ? "too_large" : "upload_failed");
+    throw new BackendError(
+      `the upload has failed with HTTP status ${status}`,
+      status,
+      status === 413 ? "too_large" : "upload_failed",
+    );
   }
 }
 

@@ -60,7 +60,10 @@ export class Uploader {
     }
     const { file, kind, cover, width, height, second, failure } = prepared;
     if (prepared.mayHavePosition && item.action.consent === "missing") {
-      throw giveUp("may_have_position", "the file may reveal where it was taken; a retry sends it anyway");
+      throw giveUp(
+        "may_have_position",
+        "the file was not sent, because it may contain a GPS location that cannot be removed; call retry() to send it anyway",
+      );
     }
     if (failure) {
       this.#context.emit("error", describeFailure(item, file, failure));

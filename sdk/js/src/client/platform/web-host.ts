@@ -77,7 +77,9 @@ const upload: Host["upload"] = async (file, { uploadUrl, headers = {}, fields },
     request.onloadend = () =>
       request.status
         ? resolve(request.status)
-        : reject(new Error("the upload URL is unreachable, or its CORS rules block this page"));
+        : reject(
+            new Error("the upload URL is unreachable, or its server's CORS rules do not allow this page's origin"),
+          );
     cancellation.listen(() => request.abort());
     request.send(body);
   });
