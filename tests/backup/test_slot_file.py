@@ -94,7 +94,7 @@ def test_missing_repeated_and_exchanged_parts_are_detected(tmp_path: Path) -> No
 def test_a_missing_file_and_one_of_another_slot_are_reported(path: Path) -> None:
     with pytest.raises(DataError, match="is missing"):
         list(read_slot(path.with_name("none"), 3, ROWS))
-    with pytest.raises(DataError, match="file of slot 3"):
+    with pytest.raises(DataError, match="it belongs to slot 3"):
         list(read_slot(path, 4, ROWS))
 
 

@@ -140,7 +140,7 @@ def test_a_date_without_a_year_is_the_latest_one_that_has_begun_somewhere(
         ("Sun Mar  1 10:00:00 IST 2026", "IST is ambiguous"),  # codespell:ignore ist
         ("2026-03-01 10:00 XYZ", "zone XYZ is unknown"),
         ("2026-03-01 10:00 Asia/Nowhere", "zone Asia/Nowhere is unknown"),
-        ("2026-03-01 10:00 +0800 UTC", "two different zones"),
+        ("2026-03-01 10:00 +0800 UTC", "two different time zones"),
         ("Mon Mar  1 09:05:00 UTC 2026", "2026-03-01 is a Sunday"),
         ("2026年3月1日 星期一 10:00", "2026-03-01 is a Sunday"),
         ("03/01/2026 10:00", "the day or the month may come first"),
@@ -152,11 +152,11 @@ def test_a_date_without_a_year_is_the_latest_one_that_has_begun_somewhere(
         ("2026-03-01 10:00 or 11:00", "cannot read"),
         ("2026-03-01 10:00:5", "cannot read"),
         ("2026-03-01 10:00 (Tokyo)", "cannot read"),
-        ("2026-03-01", "no time of day"),
-        ("2026年3月1日", "no time of day"),
-        ("2026-03-01 -08:00", "no time of day"),
-        ("10:00", "no date"),
-        ("", "no date"),
+        ("2026-03-01", "the time of day is missing"),
+        ("2026年3月1日", "the time of day is missing"),
+        ("2026-03-01 -08:00", "the time of day is missing"),
+        ("10:00", "the date is missing"),
+        ("", "the date is missing"),
     ],
 )
 def test_an_ambiguous_or_impossible_time_is_refused(text: str, problem: str) -> None:

@@ -48,10 +48,13 @@ def test_a_json_payload_that_is_too_large_is_refused_with_9_in_a_result() -> Non
     ("text", "answer"),
     [
         (b'{"method":"nope","params":{},"id":"8"}', ("8", "unknown method: nope")),
-        (b'{"method":"connect","params":{"uid":"u"},"id":"9"}', ("9", "already connected")),
+        (
+            b'{"method":"connect","params":{"uid":"u"},"id":"9"}',
+            ("9", "already connected; send connect only once per connection"),
+        ),
         (b'{"method":"send","params":{"payload":"hello world"},"id":"2"}', ("2", "send params: payload is not base64")),
         (b'{"method":"ping","id":4}', (None, "message: id is not a string")),
-        (b'[{"method":"ping","id":"1"}]', (None, "message: not an object")),
+        (b'[{"method":"ping","id":"1"}]', (None, "message: must be a JSON object")),
         (b'{"method":"ping"}', (None, "unknown notification method 'ping'")),
     ],
 )

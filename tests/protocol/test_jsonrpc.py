@@ -143,7 +143,7 @@ def test_every_field_is_decoded_up_to_its_limit(method: str, params: dict[str, A
 @pytest.mark.parametrize(
     ("text", "error"),
     [
-        ('{"method":"ping","id":"1","params":[]}', "not an object"),
+        ('{"method":"ping","id":"1","params":[]}', "must be a JSON object"),
         ('{"method":"connect","id":"1","params":{"uid":1}}', "uid is not a string"),
         ('{"method":"connect","id":"1","params":{"uid":"u","version":256}}', "version is not between"),
         ('{"method":"connect","id":"1","params":{"uid":"u","deviceFlag":-1}}', "deviceflag is not between"),

@@ -110,7 +110,7 @@ def test_trimming_keeps_the_members_and_the_entries_after_the_base() -> None:
     assert log.entry_bytes == 5
     log.trim(2)
     assert log.base_index == 4
-    with pytest.raises(AssertionError, match="behind the end"):
+    with pytest.raises(AssertionError, match="cannot trim the log up to index"):
         log.trim(6)
 
 
@@ -171,7 +171,7 @@ def test_replaying_the_records_builds_the_same_log(seed: int) -> None:
 
 def test_a_gap_is_accepted_only_if_a_later_trim_point_covers_it() -> None:
     entries = [Record(ENTRY, 0, index, 1, b"\x00") for index in (7, 8, 9)]
-    with pytest.raises(ValueError, match="before 7 are missing"):
+    with pytest.raises(ValueError, match="before index 7 are missing"):
         rebuilt(entries)
     with pytest.raises(ValueError, match="missing"):
         rebuilt([*entries, Record(TRIM, 0, 5, 1, b"\x90")])

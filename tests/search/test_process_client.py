@@ -63,7 +63,7 @@ async def test_the_log_of_the_node_says_why_an_index_cannot_be_opened(
         await until(lambda: "the search process has ended" in caplog.text)
     finally:
         await cancel_and_wait([keeping])
-    assert re.search(r"the search index failed\nTraceback.*FileExistsError", caplog.text, re.DOTALL)
+    assert re.search(r"the search index failed; .* restarted\nTraceback.*FileExistsError", caplog.text, re.DOTALL)
 
 
 DAMAGES = {

@@ -60,7 +60,7 @@ def test_prefix_end_is_above_all_keys_of_the_prefix() -> None:
     assert prefix_end(b"a\xff\xff") == b"b"
     assert prefix_end(PREFIX) == PREFIX[:-1] + b"\x08"
     for prefix in (b"", b"\xff\xff"):
-        with pytest.raises(ValueError, match="no key follows"):
+        with pytest.raises(ValueError, match="has no upper bound"):
             prefix_end(prefix)
 
 

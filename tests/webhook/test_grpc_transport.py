@@ -64,7 +64,7 @@ async def test_a_call_has_the_headers_as_metadata() -> None:
         await sent.post("msg.notify", b"[]", {"X-Wukong-Id": "7"})
         assert took[0][0] == encode_request("msg.notify", b"[]")
         assert took[0][1]["x-wukong-id"] == "7"
-        with pytest.raises(DeliveryFailed, match="responded with an error"):
+        with pytest.raises(DeliveryFailed, match="does not have the status Success"):
             await sent.post("msg.notify", b"[]", {})
         with pytest.raises(DeliveryFailed, match=r"^gRPC INTERNAL$") as failure:
             await sent.post("msg.notify", b"[]", {})

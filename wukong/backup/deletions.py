@@ -221,7 +221,10 @@ def open_deletions(
     since_ms = max((each for each in times_ms if each <= selection.since_ms), default=0)
     stretches = history.stretches(slot, since_ms, progress)
     if not stretches:
-        raise DataError(f"no backup has intact rows of slot {slot}. Put the full backup back into the same directory")
+        raise DataError(
+            f"no backup has intact data of slot {slot}. Copy an intact full backup into the directory that contains "
+            "its incremental backups"
+        )
     with temporary_store() as overlay, ExitStack() as newest_store:
         deletions = SlotDeletions(overlay, selection)
         for stretch in stretches:

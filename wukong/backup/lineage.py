@@ -162,8 +162,8 @@ class Lineage:
         if self.branches:
             newest = self.branches[-1].newest.path
             raise DataError(
-                f"all backups in {self.directory} are retired. Specify one of them instead of the directory, such as "
-                f"{newest}"
+                f"all backups in {self.directory} are retired (marked as no longer current), so none is chosen "
+                f"automatically. Specify one backup instead of the directory, such as {newest}"
             )
         self._check_newest_is_readable(None)
         raise DataError(f"{self.directory} contains no backups")

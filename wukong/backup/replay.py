@@ -42,12 +42,13 @@ def read_entries(path: Path, part: SlotPart) -> Iterator[Entry]:
             index, term, command = read_entry(pair)
             if index != position[0] + 1 or not command:
                 raise DataError(
-                    f"{path} is damaged: log entry {index} is empty or out of order after entry {position[0]}"
+                    f"{path} is damaged: log entry {index} is empty or out of order after entry {position[0]}. Use "
+                    "another backup"
                 )
             try:
                 packs = decode_packs(command)
             except ValueError as error:
-                raise DataError(f"{path}: entry {index} cannot be applied: {error}") from error
+                raise DataError(f"{path}: log entry {index} cannot be applied: {error}. Use another backup") from error
             position = index, term
             yield Entry(position, packs, len(command))
     _check_position(position, path, part)

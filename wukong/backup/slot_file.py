@@ -148,7 +148,11 @@ def read_slot(path: Path, slot: int, kind: int, expected: FileSummary | None = N
                 8, f"the file has format {version}, but this version only reads format {VERSION}. Upgrade wukong"
             )
         if (own_slot, own_kind) != (slot, kind):
-            raise fail(12, f"this is the file of slot {own_slot} (kind {own_kind}), not of {slot} (kind {kind})")
+            raise fail(
+                12,
+                f"the file was renamed or mixed up: it belongs to slot {own_slot} (file kind {own_kind}), but slot "
+                f"{slot} (file kind {kind}) was expected",
+            )
         total_pairs = total_bytes = 0
         while True:
             part_offset = offset
@@ -174,7 +178,7 @@ def read_slot(path: Path, slot: int, kind: int, expected: FileSummary | None = N
             total_bytes += raw_bytes
             yield found
         if stored != _TOTALS.pack(total_pairs, total_bytes):
-            raise fail(part_offset, "data blocks are missing")
+            raise fail(part_offset, "data blocks are missing from the backup file")
         if file.read(1):
             raise fail(offset, "the file has unexpected data after its trailer")
         written = FileSummary(total_pairs, total_bytes, offset, file_digest.hexdigest())

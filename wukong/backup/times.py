@@ -172,7 +172,7 @@ def _read_parts(text: str) -> tuple[datetime, tzinfo | None]:
     zone = _take_zone(parts)
     day = _read_date(_FILLER.sub(" ", parts.rest.strip()).strip())
     if clock is None:
-        raise _Unreadable("it has no time of day")
+        raise _Unreadable("the time of day is missing")
     if weekday:
         _check_weekday(day, weekday)
     hour = _read_hour(int(clock["hour"]), period[0]) if period else int(clock["hour"])
@@ -191,7 +191,7 @@ def _take_zone(parts: _Parts) -> tzinfo | None:
     if name.upper() in _ZONE_HOURS:
         offsets.add(timedelta(hours=_ZONE_HOURS[name.upper()]))
     if len(offsets) > 1:
-        raise ValueError("it has two different zones")
+        raise ValueError("two different time zones are specified")
     if offsets:
         return timezone(offsets.pop())
     if name.upper() in _AMBIGUOUS_ZONES:
@@ -200,13 +200,13 @@ def _take_zone(parts: _Parts) -> tzinfo | None:
         with suppress(KeyError, OSError):
             return ZoneInfo(name)
     if name:
-        raise _Unreadable(f"the zone {name} is unknown")
+        raise _Unreadable(f"the time zone {name} is unknown")
     return None
 
 
 def _read_date(text: str) -> date:
     if not text:
-        raise _Unreadable("it has no date")
+        raise _Unreadable("the date is missing")
     fields = next((match.groupdict() for pattern in _DATES if (match := pattern.fullmatch(text))), None)
     if fields is None:
         raise _Unreadable(f'"{" ".join(text.split())}" is not a date with a year of four digits')

@@ -106,5 +106,5 @@ def int_field(body: Body, name: str) -> int:
     """Read an integer field of a received control message. Raises KeyError or ValueError."""
     value = body[name]
     if type(value) is not int:
-        raise ValueError(f"{name} is not an integer")
+        raise ValueError(f"the field {name} of a control message from another node is not an integer")
     return value

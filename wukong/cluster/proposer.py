@@ -53,6 +53,12 @@ class Proposer:
             self._replica.propose(slot, command, on_reply)
         except WukongError as error:
             self._in_flight.discard(key)
-            log.warning("%s for slot %d is delayed: %s", type(command).__name__, slot, error)
+            log.warning(
+                "the internal command %s for slot %d could not be submitted, and will be retried if it is still "
+                "needed: %s",
+                type(command).__name__,
+                slot,
+                error,
+            )
             return False
         return True

@@ -125,7 +125,7 @@ class DirectoryStore:
     def _append(self, part: BinaryIO, chunk: bytes) -> None:
         # For each piece, because uploads that run at the same time fill the disk together.
         if not self._has_room():
-            raise OSError(errno.ENOSPC, "its disk is nearly full")
+            raise OSError(errno.ENOSPC, "the file store's disk is nearly full")
         part.write(chunk)
         if part.tell() % _SYNC_INTERVAL_BYTES < len(chunk):
             sync_file(part.fileno())

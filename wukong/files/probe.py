@@ -97,7 +97,10 @@ class Probe:
 
     async def _list(self) -> None:
         if self._id not in await self._store.list_probes():
-            raise self._error("does not list what was just written, so its files can be neither checked nor moved")
+            raise self._error(
+                "does not list an object that was just written, so its files can be neither checked nor moved; check "
+                "that the file store supports listing"
+            )
 
     async def _delete(self) -> None:
         self.versions = await self._store.delete(self._id)

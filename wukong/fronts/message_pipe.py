@@ -58,7 +58,9 @@ class MessagePipe:
         """Encode and queue a message for the other side of the link. Closes the link if its queue is full."""
         connection = self._connection
         if not connection.is_closed and not connection.enqueue(encode_message(FRONT, 0, _encode(message))):
-            connection.fail("unsent_over_limit", "is too slow for the data to be sent")
+            connection.fail(
+                "unsent_over_limit", "was closed because its send queue is full: the peer or the network is too slow"
+            )
 
     def close(self) -> None:
         """Close the link after the queued messages are sent."""

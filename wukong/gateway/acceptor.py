@@ -102,14 +102,14 @@ class Acceptor:
             await self._wait_readable(client_socket)
             peeked = client_socket.recv(proxy.HEADER_LIMIT_BYTES, socket.MSG_PEEK)
             if not peeked:
-                raise ConnectionResetError("closed before its handshake")
+                raise ConnectionResetError("the client closed the connection before its TLS handshake")
             if not proxy.could_be_header(consumed + peeked):
                 if consumed:
-                    raise BadProxyHeader("invalid PROXY header")
+                    raise BadProxyHeader("the connection starts with an invalid PROXY protocol header")
                 if refusal := refuse_if_http(peeked, "wss://"):
                     client_socket.recv(len(peeked))  # unread, it would make the close a reset, which loses the answer
                     client_socket.send(refusal)
-                    raise ConnectionResetError("an HTTP request without TLS")
+                    raise ConnectionResetError("the client sent a plain HTTP request to a port that requires TLS")
                 return None
             header = proxy.read_header(consumed + peeked)
             if header is not None:

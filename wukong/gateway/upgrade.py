@@ -88,7 +88,7 @@ def _parse_headers(lines: list[bytes]) -> dict[str, str]:
     for line in lines:
         header = _HEADER.fullmatch(line)
         if header is None:
-            raise UpgradeRefused("400 Bad Request", "invalid header line")
+            raise UpgradeRefused("400 Bad Request", "the request has an invalid header line; use the form Name: value")
         name, value = header[1].decode("ascii").lower(), header[2].decode("latin-1")
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
     return headers

@@ -80,7 +80,7 @@ class Compactor:
                 if self._is_worthwhile():
                     await self.compact()
             except (OSError, DataError) as error:
-                log.error("the disk space of deleted messages could not be freed: %s", error)
+                log.error("the disk space of deleted messages could not be freed: %s; retrying later", error)
                 await asyncio.sleep(RETRY_S)
                 self._may_be_worthwhile.set()
 

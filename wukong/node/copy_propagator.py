@@ -104,7 +104,7 @@ class CopyPropagator:
                 continue
             if pending.is_aborted:
                 waiter.set_exception(
-                    Unavailable("the change is stored, but may not have taken effect in every slot yet")
+                    Unavailable("the change is stored, but may not have taken effect in the whole cluster yet")
                 )
             else:
                 waiter.set_result(None)

@@ -66,7 +66,10 @@ async def _fetch(url: str, digest: str, path: Path) -> None:
                     sha256.update(chunk)
                     await asyncio.to_thread(file.write, chunk)
         if sha256.hexdigest() != digest:
-            raise InstallFailed(f"the download's SHA-256 hash is {sha256.hexdigest()}, but {digest} was expected")
+            raise InstallFailed(
+                f"the download's SHA-256 hash is {sha256.hexdigest()}, but {digest} was expected; check the URL and "
+                "the hash in plugin.install"
+            )
         os.chmod(partial, 0o700)
         partial.rename(path)
     finally:

@@ -168,7 +168,7 @@ class PluginPrograms:
         code = program.process.poll()
         if code is None:
             if not program.plugin and now > program.started_at + CONNECT_TIMEOUT_S:
-                self._set_problem(program, f"it has not connected within {CONNECT_TIMEOUT_S:g} s")
+                self._set_problem(program, f"the plugin process has not connected within {CONNECT_TIMEOUT_S:g} s")
             if not program.is_ready and program.plugin and now > program.started_at + READY_TIMEOUT_S:
                 self.mark_ready(program)
             return

@@ -221,7 +221,7 @@ class Plugins:
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (fault := task.exception()) is not None:
-            log.error("the task %s failed", task.get_coro(), exc_info=fault)
+            log.error("the background task %s of the plugin service failed", task.get_coro(), exc_info=fault)
 
     async def _start(self, name: str, info: PluginInfo) -> schema.Started:
         sandbox = self._directory / "plugindata" / name

@@ -194,9 +194,9 @@ class PreSendHook:
         payload, reason = result
         limit_bytes = edit_limit_bytes(self.payload_limit_bytes) if request.edited is True else self.payload_limit_bytes
         if payload is not None and len(payload) > limit_bytes:
-            raise HookFailed(f"its result has a payload of {len(payload)} bytes; the limit is {limit_bytes}")
+            raise HookFailed(f"the hook returned a payload of {len(payload)} bytes; the limit is {limit_bytes}")
         if not 0 <= reason <= MAX_REASON:
-            raise HookFailed(f"its result has the reason {reason}; it must be 0 to {MAX_REASON}")
+            raise HookFailed(f"the hook returned the reason {reason}; the reason must be 0 to {MAX_REASON}")
         return result
 
     def _record_failure(self, request: HookRequest, error: str, *, was_sent: bool = True) -> HookOutcome:

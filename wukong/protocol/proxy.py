@@ -71,10 +71,10 @@ def _read_v1(data: bytes) -> ProxyHeader | None:
         # Only the client's address is parsed: behind another proxy, nginx may write its own in another family.
         source = family(words[2])
     except ValueError as error:
-        raise BadProxyHeader(f"PROXY header with a bad address: {error}") from None
+        raise BadProxyHeader(f"PROXY header has an invalid client address: {error}") from None
     port = parse_port(words[4])
     if port is None or parse_port(words[5]) is None:
-        raise BadProxyHeader("PROXY header with a bad port")
+        raise BadProxyHeader("PROXY header has an invalid port; ports must be numbers up to 65535")
     return ProxyHeader(line_end + 1, ProxyAddress(_text(source), port))
 
 

@@ -46,7 +46,7 @@ async def rewrite_segments(feed: IndexFeed) -> None:
         if segment in remaining:
             remaining = await _rewrite(feed, segment)
     if set(due) & set(remaining):
-        raise PurgeFailed("a segment with deleted messages is still in use")
+        raise PurgeFailed("a segment of the search index still contains deleted messages after it was rewritten")
 
 
 async def _rewrite(feed: IndexFeed, segment: str) -> list[str]:

@@ -95,7 +95,10 @@ class Generations:
         `delete`. Raises ValueError if the generation is not staged, and OSError as `Store.flush`.
         """
         if self._staged.get(slot) != generation:
-            raise ValueError(f"generation {generation} of slot {slot} is not staged")
+            raise ValueError(
+                f"cannot activate generation {generation} of slot {slot}'s data, because it is not staged; call "
+                "stage() first"
+            )
         self._store.write({_row(b"g", slot): _GENERATION.pack(generation)})
         self._store.flush()
         self._current[slot] = generation
@@ -107,7 +110,9 @@ class Generations:
 
         Raises ValueError for the current one."""
         if generation == self.current(slot):
-            raise ValueError(f"generation {generation} of slot {slot} is current")
+            raise ValueError(
+                f"cannot delete generation {generation} of slot {slot}'s data, because it is the current one"
+            )
         self._delete_rows(slot, generation)
         if self._staged.get(slot) == generation:
             del self._staged[slot]

@@ -152,7 +152,7 @@ class Pipe(asyncio.Protocol, Generic[T]):
                     self._on_message(message)
                 except Exception:
                     # The next messages are independent of this one.
-                    log.exception("a message of another process of this node could not be handled")
+                    log.exception("a message from another process of this node could not be handled, and is skipped")
         del buffer[:offset]
         if is_behind:
             self._loop.call_soon(self._handle_buffered)

@@ -52,7 +52,7 @@ class GrpcTransport:
     async def post(self, event: str, body: bytes, headers: Mapping[str, str]) -> None:
         """Send a webhook event over gRPC once; returns when the back end has accepted it. Raises DeliveryFailed."""
         if not await self._connect():
-            raise DeliveryFailed("gRPC UNAVAILABLE", Outcome.UNREACHABLE)
+            raise DeliveryFailed("cannot connect to the backend (gRPC UNAVAILABLE)", Outcome.UNREACHABLE)
         metadata = tuple((name.lower(), value) for name, value in headers.items())
         try:
             answer = await self._call(encode_request(event, body), timeout=CALL_TIMEOUT_S, metadata=metadata)
@@ -61,7 +61,7 @@ class GrpcTransport:
             name = getattr(code, "name", "error")
             raise DeliveryFailed(f"gRPC {name}", _OUTCOMES.get(name, Outcome.REFUSED)) from error
         if decode_status(answer) != _SUCCESS:
-            raise DeliveryFailed("the backend responded with an error", Outcome.REFUSED)
+            raise DeliveryFailed("the backend's gRPC response does not have the status Success", Outcome.REFUSED)
 
     async def _connect(self) -> bool:
         """Connect if necessary. Returns False if the back end is unreachable."""

@@ -209,7 +209,9 @@ async def _start(node: Node, slot: int, record: WebhookRecord | None) -> Webhook
         try:
             await asyncio.wait_for(node.execute(slot, command), _START_TIMEOUT_S)
         except TimeoutError:
-            raise Unavailable(f"slot {slot} has no leader") from None
+            raise Unavailable(
+                f"slot {slot} did not respond in time, probably because it has no leader; try again"
+            ) from None
         record = find_record(node.states[slot], UNREAD, record.id)
     return record
 

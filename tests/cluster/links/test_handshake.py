@@ -173,10 +173,15 @@ def test_another_major_version_is_reported_on_both_sides() -> None:
     for hello in (bytes(newer), bytes(newer[:6]), bytes(newer) + bytes(50)):
         fault = refused(answering().receive, hello)
         assert fault.reason is RefusalReason.VERSION
-        assert str(fault) == "a node speaks link version 9, but this node speaks 1"
+        assert str(fault) == (
+            "a connecting node uses cluster protocol version 9, but this node uses version 1; "
+            "run the same Wukong version on both"
+        )
     refusal = refused(dialing().receive, fault.answer[:5] + b"\x09" + fault.answer[6:])
     assert (refusal.reason, refusal.by_peer) == (RefusalReason.VERSION, True)
-    assert str(refusal) == "peer speaks link version 9, but this node speaks 1"
+    assert str(refusal) == (
+        "the peer uses cluster protocol version 9, but this node uses version 1; run the same Wukong version on both"
+    )
 
 
 def test_a_newer_minor_version_may_append_fields() -> None:

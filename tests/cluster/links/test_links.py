@@ -418,7 +418,13 @@ async def test_without_a_secret_only_loopback_addresses_are_connected_to(
     one = await env.node(1, secret="")
     one.links.set_peers({2: ("0.0.0.0", port := free_port())})
     await until(lambda: one.links.counters.dials_failed >= 2)
-    assert caplog.text.count(f"cannot reach node 2 at 0.0.0.0:{port}: not a loopback address; set cluster.secret") == 1
+    assert (
+        caplog.text.count(
+            f"cannot reach node 2 at 0.0.0.0:{port}: the other node's address is not a loopback address, "
+            "so a secret is required; set the same cluster.secret"
+        )
+        == 1
+    )
 
 
 async def test_without_a_secret_nodes_on_loopback_can_connect(env: Environment) -> None:
@@ -489,7 +495,7 @@ async def test_an_unknown_node_is_refused(env: Environment, caplog: pytest.LogCa
     unknown_node.links.set_peers({1: (HOST, one.port)})
     await until(lambda: unknown_node.links.counters.refused_by_peer >= 2)
     assert one.links.counters.refused_stranger >= 2
-    assert "node 7 is not known here" in caplog.text
+    assert "node 7 is not known as a node or front of this cluster" in caplog.text
     assert "peer does not know this node" in caplog.text
     assert one.events == unknown_node.events == []
 

@@ -169,7 +169,7 @@ async def test_repeated_connection_errors_are_logged_at_a_limited_rate(
         peer.writer.write(frame(b"GET / HTTP/1.1"))
         await peer.is_closed()
     assert traffic.one.links.counters.refused_malformed == 50
-    assert sum("peer does not speak the protocol between nodes" in line for line in caplog.messages) == 1
+    assert sum("peer does not use Wukong's cluster protocol" in line for line in caplog.messages) == 1
 
 
 async def test_a_wrong_version_is_refused_and_logged(
@@ -183,7 +183,7 @@ async def test_a_wrong_version_is_refused_and_logged(
     assert refusal[:6] == b"WKIL\x05\x01"
     await peer.is_closed()
     assert traffic.one.links.counters.refused_version == 1
-    assert "a node speaks link version 7, but this node speaks 1" in caplog.text
+    assert "a connecting node uses cluster protocol version 7, but this node uses version 1" in caplog.text
 
 
 async def test_a_listener_without_the_secret_receives_no_messages(env: Environment) -> None:

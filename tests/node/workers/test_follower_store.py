@@ -65,7 +65,7 @@ async def test_a_worker_ends_if_its_store_keeps_missing_writes(
     env: Environment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(env.secondary, "catch_up", lambda: None)
-    with pytest.raises(Diverged, match="lacks writes"):
+    with pytest.raises(Diverged, match="cannot see the latest database writes"):
         for number in range(100):
             await env.change(f"user-{number}")
             env.announce_write()

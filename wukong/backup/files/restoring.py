@@ -64,7 +64,7 @@ class FileRestore:
             return owner
         if owner.epoch is None:
             raise DataError(
-                f"another restore, of cluster {owner.cluster}, has filled {self.directory}. Nothing was written "
+                f"{self.directory} is already used by another restore, of cluster {owner.cluster}. Nothing was written "
                 "there. Pass the same --cluster-id to take part in that restore, or specify an empty directory"
             )
         # The ids alone don't tell, because a restore may have its source's cluster id.
@@ -121,7 +121,9 @@ class FileRestore:
             after = page[-1].id
         await self._read_owner(store)
         if has_others and not self.is_taken:
-            raise DataError(f"{self.directory} has files of a restore to another time. Specify an empty directory")
+            raise DataError(
+                f"{self.directory} already contains files from a restore to another time. Specify an empty directory"
+            )
 
 
 @asynccontextmanager

@@ -156,4 +156,4 @@ def split_messages(body: bytes) -> list[Message]:
     try:
         return _decoder.decode(body)
     except (msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError) as error:
-        raise MalformedFrame(f"frame holds no messages: {error}") from None
+        raise MalformedFrame(f"the frame cannot be decoded as a list of messages: {error}") from None

@@ -115,17 +115,24 @@ def _derive(secret: bytes, hello: bytes, challenge: bytes) -> _Derived:
 def _step_of(frame: bytes) -> tuple[int, int]:
     """Read the step number and the major version from a received handshake frame."""
     if len(frame) < _Start.size:
-        raise HandshakeRefused(RefusalReason.MALFORMED, "handshake frame is too short")
+        raise HandshakeRefused(
+            RefusalReason.MALFORMED, "the peer's handshake frame is too short for Wukong's cluster protocol"
+        )
     magic, step, major = _Start.unpack_from(frame)
     if magic != _MAGIC:
-        raise HandshakeRefused(RefusalReason.MALFORMED, "peer does not speak the protocol between nodes")
+        raise HandshakeRefused(
+            RefusalReason.MALFORMED,
+            "the peer does not use Wukong's cluster protocol, so it is probably not a Wukong node",
+        )
     return step, major
 
 
 def _fields(layout: struct.Struct, frame: bytes) -> tuple[Any, ...]:  # any: mypy cannot read the layout
     """Unpack the fields of a received handshake frame. Raises HandshakeRefused if it is too short."""
     if len(frame) < layout.size:
-        raise HandshakeRefused(RefusalReason.MALFORMED, "handshake frame is too short")
+        raise HandshakeRefused(
+            RefusalReason.MALFORMED, "the peer's handshake frame is too short for Wukong's cluster protocol"
+        )
     return layout.unpack_from(frame)
 
 
@@ -154,13 +161,17 @@ class DialerHandshake:
             raise self._refused(frame, major)
         if major != MAJOR:
             raise HandshakeRefused(
-                RefusalReason.VERSION, f"peer speaks link version {major}, but this node speaks {MAJOR}"
+                RefusalReason.VERSION,
+                f"the peer uses cluster protocol version {major}, but this node uses version {MAJOR}; run the same "
+                "Wukong version on both",
             )
         if step == _CHALLENGE and not self._derived:
             node = _fields(_Challenge, frame)[4]
             if node != self.target:
                 raise HandshakeRefused(
-                    RefusalReason.IDENTITY, f"the address belongs to node {node}; check cluster.initNodes"
+                    RefusalReason.IDENTITY,
+                    f"the address belongs to node {node}, but node {self.target} was expected there; check "
+                    "cluster.initNodes",
                 )
             self._derived = [_derive(secret, self.hello, frame) for secret in self._secrets]
             return _Start.pack(_MAGIC, _PROOF, MAJOR) + b"".join(derived.dialer_proof for derived in self._derived)
@@ -168,20 +179,27 @@ class DialerHandshake:
             proof = _fields(_Proven, frame)[3]
             common = [derived for derived in self._derived if hmac.compare_digest(proof, derived.listener_proof)]
             if not common:
-                raise HandshakeRefused(RefusalReason.PROOF, "peer has another cluster.secret")
+                raise HandshakeRefused(
+                    RefusalReason.PROOF, "peer has another cluster.secret; set the same secret on every node"
+                )
             self.secret, self.keys = common[0].secret, common[0].keys
             return b""
-        raise HandshakeRefused(RefusalReason.MALFORMED, "unexpected handshake frame")
+        raise HandshakeRefused(
+            RefusalReason.MALFORMED, "the peer sent a handshake frame of an unknown type or in the wrong order"
+        )
 
     def _refused(self, frame: bytes, major: int) -> HandshakeRefused:
         if major != MAJOR:
-            text = f"peer speaks link version {major}, but this node speaks {MAJOR}"
+            text = (
+                f"the peer uses cluster protocol version {major}, but this node uses version {MAJOR}; run the same "
+                "Wukong version on both"
+            )
             return HandshakeRefused(RefusalReason.VERSION, text, by_peer=True)
         code = _fields(_Refused, frame)[3]
         texts = {
-            RefusalReason.VERSION: "peer does not speak this node's link version",
+            RefusalReason.VERSION: "peer uses another cluster protocol version; run the same Wukong version on both",
             RefusalReason.IDENTITY: "peer is not the expected node, or has the same cluster.nodeId as this node",
-            RefusalReason.PROOF: "peer has another cluster.secret",
+            RefusalReason.PROOF: "peer has another cluster.secret; set the same secret on every node",
             RefusalReason.STRANGER: "peer does not know this node, or accepts no fronts",
         }
         reason = RefusalReason(code) if code in set(RefusalReason) else RefusalReason.MALFORMED
@@ -216,7 +234,10 @@ class ListenerHandshake:
         Raises HandshakeRefused, which ends the handshake."""
         step, major = _step_of(frame)
         if major != MAJOR:
-            text = f"a node speaks link version {major}, but this node speaks {MAJOR}"
+            text = (
+                f"a connecting node uses cluster protocol version {major}, but this node uses version {MAJOR}; run the "
+                "same Wukong version on both"
+            )
             raise HandshakeRefused(RefusalReason.VERSION, text, answer=refusal(RefusalReason.VERSION))
         if step == _HELLO and not self._derived:
             return self._challenge(frame)
@@ -230,12 +251,17 @@ class ListenerHandshake:
                 if hmac.compare_digest(proof, derived.dialer_proof)
             ]
             if not common:
-                text = f"a node that claims to be node {self.claimed_node} has another cluster.secret"
+                text = (
+                    f"a node that claims to be node {self.claimed_node} has another cluster.secret; set the same "
+                    "secret on every node"
+                )
                 raise HandshakeRefused(RefusalReason.PROOF, text, answer=refusal(RefusalReason.PROOF))
             self.peer, self.secret, self.keys = self.claimed_node, common[0].secret, common[0].keys
             self.welcome = _Proven.pack(_MAGIC, _WELCOME, MAJOR, common[0].listener_proof)
             return b""
-        raise HandshakeRefused(RefusalReason.MALFORMED, "unexpected handshake frame")
+        raise HandshakeRefused(
+            RefusalReason.MALFORMED, "the peer sent a handshake frame of an unknown type or in the wrong order"
+        )
 
     def _challenge(self, hello: bytes) -> bytes:
         _, _, _, _, sender, target, _ = _fields(_Hello, hello)
@@ -243,10 +269,12 @@ class ListenerHandshake:
             text = f"a node that claims to be node {sender} expected node {target} here, but this is node {self._node}"
             raise HandshakeRefused(RefusalReason.IDENTITY, text, answer=refusal(RefusalReason.IDENTITY))
         if sender == self._node:
-            text = f"another node has this node's id {sender}"
+            text = f"another node has this node's id {sender}; give each node its own cluster.nodeId"
             raise HandshakeRefused(RefusalReason.IDENTITY, text, answer=refusal(RefusalReason.IDENTITY))
         if not 0 < sender <= MAX_NODE_ID:
-            raise HandshakeRefused(RefusalReason.MALFORMED, f"{sender} is not a valid node id")
+            raise HandshakeRefused(
+                RefusalReason.MALFORMED, f"the peer's node id must be from 1 to {MAX_NODE_ID}, not {sender}"
+            )
         self.claimed_node = sender
         challenge = _Challenge.pack(_MAGIC, _CHALLENGE, MAJOR, MINOR, self._node, self._nonce)
         self.is_front = hello[_Hello.size :] == FRONT

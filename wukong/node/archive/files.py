@@ -173,7 +173,7 @@ class ArchiveFiles:
             file.read_up_to = last, stream.tell()
         entries = _decode_entries(zstandard.decompress(data))
         if entries[0][1] > after:
-            raise DataError("entries are missing")
+            raise DataError("the archive file lacks the requested log entries")
         return entries[after - entries[0][1] :]
 
     def _read_chunk(self, slot: int, stream: BinaryIO, after: int) -> tuple[int, bytes]:
@@ -181,14 +181,14 @@ class ArchiveFiles:
         while len(header := stream.read(_HEADER.size)) == _HEADER.size:
             last, size, checksum = _HEADER.unpack(header)
             if not 0 < size <= _STORED_LIMIT_BYTES:
-                raise DataError("a header is damaged")
+                raise DataError("a chunk header in the archive file is damaged")
             if last > after:
                 data = stream.read(size)
                 if checksum != self._checksum(slot, last, data):
-                    raise DataError("a chunk is damaged")
+                    raise DataError("a chunk of the archive file is damaged (checksum mismatch)")
                 return last, data
             stream.seek(size, os.SEEK_CUR)
-        raise DataError("entries are missing")
+        raise DataError("the archive file lacks the requested log entries")
 
     # -- deleting: these raise OSError
 

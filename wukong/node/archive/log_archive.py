@@ -141,7 +141,7 @@ class LogArchive:
     async def _shrink(self) -> None:
         if self._files.size_bytes > self._limit_bytes:
             is_configured = self._limit_bytes == self._configured_bytes
-            self._warn("it has reached wukong.logArchiveBytes" if is_configured else _LOW_DISK)
+            self._warn("the archive has reached its size limit, wukong.logArchiveBytes" if is_configured else _LOW_DISK)
             with suppress(OSError):  # as in `_skip`
                 await asyncio.to_thread(self._files.shrink, self._limit_bytes)
 

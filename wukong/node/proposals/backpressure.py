@@ -40,7 +40,7 @@ class Backpressure:
         if self._refusal_reason and command.present_disk_use() >= self._refused_disk_use:
             raise NotProposed(self._refusal_reason)
         if self.count >= 2 * self._limit_count or self._size_bytes >= 2 * self.limit_bytes:
-            raise NotProposed("too many changes are waiting for the log; try again")
+            raise NotProposed("too many changes are waiting to be stored; try again")
 
     def add(self, size_bytes: int) -> None:
         """Count a command of size_bytes as in flight, when it is proposed."""

@@ -51,7 +51,11 @@ class ForwardedPacks:
             # An unreadable pack in a committed entry would stop every node.
             (decoded,) = decode_entry(encode_entry([pack]))
         except ValueError:
-            log.error("node %d forwarded a batch of commands for slot %d that cannot be read", from_node, slot)
+            log.error(
+                "node %d forwarded a batch of commands for slot %d that cannot be read; the batch is rejected",
+                from_node,
+                slot,
+            )
             return False
         if node_of(decoded.node) != from_node or not is_valid_pack(decoded):
             return False

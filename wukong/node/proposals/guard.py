@@ -163,7 +163,10 @@ class Guard:
         # Earlier formats rely on the order in which this node has read its requests.
         was_read_late = presence is Presence.MAYBE_GONE and not caller.seen.number
         if was_read_late or (log_format < GUARDS_FORMAT and self.callers.was_frozen(caller)):
-            raise Unavailable("this node was paused while the request waited; repeat it if it still applies")
+            raise Unavailable(
+                "this node was paused while the request waited, so the request may be outdated and was rejected; "
+                "repeat it if it still applies"
+            )
         if log_format < GUARDS_FORMAT:
             return command
         return Guarded(command, caller.seen.index(slot), caller.number, crc32(encode_command(command)), claims)

@@ -211,7 +211,8 @@ class SnapshotSender:
             self._snapshot_at(slot, view.snapshot.index)
         except ValueError:
             logger.warning(
-                "slot %d: the log was trimmed beyond the snapshot at %d during its transfer, which starts again",
+                "slot %d: restarting a snapshot transfer, because the log was trimmed beyond the snapshot (log index "
+                "%d) while it was being sent",
                 slot,
                 view.snapshot.index,
             )
@@ -228,7 +229,7 @@ class SnapshotSender:
             rows = self._store.snapshot(prefix_end(prefix))
             row = rows.get(prefix + APPLIED_KEY)
         except (OSError, DataError) as error:
-            logger.error("slot %d: no snapshot can be taken: %s", slot, error)
+            logger.error("slot %d: no snapshot can be taken, because reading the database failed: %s", slot, error)
             return None
         if row is None:
             rows.close()

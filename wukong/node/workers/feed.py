@@ -194,7 +194,9 @@ class Feed:
 
     def slot_replaced(self) -> None:
         for worker in list(self._subscribers):
-            self._subscribers[worker].dismiss("this node has caught up with a snapshot")
+            self._subscribers[worker].dismiss(
+                "this node fell behind, so its data was replaced with a snapshot from the leader"
+            )
             self.remove(worker)
 
     # -- commands and reads of the workers --

@@ -31,7 +31,7 @@ from wukong.util.tasks import CoalescedCallback
 _CATCH_UP_ATTEMPTS: Final = 10
 _MISSED_WRITES_LIMIT_COUNT: Final = 10
 _COMPARED_ROWS_COUNT: Final = 16
-_STORE_IS_BEHIND: Final = "the worker's view of the database lacks writes of the core process"
+_STORE_IS_BEHIND: Final = "the worker process cannot see the latest database writes of the node's main process"
 
 
 class Diverged(Exception):
@@ -104,7 +104,10 @@ class Follower:
         if self._catch_up(applied):
             self._missed_writes.clear()
             if not node.drop_unwritten(applied, _COMPARED_ROWS_COUNT):
-                raise Diverged("the worker computed different rows than the core process")
+                raise Diverged(
+                    "the worker process and the node's main process computed different database rows from the same "
+                    "log entries"
+                )
         elif applied not in self._missed_writes:
             self._missed_writes.append(applied)
             if len(self._missed_writes) > _MISSED_WRITES_LIMIT_COUNT:
@@ -119,7 +122,7 @@ class Follower:
             if shown == list(applied.values()):
                 return True
             if current_prefixes(self._store, self._slot_count) != self._prefixes:
-                raise SlotReplaced("a snapshot has replaced a slot")
+                raise SlotReplaced("a snapshot has replaced a slot's data, so the worker process must reload its state")
             # The core no longer waits for a worker that it has ended.
             if any(not found or found > due for found, due in zip(shown, applied.values(), strict=True)):
                 raise Diverged("the database is ahead of the log entries that the worker has applied")
@@ -133,7 +136,9 @@ class Follower:
         return True
 
     def wake(self) -> None:
-        raise AssertionError("a worker leads no slot")
+        raise AssertionError(
+            "a worker process was asked to act as a slot's leader, which only the node's main process can do"
+        )
 
     def accepts(self, group: int) -> bool:
         return False
