@@ -221,14 +221,20 @@ def build_site(output: Path) -> None:
         folder = output / "site-sources" / language.code
         SiteSources(language, folder).write(other)
         if subprocess.run([GENERATOR, "build", "--strict"], cwd=folder, check=False).returncode != 0:
-            sys.exit(f"the site has errors; the lines above name the pages' copies in {folder}/docs")
+            sys.exit(
+                "the site cannot be built; fix the errors above in the original pages, not in their copies in "
+                f"{folder}/docs"
+            )
         shutil.move(folder / "site", output / "site" / language.folder)
     for page in (output / "site").rglob("*.html"):
         if not page.is_file():
             continue
         html = page.read_text()
         if resource := _FOREIGN_RESOURCE.search(html):
-            sys.exit(f"{page} loads from another host, which readers may be unable to reach: {resource[0]}")
+            sys.exit(
+                f"{page} loads a resource from another host, which readers may be unable to reach: {resource[0]}. "
+                "Serve it from the site instead"
+            )
         page.write_text(label_tables(html))
 
 

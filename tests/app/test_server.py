@@ -324,7 +324,7 @@ async def test_a_second_server_without_a_configuration_starts_without_files(
             await server.start()
             running.push_async_callback(server.stop)
         await until((tmp_path / "first-files/owner").exists)
-    assert sum(message.startswith("files are disabled") for message in caplog.messages) == 1
+    assert sum(message.startswith("file uploads and downloads are disabled") for message in caplog.messages) == 1
     assert not (tmp_path / "second-files").exists()
 
 

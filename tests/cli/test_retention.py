@@ -138,7 +138,11 @@ TOO_OLD = (503, {"status": 503, "msg": "run `wukong cluster upgrade`"})
     [
         ([(404, "404 page not found")], 1, "nothing was changed"),
         ([TOO_OLD], 3, "nothing was changed"),
-        ([FORGOTTEN, TOO_OLD], 3, "2 messages of ann erased in all channels, but the user is not completely forgotten"),
+        (
+            [FORGOTTEN, TOO_OLD],
+            3,
+            "2 messages of ann erased in all channels, but some of the user's other data is not deleted",
+        ),
         ([FORGOTTEN, FORGOTTEN], 0, "pending: node 3 did not respond"),
     ],
 )

@@ -23,7 +23,11 @@ LARGE = {
         "line 34: values are nested deeper than 32 levels",
     ),
     "1,300 levels": ("yaml", "\n".join(" " * n + "a:" for n in range(1_300)), "nested too deeply"),
-    "a long value": ("yaml", "managerToken: " + "${" * 400_000, "managerToken: is longer than 16,384 characters"),
+    "a long value": (
+        "yaml",
+        "managerToken: " + "${" * 400_000,
+        "managerToken: the value is longer than 16,384 characters",
+    ),
     "a TOML key of many parts": (
         "toml",
         f"mode = 'release'\n[{'a . ' * 100_000}a]",

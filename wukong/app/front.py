@@ -102,7 +102,9 @@ class FrontServer:
     def _front_ended(self, front_task: asyncio.Task[None]) -> None:
         """Done callback of the front's main task: ends the process if it crashed, as it would never reconnect."""
         if not front_task.cancelled() and (error := front_task.exception()) is not None:
-            log.error("the front has failed", exc_info=error)
+            log.error(
+                "this front (connection proxy) exits because of an unexpected error; start it again", exc_info=error
+            )
             self.fatal.set_result(error)
 
     @property

@@ -109,8 +109,9 @@ class Workers:
             self._tasks.start(supervisor.run(partial(self._serve, number), self._wait_until_possible))
         if not self.has_format:
             log.warning(
-                "this node runs as one process, because workers require a newer log format. When every node runs the "
-                "new version, run `wukong cluster upgrade`; the workers then start automatically"
+                "this node runs as one process, because worker processes require a newer format of the cluster's Raft "
+                "log. When every node runs the new version, run `wukong cluster upgrade`; the workers then start "
+                "automatically"
             )
         elif not await wait_for_event(self._has_started, START_TIMEOUT_S):
             log.warning("the workers have not started within %g s; serving clients without them", START_TIMEOUT_S)

@@ -72,8 +72,8 @@ def _warn_of_consequences(status: dict[str, Any]) -> None:
         "backup"
     )
     warn(
-        "messages that were sent since the last backup and deleted by retention can no longer be restored; back up "
-        "first"
+        "after the purge, you cannot restore messages that were sent since the last backup and then deleted by a "
+        "retention policy; back up first"
     )
     warn("the next backup will be a full one; existing backups keep the erased content")
     for node in status["nodes"]:
@@ -83,7 +83,10 @@ def _warn_of_consequences(status: dict[str, Any]) -> None:
                 "nodes when it is back"
             )
         elif node["state"] == "unsupported":
-            warn(f"node {node['node_id']} has an older version: it will not be purged")
+            warn(
+                f"node {node['node_id']} has an older version: it will not be purged. Upgrade it, and run the purge "
+                "again"
+            )
 
 
 async def _wait_for_nodes(admin: FailoverClient, started: list[dict[str, Any]]) -> list[dict[str, Any]]:

@@ -85,11 +85,19 @@ class _TreeBuilder:
         Raises yaml.MarkedYAMLError."""
         self._count += 1
         if self._count > MAX_VALUES:
-            raise _yaml_error(node, f"the file has more than {MAX_VALUES:,} keys and values")
+            raise _yaml_error(
+                node,
+                f"the file has more than {MAX_VALUES:,} keys and values, which is the limit for a configuration file",
+            )
         if depth > MAX_DEPTH:
-            raise _yaml_error(node, f"values are nested deeper than {MAX_DEPTH} levels")
+            raise _yaml_error(
+                node, f"values are nested deeper than {MAX_DEPTH} levels; check the indentation and brackets"
+            )
         if not node.tag.startswith(_TAG) or "/" in node.tag.removeprefix(_TAG):
-            raise _yaml_error(node, f"the tag {node.tag} is not supported")
+            raise _yaml_error(
+                node,
+                f"the tag {node.tag} is not supported; remove this YAML tag, or quote the value if it starts with !",
+            )
         if isinstance(node, yaml.ScalarNode):
             return None if node.tag == f"{_TAG}null" else node.value
         if isinstance(node, yaml.SequenceNode):
@@ -106,7 +114,7 @@ class _TreeBuilder:
         merged: dict[str, object] = {}
         for key, value in node.value:
             if not isinstance(key, yaml.ScalarNode):
-                raise _yaml_error(key, "a key must be a string")
+                raise _yaml_error(key, "a key must be a string, not a list or mapping")
             key_path = f"{path}.{key.value}" if path else key.value
             self.lines.setdefault(key_path, _line(key.start_mark))
             if key.tag == f"{_TAG}merge":

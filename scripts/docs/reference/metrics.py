@@ -47,7 +47,10 @@ def find_metrics() -> dict[str, Metric]:
         file_name = path.relative_to(ROOT).as_posix()
         for metric in metrics_in(path.read_text(encoding="utf-8"), file_name):
             if found.setdefault(metric.name, metric) != metric:
-                raise CannotGenerate(f"{file_name}: {metric.name} is also defined elsewhere; make the two the same")
+                raise CannotGenerate(
+                    f"{file_name}: the metric {metric.name} has a different definition elsewhere; make both "
+                    "definitions identical"
+                )
     return found
 
 

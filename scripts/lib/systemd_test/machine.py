@@ -90,7 +90,7 @@ class Machine:
                         self.run("[[ $(systemctl is-system-running) =~ running|degraded ]]")
                         return
             time.sleep(0.5)
-        raise Failed(f"the system does not boot:\n{log.read_text(errors='replace')[-2000:]}")
+        raise Failed(f"the test container did not boot; the end of its log:\n{log.read_text(errors='replace')[-2000:]}")
 
     def run(self, script: str, directory: str = "/root", *, succeeds: bool = True) -> str:
         """Run commands as root until one fails, and return their output."""
@@ -106,7 +106,10 @@ class Machine:
             check=False,
         )
         if (done.returncode == 0) != succeeds:
-            raise Failed(f"exit status {done.returncode} of\n{script}\nOutput:\n{done.stdout[-4000:]}")
+            raise Failed(
+                "these commands ended with the unexpected exit status "
+                f"{done.returncode}:\n{script}\nOutput:\n{done.stdout[-4000:]}"
+            )
         return done.stdout
 
     def run_and_agree(self, script: str, directory: str = "/root") -> str:

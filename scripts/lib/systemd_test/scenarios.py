@@ -156,7 +156,7 @@ def move_directories(machine: Machine) -> None:
     """)
     chat(machine, "send", "third.txt")
     if changed := json.loads(machine.run("wukong setup --json"))["changed"]:
-        raise Failed(f"a second run changes {changed}")
+        raise Failed(f"a second run of `wukong setup` should change nothing, but it changed {changed}")
     say("ok: files and backups work in other directories")
 
 

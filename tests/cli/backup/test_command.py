@@ -85,7 +85,7 @@ def test_after_a_missing_file_the_last_usable_backup_is_named(wukong: RunWukong,
         (["--data-dir", "a", "--data-dir", "b"], "one --node-id per --data-dir"),
         (["--data-dir", "a", "--node-id", "0"], "1 to 1023"),
         (["--data-dir", "a", "--node-id", "1", "--nodes", "2,3", "--cluster-id", "5"], "--nodes must include every id"),
-        (["--data-dir", "a", "--node-id", "1", "--nodes", "1,2"], "pass the same new --cluster-id to each run"),
+        (["--data-dir", "a", "--node-id", "1", "--nodes", "1,2"], "a new id, and pass the same id to each run"),
         (["--data-dir", "a", "--cluster-id", "xyz"], "xyz"),
         ([], "--data-dir"),
         (["--data-dir", "a", "--until", ""], "cannot read the time"),
@@ -205,7 +205,7 @@ def test_the_sides_of_a_fork_are_listed_and_one_can_be_retired(wukong: RunWukong
     paths = [each.back_up().backup.path for each in (old, new)]
     refusal = wukong("restore", tmp_path, "--dry-run").stderr
     assert all(f"wukong backup retire {path}\n" in refusal for path in paths) and refusal.count("diverged") == 2
-    assert "from before a fork" in wukong("backup", "retire", shared).stderr
+    assert "taken before the backup history split" in wukong("backup", "retire", shared).stderr
     assert wukong("backup", "retire", paths[1]).exit_code == 0
     states = {row["path"]: row["branch"] for row in json_output(wukong("backup", "list", tmp_path, "--json"))}
     assert states == {str(shared): "current", str(paths[0]): "current", str(paths[1]): "retired"}

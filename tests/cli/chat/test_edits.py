@@ -57,7 +57,7 @@ async def test_changes_that_cannot_be_made_are_explained(node: ServerProcess) ->
         "/edit: write /edit [#N] TEXT",
         "/edit: write /edit [#N] TEXT",
         "/recall: write /recall [#N]",
-        "/edit: you have no recent message in this conversation",
+        "/edit: you have no recent message in this conversation to edit or recall",
         "/recall: this conversation has no message 9",
         "/edit: only its author may change a message",
         "/recall: only its author may change a message",

@@ -75,7 +75,7 @@ def test_all_files_and_the_ownership_move_and_the_source_keeps_its_files(site, r
     assert json_output(run_move("--json"))["was_complete"]
     assert later in contents_of(target)
     assert "has not been emptied" in run_move(source=target, to=site.store).stderr
-    assert "but not to" in run_move(to=target.with_name("third")).stderr
+    assert "to a file store other than" in run_move(to=target.with_name("third")).stderr
 
 
 def test_changes_during_the_first_copy_reach_the_target_and_none_is_confirmed_in_the_pause(
@@ -242,7 +242,7 @@ def test_the_target_has_to_be_another_and_empty_store(site, run_move, target, tm
 
 def test_a_copy_of_the_clusters_store_is_not_taken_for_it(site, run_move, target, tmp_path) -> None:
     shutil.copytree(site.store, copy := tmp_path / "copy")
-    assert "only a copy" in run_move(source=copy).stderr
+    assert "and not a copy" in run_move(source=copy).stderr
     assert (state_of(site.store), state_of(target)) == ("active", "filling")
 
 
@@ -251,7 +251,7 @@ def test_a_node_that_already_runs_with_the_new_store_is_sent_back_to_the_old_one
     site.store.mkdir()
     for source in (old, site.store):
         result = run_move(source=source, to=site.store)
-        assert (result.exit_code, "with the old file store" in result.stderr) == (1, True)
+        assert (result.exit_code, "restart all nodes with the old one" in result.stderr) == (1, True)
     assert (state_of(old), state_of(site.store)) == ("active", None)
 
 

@@ -246,9 +246,9 @@ async def test_gaps_beyond_the_limit_are_expected_to_count_as_unread(target: Tar
 async def test_of_several_exports_the_leader_has_the_messages(target: Target, tmp_path: Path) -> None:
     options = two_nodes(tmp_path)
     assert "node 2 leads channels" in await target.refusal(*options[:4])
-    assert "no node of this cluster has all" in await target.refusal("--export", str(tmp_path / "1"), *options[2:4])
+    assert "no node of the v3 cluster has all" in await target.refusal("--export", str(tmp_path / "1"), *options[2:4])
     behind = two_nodes(tmp_path / "behind", lambda rows: rows[MEMBERSHIPS][-1].update(tombstone=False))
-    assert "one was behind" in await target.refusal(*behind)
+    assert "one node had outdated data" in await target.refusal(*behind)
     await target.report(*options)
     assert [each["payload"] for each in await target.api.history("bob", "lunch")] == [b64(f"m{n}") for n in range(1, 6)]
 

@@ -77,8 +77,8 @@ class ConflictFinder:
         else:
             return
         raise WukongError(
-            f"nothing was copied, because {reason}. The job copies again once it has taken a backup. If the server "
-            "is unreachable because it has moved to another machine, disable the job on this one"
+            f"nothing was copied, because {reason}. Copying to the restic repository resumes after the next "
+            "successful backup. If the server has moved to another machine, disable the backup job on this machine"
         )
 
     def check_after_copy(self, earlier: list[Snapshot], snapshots: list[Snapshot], conflict: Conflict | None) -> None:

@@ -38,8 +38,9 @@ def warn_of_faults(backup: Backup, faults: FileFaults, advice: str) -> int:
     if faults.damaged_copies_count:
         files = format_count(faults.damaged_copies_count, "file")
         warn(
-            f"earlier backups have missing or damaged copies of at least {files}, which this one doesn't use. "
-            "Run `wukong backup verify` on each of them to find all, and check the disk of the backups"
+            f"earlier backups have missing or damaged copies of at least {files}, which the new backup does not "
+            "depend on. Run `wukong backup verify` on each earlier backup to list the affected files, and check the "
+            "backup disk"
         )
     if not (backup.manifest.files and (count := backup.manifest.files.lacking)):
         return 0
@@ -59,8 +60,11 @@ def warn_of_faults(backup: Backup, faults: FileFaults, advice: str) -> int:
 def warn_of_stopped_faults(backup: Backup, faults: FileFaults, files_dir: Path | None) -> int:
     """Like `warn_of_faults`, for a backup of stopped nodes. Files that only their bucket has are no failure."""
     if backup.manifest.files and backup.manifest.files.store == "bucket" and not faults.problem:
-        advice = "They stay in the bucket, which --data doesn't read. The next backup of a running node copies them"
+        advice = (
+            "These files are only in the S3 bucket, which a backup with --data does not read. The next backup of a "
+            "running node copies them"
+        )
         warn_of_faults(backup, faults, advice)
         return 0
     advice = "Repeat the command with --files-dir and their directory, or with --bucket if they are in a bucket"
-    return warn_of_faults(backup, faults, f"{files_dir} has no intact copy of them" if files_dir else advice)
+    return warn_of_faults(backup, faults, f"{files_dir} has no intact copy of these files" if files_dir else advice)

@@ -116,21 +116,22 @@ class Job:
         if faults := verify([backup]):
             # Otherwise it would count as a backup to keep, and make a good one expire.
             delete_backups([backup.path])
-            raise DataError(f"the new backup was damaged on the disk, and is deleted: {faults[0]}")
+            raise DataError(f"the new backup failed verification and was deleted: {faults[0]}. Check the backup disk")
         self._taken = backup
         self.lines.append(result.text)
         if is_incremental and not backup.manifest.base:
             reason = cast("dict[str, object]", result.value)["full_reason"]
             warn(
-                f"this hourly backup became a full one, because {reason}. Each extra full backup "
-                "counts toward KEEP_FULL_BACKUPS, and so shortens the period that is kept by a day. To keep the "
-                "earlier days, raise KEEP_FULL_BACKUPS before the nightly run. Unless you ran a purge, check the free "
-                "space on the node's disk"
+                f"this hourly backup became a full one, because {reason}. It counts toward KEEP_FULL_BACKUPS, so the "
+                "oldest backups will be deleted a day earlier. To prevent that, raise KEEP_FULL_BACKUPS before the "
+                "nightly run. Unless you ran a purge, check the free space on the node's disk"
             )
         # The backup counts nevertheless: it has the messages, and the next incremental one fetches what it lacks.
         with self._step("the backup of the files"):
             if faults := verify_files(backup, lambda done, total: None, is_new=True):
-                raise DataError(f"new copies were damaged on the backup disk: {faults[0]}")
+                raise DataError(
+                    f"uploaded files that were just backed up failed verification: {faults[0]}. Check the backup disk"
+                )
             if result.exit_status:
                 raise DataError("some files are missing from the backup, as described above")
         return backup
@@ -150,8 +151,9 @@ class Job:
         if not restic.is_configured():
             if self._state.has_made_copies():
                 raise WukongError(
-                    "earlier runs copied the backups with restic, but this run has no RESTIC_REPOSITORY. Check how "
-                    f"the job gets its settings. To stop making copies, set RESTIC_REPOSITORY={_NO_COPIES}"
+                    "earlier runs copied the backups with restic, but this run has no RESTIC_REPOSITORY. Set it in "
+                    "the backup job's environment, usually in /etc/wukong/backup.env. To stop making copies, set "
+                    f"RESTIC_REPOSITORY={_NO_COPIES}"
                 )
             return
         # restic reads the variables of many stores. A wrong value could select another repository.
@@ -185,8 +187,8 @@ class Job:
                     finder.check_after_copy(earlier, snapshots, conflict)
         if not is_complete:
             raise WukongError(
-                "the snapshot lacks the files that restic could not read, which it names above. No snapshots are "
-                f"deleted meanwhile. {describe_access_fix(self._directory)}"
+                "the restic snapshot is incomplete, because restic could not read the files listed above. Old "
+                f"snapshots are kept until this is fixed. {describe_access_fix(self._directory)}"
             )
         # A doubtful copy is not recorded, so that the cluster's warning of overdue copies reaches the operator.
         if self._taken is not None and _COMPARISON not in self.failed:

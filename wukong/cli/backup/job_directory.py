@@ -52,7 +52,8 @@ class JobDirectory:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 raise WukongError(
-                    f"another job is still using {self._path}. If this happens again, check whether that job hangs"
+                    f"another backup job is still using {self._path}. If this happens again, check whether that job "
+                    "hangs"
                 ) from None
             except OSError:
                 if self._is_usable(_LOCK_FILE):

@@ -51,7 +51,10 @@ def restore_nodes(
     if not set(node_id) <= set(members):
         raise typer.BadParameter("--nodes must include every id that you pass with --node-id")
     if set(node_id) != set(members) and not cluster_id:
-        raise typer.BadParameter("to restore the nodes in several runs, pass the same new --cluster-id to each run")
+        raise typer.BadParameter(
+            "--cluster-id is required when this run restores only some of --nodes; choose a new id, and pass the same "
+            "id to each run"
+        )
     time = None if until is None else read_time("--until", until)
     if time and nodes and not time.has_zone:
         raise typer.BadParameter(

@@ -66,4 +66,7 @@ def give_to_owner(backup: Path) -> None:
                     os.chown(name, owner.st_uid, owner.st_gid, dir_fd=folder, follow_symlinks=False)
             os.chown(folder, owner.st_uid, owner.st_gid)
     except OSError as error:
-        warn(f"{backup} belongs to root, so the owner of {backup.parent} cannot read it: {error.strerror}")
+        warn(
+            f"cannot change the owner of {backup}: {error.strerror}. It still belongs to root, so the owner of "
+            f"{backup.parent} cannot read it"
+        )

@@ -163,8 +163,8 @@ class Repository:
             )
         if len(past := [each for each in times if each <= now]) > 1 and past[-1] - past[-2] > _CLOCK_JUMP:
             warn(
-                "the previous snapshot is days old, which may mean that the clock has jumped ahead, so no snapshot "
-                "is deleted today. Check this machine's clock"
+                "no snapshot is deleted today, because the previous restic snapshot is days old, which may mean that "
+                "the clock has jumped ahead. Check this machine's clock"
             )
             return
         # By default, restic would keep the last snapshots of a former host, and some unused data with erased messages.
@@ -181,10 +181,11 @@ class Repository:
             return
         names = ", ".join(sorted({each.installation or "untagged" for each in others}))
         text = (
-            f"the repository has {format_count(len(others), 'snapshot')} of another installation ({names}), which the "
-            "job never deletes. If this server has started empty by mistake, restore it from them. They may be the "
-            "only copy of that installation's data, so delete them only if nobody needs it: "
-            f"`restic snapshots --tag {_TAG} --group-by tags` shows their ids for `restic forget --prune`"
+            f"the restic repository has {format_count(len(others), 'snapshot')} of another installation ({names}), "
+            "which the backup job never deletes. If this server was started without its data by mistake, restore it "
+            "from those snapshots. If nobody needs that installation's data, list the snapshots with `restic "
+            f"snapshots --tag {_TAG} --group-by tags`, and delete them with `restic forget --prune ID`; they may be "
+            "the only copy"
         )
         if snapshots[0] in others:
             raise WukongError(text)
@@ -219,7 +220,9 @@ class Repository:
                 pass_fds=[self._lock],
             )
         except FileNotFoundError:
-            raise WukongError("restic is not installed, or not in the job's PATH") from None
+            raise WukongError(
+                "restic is not installed, or not in the backup job's PATH; install it, or add its directory to PATH"
+            ) from None
         with process:
             try:
                 output = _wait_while_progressing(process, arguments[0])

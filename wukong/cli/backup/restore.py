@@ -155,7 +155,9 @@ def restore(
             "into a running cluster"
         )
     if (files_dir and without_files) or (is_for_running_cluster and (files_dir or without_files)):
-        raise typer.BadParameter("specify either --files-dir or --without-files, and only with --data-dir")
+        raise typer.BadParameter(
+            "--files-dir and --without-files each require --data-dir, and cannot be combined with each other"
+        )
     if files_from and not is_for_running_cluster:
         raise typer.BadParameter("--files-from needs --channel or --deleted-since")
     if not is_for_running_cluster:

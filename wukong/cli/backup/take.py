@@ -57,9 +57,9 @@ async def take_backup(
     value |= {"full_reason": download.full_reason, "gap_from_ms": download.gap_from_ms}
     if download.gap_from_ms:
         warn(
-            f"no time between {format_time(download.gap_from_ms)} and this backup can be restored, because the node's "
-            "log no longer has all changes. This is expected after a purge, or if the node's disk was almost full. "
-            "Otherwise, back up more often, and list all nodes in --api"
+            f"you cannot restore to a time between {format_time(download.gap_from_ms)} and this backup, because the "
+            "node's Raft log no longer has all changes from that period. This is expected after a purge, or if the "
+            "node's disk was almost full. Otherwise, back up more often, and list all nodes in --api"
         )
     if download.full_reason:
         text += f"\nThis is a full backup, because {download.full_reason}."

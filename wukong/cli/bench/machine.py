@@ -167,4 +167,7 @@ def _free_base_port() -> int:
             for port in layout.DevNode(layout.FIRST_NODE_ID, base).ports():
                 sockets.enter_context(socket.socket()).bind((layout.HOST, port))
             return base
-    raise WukongError(f"no free ports between {_PORTS.start} and {_PORTS.stop}")
+    raise WukongError(
+        f"the temporary server finds no free ports between {_PORTS.start} and {_PORTS.stop}; stop programs that use "
+        "these ports"
+    )

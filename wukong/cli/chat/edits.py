@@ -31,7 +31,7 @@ async def change_message(
     else:
         page = await admin.sync_messages(client.uid, *channel, limit=SEARCH_COUNT)
         rows = [row for row in page.messages if row.from_uid == client.uid]
-        missing = "you have no recent message in this conversation"
+        missing = "you have no recent message in this conversation to edit or recall"
     if not rows:
         raise ValueError(missing)
     message = replace(rows[-1], channel_id=channel[0])

@@ -61,7 +61,7 @@ def path(text: str) -> Path:
     An empty text comes from an unset variable and must not mean the current directory.
     """
     if not text:
-        raise typer.BadParameter("the path is empty")
+        raise typer.BadParameter("the path is empty; specify a file or directory")
     return Path(text).expanduser()
 
 

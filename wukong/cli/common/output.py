@@ -326,7 +326,7 @@ def confirm(question: str, *, as_json: bool = False, allow_unattended: bool = Fa
     with interruptible():
         is_confirmed = typer.confirm(question, err=True)
     if not is_confirmed:
-        raise WukongError("nothing was changed")
+        raise WukongError("nothing was changed, because you did not confirm")
 
 
 @contextmanager

@@ -91,5 +91,7 @@ async def replace_secret(admin: FailoverClient, as_json: bool, yes: Yes = False)
     except ApiRefused as error:
         if error.http_status != 404:
             raise
-        raise WukongError("replacing the secret needs Wukong 0.10 or newer on all nodes") from None
+        raise WukongError(
+            "replacing the secret for download keys needs Wukong 0.10 or newer on all nodes; upgrade them first"
+        ) from None
     return Result({"replaced": True}, "replaced the secret: download keys that were issued before no longer work")

@@ -81,7 +81,8 @@ async def check(
     if delete_extra and findings.extra_count:
         if not yes:
             warn(
-                "a restore to a later time, or another cluster that has used this store, may still need the extra files"
+                "this cluster does not use the extra files, but you may still need them to restore a backup from a "
+                "later time, or for another cluster that has used this file store"
             )
             extra = format_count(findings.extra_count, "extra file")
             confirm(f"Delete {extra} from {printable(status.location)} permanently?", as_json=as_json)

@@ -58,7 +58,10 @@ class Move:
             return await self._complete(source, target)
         await self._require_free_target(source, target)
         if self._status.problem not in (*OWNED, "moving"):
-            raise WukongError(f"the cluster does not use {self._source.location} now: {self._status.detail}")
+            raise WukongError(
+                f"cannot move the files, because the cluster does not use {self._source.location} now: "
+                f"{self._status.detail}"
+            )
         confirm()
         # Each run has an id of its own, so an earlier one that still runs stops at its next check.
         filling = replace(source, state="filling", move_id=secrets.token_hex(8))
@@ -117,8 +120,9 @@ class Move:
         await _change_owner(self._source, active, moving)
         if (await read_status(self._admin)).problem != "moving":
             raise WukongError(
-                f"the cluster has not noticed that uploads were paused: either {self._source.location} is only a copy "
-                f"of its file store {self._status.location}, or the mount caches changes. Check --config and the mount"
+                f"the cluster has not noticed the marker in {self._source.location} that pauses uploads. Check that "
+                f"--config specifies the cluster's file store {self._status.location} and not a copy, and that its "
+                "mount does not cache changes"
             )
         with counting_files("uploads are paused; copying the rest", self._status.files_count) as add:
             await mirror.update(add)
@@ -155,8 +159,9 @@ class Move:
             return Outcome(was_complete=True)
         if target != (filling := replace(source, state="filling")):
             raise WukongError(
-                f"the files were moved from {self._source.location}, but not to {self._target.location}; specify their "
-                "current file store with --config, or with --to if that move was interrupted"
+                f"an earlier move took the files from {self._source.location} to a file store other than "
+                f"{self._target.location}. Pass the configuration of that file store with --config, or with --to to "
+                "finish an interrupted move"
             )
         outcome = await self._compare_with_cluster()
         await _require_owner(self._source, source)
@@ -172,8 +177,9 @@ class Move:
             state = state if owner is None else owner.state
         if state == "active":
             warn(
-                f"the move is incomplete, and the cluster still uses {self._source.location}. Run the command again, "
-                f"or empty {self._target.location}, because erased files would survive there"
+                f"the move is incomplete, and the cluster still uses {self._source.location}. Run the command again "
+                f"to finish it. If you abandon the move, empty {self._target.location}, because files that you erase "
+                "later would survive there"
             )
         else:
             warn("the move is incomplete, and uploads may be paused; run the command again")
@@ -188,7 +194,8 @@ async def _read_unmarked(store: FileStore) -> Owner | None:
 async def _require_owner(store: FileStore, expected: Owner) -> None:
     if await _read_unmarked(store) != expected:
         raise WukongError(
-            f"the owner of {store.location} has changed, probably by `wukong files adopt` or another move"
+            f"the owner of {store.location} has changed during the move, probably through `wukong files adopt` or "
+            "another move; check `wukong files status` before you try again"
         )
 
 

@@ -23,11 +23,13 @@ async def open_stores(old_path: Path | None, new_path: Path) -> AsyncIterator[tu
     if (place := _place(old)) == (new_place := _place(new)):
         raise ValueError(
             f"both configurations specify the same store; set wukong.files.dir or wukong.files.s3 in {new_path}, and "
-            "keep the old file store in the --config file until the move has ended. WK_ variables apply to both"
+            "keep the old file store in the --config file until the move has ended. WK_* environment variables "
+            "override both configuration files"
         )
     if place.is_relative_to(new_place) or new_place.is_relative_to(place):
         raise ValueError(
-            "one file store is within the other; choose a separate location, so that you can empty the old one"
+            "one file store is within the other; choose a separate location for the new file store, so that you can "
+            "empty the old one after the move"
         )
     async with AsyncExitStack() as stack:
         stores = []

@@ -95,4 +95,4 @@ async def read_chunks(node: AdminClient, file: SavedFile) -> AsyncGenerator[byte
             size_bytes += len(chunk)
             yield chunk
     if size_bytes != file.size:
-        raise ApiUnavailable(node.base_url, _EXPORT, "the response was interrupted")
+        raise ApiUnavailable(node.base_url, _EXPORT, "the response was interrupted before the file was complete")

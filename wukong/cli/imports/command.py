@@ -196,7 +196,8 @@ def import_data(
         only_channels = {overrides.channel for overrides in channel_overrides} if users is None else None
         if only_channels is not None and state.covers_other_channels(only_channels):
             raise ValueError(
-                f"{directory} belongs to an import of other channels than those in {channels}; choose another directory"
+                f"{directory} belongs to an import of other channels than those in {channels}; choose another "
+                "directory for --resume"
             )
         is_resumed = state.covers_other_channels(())
         try:
@@ -211,7 +212,7 @@ def import_data(
             raise
         except BaseException as end:
             if resume is not None:
-                warn("run the same command again to resume")
+                warn("the import is incomplete; run the same command again to resume")
             elif isinstance(end, KeyboardInterrupt):
                 warn("the data copied so far is kept; pass --resume DIR to make an import resumable")
             raise

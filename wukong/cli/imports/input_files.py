@@ -88,8 +88,8 @@ def _check_is_list(path: Path, rows: list[TableRow]) -> None:
     widths = {len(row.cells) for row in rows}
     if len(rows) > 1 and len(widths) == 1 and widths != {1}:
         raise ValueError(
-            f"{path}, line {rows[0].number}: {widths.pop()} columns, but none named uid. Add a header with the "
-            "column names, or keep only the column with the uids"
+            f"{path}, line {rows[0].number}: the table has {widths.pop()} columns, but none named uid. Add a header "
+            "with the column names, or keep only the column with the uids"
         )
 
 
@@ -220,7 +220,9 @@ def _check_is_data(row: TableRow, *, is_last: bool) -> None:
     if _TOTAL.fullmatch(label) and (is_last or len(row.cells) > 1):
         raise ValueError(f"{label!r} looks like a row of totals; delete it. {_IF_REAL}")
     if row.text.startswith("[") and _JSON_START.match(row.text):
-        raise ValueError("a JSON array starts here; delete the lines above it")
+        raise ValueError(
+            "a JSON array starts here, but it must be the only content of the file; delete the lines above it"
+        )
 
 
 def _cell(row: TableRow, column: int) -> str:

@@ -348,7 +348,10 @@ class OldServer:
             position = {"offset_created_at": offset} if offset else {}
             page = await self._request_optional(_Listing, path, limit=limit, **position)
             if page is not None and page.is_partial:
-                raise WukongError(f"the old server has too many rows to list them all in {path}")
+                raise WukongError(
+                    "the import cannot continue, because the old server has too many rows to list them all in its "
+                    f"response to {path}"
+                )
             rows = [] if page is None else page.data or []
             previous_count = len(rows_by_content)
             rows_by_content |= {msgspec.json.encode(row): row for row in rows}

@@ -53,7 +53,10 @@ def fill_gaps(
     for row in rows:
         missing = range(seq + 1, row.message_seq)
         if len(missing) > MISSING_LIMIT:
-            raise OldServerError(f"the old server lacks all messages from {missing.start} to {row.message_seq - 1}")
+            raise OldServerError(
+                f"the old server lacks all messages from {missing.start} to {row.message_seq - 1}; the import can "
+                f"fill a gap of at most {MISSING_LIMIT:,} messages"
+            )
         messages += [empty_message(channel, number, row.timestamp) for number in missing]
         notes += [(number, "missing on the old server; replaced by an empty message") for number in missing]
         seq = row.message_seq

@@ -120,7 +120,9 @@ class ImportState:
             self._db.close()
             if error.sqlite_errorcode == sqlite3.SQLITE_FULL:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(directory)) from None
-            raise ValueError(f"{directory}: {error}; is another import using it?") from None
+            raise ValueError(
+                f"cannot open the import's saved progress in {directory}: {error}; is another import using it?"
+            ) from None
         # The target may change, for example to another node: the import always checks what it has.
         if (known_source := self._get_or_set("source", source)) != source:
             self._db.close()

@@ -50,7 +50,10 @@ class TableRow(NamedTuple):
 def read_text(path: Path) -> str:
     """Read a UTF-8 or UTF-16 file. Raises OSError, and ValueError if it is too large or not text."""
     if path.stat().st_size > FILE_LIMIT_BYTES:
-        raise ValueError(f"{path} is larger than {FILE_LIMIT_BYTES // MIB} MiB")
+        raise ValueError(
+            f"{path} is larger than {FILE_LIMIT_BYTES // MIB} MiB, the limit for an input file of the import; check "
+            "that it is the right file"
+        )
     data = path.read_bytes()
     encoding = json.detect_encoding(data)
     try:

@@ -297,13 +297,14 @@ def read_floors(paths: list[Path], hash_slot_count: int) -> Iterator[Floor]:
                 continue
             if item.returned_rows != count:
                 raise ValueError(
-                    f"{path}, line {number}: the page has {count:,} of {item.returned_rows:,} rows. Run the query again"
+                    f"{path}, line {number}: this page of the query result has {count:,} of {item.returned_rows:,} "
+                    "rows. Run the query for --floors again"
                 )
             scanned = max(item.scanned_hash_slots or [hash_slot_count - 1]) + 1
             if not item.has_more and scanned != hash_slot_count:
                 raise ValueError(
-                    f"the export was made with --hash-slot-count {hash_slot_count}, and {path} with {scanned}. Create "
-                    "both with the cluster's hash_slot_count"
+                    f"the export was made with --hash-slot-count {hash_slot_count}, but {path} with {scanned}. Create "
+                    "both with --hash-slot-count set to the v3 cluster's hash_slot_count"
                 )
             ends.append(item)
             count = 0

@@ -133,7 +133,8 @@ class ExportIndex:
                 if digest != other_digest:
                     raise ValueError(
                         f"nodes {other_node} and {node} have different users or members in hash slot {hash_slot}, so "
-                        "one was behind. Let v3 run without clients until all nodes have caught up, and export again"
+                        "one node had outdated data when it was exported. Let v3 run without clients until all nodes "
+                        "have caught up, and export again"
                     )
         if unknown_count := sum(export.unknown_count for export in exports.values()):
             self._doubts.append(Doubt("unknown_data", None, unknown_count))
@@ -157,7 +158,8 @@ class ExportIndex:
             )
         if nodes == {0} and complete_nodes == set():
             raise ValueError(
-                "no node of this cluster has all channels. Pass each node's export as --export NODE_ID=DIR"
+                "one export is not enough, because no node of the v3 cluster has all channels. Pass each node's "
+                "export as --export NODE_ID=DIR"
             )
         if nodes != {0} and (missing := leaders - nodes):
             raise ValueError(
@@ -281,7 +283,10 @@ class ExportIndex:
                 self._add_deleted(ChannelId(*key), record)
                 continue
             if (end_seq and seq != end_seq + 1) or seq > MAX_IMPORTED_SEQ:
-                raise ValueError(f"{path}: in {channel_name(*key)}, seq {seq} follows {end_seq}. Export again")
+                raise ValueError(
+                    f"{path}: in {channel_name(*key)}, seq {seq} follows {end_seq}, but message sequence numbers must "
+                    f"be consecutive and at most {MAX_IMPORTED_SEQ}. Export again"
+                )
             if not end_seq and (missing_count := seq - floor_seq - 1):
                 self.skipped["seqs before a log's first record that are not marked as deleted"] += missing_count
                 self._doubts.append(Doubt("missing_beginning", ChannelId(*key), missing_count))
@@ -311,13 +316,16 @@ class ExportIndex:
         if count and not allow_missing:
             raise ValueError(
                 f"the export lacks {count:,} of the channels that the --floors query lists, such as "
-                f"{channel_name(*key)}. Export again with --page-size 1000000, or v3's tool skips channels. With more "
-                "nodes than replicas, pass each node's export as --export NODE_ID=DIR. To import without their "
-                "messages, add --allow-missing"
+                f"{channel_name(*key)}. Export again with --page-size 1000000; without it, v3's export tool skips "
+                "channels. If the v3 cluster has more nodes than replicas, pass each node's export as --export "
+                "NODE_ID=DIR. To import without the missing channels' messages, add --allow-missing"
             )
         self.skipped["logs that only the query names"] += count
         if not self._db.execute("SELECT 1 FROM positions UNION ALL SELECT 1 FROM devices").fetchone():
-            raise ValueError(f"the export has no tokens and no memberships. {_CHECK_COUNT}, and check --data-dir")
+            raise ValueError(
+                f"the export has no tokens and no memberships. {_CHECK_COUNT}, and that --data-dir was v3's data "
+                "directory, when you ran `wkcli db export`"
+            )
         self._db.execute("INSERT OR IGNORE INTO proofs SELECT type, id, 1 FROM logs WHERE was_sent_to AND NOT is_found")
 
     def _find_unusable_channels(self) -> None:
@@ -333,8 +341,8 @@ class ExportIndex:
         plain = channel_id.removesuffix(self._suffix)
         if self._suffix != CMD_SUFFIX and plain.endswith(CMD_SUFFIX):
             raise ValueError(
-                f"the id {channel_id!r} ends with {CMD_SUFFIX}, which marks command messages here. "
-                "Check that --command-suffix is v3's message.cmd_channel_suffix"
+                f"the id {channel_id!r} ends with {CMD_SUFFIX}, which Wukong reserves for channels of command "
+                "messages. Check that --command-suffix is v3's message.cmd_channel_suffix"
             )
         suffix = "" if plain == channel_id else CMD_SUFFIX
         if channel_type == PERSON and plain.count("@") == 1:

@@ -59,7 +59,12 @@ async def fetch_list(server: RetryingClient, uid: str) -> dict[ChannelId, Listed
             limit = max(1, limit // 4)
             continue
         if page.unresolved:
-            raise UnresolvedChats(server.base_url, _PATH, "v3 could not load some conversations (`unresolved`)")
+            raise UnresolvedChats(
+                server.base_url,
+                _PATH,
+                "the WuKongIM v3 server could not load some conversations, and lists them as `unresolved`; check that "
+                "all its nodes are running",
+            )
         for row in page.conversations or ():
             last = row.last_message or _LastMessage()
             is_extra = last.client_msg_no == EXTRA_MESSAGE_NO

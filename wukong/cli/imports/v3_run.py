@@ -96,7 +96,7 @@ class ExportRun:
             try:
                 return await ExportImporter(index, forecast, old, new, state, progress, self.replace_tokens).run()
             except BaseException:
-                warn("run the same command again to resume")
+                warn("the import is incomplete; run the same command again to resume")
                 raise
 
 

@@ -85,8 +85,8 @@ class V3Server:
         await process_concurrently(channels, self._read_channel, progress.advance)
         if self._refusal is not None and not self._has_read_history:
             raise ValueError(
-                f"the server at --from rejects the request for every channel: {printable(self._refusal.msg)}. Is it "
-                "the server that was exported?"
+                f"the server at --from rejects the request for every channel: {printable(self._refusal.msg)}. Check "
+                "that --from is the server that was exported"
             )
         uids = [uid for uid in self._index.uids() if uid != SYSTEM_UID and not has_reserved_characters(uid)]
         progress.start_stage("reading v3's lists", len(uids))

@@ -198,7 +198,7 @@ def _confirm_takeovers(takeovers: list[str], *, can_ask: bool) -> None:
     if not can_ask:
         error = WukongError(
             "nothing was changed, because Wukong would take over another site of nginx. Resolve the conflict below, "
-            "or run `wukong setup` in a terminal without --yes and --json to confirm it"
+            "or run `wukong setup` in a terminal without --yes and --json to confirm the takeover"
         )
         for takeover in takeovers:
             error.add_note(f"  {takeover}")

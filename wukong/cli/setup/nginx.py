@@ -89,7 +89,7 @@ def _find_usable_nginx(plan: Plan) -> Nginx | None:
     if not plan.is_for_this_machine:
         return None
     if (nginx := find_nginx()) is None:
-        raise NotReady("it is not installed; on Debian, run `apt install nginx libnginx-mod-stream`")
+        raise NotReady("nginx is not installed; on Debian, run `apt install nginx libnginx-mod-stream`")
     return nginx if os.geteuid() == 0 else None
 
 

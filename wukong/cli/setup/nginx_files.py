@@ -68,7 +68,9 @@ class Files:
             self.write(self.main, f"{self.texts[self.main].rstrip()}\n\n{directive}\n")
             return
         if not (blocks := self.parse().find(block_name)):
-            raise WukongError(f"{self.main} has no `{block_name}` block; add one, or leave nginx out with --only")
+            raise WukongError(
+                f"{self.main} has no `{block_name}` block; add one, or skip nginx with `--only service --only backup`"
+            )
         text, end = self.texts[blocks[0].file], blocks[0].end
         self.write(blocks[0].file, f"{text[:end].rstrip()}\n    {directive}\n{text[end:]}")
 

@@ -176,8 +176,8 @@ def check_listeners(configuration: Directive, own_files: set[Path]) -> list[List
             conflicts += sites
         if conflicts:
             raise WukongError(
-                f"Wukong needs port {ours.port}, but {conflicts[0].place} uses it for another protocol; "
-                "change one of the two ports, or leave nginx out with --only"
+                f"Wukong needs port {ours.port}, but {conflicts[0].place} uses it for another protocol; change one of "
+                "the two ports, or skip nginx with `--only service --only backup`"
             )
     return [each for _, each in own]
 
@@ -195,8 +195,8 @@ def check_ports_are_free(own: list[Listener]) -> list[int]:
             process = describe_process(holder.pid) if holder.pid else "another program"
             if not re.search(r"\((nginx|openresty)", process):
                 raise WukongError(
-                    f"nginx needs port {ours.port} for Wukong, but {process} is listening on it; "
-                    "stop that program or change its port, or leave nginx out with --only"
+                    f"nginx needs port {ours.port} for Wukong, but {process} is listening on it; stop that program or "
+                    "change its port, or skip nginx with `--only service --only backup`"
                 )
             if ours.host in (ALL_IPV4, ALL_IPV6) and not holder.address.is_unspecified:
                 ports.append(ours.port)

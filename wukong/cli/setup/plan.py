@@ -64,7 +64,10 @@ class Plan:
             self.unchanged.append(target)
             return
         if target.is_symlink() and target.resolve() == Path(os.devnull):
-            raise WukongError(f"{target} is masked; run `systemctl unmask {target.name}`, or leave it out with --only")
+            raise WukongError(
+                f"{target} is masked; run `systemctl unmask {target.name}`, or use --only to install only the other "
+                "parts"
+            )
         difference = "" if old is None else _describe_difference(target, old, text, hides_values=is_private)
         self.changes.append(Change(target, text, is_private, difference, is_for_nginx))
 
