@@ -6,9 +6,15 @@ from typing import Any, NamedTuple
 
 RECORDINGS = Path(__file__).with_name("model_streams")
 DONE = "data: [DONE]\n\n"
-LIMIT, FILTER = "the model has reached a limit", "a filter has stopped the model"
-UNFINISHED, REPORTED = "the model has not finished its answer", "it reports an error"
-BROKEN = "its answer broke off"
+LIMIT, FILTER = (
+    "the bot's language model stopped at its length or repetition limit",
+    "a content filter stopped the bot's language model",
+)
+UNFINISHED, REPORTED = (
+    "the bot's stream ended before its language model finished the answer",
+    "the bot's service reported an error in its stream",
+)
+BROKEN = "the connection to the bot's service broke before the response was complete"
 
 
 class Result(NamedTuple):
@@ -32,7 +38,7 @@ def short_chunk(content: str) -> str:
 
 
 def foreign(name: str) -> Result:
-    return Result("", f"its answer has a format that the server does not read: {name}")
+    return Result("", f"the bot's answer is in an unsupported format: {name}")
 
 
 def recorded_text(name: str) -> str:
@@ -110,7 +116,10 @@ WRITTEN = {
         Result("hi"),
     ),
     "tags in plain text": ("data: <think>hm</think>\n\n", Result("<think>hm</think>")),
-    "an open tag": (chunk("<think>hm", "stop") + DONE, Result("", "the model's reasoning has no end")),
+    "an open tag": (
+        chunk("<think>hm", "stop") + DONE,
+        Result("", "the bot's stream ended inside a <think> block, before the answer"),
+    ),
     "another tag": (chunk(" <th") + chunk("ead>") + DONE, Result(" <thead>")),
     "half a tag": (chunk("<") + "data: 3\n\n" + chunk("<") + DONE, Result("<3<")),
     "Gemini": (event({"candidates": [{"content": {"parts": [{"text": "hi"}]}}]}), foreign("Gemini")),

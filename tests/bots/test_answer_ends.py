@@ -167,7 +167,7 @@ async def test_reasoning_has_no_limit_of_bytes() -> None:
 @both_modes
 async def test_the_text_limit_keeps_what_fits(is_whole: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wukong.bots.reply_writer.MAX_BOT_TEXT_BYTES", 10)
-    expected = marked(Result("一二三", "its answer has more than 10 bytes"), is_whole)
+    expected = marked(Result("一二三", "the bot's answer exceeds the limit of 10 bytes"), is_whole)
     assert await ask(sending(chunk("一二三四", "stop")), is_whole=is_whole) == (expected, 1)
 
 
@@ -183,7 +183,11 @@ async def test_the_time_limit_cuts_off_an_answer_that_has_begun(
     part: str, kept: str | None, is_whole: bool, monkeypatch: pytest.MonkeyPatch, idle_time: None
 ) -> None:
     monkeypatch.setattr(service, "ANSWER_TIMEOUT_S", 0.3)
-    expected = (Result("again"), 2) if kept is None else (marked(Result(kept, "no end within 0 s"), is_whole), 1)
+    expected = (
+        (Result("again"), 2)
+        if kept is None
+        else (marked(Result(kept, "the bot did not finish its answer within 0 s"), is_whole), 1)
+    )
     assert await ask(sending(part, asyncio.Event()), is_whole=is_whole) == expected
 
 

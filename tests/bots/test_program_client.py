@@ -34,9 +34,9 @@ def saying(status: int, body: bytes = b"{}", **headers: str) -> TestServer:
 @pytest.mark.parametrize(
     ("status", "why"),
     [
-        (302, "BadResponse: it answers HTTP 302"),
+        (302, "BadResponse: the bot's service responded with HTTP 302"),
         (429, "Unreachable: HTTP 429"),
-        (500, "BadResponse: it answers HTTP 500"),
+        (500, "BadResponse: the bot's service responded with HTTP 500"),
         (503, "Unreachable: HTTP 503"),
     ],
 )
@@ -47,9 +47,9 @@ async def test_errors_distinguish_unreachable_programs_from_bad_responses(status
 
 async def test_an_answer_has_a_limit() -> None:
     async with saying(200, b'{"payload": {"a": "%s"}}' % (b"x" * 1_500)) as server:
-        assert "a payload of 1509 bytes; the limit is 1000" in await ask(str(server.make_url("/")))
+        assert "payload is too large: 1509 bytes; the limit is 1000" in await ask(str(server.make_url("/")))
     async with saying(200, b"x" * 100_000) as server:
-        assert await ask(str(server.make_url("/"))) == "CutOff: its answer has more than 2000 bytes"
+        assert await ask(str(server.make_url("/"))) == "CutOff: the bot's response exceeds the limit of 2000 bytes"
 
 
 async def test_the_bytes_before_a_break_are_read_even_if_the_reader_is_late() -> None:

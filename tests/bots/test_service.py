@@ -215,7 +215,10 @@ async def test_an_interrupted_stream_is_finished_with_an_error() -> None:
         await env.until_finished()
         assert env.texts(LUNCH) == ["alice: noon?", "helper: yes, "]
     assert [each.event_type for each in env.events] == ["stream.delta", "stream.error", "stream.finish"]
-    assert env.events[1].payload == b'{"error":"its answer broke off"}'
+    assert (
+        env.events[1].payload
+        == b'{"error":"the connection to the bot\'s service broke before the response was complete"}'
+    )
     assert len(program.questions) == 1, "what was said is not said again"
 
 
@@ -565,5 +568,5 @@ async def test_too_long_a_stream_is_finished_with_an_error(monkeypatch: pytest.M
         await env.until_finished()
         assert env.texts(LUNCH) == ["alice: noon?", "helper: ten bytes."]
     assert [each.payload for each in env.events if each.event_type == "stream.error"] == [
-        b'{"error":"its answer has more than 10 bytes"}'
+        b'{"error":"the bot\'s answer exceeds the limit of 10 bytes"}'
     ]

@@ -54,4 +54,7 @@ def test_tags_are_found_wherever_the_chunks_end() -> None:
 def test_an_event_has_a_limit(line: bytes) -> None:
     data = b"data: hi\n\n" + line * (EVENT_LIMIT_CHARS // 1_000 + 1) + b"\n\n"
     for size in (4_096, len(data)):
-        assert parse(data, size) == (Result("hi", "an event of its answer has more than 1048576 characters"), False)
+        assert parse(data, size) == (
+            Result("hi", "an event in the bot's stream exceeds the limit of 1048576 characters"),
+            False,
+        )

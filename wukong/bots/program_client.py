@@ -59,7 +59,7 @@ class ProgramResponse:
             while data := await self._read():
                 body += data
                 if len(body) > 2 * self._limit_bytes:
-                    raise CutOff(f"its answer has more than {2 * self._limit_bytes} bytes")
+                    raise CutOff(f"the bot's response exceeds the limit of {2 * self._limit_bytes} bytes")
             payload = parse_payload(bytes(body))
         except BadResponse:
             has_length = self._response.content_length is not None
@@ -67,7 +67,7 @@ class ProgramResponse:
                 raise ForeignFormat(name) from None
             raise
         if payload is not None and len(payload) > self._limit_bytes:
-            raise CutOff(f"it answers with a payload of {len(payload)} bytes; the limit is {self._limit_bytes}")
+            raise CutOff(f"the bot's payload is too large: {len(payload)} bytes; the limit is {self._limit_bytes}")
         return payload
 
     async def texts(self) -> AsyncIterator[str]:
@@ -102,9 +102,9 @@ class ProgramResponse:
         try:
             return await content.readany()
         except TimeoutError:
-            raise BadResponse(f"it sent nothing for {READ_TIMEOUT_S:.0f} s") from None
+            raise BadResponse(f"the bot's service sent nothing for {READ_TIMEOUT_S:.0f} s") from None
         except (aiohttp.ClientError, OSError):
-            raise BadResponse("its answer broke off") from None
+            raise BadResponse("the connection to the bot's service broke before the response was complete") from None
 
 
 class ProgramClient:
@@ -140,7 +140,7 @@ class ProgramClient:
             if response.status in _UNAVAILABLE_STATUSES:
                 raise Unreachable(f"HTTP {response.status}", is_response=True)
             if not 200 <= response.status < 300:
-                raise BadResponse(f"it answers HTTP {response.status}")
+                raise BadResponse(f"the bot's service responded with HTTP {response.status}")
             yield ProgramResponse(response, self._limit_bytes)
         finally:
             response.close()

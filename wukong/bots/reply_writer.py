@@ -94,7 +94,7 @@ class ReplyWriter:
         self._size += len(data)
         self._text.append(data[:room_bytes].decode(errors="ignore"))
         if len(data) > room_bytes:
-            raise CutOff(f"its answer has more than {MAX_BOT_TEXT_BYTES} bytes")
+            raise CutOff(f"the bot's answer exceeds the limit of {MAX_BOT_TEXT_BYTES} bytes")
 
     async def stream(self, text: str) -> None:
         """Write a chunk of a bot's streamed text to the log, so that users see it at once. Raises as `buffer` does.
@@ -230,6 +230,6 @@ class ReplyWriter:
 
     def _check(self, reply: LogReply | None) -> None:
         if reply is None:
-            raise Unavailable("it is unknown whether the bot's answer was stored")
+            raise Unavailable("the cluster did not confirm that the bot's answer was stored")
         if reply.reason != SUCCESS and reply.reason != EVENT_LATE:
             raise ReplyRefused(f"{reason_text(reply.reason)} (reason {reply.reason})")

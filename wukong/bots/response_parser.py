@@ -18,7 +18,7 @@ _FAILURES = ("error", "abort", "network_error", "insufficient_system_resource")
 _LIMITS = ("length", "model_length", "max_tokens", "model_context_window_exceeded", "repetition")
 _FILTERS = ("content_filter", "content-filter", "function_call_filter", "sensitive", "safety", "recitation")
 _TOOL_CALLS = ("tool_calls", "tool-calls", "tool_use", "function_call")
-_REPORTED_ERROR = "it reports an error"
+_REPORTED_ERROR = "the bot's service reported an error in its stream"
 
 
 class BadResponse(Exception):
@@ -35,7 +35,7 @@ class ForeignFormat(CutOff):
     """A response has a format that the server does not read."""
 
     def __init__(self, name: str) -> None:
-        super().__init__(f"its answer has a format that the server does not read: {name}")
+        super().__init__(f"the bot's answer is in an unsupported format: {name}")
 
 
 class _Answer(msgspec.Struct):
@@ -101,7 +101,7 @@ def parse_payload(body: bytes) -> bytes | None:
             return payload
         return b64decode(msgspec.json.decode(payload, type=str), validate=True)
     except (msgspec.MsgspecError, UnicodeDecodeError, binascii.Error, ValueError):
-        raise BadResponse('its response must be {"payload": {…}}, {"payload": "BASE64"} or {}') from None
+        raise BadResponse('the response of the bot must be {"payload": {…}}, {"payload": "BASE64"} or {}') from None
 
 
 def parse_text(payload: bytes) -> str | None:
@@ -150,7 +150,7 @@ class EventStreamParser:
                     texts.append(self._read_event(event))
                     self._has_text = self._has_text or bool(texts[-1])
         except EventTooLong:
-            self._fail(CutOff(f"an event of its answer has more than {EVENT_LIMIT_CHARS} characters"))
+            self._fail(CutOff(f"an event in the bot's stream exceeds the limit of {EVENT_LIMIT_CHARS} characters"))
         return "".join(texts)
 
     def close(self, fault: BadResponse | None = None) -> str:
@@ -167,17 +167,19 @@ class EventStreamParser:
         if not self._has_events and (name := format_of_line(self._events.stray_line)):
             raise ForeignFormat(name)
         if self._last_reason.startswith(_LIMITS):
-            raise CutOff("the model has reached a limit")
+            raise CutOff("the bot's language model stopped at its length or repetition limit")
         if self._last_reason.startswith(_FILTERS):
-            raise CutOff("a filter has stopped the model")
+            raise CutOff("a content filter stopped the bot's language model")
         if self._fault is not None:
             has_model_finished = self._has_reason and not self._calls_tool
             raise CutOff(str(self._fault)) if has_model_finished else self._fault
         if self._think.is_thinking:
-            raise CutOff("the model's reasoning has no end")
+            raise CutOff("the bot's stream ended inside a <think> block, before the answer")
         if self._is_open:
             # Some programs never send the end. A retry would never deliver their text.
-            raise (CutOff if self._has_text else BadResponse)("the model has not finished its answer")
+            raise (CutOff if self._has_text else BadResponse)(
+                "the bot's stream ended before its language model finished the answer"
+            )
 
     def _fail(self, fault: BadResponse) -> None:
         if not self.is_finished:

@@ -252,8 +252,8 @@ class Bots:
         self.counts[DROPPED] += 0 if reply is None else reply.count
         if self._log_throttle(("dropped", bot.uid)):
             log.error(
-                "the queue of the bot %s is full, so its oldest questions are dropped; check that its program is "
-                "running and keeps up",
+                "the queue of the bot %s is full, so its oldest messages are dropped; check that the bot's service is "
+                "running and fast enough",
                 printable(bot.uid),
             )
 
@@ -263,7 +263,7 @@ class Bots:
         queue.attempt = None
         self._states.end_if_closed(bot.uid, queue.attempt_id)
         if not task.cancelled() and (error := task.exception()) is not None:
-            log.error("sending a question to a bot failed; trying again", exc_info=error)
+            log.error("sending a message to a bot failed; trying again", exc_info=error)
             self._retry_later(bot, queue, RETRY_LIMIT_S)
             self._show_failure(bot, queue, queue.attempt_id)
         if bot.queues.get(queue.channel) is queue and queue.timer is None:
@@ -342,7 +342,7 @@ class Bots:
             async with asyncio.timeout(ANSWER_TIMEOUT_S):
                 await self._request_answer(bot, slot, answer)
         except TimeoutError:
-            answer.error = f"no end within {ANSWER_TIMEOUT_S:.0f} s"
+            answer.error = f"the bot did not finish its answer within {ANSWER_TIMEOUT_S:.0f} s"
             if not answer.has_begun:
                 raise BadResponse(answer.error) from None
         except CutOff as fault:
@@ -353,10 +353,12 @@ class Bots:
             drop_tracebacks(fault)
             # A part that users have seen stays.
             answer.error, answer.is_broken = str(fault), True
-            self._record_error(bot, answer.error, "its answer stays incomplete")
+            self._record_error(bot, answer.error, "users keep the incomplete answer that they have already received")
         # Each cause has its own line. Without their numbers, there are few.
         if answer.error and not answer.is_broken and self._log_throttle((bot.uid, re.sub(r"\d", "", answer.error))):
-            log.warning("an answer of the bot %s stays incomplete (%s)", printable(bot.uid), answer.error)
+            log.warning(
+                "an answer from the bot %s was cut off, and is not retried (%s)", printable(bot.uid), answer.error
+            )
 
     async def _request_answer(self, bot: BotQueues, slot: int, answer: Answer) -> None:
         """Send a question to the bot's program or plugins, and read the response. Users see a stream's text at once."""
@@ -456,7 +458,11 @@ class Bots:
             self._retry_later(bot, queue, _LOG_PAUSE_S)
             return
         if self._log_throttle(f"{bot.uid} given up"):
-            log.warning("giving up on a question to the bot %s after %d attempts", printable(bot.uid), first.failures)
+            log.warning(
+                "the bot %s failed to answer a message in %d attempts; skipping that message",
+                printable(bot.uid),
+                first.failures,
+            )
         self.counts[FAILED] += 1
         bot.finish(queue)
 

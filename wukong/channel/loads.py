@@ -114,7 +114,7 @@ def refuse_if_oversized(state: State, command: Command) -> None:
             if (size := bot_questions_bound(state, command).size_bytes) > MAX_BOT_COPIES_BYTES:
                 raise TooMuchToWrite(
                     f"the copies of this message for the channel's bots would take {size} bytes; the limit is "
-                    f"{MAX_BOT_COPIES_BYTES}. Send a smaller payload, or have the message stored"
+                    f"{MAX_BOT_COPIES_BYTES}. Send a smaller payload, or send the message without no_persist"
                 )
             if not command.is_cmd and not command.flags & NO_PERSIST:
                 _check_mentions(state, command.channel, command.payload)

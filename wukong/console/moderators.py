@@ -18,7 +18,7 @@ from wukong.errors import RequestRefused
 
 MODERATION_ONLY: Final = "moderators can only use the Moderation page"
 NOT_REPORTED: Final = "this message has no open report, so a moderator cannot delete it"
-OTHER_NAME: Final = "`by` must be the moderator's own name"
+OTHER_NAME: Final = "`by` must be the name of the moderator who is logged in"
 
 
 def moderator_middleware(moderator_of: Callable[[web.Request], str], reports: Reports) -> Any:

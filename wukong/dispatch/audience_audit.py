@@ -80,7 +80,7 @@ class AudienceAudit:
             try:
                 self.check_some_channels()
             except Exception:
-                log.exception("the background check of the channels' live delivery lists failed")
+                log.exception("the background self-check of message delivery failed with an unexpected error")
 
     def check_some_channels(self) -> None:
         """Audit the fan-out index of a few random channels within TIME_LIMIT_S, only counting and logging errors."""
@@ -125,7 +125,13 @@ class AudienceAudit:
         self.differences += 1
         self._lines_left -= 1
         if self._lines_left >= 0:
-            log.error("audit: %s of channel %s (type %d) %s", uid, channel.id, channel.type, problem)
+            log.error(
+                "the delivery self-check found a bug; please report it: user %s of channel %s (type %d) %s",
+                uid,
+                channel.id,
+                channel.type,
+                problem,
+            )
 
     def _is_missing(self, uid: str, audience: Mapping[int, LocalSession]) -> bool:
         """Whether a channel's fan-out index lacks a logged-in session of the user. Logins in progress do not count."""

@@ -241,7 +241,7 @@ async def test_too_many_rows_are_refused_without_a_filter(stack: Stack) -> None:
         name = f"g{number // 200}"
         await stack.execute(name, PutChannel(ChannelId(2 + number % 200, name), None, ["m"]))
     assert len({stack.node.slot(f"g{number}") for number in range(3)}) < 3
-    with pytest.raises(RequestRefused, match="filter by an id"):
+    with pytest.raises(RequestRefused, match="narrow it with a uid or channel_id"):
         await narrow.find_conversations()
     assert (await narrow.find_conversations(uid="m"))[0]
 

@@ -143,7 +143,7 @@ BAD_FORMS = {
     "an epilogue": (FILE + END + bytes(MIB), 413, "65536 bytes"),
     "many headers": (FILE_HEAD + b"a: b\r\n" * MIB, 413, "headers"),
     "no file": (FIELD * 500 + END, 400, "no file"),
-    "no end": (FILE[:-4], 400, "ends before its file"),
+    "no end": (FILE[:-4], 400, "is truncated in the middle of the file"),
 }
 
 

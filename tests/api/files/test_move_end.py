@@ -41,7 +41,7 @@ async def moved(site):
 async def test_only_uploads_wait_for_a_node_with_the_old_store(site, moved):
     nodes, takes_uploads = moved
     assert not await takes_uploads()
-    assert "restart every node" in (await site.api.get("/file/status"))["detail"]
+    assert "on every node, and restart" in (await site.api.get("/file/status"))["detail"]
     assert await site.download(site.url) == DATA
     await site.api.post("/file/delete", {"file": site.url})
     assert id_of(site.url) not in site.stored()

@@ -200,7 +200,7 @@ async def test_only_an_operator_opens_the_files_and_not_against_a_configuration(
 
         site.files.access.is_required = True
         refusal = await site.api.call("POST", "/file/access", {"access": "link"})
-        assert (refusal.status, "remove wukong.files.access" in refusal.text) == (409, True)
+        assert (refusal.status, "wukong.files.access is set to members; remove" in refusal.text) == (409, True)
         site.files.access.is_required = False
         await site.api.post("/file/access", {"access": "link"})
         assert await site.download(url) == await site.download(keyed) == DATA

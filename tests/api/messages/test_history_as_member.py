@@ -94,5 +94,5 @@ async def test_the_server_remembers_a_limited_number_of_absences(api: Api, absen
 
 
 async def test_as_member_is_rejected_where_it_would_have_no_effect(api: Api) -> None:
-    for fields, text in (({"pull_mode": 0}, "pull_mode 1"), ({"channel_id": "g____cmd"}, "command messages")):
+    for fields, text in (({"pull_mode": 0}, "`pull_mode` 1"), ({"channel_id": "g____cmd"}, "command messages")):
         assert text in await api.refused("/channel/messagesync", GROUP | AS_MEMBER | fields)

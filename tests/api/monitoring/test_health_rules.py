@@ -170,7 +170,7 @@ CASES = {
     "a member that rejects clients": (three_nodes(health="lags"), ["node 3 is not serving clients: lags"]),
     "only a large lag is a problem": (
         cluster_status(node_status(1), node_status(2, lag_entries=5), node_status(3, lag_entries=12_345), slots=[LED]),
-        ["node 3 is 12,345 entries behind"],
+        ["node 3 is 12,345 Raft log entries behind"],
     ),
     "differing settings are listed with their nodes": (
         cluster_status(*map(node_status, ALL), slots=[LED], settings_differ=["token_auth_on", "1002:manager_uid"]),
@@ -287,7 +287,7 @@ NODE_CASES = {
     ),
     "a clock that was put back": (
         NodeMetrics(clock_jump_s=-28_800.5),
-        ["warning node 7 started with a clock 8 h behind the newest time in its log"],
+        ["warning node 7 started with a clock that was 8 h behind the newest timestamp in its Raft log"],
     ),
     "a clock a little behind the log": (NodeMetrics(clock_jump_s=-59), []),
     "a clock an hour ahead of the others": (
@@ -316,7 +316,7 @@ NODE_CASES = {
     ),
     "a clone in the file store": (
         NodeMetrics(file_store_problem="unreachable", file_store_failed_step="clone"),
-        ["error a clone and its original use the same file store, so neither deletes files"],
+        ["error this cluster and a copy of it (a clone) use the same file store, so neither deletes files"],
     ),
     "files that wait for the upgrade": (NodeMetrics(file_store_problem="upgrade", uptime_s=999), []),
     "a store that a starting node has not claimed yet": (NodeMetrics(file_store_problem="unclaimed", uptime_s=59), []),
@@ -377,8 +377,8 @@ NODE_CASES = {
         NodeMetrics(tokens_wanted=True, checks_tokens=True),
         [
             (
-                "warning tokenAuthOn is on in a node's configuration, but off in the cluster's settings: only nodes "
-                "with this configuration reject clients without a valid token"
+                "warning tokenAuthOn is on in a node's configuration, but off in the cluster's settings, so only the "
+                "nodes whose configuration enables it reject clients without a valid token"
             )
         ],
     ),
@@ -423,11 +423,11 @@ NODE_CASES = {
     ),
     "a busy thread beside idle cores": (
         NodeMetrics(workers_for_load=6),
-        ["warning node 7 is busy while CPU cores are idle: its CPU and memory limits allow 6 workers"],
+        ["warning node 7 has too few worker processes for its load: its CPU and memory limits allow 6 workers"],
     ),
     "busy workers, and room for more": (
         NodeMetrics(workers=2, workers_for_load=3),
-        ["warning node 7 is busy while CPU cores are idle: its CPU and memory limits allow 3 workers"],
+        ["warning node 7 has too few worker processes for its load: its CPU and memory limits allow 3 workers"],
     ),
     "as many busy workers as fit": (NodeMetrics(workers=6, workers_for_load=6), []),
     "too little memory for the chats": (

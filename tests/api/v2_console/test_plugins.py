@@ -129,7 +129,9 @@ async def test_a_plugin_sends_and_reads_messages(env: Served) -> None:
     assert read == "0 ChannelRanges(channels=[])"
     channels = await plugin_call(env, "/conversation/channels", uid="alice")
     assert channels == "0 Channels(channels=[Channel(channel_id='lunch', channel_type=2)])"
-    assert await plugin_call(env, "/message/send", **TO_LUNCH) == "1 the payload is empty"
+    assert (
+        await plugin_call(env, "/message/send", **TO_LUNCH) == "1 the payload of the plugin's message must not be empty"
+    )
     assert await plugin_call(env, "/nowhere") == "2 /nowhere: this server does not support this plugin call"
 
 
@@ -141,7 +143,9 @@ async def test_a_stream_of_a_plugin_is_a_message_with_events(env: Served) -> Non
         payload = json.dumps({"type": 1, "content": text})
         assert (await plugin_call(env, "/stream/write", stream_no=number, payload=payload)).startswith("0 Sent(")
     assert await plugin_call(env, "/stream/close", stream_no=number) == "0 Empty()"
-    assert (await plugin_call(env, "/stream/write", stream_no=number, payload="late")).startswith("1 no such stream")
+    assert (await plugin_call(env, "/stream/write", stream_no=number, payload="late")).startswith(
+        "1 this plugin has no open stream"
+    )
     (message,) = env.stack.messages(LUNCH)
     synced = await env.api.post("/message/eventsync", {**TO_LUNCH, "client_msg_no": message.client_msg_no})
     (lane,) = synced["data"]["events"]

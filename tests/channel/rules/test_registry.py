@@ -44,9 +44,12 @@ def test_a_command_without_a_rule_fails_at_import(module: str) -> None:
 @pytest.mark.parametrize(
     ("decorator", "advice"),
     [
-        ("@rule(Wave, subjects=NoSubjects.CANNOT_UNDO)", "the rule of Wave lacks its bound: add `bound=`"),
-        ("@rule(Wave, bound=only_own_rows)", "the rule of Wave lacks its subjects: add `subjects=`"),
-        ("@rule(Disband, bound=only_own_rows, subjects=NoSubjects.CANNOT_UNDO)", "Disband has two rules"),
+        (
+            "@rule(Wave, subjects=NoSubjects.CANNOT_UNDO)",
+            "the @rule for Wave lacks a bound on how much it writes: add `bound=`",
+        ),
+        ("@rule(Wave, bound=only_own_rows)", "the @rule for Wave lacks its subjects: add `subjects=`"),
+        ("@rule(Disband, bound=only_own_rows, subjects=NoSubjects.CANNOT_UNDO)", "the command Disband has two rules"),
     ],
 )
 def test_an_incomplete_or_second_rule_fails_at_import(decorator: str, advice: str) -> None:

@@ -49,5 +49,5 @@ def test_a_row_ends_with_its_last_group_that_is_set(row: Outer, encoded: list[ob
 )
 def test_a_tail_that_would_change_old_rows_is_refused(tail: list[tuple[str, type, int]]) -> None:
     kind = msgspec.defstruct("Row", [("old", int, 0), *tail], namespace={"optional_tail": (("new",),)})
-    with pytest.raises(TypeError, match=r"Row\.optional_tail must list its last fields"):
+    with pytest.raises(TypeError, match=r"Row\.optional_tail must list the last fields"):
         build_row_encoder(kind)

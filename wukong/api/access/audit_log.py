@@ -99,7 +99,11 @@ class AuditLog:
             if self._path is not None and self._path.exists():
                 self._entries.extend(msgspec.json.decode(self._path.read_bytes(), type=list[AuditEntry]))
         except (OSError, msgspec.DecodeError) as error:
-            log.warning("cannot read %s, so its audit entries are missing: %s", self._path, type(error).__name__)
+            log.warning(
+                "cannot read %s, so the audit log starts without its earlier entries: %s",
+                self._path,
+                type(error).__name__,
+            )
 
     def _save(self, data: bytes) -> None:
         assert self._path is not None
@@ -117,7 +121,7 @@ class AuditLog:
             await asyncio.to_thread(self._save, msgspec.json.encode(list(self._entries)))
         except OSError as error:
             self._is_saved = False
-            log.warning("cannot write the audit log to %s: %s", self._path, error.strerror)
+            log.warning("cannot write the audit log to %s: %s; retrying every second", self._path, error.strerror)
 
     async def run(self) -> None:
         """Save new entries every SAVE_INTERVAL_S until cancelled."""

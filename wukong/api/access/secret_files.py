@@ -42,7 +42,11 @@ def load_or_create_secret(path: Path, *, accept_readable: bool = False) -> str:
         file.flush()
         sync_file(handle)
         if os.fstat(handle).st_mode & _OTHER_USERS:
-            log.warning("%s is readable by other users, because its file system does not support permissions", path)
+            log.warning(
+                "the secret in %s is readable by other users, because its file system does not support permissions; "
+                "move the data directory to a file system that does",
+                path,
+            )
     return secret
 
 

@@ -78,7 +78,7 @@ class Erasing:
     async def erase_within(self, body: EraseBody, budget: TimeBudget) -> ErasedShape:
         """Erase a user's messages and then their other files. Messages that the user sends meanwhile may remain."""
         channel, uid = requested_channel(body), check_id(body.uid)
-        refuse_if(not uid.strip(), "uid is missing")
+        refuse_if(not uid.strip(), "uid is missing; specify the user whose messages to erase")
         if not body.cursor:
             await self._record_erasure(uid, channel)
             for store in self._content_stores:

@@ -82,7 +82,7 @@ class RetentionRuns:
                 log.warning("retention failed in slot %d: %s; retrying in the next pass", slot, fault)
             except Exception:
                 # An unexpected error in one slot must not stop the work in others.
-                log.exception("retention failed in slot %d", slot)
+                log.exception("retention failed in slot %d with an unexpected error; retrying in the next pass", slot)
         return run.search_s
 
     @operator_post("/retention/run", example=EXAMPLE_GROUP)

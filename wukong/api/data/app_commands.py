@@ -86,4 +86,8 @@ class AppCommands:
             )
         except Unavailable as error:
             # The change itself is stored, and apps fetch it when the chat is opened.
-            log.warning("apps may not have received the command %s: %s", content["cmd"], error)
+            log.warning(
+                "clients may have missed the command message %s: %s; they fetch the change when the chat is opened",
+                content["cmd"],
+                error,
+            )

@@ -118,7 +118,7 @@ class NodeRpc:
         return dict(zip(nodes, responses, strict=True))
 
     async def _call_remote(self, node: int, name: str, args: Body) -> bytes:
-        raise Unavailable(f"node {node} is unknown to this node")
+        raise Unavailable(f"node {node} is not a known member of the cluster; check the node id")
 
 
 class ClusterRpc(NodeRpc):
@@ -178,7 +178,7 @@ class ClusterRpc(NodeRpc):
         return b"true"
 
     async def _call_remote(self, node: int, name: str, args: Body) -> bytes:
-        unreachable = Unavailable(f"node {node} cannot be reached now")
+        unreachable = Unavailable(f"node {node} cannot be reached now; check that it is running, and try again")
         if len(self._pending) >= PENDING_CALLS_LIMIT_COUNT:
             raise Unavailable("too many requests to other nodes are in progress; try again")
         self._next_id += 1

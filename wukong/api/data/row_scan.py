@@ -93,7 +93,9 @@ class RowScan:
         seen = 0
         async for slot, rows in self._slots.scan_pages(read_page, _PAGE_ROWS):
             if seen > self._rows_limit:
-                raise RequestRefused(f"the query would scan more than {self._rows_limit} rows; filter by an id")
+                raise RequestRefused(
+                    f"the query would scan more than {self._rows_limit} rows; narrow it with a uid or channel_id"
+                )
             seen += _PAGE_ROWS
             for row in rows:
                 yield slot, row

@@ -65,7 +65,7 @@ class Peer:
     async def call(self, method: Method[A, R], argument: A) -> R:
         """Raises Unavailable if the handler does, or the process ends. The caller sets the time limit."""
         if len(self._pending) >= PENDING_LIMIT_COUNT:
-            raise Unavailable("too many calls between the processes of this node; try again")
+            raise Unavailable("this node is overloaded: too many calls between its processes are pending; try again")
         number = next(self._numbers)
         future = self._pending[number] = asyncio.get_running_loop().create_future()
         self._send(Call(number, method.name, encode_value(argument)))
@@ -105,7 +105,7 @@ class Peer:
         except Unavailable as error:
             answer = Answer(call.number, b"", str(error) or "unavailable")
         except Exception:
-            log.exception("the call %s of another process of this node failed", call.name)
+            log.exception("failed to handle the internal call %s from another process of this node", call.name)
             answer = Answer(call.number, b"", "internal error")
         self._send(answer)
 

@@ -31,8 +31,8 @@ MayRead = Callable[[FileRow], bool]
 """Whether a file exists for a request, by this node's state. Raises RequestRefused if the request may not have it."""
 
 AWAITS_UPGRADE: Final = (
-    "wukong.files.access is members, so this node serves no files until the cluster's log format is "
-    f"{PRIVATE_FILES_FORMAT}: run `wukong cluster upgrade` once every node has the new version"
+    "wukong.files.access is set to members, so this node serves no files until the upgrade to log format "
+    f"{PRIVATE_FILES_FORMAT} is finished: run `wukong cluster upgrade` once every node has the new version"
 )
 _KEY_VERSION_BYTES: Final = 8
 _INTERVAL_S: Final = 0.5
@@ -99,7 +99,8 @@ class FileAccess:
         await self._close_if_required()
         if (secret := self._secret) is None and self._can_require:
             raise Unavailable(
-                "files were just made public, but this node's wukong.files.access makes them private again; try again"
+                "file access is switching back to private, because this node's wukong.files.access is set to members; "
+                "try again"
             )
         if secret is None:
             return None

@@ -162,7 +162,10 @@ class FileAdmin:
             await self._nodes.call_all(_REQUIRES_MEMBERS, {}, bool, _CALL_TIMEOUT_S) if body.access == "link" else {}
         )
         if closing := ", ".join(f"node {node}" for node in sorted(answers) if answers[node]):
-            text = f"the files stay private: remove wukong.files.access from the configuration, and restart {closing}"
+            text = (
+                "files cannot be made public while wukong.files.access is set to members; remove that setting, and "
+                f"restart {closing}"
+            )
             raise RequestRefused(text, status=409)
         await self._files.access.set_mode(body.access)
         return AccessAnswer([node for node in sorted(answers) if answers[node] is None])

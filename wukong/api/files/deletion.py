@@ -105,7 +105,11 @@ class FileSweeper:
                     await self.sweep()
             except Exception as error:
                 # Without this task, no erasure would meet its deadline, and nothing would say so.
-                log.error("deleting files has failed: %s", format_exception(error), extra=INTERNAL_ERROR)
+                log.error(
+                    "the background deletion of files failed, and will be retried: %s",
+                    format_exception(error),
+                    extra=INTERNAL_ERROR,
+                )
 
     async def sweep(self) -> None:
         """Delete all that is due. The slots take turns, so that a backlog in one delays no other's erasures."""

@@ -128,7 +128,9 @@ class Files:
             return RequestRefused(
                 "the server's file store is full; its operator must free up space", status=507, error_code="store_full"
             )
-        return RequestRefused("files are not available now; try again", status=503, error_code="unavailable")
+        return RequestRefused(
+            "the server's file store is temporarily unavailable; try again", status=503, error_code="unavailable"
+        )
 
     def metrics(self) -> list[MetricSpec]:
         return [

@@ -111,7 +111,8 @@ class Holder:
                 return
             if loop.time() >= deadline_s:
                 raise DeletionsPaused(
-                    f"the cluster is still checking that no clone of it uses {self._store.location}; try again later"
+                    "file deletion is paused, because the cluster is still checking that no clone of it uses "
+                    f"{self._store.location}; try again later"
                 )
             await asyncio.sleep(CHECK_INTERVAL_S / 5)
 
@@ -126,7 +127,7 @@ class Holder:
             # A store that is down has a problem of its own, which may end sooner.
             if await self._ownership.check() is None:
                 self.failure = (
-                    "file deletion is paused, because the node cannot check whether a clone of it uses the same file "
+                    f"file deletion is paused, because the node cannot check whether a clone of it uses the same file "
                     f"store: {error}"
                 )
         await self._ask_other_nodes()

@@ -76,7 +76,9 @@ class Ownership:
     def __init__(self, slots: Slots, store: FileStore) -> None:
         self.store = store
         self.identity: Identity | None = None
-        self.problem: StoreProblem | None = StoreProblem("unclaimed", f"{store.location} has not been checked yet")
+        self.problem: StoreProblem | None = StoreProblem(
+            "unclaimed", f"the file store {store.location} has not been checked yet; try again in a moment"
+        )
         self._slots = slots
 
     @property
@@ -100,7 +102,11 @@ class Ownership:
             async with asyncio.timeout(_CHECK_TIMEOUT_S):
                 problem = await self._find_problem()
         except TimeoutError:
-            problem = StoreProblem("unreachable", f"{self.store.location} does not respond")
+            problem = StoreProblem(
+                "unreachable",
+                f"the file store {self.store.location} does not respond; check that it is online and reachable from "
+                "this node",
+            )
         except StoreError as error:
             problem = StoreProblem("unreachable", str(error))
         except Unavailable:
@@ -128,7 +134,10 @@ class Ownership:
     async def _find_problem(self) -> StoreProblem | None:
         state = self._slots.local_slot_state(0)
         if state.settings.format < FILES_FORMAT or not state.installation_id or is_content_epoch_due(state):
-            return StoreProblem("upgrade", "run `wukong cluster upgrade` once every node has the new version")
+            return StoreProblem(
+                "upgrade",
+                "the upgrade is not finished; run `wukong cluster upgrade` once every node has the new version",
+            )
         was_claimed = (claim := self._claim()) is not None and claim.is_complete
         owner = await read_owner(self.store)
         if self.identity is not None:
@@ -139,10 +148,13 @@ class Ownership:
         if (problem := self._judge(owner)) is not None:
             return problem
         if owner is not None and owner.awaits_nodes:
-            text = f"the files have moved to {self.store.location}; restart every node with it, and uploads resume"
+            text = (
+                f"the files have moved to {self.store.location}; to resume uploads, configure this file store on every "
+                "node, and restart the nodes"
+            )
             return StoreProblem("moving", text, allows_deletions=True)
         if not await self.store.has_room():
-            text = f"the disk of {self.store.location} is nearly full; make room there"
+            text = f"the disk of {self.store.location} is nearly full; free up space on it"
             return StoreProblem("full", text, allows_deletions=True)
         return None
 
@@ -203,8 +215,8 @@ class Ownership:
             raise RequestRefused(problem.text, status=409)
         if owner is None and self._claim() is None:
             raise RequestRefused(
-                f"{self.store.location} contains files, but this cluster has never had any; configure an empty file "
-                "store",
+                f"{self.store.location} contains files, but this cluster has never stored a file, so they are not its "
+                "own; configure an empty file store",
                 status=409,
             )
         if owner is not None and owner.epoch != own.epoch:

@@ -92,6 +92,8 @@ def _refusal_for(request: web.Request, error: Exception) -> RequestRefused:
         return no_such_file()
     if isinstance(error, Unavailable | ConnectionError):
         # Their texts may name nodes and disks.
-        return RequestRefused("files are not available now; try again", status=503, error_code="unavailable")
+        return RequestRefused(
+            "the server is temporarily unable to handle files; try again", status=503, error_code="unavailable"
+        )
     log_internal_error(request, error)
     return RequestRefused("internal error", status=500, error_code="internal_error")

@@ -386,7 +386,7 @@ def _reader_for(hint: Any) -> _Reader:
         return _reader_for(typing.get_args(hint)[0])
     if isinstance(hint, type) and issubclass(hint, msgspec.Struct):
         return _struct_reader(hint)
-    raise TypeError(f"a body cannot hold {hint}")
+    raise TypeError(f"the type {hint} is not supported for a field of a request body")
 
 
 def _zero_value(hint: Any) -> Any:

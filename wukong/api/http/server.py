@@ -75,5 +75,5 @@ class ApiServer:
         if cleanup.done():
             cleanup.result()
         else:
-            log.warning("HTTP requests did not stop in time; abandoning them")
+            log.warning("some HTTP requests did not finish within the shutdown timeout; shutting down without them")
             cleanup.cancel()

@@ -140,7 +140,7 @@ class PluginAdmin:
                 with contextlib.suppress(RequestRefused, Unavailable):
                     if await self._call_node(node, _RECEIVE, {"plugin": name, "packet": _pack(packet)}, bool):
                         return
-        raise Unreachable(f"the plugin {name} is not running")
+        raise Unreachable(f"the plugin {name} is not running on any reachable node")
 
     async def _handle_receive(self, args: Body) -> bytes:
         return _pack(self._plugins.receive(*_unpack_call(args, "packet", RecvPacket)))

@@ -61,7 +61,10 @@ class PluginStreams:
 
     async def open(self, plugin: str, request: SendRequest) -> StreamNumber:
         """Start a plugin's stream: send its message, which clients without events show, and return the stream's id."""
-        refuse_if(len(self._open) >= OPEN_LIMIT_COUNT, "too many open streams; close those that are done")
+        refuse_if(
+            len(self._open) >= OPEN_LIMIT_COUNT,
+            "plugins have too many open streams; close finished streams before opening another",
+        )
         request.from_uid = request.from_uid or self._slots.settings.system_uid
         number = request.client_msg_no or uuid.uuid4().hex
         sent = await self._messages.send(
@@ -104,7 +107,9 @@ class PluginStreams:
     def _find(self, plugin: str, name: str) -> _Stream:
         stream = self._open.get(name)
         if stream is None or stream.plugin != plugin:
-            raise RequestRefused("no such stream; it may have timed out")
+            raise RequestRefused(
+                "this plugin has no open stream with this id; the stream may have been closed or timed out"
+            )
         return stream
 
     def on_plugin_disconnected(self, plugin: str) -> None:

@@ -30,7 +30,8 @@ CLOSED: Final = (
     "true`; ask the operator to set that on every node"
 )
 _KEEPS_LOGGING_IN: Final = (
-    "the user keeps logging in, so their newest messages may remain; ban them with /user/ban, and erase them again"
+    "the user keeps logging in, so their newest messages may remain; ban the user with /user/ban, and repeat the "
+    "erasure"
 )
 
 

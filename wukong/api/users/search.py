@@ -72,7 +72,7 @@ class UserSearch:
     @get("/user/search", example={"text": "ali"}, for_operators=True, has_cors=True, for_back_ends=True)
     async def search(self, query: PeopleQuery) -> PeopleShape:
         """Find users by a part of their uid (not in WuKongIM); for operators."""
-        refuse_if(not query.text, "text is missing")
+        refuse_if(not query.text, "`text` is missing; specify a part of the uid to search for")
         text, position = check_id(query.text), self._parse_cursor(query.cursor)
         limit = page_size(query.limit, DEFAULT_LIMIT, MAX_LIMIT)
         async with self._full_scan.exclusive():

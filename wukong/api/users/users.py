@@ -152,7 +152,7 @@ class Users:
         uids = await _check_system_uids(body.uids)
         refuse_if(
             _total_bytes(uids) + _total_bytes(await self.system_uids() or []) > SYSTEM_UIDS_BYTES,
-            f"too many system accounts; the limit is {SYSTEM_UIDS_BYTES // KIB} KiB of uids",
+            f"too many system accounts; their uids must not exceed {SYSTEM_UIDS_BYTES // KIB} KiB in total",
         )
         if uids:
             await self._slots.execute_in_slot(_SYSTEM_SLOT, UpdateSystemUids(OP_ADD, uids))
@@ -191,7 +191,9 @@ class Users:
 async def _check_system_uids(uids: list[str]) -> list[str]:
     """Return a request's system accounts without duplicates. Raises RequestRefused if they exceed one command."""
     distinct = await distinct_uids(uids, check_new_id)
-    text = f"too many system accounts at once; the limit is {COMMAND_IDS_BYTES // KIB} KiB of uids"
+    text = (
+        f"too many system accounts in one request; their uids must not exceed {COMMAND_IDS_BYTES // KIB} KiB in total"
+    )
     refuse_if(_total_bytes(distinct) > COMMAND_IDS_BYTES, text)
     return distinct
 

@@ -291,7 +291,7 @@ class ClusterRoutes:
         """Get this node's replica of a slot."""
         replicas = await self.list_replicas(path_int(request, "id"))
         own = next((replica for replica in replicas if replica.replica_id == self._admin.node_id), None)
-        refuse_if(own is None, "this node does not store the slot")
+        refuse_if(own is None, "this node has no replica of the slot; send the request to another node")
         return msgspec.convert(own, LocalReplica, from_attributes=True)
 
     @get(f"{_SLOT}/replicas", is_legacy=True, has_cors=False)

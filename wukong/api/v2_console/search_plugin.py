@@ -27,7 +27,9 @@ _MAX_FOUND = 1_000
 """Messages that are searched for, on all pages together, so `total` does not exceed it."""
 _READS_LIMIT_COUNT = 10
 """Pages of the text search that one request reads."""
-_TOO_BROAD = "too many messages have these words but are hidden or filtered out; add words, a channel or a time range"
+_TOO_BROAD = (
+    "the search is too broad: too many of its matches are hidden or filtered out; add words, a channel or a time range"
+)
 
 
 class PluginPayload(msgspec.Struct, frozen=True):

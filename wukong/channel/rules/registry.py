@@ -58,11 +58,14 @@ def rule(
     reads, which a node with a cold store prefetches. They never change a result."""
     name = kind.__name__
     if bound is None:
-        raise TypeError(f"the rule of {name} lacks its bound: add `bound=` with a function, or `bounds.only_own_rows`")
+        raise TypeError(
+            f"the @rule for {name} lacks a bound on how much it writes: add `bound=` with a function, or "
+            "`bounds.only_own_rows`"
+        )
     if subjects is None:
-        raise TypeError(f"the rule of {name} lacks its subjects: add `subjects=` with a function, or a `NoSubjects`")
+        raise TypeError(f"the @rule for {name} lacks its subjects: add `subjects=` with a function, or a `NoSubjects`")
     if kind in DECLARED:
-        raise TypeError(f"{name} has two rules")
+        raise TypeError(f"the command {name} has two rules; remove one of its @rule functions")
     is_in_range = build_validator(kind)
     validator = is_in_range if is_valid is None else lambda command: is_in_range(command) and is_valid(command)
 

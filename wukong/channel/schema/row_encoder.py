@@ -32,7 +32,10 @@ def _shortened(kind: type[msgspec.Struct], row: str) -> str:
     names = [name for group in tail for name in group]
     length = len(fields(kind)) - len(names)
     if [field.name for field in fields(kind)[length:] if not _default(field)] != names:
-        raise TypeError(f"{kind.__name__}.optional_tail must list its last fields in order, each with a false default")
+        raise TypeError(
+            f"{kind.__name__}.optional_tail must list the last fields of the class in order, and each must have a "
+            "falsy default"
+        )
     source = _first_fields(kind, row, length)
     for group in tail:
         length += len(group)
