@@ -69,7 +69,8 @@ async def interrupted(importing: Import, old: OldServer, calls: int, number: sig
         process.send_signal(number)
     _, err = await asyncio.wait_for(process.communicate(), 30)
     if number is signal.SIGINT and process.returncode != 0:
-        assert (process.returncode, err.splitlines()) == (130, [b"wukong: run the same command again to resume"])
+        advice = b"wukong: the import is incomplete; run the same command again to resume"
+        assert (process.returncode, err.splitlines()) == (130, [advice])
 
 
 async def compare_logs(data: OldData, api: Api) -> int:

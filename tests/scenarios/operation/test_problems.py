@@ -173,7 +173,7 @@ async def test_a_leader_with_a_wrong_clock_dates_webhooks_with_the_time_of_the_o
 
 
 async def test_all_nodes_name_the_workers_that_fit_a_busy_node_with_idle_cores(faulty: Faulty) -> None:
-    text = "node 3 is busy while CPU cores are idle: its CPU and memory limits allow 6 workers"
+    text = "node 3 has too few worker processes for its load: its CPU and memory limits allow 6 workers"
     with faulty.fault("cores"):
         for node in faulty.nodes:
             await until(lambda node=node: problems(node).get("busy") == text)

@@ -99,7 +99,7 @@ def test_the_job_makes_up_for_a_failed_full_backup(machine: Machine) -> None:
     machine.begin_next_day()
     with (machine.backups / ".lock").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        assert "another job" in machine.run(CRON_JOB, succeeds=False)
+        assert "another backup job" in machine.run(CRON_JOB, succeeds=False)
     machine.configure(WUKONG_API=f"{machine.node.http_url}/wrong")
     machine.run(CRON_JOB, succeeds=False)
     assert machine.kinds() == ["full", "incremental"]
@@ -112,7 +112,7 @@ def test_the_job_warns_when_an_hourly_backup_becomes_a_full_one(machine: Machine
     mail_of_cron = f"exec 2>&1; {CRON_JOB}"
     assert machine.run(mail_of_cron) == machine.run(mail_of_cron) == ""
     machine.run("set -a; . /etc/wukong/backup.env; wukong purge --yes")
-    assert "shortens the period that is kept" in machine.run(mail_of_cron)
+    assert "will be deleted a day earlier" in machine.run(mail_of_cron)
     assert machine.kinds() == ["full", "incremental", "full"]
 
 
@@ -132,7 +132,7 @@ def test_a_backup_that_is_damaged_on_the_disk_takes_the_place_of_no_other(machin
     damage = "import wukong.backup.slot_file as m; m.sync_file = lambda fd: __import__('os').pwrite(fd, b'xx', 40)"
     arguments = "backup", "job", str(machine.backups), "--keep=1", f"--api={machine.node.http_url}", f"--token={TOKEN}"
     assert forkserver(ROOT).start(list(arguments), machine.folder / "log", damage).wait(90) == 1
-    assert "damaged on the disk" in (machine.folder / "log").read_text()
+    assert "the new backup failed verification" in (machine.folder / "log").read_text()
     assert list(machine.backups.glob("*Z")) == [first]
 
 

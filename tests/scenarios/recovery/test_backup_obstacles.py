@@ -61,7 +61,7 @@ def test_the_job_goes_on_beside_backups_and_state_files_of_root(site: Site) -> N
     (site.backups / "2999-01-01T000000.000Z").mkdir(0o700)
     done = run_job(site)
     assert all(name in done.output for name in (newest.path.name, ".lock", ".last-full-day")), done.output
-    assert "lacks the files that restic could not read" in done.output
+    assert "incomplete, because restic could not read the files" in done.output
     # Without its record of the day, the job must not take a full backup and prune every hour.
     assert backups_of(site)[-1].manifest.base == oldest.manifest.id
     for line in done.commands_after("To fix this, run as root"):

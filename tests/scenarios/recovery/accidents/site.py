@@ -127,7 +127,7 @@ class Site:
             # On a failure, a restore first shows whether that loses messages.
             assert done.status, f"the job succeeds with two histories:\n{done.output}\n{self.try_restore().output}"
         elif len(record.ends()) == 1 and limit_bytes < 0 and not is_damaged and not self._has_harmed_files():
-            assert done.status == 0 or "the repository has" in done.output, done.output
+            assert done.status == 0 or "the restic repository has" in done.output, done.output
             kept_count = sum(each.is_full for each in record.present())
             assert not is_daily or kept_count == min(KEEP_COUNT, full_count + 1), done.output
         assert "copied the directory with restic" in done.output, done.output
