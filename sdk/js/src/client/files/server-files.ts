@@ -10,7 +10,7 @@ import { findFileId, toPresentUrl } from "./urls.js";
 
 const NOT_FORWARDED =
   "the server's files are private, but the backend does not forward the call file_urls: " +
-  "upgrade wukong-im-client in the backend to 0.9 or later, or forward file_urls like the history call";
+  "upgrade its wukong-im-client to 0.9 or later, or forward file_urls like the history call";
 
 export function isFileAddress(url: unknown): boolean {
   return findFileId(url) !== undefined;
