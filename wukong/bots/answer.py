@@ -49,7 +49,9 @@ class Answer:
             payload, reason = await check_answer(hooks, self.reply, payload)
             if reason:
                 await self.reply.abandon()
-                raise ReplyRefused(f"wukong.beforeSend, {reason_text(reason)} (reason {reason})")
+                raise ReplyRefused(
+                    f"a pre-send hook in wukong.beforeSend returned {reason_text(reason)} (reason {reason})"
+                )
         if payload is not None:
             await self.reply.send_whole(payload)
         else:

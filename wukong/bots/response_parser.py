@@ -101,7 +101,10 @@ def parse_payload(body: bytes) -> bytes | None:
             return payload
         return b64decode(msgspec.json.decode(payload, type=str), validate=True)
     except (msgspec.MsgspecError, UnicodeDecodeError, binascii.Error, ValueError):
-        raise BadResponse('the response of the bot must be {"payload": {…}}, {"payload": "BASE64"} or {}') from None
+        raise BadResponse(
+            'the bot sent an invalid response; its service must return {"payload": {…}} or {"payload": "BASE64"} to '
+            "reply, or {} to send no reply"
+        ) from None
 
 
 def parse_text(payload: bytes) -> str | None:

@@ -128,9 +128,9 @@ def refuse_if_oversized(state: State, command: Command) -> None:
 
 
 def _check_mentions(state: State, channel: ChannelId, payload: bytes) -> None:
-    if (size := mention_index(state, channel, payload).size_bytes) > MAX_MENTION_INDEX_BYTES:
+    if mention_index(state, channel, payload).size_bytes > MAX_MENTION_INDEX_BYTES:
         raise TooMuchToWrite(
-            f"too many mentions for a channel id of {len(channel.id.encode())} bytes: their index would take {size} "
-            f"bytes, and the limit is {MAX_MENTION_INDEX_BYTES}. Mention fewer users, or run `wukong cluster upgrade`",
+            "the message contains too many mentions; mention fewer users, or run `wukong cluster upgrade` to lift "
+            "this limit, which is lower in channels with long ids",
             is_of_mentions=True,
         )

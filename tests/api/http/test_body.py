@@ -160,7 +160,7 @@ REFUSED = [
     ('{"header":{"red_dot":true}}', "cannot unmarshal bool into Go struct field .header.red_dot of type int"),
     ('{"inners":{}}', "cannot unmarshal object"),
     ('{"inners":[1]}', "cannot unmarshal number 1"),
-    ("[" * 100_000, "exceeded max depth"),
+    ("[" * 100_000, "the JSON in the request body is nested too deeply"),
     ('{"small":' + "1" * 10_000 + "} x", "out of range"),
 ]
 

@@ -377,8 +377,8 @@ NODE_CASES = {
         NodeMetrics(tokens_wanted=True, checks_tokens=True),
         [
             (
-                "warning tokenAuthOn is on in a node's configuration, but off in the cluster's settings, so only the "
-                "nodes whose configuration enables it reject clients without a valid token"
+                "warning tokenAuthOn is on in a node's configuration, but off in the cluster's settings, so other "
+                "nodes may accept clients without a valid token"
             )
         ],
     ),
@@ -386,8 +386,8 @@ NODE_CASES = {
         NodeMetrics(tokens_wanted=True),
         [
             (
-                "warning clients can log in as any user on node 7: its version ignores tokenAuthOn in its "
-                "configuration until the cluster has adopted the setting"
+                "warning clients can log in as any user on node 7: it runs an older version, which ignores "
+                "tokenAuthOn: true in its configuration while the cluster's setting is off"
             )
         ],
     ),

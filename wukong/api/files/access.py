@@ -99,8 +99,8 @@ class FileAccess:
         await self._close_if_required()
         if (secret := self._secret) is None and self._can_require:
             raise Unavailable(
-                "file access is switching back to private, because this node's wukong.files.access is set to members; "
-                "try again"
+                "files are briefly unavailable while the cluster makes them private, as this node's setting "
+                "`wukong.files.access: members` requires; try again"
             )
         if secret is None:
             return None

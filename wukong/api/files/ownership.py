@@ -42,8 +42,8 @@ def judge_owner(owner: Owner | None, place: str, installation: str, epoch: int) 
     """Why the cluster with this installation id and content epoch may not change the store at a place."""
     if owner is None:
         advice = (
-            "check that it is mounted, and that all nodes use the same file store. To switch to it, restart with the "
-            "previous file store, and run `wukong files move`. If the previous file store is lost, run `wukong files "
+            "check that it is mounted, and that all nodes use the same file store. If you meant to change the file "
+            "store, restart with the old one and run `wukong files move`; if the old one is lost, run `wukong files "
             "adopt --force`"
         )
         return StoreProblem("no_owner", f"{place} is not marked as this cluster's file store: {advice}")
@@ -111,7 +111,9 @@ class Ownership:
             problem = StoreProblem("unreachable", str(error))
         except Unavailable:
             problem = StoreProblem(
-                "unclaimed", f"{self.store.location} cannot be set up until the cluster is available"
+                "unclaimed",
+                f"the file store {self.store.location} cannot be set up while the cluster is unavailable; check "
+                "`wukong cluster status`",
             )
         self._log_change(problem)
         self.problem = problem
@@ -215,8 +217,7 @@ class Ownership:
             raise RequestRefused(problem.text, status=409)
         if owner is None and self._claim() is None:
             raise RequestRefused(
-                f"{self.store.location} contains files, but this cluster has never stored a file, so they are not its "
-                "own; configure an empty file store",
+                f"{self.store.location} contains files that this cluster did not store; configure an empty file store",
                 status=409,
             )
         if owner is not None and owner.epoch != own.epoch:

@@ -108,7 +108,7 @@ def read_strict_body(data: bytes, target: type[T]) -> T:
     except UnicodeDecodeError:
         raise WrongEncoding(data) from None
     except RecursionError:
-        raise BodyError("exceeded max depth") from None
+        raise BodyError("the JSON in the request body is nested too deeply") from None
     except msgspec.DecodeError as error:
         is_malformed = not isinstance(error, msgspec.ValidationError)
         if is_malformed and len(data) <= LENIENT_LIMIT_BYTES and (problem := describe_lone_surrogate(data)):
@@ -221,7 +221,7 @@ def _parse_leniently(text: str) -> Any:
             raise BodyError("unexpected EOF") from None
         raise BodyError(f"invalid character {rest[0]!r} at offset {error.pos}") from None
     except RecursionError:
-        raise BodyError("exceeded max depth") from None
+        raise BodyError("the JSON in the request body is nested too deeply") from None
     except ValueError:
         # Python refuses numbers with thousands of digits.
         raise BodyError("json: cannot unmarshal number: value out of range") from None
@@ -290,7 +290,7 @@ def _read_json(value: Any, path: str) -> bytes:
         except UnicodeEncodeError:
             return msgspec.json.encode(_replace_surrogates(value))
     except RecursionError:
-        raise BodyError("exceeded max depth") from None
+        raise BodyError("the JSON in the request body is nested too deeply") from None
 
 
 def _replace_surrogates(value: Any) -> Any:

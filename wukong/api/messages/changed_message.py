@@ -34,7 +34,7 @@ def changed_message(body: ChangedMessageBody, settings: Settings) -> tuple[Chann
     require(body.channel_id, CHANNEL_ID_MISSING)
     refuse_if(body.channel_type == PERSON and not body.login_uid.strip(), "login_uid is required for a one-to-one chat")
     message_id = read_decimal(body.message_id, "message_id")
-    refuse_if(not message_id, "message_id cannot be 0")
+    refuse_if(not message_id, "message_id must be the id of a message, not 0")
     channel, is_cmd = log_for_user(body.channel_id, check_channel_type(body.channel_type), body.login_uid, settings)
     if is_cmd:
         raise refusal(NOT_UPDATABLE)

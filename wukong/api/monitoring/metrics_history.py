@@ -99,7 +99,7 @@ class MetricsHistory:
             try:
                 self.sample()
             except Exception:
-                log.exception("cannot sample the metrics")
+                log.exception("cannot record the current metrics in the metrics history; retrying at the next interval")
 
     def sample(self) -> None:
         """Add a sample for the time since the previous one."""

@@ -126,8 +126,8 @@ class PluginAdmin:
         candidates = [name for name, info in infos.items() if RECEIVE in info.methods]
         if not candidates:
             raise Unreachable(
-                f"{', '.join(plugins)}: the plugin is not installed, or cannot act as a bot because it has no Receive "
-                "method"
+                f"none of the bot's plugins ({', '.join(plugins)}) can receive messages; check that the plugin is "
+                "installed and has a Receive method"
             )
         name = max(candidates, key=lambda plugin: (infos[plugin].priority, plugin))
         packet = RecvPacket(
@@ -188,7 +188,10 @@ def _unpack_call(args: Body, name: str, kind: type[T]) -> tuple[str, T]:
     """Return the plugin that another node's call is for, and the call's decoded argument `name`."""
     plugin, packed = args.get("plugin"), args.get(name)
     if not isinstance(plugin, str) or not isinstance(packed, bytes):
-        raise RequestRefused("another node sent a plugin request with invalid arguments")
+        raise RequestRefused(
+            f"a plugin request from another node lacks a valid `plugin` or `{name}` argument; check that all nodes "
+            "run the same version"
+        )
     return plugin, msgspec.msgpack.decode(packed, type=kind)
 
 

@@ -157,8 +157,8 @@ class SendBans:
             expected = min(read_decimal(body.expected_version, "expected_version"), MAX_I63)
         if (await self._slots.read(check_id(channel.id))).settings.format < EXTRAS_FORMAT:
             raise NotProposed(
-                "this endpoint is unavailable while the cluster can still be downgraded: run `wukong cluster "
-                "upgrade` once every node has the new version, or use /channel/info"
+                "this endpoint is unavailable until the upgrade is finished: run `wukong cluster upgrade` once every "
+                "node has the new version. Until then, set send_ban with /channel/info"
             )
         reply = await self._slots.execute(channel.id, SetSendBan(channel, body.send_ban == 1, expected))
         if reply.reason in _REFUSALS:
