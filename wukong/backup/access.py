@@ -20,7 +20,7 @@ _SHALLOW_DEPTH: Final = 2
 def open_regular_file(path: Path) -> BufferedReader:
     """Open a file for reading. Raises OSError if it is a FIFO or a device, which could block forever."""
     if not stat.S_ISREG(os.stat(path).st_mode):
-        raise OSError(errno.EINVAL, "Not a regular file, but a directory, pipe or device", str(path))
+        raise OSError(errno.EINVAL, "Expected a regular file, but found a directory, pipe or device", str(path))
     return path.open("rb")
 
 

@@ -39,7 +39,7 @@ _PLAIN, _ZLIB = 0, 1
 # time.
 _LEVEL: Final = 1
 
-DAMAGE_ADVICE: Final = "Replace the file with an intact copy, or specify an earlier backup instead of the directory"
+DAMAGE_ADVICE: Final = "Replace the file with an intact copy, or specify an earlier backup by its own path"
 
 
 class FileSummary(NamedTuple):
@@ -183,7 +183,10 @@ def read_slot(path: Path, slot: int, kind: int, expected: FileSummary | None = N
             raise fail(offset, "the file has unexpected data after its trailer")
         written = FileSummary(total_pairs, total_bytes, offset, file_digest.hexdigest())
         if expected is not None and written != expected:
-            raise DataError(f"{path} is complete, but not the file that the manifest describes. {DAMAGE_ADVICE}")
+            raise DataError(
+                f"{path} is not the file that the manifest describes, so it may belong to another backup. "
+                f"{DAMAGE_ADVICE}"
+            )
 
 
 def search_rows(path: Path, size_bytes: int, prefixes: Iterable[bytes]) -> dict[bytes, bytes]:

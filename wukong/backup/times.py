@@ -200,7 +200,7 @@ def _take_zone(parts: _Parts) -> tzinfo | None:
         with suppress(KeyError, OSError):
             return ZoneInfo(name)
     if name:
-        raise _Unreadable(f"the time zone {name} is unknown")
+        raise _Unreadable(f"the time zone {name} is unknown (a valid name is, for example, Asia/Shanghai)")
     return None
 
 
@@ -248,7 +248,7 @@ def _in_zone(moment: datetime, zone: tzinfo | None) -> datetime:
     moment, whose = moment.replace(tzinfo=zone), zone or "this machine's time zone"
     first_s, second_s = moment.timestamp(), moment.replace(fold=1).timestamp()
     if first_s > second_s:
-        raise ValueError(f"that time does not exist in {whose}, because the clocks are set forward")
+        raise ValueError(f"that time does not exist in {whose}, because the clocks skip it when they are set forward")
     if first_s < second_s:
         both = " and ".join(format_time(int(each) * 1000) for each in (first_s, second_s))
         raise ValueError(f"that time occurs twice in {whose}, at {both}")

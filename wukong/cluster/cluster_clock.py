@@ -25,8 +25,8 @@ def compare_with_log(now_ms: int, log_ms: int) -> int:
     ahead_ms = now_ms - log_ms if log_ms else 0
     if -ahead_ms > MAX_CLOCK_AHEAD_MS:
         log.warning(
-            "this machine's clock is %d s behind the newest time in the log, so the clock is wrong now or was wrong "
-            "earlier. Check the system time, because new messages get their timestamps from it",
+            "this machine's clock is %d s behind the newest timestamp in the stored data. Check that the system time "
+            "is correct, because new messages get their timestamps from it",
             -ahead_ms // 1000,
         )
     return ahead_ms

@@ -90,7 +90,7 @@ class DiskPressure(Reconciler):
             self._replica.backpressure.lower_limit(max(MIN_IN_FLIGHT_BYTES, share))
         if monitor.is_low and not monitor.is_full and self._may_warn():
             log.warning(
-                "the data disk has %s free; below %s no new data is stored. %s",
+                "the data disk has only %s free. If that falls below %s, this node stops storing new data. %s",
                 format_bytes(monitor.usage.free_bytes),
                 format_bytes(monitor.reserve_bytes + monitor.usage.pending_bytes),
                 _ADVICE,
@@ -109,10 +109,10 @@ class DiskPressure(Reconciler):
         if is_suspended != self.is_suspended:
             self.is_suspended = is_suspended
             log.warning(
-                "the disk is almost full: this node accepts no log entries until space is free. The other nodes "
-                "continue. Enlarge the disk, or move backups off it"
+                "the disk is almost full, so this node stops replicating data until space is freed. The other nodes "
+                "keep working. Enlarge the disk, or move backups off it"
                 if is_suspended
-                else "this node accepts log entries again"
+                else "this node replicates data again"
             )
             self._groups.set_suspended(is_suspended)
 

@@ -365,8 +365,8 @@ class PeerDirectory:
             self.removed_at = removed
             if removed:
                 log.error(
-                    "this node was removed from the cluster on %s and serves no clients; stop it. To use its machine "
-                    "again, rename its data directory and start it",
+                    "this node was removed from the cluster on %s and serves no clients; stop it. To reuse this "
+                    "machine, rename the data directory and start the node again",
                     removed,
                 )
             for node in list(self._linked):

@@ -62,7 +62,10 @@ class _NodeTransport:
             return
         elif isinstance(message, messages.CallRequest) and not self._welcome.has_calls:
             # As that node answers its own clients.
-            frame = encode_error("unknown method: call", message.request_id)
+            frame = encode_error(
+                "unknown method: call; the server node is too old to support this method, so upgrade the node",
+                message.request_id,
+            )
             self._reply(messages.CallResponse(message.session, frame, 400, was_run=False))
             return
         self._pipe.send(message)

@@ -14,6 +14,7 @@ from wukong.channel.integrations import plugins
 from wukong.channel.integrations.plugins import ON_EACH_NODE, ON_ONE_NODE, PluginRow, follower_name
 from wukong.channel.schema.formats import PLUGINS_FORMAT
 from wukong.errors import RequestRefused, Unavailable, describe_error
+from wukong.limits import MAX_PLUGIN_ROW_BYTES
 from wukong.node.node import Node
 from wukong.plugins import framing, schema
 from wukong.plugins.feeder import MessageFeeder, PoisonTracker
@@ -179,8 +180,9 @@ class Plugins:
         reply = await self._node.guard.execute(0, command, self._node.execute)
         if reply is None or reply.reason != 1:
             raise RequestRefused(
-                f"cannot save the plugin {command.plugin}: its data is too large, or the cluster already has the "
-                "maximum number of plugins"
+                f"cannot save the plugin {command.plugin}, because a limit is exceeded. Its data has "
+                f"{len(command.value)} bytes (limit: {MAX_PLUGIN_ROW_BYTES}), and the cluster can store at most "
+                f"{plugins.MAX_PLUGINS} plugin installations and configurations in total"
             )
 
     # -- events and calls from the host --

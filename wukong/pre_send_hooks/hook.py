@@ -196,7 +196,7 @@ class PreSendHook:
         if payload is not None and len(payload) > limit_bytes:
             raise HookFailed(f"the hook returned a payload of {len(payload)} bytes; the limit is {limit_bytes}")
         if not 0 <= reason <= MAX_REASON:
-            raise HookFailed(f"the hook returned the reason {reason}; the reason must be 0 to {MAX_REASON}")
+            raise HookFailed(f"the hook returned the reason code {reason}, but the code must be from 0 to {MAX_REASON}")
         return result
 
     def _record_failure(self, request: HookRequest, error: str, *, was_sent: bool = True) -> HookOutcome:
@@ -209,7 +209,7 @@ class PreSendHook:
             log.warning("the pre-send hook %s failed (%s); %s", self.name, error, consequence)
         if self.refuses_on_failure and was_sent and self._is_at_fault(request):
             log.warning(
-                "refusing a message of %s: the pre-send hook %s fails on it each time",
+                "refusing a message from user %s: the pre-send hook %s fails on it each time",
                 printable(request.from_uid),
                 self.name,
             )

@@ -4,7 +4,8 @@ import re
 from typing import Final
 
 DEFAULT_PORTS: Final = (
-    "by default clients connect to 5100, WebSockets to 5200, nodes to 11110, and the HTTP API is at 5001"
+    "the default ports are 5100 for TCP clients, 5200 for WebSocket clients, 11110 for cluster nodes and 5001 for "
+    "the HTTP API"
 )
 
 _REQUEST: Final = re.compile(rb"[A-Z]{3,7} [^ ]+ HTTP/1")

@@ -303,7 +303,7 @@ class MessageFilter:
             return
         if term == core.term and core.is_leader:
             raise DataError(
-                f"slot {core.log.group}: two leaders in term {term}, the other is node {node}. {_ROLLBACK_ADVICE}"
+                f"slot {core.log.group} has two leaders in term {term}: this node and node {node}. {_ROLLBACK_ADVICE}"
             )
         entries = self._checked_entries(message)
         if entries is None:
@@ -388,8 +388,8 @@ class MessageFilter:
             return
         if matched < core.commit_index:
             raise DataError(
-                f"slot {log.group}: node {node} sent a different entry {matched + 1}, "
-                f"but this node's log is committed up to {core.commit_index}. {_ROLLBACK_ADVICE}"
+                f"slot {log.group}: log entry {matched + 1} from node {node} conflicts with this node's log, which is "
+                f"committed up to {core.commit_index}. {_ROLLBACK_ADVICE}"
             )
         self._current_probe_id = rid
         append = {

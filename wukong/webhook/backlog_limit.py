@@ -112,6 +112,6 @@ class BacklogLimit:
             self._totals.dropped[EVENT_NAMES[kind]] += len(ids)
             if self._log_throttle("refused"):
                 log.error(
-                    "dropping refused webhook events: they exceed wukong.webhookRefusedBytes. List them with `wukong "
-                    "webhook refused`"
+                    "dropping the oldest webhook events that the backend refused, because their total size exceeds "
+                    "wukong.webhookRefusedBytes. List the remaining ones with `wukong webhook refused`"
                 )

@@ -92,4 +92,4 @@ async def fetch_system_uids(transport: HttpTransport) -> list[str]:
     try:
         return _decode(body) or []  # Go back ends write an empty list as null
     except (msgspec.DecodeError, UnicodeDecodeError):
-        raise DeliveryFailed("the response must be a JSON array of uids in UTF-8", Outcome.REFUSED) from None
+        raise DeliveryFailed("the backend's response must be a JSON array of uids in UTF-8", Outcome.REFUSED) from None

@@ -88,7 +88,8 @@ class HttpHookClient:
             raise HookFailed(str(failure)) from None
         except (msgspec.DecodeError, ValueError, RecursionError):
             raise HookFailed(
-                'the response must be {}, {"payload": "BASE64"}, {"reason": 100} or {"allow": false}'
+                'the hook\'s response must be a JSON object such as {}, {"payload": "BASE64"}, '
+                '{"reason": 100} or {"allow": false}'
             ) from None
 
     async def close(self) -> None:

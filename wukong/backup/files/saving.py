@@ -142,7 +142,7 @@ class FileSaver:
             reserve = format_bytes(reserve_bytes)
             raise _NoRoom(
                 errno.ENOSPC,
-                f"the backup disk is too full, because {reserve} must stay free for messages; free up space",
+                f"the backup disk is too full to copy more files ({reserve} is reserved for messages); free up space",
             )
 
     def add_copy(self, file: SavedFile, sha256: str) -> None:

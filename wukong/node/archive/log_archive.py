@@ -125,9 +125,8 @@ class LogArchive:
     def _warn(self, cause: str) -> None:
         if self._may_warn():
             log.warning(
-                "the log archive keeps less history than wukong.logArchiveRetention: %s. Backups and nodes that need "
-                "older "
-                "entries get full copies",
+                "the log archive cannot keep entries for as long as wukong.logArchiveRetention specifies: %s. "
+                "Backups and nodes that need older entries get a full copy of the data instead",
                 cause,
             )
 

@@ -164,8 +164,8 @@ class Guard:
         was_read_late = presence is Presence.MAYBE_GONE and not caller.seen.number
         if was_read_late or (log_format < GUARDS_FORMAT and self.callers.was_frozen(caller)):
             raise Unavailable(
-                "this node was paused while the request waited, so the request may be outdated and was rejected; "
-                "repeat it if it still applies"
+                "the request was rejected, because this node was paused and the request may now be outdated; repeat "
+                "it if it still applies"
             )
         if log_format < GUARDS_FORMAT:
             return command
