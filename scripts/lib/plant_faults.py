@@ -348,7 +348,9 @@ def copy_checkout(copy: Path, tests_revision: str | None) -> None:
                 ["git", "archive", tests_revision, "tests"], cwd=ROOT, stdout=subprocess.PIPE, check=False
             )
             if archive.returncode:
-                sys.exit(f"cannot read the tests of {tests_revision}")
+                sys.exit(
+                    f"git cannot read tests/ at the revision {tests_revision}; pass an existing commit to --tests-from"
+                )
             subprocess.run(["tar", "-x"], cwd=copy, input=archive.stdout, check=True)
         elif entry.name in {"wukong", "tests"}:
             shutil.copytree(entry, copy / entry.name, symlinks=True)

@@ -34,8 +34,8 @@ def select_names(names: Iterable[str], patterns: list[str], all_patterns: list[s
         matching = [pattern for pattern in all_patterns if fnmatchcase(name, pattern)]
         if not matching:
             raise CannotGenerate(
-                f"{name} matches no table in the manual; add a pattern for it to a table's marker comment, in both "
-                "languages"
+                f"{name} matches no table in the manual; add a pattern that matches this name to the HTML "
+                "comment above a table, in the English and the Chinese page"
             )
         return max(matching, key=len)
 

@@ -173,7 +173,7 @@ def test_an_unreachable_time_or_a_used_cluster_id_is_refused_before_anything_is_
         make(tmp_path / str(day), [("rows", day, 1, [applied(day, 1)])], at_ms=day)
     target = ("--data-dir", tmp_path / "data")
     assert "the backups end at" in wukong("restore", tmp_path, *target, "--until", "2026-03-01 14:05").stderr
-    assert "Choose a new --cluster-id" in wukong("restore", tmp_path / "1", *target, "--cluster-id", "c1").stderr
+    assert "--cluster-id c1 is already used" in wukong("restore", tmp_path / "1", *target, "--cluster-id", "c1").stderr
     assert not (tmp_path / "data").exists()
     assert wukong("restore", tmp_path, *target, "--cluster-id", "c1").exit_code == 0
 
@@ -205,7 +205,7 @@ def test_the_sides_of_a_fork_are_listed_and_one_can_be_retired(wukong: RunWukong
     paths = [each.back_up().backup.path for each in (old, new)]
     refusal = wukong("restore", tmp_path, "--dry-run").stderr
     assert all(f"wukong backup retire {path}\n" in refusal for path in paths) and refusal.count("diverged") == 2
-    assert "taken before the backup history split" in wukong("backup", "retire", shared).stderr
+    assert "is shared by several branches" in wukong("backup", "retire", shared).stderr
     assert wukong("backup", "retire", paths[1]).exit_code == 0
     states = {row["path"]: row["branch"] for row in json_output(wukong("backup", "list", tmp_path, "--json"))}
     assert states == {str(shared): "current", str(paths[0]): "current", str(paths[1]): "retired"}

@@ -216,7 +216,7 @@ def test_the_erasures_that_an_old_copy_has_undone_are_in_the_plan_and_stop_a_rep
     site.node.start()
     site.send(*["bob"] * 9)
     for _ in range(2):
-        assert "has diverged from" in site.run("files", "check", "--repair", site.backups)[2]
+        assert "seems to have been rolled back" in site.run("files", "check", "--repair", site.backups)[2]
         site.back_up()
     assert run_wukong("backup", "retire", original["path"])[0] == 0
     assert "diverged" not in site.run("files", "check", "--repair", site.backups)[2]

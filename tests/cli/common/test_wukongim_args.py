@@ -28,7 +28,7 @@ def test_wukongims_options_are_translated(line: str, expected: str, mode: str | 
 def test_daemon_option_is_refused_with_advice() -> None:
     status, _, complaint = run_wukong("--config", "wk.yaml", "-d")
     assert status == 2
-    assert "runs in the foreground. Remove the option, and let systemd or Docker run the server" in complaint
+    assert "is not supported; remove the option. To run the server in the background, use systemd" in complaint
 
 
 @pytest.mark.slow

@@ -251,7 +251,7 @@ def test_a_node_that_already_runs_with_the_new_store_is_sent_back_to_the_old_one
     site.store.mkdir()
     for source in (old, site.store):
         result = run_move(source=source, to=site.store)
-        assert (result.exit_code, "restart all nodes with the old one" in result.stderr) == (1, True)
+        assert (result.exit_code, "restart them with the old one" in result.stderr) == (1, True)
     assert (state_of(old), state_of(site.store)) == ("active", None)
 
 

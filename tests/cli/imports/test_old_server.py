@@ -137,7 +137,7 @@ async def test_a_partial_list_of_channels_is_rejected(monkeypatch: pytest.Monkey
 
     monkeypatch.setattr(RetryingClient, "exchange", answer)
     async with old_server.OldServer(with_log(0)) as fixture:
-        with pytest.raises(WukongError, match="too many rows"):
+        with pytest.raises(WukongError, match="too many users or channels"):
             await reader(fixture).all_channels()
 
 

@@ -245,7 +245,7 @@ async def test_gaps_beyond_the_limit_are_expected_to_count_as_unread(target: Tar
 
 async def test_of_several_exports_the_leader_has_the_messages(target: Target, tmp_path: Path) -> None:
     options = two_nodes(tmp_path)
-    assert "node 2 leads channels" in await target.refusal(*options[:4])
+    assert "the export of v3 node 2 is missing" in await target.refusal(*options[:4])
     assert "no node of the v3 cluster has all" in await target.refusal("--export", str(tmp_path / "1"), *options[2:4])
     behind = two_nodes(tmp_path / "behind", lambda rows: rows[MEMBERSHIPS][-1].update(tombstone=False))
     assert "one node had outdated data" in await target.refusal(*behind)
@@ -256,7 +256,7 @@ async def test_of_several_exports_the_leader_has_the_messages(target: Target, tm
 @pytest.mark.parametrize(
     ("change", "cause"),
     [
-        (lambda rows: rows["floors"].pop(3), "the --floors query lacks group trimmed"),
+        (lambda rows: rows["floors"].pop(3), "the --floors file lacks group trimmed"),
         (lambda rows: rows["floors"][3].pop("retention_through_seq"), "line 4: Object missing required field"),
         (lambda rows: rows["floors"].append(rows["floors"][0] | {"channel_id": "far"}), "such as group far"),
         (lambda rows: rows.pop(MEMBERSHIPS), "lists no file of the kind"),

@@ -77,8 +77,9 @@ class ConflictFinder:
         else:
             return
         raise WukongError(
-            f"nothing was copied, because {reason}. Copying to the restic repository resumes after the next "
-            "successful backup. If the server has moved to another machine, disable the backup job on this machine"
+            f"nothing was copied to the restic repository, because this run took no backup and {reason}. Copying "
+            "resumes after the next successful backup. If the server has moved to another machine, disable the backup "
+            "job on this machine"
         )
 
     def check_after_copy(self, earlier: list[Snapshot], snapshots: list[Snapshot], conflict: Conflict | None) -> None:
@@ -111,9 +112,9 @@ class ConflictFinder:
         directory = self._lineage.directory.absolute()
         quoted = shlex.quote(str(directory))
         error = WukongError(
-            f"the restic repository has diverged from {directory}, so its newest snapshot may lack messages. The "
-            "server was rolled back or restored to an earlier state, or a clone of it copies into the same repository. "
-            "The job keeps copying, but deletes no snapshots until you resolve the conflict:"
+            f"the restic repository has diverged from {directory}, so its newest snapshot may lack messages. Either "
+            "the server was reset to an earlier state, or a clone of the server uses the same repository. The job "
+            "keeps copying, but deletes no snapshots until you resolve the conflict:"
         )
         steps = [
             "If there is a clone, stop its backup job. Take the next steps on the machine that you keep, as the job's "

@@ -90,8 +90,8 @@ class BackupCommands(Group):
                 word, names = words[0], ", ".join(self.commands)
                 problem = "must come before the options" if word in self.commands else "is not a command"
                 ctx.fail(
-                    f"'{word}' {problem}. The commands are: {names}. `wukong cluster status` shows the time of the "
-                    f"last backup. To back up into a directory with this name, write ./{word}"
+                    f"'{word}' {problem}. The commands are: {names}. To back up into a directory named {word}, write "
+                    f"./{word}. To see the time of the last backup, run `wukong cluster status`"
                 )
             args = ["take", *args]
         return super().parse_args(ctx, args)

@@ -122,9 +122,9 @@ class Job:
         if is_incremental and not backup.manifest.base:
             reason = cast("dict[str, object]", result.value)["full_reason"]
             warn(
-                f"this hourly backup became a full one, because {reason}. It counts toward KEEP_FULL_BACKUPS, so the "
-                "oldest backups will be deleted a day earlier. To prevent that, raise KEEP_FULL_BACKUPS before the "
-                "nightly run. Unless you ran a purge, check the free space on the node's disk"
+                f"took a full backup instead of an incremental one, because {reason}. With this extra full backup, the "
+                "oldest backups will be deleted a day earlier; to keep them, raise KEEP_FULL_BACKUPS before the "
+                "nightly run"
             )
         # The backup counts nevertheless: it has the messages, and the next incremental one fetches what it lacks.
         with self._step("the backup of the files"):
@@ -133,7 +133,7 @@ class Job:
                     f"uploaded files that were just backed up failed verification: {faults[0]}. Check the backup disk"
                 )
             if result.exit_status:
-                raise DataError("some files are missing from the backup, as described above")
+                raise DataError("some uploaded files are missing from the backup; see the warnings above")
         return backup
 
     def _prune(self, lineage: Lineage, keep: str) -> None:

@@ -58,8 +58,8 @@ def restore_nodes(
     time = None if until is None else read_time("--until", until)
     if time and nodes and not time.has_zone:
         raise typer.BadParameter(
-            "with --nodes, --until needs a time zone, because the machines may have different ones. On this machine "
-            f'the time means --until "{format_time(time.ms)}"'
+            "with --nodes, --until needs a time zone, so that all machines restore to the same moment. For this "
+            f'machine\'s time zone, pass --until "{format_time(time.ms)}"'
         )
     for directory in data_dir:
         check_empty(directory)
@@ -114,8 +114,8 @@ def _check_cluster_id(lineage: Lineage, cluster: int, point: RestorePoint) -> No
             branch.cluster != point.branch.cluster or branch.end != point.positions
         ):
             raise DataError(
-                f"the cluster of {branch.newest.path} already has the id {cluster:x}. Choose a new --cluster-id. "
-                "To add a node to that cluster instead, start the node with an empty data directory"
+                f"--cluster-id {cluster:x} is already used by the cluster that was backed up in {branch.newest.path}; "
+                "choose a new id. To add a node to that cluster instead, start the node with an empty data directory"
             )
 
 

@@ -30,8 +30,8 @@ _UPGRADE_ADVICE: Final = (
     "with 503 until you run `wukong cluster upgrade`."
 )
 _CHOICE: Final = (
-    "the backed-up cluster has uploaded files. Pass --files-dir with an empty directory for them, or --without-files "
-    "if the new cluster takes over the old directory"
+    "the backed-up cluster has uploaded files. To restore them, pass --files-dir with an empty directory. If the new "
+    "cluster will reuse the old cluster's file directory, pass --without-files"
 )
 
 

@@ -163,8 +163,8 @@ class Repository:
             )
         if len(past := [each for each in times if each <= now]) > 1 and past[-1] - past[-2] > _CLOCK_JUMP:
             warn(
-                "no snapshot is deleted today, because the previous restic snapshot is days old, which may mean that "
-                "the clock has jumped ahead. Check this machine's clock"
+                "no snapshot is deleted today, because this machine's clock may have jumped ahead: the previous restic "
+                "snapshot appears to be days old. Check the clock"
             )
             return
         # By default, restic would keep the last snapshots of a former host, and some unused data with erased messages.
@@ -181,11 +181,10 @@ class Repository:
             return
         names = ", ".join(sorted({each.installation or "untagged" for each in others}))
         text = (
-            f"the restic repository has {format_count(len(others), 'snapshot')} of another installation ({names}), "
-            "which the backup job never deletes. If this server was started without its data by mistake, restore it "
-            "from those snapshots. If nobody needs that installation's data, list the snapshots with `restic "
-            f"snapshots --tag {_TAG} --group-by tags`, and delete them with `restic forget --prune ID`; they may be "
-            "the only copy"
+            f"the restic repository has {format_count(len(others), 'snapshot')} of another installation ({names}). "
+            "They may be the only copy of its data, so the backup job never deletes them. If this server has lost its "
+            "data, restore it from those snapshots. If nobody needs them, list them with `restic snapshots --tag "
+            f"{_TAG} --group-by tags`, and delete them with `restic forget --prune ID`"
         )
         if snapshots[0] in others:
             raise WukongError(text)

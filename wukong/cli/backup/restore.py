@@ -141,7 +141,7 @@ def restore(
     """
     is_for_running_cluster = bool(channel or deleted_since is not None)
     if until is not None and not data_dir and (is_for_running_cluster or not dry_run):
-        raise typer.BadParameter("--until creates a new cluster, and needs --data-dir")
+        raise typer.BadParameter("--until needs --data-dir, because restoring to an earlier time creates a new cluster")
     if (unverified or (dry_run and channel)) and deleted_since is None:
         raise typer.BadParameter(
             "--deleted-since is required when you use --unverified, or --dry-run together with --channel"

@@ -58,8 +58,8 @@ async def take_backup(
     if download.gap_from_ms:
         warn(
             f"you cannot restore to a time between {format_time(download.gap_from_ms)} and this backup, because the "
-            "node's Raft log no longer has all changes from that period. This is expected after a purge, or if the "
-            "node's disk was almost full. Otherwise, back up more often, and list all nodes in --api"
+            "node's Raft log no longer has all changes from that period. A purge or an almost full disk shortens that "
+            "log. If neither happened, avoid such gaps by backing up more often and listing all nodes in --api"
         )
     if download.full_reason:
         text += f"\nThis is a full backup, because {download.full_reason}."

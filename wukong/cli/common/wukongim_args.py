@@ -47,8 +47,8 @@ def translate_arguments(arguments: Sequence[str], environ: Mapping[str, str]) ->
     parsed, remaining = build_parser().parse_known_args(arguments)
     if parsed.daemon:
         raise ValueError(
-            "-d: this server runs in the foreground. Remove the option, and let systemd or Docker run the server, or "
-            "use `nohup ... &`"
+            "-d (daemon mode) is not supported; remove the option. To run the server in the background, use systemd, "
+            "Docker or `nohup ... &`"
         )
     options = [*(("--config", str(parsed.config)) if parsed.config else ()), *remaining]
     if parsed.may_lack and parsed.config and not parsed.config.expanduser().exists():

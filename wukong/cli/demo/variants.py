@@ -186,8 +186,8 @@ class Demo:
         await asyncio.sleep(0.1)
         if result.missed and was_disconnected:
             raise ConnectionLost(
-                f'the test "{result.variant}" has no result, because a node closed a connection, and the demo does '
-                "not reconnect. Run the demo again; it also works while a node is down"
+                f'the test "{result.variant}" has no result, because a node closed a connection during the test. Run '
+                "the demo again; you do not need to restart that node"
             )
 
     async def run_scene(self) -> tuple[VariantResult, dict[str, list[str]]]:

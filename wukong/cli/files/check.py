@@ -81,8 +81,8 @@ async def check(
     if delete_extra and findings.extra_count:
         if not yes:
             warn(
-                "this cluster does not use the extra files, but you may still need them to restore a backup from a "
-                "later time, or for another cluster that has used this file store"
+                "this cluster does not use the extra files in its file store. Keep them if you plan to restore a newer "
+                "backup, or if another cluster has used this file store"
             )
             extra = format_count(findings.extra_count, "extra file")
             confirm(f"Delete {extra} from {printable(status.location)} permanently?", as_json=as_json)

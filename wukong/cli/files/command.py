@@ -210,9 +210,9 @@ async def move(
         raise WukongError(f"nothing was moved: {found.conflict}")
     if found.problem == "no_owner":
         raise WukongError(
-            f"the node is configured with the file store {printable(found.location)}, which does not contain the "
-            "cluster's files. If that is the new file store, restart all nodes with the old one, and specify the new "
-            "one only in the configuration file that you pass with --to. If it is the old file store, mount it"
+            f"the node's file store {printable(found.location)} does not contain the cluster's files; check that it is "
+            "mounted. If you have already configured the nodes with the new file store, restart them with the old one: "
+            "until the move has ended, only the --to file may specify the new file store"
         )
     async with open_stores(config, to) as (source, target):
         old, new = printable(source.location), printable(target.location)

@@ -87,7 +87,8 @@ class Move:
         if owner is None or (problem is not None and problem.name not in ("moving", "moved")):
             raise WukongError(
                 f"{self._source.location} does not belong to the cluster at --api, whose file store is "
-                f"{status.location}. Pass that cluster's configuration with --config, on a machine with its file store"
+                f"{status.location}. Run this command on a machine that can access that file store, and pass the "
+                "cluster's configuration file with --config"
             )
         if owner.state == "filling":
             raise WukongError(f"{self._source.location} is the target of an unfinished move; swap --config and --to")
@@ -120,9 +121,9 @@ class Move:
         await _change_owner(self._source, active, moving)
         if (await read_status(self._admin)).problem != "moving":
             raise WukongError(
-                f"the cluster has not noticed the marker in {self._source.location} that pauses uploads. Check that "
-                f"--config specifies the cluster's file store {self._status.location} and not a copy, and that its "
-                "mount does not cache changes"
+                "cannot pause uploads for the move, because the cluster does not see the marker file that was written "
+                f"to {self._source.location}. Check that this is the cluster's file store ({self._status.location}) "
+                "and not a copy, and that it is mounted without caching"
             )
         with counting_files("uploads are paused; copying the rest", self._status.files_count) as add:
             await mirror.update(add)
@@ -144,8 +145,9 @@ class Move:
                 if pair.wanted_bytes not in (None, pair.found_bytes):
                     if await self._source.size_of(pair.id) == pair.wanted_bytes:
                         raise WukongError(
-                            f"{self._target.location} has lost a file that was copied; check that store. If the old "
-                            "file store is marked as moved, `wukong files adopt --force` makes it usable again"
+                            f"{self._target.location} has lost a file that was copied to it; check its disk or bucket. "
+                            "If the cluster now rejects the old file store as moved, run `wukong files adopt --force` "
+                            "to use it again"
                         )
                     missing_count += 1
                 elif pair.wanted_bytes is not None and pair.id in damaged_ids:
@@ -159,9 +161,9 @@ class Move:
             return Outcome(was_complete=True)
         if target != (filling := replace(source, state="filling")):
             raise WukongError(
-                f"an earlier move took the files from {self._source.location} to a file store other than "
-                f"{self._target.location}. Pass the configuration of that file store with --config, or with --to to "
-                "finish an interrupted move"
+                f"the files in {self._source.location} were already moved to a file store other than "
+                f"{self._target.location}. To move them again, pass that file store's configuration with --config. If "
+                "the earlier move was interrupted, finish it with its original --to"
             )
         outcome = await self._compare_with_cluster()
         await _require_owner(self._source, source)

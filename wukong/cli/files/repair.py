@@ -43,9 +43,9 @@ async def refuse_after_rollback(admin: FailoverClient, directory: Path) -> None:
             await release(admin, backup)
             if not await continues_branch(backup, branch):
                 raise WukongError(
-                    f"nothing was changed: this cluster has diverged from {branch.newest.path}, which contains changes "
-                    "that the cluster lacks. A repair could restore files that those changes erased. See "
-                    '"I have booted an old snapshot" in docs/disk-snapshots.md'
+                    "nothing was changed: the cluster seems to have been rolled back, because it lacks changes that "
+                    f'are in the backup {branch.newest.path}. A repair could bring back erased files. See "I have '
+                    'booted an old snapshot" in docs/disk-snapshots.md'
                 )
 
 

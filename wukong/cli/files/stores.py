@@ -22,9 +22,9 @@ async def open_stores(old_path: Path | None, new_path: Path) -> AsyncIterator[tu
         )
     if (place := _place(old)) == (new_place := _place(new)):
         raise ValueError(
-            f"both configurations specify the same store; set wukong.files.dir or wukong.files.s3 in {new_path}, and "
-            "keep the old file store in the --config file until the move has ended. WK_* environment variables "
-            "override both configuration files"
+            "both configurations specify the same store. Specify the old file store in the --config file, and the new "
+            f"one in {new_path} (wukong.files.dir or wukong.files.s3). Check that no WK_* environment variable "
+            "overrides these settings"
         )
     if place.is_relative_to(new_place) or new_place.is_relative_to(place):
         raise ValueError(

@@ -349,8 +349,8 @@ class OldServer:
             page = await self._request_optional(_Listing, path, limit=limit, **position)
             if page is not None and page.is_partial:
                 raise WukongError(
-                    "the import cannot continue, because the old server has too many rows to list them all in its "
-                    f"response to {path}"
+                    "the import cannot continue, because the old server has too many users or channels and returned "
+                    f"only a partial list for {path}"
                 )
             rows = [] if page is None else page.data or []
             previous_count = len(rows_by_content)

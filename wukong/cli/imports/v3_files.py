@@ -16,7 +16,7 @@ from wukong.cli.imports.table_files import read_text, strip_invisible
 
 MANIFEST: Final = "manifest.json"
 FLOORS_QUERY: Final = "select * from meta.channel_runtime_meta limit 10000"
-_EXPORT_AGAIN: Final = "Copy the export again without changing it, or export again"
+_EXPORT_AGAIN: Final = "Use an unmodified copy of the export, or run `wkcli db export` again"
 _INTERNAL_RECORD_BYTES: Final = 25
 
 Number = Annotated[int, msgspec.Meta(ge=0)]
@@ -218,7 +218,9 @@ class Export:
         """Compare the files with the manifest, and yield after each."""
         manifest, paths = self.directory / MANIFEST, {self.directory / file.path for file in self.files}
         if missing := KINDS.keys() - _OPTIONAL_KINDS - {file.kind for file in self.files}:
-            raise ValueError(f"{manifest} lists no file of the kind {min(missing)}. {_EXPORT_AGAIN}")
+            raise ValueError(
+                f"the export is incomplete: {manifest} lists no file of the kind {min(missing)}. {_EXPORT_AGAIN}"
+            )
         if len(paths) < len(self.files):
             raise ValueError(f"{manifest} lists a file twice. {_EXPORT_AGAIN}")
         # The operator may keep the query beside the manifest, and macOS adds files that begin with a dot.
@@ -303,8 +305,8 @@ def read_floors(paths: list[Path], hash_slot_count: int) -> Iterator[Floor]:
             scanned = max(item.scanned_hash_slots or [hash_slot_count - 1]) + 1
             if not item.has_more and scanned != hash_slot_count:
                 raise ValueError(
-                    f"the export was made with --hash-slot-count {hash_slot_count}, but {path} with {scanned}. Create "
-                    "both with --hash-slot-count set to the v3 cluster's hash_slot_count"
+                    f"the export was made with --hash-slot-count {hash_slot_count}, but the --floors file {path} was "
+                    f"made with {scanned}. Create both with --hash-slot-count set to the v3 cluster's hash_slot_count"
                 )
             ends.append(item)
             count = 0
@@ -331,7 +333,10 @@ def _read_query(path: Path) -> Iterator[tuple[int, Floor | _PageEnd]]:
                     is_end = fields.get("type") == "stats"
                     yield number, _convert(fields.get("stats"), _PageEnd) if is_end else _convert(fields, Floor)
     except UnicodeError:
-        raise ValueError(f"{path} is neither UTF-8 nor UTF-16 text. Run the query again") from None
+        raise ValueError(
+            f"{path} is neither UTF-8 nor UTF-16 text. Create this --floors file again, as described in "
+            "docs/migration.md"
+        ) from None
     except msgspec.MsgspecError as error:
         raise ValueError(
             f'{path}, line {number}: {error}. Pass the whole output of --format jsonl query "{FLOORS_QUERY}"'

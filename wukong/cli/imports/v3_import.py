@@ -63,8 +63,8 @@ async def check_target(new: RetryingClient) -> None:
         )
     if summary.api_version != 3:
         raise ValueError(
-            f"unlike v3, the server at {new.base_url} would show members the messages from before they joined. Start "
-            "it with wukong.apiVersion: 3 (docs/migration.md)"
+            f"the new server at {new.base_url} would show members the messages from before they joined, which WuKongIM "
+            "v3 hides. Start the new server with wukong.apiVersion: 3 (docs/migration.md)"
         )
 
 
@@ -77,9 +77,8 @@ async def check_unused(new: RetryingClient, channels: list[ChannelId], progress:
         summary = await fetch_summary(new, channel, limit=0, members=True)
         if summary.last_seq or summary.members:
             raise ValueError(
-                f"{new.base_url} already has {channel_name(channel.type, channel.id)}. To continue an import, pass "
-                "its --resume directory. Otherwise import into a new, empty server; do not delete this server's data "
-                "to make it empty"
+                f"{new.base_url} already has {channel_name(channel.type, channel.id)}. To continue an earlier import, "
+                "pass its --resume directory. Otherwise keep this server's data, and import into a new, empty server"
             )
 
     progress.start_stage("checking the new server", len(channels))

@@ -36,8 +36,8 @@ _LIST_ID: Final = re.compile(r"__wk_internal_memberlist__/(\w+)/(\d{1,3})/([\w-]
 _PROGRESS_ROWS: Final = 10_000
 _CHECK_COUNT: Final = "Check that --hash-slot-count was the cluster's hash_slot_count"
 EXPORT_AGAIN: Final = (
-    "v3 was used after the export, or the exported node was behind. Let v3 run without clients and backends until all "
-    "nodes have caught up, and export again with --page-size 1000000"
+    "The export is probably outdated. Let the v3 cluster run without clients and backends until all nodes have caught "
+    "up, and export again with --page-size 1000000"
 )
 
 # `lists` has members, denylists and allowlists by their names, and the channel's flags as the list `flags`.
@@ -163,8 +163,8 @@ class ExportIndex:
             )
         if nodes != {0} and (missing := leaders - nodes):
             raise ValueError(
-                f"node {min(missing)} leads channels, but its export is missing. Add its export with --export "
-                f"{min(missing)}=DIR"
+                f"the export of v3 node {min(missing)} is missing, and is needed because that node is the leader of "
+                f"some channels. Add it with --export {min(missing)}=DIR"
             )
 
     def _add_export(self, node: int, lines: Iterable[files.Line]) -> Counter[str]:
@@ -210,8 +210,9 @@ class ExportIndex:
             case files.CommandMembership():
                 if not row.command_channel_id.endswith(self._suffix):
                     raise ValueError(
-                        f"the command channel {row.command_channel_id!r} does not end with {self._suffix}. "
-                        "Pass v3's message.cmd_channel_suffix with --command-suffix"
+                        f"the command channel {row.command_channel_id!r} does not end with the expected suffix "
+                        f"{self._suffix}. Set --command-suffix to the value of message.cmd_channel_suffix in v3's "
+                        "configuration"
                     )
                 key = self._key(row.channel_type, row.command_channel_id)
                 self._add_position(key, row.uid, Position(0, max(row.start_seq - 1, row.ack_seq)), row.tombstone)
@@ -255,8 +256,9 @@ class ExportIndex:
         key = self._key(name.channel_type, name.channel_id)
         if self._db.execute(f"SELECT 1 FROM logs {_OF_CHANNEL}", key).fetchone() is None:
             raise ValueError(
-                f"the --floors query lacks {channel_name(*key)}, so its deleted messages are unknown. {_CHECK_COUNT} "
-                "in the export and the query, and that --floors has every page from every exported node"
+                f"the --floors file lacks {channel_name(*key)}, so the import cannot tell which of its messages v3 has "
+                f"deleted. Pass all pages of the query result from every exported node. {_CHECK_COUNT} in both the "
+                "export and the query"
             )
         self._add_channel(key)
         self._insert("names", name.channel_key, *key)

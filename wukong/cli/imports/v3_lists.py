@@ -73,5 +73,7 @@ async def fetch_list(server: RetryingClient, uid: str) -> dict[ChannelId, Listed
         if page.done or not page.next_cursor:
             return chats
         if page.next_cursor == cursor:
-            raise server.invalid_response(_PATH, "v3 keeps returning the same cursor for the next page")
+            raise server.invalid_response(
+                _PATH, "the v3 server keeps returning the same cursor, so the next page of conversations cannot be read"
+            )
         cursor = page.next_cursor

@@ -162,7 +162,7 @@ class V3Server:
                 continue
             record = next((each for each in records if each.message_seq >= seq), None)
             if record is None or (record.message_seq, record.message_id) != (seq, row.message_id):
-                raise ValueError(f"v3 has a message {seq} in {name} that the export lacks. {EXPORT_AGAIN}")
+                raise ValueError(f"the v3 server has a message {seq} in {name} that the export lacks. {EXPORT_AGAIN}")
             if version := int(row.version or 0):
                 edit = index.latest_edit(channel, record)
                 if edit is None or edit.version < version:
@@ -177,8 +177,8 @@ class V3Server:
         omitted = list(islice(records, MAX_OMITTED_MESSAGES))
         if (omitted_count := len(omitted) + sum(1 for _ in records)) >= MAX_OMITTED_MESSAGES:
             raise ValueError(
-                f"v3 lacks the last {omitted_count:,} exported messages of {name}. Check that --from is the server "
-                "that was exported, and wait until all its nodes have caught up"
+                f"the v3 server lacks the last {omitted_count:,} exported messages of {name}. Check that --from is the "
+                "server that was exported, and wait until all its nodes have caught up"
             )
         self._add_doubt("unreadable", channel, log.message_count - returned_count - omitted_count)
         self._add_doubt("broken_stream", channel, broken_count)

@@ -47,7 +47,9 @@ def render_site(
     host, port = check_host(url), url.port or 443
     for key, address in config.listeners().items():
         if address.port in (HTTP_PORT, port):
-            raise ValueError(f"{key}: nginx needs port {address.port} itself; choose another port")
+            raise ValueError(
+                f"{key}: Wukong cannot listen on port {address.port}, because nginx needs it; choose another port"
+            )
     if not _trusts_nginx(config, config.ws_addr):
         notes.append("all clients will appear to come from nginx's IP address; add it to wukong.trustedProxies")
     backend = backend or _find_backend(config)

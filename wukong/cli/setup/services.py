@@ -74,8 +74,8 @@ def _find_argument(plan: Plan, unit: Path, before: str, option: str) -> Path | N
     found = re.search(rf"""^ExecStart=.*[ /]{before}("/[^"]*"|/[^\s']*)""", text, re.MULTILINE)
     if found is None:
         raise ValueError(
-            f"{plan.locate(unit)} runs a command that `wukong setup` did not write, so the path in it cannot be "
-            f"detected; specify {option}"
+            f"{plan.locate(unit)} has a custom ExecStart command, so `wukong setup` cannot detect the path for "
+            f"{option}; specify {option}"
         )
     return Path(found[1].strip('"').replace("\\", "").replace("$$", "$").replace("%%", "%"))
 
