@@ -243,7 +243,7 @@ def test_a_lost_machine_returns_from_restic_although_the_job_has_saved_an_empty_
     shutil.rmtree(site.node.data_dir)
     site.node.start()
     errors = site.shell("rm -r /backups; mkdir /backups; wukong backup job /backups", succeeds=False)
-    assert "If this server was started without its data" in errors
+    assert "If this server has lost its data" in errors
 
     site.follow("Recover from a lost machine")
     site.follow("Fetch the backups from restic", SNAPSHOT_ID=snapshot["id"])
