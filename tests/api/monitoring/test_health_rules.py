@@ -384,12 +384,7 @@ NODE_CASES = {
     ),
     "tokens are in the file of a node before 0.12, and not in force": (
         NodeMetrics(tokens_wanted=True),
-        [
-            (
-                "warning clients can log in as any user on node 7: it runs an older version, which ignores "
-                "tokenAuthOn: true in its configuration while the cluster's setting is off"
-            )
-        ],
+        ["warning clients can log in as any user on node 7, although its configuration has tokenAuthOn: true"],
     ),
     "a certificate that expires soon": (
         NodeMetrics(certificate_left_s=5 * 86_400 + 9),

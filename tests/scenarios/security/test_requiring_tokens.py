@@ -19,7 +19,7 @@ PRODUCTION = {
     "customerService": {"visitorsOn": True, "visitorsSuffix": "-guest"},
     "wukong": {"tokenSecret": SECRET, "userCalls": ["read"]},
 }
-WARNING = "reject clients without a valid token"
+WARNING = "may accept clients without a valid token"
 
 
 async def check_logins(cluster: ClusterProcesses) -> None:

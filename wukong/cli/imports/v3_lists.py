@@ -74,6 +74,6 @@ async def fetch_list(server: RetryingClient, uid: str) -> dict[ChannelId, Listed
             return chats
         if page.next_cursor == cursor:
             raise server.invalid_response(
-                _PATH, "the v3 server keeps returning the same cursor, so the next page of conversations cannot be read"
+                _PATH, "the v3 server keeps returning the same cursor, instead of the next page of conversations"
             )
         cursor = page.next_cursor

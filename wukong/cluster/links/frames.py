@@ -127,7 +127,7 @@ class Opener:
         nonce = self._count.to_bytes(_NONCE_BYTES, "big")
         self._count += 1
         if len(sealed) < TAG_BYTES:
-            raise UnauthenticFrame("frame is shorter than its authentication tag")
+            raise UnauthenticFrame("the frame is too short to be an encrypted message from another node")
         try:
             return self._cipher.decrypt(nonce, sealed, None)
         except InvalidTag:

@@ -173,7 +173,7 @@ class ArchiveFiles:
             file.read_up_to = last, stream.tell()
         entries = _decode_entries(zstandard.decompress(data))
         if entries[0][1] > after:
-            raise DataError("the archive file lacks the requested log entries")
+            raise DataError(f"the archive file is damaged: it lacks log entry {after + 1}")
         return entries[after - entries[0][1] :]
 
     def _read_chunk(self, slot: int, stream: BinaryIO, after: int) -> tuple[int, bytes]:
@@ -188,7 +188,7 @@ class ArchiveFiles:
                     raise DataError("a chunk of the archive file is damaged (checksum mismatch)")
                 return last, data
             stream.seek(size, os.SEEK_CUR)
-        raise DataError("the archive file lacks the requested log entries")
+        raise DataError(f"the archive file is damaged: it lacks log entry {after + 1}")
 
     # -- deleting: these raise OSError
 
