@@ -9,6 +9,7 @@ from wukong.api.monitoring import health_rules
 
 # What released versions name in messages, help texts, generated files and alerts.
 PRINTED_ADDRESSES = [
+    "backup.md#an-overdue-backup",
     "backup.md#install-the-job",
     "backup-jobs.md#back-up-and-restore-on-kubernetes",
     "calls.md",
@@ -16,13 +17,28 @@ PRINTED_ADDRESSES = [
     "compatibility.md",
     "concepts.md",
     "configuration.md",
+    "damaged-data.md#if-the-log-cant-be-saved",
+    "damaged-data.md#recover-a-single-server",
+    "disk-snapshots.md#a-node-exits-after-a-rollback",
+    "disk-snapshots.md#i-have-booted-an-old-snapshot",
     "migration.md",
+    "node-failures.md#more-than-half-of-the-nodes-are-lost",
+    "node-failures.md#replace-a-disk",
+    "nodes.md#replace-a-node",
     "operating.md#get-alerts",
     "plugins.md",
+    "resources.md#a-disk-that-fills-up",
     "retention.md#delete-old-messages",
     "retention.md#when-policies-are-applied",
     "security.md",
+    "troubleshooting.md#a-clock-that-jumps",
+    "troubleshooting.md#a-failing-file-store",
+    "troubleshooting.md#an-overdue-purge",
+    "upgrade-notes.md",
+    "upgrading.md",
     "webhooks.md",
+    "zh/damaged-data.md",
+    "zh/resources.md",
 ]
 # Those whose topic has moved: the page, the name of the section if it is printed, and the topic's address today.
 MOVED = [
@@ -37,6 +53,8 @@ MOVED = [
     ("operating.md", "Files", "troubleshooting.md#a-failing-file-store"),
     ("restoring.md", "I have booted an old snapshot", "disk-snapshots.md#i-have-booted-an-old-snapshot"),
     ("retention.md", "Delete an account", "erasure.md#delete-an-account"),
+    ("upgrade-notes.md", "", "old-upgrade-notes.md#from-07-or-older"),
+    ("upgrade-notes.md", "", "old-upgrade-notes.md#from-08-or-older"),
 ]
 # `"Section" in docs/page.md`, `docs/page.md, Section` and `docs/page.md#anchor`.
 REFERENCE = re.compile(r'(?:"([A-Z][\w\' ]+)" in )?\bdocs/([\w/-]+\.md)(?:, ([A-Z][\w ]+)|#([\w-]+))?')

@@ -36,4 +36,6 @@ def test_only_the_upgrade_notes_mention_earlier_versions_and_numbered_log_format
     found = {str(page.relative_to(ROOT)): remarks for page in pages if (remarks := history_in(page.read_text()))}
     assert found.pop("docs/upgrade-notes.md")
     assert found.pop("docs/zh/upgrade-notes.md")
+    assert found.pop("docs/old-upgrade-notes.md")
+    assert found.pop("docs/zh/old-upgrade-notes.md")
     assert found == {}, "move these remarks to docs/upgrade-notes.md"
