@@ -185,7 +185,7 @@ def install_earlier(machine: Machine, earlier: Guide) -> None:
 def upgrade(machine: Machine, guide: Guide, wheel: Path) -> None:
     copied = machine.copy_in(wheel, wheel.name)
     choose, install_venv, switch, restart = guide.blocks("upgrading.md", "Upgrade node by node")
-    move_venv = guide.block("upgrade-notes.md", "Move the venv of 0.8 or older")
+    move_venv = guide.block("old-upgrade-notes.md", "Move the venv of 0.8 or older")
     choose = choose.replace("/path/to/FILE.whl", str(copied))
 
     def check(version: str, unit_type: str, name: str) -> None:
@@ -208,7 +208,7 @@ def upgrade(machine: Machine, guide: Guide, wheel: Path) -> None:
     say(f"ok: the upgrade to {version}, and a backup")
 
     switch_back, restart_old = guide.blocks("upgrading.md", "Roll back")
-    machine.run(guide.block("upgrade-notes.md", "Roll back to 0.8 or older") + restart_old)
+    machine.run(guide.block("old-upgrade-notes.md", "Roll back to 0.8 or older") + restart_old)
     check(EARLIER_VERSION, "exec", "back.txt")
     chat(machine, "find", "upgraded.txt")
     say(f"ok: the way back to {EARLIER_VERSION}, and a backup")
@@ -217,7 +217,7 @@ def upgrade(machine: Machine, guide: Guide, wheel: Path) -> None:
     machine.run(choose + install_venv + move_venv)
     machine.run_and_agree(choose + switch)
     machine.run(restart)
-    machine.run("".join(guide.blocks("upgrade-notes.md", "Replace the nginx configuration of 0.8 or older")))
+    machine.run("".join(guide.blocks("old-upgrade-notes.md", "Replace the nginx configuration of 0.8 or older")))
     machine.run("curl -fsS --tlsv1.3 https://im.example.com/")
     # From one link to the next, the server goes on in its own venv.
     previous = machine.run("readlink /opt/wukong").strip()
