@@ -202,7 +202,6 @@ def test_the_same_on_the_store_on_disk(tmp_path: Path) -> None:
         store.close()
 
 
-@pytest.mark.slow
 def test_one_batch_for_everything_equals_serial_apply() -> None:
     log = a_log(Random("one batch"), 400)
     reference, run = serial(log), Run(MemoryStore(), 4096)

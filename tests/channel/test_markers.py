@@ -22,7 +22,6 @@ STEPS = [
 ]
 
 
-@pytest.mark.slow
 def test_no_row_keeps_a_deleted_text() -> None:
     assert failure_of(STEPS, head_limit=0) is None
 

@@ -28,7 +28,6 @@ from wukong.protocol.packets import Send
 # -- reconnecting --
 
 
-@pytest.mark.slow
 async def test_reconnect_recovers_missed_messages(server: FakeServer, transport: str) -> None:
     sync = server.provider("b")
     async with connect(address_of(server, transport), "b", sync=sync, backoff=QUICK) as b:
@@ -250,7 +249,6 @@ async def test_retry_first_repeats_the_first_attempt(server: FakeServer) -> None
     assert [change.state for change in changes[:2]] == [State.CONNECTING, State.WAITING]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("reason", [2, 19])
 async def test_refused_login_is_fatal(server: FakeServer, transport: str, reason: int) -> None:
     async with connect(address_of(server, transport), "a", backoff=QUICK) as a:

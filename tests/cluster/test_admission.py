@@ -119,7 +119,6 @@ def env() -> Environment:
     return Environment()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES)
 def test_a_process_gets_a_refusal_or_a_row_that_the_log_accepts(case: Case) -> None:
     env, info = Environment(*case.commands), case.info
@@ -227,7 +226,6 @@ def test_a_new_disk_at_another_address_gets_the_id_after_the_members_absence(env
     assert (env.replica.table[3], env.admission.new_disks, env.refusals) == (NodeRow("other:1", 31, ""), set(), {})
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("log_format", [ADMISSION_FORMAT - 1, NEWEST_FORMAT])
 def test_a_process_that_has_run_beside_a_member_stays_out_until_an_operator_adds_it(log_format: int) -> None:
     env = Environment(format=log_format)

@@ -35,7 +35,6 @@ def is_login_required(answer: ApiResponse) -> bool:
     return answer.status == 401 and answer.body.keys() == {"error"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("token", [TOKEN, ""])
 @pytest.mark.parametrize("headers", [{}, {"token": ""}, {"token": "wrong"}, {"Authorization": "Bearer a.b.c"}])
 async def test_all_but_the_public_routes_need_a_token_or_a_login(token: str, headers: dict[str, str]) -> None:
@@ -60,7 +59,6 @@ async def test_login_metrics_and_health_are_public_and_web_is_reserved_for_the_c
         assert (await api.call("GET", path)).status == 404
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "headers", [WITH_TOKEN, login_headers("boss"), login_headers("guest")], ids=["token", "boss", "guest"]
 )
@@ -89,7 +87,6 @@ async def test_a_read_only_login_cannot_change_anything(api: Api) -> None:
     assert status.body == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "more",
     [

@@ -19,9 +19,6 @@ from wukong.api.users.reports import ReportBody
 from wukong.console import server as server_module
 from wukong.console.moderators import MODERATION_ONLY
 
-pytestmark = pytest.mark.slow
-
-
 MIA = {"username": MODERATOR.username, "password": MODERATOR.password}
 MESSAGE = {"channel_id": "a@b", "channel_type": 1}
 OPEN_PATHS = {

@@ -102,7 +102,6 @@ async def test_a_few_runs_find_any_difference() -> None:
     assert audit.differences > 0
 
 
-@pytest.mark.slow
 async def test_a_part_of_a_large_channel_is_checked() -> None:
     stack, audit = await start_team(*PEOPLE)
     audit.check_channel(TEAM)

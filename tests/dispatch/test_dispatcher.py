@@ -42,6 +42,16 @@ def test_an_event_is_delivered_once_to_sessions_that_support_it(env: DispatchEnv
     assert (packet.id, packet.type, packet.timestamp) == ("e", "Stream.X", 9)
 
 
+@pytest.mark.parametrize(("cleared", "expected"), [(False, [2, 3]), (True, [1, 2, 3])])
+def test_only_users_whose_membership_has_changed_are_told_to_sync_the_chat(env, cleared, expected):
+    for number, uid in enumerate(("stays", "leaves", "joins"), 1):
+        env.connect(number, uid)
+        env.registry.by_number[number].wants_chat_hints = True
+    env.dispatcher.run([MembersChanged(GROUP, ["joins"], ["leaves"], cleared=cleared)])
+    [(_, sessions)] = env.gateway.events
+    assert sorted(set(sessions)) == expected
+
+
 def test_an_event_in_a_chat_of_two_is_delivered_to_both(env: DispatchEnvironment) -> None:
     for number, uid in enumerate(("a", "b", "c")):
         env.connect(number, uid)

@@ -166,7 +166,6 @@ async def test_after_a_failed_check_later_messages_wait_until_it_is_sent_again()
     assert stack.stored == ["one", "two", "three", "four"]
 
 
-@pytest.mark.slow
 async def test_messages_of_many_users_are_stored_once_and_in_order_despite_failures() -> None:
     async def fail_sometimes(request: HookRequest) -> HookResult:
         await asyncio.sleep(random.random() / 100)

@@ -77,7 +77,6 @@ async def test_a_sendack_is_written_before_a_fan_out(
     assert writes[4] == [2]
 
 
-@pytest.mark.slow
 async def test_frames_keep_their_order_whether_written_directly_or_queued(make_env: MakeEnvironment) -> None:
     env = await make_env(direct_writes_limit=3)
     client = await log_in(env)

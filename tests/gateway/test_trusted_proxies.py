@@ -57,7 +57,6 @@ PROXY_V2 = bytes.fromhex("0d0a0d0a000d0a515549540a 2111000c cb007109 0a000001 11
 PROXY_V2_LOCAL = b"\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("header", "peer"), [(PROXY_V1, ("203.0.113.9", 4444)), (PROXY_V2, ("203.0.113.9", 4444)), (PROXY_V2_LOCAL, None)]
 )
@@ -81,7 +80,6 @@ async def test_the_clients_address_comes_from_a_trusted_proxy(
         assert (info.ip, info.port) == peer
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("trusted", "header", "cut"),
     [([], PROXY_V1, 3), ([], PROXY_V2, 0), (["10.0.0.0/8"], PROXY_V2, 14), ([], PROXY_V2_LOCAL, 3)],

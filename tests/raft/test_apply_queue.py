@@ -7,7 +7,7 @@ import random
 import pytest
 
 from tests.raft.runtime_environment import WITHIN_S, running
-from tests.support.seeds import few_quick, seeds
+from tests.support.seeds import seeds
 from tests.support.waiting import run_pending, until
 from wukong.raft.apply_queue import LOADING_LIMIT_COUNT, ApplyQueue
 from wukong.raft.config import RaftConfig
@@ -28,7 +28,7 @@ def take(queue, deadline=math.inf):
     return list(queue.pop_until(lambda: 0.0, deadline, []))
 
 
-@pytest.mark.parametrize("seed", few_quick(1, seeds(range(10))))
+@pytest.mark.parametrize("seed", seeds(range(10)))
 async def test_each_group_keeps_its_order_whenever_reads_end_and_snapshots_arrive(seed):
     chance, loads = random.Random(seed), Loads()
     queue, waiting, taken_count = ApplyQueue(loads, lambda: None), {group: [] for group in range(3)}, 0

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from tests.raft.manual_cluster import voters
-from tests.support.seeds import few_quick, seeds
+from tests.support.seeds import seeds
 from wukong.raft.log import (
     ENTRY,
     HARD_STATE,
@@ -121,6 +121,12 @@ def test_a_snapshot_replaces_a_log_that_does_not_agree_with_it() -> None:
     assert log.durable_index == 4
 
 
+def test_a_snapshot_that_agrees_with_the_log_sets_the_members_and_keeps_later_entries() -> None:
+    log = filled(5)
+    log.finish_install(Snapshot(4, 1, voters(1, 2)))
+    assert (log.base_index, log.last_index, log.members_now()) == (4, 5, voters(1, 2))
+
+
 def test_changes_survive_encoding_and_invalid_encodings_are_refused() -> None:
     for change in (Change("rem", 12), Change("learn", 3, 2**63), Change("add", 3, 7)):
         assert decode_change(encode_change(change)) == change
@@ -131,7 +137,7 @@ def test_changes_survive_encoding_and_invalid_encodings_are_refused() -> None:
             decode_change(bad)
 
 
-@pytest.mark.parametrize("seed", few_quick(1, seeds(range(30))))
+@pytest.mark.parametrize("seed", seeds(range(30)))
 def test_replaying_the_records_builds_the_same_log(seed: int) -> None:
     rng = random.Random(seed)
     log = GroupLog(0)

@@ -5,6 +5,7 @@ import os
 import sys
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,6 +13,7 @@ from tests.raft.runtime_environment import WITHIN_S, Machine, build, running, st
 from tests.support.clock import FakeClock
 from tests.support.waiting import until
 from wukong.errors import DataError, Unavailable
+from wukong.raft.barriers import ReadBarriers
 from wukong.raft.config import RaftConfig
 from wukong.raft.statemachine import Committed
 from wukong.raft.wal import Batch
@@ -208,6 +210,25 @@ async def test_a_barrier_waits_until_committed_entries_are_applied(tmp_path: Pat
         await asyncio.gather(first, second)
 
 
+async def test_barriers_at_several_indexes_end_as_their_entries_are_applied() -> None:
+    indexes, applied = iter([5, 7]), [3]
+    node = SimpleNamespace(read_index=lambda callback: callback(next(indexes)))
+    barriers = ReadBarriers([node], applied, lambda _: None, can_batch=lambda: False, send=print, first_id=1)
+    reads = []
+    for _ in range(2):
+        reads.append(asyncio.create_task(barriers.wait([0], WITHIN_S)))
+        for _ in range(3):
+            await asyncio.sleep(0)
+    for index, read in zip((5, 7), reads, strict=True):
+        assert not read.done()
+        applied[0] = index
+        barriers.release(0)
+        await asyncio.sleep(0)
+        assert read.done()
+    await asyncio.gather(*reads)
+    assert len(barriers) == 0
+
+
 async def test_a_barrier_has_a_time_limit(tmp_path: Path) -> None:
     async with running(tmp_path) as (runtime, machine):
         await machine.put(0, b"a")
@@ -300,7 +321,6 @@ async def test_ready_before_start_is_refused(tmp_path: Path) -> None:
 # -- trimming
 
 
-@pytest.mark.slow
 async def test_the_log_is_trimmed_behind_the_flushed_state(tmp_path: Path) -> None:
     config = RaftConfig(trim_bytes=20_000)
     async with running(tmp_path, config=config, wal={"segment_bytes": 10_000}) as (runtime, machine):

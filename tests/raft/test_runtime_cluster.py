@@ -90,7 +90,6 @@ async def cluster(path: Path) -> AsyncIterator[Net]:
             await net.stop(node)
 
 
-@pytest.mark.slow
 async def test_three_nodes_apply_the_same_entries_in_the_same_order(tmp_path: Path) -> None:
     async with cluster(tmp_path) as net:
         for group in (0, 1):

@@ -12,7 +12,7 @@ import pytest
 
 from tests.raft.ablations import without
 from tests.simulation.raft_fuzz import run_schedule
-from tests.support.seeds import OFFSET
+from tests.support.seeds import OFFSET, few_quick
 
 DETECTED = {
     "hold-answers": (False, 0),
@@ -29,8 +29,7 @@ DETECTED = {
 these quickly, the rarest in one of five. Scripted schedules cover the other safeguards."""
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(("nodes", "first", "count"), [(3, 0, 13), (3, 13, 13), (5, 0, 6), (5, 6, 6)])
+@pytest.mark.parametrize(("nodes", "first", "count"), few_quick(1, [(3, 13, 13), (3, 0, 13), (5, 0, 6), (5, 6, 6)]))
 def test_random_schedules_violate_nothing(nodes: int, first: int, count: int) -> None:
     made: Counter[str] = Counter()
     changes = {"learn", "add", "rem", "disk"}

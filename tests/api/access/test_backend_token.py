@@ -50,7 +50,6 @@ def test_the_routes_for_operators_are_closed_and_the_others_open_except_the_list
         assert each.for_back_ends == is_open, f"list {each.path} above, and check the table in docs/security.md"
 
 
-@pytest.mark.slow
 async def test_the_token_opens_the_routes_for_which_the_reference_names_it(api: Api) -> None:
     reference = (await api.call("GET", "/docs/openapi.json", headers=BACK_END)).body
     for each in operations(api.app):

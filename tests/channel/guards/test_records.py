@@ -77,7 +77,6 @@ OPPOSITES = [
 ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("late", "confirmed"),
     [
@@ -114,7 +113,6 @@ def rows_with(slot, prefix):
     return dict(slot.state.scan(prefix, row_keys.prefix_end(prefix)))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("command", [command for pair in OPPOSITES for command in pair])
 def test_a_late_command_does_not_follow_its_own_repetition(command):
     slot = Slot()
@@ -146,7 +144,6 @@ def test_changes_of_different_things_do_not_overtake_each_other(one, other):
         assert guarded(slot, late, node=1, seen=seen) not in (OVERTAKEN, DEFERRED)
 
 
-@pytest.mark.slow
 def test_thousands_of_users_join_and_leave_through_three_nodes_without_a_hand_back():
     slot = Slot()
     seen = slot.index

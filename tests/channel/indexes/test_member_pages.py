@@ -3,8 +3,6 @@
 from random import Random
 from typing import Any
 
-import pytest
-
 from tests.channel.slot import Slot
 from tests.channel.stored_lists import indexed_members, member_uids
 from wukong.channel.commands import PutChannel, RemoveMembers, SendMessage, SetChat
@@ -46,7 +44,6 @@ def test_only_the_page_of_a_user_who_joins_leaves_or_mutes_is_read_again() -> No
         assert [scanned_rows(slot), scanned_rows(slot)] == [rows, 0]
 
 
-@pytest.mark.slow
 def test_pages_that_grow_and_shrink_have_the_members_of_the_rows() -> None:
     slot, random = Slot(), Random(1)
     for _ in range(300):

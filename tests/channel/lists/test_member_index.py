@@ -19,9 +19,6 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.limits import LIST_SLICE_ROWS
 
-pytestmark = pytest.mark.slow
-
-
 CHANNEL = ChannelId(2, "class")
 UIDS = [f"u{number:04}" for number in range(8 * LIST_SLICE_ROWS)]
 

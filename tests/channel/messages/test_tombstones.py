@@ -125,7 +125,6 @@ def test_a_repeated_import_brings_nothing_back(slot: Slot, deletion: Command) ->
     assert not has_text(slot, b"secret") and append(slot, "secret", "secret").duplicate
 
 
-@pytest.mark.slow
 def test_a_recall_is_final_in_every_order() -> None:
     for order in permutations(("erase", "recall", "trim", "restore", "restore erased")):
         check_order(Slot(), order)

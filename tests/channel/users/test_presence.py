@@ -67,6 +67,12 @@ def test_an_import_does_not_log_a_device_in_again(is_imported_first: bool) -> No
     assert slot.do(OpenSession("alice", 1, 0, "d", token)).reason == AUTH_FAIL
 
 
+def test_an_imported_token_logs_its_device_in() -> None:
+    slot = Slot(token_auth_on=True)
+    assert slot.do(ImportToken("alice", 1, b"i" * 32, 1)).reason != IMPORT_CONFLICT
+    assert accepted(slot, b"x" * 32, b"i" * 32) == [b"i" * 32]
+
+
 def set_tokens(slot: Slot, *tokens: bytes) -> None:
     for token in tokens:
         slot.do(SetToken("alice", 1, token, 2, keep_earlier=True))

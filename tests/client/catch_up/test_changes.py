@@ -217,6 +217,7 @@ async def test_both_users_of_a_new_chat_get_its_edits_and_recalls(chat: Chat) ->
             assert client.positions[other, PERSON] == 1
 
 
+@pytest.mark.smoke
 async def test_changes_while_offline_arrive_once_and_earlier_ones_never(chat: Chat) -> None:
     old, noon = await chat.send("old"), await chat.send("noon?")
     await chat.edit(old, "older")
@@ -241,6 +242,7 @@ async def test_more_changes_than_a_page_arrive(chat: Chat) -> None:
         assert sorted(await receive(ben, len(ids))) == sorted((str(each), 1, True) for each in ids)
 
 
+@pytest.mark.smoke
 async def test_the_next_hint_brings_the_change_of_a_lost_one(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> None:
     noon, tea = await chat.send("noon?"), await chat.send("tea?")
     events: list[Event] = []
@@ -255,6 +257,7 @@ async def test_the_next_hint_brings_the_change_of_a_lost_one(chat: Chat, monkeyp
         assert await receive(ben, 2) == [("one?", 1, True), ("coffee?", 2, True)]
 
 
+@pytest.mark.smoke
 async def test_a_change_in_a_new_channel_arrives_although_its_message_was_not_consumed(chat: Chat) -> None:
     async with chat.connect(chat.ben) as ben:
         await ben.wait_for(State.SYNCED)
@@ -266,6 +269,7 @@ async def test_a_change_in_a_new_channel_arrives_although_its_message_was_not_co
         assert await receive(ben, 2) == [("noon?", 0, False), ("one?", 1, True)]
 
 
+@pytest.mark.smoke
 async def test_a_removed_member_gets_no_changes_of_later_messages(chat: Chat) -> None:
     noon = await chat.send("noon?")
     async with chat.connect(chat.ben) as ben:
@@ -276,6 +280,7 @@ async def test_a_removed_member_gets_no_changes_of_later_messages(chat: Chat) ->
         assert await receive(ben) == [("one?", 1, True)]
 
 
+@pytest.mark.smoke
 async def test_a_hint_from_an_unlisted_channel_does_not_fetch_its_history(chat: Chat) -> None:
     class WithoutList(HttpSyncProvider):
         async def channels(self) -> list[Any]:

@@ -184,6 +184,7 @@ async def scene(node: ServerProcess) -> AsyncIterator[Scene]:
 # -- messages --
 
 
+@pytest.mark.smoke
 async def test_a_message_has_the_same_fields_live_and_fetched(scene: Scene, transport: str) -> None:
     await scene.connect(transport)
     async with connect(scene.node.ws_url, scene.ann, token=sign_token(SECRET, scene.ann), calls=True) as ann:
@@ -211,6 +212,7 @@ async def test_a_client_that_has_sent_nothing_receives_json_payloads_live(scene:
     assert [(each.payload, each.synced) for each in await scene.take(1)] == [(payload.encode(), False)]
 
 
+@pytest.mark.smoke
 async def test_missed_messages_of_all_kinds_of_chats_arrive_once_and_in_order(scene: Scene) -> None:
     await scene.write("before")
     await scene.connect()
@@ -228,6 +230,7 @@ async def test_missed_messages_of_all_kinds_of_chats_arrive_once_and_in_order(sc
     assert await scene.texts(0) == []
 
 
+@pytest.mark.smoke
 async def test_a_new_client_continues_at_its_positions_and_with_unread_messages(scene: Scene) -> None:
     await scene.write("one", "two")
     other = await scene.new_group("read", "unread")
@@ -236,6 +239,7 @@ async def test_a_new_client_continues_at_its_positions_and_with_unread_messages(
     assert sorted(await scene.texts(2)) == ["two", "unread"]
 
 
+@pytest.mark.smoke
 async def test_an_answer_before_a_crash_hides_no_message_of_a_chat_that_the_stored_positions_lack(scene: Scene) -> None:
     other = await scene.new_group("first", "second")
     await scene.admin.send_message(other, GROUP, "answer", from_uid=scene.ben)
@@ -243,6 +247,7 @@ async def test_an_answer_before_a_crash_hides_no_message_of_a_chat_that_the_stor
     assert await scene.texts(3) == ["first", "second", "answer"]
 
 
+@pytest.mark.smoke
 async def test_missed_commands_arrive_once_although_an_acknowledgement_gets_no_answer(scene: Scene) -> None:
     await scene.connect()
     commands = [str(number) for number in range(150)]
@@ -254,7 +259,7 @@ async def test_missed_commands_arrive_once_although_an_acknowledgement_gets_no_a
     await until(lambda: b"acknowledge" in scene.link.requests)
     scene.link.cut()
     assert [each.text for each in first + await scene.take(50)] == commands
-    assert all(each.sync_once and each.channel_id == scene.group for each in first)
+    assert all(each.sync_once and each.synced and each.channel_id == scene.group for each in first)
     async with asyncio.timeout(TIMEOUT_S):
         while await scene.admin.sync_commands(scene.ben):
             await asyncio.sleep(0.05)
@@ -262,6 +267,7 @@ async def test_missed_commands_arrive_once_although_an_acknowledgement_gets_no_a
 
 
 @pytest.mark.parametrize("is_online", [True, False])
+@pytest.mark.smoke
 async def test_a_member_who_rejoins_gets_no_messages_from_their_absence(scene: Scene, is_online: bool) -> None:
     await scene.connect()
     async with contextlib.nullcontext() if is_online else scene.offline():
@@ -273,6 +279,7 @@ async def test_a_member_who_rejoins_gets_no_messages_from_their_absence(scene: S
     assert await scene.texts(2) == ["member", "back"]
 
 
+@pytest.mark.smoke
 async def test_a_full_buffer_does_not_block_calls_and_loses_nothing(scene: Scene) -> None:
     await scene.connect(limits=ClientLimits(receive_count=2))
     many = [str(number) for number in range(40)]
@@ -324,6 +331,7 @@ async def test_the_catch_up_and_the_applications_calls_wait_for_the_rate_limit(t
 # -- changes and calls --
 
 
+@pytest.mark.smoke
 async def test_edits_and_recalls_arrive_live_and_after_a_reconnect(scene: Scene) -> None:
     old = await scene.write("old")
     await scene.connect()
@@ -337,6 +345,7 @@ async def test_edits_and_recalls_arrive_live_and_after_a_reconnect(scene: Scene)
     assert await scene.texts(0) == []
 
 
+@pytest.mark.smoke
 async def test_edits_arrive_in_a_chat_that_was_refused_before_the_user_rejoined(scene: Scene) -> None:
     await scene.connect()
     group = await scene.new_group("first")
@@ -351,6 +360,7 @@ async def test_edits_arrive_in_a_chat_that_was_refused_before_the_user_rejoined(
     assert await scene.texts(1) == ["edited"]
 
 
+@pytest.mark.smoke
 async def test_the_first_edit_of_an_old_message_does_not_search_the_history(
     scene: Scene, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -362,6 +372,7 @@ async def test_the_first_edit_of_an_old_message_does_not_search_the_history(
     assert (await client.edit(scene.group, GROUP, own.message_id, "old")).version == 1
 
 
+@pytest.mark.smoke
 async def test_the_user_edits_and_recalls_only_own_messages_however_old(scene: Scene) -> None:
     client = await scene.connect()
     await scene.write("1", "2")
@@ -461,6 +472,7 @@ async def test_a_function_renews_a_token_that_expires_and_a_text_ends_the_client
     assert await scene.texts(0) == []
 
 
+@pytest.mark.smoke
 async def test_a_ban_ends_the_client(scene: Scene) -> None:
     await scene.connect()
     await scene.admin.ban(scene.ben)
