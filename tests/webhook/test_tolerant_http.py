@@ -157,5 +157,5 @@ async def test_hooks_and_bots_do_not_wait_for_a_body_that_cannot_be_read(name: s
     async with posting_to(WITHOUT_BODY[name]) as client:
         with pytest.raises(DeliveryFailed, match="incomplete or larger than"):
             await client.request(b"[]", {}, follow_redirects=False)
-    with pytest.raises(BadResponse, match="broke off"):
+    with pytest.raises(BadResponse, match="broke before the response was complete"):
         await ask_bot(WITHOUT_BODY[name])

@@ -50,7 +50,7 @@ def test_header_cells_are_possible_uids(file: Path) -> None:
 
 def test_table_without_a_uid_column_is_refused(file: Path) -> None:
     file.write_text("1,alice\n2,bob\n")
-    with pytest.raises(ValueError, match="line 1: 2 columns, but none named uid"):
+    with pytest.raises(ValueError, match="line 1: the table has 2 columns, but none named uid"):
         read_users(file)
 
 

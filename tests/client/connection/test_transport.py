@@ -46,7 +46,7 @@ def test_ipv6_address() -> None:
 
 @pytest.mark.usefixtures("idle_time")
 async def test_websocket_to_another_server_is_explained(server: FakeServer) -> None:
-    with pytest.raises(ConnectionLost, match=r"the port is wrong; by default [^;]*5200[^;]*$"):
+    with pytest.raises(ConnectionLost, match=r"the port is wrong; the default ports [^;]*5200[^;]*$"):
         async with asyncio.timeout(2):
             await open_transport(f"ws://{server.tcp}", "ws")
 
