@@ -20,13 +20,14 @@ from tests.simulation.bugs import BUGS
 from tests.simulation.cluster_sim import MAX_SEEDS, Result, find_bug, first_size, run_seed
 from tests.simulation.faults import CATCH_UP_STEPS
 from tests.simulation.world import Options, draw_options
-from tests.support.seeds import OFFSET, few_quick, seeds
+from tests.support.seeds import OFFSET, seeds
 from wukong.cluster.leader_balancer import LeaderBalancerOptions
 from wukong.store.interface import Reader
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("seed", "nodes"), few_quick(1, [(9, 3), (1, 3), (1, 1), (2, 3), (3, 3), (10, 3), (6, 5), (2, 1), (3, 1), (7, 1)])
+    ("seed", "nodes"), [(1, 3), (1, 1), (2, 3), (3, 3), (9, 3), (10, 3), (6, 5), (2, 1), (3, 1), (7, 1)]
 )
 def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
     result = run_seed(OFFSET + seed, nodes, episodes=3)
