@@ -27,10 +27,12 @@ def test_a_late_expiry_does_not_remove_a_temporary_member_who_was_added_again(pa
         slot.do(AddTemporaryMembers(ROOM, ["bob"]))
         times.append(added_ms(slot.state, ROOM, "bob"))
         slot.now_ms += pause_ms
+    # Nodes of all versions must store the same times.
+    assert times == [times[0] + number * max(pause_ms, 1) for number in range(4)]
     *earlier, newest = times
     for at_ms in earlier:
         slot.do(ExpireMembers(ROOM, [("bob", at_ms)]))
-    assert added_ms(slot.state, ROOM, "bob") == newest == max(times)
+    assert added_ms(slot.state, ROOM, "bob") == newest
     slot.do(ExpireMembers(ROOM, [("bob", newest)]))
     assert added_ms(slot.state, ROOM, "bob") == 0
 

@@ -229,6 +229,14 @@ async def test_barriers_at_several_indexes_end_as_their_entries_are_applied() ->
     assert len(barriers) == 0
 
 
+async def test_a_barrier_asks_the_same_leader_again_after_a_request_has_failed() -> None:
+    answers = [None, None, 3]
+    node = SimpleNamespace(read_index=lambda callback: callback(answers.pop(0)))
+    barriers = ReadBarriers([node], [3], lambda _: None, can_batch=lambda: False, send=print, first_id=1)
+    await barriers.wait([0], WITHIN_S)
+    assert answers == []
+
+
 async def test_a_barrier_has_a_time_limit(tmp_path: Path) -> None:
     async with running(tmp_path) as (runtime, machine):
         await machine.put(0, b"a")

@@ -131,6 +131,20 @@ async def test_unlisted_channel_types_are_recovered(server: FakeServer, channel_
         assert await seqs(b, 3) == [3, 4, 5]
 
 
+async def test_an_unlisted_channel_skips_messages_that_its_history_lacks_without_asking_again(server):
+    await fill(server, 5, channel_type=ChannelType.DATA)
+    del server.channel("g", ChannelType.DATA).messages[2]
+
+    class Unlisted(FakeSyncProvider):
+        async def channels(self):
+            return []
+
+    async with connect(server.tcp, "b", sync=Unlisted(server, "b"), positions={("g", ChannelType.DATA): 1}) as b:
+        assert await seqs(b, 3) == [2, 4, 5]
+        await b.wait_for(State.SYNCED)
+    assert len(server.pulls) == 1
+
+
 async def test_channels_recover_concurrently(server: FakeServer) -> None:
     async with connect(server.tcp, "b", sync=server.provider("b"), backoff=QUICK) as b:
         await b.wait_for(State.SYNCED)
