@@ -115,6 +115,7 @@ def test_the_reports_of_one_channel_are_listed_and_closed_together(on_node: RunW
 def test_time_without_a_unit_is_refused(on_node: RunWukong) -> None:
     result = on_node("moderate", "ban", "troll", "--for", "a while")
     assert result.exit_code == 2 and "such as 30m, 12h or 7d" in result.stderr
+    assert "5 has no unit; use a duration" in on_node("moderate", "ban", "troll", "--for", "5").stderr
 
 
 def test_commands_print_what_changed_and_what_remains(on_node: RunWukong) -> None:

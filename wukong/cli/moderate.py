@@ -31,7 +31,8 @@ def parse_seconds(text: str | int) -> int:
     try:
         return duration(SECOND_MS, 3_650 * DAY_MS).read(text) // SECOND_MS
     except ValueError as error:
-        raise typer.BadParameter(f"{error}; use a duration such as 30m, 12h or 7d") from None
+        problem = f"{text} has no unit" if text.isdigit() else error
+        raise typer.BadParameter(f"{problem}; use a duration such as 30m, 12h or 7d") from None
 
 
 Uid = Annotated[str, typer.Argument(help="User id.")]

@@ -9,6 +9,7 @@ from tests.channel.messages.test_imports import message
 from tests.channel.slot import Slot
 from tests.support.conversations import read_conversation
 from wukong.channel.commands import (
+    CONVERSATION_OP_CLEAR,
     LIST_ALLOW,
     LIST_DENY,
     OP_ADD,
@@ -19,9 +20,11 @@ from wukong.channel.commands import (
     PutChannel,
     PutSettings,
     SendMessage,
+    UpdateConversation,
     UpdateList,
     UpdateSystemUids,
 )
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.users.command_messages import pending_commands
@@ -52,6 +55,19 @@ def test_lifting_a_denial_creates_no_conversation_in_channel_types_without_any(k
         slot.do(UpdateList(channel, LIST_DENY, op, ["u"]))
     found = read_conversation(slot.state, channel, "u", after_seq=0, unread_only=False, count=1)
     assert (found is not None) is has_chat
+
+
+@pytest.mark.parametrize("log_format", range(1, NEWEST_FORMAT + 1))
+def test_a_member_who_rejoins_sees_new_messages_and_can_mark_them_as_read(log_format: int) -> None:
+    slot, join = Slot(format=log_format), PutChannel(GROUP, None, ["u"])
+    for change in (join, PutChannel(GROUP, None, ["v"], reset=True), join):
+        slot.do(change)
+        slot.do(SendMessage(GROUP, False, "boss", b"hello", trusted=True))
+    found = read_conversation(slot.state, GROUP, "u", after_seq=0, unread_only=False, count=1)
+    assert [each.message_seq for each in found.messages] == [3]
+    assert found.unread
+    slot.do(UpdateConversation(GROUP, "u", CONVERSATION_OP_CLEAR))
+    assert unread_counts(slot, GROUP, "u") == [0]
 
 
 # -- chats that are listed without a subscription --

@@ -210,6 +210,19 @@ async def test_unconfirmed_commands_depend_on_the_start_option(
         assert await seqs(b, len(expected)) == expected
 
 
+async def test_a_recovery_ends_without_an_error_if_a_restore_resets_its_channel(server):
+    await fill(server, 2)
+    buffer = ReceiveBuffer(limit_count=10, channels_limit_count=10, on_gap=lambda _: None)
+    options = {"commands": None, "start": "now", "gap_wait_s": 0, "is_own": lambda _: False, "random": Random(1)}
+    recovery = Recovery(buffer, provider=server.provider("b"), **options)
+    async with asyncio.TaskGroup() as tasks:
+        recovery.attach(tasks)
+        buffer.start(("g", GROUP, False), 0)
+        recovery.fetch_later(("g", GROUP, False), 2)
+        buffer.forget_channels()
+    assert server.pulls == []
+
+
 async def test_gap_is_fetched_once(server: FakeServer) -> None:
     await fill(server, 9)
     sync = server.provider("b")

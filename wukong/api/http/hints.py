@@ -96,9 +96,8 @@ def describe_missing(fields: dict[str, str], example: Any) -> str:
     """Write the hint that names a request's missing fields and shows a working example; "" if none is missing."""
     if not fields:
         return ""
-    return " ".join(f"`{name}` is missing: {_to_sentence(text)}" for name, text in fields.items()) + _example_text(
-        example
-    )
+    problems = (f"`{name}` is missing or empty: {_to_sentence(text)}" for name, text in fields.items())
+    return " ".join(problems) + _example_text(example)
 
 
 def hint_for_refusal(text: str, request: Any, example: Any) -> str:
