@@ -34,6 +34,7 @@ class FakeGateway:
         self.pushed: list[tuple[int, RecvView]] = []
         self.places: list[Place | None] = []
         self.events: list[tuple[SharedEvent, list[int]]] = []
+        self.content_changes: list[ContentChange] = []
         self.acks: list[Sendack] = []
         self.login_answers: dict[int, int] = {}
         self.call_answers: dict[str, Any] = {}
@@ -45,7 +46,7 @@ class FakeGateway:
         self.places.append(place)
 
     def change_content(self, change: ContentChange) -> None:
-        """Do nothing: this gateway has no queues."""
+        self.content_changes.append(change)
 
     def deliver_event(self, event: SharedEvent, sessions: list[int]) -> None:
         self.events.append((event, sessions))

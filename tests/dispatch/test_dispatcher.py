@@ -9,12 +9,15 @@ from tests.channel.slot import Slot
 from tests.dispatch.environment import GROUP, DispatchEnvironment
 from wukong.channel.commands import (
     EVENT_DELTA,
+    EraseMessages,
     ForgetUser,
     PostEvent,
     PutChannel,
+    RecallMessage,
     RemoveMembers,
     SendMessage,
     SetChatRules,
+    TrimMessages,
 )
 from wukong.channel.schema.effects import EventPush, ExtraChanged, FanOut, MembersChanged, Message
 from wukong.channel.schema.formats import NEWEST_FORMAT
@@ -155,6 +158,26 @@ def test_the_gateway_gets_no_event_or_hint_that_is_hidden_from_all_sessions(env:
     assert env.gateway.events == []
     env.dispatcher.run([ExtraChanged(chat, "pin", new)])
     assert [sessions for _, sessions in env.gateway.events] == [[1]]
+
+
+@pytest.mark.parametrize("how", ["recall", "erasure", "retention"])
+def test_the_gateway_is_told_to_drop_the_queued_text_of_a_deleted_message(env, how):
+    slot = Slot()
+    env.dispatcher._state_of = lambda _: slot.state
+    slot.do(PutChannel(GROUP, None, ["a", "b"]))
+    slot.do(SendMessage(GROUP, False, "a", b"secret"))
+    [message] = (effect.message for effect in slot.effects() if isinstance(effect, FanOut))
+    commands = {
+        "recall": RecallMessage(GROUP, 1, message.message_id, "a"),
+        "erasure": EraseMessages(GROUP, False, "a", [1]),
+        "retention": TrimMessages(GROUP, False, 1),
+    }
+    slot.do(commands[how])
+    env.dispatcher.run(slot.effects())
+    assert env.gateway.content_changes
+    for change in env.gateway.content_changes:
+        assert (change.channel, change.seqs or (change.trimmed_upto,)) == (GROUP, (1,))
+        assert b"secret" not in (change.payload or b"")
 
 
 def test_a_measured_message_is_tracked_until_it_is_written(env: DispatchEnvironment) -> None:

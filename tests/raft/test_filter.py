@@ -273,6 +273,16 @@ def test_an_election_needs_a_majority_of_pre_votes_for_the_current_request() -> 
     assert len(harness.sent) == 4
 
 
+def test_pre_votes_of_half_of_the_voters_start_no_election() -> None:
+    harness = Harness()
+    harness.core.log.set_members(voters(1, 2, 3, 4))
+    harness.core.peers[4] = None
+    for node in (2, 3):
+        assert not harness.filter.may_campaign()
+        harness.receive(node, type="pre_vote_answer", asked_term=3, granted=True, term=3)
+    assert harness.filter.may_campaign()
+
+
 def test_unanswered_pre_votes_are_resent_after_half_an_election_timeout() -> None:
     harness = Harness()
     harness.filter.may_campaign()

@@ -13,9 +13,6 @@ from wukong.channel.commands import EndDownloadKeys, RaiseContentEpoch, RaiseFor
 from wukong.channel.schema import row_keys
 from wukong.limits import MIB
 
-pytestmark = pytest.mark.slow
-
-
 READER = "reader-with-a-long-uid"
 LOGOUT = ("/user/device_quit", {"uid": READER, "device_flag": -1})
 USER_EVENTS = [LOGOUT, ("/user/forget", {"uid": READER}), ("/user/erase", {"uid": READER})]

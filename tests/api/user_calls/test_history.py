@@ -7,9 +7,6 @@ import pytest
 from tests.api.calls import GROUP, Api, create_group, send, seqs
 from tests.api.user_calls.users import User, send_many
 
-pytestmark = pytest.mark.slow
-
-
 LARGE = "A" * 200_000
 
 
