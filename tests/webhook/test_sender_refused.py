@@ -172,7 +172,7 @@ async def test_an_event_at_fault_becomes_a_dead_letter(
     await env.send_until_delivered()
     assert env.sender.totals.refused == {event: 2}
     assert env.sender.dead_letter_counts()[event] == 2
-    assert "message" in caplog.text and "in channel odd, type 2: HTTP 500" in caplog.text
+    assert "message" in caplog.text and "in channel odd, type 2 (HTTP 500)" in caplog.text
     # The back end was repaired.
     main.recover()
     kind = {NOTIFY: 1, OFFLINE_EVENT: 2}[event]

@@ -129,7 +129,11 @@ CASES: list[tuple[CheckResult | list[CheckResult], str, str]] = [
     (cluster.evaluate_clocks({"a": -7_140.0}), ERROR, "a is 1 h 59 min behind"),
     (cluster.evaluate_clocks({"a": -4.0}), WARNING, "a is 4 s behind"),
     (cluster.evaluate_clocks(AHEAD), ERROR, "this machine is 10 min 0 s ahead of all 3 reachable nodes"),
-    (cluster.evaluate_clock_jump("a", b"x 3.0\nwukong_clock_jump_seconds -28800.5\n"), WARNING, "a clock 8 h behind"),
+    (
+        cluster.evaluate_clock_jump("a", b"x 3.0\nwukong_clock_jump_seconds -28800.5\n"),
+        WARNING,
+        "a clock that was 8 h behind",
+    ),
     (api(connect_error="connection refused"), ERROR, "does not respond: connection refused"),
     (api(unauthorized=True), NOTE, "managerToken"),
     (api(unhealthy_reason="no majority"), ERROR, "no majority"),
