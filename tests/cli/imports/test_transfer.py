@@ -201,7 +201,7 @@ async def test_channel_in_use_is_not_overwritten(sides: Sides, data: OldData) ->
     report = await sides.run_once(data)
     (fault,) = [each for each in report.channels if not each.is_equal]
     assert fault.channel == ChannelId(*key)
-    assert "a different message with seq 1," in fault.fault
+    assert "a message of its own with seq 1," in fault.fault
     assert fault.new.messages == 1
 
 
@@ -214,9 +214,7 @@ async def test_later_changes_are_reported(sides: Sides, data: OldData, old: OldS
     await stack.use_cases.members.remove_members(ChannelId(*second), data.members[second][:1])
     report = await sides.run(old)
     faults = {each.channel: each.fault for each in report.channels if not each.is_equal}
-    assert (
-        "messages on the old server" in faults[ChannelId(*first)] or "a different message" in faults[ChannelId(*first)]
-    )
+    assert "messages on the old server" in faults[ChannelId(*first)] or "of its own" in faults[ChannelId(*first)]
     assert ChannelId(*second) not in faults, "who is missing is added again"
     assert any(each.channel == ChannelId(*first) for each in report.differences), "unread counts differ"
 

@@ -124,8 +124,8 @@ async def test_a_stop_transfers_leadership_first_and_waits_for_neither_slow_requ
                 assert one.is_running, f"node 1 ended and still led some of {led}\n{one.log_tail()}"
                 await asyncio.sleep(0.02)
             assert await asyncio.to_thread(one.wait, STOP_LIMIT_S) == 0, one.log_tail()
-            assert "not everything stopped" not in one.log_tail(), "log and store were closed in order"
-            assert "holds up" not in one.log_tail()
+            assert "the shutdown timed out" not in one.log_tail(), "log and store were closed in order"
+            assert "the shutdown hangs" not in one.log_tail()
             for writer in writers:
                 writer.cancel()
             outcomes = await asyncio.gather(*writers, return_exceptions=True)
