@@ -33,7 +33,7 @@ PHRASES = {
     "another cluster": ["api/admin/backup.py"],
     "another backup of this node": ["api/admin/backup.py"],
     "cannot be read": ["backup/framing.py"],
-    "of its own": ["api/admin/imports.py"],
+    "of its own": ["api/admin/imports.py", "api/files/holder.py", "api/monitoring/health_rules.py"],
     "membership required": ["api/chats/actor.py"],
     "channel disbanded": ["api/chats/actor.py"],
     "-token": [],
