@@ -12,7 +12,7 @@ import pytest
 
 from tests.raft.ablations import without
 from tests.simulation.raft_fuzz import run_schedule
-from tests.support.seeds import OFFSET, few_quick
+from tests.support.seeds import OFFSET
 
 DETECTED = {
     "hold-answers": (False, 0),
@@ -29,7 +29,8 @@ DETECTED = {
 these quickly, the rarest in one of five. Scripted schedules cover the other safeguards."""
 
 
-@pytest.mark.parametrize(("nodes", "first", "count"), few_quick(1, [(3, 13, 13), (3, 0, 13), (5, 0, 6), (5, 6, 6)]))
+@pytest.mark.slow
+@pytest.mark.parametrize(("nodes", "first", "count"), [(3, 0, 13), (3, 13, 13), (5, 0, 6), (5, 6, 6)])
 def test_random_schedules_violate_nothing(nodes: int, first: int, count: int) -> None:
     made: Counter[str] = Counter()
     changes = {"learn", "add", "rem", "disk"}
