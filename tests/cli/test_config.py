@@ -6,8 +6,11 @@ import yaml
 
 from tests.cli.conftest import RunWukong, json_output
 from tests.support.server import ServerProcess
+from wukong.cli.doctor.check_result import ERROR
+from wukong.cli.doctor.settings import read_config
 from wukong.config import load_config
 from wukong.constants import ALL_GRANTS
+from wukong.store.datadir import DataDir
 
 SAMPLE = Path(__file__).parents[2] / "config" / "wk.yaml"
 NGINX = Path(__file__).parents[2] / "deploy" / "nginx.conf"
@@ -32,6 +35,15 @@ def test_all_faults_are_listed_at_once(wukong: RunWukong, tmp_path: Path, comman
     assert (f"warning: {path}:2: connIdleTime: " in result.stderr) == (command[0] == "config")
     missing = wukong(*command, str(tmp_path / "missing.yaml"))
     assert (missing.exit_code, "missing.yaml" in missing.stderr) == (2, True)
+
+
+def test_a_slip_fails_both_checks_even_if_the_upgraded_node_would_start(wukong, unused_address):
+    DataDir(Path("root/data"), node_id=1001, slot_count=16).close()
+    Path("wk.yaml").write_text(f"rootDir: root\nhttpAddr: {unused_address}\ntokenAuthOn: yes\n")
+    error = "wk.yaml:3: tokenAuthOn: the value is not understood"
+    check = wukong("config", "check", "wk.yaml")
+    assert check.exit_code == 2 and error in check.stderr
+    assert [each.level for each in read_config(Path("wk.yaml"), {})[1] if error in each.text] == [ERROR]
 
 
 def test_problems_of_this_machine_are_found(wukong: RunWukong, tmp_path: Path) -> None:

@@ -165,7 +165,8 @@ def test_unreachable_server_is_reported_with_address_and_advice(
     message = result.stdout if verb.name == "doctor" else result.stderr
     assert unused_address in message
     assert "connection refused" in message
-    assert "start it, or" in message or "Start it with `wukong serve`, or set its address with --" in message
+    assert "start it, or" in message or "start its service or container, or set its address with --" in message
+    assert "wukong serve" not in message
 
 
 @pytest.fixture(scope="module")

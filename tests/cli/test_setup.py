@@ -301,3 +301,10 @@ def test_a_value_that_a_file_cannot_hold_is_refused_by_its_key(machine: Machine,
     result = machine.run("--yes")
     assert (result.exit_code, key in result.stderr) == (2, True), result.output
     assert not machine.root.exists()
+
+
+def test_a_slip_in_the_configuration_is_only_a_warning(machine):
+    machine.configure({"tokenAuthOn": "yes"})
+    result = machine.run("--yes", "--only", "service")
+    assert result.exit_code == 0 and UNIT in machine.files()
+    assert re.search(r"warning: \S+wk.yaml:\d+: tokenAuthOn: the value is not understood", result.stderr)

@@ -1,13 +1,19 @@
 """Configuration reload: decides which changed keys a running server applies at once."""
 
+from dataclasses import replace
+
 from wukong.config.keys import Config, config_keys
+from wukong.errors import ConfigError
 
 
 def apply_reload(running: Config, loaded: Config) -> tuple[Config, list[str]]:
     """After SIGHUP, return the running configuration with the new values of reloadable keys. Changes no component.
 
-    Returns the new effective configuration, and a log line for each changed key.
+    Returns the new effective configuration, and a log line for each changed key. Raises ConfigError.
     """
+    if running.manager_token and not loaded.manager_token and not running.cluster.is_front:
+        raise ConfigError(["managerToken: is now empty, so the API would need no token; set it, and reload again"])
+    slips = list(loaded.slips)
     messages = []
     config = running
     for key in config_keys():
@@ -20,4 +26,5 @@ def apply_reload(running: Config, loaded: Config) -> tuple[Config, list[str]]:
             messages.append(f"{key.path}: new value applied")
         else:
             messages.append(f"{key.path}: new value takes effect after a restart")
-    return config, messages
+            slips += [slip for slip in running.slips if slip.key_path == key.path and slip not in slips]
+    return replace(config, slips=tuple(slips)), messages

@@ -442,6 +442,10 @@ NODE_CASES = {
             )
         ],
     ),
+    "a slip in the configuration": (
+        NodeMetrics(has_unsafe_config=True),
+        ["warning a mistake in the configuration of node 7 leaves a protection off"],
+    ),
     "a refused reload": (
         NodeMetrics(reload_failed=True),
         [("error node 7 could not reload its configuration or certificate, and is still using the previous version")],

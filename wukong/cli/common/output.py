@@ -193,7 +193,7 @@ _HAS_ADVICE: Final = ("certificate", "TLS", "--from", "stop the clone")
 _HOOK_REASONS: Final = range(100, 256)
 """The reason codes that pre-send hooks define for themselves."""
 _REJECTED_BY_HOOK: Final = "a pre-send hook has rejected it"
-_NOT_RUNNING: Final = "Is the server running? Start it with `wukong serve`, or"
+_NOT_RUNNING: Final = "Is the server running? If not, start its service or container, or"
 
 
 def print_json(value: object) -> None:

@@ -25,7 +25,7 @@ LOG: Final = "log"
 ENTRIES_LIMIT: Final = 5_000
 """Files checked; further ones are skipped."""
 NAMED: Final = 3
-_FIX_FIRST: Final = "fix this first, because `wukong serve` does not start with this data directory"
+_FIX_FIRST: Final = "fix this first, because the server does not start with this data directory"
 
 
 class FileEntry(NamedTuple):

@@ -106,6 +106,10 @@ def setup(
             warn(fault)
         return Result({"faults": faults}, "", EXIT_USAGE)
 
+    if config is not None:
+        # Not errors, because the service's own variables may override the file.
+        for text in with_line_numbers((slip.text for slip in config.slips), config_file):
+            warn(f"warning: {text}")
     if config is not None and Part.SERVICE in parts:
         _add_service(plan, config, config_file, is_update=is_update)
     if Part.BACKUP in parts and (only or is_update or not (config and config.cluster.is_front)):

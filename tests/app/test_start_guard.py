@@ -1,0 +1,89 @@
+"""Which starts are refused, depending on the earlier starts in the data directory."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.config.loading import BARE, load, without_file
+from wukong.app.start_guard import find_refusals, record_start
+from wukong.store.datadir import DataDir, Formation, write_restored_info
+
+DATA = Path("wukongdata/data")
+LOCAL = "rootDir: wukongdata\naddr: 127.0.0.1:1\nwsAddr: 127.0.0.1:2\n"
+SITE = "tokenAuthOn: true\nwukong.trustedProxies: 127.0.0.1"
+SLIP = "tokenAuthOn: yes"
+
+
+def with_file(content, **variables):
+    return load(LOCAL + content, BARE, **variables)[0]
+
+
+def start(config):
+    """Return the reasons for the refusal, or "" after a start."""
+    if not (refusals := find_refusals(config)):
+        directory = DataDir(config.data_dir, node_id=1001, slot_count=1)
+        record_start(config, directory)
+        directory.close()
+    return "\n".join(refusals)
+
+
+def start_earlier_version():
+    DataDir(DATA, node_id=1001, slot_count=1).close()
+
+
+@pytest.mark.parametrize(
+    "variables",
+    [{"WK_WUKONG_TRUSTEDPROXIES": "127.0.0.1"}, {"WK_ADDR": ":1"}, {"WK_EXTERNAL_WSADDR": "wss://im.example.com/ws"}],
+)
+def test_the_data_of_a_public_site_does_not_open_as_a_trial(variables):
+    assert not start(with_file("tokenAuthOn: true", **variables))
+    Path("link").symlink_to(DATA)
+    for trial in ({}, {"WK_DATADIR": "link"}, {"WK_MANAGERTOKEN": "token"}, {"WK_TOKENAUTHON": "\r"}):
+        refusal = start(without_file(**trial))
+        assert str(Path("wk.yaml").resolve()) in refusal and "systemctl start wukong" in refusal
+        assert "tokenauthon" not in refusal.lower()
+
+
+def test_a_site_that_is_configured_by_variables_restarts_only_with_them():
+    for _ in range(2):
+        assert not start(without_file(DEFAULT_WK_TOKENAUTHON="true", WK_ADDR=":1"))
+        assert "environment variables" in start(without_file())
+
+
+def test_the_override_opens_a_site_only_for_one_start():
+    assert not start(with_file(SITE))
+    assert not start(without_file(WK_TOKENAUTHON="false"))
+    assert start(without_file())
+
+
+def test_a_copy_of_a_site_opens_as_a_trial():
+    assert not start(with_file(SITE))
+    shutil.copytree(DATA, "copy")
+    assert not start(without_file(WK_DATADIR="copy"))
+
+
+@pytest.mark.parametrize("content", ["tokenAuthOn: true", "wukong.trustedProxies: 127.0.0.1"])
+def test_a_start_with_a_file_that_is_not_a_public_sites_clears_the_record(content):
+    assert not start(with_file(SITE))
+    assert not start(with_file(content))
+    assert not start(without_file())
+
+
+def test_a_new_or_restored_directory_refuses_a_slip():
+    assert "tokenAuthOn" in start(with_file(SLIP))
+    DATA.mkdir(parents=True)
+    write_restored_info(DATA, log_format=1, node_id=1001, slot_count=1, disk=1, formation=Formation(1, ((1001, 1),)))
+    assert "tokenAuthOn" in start(with_file(SLIP))
+
+
+def test_after_each_upgrade_a_node_accepts_slips_until_it_has_started_without_any():
+    for _ in range(2):
+        start_earlier_version()
+        refused = [bool(start(with_file(content))) for content in (SLIP, SLIP, SITE, SLIP, SLIP)]
+        assert refused == [False, False, False, True, True]
+
+
+def test_a_front_starts_with_a_placeholder():
+    config = with_file("cluster: {role: proxy, seed: 1@a:1, secret: '${THE_CLUSTER_SECRET}'}")
+    assert config.slips and not find_refusals(config)

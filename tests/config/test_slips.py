@@ -1,0 +1,229 @@
+"""A configuration that asks for a protection either gets it, or has a slip that says how to spell the setting."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.config.loading import BARE, load
+from tests.support.pages import ROOT, blocks_of
+from wukong.cli.container.entrypoint import read_file_variables
+from wukong.config import config_keys
+from wukong.config.keys import environment_name
+from wukong.config.reload import apply_reload
+from wukong.config.slips import PROTECTIONS
+from wukong.errors import ConfigError
+
+SECRET = "s" * 40
+LOCAL = {**BARE, "WK_CLUSTER_ADDR": "127.0.0.1:11110"}
+KEYS = {key.path: key for key in config_keys()}
+# Setting -> a value that enables it, an unreadable value in YAML, and a value that means off.
+VALUES = {
+    "tokenAuthOn": ("true", "yes", "false"),
+    "managerToken": (SECRET, f"#{SECRET}", '""'),
+    "whitelistOffOfPerson": ("false", "nope", "true"),
+    "wukong.clientChannelTypes": ("[]", "groups", ""),
+    "wukong.tokenAudience": ("chat", "{aud: chat}", "[]"),
+    "wukong.files.access": ("members", "private", "link"),
+    "wukong.beforeSend": ("http://127.0.0.1:9/hook", "my hook", "[]"),
+    "cluster.initNodes": ("1001@a:1 1002@b:1", "[a:1, b:1]", "1001@a:1"),
+    "cluster.seed": ("1002@b:1", "b:1", "1001@a:1"),
+}
+
+
+def separate(path, separator):
+    return re.sub(r"\.|(?=[A-Z])", separator, path)
+
+
+def leaf(path):
+    return path.rpartition(".")[2]
+
+
+NAMES_IN_FILE = {
+    "outdented or indented": lambda path: leaf(path) if "." in path else f"wukong.{path}",
+    "in another section": lambda path: f"manager.{leaf(path)}",
+    "in an ignored section": lambda path: f"db.{leaf(path)}",
+    "with underscores": lambda path: separate(path, "_").lower(),
+    "with dashes": lambda path: separate(path, "-").lower(),
+    "split into sections": lambda path: "x." + separate(path, "."),
+    "named like its variable": environment_name,
+    "with a missing letter": lambda path: path[:-1],
+    "with an added letter": lambda path: path + "z",
+    "with a wrong letter": lambda path: path[:-3] + "x" + path[-2:],
+    "with swapped letters": lambda path: path[:-4] + path[-3] + path[-4] + path[-2:],
+}
+VARIABLES = {
+    "a variable with more separators": lambda path: "WK_" + separate(path, "__").upper(),
+    "a variable in a section of v3": lambda path: "WK_API_" + leaf(path).upper(),
+    "a variable with a typo": lambda path: environment_name(path) + "S",
+}
+
+
+def misspell(kind, path, value):
+    """Return the file's content and the variables."""
+    if kind in VARIABLES:
+        return "", {VARIABLES[kind](path): value}
+    return f"{NAMES_IN_FILE[kind](path)}: {json.dumps(value)}", {}
+
+
+def slips_of(content, **variables):
+    return [slip.text for slip in load(content, LOCAL, **variables)[0].slips]
+
+
+@pytest.mark.parametrize("kind", [*NAMES_IN_FILE, *VARIABLES, "unreadable", "_FILE"])
+@pytest.mark.parametrize("path", PROTECTIONS)
+def test_a_protection_with_a_slip_is_in_effect_or_refused_with_its_correct_name(path, kind):
+    enabling, unreadable, _ = VALUES[path]
+    if kind == "unreadable":
+        content, variables = f"{path}: {unreadable}", {}
+    elif kind == "_FILE":
+        content, variables = "", {f"{environment_name(path)}_FILE": "/run/secrets/value"}
+    else:
+        content, variables = misspell(kind, path, enabling)
+    try:
+        config, _ = load(content, LOCAL, **variables)
+    except ConfigError as error:
+        assert kind == "unreadable", "load_config only reports slips"
+        text = error.errors[0]
+    else:
+        if KEYS[path].value_of(config) != KEYS[path].default:
+            assert not config.slips
+            return
+        [(_, text)] = config.slips
+    assert text.startswith(next(iter(variables), content.partition(":")[0]))
+    assert path in text and SECRET not in text
+    assert not variables or f"set {environment_name(path)} " in text
+
+
+@pytest.mark.parametrize("kind", ["with underscores", "a variable with a typo"])
+@pytest.mark.parametrize("path", PROTECTIONS)
+def test_a_mistake_is_no_slip_if_it_means_off_or_the_protection_is_on(path, kind):
+    enabling, _, disabling = VALUES[path]
+    content, variables = misspell(kind, path, disabling)
+    assert slips_of(content, **variables) == []
+    content, variables = misspell(kind, path, enabling)
+    assert slips_of(content, **variables, **{environment_name(path): enabling}) == []
+
+
+@pytest.mark.parametrize(
+    ("content", "variables"),
+    [
+        ("tokenAuthOn: ${NEED_TOKENS}", {}),
+        ("tokenAuth: true", {}),
+        ("", {"WK_TOKENAUTHON": '"true"'}),
+        ("", {"DEFAULT_WK_TOKENAUTHON": "on"}),
+        ("tokenAuthOn: false", {"WK_TOKEN_AUTH_ON": "true"}),
+        ("tokenAuthOn: true", {"WK_TOKENAUTHON": "yes"}),
+        ("manager: {token: no-one-knows}", {}),
+        ("managerToken: #abc\r\n", {}),
+        ("managerTokenFile: /etc/token", {}),
+        ("wukong:\n  files:\n    access=members", {}),
+        ("cluster:\n  - seed: 1002@b:1", {}),
+        ("cluster: {initNodes: [1001@a:1, b:1]}", {}),
+        ("clutser: {initNodes: [1002@b:1]}", {}),
+        ("beforeSend: {url: 'http://127.0.0.1:9', timeout: 1s}", {}),
+        ("beforeSend: [{url: 'http://127.0.0.1:9'}]", {}),
+    ],
+)
+def test_other_ways_of_asking_for_a_protection_are_slips_too(content, variables):
+    assert len(slips_of(content, **variables)) == 1
+
+
+@pytest.mark.parametrize(
+    ("content", "variables"),
+    [
+        ("tokenAuthOn: yes", {"WK_TOKENAUTHON": "false"}),
+        ("token_auth_on: true", {"WK_TOKENAUTHON": "false"}),
+        ("", {"WK_TOKENAUTHON": '"false" # for now'}),
+        ("tokenAuthOn: disabled", {}),
+        ("tokenAuthOff: true", {}),
+        ("tokenAuthOn: true\nstress: true", {}),
+        ("tokenAuthOn: yes\ncluster: {role: proxy, seed: 1002@b:1}", {}),
+        ("managerToken: ${TOKEN}", {"WK_MANAGERTOKEN": SECRET}),
+        ("managerToken: #管理员的token", {}),
+        ("old_manager_token: abc\nmanagerTokenOn: true", {}),
+        ("conversation: {on: yes}\nlogger: {access: true}\ndb: {seed: 42}", {}),
+        ("speed: 1\nfeed: http://127.0.0.1:9/news", {}),
+        ("cluster: {initNodes: [a:1]}", {}),
+    ],
+)
+def test_overridden_values_and_unrelated_mistakes_are_no_slips(content, variables):
+    assert slips_of(content, **variables) == []
+
+
+LONG_NAME = "A_VERY_LONG_NAME_OF_THE_SECRET_VARIABLE"
+SECRET_SETTINGS = {
+    **dict.fromkeys(["managerToken", "backendToken", "manager.readonlyToken", "cluster.secret", "jwt.secret"], "%s"),
+    **dict.fromkeys(["wukong.tokenSecret", "wukong.webhookSecret"], "%s"),
+    "auth.users": "ann:%s:*",
+    "auth.moderators": "ann:%s",
+}
+
+
+@pytest.mark.parametrize("form", ["${%s}", "$%s", "$(cat %s)", "`cat %s`", "{{ %s }}", '"${%s}"'])
+@pytest.mark.parametrize("path", SECRET_SETTINGS)
+def test_a_placeholder_is_not_a_secret(path, form):
+    value = SECRET_SETTINGS[path] % (form % LONG_NAME)
+    [text] = slips_of(f"{path}: {json.dumps([value])}", DEFAULT_WK_MANAGERTOKEN=SECRET)
+    assert text.startswith(f"{path}: is a placeholder") and LONG_NAME not in text
+
+
+@pytest.mark.parametrize("secret", ["$2b$12$abcdef", "$K7Q2ZP9X", "a${b}c", "${PREFIX}x81kd", "x:${B}:y"])
+def test_a_secret_may_contain_what_looks_like_a_placeholder(secret):
+    assert slips_of("", WK_MANAGERTOKEN=secret) == []
+
+
+@pytest.mark.parametrize("path", [path for path in KEYS if leaf(path).startswith("old")])
+def test_the_old_value_of_a_secret_may_be_a_placeholder(path):
+    assert slips_of(f"{path}: ${{{LONG_NAME}}}") == []
+
+
+@pytest.mark.parametrize("content", ["", "\r\n", " \n"])
+def test_an_empty_secret_file_is_a_slip_if_the_api_has_no_other_token(content):
+    Path("token").write_text(content)
+    variables = read_file_variables({"WK_MANAGERTOKEN_FILE": "token", "WK_BACKENDTOKEN_FILE": "token"})
+    [text] = slips_of("", **variables)
+    assert text.startswith("managerToken (from WK_MANAGERTOKEN_FILE): token is empty")
+    config, _ = load(f"managerToken: {SECRET}", LOCAL, **variables)
+    assert bool(config.slips) != bool(config.manager_token)
+
+
+def test_an_empty_variable_from_a_file_with_windows_line_endings_is_unset():
+    assert load(f"managerToken: {SECRET}", WK_MANAGERTOKEN="\r")[0].manager_token == SECRET
+    assert read_file_variables({"WK_MANAGERTOKEN": "\r", "WK_BACKENDTOKEN_FILE": "\r"}) == {}
+
+
+def test_a_reload_cannot_remove_the_token_of_the_api():
+    with pytest.raises(ConfigError, match="managerToken: is now empty"):
+        apply_reload(load(f"managerToken: {SECRET}")[0], load(f"oldManagerToken: {SECRET}")[0])
+
+
+def test_a_corrected_slip_remains_after_a_reload_if_its_setting_needs_a_restart():
+    running, _ = load("tokenAuthOn: yes\nmanagerToken: ${TOKEN}")
+    config, _ = apply_reload(running, load(f"tokenAuthOn: true\nmanagerToken: {SECRET}")[0])
+    assert [slip.key_path for slip in config.slips] == ["tokenAuthOn"]
+
+
+def test_the_variables_that_kubernetes_sets_for_services_are_no_slips():
+    variables = {}
+    for service in ("WK", "WK_SEED", "WK_MANAGER"):
+        variables |= {f"{service}_{name}": "tcp://10.0.0.9:5001" for name in ("PORT", "PORT_5001_TCP")}
+        variables |= {f"{service}_{name}": "10.0.0.9" for name in ("SERVICE_HOST", "PORT_5001_TCP_ADDR")}
+        variables |= {f"{service}_SERVICE_PORT{name}": "5001" for name in ("", "_SEED", "_ACCESS", "_MANAGER")}
+    assert slips_of("", **variables) == []
+
+
+@pytest.mark.slow
+def test_the_configurations_in_the_manual_have_no_slips():
+    blocks = [block for page in (ROOT / "docs").glob("*.md") for block in blocks_of(page.read_text())]
+    loaded_count = 0
+    for text in [(ROOT / "config/wk.yaml").read_text(), *(each.text for each in blocks if each.language == "yaml")]:
+        if text.startswith("services:"):
+            continue
+        try:
+            assert slips_of(text) == [], text
+        except ConfigError:
+            continue  # an excerpt that needs other settings
+        loaded_count += 1
+    assert loaded_count > 10

@@ -1,0 +1,76 @@
+"""A cluster with an unsafe configuration is upgraded, corrected as the upgrade notes say, and rolled back."""
+
+import signal
+from contextlib import closing
+
+import pytest
+
+from tests.support.cluster import ClusterProcesses
+from tests.support.forkserver import run_wukong
+from tests.support.http import open_api
+from tests.support.released import released_program
+from tests.support.server import ROOT
+from tests.support.waiting import until
+from wukong.client import LoginRefused, connect
+
+PLACEHOLDER, SECRET = "${CLUSTER_SECRET}", "s" * 40
+
+
+def count_warnings(node):
+    return sum(each["name"] == "unsafe_config" for each in node.ask("/cluster/status")["troubles"])
+
+
+async def reload(node, expected="configuration reloaded", **cluster_settings):
+    node.settings["cluster"] |= cluster_settings
+    node.write_config()
+    count = node.log_path.read_text().count(expected)
+    node.signal(signal.SIGHUP)
+    await until(lambda: node.log_path.read_text().count(expected) > count)
+
+
+@pytest.mark.cluster
+@pytest.mark.timeout(400)
+async def test_an_upgrade_does_not_stop_a_cluster_with_slips_but_a_corrected_node_refuses_them(tmp_path):
+    released = released_program("0.12")
+    with closing(ClusterProcesses(tmp_path, settings={"tokenAuthOn": "yes"}, proxied=False)) as cluster:
+
+        def restart_with(program, **settings):
+            for node in cluster:
+                node.program = program
+                node.settings |= settings
+            cluster.restart_one_after_the_other()
+
+        for node in cluster:
+            node.program = released
+            node.settings["cluster"]["secret"] = PLACEHOLDER
+        cluster.start()
+        first = cluster[1]
+        async with open_api(first.http_url) as api:
+            await api.create("team", ["ann"])
+            await api.send("ann", "team", b"hello")
+
+        restart_with(ROOT)
+        await until(lambda: count_warnings(first) == 3)
+        assert first.log_path.read_text().count("unsafe configuration") == 2
+        await until(lambda: run_wukong("cluster", "status", "--check", "--api", first.http_url)[0] == 0)
+
+        for old_secret in (PLACEHOLDER, ""):
+            for node in cluster:
+                await reload(node, secret=SECRET, oldSecret=old_secret)
+        restart_with(ROOT, tokenAuthOn=True)
+        await until(lambda: count_warnings(first) == 0)
+        await until(lambda: run_wukong("cluster", "settings", "adopt", "--yes", "--api", first.http_url)[0] == 0)
+
+        await reload(first, "keeping the previous one", secret=PLACEHOLDER)
+        assert first.stop() == 0
+        first.launch()
+        assert first.wait() == 2 and "cluster.secret: is a placeholder" in first.log_tail()
+        first.settings["cluster"]["secret"] = SECRET
+        cluster.start()
+
+        restart_with(released)
+        async with open_api(first.http_url) as api:
+            assert len(await api.history("ann", "team")) == 1
+        with pytest.raises(LoginRefused):
+            async with connect(f"127.0.0.1:{first.tcp_port}", "ann", token="made up"):
+                pass

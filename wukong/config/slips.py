@@ -1,0 +1,178 @@
+"""Finds slips: mistakes in a configuration that leave a protection off, and secrets that are only placeholders.
+
+Other mistakes stay warnings, because WuKongIM starts with them. `wukong.app.start_guard` decides whether a slip
+prevents a start.
+"""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Final
+
+from wukong.config import values
+from wukong.config.keys import Config, Key, Slip, config_keys, environment_name
+from wukong.config.sources import READ_FILE_PREFIX, Setting, find_unquoted_secrets, image_defaults
+
+_ALONE: Final = "this node is configured to run alone"
+# Setting -> what happens without it, and a correct value. Everything seems to work with the default of each.
+PROTECTIONS: Final = {
+    "tokenAuthOn": ("anyone can log in as any user", "true or false"),
+    "managerToken": ("the API needs no token", "the token"),
+    "whitelistOffOfPerson": ("users' allowlists are not checked", "true or false"),
+    "wukong.clientChannelTypes": ("clients can send to all channel types", "a list such as [1, 2]"),
+    "wukong.tokenAudience": ("tokens that were signed for other services are accepted", "the audience"),
+    "wukong.files.access": ("anyone with a file's URL can download it", "members"),
+    "wukong.beforeSend": ("messages are stored unchecked", "a list such as [{url: http://HOST/PATH}]"),
+    "cluster.initNodes": (_ALONE, "a list of ID@HOST:PORT"),
+    "cluster.seed": (_ALONE, "ID@HOST:PORT"),
+}
+_SECRET_TYPES: Final = (values.secret, values.secrets, values.accounts, values.moderators)
+_PLACEHOLDER: Final = re.compile(
+    r"""\$\{.+\} | \$\(.+\) | \{\{.+\}\} | `.+\ .+`
+    # Without braces, only the usual names of variables count, because a random secret can begin with $.
+    | \$[A-Z][A-Z0-9]*_[A-Z0-9_]+ | \$[A-Z]*(TOKEN|SECRET|PASSWORD|KEY)""",
+    re.VERBOSE,
+)
+_NEGATIVE_WORDS: Final = ("", "0", "f", "n", "no", "off", "none", "null", "disable", "disabled", "否", "关闭")
+# Env files keep quotation marks in their values.
+_QUOTES: Final = "\"'“”‘’"
+# YAML reads a section that contains only lines like `seed=VALUE` or `seed:VALUE` as one text.
+_ASSIGNMENT: Final = re.compile(r"(?:^|\s)([A-Za-z]+) ?[=:：]")
+_NAME_WORDS_LIMIT_COUNT: Final = 8
+
+
+def find_slips(settings: Sequence[Setting], environ: Mapping[str, str], config: Config) -> Iterator[Slip]:
+    """Yield the slips of a valid configuration. settings: all that the file and the variables contain."""
+    keys = {key.path.lower(): key for key in config_keys()}
+    given = {each.path.lower(): each for each in settings if each.is_empty_list or not each.is_empty}
+    effective = image_defaults(environ) | given
+    unknown = [found for name, each in given.items() if name not in keys for found in _with_inner_settings(each)]
+    for name, key in keys.items():
+        if _has_placeholder(key, config):
+            yield Slip(
+                key.path,
+                f"{effective.get(name, key.path)}: is a placeholder, which Wukong does not replace, so the secret is "
+                "easy to guess; set the actual secret, for example one from `wukong cluster secret`",
+            )
+        if key.path in PROTECTIONS and _is_off(key, config):
+            # The file's value would not apply even if it were spelled correctly.
+            is_overridden = name in given and bool(given[name].variable)
+            candidates = [each for each in unknown if each.variable or not is_overridden]
+            yield from _find_ignored_requests(key, effective.get(name), candidates, config)
+            if key.path == "managerToken":
+                yield from (Slip(key.path, text) for text in _explain_empty_token(environ, config))
+
+
+def _has_placeholder(key: Key, config: Config) -> bool:
+    # The settings for old values are exempt, because a placeholder has to move there during its rotation.
+    if key.value_type not in _SECRET_TYPES or key.attributes[-1].startswith("old_"):
+        return False
+    value = key.value_of(config)
+    items = value if isinstance(value, tuple) else (value,)
+    secrets = (item.password if isinstance(item, values.Account) else str(item) for item in items)
+    return any(_PLACEHOLDER.fullmatch(secret.strip(_QUOTES)) for secret in secrets)
+
+
+def _is_off(key: Key, config: Config) -> bool:
+    """Whether a protection is off although its setting could enable it. A front leaves all of them to the nodes."""
+    if config.cluster.is_front or (key.path == "tokenAuthOn" and config.stress):
+        return False
+    if key.path.startswith("cluster."):
+        return config.cluster.is_single_node
+    return key.value_of(config) == key.default
+
+
+def _find_ignored_requests(key: Key, own: Setting | None, unknown: list[Setting], config: Config) -> Iterator[Slip]:
+    """Yield a slip for each setting that was meant to enable a protection. own: the one with the correct name."""
+
+    def describe(setting: Setting, cause: str) -> Slip:
+        effect, form = PROTECTIONS[key.path]
+        correct_name = environment_name(key.path) if setting.variable else key.path
+        if not setting.variable and setting is not own:
+            section, _, name = key.path.rpartition(".")
+            correct_name += f" (`{name}` in the section `{section}`)" if section else " (outside any section)"
+        elif setting.variable and setting is not own:
+            correct_name += f" (the variable for {key.path})"
+        return Slip(key.path, f"{setting}: {cause}, so {effect}; set {correct_name} to {form}")
+
+    if own is not None and _asks_for(key, own, config):
+        yield describe(own, "the value is not understood")
+    for setting in unknown:
+        name = setting.path.lower()
+        if name.endswith("file") and _resembles(name.removesuffix("file"), key):
+            yield describe(setting, f"is ignored (only the Docker image reads {environment_name(key.path)}_FILE)")
+        elif _resembles(name, key) and _asks_for(key, setting, config):
+            yield describe(setting, "is not a known setting")
+
+
+def _explain_empty_token(environ: Mapping[str, str], config: Config) -> Iterator[str]:
+    """Yield the reasons why the managerToken that the operator has specified is empty."""
+    variable = "WK_MANAGERTOKEN_FILE"
+    if path := environ.get(READ_FILE_PREFIX + variable):
+        yield f"managerToken (from {variable}): {path} is empty, so the API needs no token; write the token into it"
+    for name, text in find_unquoted_secrets(config.file) if config.file else ():
+        # A Chinese comment contains no spaces either.
+        if name.lower() == "managertoken" and text.isascii():
+            yield f"managerToken: YAML ignores a value that starts with {text[0]}, so the API needs no token; quote it"
+
+
+def _with_inner_settings(setting: Setting) -> Iterator[Setting]:
+    """Yield a setting, and the settings in its value if it is a section that was written as a text or a list."""
+    yield setting
+    for item in setting.raw if isinstance(setting.raw, list) else [setting.raw]:
+        if isinstance(item, str):
+            parts = _ASSIGNMENT.split(item)
+            item = dict(zip(parts[1::2], parts[2::2], strict=True))
+        if isinstance(item, dict) and setting.path.lower() in ("cluster", "wukong.files"):
+            yield from (replace(setting, path=f"{setting.path}.{name}", raw=raw) for name, raw in item.items())
+
+
+def _resembles(name: str, key: Key) -> bool:
+    """Whether a lower-case name is a key's name in another section, with other separators, or with one typo."""
+    if key.value_type.nested:
+        name = re.sub(r"[._](url|plugin)$", "", name)
+    words = re.findall(r"[^\W_]+", name)[-_NAME_WORDS_LIMIT_COUNT:]
+    spellings = _join_endings(key.path.lower().split("."))
+    if key.path == "tokenAuthOn":
+        spellings.append("tokenauth")
+    return "old" not in words and any(
+        _is_similar(ending, each) for ending in _join_endings(words) for each in spellings
+    )
+
+
+def _join_endings(words: list[str]) -> list[str]:
+    """For example, ["a", "b", "c"] gives ["abc", "bc", "c"]."""
+    return ["".join(words[start:]) for start in range(len(words))]
+
+
+def _is_similar(first: str, second: str) -> bool:
+    """Whether two words differ by at most one added, missing or wrong letter, or by two swapped letters."""
+    if abs(len(first) - len(second)) > 1:
+        return False
+    while first and first[:1] == second[:1]:
+        first, second = first[1:], second[1:]
+    swapped = first[1::-1] + first[2:]
+    return second in (first[1:], swapped) or second[1:] in (first, first[1:])
+
+
+def _asks_for(key: Key, setting: Setting, config: Config) -> bool:
+    """Whether a setting's value is meant to enable a protection."""
+    if setting.is_empty_list:
+        return key.path == "wukong.clientChannelTypes"
+    text = " ".join(map(str, setting.raw)) if isinstance(setting.raw, list) else str(setting.raw)
+    # Env files also keep a comment behind the value.
+    word = re.sub(r"\W", "", text.partition(" #")[0].lower())
+    is_negative = word in _NEGATIVE_WORDS or _is_similar(word, "false")
+    match key.path:
+        case "whitelistOffOfPerson":
+            return is_negative and bool(word)
+        case "wukong.files.access":
+            return _is_similar(word, "members")
+        case "cluster.initNodes" | "cluster.seed":
+            entries = set(values.names.read(text))
+            others = [each for each in entries if not re.match(rf"0*{config.cluster.node_id}@", each)]
+            if key.path == "cluster.seed":
+                return any(re.fullmatch(r"\d+@.+|(tcp://)?[^/]+:\d+", each) for each in others)
+            # A single entry without an id may be this node.
+            return any("@" in each or len(entries) > 1 for each in others)
+    return not is_negative
