@@ -43,7 +43,6 @@ def reply(body: Any, status: int = 200, **headers: str) -> Any:  # any: JSON, an
 LARGEST = msgspec.to_builtins({"payload": b"x" * MAX_EDIT_BYTES})
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "result"),
     [
@@ -62,6 +61,7 @@ LARGEST = msgspec.to_builtins({"payload": b"x" * MAX_EDIT_BYTES})
         ({"allow": False}, HookResult(None, 11)),
         ({"allow": False, "reason": "spam"}, HookResult(None, 11)),
         ({"allow": False, "reason_code": 200, "reason": "spam", "payload": {}}, HookResult(None, 200)),
+        ({"allow": False, "reason": 1}, HookResult(None, 11)),
         ({"allow": False, "reason_code": 1}, HookResult(None, 11)),
         ({"allow": False, "reason_code": 256, "payload": "aGk="}, HookResult(None, 11)),
         (LARGEST, HookResult(b"x" * MAX_EDIT_BYTES)),
