@@ -5,7 +5,7 @@ from typing import Annotated, Any
 import typer
 
 from wukong.cli.common.command import FailoverClient, api_command
-from wukong.cli.common.options import Yes, channel_name
+from wukong.cli.common.options import Yes, channel_name, refuse_empty_filter
 from wukong.cli.common.output import Result, confirm, format_count, local_time
 from wukong.util.printable import printable_values
 
@@ -17,7 +17,7 @@ Ids = Annotated[
 ]
 All = Annotated[bool, typer.Option("--all", help="Select all rejected events, or all of the type given by --event.")]
 Event = Annotated[
-    str,
+    str | None,
     typer.Option("--event", "-e", help="Select only events of this type, such as msg.notify.", show_default=False),
 ]
 
@@ -26,7 +26,7 @@ Event = Annotated[
 @api_command
 async def refused(
     admin: FailoverClient,
-    event: Event = "",
+    event: Event = None,
     limit: Annotated[
         int, typer.Option("--limit", "-n", help="Maximum number of events to list.", metavar="N", min=1)
     ] = 100,
@@ -36,7 +36,7 @@ async def refused(
     Example: wukong webhook refused --event msg.offline
     """
     events: list[dict[str, Any]] = []
-    cursor = ""
+    event, cursor = event or "", ""
     while True:
         query = {"event": event, "cursor": cursor, "limit": min(limit - len(events), 1_000)}
         page = await admin.ask_object("GET", "/webhook/refused", "refused", "counts", query=query)
@@ -49,7 +49,7 @@ async def refused(
 
 @app.command()
 @api_command
-async def repeat(admin: FailoverClient, ids: Ids = None, all_: All = False, event: Event = "") -> Result:
+async def repeat(admin: FailoverClient, ids: Ids = None, all_: All = False, event: Event = None) -> Result:
     """Resend rejected webhook events after you have fixed your backend.
 
     Example: wukong webhook repeat --all
@@ -60,25 +60,27 @@ async def repeat(admin: FailoverClient, ids: Ids = None, all_: All = False, even
 @app.command()
 @api_command
 async def drop(
-    admin: FailoverClient, as_json: bool, ids: Ids = None, all_: All = False, event: Event = "", yes: Yes = False
+    admin: FailoverClient, as_json: bool, ids: Ids = None, all_: All = False, event: Event = None, yes: Yes = False
 ) -> Result:
     """Discard rejected webhook events, so that your backend never receives them.
 
     Example: wukong webhook drop 3.2.1045
     """
     selection = _selection(ids, all_, event)
+    if all_:
+        refuse_empty_filter("--event", event, "events of all types")
     if not yes:
         selected = f"all refused {event or 'events'}" if all_ else format_count(len(ids or []), "refused event")
         confirm(f"Discard {selected}? The backend will never receive them.", as_json=as_json, allow_unattended=not all_)
     return await _release(admin, "drop", selection, "discarded")
 
 
-def _selection(ids: list[str] | None, all_: bool, event: str) -> dict[str, Any]:
+def _selection(ids: list[str] | None, all_: bool, event: str | None) -> dict[str, Any]:
     if bool(ids) == all_:
         raise typer.BadParameter("specify either event ids or --all")
     if event and not all_:
         raise typer.BadParameter("--event needs --all")
-    return {"all": True, "event": event} if all_ else {"ids": ids}
+    return {"all": True, "event": event or ""} if all_ else {"ids": ids}
 
 
 async def _release(admin: FailoverClient, action: str, selection: dict[str, Any], done: str) -> Result:

@@ -34,6 +34,23 @@ test("an incomplete channel, and a number that would become null, are rejected",
   assert.deepEqual(requests, []);
 });
 
+test("an empty filter deletes nothing, but an omitted or null one selects everything", async (context) => {
+  const { api, requests } = serve(context, () => ({ ...OK, erased: 0, retired: 0, events: 0, cursor: "" }));
+  for (const [method, body, filter] of [
+    ["erase", { uid: "ann" }, "channel_id"],
+    ["retentionRun", {}, "channel_id"],
+    ["webhookRefusedDrop", { all: true }, "event"],
+  ]) {
+    const call = (value) => api[method]({ ...body, [filter]: value });
+    await rejects(call(""), new RegExp(`^${filter} is empty`));
+    await rejects(call({ toJSON: () => "" }), /is empty/);
+    await rejects(api[method]({ toJSON: () => ({ ...body, [filter]: "" }) }), /is empty/);
+    await Promise.all([undefined, null, "one"].map(call));
+    assert.equal(requests.splice(0).length, 3);
+  }
+  await api.webhookRefusedDrop({ ids: ["3.2.1"], event: "" });
+});
+
 test("unusual arguments with a clear meaning are sent", async (context) => {
   const { api, requests } = serve(context, () => ({ ...OK, start_message_seq: 0, messages: [] }));
   await api.messageSend({ channel_id: "g", channel_type: 0, payload: {}, expire: Infinity });

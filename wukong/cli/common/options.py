@@ -72,6 +72,12 @@ def file(text: str) -> Path:
     return found
 
 
+def refuse_empty_filter(name: str, value: str | None, everything: str) -> None:
+    """Raise BadParameter for an empty filter, so that a script's unset variable doesn't select everything."""
+    if value == "":
+        raise typer.BadParameter(f"{name} is empty; specify a value, or omit it to select {everything}")
+
+
 def clean_token(text: str) -> str:
     """Strip white space around a token, and warn about characters that tokens rarely have, such as quotation marks.
 

@@ -2,3 +2,5 @@
 import type { Route } from "./route.js";
 /** Throws TypeError for a body with an incomplete channel, or with a field that would become null or `{}`. */
 export declare function checkFields({ path, fields }: Route, body: object): void;
+/** Throws TypeError for a deletion with an empty filter, which the server would read as "all". */
+export declare function checkDeletionFilter({ path }: Route, body: object): void;

@@ -12,3 +12,7 @@ export declare function checkBodyIds(route: Route, body: object | null, prefix?:
 export declare function omitNullIds({ path }: Route, parameters: object): object;
 /** Throws TypeError for a wrong id among the parameters of a URL. Exact numbers and objects with a text are valid. */
 export declare function checkParameterIds(route: Route, parameters: object): void;
+/** The id classes of database drivers write themselves as strings. */
+export declare function toJsonValue(value: {
+    toJSON?(): unknown;
+} | null | undefined): unknown;

@@ -59,7 +59,7 @@ export function checkParameterIds(route, parameters) {
     }
 }
 /** The id classes of database drivers write themselves as strings. */
-function toJsonValue(value) {
+export function toJsonValue(value) {
     return typeof value?.toJSON === "function" ? value.toJSON() : value;
 }
 function checkText(name, value) {

@@ -1,6 +1,6 @@
 /** Rejects values that JSON would lose, so that the server would carry out another request than the caller meant. */
 import { checkContent } from "../json-content.js";
-import { APP_DATA } from "./ids.js";
+import { APP_DATA, toJsonValue } from "./ids.js";
 import type { Route } from "./route.js";
 
 /** Without `channel_type`, these endpoints use type 0, as in WuKongIM. */
@@ -32,5 +32,16 @@ export function checkFields({ path, fields }: Route, body: object): void {
   }
   if (ALL_CHANNELS_PATHS.includes(path) && channel_type && "channel_id" in body && channel_id === undefined) {
     throw new TypeError("channel_id is missing: pass it, or omit channel_type to act on all channels");
+  }
+}
+
+/** Throws TypeError for a deletion with an empty filter, which the server would read as "all". */
+export function checkDeletionFilter({ path }: Route, body: object): void {
+  const { channel_id, all, event } = (toJsonValue(body) ?? {}) as Record<string, object | undefined>;
+  if ((path === "/erase" || path === "/retention/run") && toJsonValue(channel_id) === "") {
+    throw new TypeError("channel_id is empty: pass an id, or omit it and channel_type to act on all channels");
+  }
+  if (path === "/webhook/refused/drop" && all && toJsonValue(event) === "") {
+    throw new TypeError("event is empty: pass an event type, or omit it to delete events of all types");
   }
 }

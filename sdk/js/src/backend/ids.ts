@@ -63,7 +63,7 @@ export function checkParameterIds(route: Route, parameters: object): void {
 }
 
 /** The id classes of database drivers write themselves as strings. */
-function toJsonValue(value: { toJSON?(): unknown } | null | undefined): unknown {
+export function toJsonValue(value: { toJSON?(): unknown } | null | undefined): unknown {
   return typeof value?.toJSON === "function" ? value.toJSON() : value;
 }
 
