@@ -1,12 +1,15 @@
 """Which starts are refused, depending on the earlier starts in the data directory."""
 
 import shutil
+import socket
 from pathlib import Path
 
 import pytest
 
 from tests.config.loading import BARE, load, without_file
-from wukong.app.start_guard import find_refusals, record_start
+from wukong.app.server import Server
+from wukong.app.start_guard import find_refusals, record_clean_start, record_site
+from wukong.errors import ListenError
 from wukong.store.datadir import DataDir, Formation, write_restored_info
 
 DATA = Path("wukongdata/data")
@@ -23,7 +26,8 @@ def start(config):
     """Return the reasons for the refusal, or "" after a start."""
     if not (refusals := find_refusals(config)):
         directory = DataDir(config.data_dir, node_id=1001, slot_count=1)
-        record_start(config, directory)
+        record_clean_start(config, directory)
+        record_site(config, directory)
         directory.close()
     return "\n".join(refusals)
 
@@ -68,6 +72,13 @@ def test_a_start_with_a_file_that_is_not_a_public_sites_clears_the_record(conten
     assert not start(with_file(SITE))
     assert not start(with_file(content))
     assert not start(without_file())
+
+
+async def test_a_start_that_fails_on_a_taken_port_keeps_the_record():
+    assert not start(with_file(SITE))
+    with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(ListenError):
+        await Server(with_file(f"httpAddr: 127.0.0.1:{taken.getsockname()[1]}\nwukong.slotCount: 1")).start()
+    assert start(without_file())
 
 
 def test_a_new_or_restored_directory_refuses_a_slip():

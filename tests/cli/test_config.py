@@ -6,6 +6,7 @@ import yaml
 
 from tests.cli.conftest import RunWukong, json_output
 from tests.support.server import ServerProcess
+from wukong.app.start_guard import record_site
 from wukong.cli.doctor.check_result import ERROR
 from wukong.cli.doctor.settings import read_config
 from wukong.config import load_config
@@ -44,6 +45,20 @@ def test_a_slip_fails_both_checks_even_if_the_upgraded_node_would_start(wukong, 
     check = wukong("config", "check", "wk.yaml")
     assert check.exit_code == 2 and error in check.stderr
     assert [each.level for each in read_config(Path("wk.yaml"), {})[1] if error in each.text] == [ERROR]
+
+
+def test_commands_in_the_home_of_a_public_site_name_its_file_instead_of_preparing_a_trial(wukong):
+    assert wukong("config", "init", "--app", "--domain", "im.example.com").exit_code == 0
+    config, _ = load_config("wk.yaml", {}, local_defaults=False)
+    directory = DataDir(config.data_dir, node_id=1001, slot_count=16)
+    record_site(config, directory)
+    directory.close()
+    file = str(Path("wk.yaml").resolve())
+    for command in (["serve"], ["config", "check"], ["config", "init", "other.yaml"]):
+        result = wukong(*command)
+        assert result.exit_code != 0 and file in result.stderr
+    assert not Path("other.yaml").exists()
+    assert any(file in each.text for each in read_config(None, {})[1])
 
 
 def test_problems_of_this_machine_are_found(wukong: RunWukong, tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.config.loading import BARE, load
+from tests.config.loading import BARE, errors_of, load
 from tests.support.pages import ROOT, blocks_of
 from wukong.cli.container.entrypoint import read_file_variables
 from wukong.config import config_keys
@@ -111,6 +111,10 @@ def test_a_mistake_is_no_slip_if_it_means_off_or_the_protection_is_on(path, kind
     [
         ("tokenAuthOn: ${NEED_TOKENS}", {}),
         ("tokenAuth: true", {}),
+        ("mode: release\n---\nstress: false\n---\ntokenAuthOn: true", {}),
+        ("managerToken: $manager_token", {}),
+        ("managerToken: <your token>", {}),
+        ("", {"WK_MANAGERTOKEN": '""'}),
         ("", {"WK_TOKENAUTHON": '"true"'}),
         ("", {"DEFAULT_WK_TOKENAUTHON": "on"}),
         ("tokenAuthOn: false", {"WK_TOKEN_AUTH_ON": "true"}),
@@ -187,6 +191,12 @@ def test_an_empty_secret_file_is_a_slip_if_the_api_has_no_other_token(content):
     assert text.startswith("managerToken (from WK_MANAGERTOKEN_FILE): token is empty")
     config, _ = load(f"managerToken: {SECRET}", LOCAL, **variables)
     assert bool(config.slips) != bool(config.manager_token)
+
+
+@pytest.mark.parametrize("character", "!*")
+def test_a_secret_that_needs_quotes_is_not_printed(character):
+    [error] = errors_of(f"managerToken: {character}{SECRET}")
+    assert f"starts with {character}" in error and SECRET not in error
 
 
 def test_an_empty_variable_from_a_file_with_windows_line_endings_is_unset():

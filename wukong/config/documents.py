@@ -35,6 +35,8 @@ class Document(NamedTuple):
     """Line of each key path, from 1. `a[2].b` is a key in the second item of a list."""
     second_document_line: int = 0
     """First line of a second YAML document, which is ignored; 0 if there is none."""
+    ignored_trees: tuple[object, ...] = ()
+    """The trees of the second and later YAML documents."""
 
 
 class _Loader(*_LOADER_BASES):  # type: ignore[misc]
@@ -48,6 +50,9 @@ class _Loader(*_LOADER_BASES):  # type: ignore[misc]
         event = self.peek_event()
         if isinstance(event, yaml.ScalarEvent | yaml.CollectionStartEvent):
             self.anchors.pop(event.anchor or "", None)
+        elif isinstance(event, yaml.AliasEvent) and event.anchor not in self.anchors:
+            # PyYAML's error would print the value, which may be a secret.
+            raise _yaml_error(event, "found an undefined alias; quote a value that starts with *")
         node: yaml.Node | None = super().compose_node(parent, index)
         return node
 
@@ -62,10 +67,11 @@ def read_yaml(text: str) -> Document:
     first = next(documents, None)
     tree = None if first is None else builder.build(first)
     try:
-        second_document = next((document for document in documents if document.value), None)
+        ignored = [document for document in documents if document.value]
+        ignored_trees = tuple(map(_TreeBuilder().build, ignored))
     except yaml.MarkedYAMLError as error:  # Go does not parse the second document
         return Document(tree, lines, _line(error.problem_mark))
-    return Document(tree, lines, _line(second_document.start_mark) if second_document else 0)
+    return Document(tree, lines, _line(ignored[0].start_mark) if ignored else 0, ignored_trees)
 
 
 def _line(mark: Any) -> int:  # any: libyaml has its own class of marks
@@ -94,10 +100,7 @@ class _TreeBuilder:
                 node, f"values are nested deeper than {MAX_DEPTH} levels; check the indentation and brackets"
             )
         if not node.tag.startswith(_TAG) or "/" in node.tag.removeprefix(_TAG):
-            raise _yaml_error(
-                node,
-                f"the tag {node.tag} is not supported; remove this YAML tag, or quote the value if it starts with !",
-            )
+            raise _yaml_error(node, "YAML tags are not supported; remove the tag, or quote a value that starts with !")
         if isinstance(node, yaml.ScalarNode):
             return None if node.tag == f"{_TAG}null" else node.value
         if isinstance(node, yaml.SequenceNode):
@@ -128,7 +131,7 @@ class _TreeBuilder:
         return {**merged, **mapping}
 
 
-def _yaml_error(node: yaml.Node, text: str) -> yaml.MarkedYAMLError:
+def _yaml_error(node: yaml.Node | yaml.Event, text: str) -> yaml.MarkedYAMLError:
     return yaml.MarkedYAMLError(problem=text, problem_mark=node.start_mark)
 
 

@@ -6,12 +6,18 @@ prevents a start.
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
+from pathlib import Path
 from typing import Final
 
 from wukong.config import values
 from wukong.config.keys import Config, Key, Slip, config_keys, environment_name
-from wukong.config.sources import READ_FILE_PREFIX, Setting, find_unquoted_secrets, image_defaults
+from wukong.config.sources import (
+    READ_FILE_PREFIX,
+    Setting,
+    find_ignored_settings,
+    find_unquoted_secrets,
+    image_defaults,
+)
 
 _ALONE: Final = "this node is configured to run alone"
 # Setting -> what happens without it, and a correct value. Everything seems to work with the default of each.
@@ -28,9 +34,9 @@ PROTECTIONS: Final = {
 }
 _SECRET_TYPES: Final = (values.secret, values.secrets, values.accounts, values.moderators)
 _PLACEHOLDER: Final = re.compile(
-    r"""\$\{.+\} | \$\(.+\) | \{\{.+\}\} | `.+\ .+`
+    r"""\$\{.+\} | \$\(.+\) | \{\{.+\}\} | `.+\ .+` | <%.+%> | <[A-Za-z\ _-]+> | %[A-Z_]+%
     # Without braces, only the usual names of variables count, because a random secret can begin with $.
-    | \$[A-Z][A-Z0-9]*_[A-Z0-9_]+ | \$[A-Z]*(TOKEN|SECRET|PASSWORD|KEY)""",
+    | \$[A-Z][A-Z0-9]*_[A-Z0-9_]+ | (?i:\$[a-z_]*(token|secret|password))""",
     re.VERBOSE,
 )
 _NEGATIVE_WORDS: Final = ("", "0", "f", "n", "no", "off", "none", "null", "disable", "disabled", "否", "关闭")
@@ -46,7 +52,7 @@ def find_slips(settings: Sequence[Setting], environ: Mapping[str, str], config: 
     keys = {key.path.lower(): key for key in config_keys()}
     given = {each.path.lower(): each for each in settings if each.is_empty_list or not each.is_empty}
     effective = image_defaults(environ) | given
-    unknown = [found for name, each in given.items() if name not in keys for found in _with_inner_settings(each)]
+    unread = list(_find_unread_settings([each for name, each in given.items() if name not in keys], config.file))
     for name, key in keys.items():
         if _has_placeholder(key, config):
             yield Slip(
@@ -57,7 +63,7 @@ def find_slips(settings: Sequence[Setting], environ: Mapping[str, str], config: 
         if key.path in PROTECTIONS and _is_off(key, config):
             # The file's value would not apply even if it were spelled correctly.
             is_overridden = name in given and bool(given[name].variable)
-            candidates = [each for each in unknown if each.variable or not is_overridden]
+            candidates = [(each, cause) for each, cause in unread if each.variable or not is_overridden]
             yield from _find_ignored_requests(key, effective.get(name), candidates, config)
             if key.path == "managerToken":
                 yield from (Slip(key.path, text) for text in _explain_empty_token(environ, config))
@@ -70,7 +76,7 @@ def _has_placeholder(key: Key, config: Config) -> bool:
     value = key.value_of(config)
     items = value if isinstance(value, tuple) else (value,)
     secrets = (item.password if isinstance(item, values.Account) else str(item) for item in items)
-    return any(_PLACEHOLDER.fullmatch(secret.strip(_QUOTES)) for secret in secrets)
+    return any(secret in ('""', "''") or _PLACEHOLDER.fullmatch(secret.strip(_QUOTES)) for secret in secrets)
 
 
 def _is_off(key: Key, config: Config) -> bool:
@@ -82,7 +88,9 @@ def _is_off(key: Key, config: Config) -> bool:
     return key.value_of(config) == key.default
 
 
-def _find_ignored_requests(key: Key, own: Setting | None, unknown: list[Setting], config: Config) -> Iterator[Slip]:
+def _find_ignored_requests(
+    key: Key, own: Setting | None, unread: list[tuple[Setting, str]], config: Config
+) -> Iterator[Slip]:
     """Yield a slip for each setting that was meant to enable a protection. own: the one with the correct name."""
 
     def describe(setting: Setting, cause: str) -> Slip:
@@ -97,12 +105,12 @@ def _find_ignored_requests(key: Key, own: Setting | None, unknown: list[Setting]
 
     if own is not None and _asks_for(key, own, config):
         yield describe(own, "the value is not understood")
-    for setting in unknown:
+    for setting, cause in unread:
         name = setting.path.lower()
         if name.endswith("file") and _resembles(name.removesuffix("file"), key):
             yield describe(setting, f"is ignored (only the Docker image reads {environment_name(key.path)}_FILE)")
         elif _resembles(name, key) and _asks_for(key, setting, config):
-            yield describe(setting, "is not a known setting")
+            yield describe(setting, cause)
 
 
 def _explain_empty_token(environ: Mapping[str, str], config: Config) -> Iterator[str]:
@@ -116,15 +124,24 @@ def _explain_empty_token(environ: Mapping[str, str], config: Config) -> Iterator
             yield f"managerToken: YAML ignores a value that starts with {text[0]}, so the API needs no token; quote it"
 
 
-def _with_inner_settings(setting: Setting) -> Iterator[Setting]:
-    """Yield a setting, and the settings in its value if it is a section that was written as a text or a list."""
-    yield setting
-    for item in setting.raw if isinstance(setting.raw, list) else [setting.raw]:
+def _find_unread_settings(unknown: list[Setting], file: Path | None) -> Iterator[tuple[Setting, str]]:
+    """Yield each setting that has no effect, with the reason."""
+    for setting in unknown:
+        yield setting, "is not a known setting"
+        if setting.path.lower() in ("cluster", "wukong.files"):
+            yield from ((each, "is not written as `name: value`") for each in _split_section(setting))
+    for setting in find_ignored_settings(file) if file else ():
+        yield setting, "is ignored because of the line `---` above it"
+
+
+def _split_section(section: Setting) -> Iterator[Setting]:
+    """Yield the settings of a section that was written as a text or as a list."""
+    for item in section.raw if isinstance(section.raw, list) else [section.raw]:
         if isinstance(item, str):
             parts = _ASSIGNMENT.split(item)
             item = dict(zip(parts[1::2], parts[2::2], strict=True))
-        if isinstance(item, dict) and setting.path.lower() in ("cluster", "wukong.files"):
-            yield from (replace(setting, path=f"{setting.path}.{name}", raw=raw) for name, raw in item.items())
+        if isinstance(item, dict):
+            yield from (Setting(f"{section.path}.{name}", raw) for name, raw in item.items())
 
 
 def _resembles(name: str, key: Key) -> bool:
