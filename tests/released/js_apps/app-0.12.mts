@@ -2,7 +2,7 @@
 import { type HistoryItem, WukongApi } from "wukong-im-client/backend";
 
 const api = new WukongApi();
-const missed = { channel_id: "lunch", channel_type: 2, pull_mode: 1 };
+const missed = { channel_id: "lunch", channel_type: 2, pull_mode: 1, limit: 100 };
 await api.channelMessagesync({ ...missed, login_uid: "ann", as_member: 1 });
 
 export const item: HistoryItem = { ...missed, as_member: 1 };
