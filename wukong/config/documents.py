@@ -131,7 +131,7 @@ class _TreeBuilder:
         return {**merged, **mapping}
 
 
-def _yaml_error(node: yaml.Node | yaml.Event, text: str) -> yaml.MarkedYAMLError:
+def _yaml_error(node: Any, text: str) -> yaml.MarkedYAMLError:  # any: a node or an event, of PyYAML or libyaml
     return yaml.MarkedYAMLError(problem=text, problem_mark=node.start_mark)
 
 
