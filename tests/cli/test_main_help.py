@@ -229,9 +229,11 @@ def test_option_without_a_metavar_gets_a_placeholder_from_its_name(wukong: RunWu
 @pytest.mark.slow
 @pytest.mark.parametrize("verb", ALL_COMMANDS, ids=lambda verb: verb.name)
 def test_help_lists_the_choices_that_a_placeholder_stands_for(verb: Command) -> None:
-    parameters: list[Any] = verb.command.params
+    # Every version of Typer completes the choices. --type also completes names, but accepts any number.
+    parameters: list[Any] = [each for each in verb.command.params if "--type" not in each.opts]
     for parameter in parameters:
-        assert [each for each in getattr(parameter.type, "choices", ()) if each not in parameter.help] == []
+        choices = parameter.shell_complete(verb.command.context_class(verb.command), "")
+        assert [each.value for each in choices if each.value not in parameter.help] == []
 
 
 @pytest.mark.parametrize("words", ["", "backup", "retention default", "channel create"])

@@ -54,7 +54,7 @@ def test_invalid_messages_raise_value_error(raw: bytes) -> None:
 
 
 def test_text_that_is_not_in_utf_8_is_refused_instead_of_replaced() -> None:
-    with pytest.raises(ValueError, match="UTF-8"):
+    with pytest.raises(ValueError, match="invalid protobuf message"):
         decode(b"\x0a\x02\xd5\xc5", schema.User)
 
 

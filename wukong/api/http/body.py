@@ -111,6 +111,9 @@ def read_strict_body(data: bytes, target: type[T]) -> T:
         raise BodyError("the JSON in the request body is nested too deeply") from None
     except msgspec.DecodeError as error:
         is_malformed = not isinstance(error, msgspec.ValidationError)
+        # From 0.23 on, msgspec reports invalid UTF-8 as malformed JSON.
+        if is_malformed and describe_invalid_utf_8(data):
+            raise WrongEncoding(data) from None
         if is_malformed and len(data) <= LENIENT_LIMIT_BYTES and (problem := describe_lone_surrogate(data)):
             raise msgspec.ValidationError(problem) from None
         raise
@@ -191,7 +194,8 @@ def parse_json(data: bytes) -> Any:
         if trailing:
             return parse_json(data[: int(trailing[1]) - 1])
         if len(data) > LENIENT_LIMIT_BYTES:
-            raise BodyError(f"the body of {len(data)} bytes is not valid JSON: {error}") from None
+            problem = describe_invalid_utf_8(data) or error
+            raise BodyError(f"the body of {len(data)} bytes is not valid JSON: {problem}") from None
         try:
             return _parse_leniently(data.decode().lstrip(" \t\r\n"))
         except UnicodeDecodeError:
