@@ -14,6 +14,7 @@ pytestmark = pytest.mark.slow
 ROOT = Path(__file__).parents[1]
 PROGRAMS = {
     **dict.fromkeys(("scripts/setup", "scripts/check", "scripts/install-s3-stores", ".venv/bin/python"), "true"),
+    "scripts/test-clone": "true",
     "apt-get": "true",
     "scripts/serve": "trap 'touch stopped; exit' TERM; touch started; echo 'wukong: ready: api'; "
     "while :; do sleep 0.01; done",
@@ -38,6 +39,13 @@ def run_ci(clone: Path, programs: dict[str, str], python: str = "") -> subproces
 def test_ci_passes_without_figures_only_for_a_chosen_python(tmp_path: Path, python: str, status: int) -> None:
     done = run_ci(tmp_path, {".venv/bin/python": f"exit {status}"}, python)
     assert (done.returncode == 0) == (status == 0 or (status == recorded.NO_FIGURES_STATUS and python != ""))
+
+
+@pytest.mark.parametrize("python", ["", "python3.12"])
+def test_ci_stops_if_the_quick_tests_fail_on_the_newest_or_the_chosen_python(tmp_path: Path, python: str) -> None:
+    done = run_ci(tmp_path, {"scripts/test-clone": 'echo "chosen: [$PYTHON]"; exit 1'}, python)
+    assert done.returncode == 1 and f"chosen: [{python}]" in done.stdout
+    assert not (tmp_path / "started").exists() and not (tmp_path / "tested").exists()
 
 
 def test_ci_runs_the_tests_beside_a_server_and_then_stops_it(tmp_path: Path) -> None:
