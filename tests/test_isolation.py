@@ -44,6 +44,15 @@ def test_a_forked_command_runs_in_the_empty_directory_of_its_test(tmp_path: Path
     assert os.listdir() == ["wk.yaml"]
 
 
+def test_only_downloads_get_the_developers_proxy(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "environ", {"https_proxy": "http://proxy.test"})
+    # Parallel test processes reset the variables again.
+    for _ in range(2):
+        isolation.reset_variables()
+        assert "https_proxy" not in os.environ
+        assert isolation.download_environment()["https_proxy"] == "http://proxy.test"
+
+
 PROBES = f"""
 import contextlib, os, pathlib, pytest
 
@@ -69,6 +78,7 @@ def test_a_run_hides_the_developers_settings_and_fails_a_test_that_uses_a_defaul
     (tmp_path / ".npmrc").touch()
     (tmp_path / ".config/wukong").mkdir(parents=True)
     names = ("WK_MANAGERTOKEN", "DEFAULT_WK_WUKONG_WORKERS", "WUKONG_API", "XDG_CONFIG_HOME", "WUKONG_SEED")
+    names += ("http_proxy", "HTTPS_PROXY", "FORCE_COLOR", "GITHUB_ACTIONS", "COLUMNS", "LANG", "LC_MESSAGES")
     environment = {**os.environ, **dict.fromkeys(names, "developer"), "HOME": str(tmp_path)}
     command = [sys.executable, "-m", "pytest", "-p", "tests.conftest", "--basetemp=run", "test_probes.py"]
     done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)

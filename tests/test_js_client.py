@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.isolation import download_environment
 from tests.support.node import check_result, run
 from tests.support.skips import require_programs
 
@@ -17,7 +18,11 @@ ROOT = Path(__file__).parents[1]
 @pytest.mark.timeout(900)
 def test_the_quick_tests_pass() -> None:
     require_programs("node", "npm")
-    check_result(subprocess.run([ROOT / "scripts/test-js"], capture_output=True, text=True, check=False))
+    check_result(
+        subprocess.run(
+            [ROOT / "scripts/test-js"], env=download_environment(), capture_output=True, text=True, check=False
+        )
+    )
 
 
 def test_the_manual_states_the_sizes_of_the_client() -> None:

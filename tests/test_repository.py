@@ -15,6 +15,7 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 from packaging.version import Version
 
+from tests.support.locked import read_locked_versions, require_locked_versions
 from tests.support.skips import require_git_clone
 from wukong.config import config_keys, load_config
 from wukong.config.sources import collect_settings
@@ -116,6 +117,19 @@ def test_without_a_supported_python_setup_names_the_command_that_fixes_it(
     assert re.fullmatch(command, fix.strip())
 
 
+@pytest.mark.parametrize("uid", [0, 1000])
+def test_setup_installs_a_missing_venv_package_for_root_and_names_it_to_others(uid: int, tmp_path: Path) -> None:
+    machine = f"""
+        id() {{ echo {uid}; }}
+        rm() {{ :; }}
+        apt-get() {{ [[ "$*" != *install*python3.13-venv ]] || has_venv=1; }}
+        python() {{ if [[ "$2" = *version_info* ]]; then echo python3.13-venv; else [ -n "${{has_venv:-}}" ]; fi; }}
+    """
+    ended = run_setup(f"{machine} create_venv python", tmp_path)
+    assert ended.returncode == (1 if uid else 0), ended.stderr
+    assert ("sudo apt install python3.13-venv" in ended.stderr) == (uid != 0)
+
+
 def test_the_top_level_of_scripts_has_only_commands() -> None:
     """The Python modules that the commands run belong in scripts/lib."""
     files = [path for path in files_of_the_project() if path.parent == ROOT / "scripts"]
@@ -142,8 +156,8 @@ def test_on_a_python_that_is_too_old_the_command_names_a_fix() -> None:
 @pytest.mark.parametrize(
     ("missing", "system", "cause"),
     [
-        ("rocksdict", "sys.version_info = (3, 15)", "the server needs Python 3.11 to 3.14"),
-        ("zstandard", "sys.version_info = (3, 15)", "the server needs Python 3.11 to 3.14"),
+        ("rocksdict", "sys.version_info = (3, 15)", "the server needs Python 3.11 to 3.14, but this is 3.15."),
+        ("zstandard", "sys.version_info = (3, 15)", "the server needs Python 3.11 to 3.14, but this is 3.15."),
         ("uvloop", "sys.platform = 'win32'", "need Linux or macOS"),
         ("uvloop", "pass", "again without pip's --no-deps"),
     ],
@@ -192,12 +206,8 @@ def test_every_runtime_dependency_is_documented() -> None:
 
 def test_the_lock_file_has_exactly_what_the_project_needs() -> None:
     """scripts/lock regenerates the file."""
-    locked = {}
-    for line in (ROOT / "requirements.lock").read_text().splitlines():
-        if not line.startswith("#"):
-            requirement = Requirement(line)
-            if not requirement.marker or requirement.marker.evaluate():
-                locked[canonicalize_name(requirement.name)] = requirement
+    require_locked_versions()
+    locked = read_locked_versions()
     extras = {name: rows for name, rows in PROJECT["optional-dependencies"].items() if name != "locked"}
     waiting = [
         Requirement(line) for line in [*PROJECT["dependencies"], *(line for rows in extras.values() for line in rows)]
@@ -207,9 +217,7 @@ def test_the_lock_file_has_exactly_what_the_project_needs() -> None:
         wanted = waiting.pop()
         name = canonicalize_name(wanted.name)
         if name != PROJECT["name"]:
-            assert wanted.specifier.contains(str(locked[name].specifier).removeprefix("==")), (
-                f"{wanted}: run scripts/lock"
-            )
+            assert wanted.specifier.contains(locked[name]), f"{wanted}: run scripts/lock"
         if name == PROJECT["name"] or name in needed:
             continue
         needed.add(name)

@@ -13,6 +13,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from tests.support.isolation import download_environment
+from tests.support.locked import require_locked_versions
 from tests.test_repository import PROJECT, ROOT, files_of_the_project
 
 # The build downloads setuptools.
@@ -31,7 +33,7 @@ def clone(tmp_path: Path) -> Path:
 
 def build_without_cargo(project: Path, **variables: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", project / "dist", project]
-    environment = {**os.environ, "CARGO": "/missing", **variables}
+    environment = {**download_environment(), "CARGO": "/missing", **variables}
     return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
 
 
@@ -91,6 +93,7 @@ def test_the_extra_locked_has_the_versions_of_the_lock_file() -> None:
     pins = {(each.name, each.specifier) for each in map(Requirement, extras["locked"])}
     assert pins <= {(each.name, each.specifier) for each in lock}
 
+    require_locked_versions()
     names = {name for name, _ in pins}
     direct = [Requirement(line) for line in (*PROJECT["dependencies"], *extras["grpc"], *extras["console"])]
     indirect = [

@@ -18,6 +18,7 @@ from aiohttp import ClientSession, web
 
 from tests.bots.environment import SECRET, FakeProgram, text
 from tests.support.ports import free_port
+from tests.support.skips import require_ipv6
 from tests.support.waiting import until
 from tests.support.wire import Client, Kind, LoginRefused
 from wukong.api.http.server import ApiServer
@@ -272,6 +273,7 @@ async def test_sessions_end_before_their_sockets_are_closed(server: Server, monk
 @pytest.mark.slow
 @pytest.mark.parametrize("host", ["0.0.0.0", "[::]"])
 async def test_ports_on_all_addresses_accept_ipv4_and_ipv6(tmp_path: Path, host: str) -> None:
+    require_ipv6()
     file = tmp_path / "wk.yaml"
     file.write_text(
         f"rootDir: {tmp_path}\nmode: release\nmanagerToken: a-token\nexternal: {{ip: im.example}}\n"

@@ -13,6 +13,7 @@ import pytest
 
 from tests.cluster.control_fakes import node_info, rows
 from tests.support.ports import free_ports
+from tests.support.skips import require_ipv6
 from tests.support.waiting import TIMEOUT_S, run_pending, until
 from wukong.cluster.network import LISTEN_S, Network
 from wukong.cluster.refusals import Refusal
@@ -25,6 +26,7 @@ FORMED = Formation(77, ((1, 11), (2, 12), (3, 13)))
 
 
 async def test_an_ipv6_address_is_announced_in_brackets() -> None:
+    require_ipv6()
     (port,) = free_ports(1)
     environ = {
         "WK_CLUSTER_NODEID": "1",

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.compat.backend import SLAVE, BackEnd
+from tests.support.isolation import download_environment
 from tests.support.skips import require_programs
 
 HERE = Path(__file__).parent / "js"
@@ -32,7 +33,13 @@ def install() -> None:
             return
         command = ["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"]
         done = subprocess.run(
-            command, cwd=HERE, capture_output=True, text=True, timeout=_INSTALL_TIMEOUT_S, check=False
+            command,
+            cwd=HERE,
+            env=download_environment(),
+            capture_output=True,
+            text=True,
+            timeout=_INSTALL_TIMEOUT_S,
+            check=False,
         )
         assert done.returncode == 0, f"npm cannot install the JavaScript SDK: {done.stderr[-2000:]}"
         stamp.write_text(wanted)

@@ -38,16 +38,17 @@ async def test_a_plugin_that_disconnects_while_an_older_one_stops_does_not_count
     assert (host._plugins, owner.mock_calls) == ({}, [])
 
 
-async def test_a_plugin_that_was_started_by_hand_stays_when_the_last_program_is_deleted(tmp_path: Path) -> None:
-    program = tmp_path / "words.wkp"
+async def test_a_plugin_that_was_started_by_hand_stays_when_the_last_program_is_deleted() -> None:
+    program = Path.cwd() / "words.wkp"
     program.touch(mode=0o600)
     owner = Mock()
-    host = PluginHost(tmp_path, owner)
+    # The absolute path of the working directory may be too long for a socket.
+    host = PluginHost(Path(), owner)
     running = asyncio.ensure_future(host.run(""))
     async with asyncio.timeout(10):
         while not owner.on_program_problem.called:
             await asyncio.sleep(0.01)
-        _, writer = await asyncio.open_unix_connection(tmp_path / "wukong.sock")
+        _, writer = await asyncio.open_unix_connection("wukong.sock")
         info = protobuf.encode(schema.PluginInfo("words", "words", ["Route"], "1", 1))
         writer.write(framing.encode(framing.Frame(framing.CONNECT, 1, "words")))
         writer.write(framing.encode(framing.Frame(framing.REQUEST, 2, schema.START, body=info)))

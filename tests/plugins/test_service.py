@@ -255,17 +255,18 @@ def test_only_program_files_are_found(tmp_path: Path) -> None:
 
 
 async def test_only_a_stale_socket_is_replaced(tmp_path: Path) -> None:
-    path = tmp_path / "plugins.sock"
-    first, _ = await listen(tmp_path, str(path), asyncio.Protocol)  # type: ignore[arg-type]
-    assert path.stat().st_mode & 0o777 == 0o600
+    # The absolute path of the working directory may be too long for a socket.
+    path = "plugins.sock"
+    first, _ = await listen(tmp_path, path, asyncio.Protocol)  # type: ignore[arg-type]
+    assert os.stat(path).st_mode & 0o777 == 0o600
     with pytest.raises(Unavailable, match="another server"):
-        await listen(tmp_path, str(path), asyncio.Protocol)  # type: ignore[arg-type]
+        await listen(tmp_path, path, asyncio.Protocol)  # type: ignore[arg-type]
     await asyncio.sleep(0.05)  # until the connection of the second server is closed
     first.close()
-    second, _ = await listen(tmp_path, str(path), asyncio.Protocol)  # type: ignore[arg-type]
+    second, _ = await listen(tmp_path, path, asyncio.Protocol)  # type: ignore[arg-type]
     second.close()
     with pytest.raises(Unavailable, match="must be lowercase"):
-        await listen(tmp_path, str(tmp_path / "A.sock"), asyncio.Protocol)  # type: ignore[arg-type]
+        await listen(tmp_path, "A.sock", asyncio.Protocol)  # type: ignore[arg-type]
 
 
 @pytest.mark.slow

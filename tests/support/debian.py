@@ -5,15 +5,18 @@ A package is unpacked and not installed, so that no service is started.
 
 import contextlib
 import os
+import re
 import shutil
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
 
+from tests.support.isolation import download_environment
 from tests.support.server import ROOT
 
-FOLDER = ROOT / ".venv/debian"
+FOLDER = ROOT / ".venv/debian-packages"
 
 
 def program(name: str, package: str) -> str:
@@ -23,31 +26,48 @@ def program(name: str, package: str) -> str:
 
 
 def unpacked(pattern: str, package: str) -> Path:
-    """Return a file of a package. Skips the test if it is unavailable."""
+    """Return a file of a package or of its dependencies. Skips the test if it is unavailable."""
     folder = FOLDER / package
     if not folder.exists():
-        beside = FOLDER / f"{package}.{os.getpid()}"
-        beside.mkdir(parents=True)
-        try:
-            # A fresh machine has no package lists yet.
-            if not _run(["apt-get", "download", package], beside):
-                _run(["apt-get", "update"], beside)
-                _run(["apt-get", "download", package], beside)
-            for found in beside.glob("*.deb"):
-                # Another worker may have been faster.
-                if _run(["dpkg-deb", "-x", found.name, "root"], beside):
-                    with contextlib.suppress(OSError):
-                        (beside / "root").rename(folder)
-        finally:
-            shutil.rmtree(beside)
+        FOLDER.mkdir(parents=True, exist_ok=True)
+        with (
+            tempfile.TemporaryDirectory(dir=FOLDER) as scratch,
+            contextlib.suppress(OSError, subprocess.SubprocessError),
+        ):
+            try:
+                _download(package, scratch)
+            except subprocess.CalledProcessError:
+                # A fresh machine has no package lists yet.
+                with contextlib.suppress(subprocess.CalledProcessError):  # an unrelated source may be broken
+                    _run(["apt-get", "update"], scratch)
+                _download(package, scratch)
+            for archive in Path(scratch).glob("*.deb"):
+                _run(["dpkg-deb", "-x", archive.name, "root"], scratch)
+            # This fails if another test process has been faster.
+            Path(scratch, "root").rename(folder)
     for path in folder.glob(pattern):
         return path
     name = pattern.rpartition("/")[2]
     pytest.skip(f"no {name}: apt install {package}, or name the program in WUKONG_{name.upper()}")
 
 
-def _run(command: list[str], folder: Path) -> bool:
-    try:
-        return subprocess.run(command, cwd=folder, capture_output=True, timeout=100, check=False).returncode == 0
-    except (OSError, subprocess.TimeoutExpired):
-        return False
+def library_variables(path: str) -> dict[str, str]:
+    """Return the environment variables with which a program finds the libraries that were unpacked with it."""
+    if not Path(path).is_relative_to(FOLDER):
+        return {}
+    return {"LD_LIBRARY_PATH": ":".join(map(str, Path(path).parents[1].glob("lib/*-linux-*")))}
+
+
+def _download(package: str, folder: str) -> None:
+    """Download a package, and its dependencies that aren't installed. Their names differ between releases of Debian."""
+    plan = _run(["apt-get", "--simulate", "install", "--no-install-recommends", package], folder)
+    # The line of an upgrade has the installed version, in square brackets, after the name.
+    missing = re.findall(r"^Inst (\S+) \(", plan, re.MULTILINE)
+    _run(["apt-get", "download", *{package, *missing}], folder)
+
+
+def _run(command: list[str], folder: str) -> str:
+    environment = download_environment()
+    return subprocess.run(
+        command, cwd=folder, env=environment, capture_output=True, text=True, timeout=100, check=True
+    ).stdout

@@ -1,5 +1,6 @@
 """Separates the tests from the variables, the home directory and the servers of the developer."""
 
+import json
 import os
 from pathlib import Path
 
@@ -10,6 +11,20 @@ from tests.support.port_guard import sitecustomize as port_guard
 # The server, the commands, the examples and the backup job read these.
 _PRODUCT_PREFIXES = ("WK_", "DEFAULT_WK_", "WUKONG_", "_WUKONG_", "AWS_", "S3_", "RESTIC_")
 _PRODUCT_VARIABLES = {"BACKUP_FILES", "KEEP_FULL_BACKUPS", "KEEP_SNAPSHOTS", "NOTIFY_SOCKET", "JOURNAL_STREAM"}
+# These change the colors, width or language of what commands print. Typer forces colors on GitHub's runners.
+_OUTPUT_PREFIXES = ("LC_", "TTY_", "TYPER_", "_TYPER_")
+_OUTPUT_VARIABLES = {
+    *("FORCE_COLOR", "CLICOLOR_FORCE", "PY_COLORS", "PYTHON_COLORS", "COLORTERM", "GITHUB_ACTIONS"),
+    *("COLUMNS", "LINES", "TERMINAL_WIDTH", "LANGUAGE"),
+}
+_PYTHON_VARIABLES = {
+    *("PYTHONIOENCODING", "PYTHONUTF8", "PYTHONWARNINGS", "PYTHONSAFEPATH"),
+    # Many containers set this one. Every server that a test starts would then compile the whole program again.
+    "PYTHONDONTWRITEBYTECODE",
+}
+_PROXY_VARIABLES = {f"{scheme}_proxy" for scheme in ("http", "https", "ws", "wss", "grpc", "all", "no")}
+# Passes the developer's proxy settings on to the test processes, for downloads.
+_SAVED_PROXIES = "TEST_DOWNLOAD_PROXIES"
 # These follow WUKONG_ in the variables that configure the tests themselves.
 _TEST_SETTINGS = {
     *("CHROMIUM", "HAPROXY", "MINIO", "NGINX", "PROMTOOL", "RESTIC", "WEED"),
@@ -23,12 +38,27 @@ _TOOL_FILES = (
 )
 
 
-def remove_product_variables() -> None:
-    """Remove the environment variables that configure Wukong, or tell it a server or a token."""
+def reset_variables() -> None:
+    """Remove the environment variables that would change the results of tests, and set those that all tests need."""
+    proxies = {name: os.environ.pop(name) for name in list(os.environ) if name.lower() in _PROXY_VARIABLES}
+    os.environ.setdefault(_SAVED_PROXIES, json.dumps(proxies))
+    unwanted = _PRODUCT_VARIABLES | _OUTPUT_VARIABLES | _PYTHON_VARIABLES
     for name in list(os.environ):
-        is_of_product = name.startswith(_PRODUCT_PREFIXES) or name in _PRODUCT_VARIABLES
-        if is_of_product and name.removeprefix("WUKONG_") not in _TEST_SETTINGS:
+        is_unwanted = name in unwanted or name.startswith(_PRODUCT_PREFIXES + _OUTPUT_PREFIXES)
+        if is_unwanted and name.removeprefix("WUKONG_") not in _TEST_SETTINGS:
             del os.environ[name]
+    os.environ["LANG"] = "C.UTF-8"
+    # Otherwise each process that imports aiohttp parses all root certificates twice, a tenth of a server's start.
+    os.environ["SSL_CERT_FILE"] = os.devnull
+    # Released versions would start workers by the CPU count of the machine. A test's own settings take precedence.
+    os.environ["DEFAULT_WK_WUKONG_WORKERS"] = "0"
+    # Tests poll /health like a load balancer, which would otherwise delay every stop.
+    os.environ["DEFAULT_WK_WUKONG_STOPDELAY"] = "off"
+
+
+def download_environment() -> dict[str, str]:
+    """Return the variables for a package manager such as npm, which may need the developer's proxy."""
+    return {**os.environ, **json.loads(os.environ.get(_SAVED_PROXIES, "{}"))}
 
 
 def replace_home(home: Path, patch: pytest.MonkeyPatch) -> None:

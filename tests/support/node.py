@@ -1,12 +1,12 @@
 """Runs Node and its tools, and names the JavaScript tests that fail."""
 
-import os
 import re
 import subprocess
 from pathlib import Path
 
 import pytest
 
+from tests.support.isolation import download_environment
 from tests.support.pages import NPM_OFFLINE
 from tests.support.skips import require_programs
 
@@ -25,5 +25,5 @@ def check_result(done: subprocess.CompletedProcess[str]) -> None:
 def run(project: Path, *command: str, **variables: str) -> None:
     """Run a command in a project with further environment variables, and check its result."""
     require_programs("node", "npm")
-    environment = {**os.environ, **NPM_OFFLINE, **variables}
+    environment = {**download_environment(), **NPM_OFFLINE, **variables}
     check_result(subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, check=False))

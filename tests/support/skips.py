@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 
@@ -17,6 +18,15 @@ def require_programs(*names: str) -> None:
     __tracebackhide__ = True  # so that the list of skips shows the caller
     if missing := [name for name in names if not shutil.which(name)]:
         pytest.skip(f"not installed: {', '.join(missing)}")
+
+
+def require_ipv6() -> None:
+    """Skip the test unless loopback has an IPv6 address. Many containers lack it, although their kernel has IPv6."""
+    __tracebackhide__ = True
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        pytest.skip("this machine has no IPv6 on loopback")
 
 
 def require_git_clone() -> None:

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.support.skips import require_ipv6
 from wukong.util.process import bind_sockets
 
 Listen = Callable[..., int]
@@ -40,10 +41,12 @@ def reached(host: str, port: int) -> bool:
 def test_wildcard_addresses_listen_in_both_families(listen: Listen, host: str) -> None:
     port = listen(host)
     assert reached("127.0.0.1", port)
+    require_ipv6()
     assert reached("::1", port)
 
 
 def test_a_single_address_listens_in_one_family(listen: Listen) -> None:
+    require_ipv6()
     assert not reached("::1", listen("127.0.0.1"))
     assert not reached("127.0.0.1", listen("::1"))
 
@@ -53,6 +56,9 @@ def test_a_single_address_listens_in_one_family(listen: Listen) -> None:
 def test_a_missing_address_family_is_skipped(
     listen: Listen, monkeypatch: pytest.MonkeyPatch, lacking: int, host: str, wildcard: str
 ) -> None:
+    if host == "::1":
+        require_ipv6()
+
     class Kernel(socket.socket):
         def __init__(self, family: int = -1, *rest: int, **more: int) -> None:
             if family == lacking:
@@ -67,6 +73,8 @@ def test_a_missing_address_family_is_skipped(
 
 @pytest.mark.parametrize("holder", ["127.0.0.1", "::1"])
 def test_a_port_in_use_in_either_family_is_an_error(listen: Listen, holder: str) -> None:
+    if holder == "::1":
+        require_ipv6()
     port = listen(holder)
     with pytest.raises(OSError) as caught:
         listen("0.0.0.0", port)

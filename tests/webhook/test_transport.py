@@ -14,6 +14,7 @@ from yarl import URL
 
 from tests.support.certificates import write_certificate
 from tests.support.cycles import freeing_frames
+from tests.support.skips import require_ipv6
 from tests.support.webhooks import Request, WebhookReceiver, webhook_receiver
 from wukong.webhook import transport
 from wukong.webhook.transport import DeliveryFailed, HttpTransport, Outcome, event_url
@@ -367,11 +368,9 @@ async def test_a_request_to_an_ipv6_address_without_a_path_is_valid() -> None:
             head.set_result(await reader.readuntil(b"[]"))
             writer.write(OK + b"\r\n")
 
-    try:
-        server = await asyncio.start_server(answer, "::1", 0)
-        host = f"[::1]:{server.sockets[0].getsockname()[1]}"
-    except (OSError, IndexError):
-        pytest.skip("this machine has no IPv6")
+    require_ipv6()
+    server = await asyncio.start_server(answer, "::1", 0)
+    host = f"[::1]:{server.sockets[0].getsockname()[1]}"
     client = HttpTransport(f"http://u:p@{host}", connections=1)
     await client.post("msg.notify", b"[]", {})
     await client.close()

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.fake_server import FakeServer, in_thread
+from tests.support.skips import require_ipv6
 from wukong.cli.cluster.probe import ask, from_environment, reason_of
 
 
@@ -56,9 +57,9 @@ def test_exit_status_of_the_probe() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
 @pytest.mark.parametrize("host", ["[::]", "[::1]", "0.0.0.0", ""])
 def test_node_on_ipv6_only(host: str) -> None:
+    require_ipv6()
     with answering(200, {"status": "ok"}, "::1") as node:
         assert _program(f"{host}:{node.port}") == (0, "healthy\n")
 
@@ -80,9 +81,9 @@ def test_node_whose_token_has_changed(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")
 def test_node_on_ipv6_only_whose_token_has_changed_is_healthy(tmp_path: Path) -> None:
     (tmp_path / "operator.token").write_text("own")
+    require_ipv6()
     with answering(200, {"status": "ok"}, "::1") as node, socket.socket() as refusing:
         refusing.bind(("127.0.0.1", node.port))
         node.token = "own"

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from tests.support.files import file_settings
+from tests.support.isolation import download_environment
 from tests.support.s3 import ACCESS_KEY, BUCKET, SECRET_KEY
 from tests.support.server import ROOT, FixedPorts, free_ports
 from wukong.constants import ALL_GRANTS
@@ -28,7 +29,9 @@ BACK_END = ["node", "--import", str(EXAMPLE / "node_modules/tsx/dist/loader.mjs"
 
 
 def run(*command: str | Path, cwd: Path = ROOT) -> None:
-    done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=400, check=False)
+    done = subprocess.run(
+        command, cwd=cwd, env=download_environment(), capture_output=True, text=True, timeout=400, check=False
+    )
     assert done.returncode == 0, done.stdout + done.stderr
 
 

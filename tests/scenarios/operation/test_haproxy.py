@@ -14,21 +14,17 @@ import aiohttp
 import pytest
 
 from tests.support.cluster import ClusterProcesses, running_cluster
-from tests.support.debian import FOLDER, program, unpacked
+from tests.support.debian import library_variables, program
 from tests.support.server import ROOT, free_ports
 from wukong.client import connect
 
-LIBRARIES = ("liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1")
 PORTS = {"5100": "tcp_port", "5200": "ws_port", "5001": "http_port"}
 
 
 def start_haproxy(file: Path) -> subprocess.Popen[bytes]:
     """Start HAProxy, or skip the test if it is not available."""
     path = program("haproxy", "haproxy")
-    environment = dict(os.environ)
-    if Path(path).is_relative_to(FOLDER):
-        environment["LD_LIBRARY_PATH"] = ":".join(str(unpacked("usr/lib/*/*.so.*", each).parent) for each in LIBRARIES)
-    return subprocess.Popen([path, "-db", "-f", file], env=environment)
+    return subprocess.Popen([path, "-db", "-f", file], env=os.environ | library_variables(path))
 
 
 def is_open(port: int) -> bool:
