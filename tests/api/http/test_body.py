@@ -176,7 +176,7 @@ def test_bodies_that_go_refuses_are_refused_with_its_error_text(text: str, why: 
 @pytest.mark.parametrize(
     ("data", "why"),
     [
-        (b"\xff" * 2_000_000, "2000000 bytes is not valid JSON"),
+        (b"x" * 2_000_000, "2000000 bytes is not valid JSON"),
         (b'["' + b"\xff" * 2_000_000 + b'"]', "not UTF-8"),
         (b"[" + b'"u1234567",' * 90_000, "truncated"),
         (b"[" + b"[]," * 1_000_000 + b"1]", "more than 100000"),

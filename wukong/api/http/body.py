@@ -194,8 +194,9 @@ def parse_json(data: bytes) -> Any:
         if trailing:
             return parse_json(data[: int(trailing[1]) - 1])
         if len(data) > LENIENT_LIMIT_BYTES:
-            problem = describe_invalid_utf_8(data) or error
-            raise BodyError(f"the body of {len(data)} bytes is not valid JSON: {problem}") from None
+            if describe_invalid_utf_8(data):
+                raise WrongEncoding(data) from None
+            raise BodyError(f"the body of {len(data)} bytes is not valid JSON: {error}") from None
         try:
             return _parse_leniently(data.decode().lstrip(" \t\r\n"))
         except UnicodeDecodeError:
