@@ -403,7 +403,7 @@ async def test_members_are_added_to_and_removed_from_a_group_by_default(server: 
 async def test_busy_callers_do_not_keep_the_connections_from_waiting_callers(
     server: FakeServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wukong.client.admin.CONNECTIONS_LIMIT_COUNT", 1)
+    monkeypatch.setattr("wukong.client.admin_transport.CONNECTIONS_LIMIT_COUNT", 1)
 
     async def add_repeatedly(group: str) -> None:
         for _ in range(5):

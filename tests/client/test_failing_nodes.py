@@ -28,7 +28,7 @@ from wukong.client import (
     connect,
     sign_token,
 )
-from wukong.client.admin import CONNECTIONS_LIMIT_COUNT
+from wukong.client.admin_transport import CONNECTIONS_LIMIT_COUNT
 from wukong.client.connection.transport import open_transport
 
 SECRET = "a secret that signs the tokens of this test"
@@ -201,7 +201,7 @@ async def test_the_callers_timeout_leaves_a_node_that_holds_all_connections(
         await until(lambda: len(server.requests) == CONNECTIONS_LIMIT_COUNT)
         for threshold_s in (3_600, 0):
             assert admin.base_url != server.url
-            monkeypatch.setattr("wukong.client.admin.CALLER_TIMEOUT_S", threshold_s)
+            monkeypatch.setattr("wukong.client.admin_transport.CALLER_TIMEOUT_S", threshold_s)
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(calls.pop(), 0)
         await asyncio.wait_for(admin.health(), TIMEOUT_S)

@@ -2,10 +2,10 @@
 
 import asyncio
 import uuid
-from abc import ABC, abstractmethod
 from base64 import b64encode
 from typing import Final, TypeVar
 
+from wukong.client.admin_transport import AdminTransport
 from wukong.client.errors import ApiRefused, ApiUnavailable
 from wukong.client.message import Payload, Reaction, payload_bytes
 from wukong.client.models import (
@@ -20,7 +20,6 @@ from wukong.client.models import (
 )
 from wukong.client.requests import Json, api_version_2, channel_body
 
-EPOCH_HEADER: Final = "X-WK-Content-Epoch"
 RETRY_DELAYS_S: Final = (0.5, 1.0, 2.0)
 """Pauses before a request of a change is repeated, when its outcome is unknown."""
 CONFLICTS_LIMIT_COUNT: Final = 10
@@ -29,22 +28,8 @@ CONFLICTS_LIMIT_COUNT: Final = 10
 T = TypeVar("T")
 
 
-class EditMethods(ABC):
+class EditMethods(AdminTransport):
     """Base class of `AdminClient` with its methods for edits, recalls, reactions, pins and read receipts."""
-
-    content_epoch: int | None = None
-    """From the last response with messages; None before it. It rises when the server is restored from a backup, and
-    versions of different epochs cannot be compared."""
-
-    @abstractmethod
-    async def ask(self, kind: type[T], method: str, path: str, *, body: object = None) -> T: ...
-
-    @abstractmethod
-    async def _post(self, path: str, body: object) -> None: ...
-
-    def _store_epoch(self, header: str) -> None:
-        if header.isdecimal():
-            self.content_epoch = int(header)
 
     async def edit_message(
         self,

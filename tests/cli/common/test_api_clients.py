@@ -8,7 +8,7 @@ import pytest
 from tests.support.fake_server import FakeServer
 from wukong.cli.common import api_clients
 from wukong.cli.common.api_clients import FailoverClient, LocalAdminClient, client_addresses
-from wukong.client import ApiRefused, ApiUnavailable, admin
+from wukong.client import ApiRefused, ApiUnavailable
 from wukong.client.errors import AnswerTooLarge
 
 
@@ -40,7 +40,7 @@ async def test_request_and_response(calls: None) -> None:
 async def test_errors_are_the_same_with_and_without_aiohttp(
     calls: None, monkeypatch: pytest.MonkeyPatch, answer: tuple[int, object], error: type[Exception], words: str
 ) -> None:
-    monkeypatch.setattr(admin, "ANSWER_LIMIT_BYTES", 1_000)
+    monkeypatch.setattr("wukong.client.admin_transport.ANSWER_LIMIT_BYTES", 1_000)
     async with FakeServer({"/x": answer}) as node, LocalAdminClient(node.url) as client:
         with pytest.raises(error, match=words):
             await client.call("GET", "/x")

@@ -71,7 +71,7 @@ async def test_pages_of_large_messages_are_smaller(monkeypatch: pytest.MonkeyPat
     data = with_log(0)
     for seq in range(1, 101):
         data.append(GROUP, "a", b"x" * 20_000, number=f"n{seq}", second=1, message_id=(1 << 50) + seq)
-    monkeypatch.setattr(admin, "ANSWER_LIMIT_BYTES", 500_000)
+    monkeypatch.setattr("wukong.client.admin_transport.ANSWER_LIMIT_BYTES", 500_000)
     monkeypatch.setattr(reading, "PAGE_BYTES", 200_000)
     async with old_server.OldServer(data) as fixture:
         pages = [len(page) async for page in reader(fixture).message_pages(ID, 0)]
