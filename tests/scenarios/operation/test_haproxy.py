@@ -1,4 +1,4 @@
-"""deploy/haproxy.cfg in front of three nodes: back ends do not notice a rolling restart."""
+"""deploy/haproxy.cfg with three nodes: backends don't notice a rolling restart, and clients leave only silent nodes."""
 
 import asyncio
 import contextlib
@@ -8,6 +8,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import aiohttp
@@ -16,7 +17,7 @@ import pytest
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.debian import FOLDER, program, unpacked
 from tests.support.server import ROOT, free_ports
-from wukong.client import connect
+from wukong.client import State, StateChange, connect
 
 LIBRARIES = ("liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1")
 PORTS = {"5100": "tcp_port", "5200": "ws_port", "5001": "http_port"}
@@ -124,3 +125,40 @@ async def test_no_request_fails_while_each_node_is_restarted(tmp_path: Path, mon
             await carol.send("bob", 1, "I too")
         over.set()
         assert await calling == []
+
+
+@pytest.mark.cluster
+@pytest.mark.timeout(400)
+async def test_silent_nodes_lose_their_clients_and_a_node_without_a_majority_keeps_them(tmp_path: Path) -> None:
+    health_ports = dict(zip((1, 2, 3), free_ports(3), strict=True))
+    own = {number: {"manager": {"on": True, "addr": f"127.0.0.1:{port}"}} for number, port in health_ports.items()}
+    disconnected: set[str] = set()
+    has_changed = asyncio.Event()
+
+    def record(uid: str, change: StateChange) -> None:
+        if change.state is State.WAITING:
+            disconnected.add(uid)
+            has_changed.set()
+
+    with (
+        running_cluster(tmp_path, own_settings=own, proxied=False) as cluster,
+        balanced(tmp_path, cluster, health_ports, "inter 500") as ports,
+    ):
+        async with contextlib.AsyncExitStack() as stack:
+            uids = [f"u{number}" for number in range(12)]
+            for uid, address in zip(
+                uids, [f"127.0.0.1:{ports['5100']}", f"ws://127.0.0.1:{ports['5200']}"] * 6, strict=True
+            ):
+                await stack.enter_async_context(
+                    connect(address, uid, ping_interval_s=120, on_state=partial(record, uid))
+                )
+            staying = {each["uid"] for each in cluster[1].ask("/connz")["connections"]}
+            assert 0 < len(staying) < len(uids)
+            for node in (cluster[2], cluster[3]):
+                node.pause()
+                stack.callback(node.resume)
+            async with asyncio.timeout(30):
+                while disconnected | staying != set(uids):
+                    await has_changed.wait()
+                    has_changed.clear()
+            assert not cluster[1].is_healthy() and not disconnected & staying
