@@ -406,3 +406,25 @@ async def test_a_failed_request_is_freed_without_a_garbage_collection(response: 
             await client.post("msg.notify", b"[1]", {})
         with suppress(DeliveryFailed):
             await client.post("msg.notify", b"[]", {})
+
+
+async def test_a_long_limit_for_connecting_is_not_rounded_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    loop, is_resolving = asyncio.get_running_loop(), asyncio.Event()
+
+    async def hang(*arguments: object, **options: object) -> None:
+        is_resolving.set()
+        await asyncio.Future()
+
+    now = int(loop.time())
+    monkeypatch.setattr(loop, "getaddrinfo", hang)
+    monkeypatch.setattr(loop, "time", lambda: now)
+    client = HttpTransport("http://backend.test", connections=1)
+    client.limit_connect_time(5.4)
+    posting = asyncio.create_task(client.post("event", b"", {}))
+    await is_resolving.wait()
+    now += 5.5
+    for _ in range(20):
+        await asyncio.sleep(0)
+    has_ended = posting.done()
+    await client.close()
+    assert has_ended and posting.exception().outcome is Outcome.UNREACHABLE
