@@ -256,3 +256,14 @@ async def test_the_api_document_needs_a_token_from_other_machines() -> None:
             headers = {**elsewhere, "token": "s3cret"}
             assert (await api.call("GET", "/docs/openapi.json", headers=headers)).status == 200
         assert (await api.call("GET", "/health")).status == 401
+
+
+async def test_a_hint_tells_a_wrong_item_from_a_wrong_list(api: Api) -> None:
+    for path, body, start in (
+        ("/channel", {"subscribers": [42]}, "`subscribers` contains number 42; each value in it has to be a string"),
+        ("/channel", {"subscribers": 42}, "`subscribers` is number 42; it has to be a list of strings"),
+        ("/messages", {"message_seqs": ["1"]}, "`message_seqs` contains a string; each value in it has to be a whole"),
+        ("/route/batch", [42], "The body contains number 42; each value in it has to be a string"),
+        ("/conversation/syncMessages", {"channels": [{"channel_id": 1}]}, "`channels.channel_id` is number 1; it"),
+    ):
+        assert (await api.call("POST", path, body)).body["hint"].startswith(start)

@@ -13,7 +13,8 @@ import json
 import re
 import types
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import cache
 from typing import Annotated, Any, NamedTuple, TypeVar
 
@@ -55,6 +56,8 @@ class BodyError(Exception):
         self.field = field
         self.actual = actual
         self.expected = expected
+        # The wrong value is inside the list or map that `field` names.
+        self.is_in_item = False
 
 
 class WrongEncoding(BodyError):
@@ -246,6 +249,16 @@ def _mismatch(value: Any, path: str, expected: str) -> BodyError:
     return BodyError(text, path.removeprefix("."), _json_type(value)[:100], expected)
 
 
+@contextmanager
+def _reading_items(path: str) -> Iterator[None]:
+    """Mark the errors of the items of a list or map, because Go's text gives them the path of their container."""
+    try:
+        yield
+    except BodyError as error:
+        error.is_in_item |= error.field == path.removeprefix(".")
+        raise
+
+
 def _read_string(value: Any, path: str) -> str:
     if type(value) is not str:
         raise _mismatch(value, path, "string")
@@ -267,7 +280,8 @@ def _read_strings(value: Any, path: str) -> list[str]:
         # Fast path for long lists: two calls check that all items are valid strings.
         "".join(value).encode()
     except (TypeError, UnicodeEncodeError):
-        return ["" if item is None else _read_string(item, path) for item in value]
+        with _reading_items(path):
+            return ["" if item is None else _read_string(item, path) for item in value]
     return value
 
 
@@ -305,7 +319,8 @@ def _replace_surrogates(value: Any) -> Any:
 def _read_string_map(value: Any, path: str) -> StringMap:
     if type(value) is not dict:
         raise _mismatch(value, path, "map[string]string")
-    return {key: "" if item is None else _read_string(item, path) for key, item in value.items()}
+    with _reading_items(path):
+        return {key: "" if item is None else _read_string(item, path) for key, item in value.items()}
 
 
 def _integer_reader(range_: _Range) -> _Reader:
@@ -325,7 +340,8 @@ def _list_reader(item_type: Any) -> _Reader:
     def read(value: Any, path: str) -> list[Any]:
         if not isinstance(value, list):
             raise _mismatch(value, path, "slice")
-        return [_zero_value(item_type) if item is None else read_item(item, path) for item in value]
+        with _reading_items(path):
+            return [_zero_value(item_type) if item is None else read_item(item, path) for item in value]
 
     return read
 

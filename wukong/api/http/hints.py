@@ -115,12 +115,13 @@ def hint_for_body(error: BodyError, kind: Any, example: Any) -> str:
         return f"{_to_sentence(problem)}{_example_text(example)}"
     expected = _EXPECTED_TEXTS.get(error.expected, "an object in braces")
     actual = _ACTUAL_TEXTS.get(error.actual, error.actual)
+    problem = f"contains {actual}; each value in it" if error.is_in_item else f"is {actual}; it"
     if not error.field:
-        return f"The body is {actual}; it has to be {expected}.{_example_text(example)}"
+        return f"The body {problem} has to be {expected}.{_example_text(example)}"
     explanation = f"{_describe_field(kind, error.field)}{_example_text(example)}"
     if error.actual == "text":
         return f"`{error.field}` is not valid base64. {explanation}"
-    return f"`{error.field}` is {actual}; it has to be {expected}. {explanation}"
+    return f"`{error.field}` {problem} has to be {expected}. {explanation}"
 
 
 def _describe_field(kind: Any, path: str) -> str:
