@@ -32,6 +32,14 @@ def test_channel_is_created_changed_and_closed(on_node: RunWukong, name: str) ->
     assert "disbanded" in refused.stderr
 
 
+def test_uids_joined_by_a_comma_stay_one_user_with_a_warning(on_node: RunWukong, name: str) -> None:
+    for command, *rest in (("create", "a,b"), ("add", "c,d"), ("remove", "e,f"), ("moderators", "--add", "a,b")):
+        result = on_node("channel", command, name, *rest)
+        assert result.exit_code == 0 and f'"{rest[-1]}" is treated as one user id' in result.stderr
+    assert on_node("channel", "remove", name, "a,b").stderr == on_node("channel", "add", name, "e").stderr == ""
+    assert on_node("channel", "members", name).stdout == "c,d\ne\n"
+
+
 def test_json_output(on_node: RunWukong, name: str) -> None:
     created = json_output(on_node("channel", "create", name, "ann", "--type", "community", "--json"))
     assert created == {"channel_id": name, "channel_type": 4, "members": ["ann"], "added": ["ann"], "existed": False}

@@ -8,7 +8,7 @@ import typer
 
 from wukong.cli.common.command import FailoverClient, api_command
 from wukong.cli.common.options import ChannelTypeOption
-from wukong.cli.common.output import Result
+from wukong.cli.common.output import Result, warn_of_joined_uids
 from wukong.util.printable import printable
 
 app = typer.Typer()
@@ -60,6 +60,7 @@ async def moderators(
 
     Example: wukong channel moderators lunch --add alice
     """
+    warn_of_joined_uids([*(add or ()), *(remove or ())], "repeat the option for each user")
     if add:
         await admin.add_moderators(channel, kind, add)
     if remove:

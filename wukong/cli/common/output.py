@@ -14,7 +14,7 @@ import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Collection, Coroutine, Iterator
+from collections.abc import Collection, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
 
@@ -306,6 +306,13 @@ def warn(text: str) -> None:
     """Print a warning, error or notice to stderr, with the prefix `wukong:` unless it is an indented continuation."""
     prefix = "" if text.startswith("  ") else "wukong: "
     sys.stderr.write(with_priority(prefix + printable(text)) + "\n")
+
+
+def warn_of_joined_uids(uids: Iterable[str], advice: str = "separate several users with spaces") -> None:
+    """Warn of uids that look like lists. They are not split, because a uid may contain a comma."""
+    for uid in uids:
+        if "," in uid or "，" in uid:
+            warn(f'"{uid}" is treated as one user id; {advice}')
 
 
 def confirm(question: str, *, as_json: bool = False, allow_unattended: bool = False) -> None:
