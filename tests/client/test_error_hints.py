@@ -3,6 +3,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.fake_server import FakeServer
+from wukong.client import AdminClient, ApiRefused
 from wukong.client.error_hints import localize_error
 
 API = Path(__file__).parents[2] / "wukong" / "api"
@@ -40,3 +42,17 @@ def test_all_api_errors_have_an_english_text(monkeypatch: pytest.MonkeyPatch) ->
     assert localize_error(misfit) == "the request cannot be read: uid is a number 5, not a string"
     monkeypatch.setenv("LC_ALL", "zh_CN.UTF-8")
     assert texts == set(map(localize_error, texts))
+
+
+async def test_a_refusal_shows_the_servers_hint_and_keeps_its_msg(server: FakeServer) -> None:
+    server.answers["/message/send"] = (
+        400,
+        {"msg": "not of type uint8", "hint": "`channel_type`: it has to be a whole number"},
+    )
+    async with AdminClient(server.url) as admin:
+        with pytest.raises(ApiRefused, match="it has to be a whole number") as caught:
+            await admin.call("POST", "/message/send", body={"channel_type": "group"})
+        assert caught.value.hint.startswith("`channel_type`") and caught.value.msg.endswith("of type uint8")
+        server.answers["/health"] = (401, {"msg": "a manager token is needed"})
+        with pytest.raises(ApiRefused, match=r"backendToken.*AdminClient\(url, token\)"):
+            await admin.health()

@@ -11,6 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Self, TypeVar
 
 import msgspec
 
+from wukong.client.admin_silence import SilenceDetector
+from wukong.client.error_hints import localize_error
 from wukong.client.errors import (
     INVALID_RESPONSE,
     LOGIN_REFUSALS,
@@ -60,6 +62,15 @@ class HttpResponse(NamedTuple):
     content: bytes
 
 
+class _Session(NamedTuple):
+    """The client's resources in one event loop."""
+
+    http: "aiohttp.ClientSession"
+    detectors: dict[str, SilenceDetector]
+    """By the URL of the node."""
+    closer: AsyncGenerator[None]
+
+
 class AdminTransport:
     """Base class of `AdminClient` that sends its requests, and moves to the next node when one fails."""
 
@@ -87,7 +98,7 @@ class AdminTransport:
         self.timeout_s = timeout_s
         self._hinted_paths: set[str] = set()
         # Each event loop (another thread, the next `asyncio.run`) needs its own session.
-        self._sessions: dict[asyncio.AbstractEventLoop, tuple[aiohttp.ClientSession, AsyncGenerator[None]]] = {}
+        self._sessions: dict[asyncio.AbstractEventLoop, _Session] = {}
 
     async def __aenter__(self) -> Self:
         return self
@@ -98,7 +109,7 @@ class AdminTransport:
     async def close(self) -> None:
         """Close the connections of the current event loop. `async with` and the end of `asyncio.run` do this too."""
         if session := self._sessions.get(asyncio.get_running_loop()):
-            await session[1].aclose()
+            await session.closer.aclose()
 
     # -- calls --
 
@@ -127,7 +138,7 @@ class AdminTransport:
         """Send one request and return the response, whatever its status. Raises ApiUnavailable if there is none."""
         async with self.open(method, path, body=body, query=query) as answer:
             content = bytearray()
-            async for chunk in answer.content.iter_any():
+            async for chunk in self._read_pieces(answer):
                 content += chunk
                 if len(content) > ANSWER_LIMIT_BYTES:
                     raise AnswerTooLarge(
@@ -162,16 +173,7 @@ class AdminTransport:
         # aiohttp gives a free connection to whoever asks first, so a task in a loop would starve the waiting requests.
         await asyncio.sleep(0)
         loop = asyncio.get_running_loop()
-        if loop not in self._sessions:
-            session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(limit=0, limit_per_host=CONNECTIONS_LIMIT_COUNT, ssl=client_context())
-            )
-            self._sessions[loop] = session, self._close_with_loop(loop, session)
-            await anext(self._sessions[loop][1])
-            for ended in [each for each in list(self._sessions) if each.is_closed()]:
-                # The loop was closed without `asyncio.run`, which would have closed the session.
-                await self._sessions.pop(ended)[0].close()
-        session = self._sessions[loop][0]
+        session = self._sessions.get(loop) or await self._open_session(loop)
         data: bytes | io.BytesIO | None = None if body is None else msgspec.json.encode(body)
         if isinstance(data, bytes) and len(data) > MIB:
             # aiohttp sends a file object in chunks.
@@ -184,10 +186,13 @@ class AdminTransport:
             for attempts_left in reversed(range(len(self._urls))):
                 url, started = self.base_url, loop.time()
                 _requested_url.set(url)
+                detector = self._detector_for(url)
                 try:
-                    answer = await session.request(
-                        method, url + path, data=data, params=params, headers=headers, timeout=timeout
-                    )
+                    with detector:
+                        answer = await session.http.request(
+                            method, url + path, data=data, params=params, headers=headers, timeout=timeout
+                        )
+                    detector.reset()
                     break
                 except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
                     # The request was not sent, so it is safe to send it to the next node.
@@ -219,6 +224,29 @@ class AdminTransport:
             self._leave_node(url)
             raise ApiUnavailable(url, path, describe_error(fault)) from fault
 
+    async def _read_pieces(self, answer: "aiohttp.ClientResponse") -> AsyncIterator[bytes]:
+        """Yield the body of the response that `open` has just returned. Each piece shows that the node is alive."""
+        detector = self._detector_for(self._last_url)
+        while True:
+            with detector:
+                piece = await answer.content.readany()
+            if not piece:
+                return
+            detector.reset()
+            yield piece
+
+    def _detector_for(self, url: str) -> SilenceDetector:
+        # Another task may have closed the session during the request.
+        session = self._sessions.get(asyncio.get_running_loop())
+        detectors = session.detectors if session else {}
+        if url not in detectors:
+            detectors[url] = SilenceDetector(
+                url,
+                is_needed=lambda: len(self._urls) > 1 and url == self.base_url,
+                on_silence=lambda: self._leave_node(url),
+            )
+        return detectors[url]
+
     def _log_hint(self, path: str, hint: str) -> None:
         """Warn of a request that has succeeded but looks like a mistake, once for each path."""
         if path not in self._hinted_paths and len(self._hinted_paths) < HINTED_PATHS_LIMIT_COUNT:
@@ -235,19 +263,32 @@ class AdminTransport:
         if url == self.base_url and url in self._urls:
             self.base_url = self._urls[(self._urls.index(url) + 1) % len(self._urls)]
 
-    async def _close_with_loop(
-        self, loop: asyncio.AbstractEventLoop, session: "aiohttp.ClientSession"
-    ) -> "AsyncGenerator[None]":
+    async def _open_session(self, loop: asyncio.AbstractEventLoop) -> _Session:
+        import aiohttp
+
+        connector = aiohttp.TCPConnector(limit=0, limit_per_host=CONNECTIONS_LIMIT_COUNT, ssl=client_context())
+        session = _Session(aiohttp.ClientSession(connector=connector), {}, self._close_with_loop(loop))
+        self._sessions[loop] = session
+        await anext(session.closer)
+        for ended in [each for each in list(self._sessions) if each.is_closed()]:
+            # The loop was closed without `asyncio.run`, which would have closed the session.
+            await self._sessions.pop(ended).http.close()
+        return session
+
+    async def _close_with_loop(self, loop: asyncio.AbstractEventLoop) -> AsyncGenerator[None]:
         """Close the session when the event loop ends: `asyncio.run` closes all open async generators."""
+        session = self._sessions[loop]
         try:
             yield
         finally:
             self._sessions.pop(loop, None)
-            await session.close()
+            await session.http.close()
+            for detector in list(session.detectors.values()):
+                await detector.close()
 
     def refusal(self, path: str, answer: HttpResponse) -> ApiRefused | ApiUnavailable:
         """Return the exception for a response whose status is not 200."""
-        status_message = _decode_status(answer.content)
+        status_message = decode_status(answer.content)
         status = status_message.status if status_message.status != 200 else answer.status
         error = (
             ApiUnavailable(self._last_url, path, f"{answer.status} {status_message.msg}".rstrip())
@@ -259,7 +300,20 @@ class AdminTransport:
         if isinstance(error, ApiRefused) and isinstance(status_message.retry_after_ms, int):
             error.retry_after_ms = status_message.retry_after_ms
         error.incomplete = status_message.incomplete is True
+        if hint := self._choose_hint(answer.status, status_message):
+            error.hint = hint
+            error.args = (f"{error} ({hint})",)
         return error
+
+    def _choose_hint(self, http_status: int, body: Status) -> str:
+        """Return the advice that follows an error's text, or ""."""
+        if http_status == 401:
+            # The server's hint explains the header, which this client sets itself.
+            return "pass the server's backendToken or managerToken: AdminClient(url, token)"
+        # Some hints only translate the error, as this client does too.
+        if not isinstance(body.hint, str) or body.hint.rstrip(".").lower() == localize_error(body.msg).lower():
+            return ""
+        return body.hint
 
     def invalid_response(self, path: str, fault: str) -> ApiUnavailable:
         """Return the exception for a 200 response that the API does not send, and move on to the next node."""
@@ -285,7 +339,7 @@ class AdminTransport:
             self.content_epoch = int(header)
 
 
-def _decode_status(content: bytes) -> Status:
+def decode_status(content: bytes) -> Status:
     """Read the status and error text in a response's body. Any other body becomes the text, with status 200."""
     try:
         return msgspec.json.decode(content, type=Status)
