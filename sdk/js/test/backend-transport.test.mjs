@@ -229,3 +229,61 @@ test("a redirect is reported and not followed, so that the token stays with its 
   await assert.rejects(api.getRoute(), { status: 307, message: /has moved to \/elsewhere/ });
   assert.deepEqual(paths, ["/route"]);
 });
+
+timedTest(
+  "new requests leave a silent node after two seconds, and waiting ones keep their limit",
+  async (clock, context) => {
+    const server = serve(context, (request) => (request.host === "a" ? hang(request) : OK), CLUSTER);
+    const first = server.api.channel({});
+    await clock.pass(1_999);
+    const second = server.api.channel({});
+    await clock.pass(1);
+    await server.api.channel({});
+    assert.equal(await clock.untilRejection(first, /timeout/), 8_000);
+    await clock.untilRejection(second, /timeout/);
+    await server.api.channel({});
+    assert.deepEqual([server.requests[1].path, takeHosts(server), clock.timers.size], ["/healthz", "aaabb", 0]);
+  },
+);
+
+timedTest("a node that answers probes with any status stays, even if the event loop blocks", async (clock, context) => {
+  const slow = defer();
+  const answerLate = () => {
+    clock.nowMs += 3_000;
+    return new Promise((resolve) => setTimeout(() => resolve(refuse(404)), 1));
+  };
+  const server = serveInTurn(
+    context,
+    () => slow,
+    answerLate,
+    () => refuse(503),
+  );
+  const call = server.api.channel({});
+  await clock.pass(6_500);
+  slow.resolve(OK);
+  await Promise.all([call, server.api.channel({})]);
+  assert.deepEqual([takeHosts(server), clock.timers.size], ["aaaaa", 0]);
+});
+
+timedTest("a node is not probed while a body arrives", async (clock, context) => {
+  const { readable, writable } = new TransformStream();
+  const server = serveInTurn(context, () => new Response(readable, { status: 400 }));
+  const call = server.api.channel({});
+  const writer = writable.getWriter();
+  for (const byte of Buffer.from('{"msg":"慢"}')) {
+    await writer.write(Uint8Array.of(byte));
+    await clock.pass(500);
+  }
+  writer.close();
+  await assert.rejects(call, /慢/);
+  assert.equal(takeHosts(server), "a");
+});
+
+test("an unknown option causes a warning that omits its value", (context) => {
+  const { mock } = context.mock.method(console, "warn", () => {});
+  new WukongApi({ url: "a", token: "t", timeoutMs: 1 });
+  new WukongApi({ baseUrl: "http://secret.test" });
+  new WukongApi(["http://secret.test"]);
+  assert.equal(mock.callCount(), 2);
+  assert.match(mock.calls[0].arguments[0], /^(?!.*secret).*ignores baseUrl.*uses http:..127.0.0.1:5001/);
+});

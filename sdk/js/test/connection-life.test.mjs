@@ -28,6 +28,21 @@ timedTest("attempts take the addresses in turn, and their delays grow until a lo
   assert.equal(await clock.untilChange(state), 225);
 });
 
+timedTest("the reason for waiting is the cause that the socket reports", async () => {
+  for (const [event, reason] of [
+    [{ message: "Unexpected server response: 404" }, /404/],
+    [{ message: "", error: new AggregateError([new Error("connect ECONNREFUSED")]) }, /ECONNREFUSED/],
+    [{ error: { code: "EPROTO", message: "wrong version number" } }, /use ws:.*wrong version/],
+    [{}, /^connection closed$/],
+  ]) {
+    const { server, log } = startConnection();
+    await settle();
+    server.socket.onerror(event);
+    server.socket.onclose();
+    assert.match(log.states.at(-1).reason, reason);
+  }
+});
+
 timedTest("a second start does nothing, and only a start ends a stop", async (clock) => {
   const { connection, server, log, ask } = await connect();
   connection.start();

@@ -1,5 +1,6 @@
 /** HTTP requests to the nodes of a cluster, with time limits, failover and retries. */
 import { ApiError } from "./errors.js";
+import { SilenceDetector } from "./silence.js";
 
 const STORE_FULL = 507;
 /** A timer with a longer delay fires immediately. */
@@ -57,6 +58,8 @@ export class Transport {
   readonly #urls: readonly string[];
   readonly #token: string;
   readonly #timeoutMs: number;
+  /** One for each node, if there are several. */
+  readonly #detectors: readonly SilenceDetector[];
   /** Index of the node that gets the next request. */
   #current = 0;
 
@@ -64,6 +67,8 @@ export class Transport {
     this.#urls = urls;
     this.#token = token;
     this.#timeoutMs = timeoutMs;
+    this.#detectors =
+      urls.length > 1 ? urls.map((url, index) => new SilenceDetector(url, () => this.#leaveNode(index))) : [];
   }
 
   /**
@@ -76,7 +81,7 @@ export class Transport {
       request.signal?.throwIfAborted();
       const index = this.#current;
       const checksHealth = request.prefersHealthyNode && this.#urls.length > 1 && attempt <= this.#urls.length;
-      const result = await this.#attempt(`${this.#urls[index]}`, request, checksHealth);
+      const result = await this.#attempt(index, request, checksHealth);
       if ("response" in result) {
         return result;
       }
@@ -87,9 +92,7 @@ export class Transport {
       if (isRefused) {
         throw error;
       }
-      if (index === this.#current) {
-        this.#current = (index + 1) % this.#urls.length;
-      }
+      this.#leaveNode(index);
       // The signal may be the caller's own timeout, so the next request avoids this node too.
       request.signal?.throwIfAborted();
       if (result.isSent && !request.canRepeat) {
@@ -130,6 +133,13 @@ export class Transport {
     }
   }
 
+  /** Sends further requests to the next node, unless a concurrent request has already left this one. */
+  #leaveNode(index: number): void {
+    if (index === this.#current) {
+      this.#current = (index + 1) % this.#urls.length;
+    }
+  }
+
   /** The URL of an upload needs no token. */
   async #put(uploadUrl: string, file: Blob, signal: AbortSignal | undefined): Promise<UploadFailure | undefined> {
     const limitMs = this.#timeoutMs + Math.ceil(file.size / SLOWEST_UPLOAD_BYTES_PER_MS);
@@ -155,7 +165,9 @@ export class Transport {
     return { error, mayPass: PASSING_STATUSES.includes(status) };
   }
 
-  async #attempt(nodeUrl: string, request: HttpRequest, checksHealth = false): Promise<HttpAnswer | Failure> {
+  async #attempt(index: number, request: HttpRequest, checksHealth = false): Promise<HttpAnswer | Failure> {
+    const nodeUrl = this.#urls[index];
+    const detector = this.#detectors[index];
     const url = `${nodeUrl}${request.path}`;
     try {
       const { method, body, signal } = request;
@@ -166,13 +178,14 @@ export class Transport {
       };
       if (checksHealth) {
         const init = { headers: { ...headers, ...OWN_CHECK } };
-        const health = await this.#fetch(`${nodeUrl}/health`, init, this.#timeoutMs, signal);
+        const health = await this.#fetch(`${nodeUrl}/health`, init, this.#timeoutMs, signal, detector);
         // A proxy that doesn't forward this path says nothing about the node.
         if (health.response.status >= 500) {
           return { error: this.#explainStatus("/health", health), isSent: true };
         }
       }
-      const answer = await this.#fetch(url, { method, body, headers }, this.#timeoutMs, signal, request.isStreamed);
+      const init = { method, body, headers };
+      const answer = await this.#fetch(url, init, this.#timeoutMs, signal, detector, request.isStreamed);
       return answer.response.ok ? answer : { error: this.#explainStatus(request.path, answer), isSent: true };
     } catch (error) {
       return explainNoAnswer(url, error as Error);
@@ -184,6 +197,7 @@ export class Transport {
     init: RequestInit,
     limitMs: number,
     signal: AbortSignal | undefined,
+    detector?: SilenceDetector,
     isStreamed = false,
   ): Promise<HttpAnswer> {
     signal?.throwIfAborted();
@@ -192,11 +206,17 @@ export class Transport {
     const timeOut = () => controller.abort(new Error(`request timeout after ${limitMs} ms`));
     const timer = setTimeout(timeOut, Math.min(limitMs, TIMER_LIMIT_MS));
     signal?.addEventListener("abort", abort);
+    detector?.beginRequest();
     try {
       // A redirect would take the token to another address.
       const response = await fetch(url, { ...init, redirect: "manual", signal: controller.signal });
-      return { response, text: isStreamed && response.ok ? "" : await response.text() };
+      detector?.reset();
+      if (isStreamed && response.ok) {
+        return { response, text: "" };
+      }
+      return { response, text: await (detector ? detector.readText(response) : response.text()) };
     } finally {
+      detector?.endRequest();
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
     }

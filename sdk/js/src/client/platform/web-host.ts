@@ -37,8 +37,16 @@ function adaptSocket(socket: WebSocket, listener: SocketListener): Socket {
   socket.onmessage = (event) => listener.onMessage(event.data);
   socket.onclose = () => listener.onClose();
   // Node reports a failed attempt only as an error.
-  socket.onerror = () => listener.onClose();
+  socket.onerror = (event) => listener.onClose(describeSocketError(event));
   return { send: (text) => socket.readyState === OPEN && socket.send(text), close: () => socket.close() };
+}
+
+/** Browsers hide the cause. In Node, a host with several addresses has an error for each, and no message of its own. */
+function describeSocketError(event?: Partial<ErrorEvent>): string | undefined {
+  const cause = event?.error?.cause ?? event?.error;
+  const text: string | undefined = (cause?.errors?.[0] ?? cause)?.message || event?.message;
+  const mayLackTls = ["EPROTO", "ERR_SSL_WRONG_VERSION_NUMBER"].includes(cause?.code);
+  return mayLackTls ? `TLS has failed; if the server has no TLS, use ws:// (${text?.trim()})` : text;
 }
 
 function toSignal(cancellation: Cancellation): AbortSignal | null {
