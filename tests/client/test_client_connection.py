@@ -192,7 +192,7 @@ async def test_silence_is_detected_after_a_paused_connection(server: FakeServer)
     limits = ClientLimits(receive_count=1)
     async with connect(server.tcp, "a", ping_interval_s=0.05, backoff=QUICK, limits=limits) as a:
         await publish(server, 1)
-        while not a._reading_paused:
+        while not a._connection.is_reading_paused:
             await asyncio.sleep(0)
         (await server.until_logged_in("a")).cut()
         await server.until_logged_in("a", 2)
@@ -205,12 +205,12 @@ async def test_silence_is_detected_after_a_paused_connection(server: FakeServer)
 async def test_client_pings_at_once_after_the_machine_was_suspended(
     server: FakeServer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("wukong.client.client.ANSWER_S", 0.02)
+    monkeypatch.setattr("wukong.client.connection.heartbeat.ANSWER_S", 0.02)
     clock = time.time
     async with connect(server.tcp, "a", ping_interval_s=600):
         await server.until(lambda: server.pings_count == 1)
         await asyncio.sleep(0.05)
-        monkeypatch.setattr("wukong.client.client.time.time", lambda: clock() + 3_600)
+        monkeypatch.setattr("wukong.client.connection.heartbeat.time.time", lambda: clock() + 3_600)
         await server.until(lambda: server.pings_count == 2)
 
 

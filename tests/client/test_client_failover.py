@@ -7,7 +7,8 @@ import pytest
 
 from tests.support.cluster import running_cluster
 from tests.support.fake_server import FakeServer
-from wukong.client import AdminClient, ChannelType, ConnectFailed, HttpSyncProvider, State, client, connect
+from wukong.client import AdminClient, ChannelType, ConnectFailed, HttpSyncProvider, State, connect
+from wukong.client.connection import heartbeat
 
 GROUP = ChannelType.GROUP
 MESSAGES_COUNT = 60
@@ -75,7 +76,7 @@ async def test_address_function_is_called_before_each_attempt(server: FakeServer
 @pytest.mark.usefixtures("idle_time")
 async def test_unanswered_send_detects_a_dead_node_quickly(server: FakeServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Such a node does not close the connection, and the next PING of an idle client may be far away."""
-    monkeypatch.setattr(client, "ANSWER_S", 0.05)
+    monkeypatch.setattr(heartbeat, "ANSWER_S", 0.05)
     server.channel("g", GROUP).members.add("a")
     async with connect(server.tcp, "a", ping_interval_s=3_600) as a:
         await a.send("g", GROUP, "one")

@@ -2,18 +2,14 @@
 
 from collections import deque
 from dataclasses import dataclass
-from typing import Final
 from uuid import uuid4
 
 from wukong.gateway.options import GatewayOptions
-from wukong.limits import KIB
+from wukong.limits import HELD_SENDS_BYTES, HELD_SENDS_COUNT
 from wukong.protocol import jsonrpc
 from wukong.protocol.codec import encode_sendack
 from wukong.protocol.connection import Connection, SendReceived
 from wukong.protocol.packets import Send, Sendack
-
-HELD_LIMIT_COUNT: Final = 8
-HELD_LIMIT_BYTES: Final = 16 * KIB
 
 
 @dataclass(slots=True, eq=False)
@@ -53,7 +49,7 @@ class InflightSends:
         With fewer, reading continues, so that PINGs are answered."""
         held = self.held
         return held is not None and (
-            len(held) >= HELD_LIMIT_COUNT or sum(len(event.payload) for event in held) >= HELD_LIMIT_BYTES
+            len(held) >= HELD_SENDS_COUNT or sum(len(event.payload) for event in held) >= HELD_SENDS_BYTES
         )
 
     def hold(self, event: SendReceived) -> None:

@@ -7,7 +7,7 @@ from wukong.client.connection.wire import CallAnswer
 from wukong.errors import FrameTooLarge, ProtocolError
 from wukong.protocol import jsonrpc
 from wukong.protocol.calls import encode_call_result
-from wukong.protocol.packets import Send, Sendack
+from wukong.protocol.packets import Sendack
 from wukong.protocol.parts import EMPTY_PART, split_frame
 
 LARGE = msgspec.json.encode("群" * 20_000)
@@ -25,12 +25,9 @@ def test_parts_have_the_limit_of_a_frame(monkeypatch: pytest.MonkeyPatch) -> Non
         JsonProtocol().receive_data(b"".join(split_frame(encode_call_result("c7", LARGE))))
 
 
-def test_a_send_counts_as_unanswered_until_its_answer_even_if_that_is_an_error() -> None:
+def test_an_error_in_response_to_a_send_becomes_a_refusal() -> None:
     wire = JsonProtocol()
-    frame = wire.send_frame(Send(0, 0, 5, "number", "g", 2, payload=b"hello"))
-    assert wire.unanswered_bytes == len(frame)
     assert wire.receive_data(jsonrpc.encode_error("invalid", "s5")) == [Sendack(0, 0, 5, 0, 9)]
-    assert wire.unanswered_bytes == 0
 
 
 @pytest.mark.parametrize("data", [b"\x20\x01", b"[]", b'{"method":"recv","params":{}}', b'{"id":"cx","result":{}}'])

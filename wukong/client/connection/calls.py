@@ -8,7 +8,6 @@ from typing import Final, TypeVar
 import msgspec
 
 from wukong.client.connection.connection import Connection
-from wukong.client.connection.json_wire import JsonProtocol
 from wukong.client.connection.wire import CallAnswer
 from wukong.client.errors import INVALID_RESPONSE, ApiRefused, ApiUnavailable
 from wukong.client.ids import prepare_texts, to_text
@@ -125,11 +124,10 @@ class Caller:
             if self._error is not None:
                 raise self._error
             await self._can_continue.wait()
-        assert isinstance(connection.wire, JsonProtocol)
         number = next(self._numbers)
         answer: asyncio.Future[CallAnswer] = asyncio.get_running_loop().create_future()
         self._answers[number] = answer
-        connection.write(connection.wire.call_frame(number, name, body))
+        connection.write_call(number, name, body)
         self._on_write()
         try:
             return await answer

@@ -5,14 +5,15 @@
 
 import asyncio
 import contextlib
+from collections.abc import Awaitable
 from typing import Final
 
 from wukong.client.connection.json_wire import JsonProtocol
-from wukong.client.connection.transport import Transport
-from wukong.client.connection.wire import ClientProtocol, WireEvent
+from wukong.client.connection.transport import Transport, count_unsent_bytes
+from wukong.client.connection.wire import CallAnswer, ClientProtocol, WireEvent
 from wukong.client.errors import ConnectionLost, Kicked, LoginRefused
 from wukong.errors import ProtocolError
-from wukong.protocol.packets import Connack, Disconnect
+from wukong.protocol.packets import Connack, Disconnect, Send, Sendack
 from wukong.protocol.reasons import ReasonCode
 from wukong.protocol.wrong_port import DEFAULT_PORTS
 
@@ -34,14 +35,50 @@ class Connection:
         self._frames_queued = asyncio.Event()
         # Events that arrived together with the CONNACK.
         self._early_events: list[WireEvent] = []
-        self.last_received = asyncio.get_running_loop().time()
+        # Frame sizes by client_seq and by call number, including requests whose callers have stopped waiting.
+        self._unanswered_sends: dict[int, int] = {}
+        self._unanswered_calls: dict[int, int] = {}
+        self.is_reading_paused = False
+        self._reading_since = asyncio.get_running_loop().time()
+
+    @property
+    def unanswered_sends_count(self) -> int:
+        return len(self._unanswered_sends)
+
+    @property
+    def unanswered_bytes(self) -> int:
+        """Size of the SENDs and calls that may still be on their way to the server."""
+        return sum(self._unanswered_sends.values()) + sum(self._unanswered_calls.values())
+
+    @property
+    def unsent_bytes(self) -> int:
+        """Size of the data that still waits in this machine's buffers."""
+        return sum(map(len, self._frames)) + count_unsent_bytes(self._transport.stream)
+
+    @property
+    def last_received(self) -> float:
+        """The event loop's time when bytes last arrived, or when reading resumed."""
+        return max(self._transport.last_received, self._reading_since)
+
+    def is_silent_since(self, moment: float) -> bool:
+        return self.last_received < moment and not self.is_reading_paused
+
+    async def pause_reading(self, until: Awaitable[None]) -> None:
+        """Wait instead of reading. This time doesn't count as the server's silence."""
+        self.is_reading_paused = True
+        await until
+        self.is_reading_paused = False
+        self._reading_since = asyncio.get_running_loop().time()
 
     async def log_in(self, connect_frame: bytes) -> None:
         """Send CONNECT and wait for CONNACK. Closes the transport on failure."""
         try:
             await self._transport.send([connect_frame])
             await self._await_connack()
-        except BaseException:
+        except BaseException as fault:
+            if isinstance(fault, asyncio.CancelledError):
+                # After a timeout, the server would not answer a closing handshake either.
+                self.abort()
             await self._transport.close()
             raise
 
@@ -73,10 +110,26 @@ class Connection:
             events, self._early_events = self._early_events, []
             return events
         data = await self._transport.receive()
-        self.last_received = asyncio.get_running_loop().time()
         if not data:
             raise ConnectionLost("the server closed the connection")
-        return self.wire.receive_data(data)
+        events = self.wire.receive_data(data)
+        for event in events:
+            if type(event) is Sendack:
+                self._unanswered_sends.pop(event.client_seq, None)
+            elif type(event) is CallAnswer:
+                self._unanswered_calls.pop(event.number, None)
+        return events
+
+    def write_send(self, packet: Send) -> None:
+        frame = self.wire.send_frame(packet)
+        self._unanswered_sends[packet.client_seq] = len(frame)
+        self.write(frame)
+
+    def write_call(self, number: int, name: str, body: bytes) -> None:
+        assert isinstance(self.wire, JsonProtocol)
+        frame = self.wire.call_frame(number, name, body)
+        self._unanswered_calls[number] = len(frame)
+        self.write(frame)
 
     def write(self, frame: bytes) -> None:
         self._frames.append(frame)
@@ -89,6 +142,11 @@ class Connection:
             self._frames_queued.clear()
             frames, self._frames = self._frames, []
             await self._transport.send(frames)
+
+    def abort(self) -> None:
+        """Drop the connection and its unsent data, so that `close` doesn't wait for the server."""
+        if not self._transport.stream.is_closing():
+            self._transport.stream.abort()
 
     async def close(self) -> None:
         """Flush the write queue for up to a second, then close. Call it after `write_frames` has ended."""

@@ -100,8 +100,6 @@ class JsonProtocol:
 
     def __init__(self) -> None:
         self._splitter = JsonSplitter(limit_bytes=FRAME_LIMIT_BYTES)
-        # By id: the sizes of the SENDs and calls that have no answer yet.
-        self._unanswered: dict[str, int] = {}
         # The beginning of a frame that arrives in parts.
         self._parts = bytearray()
         self.logged_in = False
@@ -110,14 +108,9 @@ class JsonProtocol:
         # Empty if the login has named none.
         self.installation_id = ""
 
-    @property
-    def unanswered_bytes(self) -> int:
-        """Size of the requests that may still be on their way to the server."""
-        return sum(self._unanswered.values())
-
     def connect_frame(self, *, uid: str, token: str, device_id: str, device_flag: int, now_ms: int) -> bytes:
         params = {"uid": uid, "token": token, "deviceId": device_id, "deviceFlag": device_flag}
-        # A WebSocket reports only whole messages. Without parts, a large one on a slow link would look like silence.
+        # A proxy may forward only whole WebSocket messages, so a large one on a slow link would look like silence.
         params |= {"clientTimestamp": now_ms, "parts": True}
         return _encode({"id": _LOGIN, "method": "connect", "params": params})
 
@@ -132,11 +125,11 @@ class JsonProtocol:
             "topic": packet.topic,
             "payload": packet.payload,
         }
-        return self._request(f"{_SEND}{packet.client_seq}", "send", params)
+        return _encode({"id": f"{_SEND}{packet.client_seq}", "method": "send", "params": params})
 
     def call_frame(self, number: int, name: str, body: bytes) -> bytes:
         """Encode a call. body: JSON. Its `CallAnswer` has the same number."""
-        return self._request(f"{_CALL}{number}", "call", {"name": name, "body": Raw(body)})
+        return _encode({"id": f"{_CALL}{number}", "method": "call", "params": {"name": name, "body": Raw(body)}})
 
     def recvack_frame(self, flags: int, message_id: int, message_seq: int) -> bytes:
         params = {"header": _to_switches(flags, HEADER_BITS), "messageId": str(message_id), "messageSeq": message_seq}
@@ -147,11 +140,6 @@ class JsonProtocol:
 
     def ping_frame(self) -> bytes:
         return _encode({"id": _PING, "method": "ping"})
-
-    def _request(self, request_id: str, method: str, params: Mapping[str, object]) -> bytes:
-        frame = _encode({"id": request_id, "method": method, "params": params})
-        self._unanswered[request_id] = len(frame)
-        return frame
 
     def receive_data(self, data: bytes) -> list[WireEvent]:
         """Parse bytes from the server into events, in order. Raises ProtocolError if they violate the protocol."""
@@ -180,7 +168,6 @@ class JsonProtocol:
         return _decode_frame(text)
 
     def _read_answer(self, frame: _Frame) -> WireEvent | None:
-        self._unanswered.pop(frame.id, None)
         kind, number, error = frame.id[:1], frame.id[1:], frame.error
         if kind == _CALL:
             if error is None:

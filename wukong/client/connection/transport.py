@@ -1,9 +1,11 @@
 """Server addresses, and byte streams to them over TCP or WebSocket."""
 
 import asyncio
+import contextlib
 import ipaddress
 import socket
 import ssl
+import sys
 from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import Final, Protocol
@@ -24,6 +26,11 @@ NEXT_ADDRESS_DELAY_S: Final = 0.25
 
 class Transport(Protocol):
     """A byte stream to the server, over TCP or WebSocket."""
+
+    stream: asyncio.WriteTransport
+    """The TCP or TLS connection underneath."""
+    last_received: float
+    """The event loop's time when bytes last arrived, even if they were only a part of a message."""
 
     async def receive(self) -> bytes:
         """Wait for data and return it; b"" when the server has closed the connection.
@@ -48,9 +55,13 @@ class TcpTransport:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
+        self.stream = writer.transport
+        self.last_received = 0.0
 
     async def receive(self) -> bytes:
-        return await self._reader.read(READ_BYTES)
+        data = await self._reader.read(READ_BYTES)
+        self.last_received = asyncio.get_running_loop().time()
+        return data
 
     async def send(self, frames: Sequence[bytes]) -> None:
         if self._writer.is_closing():
@@ -65,7 +76,23 @@ class TcpTransport:
             async with asyncio.timeout(CLOSE_TIMEOUT_S):
                 await self._writer.wait_closed()
         except (OSError, TimeoutError):
-            self._writer.transport.abort()
+            self.stream.abort()
+
+
+def count_unsent_bytes(stream: asyncio.WriteTransport) -> int:
+    """Return the size of a stream's write buffer, plus on Linux the bytes that the peer's TCP has not acknowledged."""
+    if stream.is_closing():
+        return 0
+    size_bytes = stream.get_write_buffer_size()
+    if sys.platform == "linux" and (sock := stream.get_extra_info("socket")) is not None:
+        # Windows lacks these modules.
+        import fcntl
+        import termios
+
+        # The socket under a TLS stream may be closed already.
+        with contextlib.suppress(OSError, ValueError):
+            size_bytes += int.from_bytes(fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4)), sys.byteorder)
+    return size_bytes
 
 
 async def open_transport(address: str, transport: str, *, tls: ssl.SSLContext | None = None) -> Transport:
@@ -147,6 +174,8 @@ class Addresses:
             split_address(address, transport)
         # All addresses, for error messages.
         self.text = ", ".join(self._addresses) or "the requested address"
+        # Whether another attempt may reach another node.
+        self.can_change = callable(given) or len(set(self._addresses)) > 1
         random.shuffle(self._addresses)
 
     def __len__(self) -> int:

@@ -3,8 +3,9 @@
 import asyncio
 import contextlib
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from typing import cast
 
 import aiohttp
 
@@ -17,16 +18,46 @@ _CLOSE_POLL_S = 0.005
 
 
 @dataclass
+class _ReadObserver(asyncio.Protocol):
+    """Wraps aiohttp's protocol to report each read, because aiohttp reports only whole messages."""
+
+    protocol: asyncio.Protocol
+    on_read: Callable[[], None]
+
+    def data_received(self, data: bytes) -> None:
+        self.on_read()
+        self.protocol.data_received(data)
+
+    def eof_received(self) -> bool | None:
+        return self.protocol.eof_received()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self.protocol.connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        self.protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        self.protocol.resume_writing()
+
+
+@dataclass
 class WebSocketTransport:
     """A `Transport` over a WebSocket."""
 
     session: aiohttp.ClientSession
     socket: aiohttp.ClientWebSocketResponse
+    stream: asyncio.WriteTransport
     close_timeout_s: float
+    last_received: float = 0.0
 
     def __post_init__(self) -> None:
         is_secure = self.socket.get_extra_info("ssl_object") is not None
         self._tls_socket = self.socket.get_extra_info("socket") if is_secure else None
+        self.stream.set_protocol(_ReadObserver(cast(asyncio.Protocol, self.stream.get_protocol()), self._note_read))
+
+    def _note_read(self) -> None:
+        self.last_received = asyncio.get_running_loop().time()
 
     async def receive(self) -> bytes:
         while True:
@@ -40,6 +71,8 @@ class WebSocketTransport:
             else:
                 return b""
             if data:
+                # While aiohttp has a queue of messages, it may not read the socket.
+                self._note_read()
                 return data
 
     async def send(self, frames: Sequence[bytes]) -> None:
@@ -60,7 +93,15 @@ class WebSocketTransport:
 
 async def open_websocket(url: str, tls: ssl.SSLContext | None, *, close_timeout_s: float) -> WebSocketTransport:
     """Connect to a ws:// or wss:// URL. Raises OSError or ConnectionLost."""
-    session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=None))
+    stream: asyncio.Transport | None = None
+
+    async def note_stream(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+        nonlocal stream
+        response = await send(request)
+        stream = response.connection.transport if response.connection else None
+        return response
+
+    session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=None), middlewares=[note_stream])
     try:
         socket = await session.ws_connect(
             url,
@@ -74,4 +115,5 @@ async def open_websocket(url: str, tls: ssl.SSLContext | None, *, close_timeout_
             reason = describe_error(fault).removesuffix(f"; {DEFAULT_PORTS}")
             raise ConnectionLost(f"cannot open a WebSocket to {url}: {reason}; {DEFAULT_PORTS}") from fault
         raise
-    return WebSocketTransport(session, socket, close_timeout_s)
+    assert stream is not None
+    return WebSocketTransport(session, socket, stream, close_timeout_s)
