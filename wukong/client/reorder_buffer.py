@@ -3,9 +3,11 @@
 position   every message up to this seq was released, sent by this client, or skipped; None until `start`
 _held      messages received after a gap
 _own       seqs sent by this client after a gap (it gets a SENDACK for them, no RECV)
+_waiting   a min-heap of the seqs in `_held` and `_own`, so that finding a gap needs no scan
 _skipped   seqs that were given up, released late if they arrive after all
 """
 
+from heapq import heappop, heappush
 from typing import Final, Generic, TypeVar
 
 ItemT = TypeVar("ItemT")
@@ -19,12 +21,13 @@ OWN_LIMIT_COUNT: Final = 10_000
 class ReorderBuffer(Generic[ItemT]):
     """Puts the messages of one channel in order. Each method returns the messages that can be delivered now."""
 
-    __slots__ = ("_held", "_own", "_skipped", "position")
+    __slots__ = ("_held", "_own", "_skipped", "_waiting", "position")
 
     def __init__(self, position: int | None = None) -> None:
         self.position = position
         self._held: dict[int, ItemT] = {}
         self._own: set[int] = set()
+        self._waiting: list[int] = []
         self._skipped: set[int] = set()
 
     @property
@@ -34,14 +37,14 @@ class ReorderBuffer(Generic[ItemT]):
     @property
     def has_waiting(self) -> bool:
         """Whether a received or sent message waits for earlier ones, or for the start."""
-        return bool(self._held or self._own)
+        return bool(self._waiting)
 
     @property
     def gap_end(self) -> int | None:
         """Last missing seq of the first gap, or None without one."""
-        if self.position is None or not (self._held or self._own):
+        if self.position is None or not self._waiting:
             return None
-        return self._first_waiting() - 1
+        return self._waiting[0] - 1
 
     def add(self, seq: int, item: ItemT) -> list[ItemT] | None:
         """Add a message. Return those that can be delivered now, or None if it is a duplicate."""
@@ -53,10 +56,11 @@ class ReorderBuffer(Generic[ItemT]):
             return [item]
         if seq in self._held or seq in self._own:
             return None
-        if seq - 1 == position and not self._held and not self._own:
+        if seq - 1 == position and not self._waiting:
             self.position = seq
             return [item]
         self._held[seq] = item
+        heappush(self._waiting, seq)
         return self._release()
 
     def sent(self, seq: int) -> list[ItemT]:
@@ -64,8 +68,9 @@ class ReorderBuffer(Generic[ItemT]):
         if self.position is not None and seq <= self.position:
             self._skipped.discard(seq)
             return []
-        if len(self._own) < OWN_LIMIT_COUNT:
+        if len(self._own) < OWN_LIMIT_COUNT and seq not in self._held and seq not in self._own:
             self._own.add(seq)
+            heappush(self._waiting, seq)
         return self._release()
 
     def start(self, position: int | None = None) -> list[ItemT]:
@@ -75,8 +80,8 @@ class ReorderBuffer(Generic[ItemT]):
         """
         if self.position is not None:
             return []
-        if self._held or self._own:
-            before_first = self._first_waiting() - 1
+        if self._waiting:
+            before_first = self._waiting[0] - 1
             position = before_first if position is None else min(position, before_first)
         self.position = position or 0
         return self._release()
@@ -89,12 +94,14 @@ class ReorderBuffer(Generic[ItemT]):
         position = self.position
         if position is None or seq <= position:
             return []
-        arrived = sorted(each for each in self._held if each <= seq)
-        known = {each for each in self._own if each <= seq}.union(arrived)
+        arrived = []
+        while self._waiting and self._waiting[0] <= seq:
+            arrived.append(heappop(self._waiting))
+        known = set(arrived)
         missing_count = seq - position - len(known)
         if missing_count <= SKIPPED_LIMIT_COUNT - len(self._skipped):
             self._skipped.update(each for each in range(position + 1, seq + 1) if each not in known)
-        released = [self._held.pop(each) for each in arrived]
+        released = [self._held.pop(each) for each in arrived if each in self._held]
         self._own -= known
         self.position = seq
         return released + self._release()
@@ -104,17 +111,11 @@ class ReorderBuffer(Generic[ItemT]):
         if position is None:
             return []
         released: list[ItemT] = []
-        while True:
-            following = position + 1
-            if following in self._held:
-                released.append(self._held.pop(following))
-            elif following in self._own:
-                self._own.remove(following)
+        while self._waiting and self._waiting[0] == position + 1:
+            position = heappop(self._waiting)
+            if position in self._held:
+                released.append(self._held.pop(position))
             else:
-                break
-            position = following
+                self._own.remove(position)
         self.position = position
         return released
-
-    def _first_waiting(self) -> int:
-        return min(min(self._held, default=2**64), min(self._own, default=2**64))
