@@ -18,7 +18,7 @@ from wukong.client.errors import SyncRefused, describe_error
 from wukong.client.message import Message
 from wukong.client.provider_timeout import provider_timeout
 from wukong.client.receive_buffer import BufferKey, ReceiveBuffer
-from wukong.client.sync import PAGE_COUNT, ChannelHead, CommandProvider, PartOfPage, SyncProvider
+from wukong.client.sync import PAGE_COUNT, ChannelHead, CommandProvider, PartOfPage, SyncProvider, TemporaryRefusal
 from wukong.constants import ChannelType
 from wukong.limits import MIB
 
@@ -248,10 +248,16 @@ class Recovery:
                 async with provider_timeout(self.timeout_s):
                     return await call_function(request)
             except Exception as fault:
-                if isinstance(fault, SyncRefused) or is_bug(fault):
+                if self._is_final(fault):
                     raise
                 failures_count += 1
                 delay_s = PROVIDER_BACKOFF.delay_s(failures_count, self.random)
                 reason = describe_error(fault)
                 log.warning("the sync provider failed to return %s (%s), retrying in %.1f s", what, reason, delay_s)
             await asyncio.sleep(delay_s)
+
+    def _is_final(self, error: Exception) -> bool:
+        if isinstance(error, TemporaryRefusal):
+            # Before the first login, a wrong URL or token is more likely, and `connect` must not hang.
+            return self._tasks is None
+        return isinstance(error, SyncRefused) or is_bug(error)
