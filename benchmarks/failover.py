@@ -1,6 +1,7 @@
 """How long does a cluster of three not take writes when a node goes, and what does a node that comes and goes disturb?
 
     python benchmarks/failover.py [--kills 50] [--freezes 20] [--stops 10] [--flaps 20] [--slots 16]
+                                  [--sdk-kills 2] [--sdk-freezes 2] [--receivers 12]
 
 kill   the node that leads most slots is killed with -9. For each slot it led: time until the first pair (add a member,
        send a message), begun after the kill over the API of the nodes that are left, has succeeded. The slowest slot
@@ -10,6 +11,8 @@ stop   the same node gets SIGTERM. A writer per slot goes on all the time throug
        between two of its successes counts. Without a stop it is measured too.
 flap   the ways to a node are cut and healed, then its process is paused and resumed, again and again. Counted: changes
        of leader or term in slots that others lead. There should be none.
+sdks   a kill or a freeze as users notice it: the longest pause of Python clients, browser clients and both backend
+       clients that were using the node, with failed requests and missed messages. It needs Node.js and Chromium.
 
 The generator, three nodes and their disk share one machine; times hold for that.
 """
@@ -34,7 +37,8 @@ import aiohttp
 ROOT = Path(__file__).parents[1]
 sys.path.insert(0, str(ROOT))
 
-from tests.support.cluster import ClusterProcesses, NodeProcess  # noqa: E402
+from benchmarks.failover_sdks import SETTINGS, measure_pauses  # noqa: E402
+from tests.support.cluster import ClusterProcesses, NodeProcess, merged, running_cluster  # noqa: E402
 from tests.support.http import NO_ANSWER, Api, ApiError  # noqa: E402
 
 CALL_TIMEOUT_S = 2.0
@@ -238,19 +242,34 @@ async def measure(directory: Path, options: argparse.Namespace) -> None:
         cluster.close()
 
 
+async def measure_sdks(directory: Path, options: argparse.Namespace) -> None:
+    """Use a second cluster, because user calls require tokens."""
+    with running_cluster(directory, settings=merged(SETTINGS, {"wukong": {"slotCount": options.slots}})) as cluster:
+        for frozen in [True] * options.sdk_freezes + [False] * options.sdk_kills:
+            await asyncio.to_thread(cluster.wait_healthy)
+            await asyncio.to_thread(cluster.wait_leaders)
+            print(json.dumps(await measure_pauses(cluster, options.receivers, frozen=frozen)), flush=True)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kills", type=int, default=50)
     parser.add_argument("--freezes", type=int, default=20)
     parser.add_argument("--stops", type=int, default=10)
     parser.add_argument("--flaps", type=int, default=20)
+    parser.add_argument("--sdk-kills", type=int, default=2)
+    parser.add_argument("--sdk-freezes", type=int, default=2)
+    parser.add_argument("--receivers", type=int, default=12, help="in Python, and as many in the browser")
     parser.add_argument("--slots", type=int, default=16)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     options = parser.parse_args()
     print(json.dumps({"seed": options.seed, "slots": options.slots}), flush=True)
     directory = Path(tempfile.mkdtemp(prefix="wukong-failover-"))
     try:
-        asyncio.run(measure(directory, options))
+        if options.kills or options.freezes or options.stops or options.flaps:
+            asyncio.run(measure(directory, options))
+        if options.sdk_kills or options.sdk_freezes:
+            asyncio.run(measure_sdks(directory / "sdks", options))
     finally:
         shutil.rmtree(directory, ignore_errors=True)
 

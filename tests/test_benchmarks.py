@@ -19,7 +19,7 @@ SHORT_OPTIONS = {
     "day": "--scale 0.005 --rounds 1 --only day --calls",
     "edits": "--edits 200 --repeat 1",
     "elements": "--messages 100 --rounds 1",
-    "failover": "--kills 1 --freezes 0 --stops 0 --flaps 0 --slots 2",
+    "failover": "--kills 1 --freezes 0 --stops 0 --flaps 0 --slots 2 --sdk-kills 1 --sdk-freezes 0 --receivers 1",
     "file_backups": "--files 50 --new-files 2",
     "files": "--mib 0.1 --transfers 2 --idle-s 0.2",
     "growth": "--messages 2000 --members 100 --repeat 1",
@@ -85,7 +85,7 @@ def test_every_documented_benchmark_is_run_here() -> None:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", SHORT_OPTIONS)
 def test_a_benchmark_runs_and_prints_numbers(name: str) -> None:
-    if name in ("elements", "photo_preparation", "slow_media"):
+    if name in ("elements", "failover", "photo_preparation", "slow_media"):
         chromium_path()
     command = [sys.executable, "-m", f"benchmarks.{name}", *SHORT_OPTIONS[name].split()]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
