@@ -68,6 +68,10 @@ class AnswerState(msgspec.Struct, frozen=True, gc=False):
     """The receiving user has sent the question."""
 
 
+class _Ready(msgspec.Struct):
+    epoch: str = ""
+
+
 _decode_switch = msgspec.json.Decoder(HintsSwitch).decode
 
 
@@ -81,15 +85,25 @@ def read_hints_request(event: Event) -> HintsSwitch | None:
         return None
 
 
-def ready_event(*, enabled: bool, calls: tuple[str, ...] | None = None, blocks: bool = False) -> Event:
+def ready_event(*, enabled: bool, calls: tuple[str, ...] | None = None, blocks: bool = False, epoch: str = "") -> Event:
     """Build the EVENT that tells a client whether it gets hints: on its request, or once they become available.
 
     calls: those that the client may make; None unless it has asked for CHAT_CHANGED. blocks: it has asked for
-    BLOCKS_CHANGED."""
+    BLOCKS_CHANGED. epoch: the content epoch, if the client may call `sync`, which returns it too."""
     more: dict[str, object] = {} if calls is None else {"chats": enabled, "calls": calls}
     if blocks:
         more["blocks"] = enabled
+    if epoch:
+        more["epoch"] = epoch
     return Event(READY, READY, 0, msgspec.json.encode({"enabled": enabled, **more}))
+
+
+def read_ready_epoch(event: Event) -> str:
+    """Return the content epoch in an EVENT READY, or "" if it has none, as from servers up to 0.12."""
+    try:
+        return msgspec.json.decode(event.data, type=_Ready).epoch
+    except (ValueError, msgspec.MsgspecError):
+        return ""
 
 
 def chat_changed_event(channel_id: str, channel_type: int, at_ms: int) -> Event:

@@ -3,13 +3,11 @@
 import asyncio
 from collections.abc import Callable
 
-import msgspec
 import pytest
 
 from wukong.client import ApiRefused, ApiUnavailable, SyncRefused
 from wukong.client.catch_up.call_provider import CallProvider
 from wukong.client.connection.calls import Caller
-from wukong.client.connection.json_wire import JsonProtocol
 from wukong.client.connection.wire import CallAnswer
 
 
@@ -17,14 +15,12 @@ class RefusingConnection:
     """Answers every call with one error. names: the calls that were made."""
 
     def __init__(self, status: int, code: str, on_answer: Callable[[CallAnswer], None]) -> None:
-        self.wire = JsonProtocol()
         self.names: list[str] = []
         self._status, self._code, self._on_answer = status, code, on_answer
 
-    def write(self, frame: bytes) -> None:
-        request = msgspec.json.decode(frame)
-        self.names.append(request["params"]["name"])
-        answer = CallAnswer(int(request["id"][1:]), self._status, self._code)
+    def write_call(self, number: int, name: str, body: bytes) -> None:
+        self.names.append(name)
+        answer = CallAnswer(number, self._status, self._code)
         asyncio.get_running_loop().call_soon(self._on_answer, answer)
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import re
 import ssl
 import time
 from collections.abc import AsyncIterator, Iterator
@@ -80,6 +81,7 @@ class Link:
         self._writers: list[asyncio.StreamWriter] = []
         self.bytes_per_s = 0
         self.drops_answers = False
+        self.refuses_calls = False
         self.requests = b""
         self.is_up = asyncio.Event()
         self.is_up.set()
@@ -98,6 +100,8 @@ class Link:
                 self.requests += data * is_request
                 if is_request and b'"method":"call"' in data:
                     await self.passes_calls.wait()
+                if self.refuses_calls and not is_request:
+                    data = re.sub(rb'"id":"c\d+",', rb'\g<0>"error":{"code":503},', data)
                 await asyncio.sleep(self.bytes_per_s and len(data) / self.bytes_per_s)
                 if is_request or not self.drops_answers:
                     writer.write(data)
@@ -457,6 +461,35 @@ async def test_a_slow_link_is_not_taken_for_dead_but_a_silent_one_is(scene: Scen
     await until(lambda: client._connection_number > 1)
 
 
+async def test_after_a_reconnect_messages_flow_although_the_node_refuses_calls(scene: Scene) -> None:
+    await scene.write("known")
+    client = await scene.connect()
+    async with scene.offline():
+        scene.link.refuses_calls = True
+        await scene.new_group("missed")
+    await client.send(scene.group, GROUP, "mine")
+    await scene.write("live")
+    assert [each.text for each in await scene.take(1)] == ["live"]
+    assert client.state is State.CONNECTED
+    scene.link.refuses_calls = False
+    assert await scene.texts(1) == ["missed"]
+    assert client._connection_number == 2
+
+
+async def test_a_busy_node_of_version_0_12_is_asked_again_on_the_same_connection(tmp_path: Path) -> None:
+    with running(tmp_path, SETTINGS, release="0.12") as node:
+        async with scene_on(node) as scene:
+            client = await scene.connect()
+            async with scene.offline():
+                scene.link.refuses_calls = True
+                await scene.write("missed")
+            await until(lambda: scene.call_count("sync") > 20)
+            assert client.state is State.CONNECTING, "the server may have been restored"
+            scene.link.refuses_calls = False
+            assert await scene.texts(1) == ["missed"]
+            assert client._connection_number == 2
+
+
 async def test_a_function_renews_a_token_that_expires_and_a_text_ends_the_client(scene: Scene) -> None:
     lifetimes = [3_600, 2]
 
@@ -547,7 +580,7 @@ async def test_after_a_restore_messages_with_reused_seqs_arrive_and_older_ones_d
                 await scene.write("new 3", "new 4")
                 scene.link.passes_calls.clear()
                 sync_count = scene.call_count("sync")
-            # These are pushed before the client knows of the restore, and the second fits its old position.
+            # These are pushed before any call is answered, and the second fits its old position.
             await until(lambda: scene.call_count("sync") > sync_count)
             await scene.write("new 5", "new 6")
             scene.link.passes_calls.set()

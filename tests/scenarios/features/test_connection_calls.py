@@ -214,7 +214,7 @@ async def test_the_other_devices_of_a_user_learn_that_a_chat_has_changed(
     phone, laptop, _ = [await device_with_hints(devices, each, ann, chats=True) for each in nodes.all]
     released = await device_with_hints(devices, nodes[2], ann)
     await device_with_hints(devices, nodes[2], ben, chats=True)
-    assert released.events_of("message_updates.ready") == [{"enabled": True}]
+    assert released.events_of("message_updates.ready") == [{"enabled": True, "epoch": "0"}]
 
     async def take_hints() -> list[set[tuple[str, int]]]:
         """Return the chats of the hints since the last call: of Ann's devices that asked, and of Ben."""

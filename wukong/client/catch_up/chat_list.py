@@ -6,6 +6,7 @@
 - After a new installation, it starts there or at its first unread message, whichever is earlier.
 """
 
+import asyncio
 import logging
 import time
 from collections.abc import Callable, Sequence
@@ -24,6 +25,8 @@ from wukong.client.receive_buffer import BufferKey, ReceiveBuffer
 from wukong.client.requests import channel_body
 from wukong.client.sync import ChannelHead, channel_id_of
 from wukong.limits import SECOND_MS
+from wukong.protocol.edit_hints import read_ready_epoch
+from wukong.protocol.packets import Event
 
 log = logging.getLogger("wukong.client")
 
@@ -32,6 +35,8 @@ LIST_LIMIT_COUNT: Final = 20_000
 NEWEST_LIMIT_COUNT: Final = 10_000
 """Chats that are listed even if they are read. The rest of the list is for older ones with unread messages."""
 PAGE_LIMIT_COUNT: Final = 200
+READY_TIMEOUT_S: Final = 5.0
+"""How long to wait for the EVENT READY, which servers without hints never send."""
 # The client reads only the id of a chat's last message. Tags depend on `preview_bytes`, so every `sync` has it.
 _COMMON_FIELDS: Final = {"rest": True, "preview_bytes": 0}
 
@@ -61,7 +66,7 @@ class _Page(msgspec.Struct, frozen=True):
 
 
 class ChatList:
-    """A `SyncProvider` over the client's connection. After each login, call `check_epoch` and then `refresh`.
+    """A `SyncProvider` over the client's connection. After each login, call `note_login`, `check_epoch` and `refresh`.
 
     epoch: the one to which the buffer's positions belong, if it is known.
     """
@@ -75,6 +80,9 @@ class ChatList:
         self._entries: dict[BufferKey, _Entry] = {}
         self._has_listed = False
         self._has_warned = False
+        # Whether this connection has received the EVENT READY, and the content epoch in it.
+        self._is_ready = asyncio.Event()
+        self._announced_epoch = ""
         # Positions with an epoch come from an earlier client, and name all chats unless its list had reached its limit.
         self._knows_old_chats = epoch is not None and len(buffer.channels) < NEWEST_LIMIT_COUNT
         # The server's time at the first login.
@@ -89,14 +97,31 @@ class ChatList:
     def note_message_id(self, message_id: int) -> None:
         self._newest_id = max(self._newest_id, message_id)
 
-    async def check_epoch(self, time_diff_ms: int, installation_id: str) -> bool:
+    def note_login(self, time_diff_ms: int) -> None:
+        self._since_s = self._since_s or int(time.time() + time_diff_ms / SECOND_MS)
+        self._announced_epoch = ""
+        self._is_ready.clear()
+
+    def note_ready(self, event: Event) -> None:
+        self._announced_epoch = read_ready_epoch(event)
+        self._is_ready.set()
+
+    async def _read_content_epoch(self) -> str:
+        """After a reconnect, prefer the epoch of the EVENT READY, because a busy node delays or refuses calls."""
+        if self._has_listed:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(READY_TIMEOUT_S):
+                    await self._is_ready.wait()
+            if self._announced_epoch:
+                return self._announced_epoch
+        # Any chat keeps the answer short. Version 0.5 ignores `limit`.
+        return (await self._caller.call(_Page, "sync", channel_body("-", 2))).epoch
+
+    async def check_epoch(self, installation_id: str) -> bool:
         """Empty the buffer's channels and return True if the server was restored or installed anew.
 
         Raises ApiRefused without calls."""
-        self._since_s = self._since_s or int(time.time() + time_diff_ms / SECOND_MS)
-        # Any chat keeps the answer short. Version 0.5 ignores `limit`.
-        page = await self._caller.call(_Page, "sync", channel_body("-", 2))
-        epoch = Epoch(page.epoch, installation_id)
+        epoch = Epoch(await self._read_content_epoch(), installation_id)
         known = self.epoch or epoch
         is_replaced = known.is_other_installation(epoch)
         if known.content == epoch.content and not is_replaced:
