@@ -161,4 +161,4 @@ async def test_silent_nodes_lose_their_clients_and_a_node_without_a_majority_kee
                 while disconnected | staying != set(uids):
                     await has_changed.wait()
                     has_changed.clear()
-            assert not cluster[1].is_healthy() and not disconnected & staying
+            assert not cluster[1].is_healthy and not disconnected & staying
