@@ -2,6 +2,7 @@
 
 import asyncio
 import uuid
+from abc import ABC
 from base64 import b64encode
 from typing import Final, TypeVar
 
@@ -28,7 +29,7 @@ CONFLICTS_LIMIT_COUNT: Final = 10
 T = TypeVar("T")
 
 
-class EditMethods(AdminTransport):
+class EditMethods(AdminTransport, ABC):
     """Base class of `AdminClient` with its methods for edits, recalls, reactions, pins and read receipts."""
 
     async def edit_message(
