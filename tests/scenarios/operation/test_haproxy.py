@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import http.client
 import os
 import re
 import socket
@@ -17,6 +18,7 @@ import pytest
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.debian import FOLDER, program, unpacked
 from tests.support.server import ROOT, free_ports
+from tests.support.waiting import until
 from wukong.client import State, StateChange, connect
 
 LIBRARIES = ("liblua5.3-0", "libopentracing-c-wrapper0", "libopentracing1")
@@ -35,6 +37,12 @@ def start_haproxy(file: Path) -> subprocess.Popen[bytes]:
 def is_open(port: int) -> bool:
     with socket.socket() as one:
         return one.connect_ex(("127.0.0.1", port)) == 0
+
+
+def has_no_node(api_port: int) -> bool:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", api_port)) as connection:
+        connection.request("GET", "/healthz")
+        return connection.getresponse().status == 503
 
 
 @contextlib.contextmanager
@@ -129,7 +137,7 @@ async def test_no_request_fails_while_each_node_is_restarted(tmp_path: Path, mon
 
 @pytest.mark.cluster
 @pytest.mark.timeout(400)
-async def test_silent_nodes_lose_their_clients_and_a_node_without_a_majority_keeps_them(tmp_path: Path) -> None:
+async def test_a_node_keeps_its_clients_without_a_majority_and_loses_them_when_silent(tmp_path: Path) -> None:
     health_ports = dict(zip((1, 2, 3), free_ports(3), strict=True))
     own = {number: {"manager": {"on": True, "addr": f"127.0.0.1:{port}"}} for number, port in health_ports.items()}
     disconnected: set[str] = set()
@@ -155,10 +163,14 @@ async def test_silent_nodes_lose_their_clients_and_a_node_without_a_majority_kee
             staying = {each["uid"] for each in cluster[1].ask("/connz")["connections"]}
             assert 0 < len(staying) < len(uids)
             for node in (cluster[2], cluster[3]):
-                node.pause()
-                stack.callback(node.resume)
+                node.kill()
+            # The API needs more failed checks than the clients' sections, so these have reacted by then.
+            await until(lambda: not cluster[1].is_healthy)
+            await until(lambda: has_no_node(ports["5001"]))
+            assert not disconnected & staying
+            cluster[1].pause()
+            stack.callback(cluster[1].resume)
             async with asyncio.timeout(30):
-                while disconnected | staying != set(uids):
+                while not disconnected >= staying:
                     await has_changed.wait()
                     has_changed.clear()
-            assert not cluster[1].is_healthy and not disconnected & staying
