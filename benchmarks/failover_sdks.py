@@ -5,7 +5,7 @@ import itertools
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -145,6 +145,8 @@ async def javascript_backend(urls: str) -> AsyncIterator[AddMember]:
 
     reading = asyncio.create_task(read_outcomes())
     try:
+        # The start of Node.js must not count as a pause.
+        await add("first")
         yield add
     finally:
         reading.cancel()
@@ -164,10 +166,10 @@ async def browser_page(run: Round) -> AsyncIterator[Page]:
 
 async def wait_until(condition: Callable[[], bool]) -> None:
     """Give up silently, because the figures then show what is missing."""
-    with suppress(TimeoutError):
-        async with asyncio.timeout(GIVE_UP_S):
-            while not condition():
-                await asyncio.sleep(INTERVAL_S)
+    for _ in range(round(GIVE_UP_S / INTERVAL_S)):
+        if condition():
+            return
+        await asyncio.sleep(INTERVAL_S)
 
 
 async def measure_pauses(cluster: ClusterProcesses, receivers_count: int, *, frozen: bool) -> dict[str, Any]:
