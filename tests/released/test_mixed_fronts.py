@@ -65,7 +65,7 @@ async def test_a_front_serves_clients_for_a_node_of_another_version(
             await api.change_list("blacklist_add", "ben", ["troll"], kind=1)
             if version == WITHOUT_CALLS:
                 # Asking for calls harms neither side.
-                assert ready == {"enabled": True}
+                assert ready["enabled"] and "calls" not in ready
                 with pytest.raises(CallFailed, match="unknown method: call"):
                     await page.call("sync")
             else:
