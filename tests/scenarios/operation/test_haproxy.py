@@ -1,13 +1,15 @@
-"""deploy/haproxy.cfg in front of three nodes: back ends do not notice a rolling restart."""
+"""deploy/haproxy.cfg with three nodes: backends don't notice a rolling restart, and clients leave only silent nodes."""
 
 import asyncio
 import contextlib
+import http.client
 import os
 import re
 import socket
 import subprocess
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import aiohttp
@@ -16,7 +18,8 @@ import pytest
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.debian import library_variables, program
 from tests.support.server import ROOT, free_ports
-from wukong.client import connect
+from tests.support.waiting import until
+from wukong.client import State, StateChange, connect
 
 PORTS = {"5100": "tcp_port", "5200": "ws_port", "5001": "http_port"}
 
@@ -30,6 +33,12 @@ def start_haproxy(file: Path) -> subprocess.Popen[bytes]:
 def is_open(port: int) -> bool:
     with socket.socket() as one:
         return one.connect_ex(("127.0.0.1", port)) == 0
+
+
+def has_no_node(api_port: int) -> bool:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", api_port)) as connection:
+        connection.request("GET", "/healthz")
+        return connection.getresponse().status == 503
 
 
 @contextlib.contextmanager
@@ -120,3 +129,44 @@ async def test_no_request_fails_while_each_node_is_restarted(tmp_path: Path, mon
             await carol.send("bob", 1, "I too")
         over.set()
         assert await calling == []
+
+
+@pytest.mark.cluster
+@pytest.mark.timeout(400)
+async def test_a_node_keeps_its_clients_without_a_majority_and_loses_them_when_silent(tmp_path: Path) -> None:
+    health_ports = dict(zip((1, 2, 3), free_ports(3), strict=True))
+    own = {number: {"manager": {"on": True, "addr": f"127.0.0.1:{port}"}} for number, port in health_ports.items()}
+    disconnected: set[str] = set()
+    has_changed = asyncio.Event()
+
+    def record(uid: str, change: StateChange) -> None:
+        if change.state is State.WAITING:
+            disconnected.add(uid)
+            has_changed.set()
+
+    with (
+        running_cluster(tmp_path, own_settings=own, proxied=False) as cluster,
+        balanced(tmp_path, cluster, health_ports, "inter 500") as ports,
+    ):
+        async with contextlib.AsyncExitStack() as stack:
+            uids = [f"u{number}" for number in range(12)]
+            for uid, address in zip(
+                uids, [f"127.0.0.1:{ports['5100']}", f"ws://127.0.0.1:{ports['5200']}"] * 6, strict=True
+            ):
+                await stack.enter_async_context(
+                    connect(address, uid, ping_interval_s=120, on_state=partial(record, uid))
+                )
+            staying = {each["uid"] for each in cluster[1].ask("/connz")["connections"]}
+            assert 0 < len(staying) < len(uids)
+            for node in (cluster[2], cluster[3]):
+                node.kill()
+            # The API needs more failed checks than the clients' sections, so these have reacted by then.
+            await until(lambda: not cluster[1].is_healthy)
+            await until(lambda: has_no_node(ports["5001"]))
+            assert not disconnected & staying
+            cluster[1].pause()
+            stack.callback(cluster[1].resume)
+            async with asyncio.timeout(30):
+                while not disconnected >= staying:
+                    await has_changed.wait()
+                    has_changed.clear()
