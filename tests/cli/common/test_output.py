@@ -24,7 +24,7 @@ from wukong.client import (
 @pytest.mark.parametrize(
     ("error", "status", "words"),
     [
-        (ApiUnavailable("http://h:1", "/route", "connection refused"), 3, ["http://h:1", "wukong serve", "--api"]),
+        (ApiUnavailable("http://h:1", "/route", "connection refused"), 3, ["http://h:1", "its service", "--api"]),
         (ConnectFailed("h:1", ConnectionRefusedError()), 3, ["h:1", "connection refused", "--tcp"]),
         (ApiUnavailable("http://h:1", "/channel", "503 no leader"), 3, ["503 no leader. Run `wukong cluster status`"]),
         (LoginRefused(2), 1, ["--user-token"]),
