@@ -236,6 +236,7 @@ def test_only_problems_that_cost_no_fault_tolerance_let_an_upgrade_continue() ->
     found = [each for status, _ in CASES.values() for each in check_cluster(status)]
     harmless = {each.name for each in found if not blocks_upgrade(each)}
     assert harmless == {"backup", "fronts", "rejected", "standby", "two_voters", "versions"}
+    assert not blocks_upgrade(*check_node(7, NodeMetrics(lossy_peers=[2])))
     assert not blocks_upgrade(*check_node(7, NodeMetrics(lists_no_other_node=True)))
     assert not blocks_upgrade(*check_node(7, NodeMetrics(purge_overdue_s=1, purge_waits_for_reader=True)))
 
@@ -425,6 +426,10 @@ NODE_CASES = {
         ["warning node 7 has too few worker processes for its load: its CPU and memory limits allow 3 workers"],
     ),
     "as many busy workers as fit": (NodeMetrics(workers=6, workers_for_load=6), []),
+    "two links that lose packets": (
+        NodeMetrics(lossy_peers=[2, 3]),
+        [f"warning many packets from node 7 to node {other} are lost" for other in (2, 3)],
+    ),
     "too little memory for the chats": (
         NodeMetrics(needs_memory=True),
         ["warning node 7 needs more memory: logins and chat lists often wait for disk reads"],
