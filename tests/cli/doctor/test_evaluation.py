@@ -14,9 +14,9 @@ from wukong.cli.doctor import cluster, datadir, disk, machine, peers, settings
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult, from_problems
 from wukong.cli.doctor.cluster import NodeReport
 from wukong.cli.doctor.datadir import FileEntry, Identity
-from wukong.cli.doctor.peers import PeerReport
 from wukong.cluster.bootstrap import NodeInfo
 from wukong.cluster.links.handshake import RefusalReason
+from wukong.cluster.probe import PeerReport
 from wukong.limits import GIB, MIB
 from wukong.store.disk_usage import DiskUsage, reserve_bytes_for
 
@@ -110,7 +110,7 @@ CASES: list[tuple[CheckResult | list[CheckResult], str, str]] = [
     (certificate(1, 300), ERROR, "not valid before"),
     (peer(PeerReport(FACTS)), OK, "same secret"),
     (peer(PeerReport()), NOTE, "accepts the secret"),
-    (peer(PeerReport(connect_error="nothing listens there")), ERROR, "missing peer: node 2"),
+    (peer(PeerReport(connect_error=ConnectionRefusedError())), ERROR, "missing peer: node 2"),
     (peer(PeerReport(refusal="x", reason=RefusalReason.PROOF)), ERROR, "wrong secret"),
     (peer(PeerReport(refusal="the address is that of node 3", reason=RefusalReason.IDENTITY)), ERROR, "node 3"),
     (peer(PeerReport(refusal="x", reason=RefusalReason.VERSION)), ERROR, "mixed versions"),

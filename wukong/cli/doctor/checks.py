@@ -25,6 +25,7 @@ from wukong.cli.doctor import (
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, CheckResult, from_problems, not_checked
 from wukong.cli.doctor.cluster import NodeReport
 from wukong.cluster.links.addresses import split_address
+from wukong.cluster.probe import query_peers
 from wukong.config import Config
 from wukong.protocol import native
 from wukong.store.datadir import running_server_pid
@@ -95,7 +96,7 @@ async def run_checks(
     versions |= {node.version for report in reports if report.status is not None for node in report.status.nodes}
     if config is not None:
         addresses = peer_addresses(config, reports, is_running=pid != 0)
-        peer_reports = await peers.query_peers(addresses, config.cluster.secrets)
+        peer_reports = await query_peers(addresses, config.cluster.secrets)
         status = next((report.status for report in reports if report.status is not None), None)
         explained_disks = {process.disk for process in status.rejected} if status is not None else set()
         for node, (host, port) in addresses.items():

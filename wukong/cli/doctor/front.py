@@ -5,6 +5,7 @@ from typing import Final
 from wukong.cli.doctor import cluster, peers, ports
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, CheckResult
 from wukong.cluster.links.handshake import FRONT, front_secret
+from wukong.cluster.probe import query_peer
 from wukong.config import Config
 
 CHECK: Final = "front"
@@ -31,6 +32,6 @@ async def check_front(config: Config, token: str) -> list[CheckResult]:
     secret = config.cluster.secret
     for seed in config.cluster.seeds:
         secrets = [secret, front_secret(secret.encode()).decode()]
-        peer_report = await peers.query_peer(config.cluster.node_id, seed.node_id, seed.host, seed.port, secrets, FRONT)
+        peer_report = await query_peer(config.cluster.node_id, seed.node_id, seed.host, seed.port, secrets, FRONT)
         results.append(peers.evaluate_peer(f"node {seed.node_id} at {seed.address}", peer_report, cluster=0, slots=0))
     return results
