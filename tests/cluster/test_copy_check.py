@@ -28,6 +28,8 @@ def configure(folder, external_ip="127.0.0.1", **cluster):
     cluster = {"nodeId": 1, "addr": "tcp://127.0.0.1:0", "secret": SECRET} | cluster
     variables = {f"WK_CLUSTER_{key.upper()}": str(value) for key, value in cluster.items() if value}
     variables |= {"WK_DATADIR": str(Path(folder).absolute()), "WK_EXTERNAL_IP": external_ip, "WK_WUKONG_SLOTCOUNT": "1"}
+    variables |= {f"WK_{key}": "127.0.0.1:0" for key in ("HTTPADDR", "MANAGER_ADDR", "DEMO_ADDR", "WUKONG_FILES_ADDR")}
+    variables |= {"WK_ADDR": "tcp://127.0.0.1:0", "WK_WSADDR": "ws://127.0.0.1:0"}
     return load_config(None, variables, local_defaults=True)[0]
 
 
