@@ -78,7 +78,7 @@ async def seconds_to_leave(client, node):
 
 
 @pytest.mark.parametrize("choose", [list, lambda nodes: itertools.cycle(nodes).__next__], ids=["list", "function"])
-async def test_a_client_leaves_a_silent_node_without_a_handshake_and_misses_nothing(server, join, clock, choose):
+async def test_a_client_leaves_a_silent_node_and_misses_nothing(server, join, clock, choose):
     client, node = await join(choose, sync=server.provider("b"))
     began = clock.now
     node.is_running.clear()
@@ -158,3 +158,12 @@ async def test_an_application_that_keeps_blocking_the_event_loop_keeps_its_conne
         await asyncio.sleep(0)
     await asyncio.sleep(10)
     assert len(server.connects) == 1
+
+
+async def test_a_client_does_not_wait_for_a_silent_node_to_take_its_unsent_data(join):
+    client, node = await join(ping_interval_s=5)
+    node.is_running.clear()
+    sends = [client.send("g", GROUP, bytes(600_000), timeout=0.001) for _ in range(12)]
+    await asyncio.gather(*sends, return_exceptions=True)
+    # The kernel decides how many PINGs the upload lasts, but closing must add no time to the last one.
+    assert await seconds_to_leave(client, node) % 5 == pytest.approx(4.9)
