@@ -4,14 +4,14 @@ from pathlib import Path
 
 from tests.support.stack import Stack
 from wukong.api.admin.backup import BackupOptions, Backups
-from wukong.api.admin.backup_space import BackupSpace
 from wukong.node.archive.files import ArchiveFiles
 from wukong.node.archive.reader import LogReader
+from wukong.node.view_space import ViewSpace
 from wukong.raft.log import REGULAR, GroupLog
 
 
 def backups_of(
-    stack: Stack, *, cluster: int, space: BackupSpace | None = None, **options: int
+    stack: Stack, *, cluster: int, space: ViewSpace | None = None, **options: int
 ) -> tuple[Backups, list[GroupLog]]:
     logs = [GroupLog(slot) for slot in range(stack.node.slot_count)]
     for log in logs:

@@ -7,6 +7,7 @@ interruption. See docs/design/cluster.md.
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Collection, Mapping
 
 import msgspec
@@ -24,6 +25,8 @@ TRANSFER_TIMEOUT_S = 0.4
 PAUSE_TIMEOUT_S = 1.0
 """How long a transfer waits for the leader tasks of the slot (webhooks) to pause."""
 _POLL_INTERVAL_S = 0.01
+_SERVING_GAP_S = 3.0
+"""An election in any slot can keep a node from serving for this long, which is no reason to restart a copy."""
 
 
 def preferred_leaders(slot: int, voters: Collection[int]) -> list[int]:
@@ -81,6 +84,9 @@ class LeaderBalancer(Reconciler):
         self._transfers: dict[int, asyncio.Task[bool]] = {}
         self._pinned_until: dict[int, float] = {}
         self._retry_at: dict[int, float] = {}  # slot -> when a transfer that has failed may be repeated
+        self._served_at = -math.inf
+        self.is_pulled: Callable[[int], bool] = lambda slot: False
+        """Returns whether another node is copying a slot from this one. Set by the node."""
 
     def step(self) -> None:
         """In each round of the control loop, start to move one slot to a preferred node, or off this unhealthy one.
@@ -91,6 +97,8 @@ class LeaderBalancer(Reconciler):
         if self._is_transferring_all:
             self._transfer_all(table, self._options.transfer_timeout_s)
             return
+        if self._ranking.rank(self._peers.node_id).is_serving:
+            self._served_at = now
         if now < self._next_transfer_at or not (self._balancing_task is None or self._balancing_task.done()):
             return
         is_healthy = self._ranking.rank(self._peers.node_id) == BEST
@@ -159,7 +167,12 @@ class LeaderBalancer(Reconciler):
         is_new_leader = own_rank.has_all_links and self._led_slots.age_s(slot) < options.min_leadership_s
         if is_new_leader or self._retry_at.get(slot, 0.0) > now or slot in self._transfers:
             return None
-        for node in sorted(self._candidates(slot, table), key=ranking.rank, reverse=True):
+        candidates = self._candidates(slot, table)
+        if self._peers.node_id in candidates and self.is_pulled(slot):
+            # Another leader would restart the copy, which may have run for hours.
+            steady_rank = own_rank._replace(is_serving=now - self._served_at < _SERVING_GAP_S)
+            candidates = [node for node in candidates if ranking.rank(node) > steady_rank]
+        for node in sorted(candidates, key=ranking.rank, reverse=True):
             if node == self._peers.node_id:
                 return None
             is_link_stable = self._peers.reachable_for_s(node) >= options.min_reachable_s

@@ -68,6 +68,7 @@ class ClusterStartup:
             options=options,
             disk=disk,
         )
+        self.controller.balance.is_pulled = snapshots.is_pulled
         has_data = bool(node.applied()) or any(slot_log.last_index > FIRST_INDEX for slot_log in wal.logs)
         is_founder = (node.node_id, own.disk) in own.members
         self._is_new_cluster = is_founder and not has_data

@@ -6,7 +6,7 @@ See docs/design/snapshots.md.
 from collections.abc import Callable
 
 from wukong.node.archive.catch_up import CatchUp
-from wukong.node.snapshots.messages import Chunk, Done, Entries, Gone, Offer, Pull, PullEntries, decode
+from wukong.node.snapshots.messages import ARCHIVE_ONLY, Chunk, Done, Entries, Gone, Offer, Pull, PullEntries, decode
 from wukong.node.snapshots.options import SnapshotOptions, TransferProgress
 from wukong.node.snapshots.receiver import Install, SnapshotReceiver
 from wukong.node.snapshots.sender import Send, SnapshotSender
@@ -15,6 +15,9 @@ from wukong.store.generations import Generations
 from wukong.store.interface import Store
 from wukong.util.clock import Clock
 from wukong.util.metrics import MetricSpec, counter, gauge
+
+_PULL_PAUSE_S = 5.0
+"""Longer than a follower takes to get from the rows to the archive, and from one chunk of the archive to the next."""
 
 
 class Snapshots:
@@ -42,8 +45,10 @@ class Snapshots:
         options = options or SnapshotOptions()
         self._slot_count = slot_count
         self._catch_up = catch_up
+        self._clock = clock
+        self._pulled_until: dict[int, float] = {}  # by slot
         self.sender = SnapshotSender(
-            store, generations.prefix, snapshot_at, term_of, send, clock, options, catch_up.log_base
+            store, generations.prefix, snapshot_at, term_of, send, clock, options, catch_up.log_base, applied_index
         )
         self.receiver = SnapshotReceiver(store, generations, send, install, applied_index, clock, options)
         self._is_running = False
@@ -86,6 +91,13 @@ class Snapshots:
         """Index up to which the log of a slot may be trimmed. See `SnapshotSender.pinned_index`."""
         return self.sender.pinned_index(slot)
 
+    def is_pulled(self, slot: int) -> bool:
+        """Whether a follower is pulling a slot from this node.
+
+        The archive counts too, because another leader may lack the entries that follow a long copy."""
+        is_copied = any(each.slot == slot for each in self.sender.progress())
+        return is_copied or self._pulled_until.get(slot, 0.0) > self._clock.monotonic()
+
     def connected(self, node: int) -> None:
         self.receiver.connected(node)
 
@@ -96,10 +108,12 @@ class Snapshots:
         if not self._is_running:
             return
         message = decode(body) if 0 <= slot < self._slot_count else None
+        if isinstance(message, Pull | PullEntries | Done):
+            self._pulled_until[slot] = self._clock.monotonic() + _PULL_PAUSE_S
         if message is None:
             self.malformed_messages += 1
         elif isinstance(message, Offer):
-            if not self._catch_up.receiver.take_offer(from_node, slot, message):
+            if not self._catch_up.receiver.take_offer(from_node, slot, message) and message.id != ARCHIVE_ONLY:
                 self.receiver.handle_offer(from_node, slot, message)
         elif isinstance(message, PullEntries):
             self._catch_up.sender.handle_pull(from_node, slot, message)

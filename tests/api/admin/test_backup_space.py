@@ -10,12 +10,12 @@ import pytest
 from tests.support.backups import backups_of
 from tests.support.stack import Stack
 from tests.support.waiting import until
-from wukong.api.admin.backup_space import BackupSpace
 from wukong.channel.commands import PutChannel
 from wukong.channel.schema.ids import ChannelId
 from wukong.errors import RequestRefused
 from wukong.limits import KIB, MIB
 from wukong.node.disk_monitor import DiskMonitor
+from wukong.node.view_space import ViewSpace
 from wukong.store.disk_usage import DiskUsage
 from wukong.store.generations import META_PREFIX
 from wukong.store.rocks import RocksStore
@@ -28,7 +28,7 @@ DISK_BYTES = 24 * MIB
 class Site:
     def __init__(self, stack: Stack, store: RocksStore) -> None:
         self.stack, self.store, self.disk = stack, store, DiskMonitor()
-        self.space = BackupSpace(store, self.disk)
+        self.space = ViewSpace(store, self.disk)
         self.backups, _ = backups_of(stack, cluster=1, space=self.space, idle_timeout_ms=20)
 
     async def add_and_rewrite(self, size_bytes: int) -> None:

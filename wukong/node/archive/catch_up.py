@@ -91,10 +91,12 @@ class EntryReceiver:
         ]
 
     def take_offer(self, node: int, slot: int, offer: Offer) -> bool:
-        """Answer a snapshot offer by pulling entries. False if this node needs the rows, or nothing."""
+        """Answer a snapshot offer by pulling entries. False if this node needs the rows.
+
+        The snapshot's index doesn't matter: it may be hours old, because another node is still copying it."""
         committed = self._runtime.commit_index(slot)
         # For an empty disk, copying the rows is less work than applying all that ever happened.
-        if committed == FIRST_INDEX or not 0 < offer.log_base <= committed < offer.index:
+        if committed == FIRST_INDEX or not 0 < offer.log_base <= committed:
             return False
         if (running := self._transfers.get(slot)) is not None:
             if offer.term >= running.offer.term:

@@ -15,6 +15,9 @@ from wukong.raft.log import Entry, Member, Snapshot
 
 Rows = Sequence[tuple[bytes, bytes]]
 
+ARCHIVE_ONLY = 0
+"""The id of an offer without a snapshot, from which a follower can only pull log entries."""
+
 _Number = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 # A disk id is any 64-bit number.
 _Member = tuple[_Number, Annotated[int, msgspec.Meta(ge=0)], bool]

@@ -6,17 +6,19 @@ event loop reads at most one slice.
 
 import asyncio
 import logging
-from collections.abc import Callable
+import math
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from wukong.errors import DataError
 from wukong.node.node import APPLIED_KEY, read_applied
-from wukong.node.snapshots.messages import Chunk, Done, Gone, Message, Offer, Pull, checksum, encode
+from wukong.node.snapshots.messages import ARCHIVE_ONLY, Chunk, Done, Gone, Message, Offer, Pull, checksum, encode
 from wukong.node.snapshots.options import SnapshotOptions, TransferProgress
 from wukong.raft.log import Snapshot
 from wukong.store.interface import Store, StoreView
 from wukong.store.overlay import prefix_end
 from wukong.util.clock import Clock
+from wukong.util.metrics import format_bytes
 from wukong.util.tasks import start_background_task
 
 logger = logging.getLogger(__name__)
@@ -24,13 +26,25 @@ logger = logging.getLogger(__name__)
 _CHECK_INTERVAL_S = 0.25
 # An offer is repeated to a follower that has not pulled for this long.
 _OFFER_INTERVAL_S = 1.0
-# An older view is always closed, because it keeps files and log entries from being deleted.
-_MAX_VIEW_AGE_S = 3_600.0
+# A follower for which the log has requested no offer for this long has caught up, or is gone.
+_FORGET_LAG_S = 5.0
 # After an installation the log from that index on is kept this long, so that the follower can catch up.
 _KEEP_LOG_S = 60.0
 
 Send = Callable[[int, int, dict[str, object]], bool]
 """(node, slot, body) -> False if the message is lost: puts it on the link to a node."""
+
+
+@dataclass
+class _Lag:
+    """What the leader remembers, across snapshots, while a follower needs trimmed entries of a slot."""
+
+    seen_at: float = 0.0
+    next_archive_offer_at: float = 0.0
+    copy_index: int | None = None
+    """Log index of the snapshot from which it pulled last."""
+    is_restarted: bool = False
+    """It has lost a copy, because the entries after that snapshot were deleted."""
 
 
 @dataclass
@@ -55,8 +69,10 @@ class _View:
     snapshot: Snapshot
     prefix: bytes
     rows: StoreView
-    opened: float
     touched: float
+    moved_at: float
+    """When a follower last got further. Repeating a pull only changes `touched`."""
+    space_task: asyncio.Task[None] | None = None
     followers: dict[int, _Follower] = field(default_factory=dict)
 
 
@@ -87,24 +103,29 @@ class SnapshotSender:
         clock: Clock,
         options: SnapshotOptions,
         log_base: Callable[[int], int],
+        applied_index: Callable[[int], int],
     ) -> None:
         self._store = store
         self._prefix_of = prefix_of
         self._snapshot_at = snapshot_at
         self._term_of = term_of
         self._log_base = log_base
+        self._applied_index = applied_index
         self._send = send
         self._clock = clock
         self._options = options
         self._is_running = False
         self._views: dict[int, _View] = {}
         self._pins: dict[int, tuple[int, float]] = {}  # slot -> (index, time until which the log is kept)
+        self._lags: dict[tuple[int, int], _Lag] = {}  # by (slot, node)
         # (slot, node) -> its pull, in the order of arrival
         self._pending_chunks: dict[tuple[int, int], _PendingChunk] = {}
         self._last_id = 0
         self._next_chunk_at = 0.0  # when the rate limit allows the next chunk
         self._serving_task: asyncio.Task[None] | None = None
         self._watching_task: asyncio.Task[None] | None = None
+        self.wait_for_excess: Callable[[], Awaitable[int]] = asyncio.Future
+        """Called for each new view; see `ViewSpace.wait_for_excess`. By default, it waits forever."""
         self.sent_bytes = 0
         self.sent_rows = 0
 
@@ -118,11 +139,9 @@ class SnapshotSender:
         for task in (self._serving_task, self._watching_task):
             if task is not None:
                 task.cancel()
-        for view in self._views.values():
-            view.rows.close()
-        self._views.clear()
+        for view in list(self._views.values()):
+            self._close(view)
         self._pins.clear()
-        self._pending_chunks.clear()
 
     # -- called by the log
 
@@ -133,8 +152,13 @@ class SnapshotSender:
         if not self._is_running:
             return
         now = self._clock.monotonic()
+        lag = self._lags.get((slot, node))
+        if lag is None or now - lag.seen_at >= _FORGET_LAG_S:
+            lag = self._lags[slot, node] = _Lag()
+        lag.seen_at = now
         view = self._current_view(slot, now) or self._open_view(slot, now)
         if view is None:
+            self._offer_archive(slot, node, now)
             return
         follower = view.followers.get(node)
         if follower is None:
@@ -143,6 +167,14 @@ class SnapshotSender:
             return
         follower.touched = now
         self._send_message(node, slot, Offer(view.id, view.term, *view.snapshot, self._log_base(slot)))
+
+    def _offer_archive(self, slot: int, node: int, now: float) -> None:
+        """Offer only the archived entries, which keeps neither files nor memory in use."""
+        lag, log_base = self._lags[slot, node], self._log_base(slot)
+        if log_base and now >= lag.next_archive_offer_at:
+            lag.next_archive_offer_at = now + _OFFER_INTERVAL_S
+            newest = self._snapshot_at(slot, self._applied_index(slot))
+            self._send_message(node, slot, Offer(ARCHIVE_ONLY, self._term_of(slot), *newest, log_base))
 
     def pinned_index(self, slot: int) -> int | None:
         """Highest index to which a slot's log may be trimmed while followers catch up from a snapshot, or None."""
@@ -162,6 +194,11 @@ class SnapshotSender:
             if each.last_pulled is not None
         ]
 
+    def restarted_copies(self) -> list[tuple[int, int]]:
+        """(slot, node) of each unfinished copy that has restarted because the archive lacked its entries."""
+        now = self._clock.monotonic()
+        return sorted(key for key, lag in self._lags.items() if lag.is_restarted and now - lag.seen_at < _FORGET_LAG_S)
+
     # -- messages of followers
 
     def handle_pull(self, node: int, slot: int, pull: Pull) -> None:
@@ -170,11 +207,21 @@ class SnapshotSender:
             return
         now = self._clock.monotonic()
         view = self._current_view(slot, now)
-        follower = view.followers.get(node) if view is not None else None
-        if view is None or follower is None or (view.id, view.term) != (pull.id, pull.term):
+        if view is None or node not in view.followers or (view.id, view.term) != (pull.id, pull.term):
+            if pull.id == ARCHIVE_ONLY and (slot, node) in self._lags:
+                # Up to version 0.12, a follower that needs rows would start a copy for each of these offers.
+                self._lags[slot, node].next_archive_offer_at = math.inf
             self._send_message(node, slot, Gone(pull.id, pull.term))
             return
-        view.touched = follower.touched = now
+        if not pull.after and view.followers[node].last_pulled:
+            # The follower has restarted. If it keeps crashing, it must not keep an old view open.
+            view.followers[node] = _Follower(now)
+            if all(each.last_pulled is None for each in view.followers.values()):
+                self._close(view)
+                self._send_message(node, slot, Gone(pull.id, pull.term))
+                return
+        view.touched = view.followers[node].touched = now
+        self._record_copy(view, node)
         chunk = self._pending_chunks.get((slot, node))
         if chunk is not None and (chunk.view, chunk.after) == (view, pull.after):
             return  # repeated while the first one is waiting
@@ -185,40 +232,67 @@ class SnapshotSender:
 
     def handle_done(self, node: int, slot: int, done: Done) -> None:
         """End a follower's snapshot transfer when it reports `Done`, and close the snapshot after the last follower."""
-        view = self._views.get(slot)
+        now = self._clock.monotonic()
+        view = self._current_view(slot, now)
         if view is None or (view.id, view.term) != (done.id, done.term) or view.followers.pop(node, None) is None:
             return
         self._pending_chunks.pop((slot, node), None)
         # The follower still needs the entries after the snapshot.
-        self._pins[slot] = (view.snapshot.index, self._clock.monotonic() + _KEEP_LOG_S)
-        if not view.followers:
+        self._pins[slot] = (view.snapshot.index, now + _KEEP_LOG_S)
+        if view.followers:
+            # Up to version 0.12, a follower reads the archive only if the offer's index is ahead of its own.
+            self._offer_archive(slot, node, now)
+        else:
             self._close(view)
+
+    def _record_copy(self, view: _View, node: int) -> None:
+        """Remember the snapshot that a follower pulls, and report if its previous one was in vain."""
+        lag = self._lags[view.slot, node]
+        if lag.copy_index == view.snapshot.index:
+            return
+        # The entries can also be deleted after the installation, before the follower has read them.
+        if lag.copy_index is not None and not self._has_entries_after(view.slot, lag.copy_index):
+            self._report_restart(view.slot, node)
+        lag.copy_index, lag.next_archive_offer_at = view.snapshot.index, 0.0
+
+    def _report_restart(self, slot: int, node: int) -> None:
+        lag = self._lags[slot, node]
+        lag.copy_index, lag.is_restarted = None, True
+        logger.warning(
+            "slot %d: restarting a snapshot transfer to node %d, because the log archive lacks the entries since it "
+            "began. Raise wukong.logArchiveRetention or wukong.logArchiveBytes, or free disk space",
+            slot,
+            node,
+        )
 
     # -- views
 
     def _current_view(self, slot: int, now: float) -> _View | None:
-        """Return a slot's open snapshot, or None; closes it first if it is idle, too old or of an earlier term."""
+        """Return a slot's open snapshot, or None; closes it first if it is stalled or has become useless."""
         view = self._views.get(slot)
         if view is None:
             return None
-        is_expired = now - view.touched >= self._options.idle_s or now - view.opened >= _MAX_VIEW_AGE_S
-        if is_expired or self._term_of(slot) != view.term:
+        is_stalled = now - view.touched >= self._options.idle_s or now - view.moved_at >= self._options.stall_s
+        if is_stalled or self._term_of(slot) != view.term:
             self._close(view)
             return None
-        if 0 < self._log_base(slot) <= view.snapshot.index:
-            return view  # the follower can continue from the archive
-        try:
-            self._snapshot_at(slot, view.snapshot.index)
-        except ValueError:
-            logger.warning(
-                "slot %d: restarting a snapshot transfer, because the log was trimmed beyond the snapshot (log index "
-                "%d) while it was being sent",
-                slot,
-                view.snapshot.index,
-            )
+        if not self._has_entries_after(slot, view.snapshot.index):
+            for node, follower in view.followers.items():
+                if follower.last_pulled is not None:
+                    self._report_restart(slot, node)
             self._close(view)
             return None
         return view
+
+    def _has_entries_after(self, slot: int, index: int) -> bool:
+        """Whether a follower can continue after an index, from the archive or from the log in memory."""
+        if 0 < self._log_base(slot) <= index:
+            return True
+        try:
+            self._snapshot_at(slot, index)
+        except ValueError:
+            return False
+        return True
 
     def _open_view(self, slot: int, now: float) -> _View | None:
         """Open a snapshot of a slot's current rows for followers to pull; None if too many are open, or it fails."""
@@ -245,11 +319,24 @@ class SnapshotSender:
         self._last_id += 1
         view = _View(slot, self._last_id, self._term_of(slot), snapshot, prefix, rows, now, now)
         self._views[slot] = view
+        view.space_task = start_background_task(self._close_before_disk_fills(view))
         if self._watching_task is None or self._watching_task.done():
             self._watching_task = start_background_task(self._watch())
         return view
 
+    async def _close_before_disk_fills(self, view: _View) -> None:
+        excess_bytes = await self.wait_for_excess()
+        logger.warning(
+            "slot %d: restarting a snapshot transfer, because it keeps %s of old files on this node's disk, which is "
+            "nearly full. Enlarge the disk",
+            view.slot,
+            format_bytes(excess_bytes),
+        )
+        self._close(view)
+
     def _close(self, view: _View) -> None:
+        if view.space_task is not None:
+            view.space_task.cancel()
         view.rows.close()
         del self._views[view.slot]
         for key in [key for key, chunk in self._pending_chunks.items() if chunk.view is view]:
@@ -313,13 +400,13 @@ class SnapshotSender:
         size = chunk.bytes
         self.sent_bytes += size
         self.sent_rows += len(rows)
-        follower = view.followers[node]
+        follower, now = view.followers[node], self._clock.monotonic()
         if follower.last_pulled is None or chunk.after > follower.last_pulled:
+            view.moved_at = now
             follower.last_pulled = chunk.after
             follower.rows += len(rows)
             follower.bytes += size
         if self._options.bytes_per_s:
-            now = self._clock.monotonic()
             self._next_chunk_at = max(self._next_chunk_at, now) + size / self._options.bytes_per_s
 
     def _send_message(self, node: int, slot: int, message: Message) -> bool:
