@@ -99,6 +99,39 @@ async def test_slots_move_to_their_preferred_leaders_one_per_second(env: Environ
     assert env.moved == 4
 
 
+async def test_balancing_skips_a_slot_until_it_is_no_longer_pulled(env: Environment) -> None:
+    env.balancer.is_pulled = lambda slot: slot == 1
+    await env.run(30)
+    assert env.groups.leaders == [1, 1, 3, 1, 2, 3]
+    env.balancer.is_pulled = lambda slot: False
+    await env.run(2)
+    assert env.groups.leaders == [1, 2, 3, 1, 2, 3]
+
+
+async def test_pulled_slots_move_to_a_higher_rank_but_not_for_a_short_gap_in_service(env: Environment) -> None:
+    env.balancer.is_pulled = lambda slot: True
+    await env.run(30)
+    env.unhealthy.add(1)
+    await env.run(2)
+    assert env.moved == 0
+    await env.run(8)
+    assert 1 not in env.groups.leaders
+
+
+@pytest.mark.parametrize("cause", ["stop", "transfer", "removal"])
+async def test_stops_and_operators_move_a_pulled_slot(env: Environment, cause: str) -> None:
+    env.balancer.is_pulled = lambda slot: True
+    await env.run(30)
+    if cause == "stop":
+        await env.balancer.transfer_all_slots()
+    elif cause == "transfer":
+        env.balancer.request_transfer(0, 2)
+    else:
+        env.replica.slots[0].do(StartNodeRemoval(1))
+    await env.run(2)
+    assert env.groups.leaders[0] != 1
+
+
 async def test_a_transfer_that_times_out_is_retried_later(monkeypatch: pytest.MonkeyPatch) -> None:
     env = Environment(monkeypatch, transfer_timeout_s=0.2)
     env.groups[1].takes_over = False

@@ -1,5 +1,6 @@
 """When a backup of a real store is cancelled for the disk space that it keeps in use."""
 
+import asyncio
 import random
 from collections.abc import AsyncIterator
 from contextlib import closing
@@ -58,6 +59,18 @@ async def test_a_backup_that_keeps_the_last_free_space_is_cancelled_and_its_clie
     await until(lambda: not site.store.unused_files())
     with pytest.raises(RequestRefused, match=r"cancelled it, because it kept 4\S* MiB of old files on the node's disk"):
         site.backups.rows(begun.id, 0, b"")
+
+
+@pytest.mark.slow
+async def test_the_wait_of_a_copy_ends_when_its_view_keeps_the_last_free_space(site: Site) -> None:
+    await site.add_and_rewrite(4 * MIB)
+    with closing(site.store.snapshot(META_PREFIX)):
+        excess = asyncio.create_task(site.space.wait_for_excess())
+        await until(lambda: site.space._files_at_start)
+        await site.add_and_rewrite(32 * KIB)
+        assert not excess.done()
+        site.disk.update(DiskUsage(8 * MIB, DISK_BYTES))
+        assert 4 * MIB <= await excess < 5 * MIB
 
 
 @pytest.mark.slow

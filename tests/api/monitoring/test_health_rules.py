@@ -256,6 +256,13 @@ def hook(name: str, failing: bool = False, refuses: bool = False) -> HookStatus:
 
 NODE_CASES = {
     "a purge that waits for a backup in time": (NodeMetrics(purge_waits_for_reader=True), []),
+    "copies that the archive could not cover": (
+        NodeMetrics(restarted_copies=[2, 5]),
+        [
+            "warning node 7 has restarted a copy of slots 2, 5: its log archive lacks the entries since the copy began "
+            "(limits: wukong.logArchiveRetention, wukong.logArchiveBytes and free disk space)"
+        ],
+    ),
     "a purge that a backup delays": (
         NodeMetrics(purge_overdue_s=700, purge_waits_for_reader=True),
         [

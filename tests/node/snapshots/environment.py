@@ -91,6 +91,7 @@ class SnapshotNode:
         self.term = 1
         self.terms: dict[int, int] = {}  # index -> term, of all slots
         self.base = [0] * SLOT_COUNT
+        self.archive_base = 0  # of all slots; 0 without an archive
         self.applied = [0] * SLOT_COUNT
         self.install_s = 0.05
         self.refuses = False
@@ -108,11 +109,13 @@ class SnapshotNode:
             snapshot_at=self.snapshot_at,
             term_of=lambda slot: self.term,
             applied_index=lambda slot: self.applied[slot],
-            # These nodes have no archive. The cluster simulation tests both kinds of transfer together.
+            # The archive can be offered, but not read. The cluster simulation tests both kinds of transfer together.
             catch_up=CatchUp(
-                SimpleNamespace(base_index=lambda slot: 0),
-                SimpleNamespace(commit_index=lambda slot: self.applied[slot]),
-                env.send,
+                SimpleNamespace(base_index=lambda slot: self.archive_base),
+                SimpleNamespace(
+                    commit_index=lambda slot: self.applied[slot], applied_index=lambda slot: self.applied[slot]
+                ),
+                lambda to, slot, body: env.send(node, to, slot, body),
                 0,
             ),
             clock=env.clock,

@@ -194,10 +194,10 @@ class SnapshotSender:
             if each.last_pulled is not None
         ]
 
-    def restarted_copies(self) -> list[tuple[int, int]]:
-        """(slot, node) of each unfinished copy that has restarted because the archive lacked its entries."""
-        now = self._clock.monotonic()
-        return sorted(key for key, lag in self._lags.items() if lag.is_restarted and now - lag.seen_at < _FORGET_LAG_S)
+    def restarted_slots(self) -> list[int]:
+        """The slots with an unfinished copy that has restarted because the archive lacked its entries."""
+        since = self._clock.monotonic() - _FORGET_LAG_S
+        return sorted({slot for (slot, _), lag in self._lags.items() if lag.is_restarted and lag.seen_at > since})
 
     # -- messages of followers
 
