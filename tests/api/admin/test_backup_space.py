@@ -1,5 +1,6 @@
 """When a backup of a real store is cancelled for the disk space that it keeps in use."""
 
+import asyncio
 import random
 from collections.abc import AsyncIterator
 from contextlib import closing
@@ -10,12 +11,12 @@ import pytest
 from tests.support.backups import backups_of
 from tests.support.stack import Stack
 from tests.support.waiting import until
-from wukong.api.admin.backup_space import BackupSpace
 from wukong.channel.commands import PutChannel
 from wukong.channel.schema.ids import ChannelId
 from wukong.errors import RequestRefused
 from wukong.limits import KIB, MIB
 from wukong.node.disk_monitor import DiskMonitor
+from wukong.node.view_space import ViewSpace
 from wukong.store.disk_usage import DiskUsage
 from wukong.store.generations import META_PREFIX
 from wukong.store.rocks import RocksStore
@@ -28,7 +29,7 @@ DISK_BYTES = 24 * MIB
 class Site:
     def __init__(self, stack: Stack, store: RocksStore) -> None:
         self.stack, self.store, self.disk = stack, store, DiskMonitor()
-        self.space = BackupSpace(store, self.disk)
+        self.space = ViewSpace(store, self.disk)
         self.backups, _ = backups_of(stack, cluster=1, space=self.space, idle_timeout_ms=20)
 
     async def add_and_rewrite(self, size_bytes: int) -> None:
@@ -58,6 +59,18 @@ async def test_a_backup_that_keeps_the_last_free_space_is_cancelled_and_its_clie
     await until(lambda: not site.store.unused_files())
     with pytest.raises(RequestRefused, match=r"cancelled it, because it kept 4\S* MiB of old files on the node's disk"):
         site.backups.rows(begun.id, 0, b"")
+
+
+@pytest.mark.slow
+async def test_the_wait_of_a_copy_ends_when_its_view_keeps_the_last_free_space(site: Site) -> None:
+    await site.add_and_rewrite(4 * MIB)
+    with closing(site.store.snapshot(META_PREFIX)):
+        excess = asyncio.create_task(site.space.wait_for_excess())
+        await until(lambda: site.space._files_at_start)
+        await site.add_and_rewrite(32 * KIB)
+        assert not excess.done()
+        site.disk.update(DiskUsage(8 * MIB, DISK_BYTES))
+        assert 4 * MIB <= await excess < 5 * MIB
 
 
 @pytest.mark.slow
