@@ -65,7 +65,7 @@ async def test_a_restarted_follower_gets_a_new_view_unless_the_old_is_shared(env
     beats = env.send_heartbeats(leader, follower)
     if is_shared:
         env.send_heartbeats(leader, env.start_node(3))
-    await asyncio.sleep(100)
+    await env.until(lambda: any(each.rows > 900 for each in follower.snapshots.progress()))
     beats.cancel()
     await follower.end()
     await env.transfer(leader, env.start_node(2))
@@ -123,7 +123,7 @@ async def test_a_node_that_needs_rows_ignores_offers_of_the_archive(env: Environ
 async def test_an_older_node_that_pulls_rows_from_an_offer_of_the_archive_gets_no_more(env: Environment) -> None:
     leader, _ = await start_slow_copy(env)
     env.send_heartbeats(leader, env.start_node(3), (2,))
-    await env.until(lambda: bool(offers_to(env, 3)))
+    await env.until(lambda: bool(offers_to(env, 3)), 1)
     leader.snapshots.handle_message(3, 2, encode(Pull(ARCHIVE_ONLY, 1, b"")))
     await asyncio.sleep(10)
     assert (len(offers_to(env, 3)), env.count("gone")) == (1, 1)
