@@ -125,7 +125,7 @@ def test_a_mistake_is_no_slip_if_it_means_off_or_the_protection_is_on(path, kind
         ("wukong:\n  files:\n    access=members", {}),
         ("cluster:\n  - seed: 1002@b:1", {}),
         ("cluster: {initNodes: [1001@a:1, b:1]}", {}),
-        ("clutser: {initNodes: [1002@b:1]}", {}),
+        ("raft: {initNodes: [1002@b:1]}", {}),
         ("beforeSend: {url: 'http://127.0.0.1:9', timeout: 1s}", {}),
         ("beforeSend: [{url: 'http://127.0.0.1:9'}]", {}),
     ],
