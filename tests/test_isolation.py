@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import isolation
+from tests.support import downloads, isolation
 from tests.support.forkserver import ROOT, forkserver
 from tests.support.port_guard.sitecustomize import DEFAULT_PORTS
 from wukong.cli.cluster import layout
@@ -50,7 +50,7 @@ def test_only_downloads_get_the_developers_proxy(monkeypatch: pytest.MonkeyPatch
     for _ in range(2):
         isolation.reset_variables()
         assert "https_proxy" not in os.environ
-        assert isolation.download_environment()["https_proxy"] == "http://proxy.test"
+        assert downloads.download_environment()["https_proxy"] == "http://proxy.test"
 
 
 PROBES = f"""

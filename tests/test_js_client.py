@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.isolation import download_environment
+from tests.support.downloads import download_environment
 from tests.support.node import check_result, run
 from tests.support.skips import require_programs
 

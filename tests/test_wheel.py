@@ -13,7 +13,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.support.isolation import download_environment
+from tests.support.downloads import download_environment
 from tests.support.locked import require_locked_versions
 from tests.test_repository import PROJECT, ROOT, files_of_the_project
 

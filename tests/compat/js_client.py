@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.compat.backend import SLAVE, BackEnd
-from tests.support.isolation import download_environment
+from tests.support.downloads import download_environment
 from tests.support.skips import require_programs
 
 HERE = Path(__file__).parent / "js"

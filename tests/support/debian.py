@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.isolation import download_environment
+from tests.support.downloads import download_environment
 from tests.support.server import ROOT
 
 FOLDER = ROOT / ".venv/debian-packages"

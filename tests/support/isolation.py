@@ -1,11 +1,11 @@
 """Separates the tests from the variables, the home directory and the servers of the developer."""
 
-import json
 import os
 from pathlib import Path
 
 import pytest
 
+from tests.support.downloads import hide_proxy_variables
 from tests.support.port_guard import sitecustomize as port_guard
 
 # The server, the commands, the examples and the backup job read these.
@@ -22,9 +22,6 @@ _PYTHON_VARIABLES = {
     # Many containers set this one. Every server that a test starts would then compile the whole program again.
     "PYTHONDONTWRITEBYTECODE",
 }
-_PROXY_VARIABLES = {f"{scheme}_proxy" for scheme in ("http", "https", "ws", "wss", "grpc", "all", "no")}
-# Passes the developer's proxy settings on to the test processes, for downloads.
-_SAVED_PROXIES = "TEST_DOWNLOAD_PROXIES"
 # These follow WUKONG_ in the variables that configure the tests themselves.
 _TEST_SETTINGS = {
     *("CHROMIUM", "HAPROXY", "MINIO", "NGINX", "PROMTOOL", "RESTIC", "WEED"),
@@ -40,8 +37,7 @@ _TOOL_FILES = (
 
 def reset_variables() -> None:
     """Remove the environment variables that would change the results of tests, and set those that all tests need."""
-    proxies = {name: os.environ.pop(name) for name in list(os.environ) if name.lower() in _PROXY_VARIABLES}
-    os.environ.setdefault(_SAVED_PROXIES, json.dumps(proxies))
+    hide_proxy_variables()
     unwanted = _PRODUCT_VARIABLES | _OUTPUT_VARIABLES | _PYTHON_VARIABLES
     for name in list(os.environ):
         is_unwanted = name in unwanted or name.startswith(_PRODUCT_PREFIXES + _OUTPUT_PREFIXES)
@@ -54,11 +50,6 @@ def reset_variables() -> None:
     os.environ["DEFAULT_WK_WUKONG_WORKERS"] = "0"
     # Tests poll /health like a load balancer, which would otherwise delay every stop.
     os.environ["DEFAULT_WK_WUKONG_STOPDELAY"] = "off"
-
-
-def download_environment() -> dict[str, str]:
-    """Return the variables for a package manager such as npm, which may need the developer's proxy."""
-    return {**os.environ, **json.loads(os.environ.get(_SAVED_PROXIES, "{}"))}
 
 
 def replace_home(home: Path, patch: pytest.MonkeyPatch) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.isolation import download_environment
+from tests.support.downloads import download_environment
 from tests.support.pages import NPM_OFFLINE
 from tests.support.skips import require_programs
 

@@ -8,8 +8,8 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from tests.support.downloads import download_environment
 from tests.support.files import file_settings
-from tests.support.isolation import download_environment
 from tests.support.s3 import ACCESS_KEY, BUCKET, SECRET_KEY
 from tests.support.server import ROOT, FixedPorts, free_ports
 from wukong.constants import ALL_GRANTS
