@@ -58,6 +58,13 @@ def stored_channel(channel_id: str, channel_type: int, uid: str) -> ChannelId:
     return ChannelId(channel_type, channel_id)
 
 
+def sorted_channel(channel_id: str, channel_type: int) -> ChannelId:
+    """Convert a stored id from outside, which may have the users of a one-to-one chat in either order."""
+    if channel_type == PERSON and "@" in channel_id:
+        return ChannelId(PERSON, person_id(*split_pair(channel_id)))
+    return ChannelId(channel_type, channel_id)
+
+
 def shown_id(channel: ChannelId, uid: str) -> str:
     """The channel id as the user `uid` sees it: the other user's uid, or the agent's."""
     if channel.type == PERSON:
