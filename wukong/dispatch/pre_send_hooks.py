@@ -12,7 +12,7 @@ from typing import Final, Protocol
 
 from wukong.channel.commands import SendMessage
 from wukong.channel.messages.idempotency import find_duplicate_reply, replace_payload
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, shown_id, stored_channel
 from wukong.channel.schema.replies import Reply
 from wukong.constants import NO_PERSIST, SYNC_ONCE
 from wukong.dispatch.session_registry import SessionRegistry
@@ -58,6 +58,16 @@ _Queue = deque[_PendingSend]
 
 def _size_bytes(command: SendMessage) -> int:
     return len(command.payload) + len(command.channel.id) + len(command.client_msg_no) + len(command.topic)
+
+
+def _usual_id(sent_id: str, command: SendMessage) -> str:
+    """The channel id for hooks. A rule for `bob` must also apply if the client has sent to `alice@bob`."""
+    if sent_id and "@" not in sent_id:
+        return sent_id
+    channel, uid = command.channel, command.from_uid
+    name = shown_id(channel, uid)
+    # An agent has no shorter name for `user@agent`.
+    return name if stored_channel(name, channel.type, uid) == channel else sent_id
 
 
 class PreSendQueue:
@@ -120,7 +130,7 @@ class PreSendQueue:
             from_uid=command.from_uid,
             device_id="" if session is None else session.device_id,
             device_flag=0 if session is None else session.device_flag,
-            channel_id=packet.channel_id,
+            channel_id=_usual_id(packet.channel_id, command),
             channel_type=packet.channel_type,
             client_msg_no=packet.client_msg_no,
             no_persist=int(bool(packet.flags & NO_PERSIST)),

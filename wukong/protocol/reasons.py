@@ -59,6 +59,7 @@ _REFUSALS: dict[int, str] = {
     ReasonCode.NOT_ALLOW_SEND: "only moderators may post in the channel, or a pre-send hook has refused the message",
     ReasonCode.NOT_IN_WHITELIST: "the channel has an allowlist, and the sender is not on it",
     ReasonCode.BAN: "the channel is banned",
+    ReasonCode.CHANNEL_ID_ERROR: "an agent must reply to the channel id USER@AGENT, not to its own uid",
     ReasonCode.NOT_SUPPORT_CHANNEL_TYPE: "clients may not send to this channel type (wukong.clientChannelTypes)",
     ReasonCode.DISBAND: "the channel was disbanded",
     ReasonCode.SEND_BAN: "the channel or the sender is muted (send_ban is set)",

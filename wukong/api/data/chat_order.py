@@ -7,8 +7,8 @@ from typing import NamedTuple
 from wukong.api.data.slots import Slots
 from wukong.channel.messages.views.chat_view import ChatView, view_of
 from wukong.channel.messages.views.dialects import STORED, Dialect
-from wukong.channel.schema.ids import ChannelId
-from wukong.channel.schema.row_keys import channel_of_part
+from wukong.channel.schema.ids import ChannelId, stray_channel
+from wukong.channel.schema.row_keys import channel_of_part, channel_part
 from wukong.channel.schema.rows import Head, UserRow, decode_head, decode_user
 from wukong.channel.state import State
 from wukong.util.work_queue import TimeSlice
@@ -88,7 +88,7 @@ async def _channels_by_time(
 ) -> Iterable[DatedConversation]:
     """Order a user's channels by their newest message, or by the last change of the user's row if they have none."""
     await slots.prefetch.for_list(uid)
-    lists, time_slice = slots.chat_lists, TimeSlice()
+    lists, time_slice, stray_part = slots.chat_lists, TimeSlice(), channel_part(stray_channel(uid))
     runs: list[list[DatedConversation]] = [[]]
     for chats in lists.batches(uid):
         rows = zip(chats, lists.heads(chats), lists.user_rows(chats, uid), lists.last_changes(chats), strict=True)
@@ -100,7 +100,7 @@ async def _channels_by_time(
                 row = None if raw_row is None else decode_user(raw_row)
                 state = slots.local_slot_state(slot)
                 seconds = _listed_at_s(state, part, head, uid, row, dialect, seq_filter, last_change is not None)
-            if seconds is not None:
+            if seconds is not None and part != stray_part:
                 runs[-1].append(DatedConversation(-seconds, part))
         if len(runs[-1]) >= _RUN_COUNT:
             runs[-1].sort()

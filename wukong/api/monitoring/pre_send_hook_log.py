@@ -18,7 +18,8 @@ class HookRequestFacts(msgspec.Struct, kw_only=True):
     node: Annotated[int, "The node that sent the request"]
     by: Annotated[
         str,
-        "The hook's entry in wukong.beforeSend, or the setting wukong.clientChannelTypes if that rejected the message",
+        "The hook's entry in wukong.beforeSend, or the rule that rejected the message, such as "
+        "wukong.clientChannelTypes",
     ]
     outcome: Annotated[
         str,

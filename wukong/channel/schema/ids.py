@@ -11,7 +11,7 @@ from zlib import crc32
 import msgspec
 
 from wukong.channel.schema.field_types import Byte, StoredId
-from wukong.constants import AGENT, CUSTOMER_SERVICE, PERSON, VISITORS
+from wukong.constants import AGENT, CUSTOMER_SERVICE, PERSON, SYSTEM_UID, VISITORS
 from wukong.util.printable import has_control_characters
 
 
@@ -56,6 +56,24 @@ def stored_channel(channel_id: str, channel_type: int, uid: str) -> ChannelId:
     if channel_type == AGENT:
         return ChannelId(AGENT, f"{uid}@{channel_id}")
     return ChannelId(channel_type, channel_id)
+
+
+def named_channel(channel_id: str, channel_type: int, uid: str) -> ChannelId:
+    """Convert an id as `stored_channel` does, but also accept the two other names that a user may have for a chat.
+
+    These are the empty id of the system account's chat, and `user@agent`."""
+    if channel_type == PERSON:
+        return ChannelId(PERSON, person_id(uid, channel_id or SYSTEM_UID))
+    if "@" in channel_id:
+        return ChannelId(channel_type, channel_id)
+    return stored_channel(channel_id, channel_type, uid)
+
+
+def stray_channel(uid: str) -> ChannelId:
+    """The chat `uid@`, in which versions before 0.14 stored a user's replies to the system account.
+
+    Lists omit it, because clients would take its empty id for that of the system account's chat."""
+    return stored_channel("", PERSON, uid)
 
 
 def sorted_channel(channel_id: str, channel_type: int) -> ChannelId:

@@ -28,8 +28,8 @@ from wukong.channel.messages.views.dialects import CALLS
 from wukong.channel.permissions import mute_end_ms
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.formats import CHAT_SWITCHES_FORMAT, IN_APP_MODERATION_FORMAT
-from wukong.channel.schema.ids import ChannelId, shown_id
-from wukong.channel.schema.row_keys import channel_of_part, text_part
+from wukong.channel.schema.ids import ChannelId, shown_id, stray_channel
+from wukong.channel.schema.row_keys import channel_of_part, channel_part, text_part
 from wukong.channel.schema.rows import Head, decode_head, decode_user
 from wukong.channel.shapes import MessageShape, shape_message, with_channel_id, with_events
 from wukong.channel.users.blocks import blocks_version
@@ -108,13 +108,14 @@ class Entries:
         uid = call.uid
         self._has_global_mute = any(uid in state.send_banned for state in self._indexes)
         self._views: dict[Chat, tuple[Access, bytes]] = {}
+        self._stray_part = channel_part(stray_channel(uid))
 
     def tag_rows(self, chats: list[Chat]) -> list[TaggedRows]:
         """Read the three rows of each of these chats, and hash them. Skips chats that the user lacks."""
         lists, uid, copy_seed, tagged = self._call.slots.chat_lists, self._call.uid, self._seed.copy, []
         rows = lists.heads(chats), lists.last_changes(chats), lists.user_rows(chats, uid), self._block_versions(chats)
         for chat, raw_head, feed, row, blocks in zip(chats, *rows, strict=True):
-            if raw_head is not None and row is not None:
+            if raw_head is not None and row is not None and chat[1] != self._stray_part:
                 # A copy costs less than a new hasher.
                 hasher, head = copy_seed(), decode_head(raw_head)
                 hasher.update(b"".join((chat[1], raw_head, row, feed or b"", blocks)))

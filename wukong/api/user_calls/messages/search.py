@@ -9,7 +9,7 @@ from wukong.api.user_calls.answers import NEXT_CURSOR, AnswerList, shape_for_use
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import OptionalChatFields
 from wukong.channel.messages.views.access import Action
-from wukong.channel.schema.ids import ChannelId, shown_id
+from wukong.channel.schema.ids import ChannelId, shown_id, stray_channel
 from wukong.channel.shapes import MessageShape
 from wukong.errors import RequestRefused
 
@@ -42,10 +42,12 @@ async def search(call: Call, fields: SearchFields) -> SearchAnswer:
             error_code="search_off",
         )
 
+    stray = stray_channel(call.uid)
+
     def may_read(each: ChannelId) -> bool:
         if call.is_searched is not None and not call.is_searched(shown_id(each, call.uid), each.type):
             return False
-        return call.local_access(each).may(Action.SEARCH)
+        return each != stray and call.local_access(each).may(Action.SEARCH)
 
     before = int(fields.cursor or 0)
     query = TextQuery(fields.text, call.uid, channel, before_order=before, limit=HITS_LIMIT_COUNT, may_read=may_read)
