@@ -107,6 +107,20 @@ async def test_a_slow_application_delays_the_fetching_and_the_list_evicts_no_pos
         assert sorted(map(int, await texts(b, 30))) == list(range(30))
 
 
+async def test_a_new_message_does_not_wait_for_the_missed_messages_of_all_other_chats(server):
+    for number in range(100):
+        server.channel(f"g{number}", 2).members.add("b")
+        await server.store(f"g{number}", 2, "x", b"old")
+    options = {"start": "unread", "limits": ClientLimits(receive_count=5), "gap_wait_s": 0}
+    provider = server.provider("b")
+    async with connect(server.tcp, "b", sync=provider, **options) as b:
+        await until(lambda: server.pulls)
+        await server.store("g99", 2, "x", b"new")
+        # The SENDACK follows the new message, so the client has received both.
+        await b.send("g", 2, "mine")
+        assert "new" in await texts(b, 2 * recovery.BACKLOG_LIMIT_COUNT)
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(("release", "count"), [("", 10_001), (NEWEST, 510), (OLDEST, 510)])

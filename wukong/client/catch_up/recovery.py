@@ -25,6 +25,8 @@ from wukong.limits import MIB
 log = logging.getLogger("wukong.client")
 
 PULLS_LIMIT_COUNT: Final = 8
+BACKLOG_LIMIT_COUNT: Final = 32
+"""Channels that catch up concurrently after a login. A channel with a new message waits only behind these."""
 PROVIDER_TIMEOUT_S: Final = 15.0
 # The server truncates larger answers, so there may be more commands.
 FULL_BYTES: Final = 4 * MIB
@@ -119,7 +121,14 @@ class Recovery:
             if key[1] in UNLISTED_TYPES and not key[2] and key not in targets:
                 self._targets[key] = TO_THE_END
         behind = [key for key in self._targets if self._target(key) is not None]
-        await asyncio.gather(*(self._task_for(key) for key in behind))
+        remaining = iter(behind)
+
+        async def recover_remaining() -> None:
+            for key in remaining:
+                await self._task_for(key)
+
+        assert self._tasks is not None, "recovery needs a connection"
+        await asyncio.gather(*(self._tasks.create_task(recover_remaining()) for _ in behind[:BACKLOG_LIMIT_COUNT]))
 
     async def catch_up_on_commands(self) -> None:
         """After each login, deliver missed command messages, and confirm them once the application has taken them."""
