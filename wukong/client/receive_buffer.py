@@ -43,7 +43,7 @@ class ClientLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 BufferKey = tuple[str, int, bool]
 """(channel_id, channel_type, is_command). Commands are deduplicated by message_id, because their seqs may belong to the
-channel or to a sequence of their own."""
+channel or to a sequence of their own. The messages that an agent receives count as commands here."""
 
 
 class Delivery(msgspec.Struct, frozen=True, gc=False):

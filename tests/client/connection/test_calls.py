@@ -130,8 +130,8 @@ class Scene:
             await asyncio.sleep(delay_s)
             await link.is_up.wait()
 
-        options = {"token": sign_token(SECRET, self.ben), "backoff": QUICK, "gap_wait_s": 0, **options}
-        self.client = connect(address, self.ben, calls=True, transport=transport, sleep=wait, **options)
+        options = {"token": sign_token(SECRET, self.ben), "backoff": QUICK, "gap_wait_s": 0, "calls": True, **options}
+        self.client = connect(address, self.ben, transport=transport, sleep=wait, **options)
         await self._stack.enter_async_context(self.client)
         await self.client.wait_for(State.SYNCED)
         return self.client

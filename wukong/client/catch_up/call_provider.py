@@ -9,12 +9,13 @@ import msgspec
 from msgspec.structs import replace
 
 from wukong.client.admin_edits import CONFLICTS_LIMIT_COUNT
+from wukong.client.chat_names import history_id
 from wukong.client.connection.calls import Caller
 from wukong.client.errors import ApiRefused, ApiUnavailable, SyncRefused
 from wukong.client.message import Message, Payload, payload_bytes
 from wukong.client.models import Changed, ChangedResponse, ChangeRowsPage, ChangesPage, MessageRow
 from wukong.client.requests import Json, channel_body
-from wukong.client.sync import PartOfPage, history_id
+from wukong.client.sync import PartOfPage
 
 _RECENT_COUNT: Final = 10
 """An edit looks for its message among this many of the newest, before it searches the history."""

@@ -18,11 +18,12 @@ import msgspec
 from msgspec.structs import replace
 
 from wukong.client.catch_up.recovery import PULLS_LIMIT_COUNT, Recovery
+from wukong.client.chat_names import channel_id_of
 from wukong.client.errors import SyncRefused
 from wukong.client.message import Hint, Message
 from wukong.client.models import ChangesPage
 from wukong.client.receive_buffer import BufferKey, ChannelBuffer, Delivery, ReceiveBuffer
-from wukong.client.sync import PAGE_COUNT, ChangeProvider, PartOfPage, channel_id_of
+from wukong.client.sync import PAGE_COUNT, ChangeProvider, PartOfPage
 from wukong.protocol import edit_hints
 from wukong.protocol.edit_hints import ENABLE, EXTRAS_UPDATED, READY, UPDATED
 from wukong.protocol.packets import Event

@@ -1,0 +1,67 @@
+"""Chats that have several names keep one position, also with a server that stores replies to "" in a stray chat."""
+
+import pytest
+
+from tests.client.conftest import texts
+from tests.client.connection.test_calls import PERSON, SETTINGS, running, scene_on
+from wukong.client import ChannelType, HttpSyncProvider, chat_names
+
+SYSTEM_CHAT = {"channel_id": "", "channel_type": PERSON}
+
+
+@pytest.fixture(scope="module")
+def node(starts_server, tmp_path_factory):
+    with running(tmp_path_factory.mktemp("names"), SETTINGS, release="0.12") as process:
+        yield process
+
+
+@pytest.fixture
+async def scene(node):
+    async with scene_on(node) as made:
+        yield made
+
+
+@pytest.fixture(params=["calls", "http"])
+def options(request, scene):
+    return {} if request.param == "calls" else {"calls": False, "sync": HttpSyncProvider(scene.admin, scene.ben)}
+
+
+@pytest.mark.parametrize("name", ["", "____system", "{ben}@____system", "{ann}@{ben}", "{ben}@{ann}"])
+async def test_a_reply_moves_the_position_of_its_chat(scene, options, name):
+    client, peer = await scene.connect(**options), scene.ann if "ann" in name else ""
+    for text in "ab":
+        await scene.admin.send_message(scene.ben, PERSON, text, from_uid=peer)
+        assert await texts(client, 1) == [text]
+        await client.send(name.format(ann=scene.ann, ben=scene.ben), PERSON, "reply")
+    assert {chat: seq for chat, seq in client.positions.items() if seq} == {(peer, PERSON): 4}
+
+
+async def test_the_replies_of_an_older_sdk_hide_no_notices(scene, options, monkeypatch):
+    running_client, older = await scene.connect(**options), await scene.connect(calls=False)
+    await scene.admin.send_message(scene.ben, PERSON, "a")
+    with monkeypatch.context() as patch:
+        patch.setattr(chat_names, "SYSTEM_UID", "")
+        for _ in range(3):
+            await older.send("", PERSON, "stray")
+    new_client = await scene.connect(**options)
+    await scene.admin.send_message(scene.ben, PERSON, "b")
+    assert (await texts(running_client, 2), await texts(new_client, 1)) == (["a", "b"], ["b"])
+
+
+async def test_notices_that_were_marked_as_read_do_not_return(scene, options):
+    client = await scene.connect()
+    await scene.admin.send_message(scene.ben, PERSON, "read")
+    await client.call("read", SYSTEM_CHAT)
+    await scene.admin.send_message(scene.ben, PERSON, "unread")
+    assert [each["unread"] for each in (await client.call("sync", {"chats": [SYSTEM_CHAT]}))["chats"]] == [1]
+    for _ in range(2):
+        assert await texts(await scene.connect(start="unread", **options), 1) == ["unread"]
+
+
+async def test_an_agent_gets_the_messages_of_all_users_and_keeps_no_positions_for_them(scene, options):
+    agent = await scene.connect(**options)
+    for uid in "xyxy":
+        await scene.admin.send_message(scene.ben, ChannelType.AGENT, uid, from_uid=uid)
+        assert await texts(agent, 1) == [uid]
+        await agent.send(f"{uid}@{scene.ben}", ChannelType.AGENT, "answer")
+    assert not any(agent.positions.values())
