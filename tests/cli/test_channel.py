@@ -143,3 +143,46 @@ def test_only_a_send_over_http_locks_a_message_and_the_history_shows_it(on_node:
     assert (refused.exit_code, "--http" in refused.stderr) == (2, True)
     assert on_node("send", name, "sold", "--uid", "ann", "--locked", "--http").exit_code == 0
     assert "sold (locked)" in on_node("history", name).stdout
+
+
+def test_info_and_history_find_a_one_to_one_chat_in_either_order(on_node: RunWukong, name: str) -> None:
+    on_node("send", name, "hello", "-u", "ann", "-t", "person")
+    for pair in (f"ann@{name}", f"{name}@ann"):
+        info = json_output(on_node("channel", "info", pair, "-t", "person", "--json"))
+        assert (info["last_message_seq"], info["last_message"]["text"]) == (1, "hello")
+        assert "ann: hello" in on_node("history", pair, "-t", "person").stdout
+
+
+def test_history_ignores_the_rule_that_hides_earlier_messages(on_node: RunWukong, name: str) -> None:
+    on_node("channel", "create", name, "ann")
+    on_node("channel", "rules", name, "--history", "joined")
+    on_node("send", name, "hello", "-u", "ann")
+    assert "ann: hello" in on_node("history", name).stdout
+
+
+def test_commands_fail_if_the_type_of_a_chat_is_omitted(on_node: RunWukong, name: str) -> None:
+    commands = [
+        "retention set {} --forever", "retention clear {}", "retention show {}", "retention run {}",
+        "erase ann --yes -c {}", "search hello --channel {}", "history {}", "moderate reports --in {}",
+        "moderate list --in {}", "moderate mute ann --in {}", "moderate dismiss {} 1", "moderate dismiss-all {}",
+        "channel info {}", "channel members {}", "channel remove {} ann", "channel delete {}", "channel rules {}",
+    ]  # fmt: skip
+    for channel, kind in ((f"ann@{name}", "person"), (name, "visitors")):
+        on_node("send", name, "hello", "-u", "ann", "-t", kind, "--http")
+        for command in commands:
+            result = on_node(*command.format(channel).split())
+            assert result.exit_code and "type" in result.stderr, command
+        assert f"--type {kind}" in on_node("history", channel).stderr
+    assert on_node("channel", "delete", name, "--type", "group").exit_code == 0
+
+
+@pytest.mark.parametrize("kind", ["3", "6", "10"])
+def test_delete_says_how_to_stop_the_users_of_a_channel_that_stays_open(
+    on_node: RunWukong, name: str, kind: str
+) -> None:
+    on_node("channel", "create", name, name, "-t", kind)
+    output = on_node("channel", "delete", name, "-t", kind).stdout
+    assert "closed" not in output and "wukong moderate mute" in output
+    assert on_node("send", name, "hello", "-u", name, "-t", kind).exit_code == 0
+    on_node("moderate", "mute", name, "--in", name, "-t", kind)
+    assert on_node("send", name, "hello", "-u", name, "-t", kind).exit_code == 1

@@ -38,7 +38,9 @@ class RawData(msgspec.Struct):
     data: msgspec.Raw
 
 
-Chat = Annotated[str, typer.Argument(help="Channel id. Write a one-to-one chat as alice@bob.", metavar="CHANNEL")]
+Chat = Annotated[
+    str, typer.Argument(help="Channel id. Write a one-to-one chat as alice@bob --type person.", metavar="CHANNEL")
+]
 
 
 @app.command()

@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from wukong.channel.schema.ids import ChannelId, sorted_channel
+from wukong.cli.channel import warn_if_channel_missing
 from wukong.cli.common.command import FailoverClient, api_command
 from wukong.cli.common.options import ChannelTypeOption, Yes, channel_name
 from wukong.cli.common.output import Result, confirm, local_time
@@ -59,7 +61,7 @@ ChannelOption = Annotated[
 
 
 ChannelArgument = Annotated[
-    str, typer.Argument(help="Channel id. Write a one-to-one chat as alice@bob.", metavar="CHANNEL")
+    str, typer.Argument(help="Channel id. Write a one-to-one chat as alice@bob --type person.", metavar="CHANNEL")
 ]
 SeqArgument = Annotated[int, typer.Argument(help="The message's sequence number (message_seq).", min=1)]
 
@@ -264,11 +266,12 @@ async def _complaints_in(admin: FailoverClient, channel: str, kind: int, seq: in
     """Return the complaints in a channel, or with a seq those about one of its messages."""
     from wukong.client.models import Complaint
 
+    await warn_if_channel_missing(admin, channel, kind)
     query = {"channel_id": channel, "channel_type": kind, "message_seq": seq}
     found = await admin.ask(list[Complaint], "GET", "/message/reports", query=query)
-    # Servers before 0.7 ignore the query. The id of a chat of two may have its users in either order.
-    users = set(channel.split("@"))
-    in_channel = (each for each in found if (set(each.channel_id.split("@")), each.channel_type) == (users, kind))
+    # Servers before 0.7 ignore the query.
+    wanted = sorted_channel(channel, kind)
+    in_channel = (each for each in found if ChannelId(each.channel_type, each.channel_id) == wanted)
     return [each for each in in_channel if seq in (0, each.message_seq)]
 
 

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from wukong.cli.channel import warn_if_channel_missing
 from wukong.cli.common.command import SCAN_TIMEOUT_S, FailoverClient, api_command
 from wukong.cli.common.options import ChannelTypeOption, channel_name
 from wukong.cli.common.output import (
@@ -40,7 +41,8 @@ async def search(
         str, typer.Option("--uid", "-u", help="Search only messages that this user is allowed to read.")
     ] = "",
     channel: Annotated[
-        str, typer.Option("--channel", help="Search only this channel. Write a one-to-one chat as alice@bob.")
+        str,
+        typer.Option("--channel", help="Search only this channel. Write a one-to-one chat as alice@bob --type person."),
     ] = "",
     kind: ChannelTypeOption = 2,
     sender: Annotated[str, typer.Option("--from", help="Search only messages sent by this user.", metavar="UID")] = "",
@@ -59,6 +61,7 @@ async def search(
     """
     from wukong.client import ApiUnavailable
 
+    await warn_if_channel_missing(admin, channel, kind)
     admin.timeout_s = SCAN_TIMEOUT_S
     read = partial(admin.search, " ".join(words), uid=uid, channel_id=channel, channel_type=kind, from_uid=sender)
     hits: list[Message] = []

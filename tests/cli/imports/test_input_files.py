@@ -147,3 +147,8 @@ def test_line_that_is_no_data_is_named(file: Path, read: Callable[[Path], object
 def test_json_may_have_ids_that_a_table_may_not(file: Path) -> None:
     file.write_text('["1001.0", "Total"]')
     assert read_users(file) == Users(["1001.0", "Total"])
+
+
+def test_a_one_to_one_chat_may_have_its_users_in_either_order(file: Path) -> None:
+    file.write_text("person alice@bob\nperson bob@alice\n")
+    assert {each.channel.id for each in read_channels(file)} == {"bob@alice"}

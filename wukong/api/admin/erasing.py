@@ -9,7 +9,9 @@ from functools import partial
 from typing import Annotated, Protocol
 
 import msgspec
+from aiohttp import web
 
+from wukong.api.channels.list_hints import describe_wrong_channel
 from wukong.api.data.app_commands import AppCommands
 from wukong.api.data.channel_runs import ChannelPages, ChannelRun, RunBody, requested_channel
 from wukong.api.data.erasure_deadline import start_erasure_deadline
@@ -17,7 +19,7 @@ from wukong.api.data.resumable_work import RUN_LIMIT_S, RunPosition, TimeBudget
 from wukong.api.data.slots import Slots, check_id
 from wukong.api.files.deletion import erase_files
 from wukong.api.http.request import refuse_if
-from wukong.api.http.route import EXAMPLE_GROUP, operator_post
+from wukong.api.http.route import EXAMPLE_GROUP, ok_with_hint, operator_post
 from wukong.channel.authors import CONTENT_KINDS, REACTION_KIND, channels_with_content
 from wukong.channel.commands import (
     EraseFiles,
@@ -70,10 +72,13 @@ class Erasing:
         self._app_commands = app_commands
         self._content_stores = content_stores
 
-    @operator_post("/erase", example={**EXAMPLE_GROUP, "uid": "carol"})
-    async def erase(self, body: EraseBody) -> ErasedShape:
+    @operator_post("/erase", example={**EXAMPLE_GROUP, "uid": "carol"}, answers=(ErasedShape,))
+    async def erase(self, body: EraseBody) -> ErasedShape | web.Response:
         """Erase a user's messages in one channel or in all channels. Each request works for at most 3 seconds."""
-        return await self.erase_within(body, TimeBudget(RUN_LIMIT_S))
+        result = await self.erase_within(body, TimeBudget(RUN_LIMIT_S))
+        if result.cursor or (channel := requested_channel(body)) is None:
+            return result
+        return ok_with_hint(describe_wrong_channel(self._slots, channel, outcome="no message was erased"), result)
 
     async def erase_within(self, body: EraseBody, budget: TimeBudget) -> ErasedShape:
         """Erase a user's messages and then their other files. Messages that the user sends meanwhile may remain."""

@@ -10,7 +10,7 @@ import msgspec
 from wukong.api.admin.log_sizes import LogSizes
 from wukong.api.admin.retention import check_policy
 from wukong.api.admin.retention_search import PAGE_CHANNELS, oldest_kept_s, read_timestamps
-from wukong.api.data.channel_names import ChannelLog, parse_operator_channel
+from wukong.api.data.channel_names import ChannelLog, resolve_operator_channel
 from wukong.api.data.full_scan import FullScan, last_matching_seq
 from wukong.api.data.slots import Slots
 from wukong.api.http.body import Int, Uint8
@@ -99,7 +99,7 @@ class RetentionPreview:
 
     async def _head_pages(self, query: KeptQuery) -> AsyncIterator[tuple[int, list[tuple[ChannelId, Head]]]]:
         if query.channel_id:
-            channel = parse_operator_channel(query.channel_id, query.channel_type)
+            channel = await resolve_operator_channel(self._slots, query.channel_id, query.channel_type)
             head = await self._full_scan.read_head(channel)
             if head is not None:
                 yield self._slots.chat_of(channel)[0], [(channel, head)]

@@ -1,4 +1,4 @@
-"""Hints for accepted changes of members, denylists and allowlists that probably don't do what the caller meant.
+"""Hints for accepted changes of channels, their members and their lists that probably don't do what the caller meant.
 
 A hint never quotes the request, because it is sent in a header and logged.
 """
@@ -12,8 +12,9 @@ from wukong.api.data.slots import Slots
 from wukong.api.http.body import parse_json
 from wukong.api.http.encoding import to_utf_8
 from wukong.api.http.hints import describe_stray_blank
+from wukong.channel.permissions import WITHOUT_CHANNEL_FLAGS
 from wukong.channel.schema.ids import ChannelId
-from wukong.constants import GROUP, PERSON, TEMP, ChannelType
+from wukong.constants import AGENT, GROUP, PERSON, TEMP, ChannelType
 from wukong.limits import KIB
 from wukong.protocol.packets import is_valid_uid
 from wukong.util.work_queue import TimeSlice
@@ -121,14 +122,29 @@ async def _describe_uids(body: Any, *, is_removal: bool) -> str:
 # -- the channel --
 
 
-def describe_wrong_channel(slots: Slots, channel: ChannelId, *, must_exist: bool = False) -> str:
-    """Write the hint for a channel that doesn't exist, if it must or if another type has its id; otherwise ""."""
+def describe_wrong_channel(slots: Slots, channel: ChannelId, *, outcome: str = "") -> str:
+    """Write the hint for a channel that doesn't exist, if its id belongs to another type; otherwise "".
+
+    outcome: the result of a request that needs an existing channel. With it, every missing channel gets a hint.
+    """
     state = slots.local_state(channel.id)
     # A user's own lists need no channel.
-    if channel.type == PERSON or is_in_use(state, channel):
+    if (channel.type == PERSON and "@" not in channel.id) or is_in_use(state, channel):
         return ""
     others = [kind for kind in ChannelType if kind != PERSON and is_in_use(state, ChannelId(kind, channel.id))]
     missing = f"No channel of type {channel.type} had this `channel_id`"
     if others:
         return f"{missing}. If you meant the channel of type {others[0]}, specify that `channel_type`."
-    return f"{missing}, so nobody was removed. Check the id and `channel_type`." if must_exist else ""
+    if "@" in channel.id and channel.type not in (PERSON, AGENT):
+        return f"{missing}. If you meant a one-to-one chat, specify `channel_type` {PERSON}."
+    return f"{missing}, so {outcome}. Check the id and `channel_type`." if outcome else ""
+
+
+def describe_ignored_flags(channel: ChannelId) -> str:
+    """Write the hint for banning or disbanding a channel whose type ignores that; "" for other types."""
+    if channel.type not in WITHOUT_CHANNEL_FLAGS:
+        return ""
+    return (
+        f"Users can still send, because `ban`, `disband` and `send_ban` don't stop messages in channels of type "
+        f"{channel.type}. To stop a user, use /user/mute with this channel."
+    )

@@ -2,15 +2,17 @@
 
 from typing import NamedTuple
 
-from wukong.api.data.slots import check_id
+from wukong.api.data.slots import Slots, check_id
 from wukong.api.http.request import CHANNEL_ID_MISSING, CHANNEL_TYPE_ZERO, refuse_if
 from wukong.channel.queries import channels_with_id
-from wukong.channel.schema.ids import ChannelId, person_id, split_pair, stored_channel
+from wukong.channel.schema.ids import ChannelId, sorted_channel, split_pair, stored_channel
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Settings
 from wukong.channel.state import State
-from wukong.constants import AGENT, PERSON
+from wukong.constants import AGENT, GROUP, PERSON
 from wukong.limits import MAX_CHANNEL_TYPE
+
+_LACKS_UID = "channel_id must contain both uids for a one-to-one chat, such as alice@bob"
 
 
 class ChannelLog(NamedTuple):
@@ -37,9 +39,7 @@ def channel_for_user(channel_id: str, channel_type: int, uid: str) -> ChannelId:
 
 def channel_from_stored_id(channel_id: str, channel_type: int) -> ChannelId:
     """Build the ChannelId of a request's stored id: a group's id, or both uids of a chat of two in any order."""
-    if channel_type == PERSON and "@" in channel_id:
-        channel_id = person_id(*split_pair(channel_id))
-    return ChannelId(channel_type, check_id(channel_id))
+    return sorted_channel(check_id(channel_id), channel_type)
 
 
 def log_from_stored_id(channel_id: str, channel_type: int, settings: Settings) -> ChannelLog:
@@ -64,11 +64,31 @@ def parse_channel(channel_id: str, channel_type: int) -> ChannelId:
 
 
 def parse_operator_channel(channel_id: str, channel_type: int) -> ChannelId:
-    """Validate a stored channel id and type that an operator typed; refuses a chat of two with only one uid."""
+    """Validate a stored channel id and type that an operator typed; refuses a chat of two with only one uid.
+
+    `alice@` is valid, because versions before 0.14 stored her replies to the system account there.
+    """
     channel = parse_channel(channel_id, channel_type)
-    lacks_uid = channel.type == PERSON and not all(split_pair(channel.id))
-    refuse_if(lacks_uid, "channel_id must contain both uids for a one-to-one chat, such as alice@bob")
+    refuse_if(channel.type == PERSON and ("@" not in channel.id or channel.id == "@"), _LACKS_UID)
     return channel
+
+
+async def resolve_operator_channel(slots: Slots, channel_id: str, channel_type: int) -> ChannelId:
+    """Parse a channel as `parse_operator_channel` does, and check it with `refuse_mistaken_channel`."""
+    channel = parse_operator_channel(channel_id, channel_type)
+    refuse_mistaken_channel(await slots.read(channel.id), channel)
+    return channel
+
+
+def refuse_mistaken_channel(state: State, channel: ChannelId) -> None:
+    """Refuse a channel that does not exist if the caller has evidently forgotten its type or its second uid.
+
+    Only the type of a group can be unintended, because it is the default of commands, SDKs and the console.
+    """
+    if channel.type == GROUP:
+        check_real_type(state, channel)
+    elif channel.type == PERSON and not all(split_pair(channel.id)):
+        refuse_if(not is_in_use(state, channel), _LACKS_UID)
 
 
 def check_real_type(state: State, channel: ChannelId) -> str:
@@ -78,6 +98,11 @@ def check_real_type(state: State, channel: ChannelId) -> str:
     """
     if is_in_use(state, channel):
         return ""
+    # Only an import can create a group with such an id.
+    refuse_if(
+        channel.type == GROUP and "@" in channel.id,
+        "no group has this channel_id; specify channel_type 1 for a one-to-one chat, or 11 for a chat with an agent",
+    )
     # Type 1 with this id would be a user's own record.
     others = [each for each in channels_with_id(state, channel.id) if each.type != PERSON and is_in_use(state, each)]
     types = " or ".join(str(each.type) for each in others)

@@ -7,7 +7,7 @@ import msgspec
 from wukong.api.http.fields import FROM_UID
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.messages.views.chat_view import view_of
-from wukong.channel.messages.views.dialects import V2
+from wukong.channel.messages.views.dialects import CALLS, V2
 from wukong.channel.messages.views.visibility import visibility_of
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, implicit_members
@@ -58,8 +58,8 @@ class Sync(msgspec.Struct, kw_only=True):
     way: Annotated[
         str,
         (
-            "conversation (through /conversation/sync), history (only through /channel/messagesync), command (through "
-            "/message/sync) or none"
+            "conversation (through /conversation/sync or the chat list of user calls), history (only through "
+            "/channel/messagesync), command (through /message/sync) or none"
         ),
     ]
     from_seq: Annotated[int, "First message_seq that the user has not read or acknowledged"] = 0
@@ -256,8 +256,9 @@ def _sync_path(state: State, context: MessageContext, uid: str, row: UserRow | N
         return Sync(way="command", from_seq=read + 1, done=read >= seq)
     # Deleted messages do not count as unread.
     read = 0 if row is None else max(row.read_seq, row.deleted_seq)
-    view = view_of(state, context.channel, uid, V2)
-    is_listed_now = view.is_listable and view.deleted_seq < seq <= view.last_seq
+    # The list of user calls also has chats that /conversation/sync omits, such as the system account's.
+    views = (view_of(state, context.channel, uid, dialect) for dialect in (V2, CALLS))
+    is_listed_now = any(view.is_listable and view.deleted_seq < seq <= view.last_seq for view in views)
     return Sync(
         way="conversation" if is_listed_now else "history", from_seq=read + 1, done=is_listed_now and read >= seq
     )

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from wukong.api.chats.actor import UNTIL_UPGRADE
 from wukong.api.data.app_commands import AppCommands
-from wukong.api.data.channel_names import check_real_type, parse_operator_channel
+from wukong.api.data.channel_names import check_real_type, parse_operator_channel, refuse_mistaken_channel
 from wukong.api.data.resumable_work import TimeBudget
 from wukong.api.data.slots import PAGE_LIMIT, Slots, check_id, check_uid, require_format
 from wukong.api.files.deletion import erase_files
@@ -194,6 +194,8 @@ class Moderation:
                 yield uid, "mute", term, channel
             start = next_uid(page[-1][0])
             await pace.yield_if_expired()
+        if not start:
+            refuse_mistaken_channel(self._slots.local_state(channel.id), channel)
 
     async def _all_restricted(self, uid: str) -> AsyncIterator[RestrictionRow]:
         if uid:

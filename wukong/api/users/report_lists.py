@@ -11,7 +11,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from wukong.api.data.channel_names import parse_operator_channel
+from wukong.api.data.channel_names import resolve_operator_channel
 from wukong.api.data.slots import Slots
 from wukong.api.http.body import Int64, Uint8
 from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
@@ -221,7 +221,9 @@ class ReportLists:
 
     async def _read_messages(self, query: ReportedQuery, totals: Counter[ChannelId]) -> AsyncIterator[Ranked]:
         """Yield the reported messages that a query selects, and count all of each channel in `totals`."""
-        within = channel_part(parse_operator_channel(query.channel_id, query.channel_type)) if query.channel_id else b""
+        within = b""
+        if query.channel_id:
+            within = channel_part(await resolve_operator_channel(self._slots, query.channel_id, query.channel_type))
         kept: list[Ranked] = []
         async for _, found in self._slots.scan_pages(reported_messages, _ROWS_PER_READ, within=within):
             for channel, seq, count in found:
@@ -268,7 +270,8 @@ class ReportLists:
         """Yield the reports that a query selects, each with its slot and its key within the selection."""
         slots, within, pace = range(self._slots.slot_count), b"", TimeSlice()
         if query.channel_id:
-            slot, part = self._slots.chat_of(parse_operator_channel(query.channel_id, query.channel_type))
+            channel = await resolve_operator_channel(self._slots, query.channel_id, query.channel_type)
+            slot, part = self._slots.chat_of(channel)
             slots, within = range(slot, slot + 1), part + (seq_part(query.message_seq) if query.message_seq else b"")
         first_slot, last_key = _parse_cursor(query.cursor) if query.cursor else (0, b"")
         await self._slots.read_all()

@@ -7,7 +7,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from wukong.api.chats.actor import UNTIL_UPGRADE
-from wukong.api.data.channel_names import parse_operator_channel
+from wukong.api.data.channel_names import parse_operator_channel, resolve_operator_channel
 from wukong.api.data.slots import Slots, check_id, require_format
 from wukong.api.http.body import Int64, Uint8
 from wukong.api.http.fields import STORED_ID
@@ -117,10 +117,10 @@ class Reports:
 
         The response is empty unless the message has an open report.
         """
+        channel = await resolve_operator_channel(self._slots, query.channel_id, query.channel_type)
         if not await self.is_reported(query):
             return
-        channel, seq = parse_operator_channel(query.channel_id, query.channel_type), query.message_seq
-        for each in report_rows.context_seqs(seq):
+        for each in report_rows.context_seqs(query.message_seq):
             if (message := self._slots.local_message(channel, each)) is not None:
                 text = self._slots.local_stream_text(channel, message) or UNSET
                 yield ContextShape(
@@ -143,7 +143,7 @@ class Reports:
     )
     async def close_reports(self, body: MessageBody) -> Ok:
         """Close the reports of a message without erasing it."""
-        channel = parse_operator_channel(body.channel_id, body.channel_type)
+        channel = await resolve_operator_channel(self._slots, body.channel_id, body.channel_type)
         refuse_if(body.message_seq <= 0, _NO_MESSAGE)
         if self._slots.settings.format >= RESTRICTIONS_FORMAT:  # older formats have no reports
             await self._slots.execute_until_done(channel.id, ReportMessage(channel, body.message_seq, on=False))

@@ -16,19 +16,25 @@ DEFAULT_TCP: Final = "127.0.0.1:5100"
 CHANNEL_TYPES: Final = {
     each.name.removeprefix("COMMUNITY_").lower().replace("_", "-"): int(each) for each in ChannelType
 }
+OMITTED_TYPE: Final = ChannelType.GROUP
+"""The value of an omitted --type. `--type group` gives a plain int, so `is` tells them apart."""
+
+
+def channel_type_name(kind: int) -> str:
+    """Format a channel type as the value of --type."""
+    return next((name for name, number in CHANNEL_TYPES.items() if number == kind), str(kind))
 
 
 def channel_name(kind: int, channel_id: str = "") -> str:
     """Format a channel for output: `group lunch`, or without an id `every group`."""
-    names = {number: name for name, number in CHANNEL_TYPES.items()}
-    name = names.get(kind, f"type {kind}")
+    name = channel_type_name(kind) if kind in CHANNEL_TYPES.values() else f"type {kind}"
     return f"{name} {printable(channel_id)}" if channel_id else f"every {name}"
 
 
 def parse_channel_type(text: str | int) -> int:
     """Parse --type, a name or a number. Typer passes the default too, which is a number already."""
     if isinstance(text, int):
-        return text
+        return OMITTED_TYPE if text == OMITTED_TYPE else text
     if text.lower() in CHANNEL_TYPES:
         return CHANNEL_TYPES[text.lower()]
     if text.isascii() and text.isdigit() and 0 < int(text) < 256:

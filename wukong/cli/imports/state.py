@@ -16,7 +16,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from wukong.channel.messages.imports import DIGEST_BYTES, FIRST_DIGEST
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, sorted_channel
 from wukong.cli.imports.old_server import CommandCursor, Conversation, Device
 from wukong.constants import AGENT, CMD_SUFFIX, PERSON
 
@@ -77,7 +77,9 @@ class ChannelOverrides(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def channel(self) -> ChannelId:
-        return ChannelId(self.channel_type, self.channel_id)
+        if self.channel_id.endswith(CMD_SUFFIX):
+            return ChannelId(self.channel_type, self.channel_id)
+        return sorted_channel(self.channel_id, self.channel_type)
 
 
 class CopiedChannel(NamedTuple):

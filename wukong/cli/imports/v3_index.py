@@ -19,7 +19,7 @@ import msgspec
 from wukong.channel.messages.idempotency import payload_digest
 from wukong.channel.messages.imports import MAX_IMPORTED_SEQ, MAX_MESSAGE_ID
 from wukong.channel.messages.messages import LAST_MS
-from wukong.channel.schema.ids import ChannelId, implicit_members, person_id, split_pair
+from wukong.channel.schema.ids import ChannelId, implicit_members, sorted_channel
 from wukong.channel.users.presence import hash_token
 from wukong.cli.common.options import channel_name
 from wukong.cli.imports import v3_files as files
@@ -347,8 +347,8 @@ class ExportIndex:
                 "messages. Check that --command-suffix is v3's message.cmd_channel_suffix"
             )
         suffix = "" if plain == channel_id else CMD_SUFFIX
-        if channel_type == PERSON and plain.count("@") == 1:
-            plain = person_id(*split_pair(plain))
+        if plain.count("@") == 1:
+            plain = sorted_channel(plain, channel_type).id
         return channel_type, plain + suffix
 
     def _insert(self, table: str, *values: object) -> None:
