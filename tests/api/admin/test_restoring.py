@@ -19,7 +19,7 @@ from wukong.channel.commands import (
     TrimMessages,
 )
 from wukong.channel.messages.streams import read_event_meta
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, stored_channel
 from wukong.channel.schema.lanes import Lane, MessageStream
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import channel_part
@@ -111,3 +111,19 @@ async def test_a_file_is_missing_only_for_the_message_that_names_it(api: Api) ->
     ]
     assert await api.post("/restore/files", {"files": files}) == {"missing": [file_id]}
     assert (await api.call("POST", "/restore/files", {"files": files * 26})).status == 400
+
+
+@pytest.mark.parametrize(
+    "channel",
+    [ChannelId(3, ""), ChannelId(6, " "), stored_channel("b" * 32_767, 1, "a")],
+    ids=["empty", "blank", "long"],
+)
+async def test_a_chat_whose_id_only_a_client_can_use_is_restored(api: Api, channel: ChannelId) -> None:
+    await api.stack.client_sends(channel, "a")
+    saved = b64encode(msgspec.msgpack.encode(api.stack.messages(channel))).decode()
+    await api.stack.execute(channel.id, TrimMessages(channel, False, 9))
+    name = {"channel_id": channel.id, "channel_type": channel.type}
+    answer = await api.post("/restore/undelete", {"batches": [{**name, "trim_count": 1, "messages": saved}]})
+    assert answer["batches"][0]["restored"] == 1
+    file = {**name, "file": "wkfile" + "0" * 36, "message_seq": 1}
+    assert await api.post("/restore/files", {"files": [file]}) == {"missing": []}

@@ -11,7 +11,7 @@ from tests.api.user_calls.users import User, ids, send_many
 from tests.search.environment import SearchEnvironment
 from wukong.api.data import text_search
 from wukong.api.use_cases import UseCases
-from wukong.channel.schema.ids import ChannelId, stored_channel
+from wukong.channel.schema.ids import ChannelId, stored_channel, stray_channel
 
 COMMAND = {"sync_once": 1}
 
@@ -105,6 +105,7 @@ async def test_search_pages_past_hidden_messages_and_its_hits_can_be_opened(
             user, chat, group = User(api), stored_channel("a", 1, "b"), ChannelId(2, "g")
             for channel in [chat] * 25 + [group] * 25:
                 await environment.send(channel, "a", "noon")
+            await environment.send(stray_channel("b"), "b", "noon")
             await user.in_group("set_chat", deleted=True)
             await environment.send(group, "a", "later")
             await environment.until_found([("g", 26)], "later")

@@ -12,13 +12,13 @@ from tests.support.memory_store import MemoryStore
 from tests.support.stack import Stack, collect
 from wukong.api.data import chat_order
 from wukong.api.users import conversation_sync
+from wukong.api.users.client_seqs import parse_last_seqs
 from wukong.api.users.conversation_sync import (
     ByChannelsBody,
     ChannelKey,
     ConversationSync,
     ConversationSyncBody,
     UidBody,
-    parse_last_seqs,
 )
 from wukong.channel.commands import CONVERSATION_OP_CLEAR, SendMessage, UpdateConversation
 from wukong.channel.messages.views.dialects import V2

@@ -5,7 +5,7 @@ from typing import NamedTuple
 from wukong.api.data.slots import Slots, check_id
 from wukong.api.http.request import CHANNEL_ID_MISSING, CHANNEL_TYPE_ZERO, refuse_if
 from wukong.channel.queries import channels_with_id
-from wukong.channel.schema.ids import ChannelId, sorted_channel, split_pair, stored_channel
+from wukong.channel.schema.ids import ChannelId, named_channel, sorted_channel, split_pair
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Settings
 from wukong.channel.state import State
@@ -25,14 +25,9 @@ class ChannelLog(NamedTuple):
 def channel_for_user(channel_id: str, channel_type: int, uid: str) -> ChannelId:
     """Resolve a channel id as a user names it (in a chat of two: the other uid) to the stored channel.
 
-    An agent channel may be given by the agent's uid or its stored id.
-
     Raises RequestRefused for an id that is too long.
     """
-    if channel_type == AGENT and "@" in channel_id:
-        channel = ChannelId(AGENT, channel_id)
-    else:
-        channel = stored_channel(channel_id, channel_type, uid)
+    channel = named_channel(channel_id, channel_type, uid)
     check_id(channel.id)
     return channel
 

@@ -22,15 +22,16 @@ class _Rank(IntEnum):
     """How likely an event is meant for a message."""
 
     NOT_STREAMED = 0
-    ENDED_OR_UNSTORED = 1
-    OPEN = 2
+    NOT_STORED = 1
+    """The server doesn't remember whether such a message is streamed."""
+    STREAMED = 2
 
 
 class _Candidate(NamedTuple):
     rank: _Rank
     message_id: int
     channel: ChannelId
-    is_being_written: bool = False
+    is_being_written: bool
 
 
 async def find_streamed_chat(
@@ -38,8 +39,8 @@ async def find_streamed_chat(
 ) -> ChannelId | None:
     """Find the chat in which a user has received a message with this client_msg_no. message_id: 0 if it is unknown.
 
-    Any sender can choose the same number, so open streams come first, and then the newest message. Raises
-    RequestRefused if an older stream is still being written, because its text would reach the newer sender.
+    Any sender can choose the same number, so the newest streamed message counts. Raises RequestRefused if another
+    stream is still being written, because its text would reach the newer message's sender.
 
     It searches all chats of the user each time: a cache of one node would be missing on the others.
     """
@@ -65,13 +66,10 @@ async def find_streamed_chat(
 
 def _read_candidate(state: State, channel: ChannelId, client_msg_no: str, message_id: int) -> _Candidate:
     part = channel_part(channel)
-    message = message_of_events(state, part, client_msg_no)
-    if message is not None and not message.setting & SETTING_STREAM:
-        return _Candidate(_Rank.NOT_STREAMED, message_id, channel)
+    if (message := message_of_events(state, part, client_msg_no)) is None:
+        rank = _Rank.NOT_STORED
+    else:
+        rank = _Rank.STREAMED if message.setting & SETTING_STREAM else _Rank.NOT_STREAMED
     stream = read_event_meta(state, part, client_msg_no, content_limit_bytes=0)
-    if stream is None:
-        # The server doesn't remember whether an unstored message is streamed.
-        return _Candidate(_Rank.ENDED_OR_UNSTORED if message is None else _Rank.OPEN, message_id, channel)
-    if stream.finished or all(view.lane.ended for view in stream.lanes):
-        return _Candidate(_Rank.ENDED_OR_UNSTORED, message_id, channel)
-    return _Candidate(_Rank.OPEN, message_id, channel, is_being_written=True)
+    is_being_written = stream is not None and not stream.finished and any(not view.lane.ended for view in stream.lanes)
+    return _Candidate(rank, message_id, channel, is_being_written)

@@ -4,6 +4,22 @@ A channel is a struct (type, id), never a string with a suffix.
 
 Joined person ids and the command suffix exist only where text from outside is read or written. So `alice` and
 `bob____cmd` cannot collide with the command log of `alice@bob`.
+
+One chat has several spellings. This table has Alice's chats with Bob, with the system account, and with the agent `ai`
+(type 11). Other channels have only their stored id. Callers validate an id before they convert it.
+
+| Where                            | With Bob  | With the system  | With ai  | Read by        | Written by             |
+| -------------------------------- | --------- | ---------------- | -------- | -------------- | ---------------------- |
+| Rows, operators, v3's msg.notify | bob@alice | alice@____system | alice@ai | sorted_channel | person_id              |
+| Her lists, calls and hooks       | bob       | ____system       | ai       | stored_channel | shown_id               |
+| Her pushes, SENDs and requests   | bob       | empty            | ai       | named_channel  | recv_fields_for_others |
+| v2's history and msg.notify      | recipient | recipient (1)    | alice@ai |                | shape_message          |
+| Her replies up to 0.13           |           | alice@           |          | stray_channel  |                        |
+
+A SEND may also use the first two rows, and pushes with apiVersion 3 use the second. An agent gets all pushes under its
+own uid, so it has to reply to the stored id. The Python SDK converts in client/chat_names.py.
+
+(1) As in WuKongIM, the history has the second uid of the stored id in the system account's own messages.
 """
 
 from zlib import crc32
