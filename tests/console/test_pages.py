@@ -600,3 +600,11 @@ async def test_a_hit_shows_the_name_of_its_file_with_the_words_marked(page: Page
     await open_page(page, "messages?text=resume+1041")
     await expect(page.locator("mark")).to_have_text(["Re\u0301sume\u0301", "1041"])
     await expect(page.locator(".clip")).to_contain_text(re.compile(r"^….{30,40}<b>Re.*_1041\.pdf"))
+
+
+async def test_retention_does_not_take_a_one_to_one_chat_for_a_group(node: ServerProcess, browser: Browser) -> None:
+    async with logged_in(node, browser) as visit:
+        await open_page(visit.page, "retention?id=alice@bob&type=2")
+        await expect(visit.page.get_by_text("no group has this channel_id")).to_be_visible()
+        await expect(visit.page.get_by_text("Deleted so far")).to_have_count(0)
+        visit.complaints = [each for each in visit.complaints if "/retention/kept" not in each]
