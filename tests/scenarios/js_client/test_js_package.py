@@ -212,6 +212,16 @@ def test_a_server_from_before_files_refuses_only_them(project: Path, tmp_path: P
 
 
 @pytest.mark.slow
+def test_replies_to_the_system_account_hide_no_notices_on_an_older_server(project: Path, tmp_path: Path) -> None:
+    own = {"slotCount": 2, "tokenSecret": SECRET, "userCalls": ["read", "write"]}
+    server = ServerProcess(tmp_path, {**SETTINGS, "wukong": own})
+    server.program = released_program("0.12")
+    shutil.copytree(server.program / "sdk/js", project / "released-0.12")
+    with started_server(server):
+        run(project, "node", "system-chat.test.mjs", **addresses([server]))
+
+
+@pytest.mark.slow
 def test_the_client_works_with_the_globals_of_react_native(project: Path, files_server: ServerProcess) -> None:
     run(project, "node", "react-native.test.mjs", **addresses([files_server]))
 

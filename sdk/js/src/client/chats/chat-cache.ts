@@ -6,6 +6,7 @@
  */
 import type { Context } from "../context.js";
 import { toError } from "../errors.js";
+import { omitSystemChat } from "../legacy/stray-chat.js";
 import type { Profile } from "../profiles.js";
 import { countBytes, type Line, parseSnapshot, toHeaderLine, toLine } from "../storage/snapshot.js";
 import { coalesce, Timer } from "../util.js";
@@ -118,7 +119,8 @@ export class ChatCache {
     connection.clockOffsetMs ??= snapshot.header.clockOffsetMs;
     files.set(snapshot.header.files);
     blocks.restore(snapshot.records.find((each) => each.blocked)?.blocked ?? []);
-    for (const { entry, skipped, page, profile } of snapshot.records) {
+    const records = snapshot.header.omitsStrayChat ? snapshot.records : omitSystemChat(snapshot.records);
+    for (const { entry, skipped, page, profile } of records) {
       if (entry) {
         const chat = this.#list.chat(entry.channel_id, entry.channel_type);
         chat.restoreEntry(entry, skipped);
@@ -274,6 +276,7 @@ export class ChatCache {
       epoch: entries.epoch,
       unreadOutside: entries.unreadOutside,
       files: files.settings,
+      omitsStrayChat: true,
     };
     const lines: string[] = [];
     let sizeBytes = toHeaderLine({ ...header, unreadOutside: Number.MAX_SAFE_INTEGER }).sizeBytes;

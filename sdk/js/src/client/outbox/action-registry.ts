@@ -1,4 +1,5 @@
 /** The actions that wait or have failed. Each change of one reaches its chat, the storage and the other tabs from here. */
+import { toChatId } from "../channel.js";
 import type { Chat } from "../chats/chat.js";
 import type { ChatList } from "../chats/chat-list.js";
 import type { Commands } from "../commands.js";
@@ -86,7 +87,7 @@ export class ActionRegistry {
 
   /** An empty queue is a new one, which is kept once it has an item. */
   findQueue({ channelId, channelType }: Pick<Action, "channelId" | "channelType">): Queue {
-    const key = `${channelType}:${this.findChat(channelId, channelType)?.id ?? channelId}`;
+    const key = `${channelType}:${this.findChat(channelId, channelType)?.id ?? toChatId(channelId, channelType, "")}`;
     return this.#queues.get(key) ?? new Queue(key);
   }
 

@@ -347,7 +347,7 @@ export class Item {
     return createMessage({
       key: `own-${clientMsgNo}`,
       clientMsgNo,
-      channelId,
+      channelId: this.chat?.id ?? channelId,
       channelType,
       fromUid: uid,
       content,

@@ -1,5 +1,6 @@
 /** The requests that carry out an action, and which of their failures are worth another attempt. */
 import type { HistoryAnswer } from "../answers.js";
+import { PERSON, SYSTEM_UID } from "../channel.js";
 import { type Frame, SUCCESS } from "../connection.js";
 import type { Context } from "../context.js";
 import { errorCode } from "../error-code.js";
@@ -18,7 +19,9 @@ export function transmit(
   action: Sending & { channelId: string; channelType: number },
   onAnswer: (answer: { sent: Sent; payloadCrc32: number | undefined } | Refused) => void,
 ): () => void {
-  const { channelId, channelType, clientMsgNo, payload, noPersist = false, syncOnce = false } = action;
+  const { channelType, clientMsgNo, payload, noPersist = false, syncOnce = false } = action;
+  // Servers up to version 0.13 would store a message to "" in another chat.
+  const channelId = channelType === PERSON ? action.channelId || SYSTEM_UID : action.channelId;
   const header = { redDot: !noPersist && !syncOnce, noPersist, syncOnce };
   return connection.request({
     method: "send",

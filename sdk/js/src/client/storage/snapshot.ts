@@ -22,6 +22,8 @@ export interface Header {
   clockOffsetMs: number | undefined;
   /** Missing if the server stores no files, and in the copies of version 0.7. */
   files: FilesShape | undefined;
+  /** Missing in the copies up to version 0.13, which may have messages of the stray chat (legacy/stray-chat.ts). */
+  omitsStrayChat: boolean | undefined;
 }
 
 /** The newest messages of a chat, without gaps from `firstSeq` to `position`. */
