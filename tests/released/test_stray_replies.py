@@ -1,6 +1,8 @@
 """Version 0.13 stored a user's replies to the system account in the stray chat `UID@`, which chat lists now omit."""
 
 import json
+import re
+import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -21,14 +23,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 REPLIES = ["reply 0", "reply 1", "reply 2"]
 ERASED = ['{"type":0}'] * len(REPLIES)
 WAYS = {"ann": "calls", "ben": "http"}
-LIST_CHATS = """
-before=0
-while [ -n "$before" ]; do
-  page=$(wukong channel list --type person --limit 100 --before "$before")
-  echo "$page" | grep '@: '
-  before=$(echo "$page" | sed -n 's/^more: --before //p')
-done
-"""
+_PROCEDURE = (ROOT / "docs/upgrade-notes.md").read_text().partition("### Repair the system account's chat")[2]
+LIST_CHATS, READ_REPLIES, *_ = re.findall("```sh(.*?)```", _PROCEDURE, re.DOTALL)
 
 
 def run_released_sdk(server: ServerProcess, uid: str, last_notice: str) -> list[str]:
@@ -62,7 +58,7 @@ def run(server: ServerProcess, *arguments: str) -> str:
 
 
 def read_replies(server: ServerProcess, uid: str) -> list[str]:
-    output = run(server, "search", "", "--channel", f"{uid}@", "--type", "person", "--limit", "100", "--json")
+    output = run(server, *shlex.split(READ_REPLIES.replace("ann@", f"{uid}@"))[1:], "--json")
     return [each["text"] for each in reversed(json.loads(output))]
 
 
