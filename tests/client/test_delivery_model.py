@@ -1,6 +1,6 @@
 """Compares what `async for` delivers with a model of docs/promise.md, for both ways of catching up.
 
-A seed fixes the steps, but not their timing. Run more seeds with SEEDS=1-200.
+A seed fixes the steps and the page sizes, but not the timing. Run more seeds with SEEDS=1-200.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from wukong.client import (
     sign_token,
     sync,
 )
-from wukong.client.catch_up import changes, recovery
+from wukong.client.catch_up import changes, chat_list, recovery
 
 GROUP, PERSON = ChannelType.GROUP, ChannelType.PERSON
 SECRET, TOKEN = "a secret that signs the tokens of this test", "an-operator-s-token"
@@ -41,6 +41,12 @@ SETTINGS = {
 }
 NO_RATE_LIMIT = changed("wukong.limits.CALL_UNITS_AT_ONCE", 100_000)
 STEPS_COUNT = 100
+
+
+def short_server_pages(seed):
+    random = Random(seed)
+    names = ("lists.chat_list.CHATS_LIMIT_COUNT", "messages.commands.MESSAGES_LIMIT_COUNT")
+    return NO_RATE_LIMIT + "".join(changed(f"wukong.api.user_calls.{name}", random.randint(1, 5)) for name in names)
 
 
 async def retry(method, *arguments, **options):
@@ -58,6 +64,8 @@ class User:
         self.uid, self.admin, self.nodes, self.random, self.calls = uid, admin, nodes, random, calls
         self.allowed, self.required, self.received = defaultdict(set), defaultdict(set), defaultdict(list)
         self.read_seqs = {}
+        # Commands are (channel_id, message_id). A restarted program may repeat those of its previous run.
+        self.due_commands, self.commands, self.commands_of_run = set(), set(), []
         self.client = self.reader = None
         self.saved = {"positions": {}}
         self.has_network, self.is_reading = asyncio.Event(), asyncio.Event()
@@ -71,10 +79,14 @@ class User:
 
     async def read(self):
         async for message in self.client:
-            self.received[message.channel_id, message.channel_type].append(message.message_seq)
+            if message.sync_once:
+                self.commands.add(command := (message.channel_id, message.message_id))
+                self.commands_of_run.append(command)
+            else:
+                self.received[message.channel_id, message.channel_type].append(message.message_seq)
             await self.is_reading.wait()
 
-    async def resume(self):
+    async def resume(self, start="unread"):
         self.has_network.set()
         self.is_reading.set()
         if self.client is not None:
@@ -83,13 +95,16 @@ class User:
             # An exception of promise.md: with HTTP, a chat without a saved position starts with its unread messages.
             if not self.calls and chat not in self.saved["positions"]:
                 self.required[chat] -= set(range(seq + 1))
+        provider = None if self.calls else HttpSyncProvider(self.admin, self.uid)
+        self.commands_of_run = []
         self.client = await connect(
             self.address,
             self.uid,
             token=sign_token(SECRET, self.uid),
             calls=self.calls,
-            sync=None if self.calls else HttpSyncProvider(self.admin, self.uid),
-            start="unread",
+            sync=provider,
+            commands=provider,
+            start=start,
             retry_first=True,
             gap_wait_s=0.02,
             backoff=Backoff(base_s=0.01, cap_s=0.2),
@@ -107,7 +122,8 @@ class User:
             self.client = None
 
     def missing(self):
-        return {chat: rest for chat, seqs in self.required.items() if (rest := seqs.difference(self.received[chat]))}
+        chats = {chat: rest for chat, seqs in self.required.items() if (rest := seqs.difference(self.received[chat]))}
+        return chats or self.due_commands - self.commands
 
     async def check(self):
         await self.resume()
@@ -115,6 +131,10 @@ class User:
             await until(lambda: self.client.error or (self.client.state is State.SYNCED and not self.missing()))
         assert self.client.error is None
         assert not self.missing(), f"{self} has missed messages"
+        assert self.commands <= self.due_commands, f"{self} has commands from before its start"
+        for sender in {sender for sender, _ in self.commands}:
+            commands = [each for each in self.commands_of_run if each[0] == sender]
+            assert commands == sorted(set(commands)), f"{self} has duplicate commands or a wrong order"
         for chat, seqs in self.received.items():
             assert seqs == sorted(set(seqs)), f"{self} has duplicates or a wrong order in {chat}"
             assert set(seqs) <= self.allowed[chat], f"{self} has messages from an absence in {chat}"
@@ -155,6 +175,23 @@ class Site:
     async def send_directly(self, user, group):
         sender = self.random.choice(["", "x", "y"])
         self.expect([user], (sender, PERSON), await self.store(user.uid, PERSON, sender))
+
+    async def begin_chats(self, user, group):
+        for _ in range(self.random.randint(1, 6)):
+            sender = f"new{len(user.allowed)}"
+            self.expect([user], (sender, PERSON), await self.store(user.uid, PERSON, sender))
+
+    async def send_commands(self, user, group):
+        for sender in self.random.choices(["", "x", "y"], k=self.random.randint(1, 7)):
+            options = {"from_uid": sender, "client_msg_no": uuid.uuid4().hex, "sync_once": True}
+            sent = await retry(self.admin.send_message, user.uid, PERSON, "do", **options)
+            user.due_commands.add((sender, sent.message_id))
+
+    async def start(self, user):
+        await self.send_commands(user, None)
+        await user.resume(start := self.random.choice(["now", "unread"]))
+        if start == "now":
+            user.due_commands.clear()
 
     async def reply(self, user, group):
         if user in self.members[group]:
@@ -210,11 +247,11 @@ class Site:
     async def run(self):
         steps = [self.send] * 6 + [self.add, self.resume, self.check, self.drop_connection] * 2
         steps += [self.send_directly, self.reply, self.read_on_another_device, self.remove, self.rejoin, self.reset]
-        steps += [self.pause_reading, self.stop]
+        steps += [self.pause_reading, self.stop, self.begin_chats, self.send_commands]
         victim, kill_at = self.random.choice(self.nodes), self.random.randrange(20, STEPS_COUNT - 20)
         restart_at = kill_at if len(self.nodes) == 1 else kill_at + 15
         for user in self.users:
-            await user.resume()
+            await self.start(user)
         for number in range(STEPS_COUNT):
             if number == kill_at:
                 print("kill", victim.directory.name)
@@ -237,6 +274,8 @@ class Site:
 async def compare_with_model(nodes, seed):
     print("seed", seed)
     for node in nodes:
+        # A running node of the cluster keeps its page sizes until it is killed.
+        node.before = short_server_pages(seed)
         await asyncio.to_thread(node.wait_ready if node.is_running else node.start)
     async with AdminClient([node.http_url for node in nodes], TOKEN) as admin, contextlib.AsyncExitStack() as stack:
         site = Site(admin, nodes, seed)
@@ -246,15 +285,25 @@ async def compare_with_model(nodes, seed):
 
 
 @pytest.fixture(autouse=True)
-def short_pages(monkeypatch):
+def short_pages(monkeypatch, seed):
+    messages_count, chats_count, backlog_count = Random(seed).choices(range(1, 6), k=3)
     for module in (sync, recovery, changes):
-        monkeypatch.setattr(module, "PAGE_COUNT", 3)
+        monkeypatch.setattr(module, "PAGE_COUNT", messages_count)
+    monkeypatch.setattr(sync, "CHATS_PAGE_COUNT", chats_count)
+    monkeypatch.setattr(chat_list, "PAGE_LIMIT_COUNT", chats_count)
+    monkeypatch.setattr(recovery, "BACKLOG_LIMIT_COUNT", backlog_count)
+
+
+@pytest.fixture(autouse=True)
+def no_reported_loss(caplog):
+    caplog.set_level("WARNING", "wukong.client")
+    yield
+    assert not [each.message for each in caplog.get_records("call") if "has lost messages" in each.message]
 
 
 @pytest.fixture(scope="module")
 def single_node(starts_server, tmp_path_factory):
     node = FixedPorts(tmp_path_factory.mktemp("node"), SETTINGS)
-    node.before = NO_RATE_LIMIT
     yield node
     node.kill()
     assert node.complaints() == []
@@ -262,7 +311,8 @@ def single_node(starts_server, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def three_nodes(starts_cluster, tmp_path_factory):
-    with running_cluster(tmp_path_factory.mktemp("cluster"), 3, SETTINGS, proxied=False, before=NO_RATE_LIMIT) as nodes:
+    before = short_server_pages(0)
+    with running_cluster(tmp_path_factory.mktemp("cluster"), 3, SETTINGS, proxied=False, before=before) as nodes:
         yield list(nodes)
         assert nodes.complaints() == []
 
@@ -270,6 +320,7 @@ def three_nodes(starts_cluster, tmp_path_factory):
 @pytest.mark.smoke
 @pytest.mark.parametrize("seed", seeds(range(3)))
 async def test_members_get_exactly_their_messages_from_a_server_that_is_killed(single_node, seed):
+    single_node.kill()
     await compare_with_model([single_node], seed)
 
 

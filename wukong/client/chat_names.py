@@ -27,7 +27,7 @@ def with_history_ids(body: Mapping[str, object]) -> Json:
 
 
 def position_id(sent_id: str, channel_type: int, uid: str) -> str | None:
-    """Return the id under which a user receives the chat that their SEND has named, such as `bob` for `alice@bob`.
+    """Return the id under which a user receives the chat that a SEND has named, such as `bob` for `alice@bob`.
 
     Returns None for an agent's chat with another user, in which the sender has no position.
     """

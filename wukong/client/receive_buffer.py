@@ -6,6 +6,7 @@ are dropped unacknowledged and fetched again later.
 """
 
 import asyncio
+import logging
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from itertools import islice
@@ -15,6 +16,8 @@ import msgspec
 
 from wukong.client.message import Message
 from wukong.client.reorder_buffer import ReorderBuffer
+
+log = logging.getLogger("wukong.client")
 
 OVERFULL_FACTOR: Final = 10
 EVICTION_PROBES_COUNT: Final = 16
@@ -54,12 +57,23 @@ class Delivery(msgspec.Struct, frozen=True, gc=False):
     """0 for messages from the sync provider, which need no RECVACK."""
 
 
+class Checkpoint(msgspec.Struct, frozen=True, gc=False):
+    """What the client knew of a channel at a login. The server may have lost it (docs/design/python-client.md)."""
+
+    position: int = 0
+    seq: int = 0
+    """The highest seq whose message id the client had seen."""
+    message_id: int = 0
+    """The highest of those ids."""
+
+
 class ChannelBuffer:
     """Receive state of one channel: its reorder buffer, and how far the application has read."""
 
     __slots__ = (
-        "change_cursor", "command_seqs", "early_changes", "held_count", "order", "position", "queued_count",
-        "taken_seq", "unchecked_after_seq",
+        "change_cursor", "checkpoint", "command_seqs", "early_changes", "first_followed_seq", "held_count", "lost",
+        "newest_id", "newest_seq", "order", "position", "queued_count", "taken_seq", "unchecked_after_seq",
+        "unconfirmed_seq",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -77,6 +91,24 @@ class ChannelBuffer:
         self.unchecked_after_seq: int | None = None
         # Changes of messages that are not queued yet.
         self.early_changes: tuple[Message, ...] = ()
+        # The lowest seq of a message or hint since the client was opened; 0 if there was none.
+        self.first_followed_seq = 0
+        # The values for the next checkpoint.
+        self.newest_seq = self.newest_id = 0
+        self.checkpoint = Checkpoint()
+        # The checkpoint that the server has lost, until the recovery has found the new position.
+        self.lost: Checkpoint | None = None
+        # A saved position for which the server shows no message. A live message up to this seq is therefore new.
+        self.unconfirmed_seq = 0
+
+    @property
+    def needs_start(self) -> bool:
+        return self.order.position is None and self.lost is None
+
+    def mark_unconfirmed(self) -> None:
+        """Note that the server shows no message at the position, unless a message id can reveal a loss anyway."""
+        if not self.checkpoint.message_id:
+            self.unconfirmed_seq = self.checkpoint.position
 
     @property
     def has_unchecked_messages(self) -> bool:
@@ -93,7 +125,8 @@ class ChannelBuffer:
 
         Applications store it, and other threads may read it.
         """
-        self.position = self.taken_seq if self.queued_count else self.order.position
+        position = self.order.position
+        self.position = self.taken_seq if self.queued_count and position is not None else position
 
 
 class ReceiveBuffer:
@@ -118,6 +151,8 @@ class ReceiveBuffer:
         self.awaits_positions = False
         # Set until missed commands are fetched; live ones are held back.
         self.awaits_commands = False
+        # Whether the client has a sync provider.
+        self.can_fetch = False
         self._commands: dict[int, None] = {}
         self._held_commands: dict[int, tuple[ChannelBuffer, Delivery]] = {}
 
@@ -149,16 +184,64 @@ class ReceiveBuffer:
         self._held_count = 0
         return positions
 
+    def set_checkpoints(self, *, were_checked: bool) -> None:
+        """At each login, remember how far each channel has got.
+
+        were_checked: False if the last catch-up was interrupted. Unchanged channels then keep their checkpoint.
+        """
+        for channel in self.channels.values():
+            channel.unconfirmed_seq = 0
+            position, previous = channel.order.position, channel.checkpoint
+            if position is not None and (were_checked or position != previous.position or not previous.message_id):
+                channel.checkpoint = Checkpoint(position, channel.newest_seq, channel.newest_id)
+
+    def check_id(self, key: BufferKey, seq: int, message_id: int) -> ChannelBuffer:
+        """Record the id of a stored message, and rewind its channel if it reuses a seq. Returns the channel.
+
+        Ids rise within a channel, so a message up to the checkpoint's seq has a higher id only if it is a new one.
+        """
+        channel = self.open_channel(key)
+        if seq <= channel.checkpoint.seq and message_id > channel.checkpoint.message_id:
+            channel = self.rewind(key, seq - 1)
+        # Comparisons cost less than `max`, and this runs for each message.
+        if message_id > channel.newest_id:
+            channel.newest_id = message_id
+        if message_id and seq > channel.newest_seq:
+            channel.newest_seq = seq
+        return channel
+
+    def rewind(self, key: BufferKey, fallback_position: int) -> ChannelBuffer:
+        """Replace a channel whose newest messages the server has lost. Queued messages are still delivered.
+
+        fallback_position: where to continue, unless the recovery can search the history for the first new message.
+        """
+        text = "the server has lost messages of channel %r, as after a restore, so new messages reuse their seqs"
+        log.warning(text, key[0])
+        old, channel = self.channels[key], ChannelBuffer()
+        self.channels[key] = channel
+        channel.order = old.order.copy_after(max(old.checkpoint.position, old.checkpoint.seq))
+        channel.held_count, channel.change_cursor = old.held_count, old.change_cursor
+        channel.first_followed_seq = old.first_followed_seq
+        if self.can_fetch and old.checkpoint.message_id:
+            channel.lost = old.checkpoint
+            self._on_gap(key)
+        else:
+            self.start(key, fallback_position)
+        return channel
+
     def add(self, key: BufferKey, message: Message, connection_number: int) -> bool:
         """Queue a received or synced message for the application, in order of seq. Return False for a duplicate."""
-        channel = self.open_channel(key)
         delivery = Delivery(message, connection_number)
         if not message.message_seq:
             # Not stored on the server, so it has no seq and is never redelivered.
-            self._push(channel, [delivery])
+            self._push(self.open_channel(key), [delivery])
             return True
         if key[2]:
-            return self._add_command(channel, delivery)
+            return self._add_command(self.open_channel(key), delivery)
+        channel = self.check_id(key, message.message_seq, message.message_id)
+        if message.message_seq <= channel.unconfirmed_seq and connection_number:
+            self.rewind(key, message.message_seq - 1)
+            return self.add(key, message, connection_number)
         released = channel.order.add(message.message_seq, delivery)
         if released is not None:
             self._release(key, channel, released, begins=True)
@@ -207,14 +290,15 @@ class ReceiveBuffer:
         for channel, delivery in held.values():
             self._add_command(channel, delivery)
 
-    def sent(self, key: BufferKey, message_seq: int) -> None:
+    def sent(self, key: BufferKey, message_seq: int, message_id: int = 0) -> None:
         """Record the seq of a message that this client sent, so that it does not count as a gap in its channel."""
-        channel = self.open_channel(key)
+        channel = self.check_id(key, message_seq, message_id)
         self._release(key, channel, channel.order.sent(message_seq), begins=True)
 
     def start(self, key: BufferKey, position: int | None = None) -> None:
         channel = self.open_channel(key)
-        self._release(key, channel, channel.order.start(position))
+        if channel.needs_start:
+            self._release(key, channel, channel.order.start(position))
 
     def skip(self, key: BufferKey, seq: int) -> None:
         channel = self.open_channel(key)
@@ -224,9 +308,8 @@ class ReceiveBuffer:
         """After each login's channel list, start channels still without a position at their first received message."""
         self.awaits_positions = False
         for key, channel in list(self.channels.items()):
-            # A channel that is known only by its changes would start at 0, and fetch its whole history.
-            is_followed = channel.change_cursor is not None or channel.unchecked_after_seq is not None
-            if channel.order.position is None and (channel.order.has_waiting or not is_followed):
+            # A channel that is known only by changes or unstored messages would start at 0, and fetch its history.
+            if channel.order.has_waiting:
                 self.start(key)
 
     def _release(
@@ -236,7 +319,7 @@ class ReceiveBuffer:
 
         begins: start the channel if it has no position yet.
         """
-        if begins and channel.order.position is None and not self.awaits_positions:
+        if begins and channel.order.position is None and channel.lost is None and not self.awaits_positions:
             released = channel.order.start()
         self._held_count += channel.order.held_count - channel.held_count
         channel.held_count = channel.order.held_count
@@ -247,8 +330,9 @@ class ReceiveBuffer:
             self._on_gap(key)
 
     def _push(self, channel: ChannelBuffer, deliveries: list[Delivery]) -> None:
-        if deliveries and not channel.queued_count:
-            first_seq = deliveries[0].message.message_seq
+        # A channel without a position can have only unstored messages in the queue.
+        if channel.position is None or (deliveries and not channel.queued_count):
+            first_seq = deliveries[0].message.message_seq if deliveries else 0
             channel.taken_seq = max(channel.taken_seq, first_seq - 1) if first_seq else channel.order.position or 0
         channel.queued_count += len(deliveries)
         channel.set_position()

@@ -106,6 +106,15 @@ class ReorderBuffer(Generic[ItemT]):
         self.position = seq
         return released + self._release()
 
+    def copy_after(self, seq: int) -> "ReorderBuffer[ItemT]":
+        """Return a buffer without a position that knows only the messages after a seq, whether released or waiting."""
+        copy = ReorderBuffer[ItemT]()
+        copy._held = {each: item for each, item in self._held.items() if each > seq}
+        released = range(seq + 1, (self.position or 0) + 1)[:OWN_LIMIT_COUNT]
+        copy._own = {each for each in (*self._own, *released) if each > seq}
+        copy._waiting = sorted([*copy._held, *copy._own])
+        return copy
+
     def _release(self) -> list[ItemT]:
         position = self.position
         if position is None:

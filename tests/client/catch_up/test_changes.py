@@ -347,7 +347,7 @@ async def test_versions_are_used_again_after_a_restore(tmp_path: Path, caplog: p
                 assert await receive(ben) == [("lost", 1, True)]
                 await asyncio.to_thread(restore)
                 chat.may_reconnect.set()
-                await until(lambda: f"from a backup: earlier messages of channel {chat.group}" in caplog.text)
+                await until(lambda: "restored from a backup" in caplog.text)
                 await chat.edit(noon, "one?")
                 assert await receive(ben) == [("one?", 1, True)]
     finally:

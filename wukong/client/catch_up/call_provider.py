@@ -48,6 +48,9 @@ class CallProvider:
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
+        # The page that the last acknowledgement has returned. Another client of the user may acknowledge it, so it
+        # cannot be read again.
+        self._next_commands: list[MessageRow] = []
 
     async def _history(self, channel_id: str, channel_type: int, **fields: object) -> _History:
         return await self._caller.call(_History, "history", _chat_body(channel_id, channel_type, counts=0, **fields))
@@ -77,7 +80,8 @@ class CallProvider:
 
     async def commands(self, limit: int) -> Sequence[Message]:
         with _final_refusals():
-            rows = await self._caller.call(list[MessageRow], "commands", {})
+            rows = self._next_commands or await self._caller.call(list[MessageRow], "commands", {})
+        self._next_commands = []
         # Only an empty page is known to be the last.
         return PartOfPage(replace(row.to_message(), synced=True) for row in rows) if rows else []
 
@@ -85,7 +89,7 @@ class CallProvider:
         # The call also reads the next page, which a repetition would acknowledge unseen. If it has failed, the same
         # commands come again, and the client drops them.
         with suppress(ApiUnavailable), _final_refusals():
-            await self._caller.call(msgspec.Raw, "commands", {"acknowledge": True})
+            self._next_commands = await self._caller.call(list[MessageRow], "commands", {"acknowledge": True})
 
     async def changes(self, channel_id: str, channel_type: int, cursor: str) -> ChangesPage:
         with _final_refusals():

@@ -35,6 +35,8 @@ EVENTS_VERSION: Final = 5
 ENABLE_HINTS: Final = Event("", ENABLE, 0, b'{"enabled":true}')
 VERSIONS_LIMIT_COUNT: Final = 10_000
 """Changed messages whose version is kept for deduplication."""
+REREAD_LIMIT_COUNT: Final = 10_000
+"""Messages of a channel that are checked for changes when the server no longer accepts its cursor."""
 HINT_KINDS: Final = {event_type: kind for kind, event_type in EXTRAS_UPDATED.items()}
 """`Hint.kind` by the type of its EVENT."""
 
@@ -78,8 +80,8 @@ class ChangeFollower:
         self._stale: set[BufferKey] = set()
         self._marked_stale = asyncio.Event()
         self._reads = asyncio.Semaphore(PULLS_LIMIT_COUNT)
-        # By message_id: the highest version that the application has received.
-        self._versions: dict[int, int] = {}
+        # By message_id: the highest version that the application has received, and its time in ms.
+        self._versions: dict[int, tuple[int, int]] = {}
 
     async def load_cursors(self) -> None:
         """Before the first login, ask the change provider where the feed of edits of each known channel ends now."""
@@ -121,9 +123,11 @@ class ChangeFollower:
     def watch(self, key: BufferKey, seq: int) -> None:
         """Begin to follow a channel's edits from this seq, when a message, SENDACK or hint first names the channel.
 
-        Does nothing if the channel has a cursor already.
+        Reads nothing if the channel has a cursor already.
         """
         channel = self._buffer.open_channel(key)
+        if not channel.first_followed_seq or 0 < seq < channel.first_followed_seq:
+            channel.first_followed_seq = seq
         if channel.change_cursor is None and seq:
             channel.mark_unchecked(seq - 1)
             self._mark_stale(key)
@@ -142,9 +146,11 @@ class ChangeFollower:
         if message.sync_once:
             return True
         self.watch((message.channel_id, message.channel_type, False), message.message_seq)
-        if message.version <= self._versions.get(message.message_id, 0):
+        version, updated_at_ms = self._versions.get(message.message_id, (0, 0))
+        # A server that has lost a change gives its version to a later one.
+        if not message.version or (message.version <= version and message.updated_at_ms <= updated_at_ms):
             return not message.is_change
-        self._versions[message.message_id] = message.version
+        self._versions[message.message_id] = message.version, message.updated_at_ms
         if len(self._versions) > VERSIONS_LIMIT_COUNT:
             del self._versions[next(iter(self._versions))]
         return True
@@ -193,20 +199,26 @@ class ChangeFollower:
         while has_more:
             page = await self._read_page(key, channel.change_cursor or "")
             if page.reset_required and channel.change_cursor:
-                log.warning(
-                    "the server was restored from a backup: earlier messages of channel %s may have changed", key[0]
-                )
-                self.forget_versions()
+                self._recheck_followed(key, channel)
             await self._buffer.wait_for_queue()
             for message in page.messages:
                 self._queue_change(key, message)
-            # Set before the history's versions are known, because only a cursor reveals a restore that voids them.
             channel.change_cursor, has_more = page.cursor, page.more
             if not page.cursor and self._listed_cursors is not None:
                 # A call is refused while the user is no member. If they rejoin, the channel begins anew.
                 channel.change_cursor = None
             while channel.unchecked_after_seq is not None:
                 await self._check_history(key, channel, channel.unchecked_after_seq)
+
+    def _recheck_followed(self, key: BufferKey, channel: ChannelBuffer) -> None:
+        """Schedule a search of the history for changes, after a restore or the rule `history` has voided the cursor."""
+        if channel.position is not None:
+            channel.mark_unchecked(channel.position)
+        if channel.first_followed_seq:
+            limit_seq = (channel.position or 0) - REREAD_LIMIT_COUNT
+            if channel.first_followed_seq <= limit_seq:
+                log.warning("edits and recalls of channel %r up to seq %d may have been missed", key[0], limit_seq)
+            channel.mark_unchecked(max(channel.first_followed_seq - 1, limit_seq))
 
     async def _check_history(self, key: BufferKey, channel: ChannelBuffer, after_seq: int) -> None:
         """Queue the changed messages of one page of the history, for a channel that had no cursor when they changed."""

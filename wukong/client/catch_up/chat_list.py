@@ -24,7 +24,7 @@ from wukong.client.errors import ApiRefused
 from wukong.client.message import Message
 from wukong.client.receive_buffer import BufferKey, ReceiveBuffer
 from wukong.client.requests import channel_body
-from wukong.client.sync import ChannelHead
+from wukong.client.sync import ChannelHead, ExactHead
 from wukong.limits import SECOND_MS
 from wukong.protocol.edit_hints import read_ready_epoch
 from wukong.protocol.packets import Event
@@ -55,6 +55,10 @@ class _Entry(msgspec.Struct, frozen=True, gc=False):
     begin_seq: int
     read_seq: int
     cursor: str
+
+    def to_head(self, channel_id: str) -> ExactHead:
+        head = ExactHead(channel_id, self.channel_type, self.last_seq, self.read_seq)
+        return head.with_last_id(self.message.message_id if self.message else 0)
 
 
 class _Page(msgspec.Struct, frozen=True):
@@ -164,7 +168,7 @@ class ChatList:
             log.warning(text, NEWEST_LIMIT_COUNT)
         for key, entry in self._entries.items():
             channel = self._buffer.channels.get(key)
-            if channel is None or channel.order.position is None:
+            if channel is None or channel.needs_start:
                 self._buffer.start(key, await self._find_start(key, entry))
             self._void_positions.pop(key, None)
         self._has_listed = True
@@ -225,7 +229,7 @@ class ChatList:
         return {key: entry.cursor for key, entry in self._entries.items()}
 
     async def channels(self) -> list[ChannelHead]:
-        return [ChannelHead(*key[:2], entry.last_seq, entry.read_seq) for key, entry in self._entries.items()]
+        return [entry.to_head(key[0]) for key, entry in self._entries.items()]
 
     async def pull(self, channel_id: str, channel_type: int, after_seq: int, limit: int) -> Sequence[Message]:
         page = await self.provider.pull(channel_id, channel_type, after_seq, limit)

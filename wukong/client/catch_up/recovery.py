@@ -8,7 +8,9 @@ because the SENDACK of an own message may still fill it. Channels recover concur
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
+from functools import partial
 from random import Random
 from typing import Final, Literal, TypeVar
 
@@ -16,9 +18,17 @@ from wukong.client.backoff import Backoff
 from wukong.client.callbacks import call_function, is_bug
 from wukong.client.errors import SyncRefused, describe_error
 from wukong.client.message import Message
-from wukong.client.provider_timeout import provider_timeout
-from wukong.client.receive_buffer import BufferKey, ReceiveBuffer
-from wukong.client.sync import PAGE_COUNT, ChannelHead, CommandProvider, PartOfPage, SyncProvider, TemporaryRefusal
+from wukong.client.provider_timeout import provider_timeout, restart_provider_timeout
+from wukong.client.receive_buffer import COMMANDS_LIMIT_COUNT, BufferKey, ChannelBuffer, Checkpoint, ReceiveBuffer
+from wukong.client.sync import (
+    PAGE_COUNT,
+    ChannelHead,
+    CommandProvider,
+    ExactHead,
+    PartOfPage,
+    SyncProvider,
+    TemporaryRefusal,
+)
 from wukong.constants import ChannelType
 from wukong.limits import MIB
 
@@ -56,8 +66,14 @@ class Recovery:
     random: Random
     timeout_s: float | None = PROVIDER_TIMEOUT_S
     """For one request to a provider."""
+    has_exact_ids: bool = False
+    """Whether the provider is known to return the server's message ids unchanged."""
 
     def __post_init__(self) -> None:
+        self.buffer.can_fetch = self.provider is not None
+        self._is_catching_up = False
+        # Channels whose last known message has been read again since the login.
+        self._reread: set[BufferKey] = set()
         self._tasks: asyncio.TaskGroup | None = None
         # Per channel: the seq to recover up to, and the running task.
         self._targets: dict[BufferKey, int] = {}
@@ -78,12 +94,43 @@ class Recovery:
     async def load_positions(self) -> None:
         """Before the client is open, set the start position of the channels for which the application gave none."""
         if self.provider is not None:
-            for head in await self.provider.channels():
-                begin = head.last_seq if self.start == "now" else head.start_seq
-                self.buffer.start((head.channel_id, head.channel_type, False), begin)
+            heads = await self.provider.channels()
+            if self._tasks is None:
+                self.buffer.set_checkpoints(were_checked=True)
+            for head in heads:
+                self._start_listed(head, head.last_seq if self.start == "now" else head.start_seq)
         if self.commands is not None and self.start == "now":
-            for row in await self.commands.commands(PAGE_COUNT):
+            await self._discard_commands(self.commands)
+
+    def _start_listed(self, head: ChannelHead, position: int) -> None:
+        """Give a listed channel a position if it has none, and rewind it if the list shows that messages were lost."""
+        self.buffer.start(key := (head.channel_id, head.channel_type, False), position)
+        channel = self.buffer.channels[key]
+        if head.last_seq < channel.checkpoint.position:
+            if isinstance(head, ExactHead):
+                channel = self.buffer.rewind(key, min(head.start_seq, head.last_seq))
+            else:
+                channel.mark_unconfirmed()
+        # The ids of imported messages can be in any order, so an id counts only once the earlier messages have arrived.
+        if isinstance(head, ExactHead) and head.last_seq <= (channel.order.position or 0):
+            self.buffer.check_id(key, head.last_seq, head.last_id)
+
+    async def _discard_commands(self, provider: CommandProvider) -> None:
+        """Mark the waiting commands as known. The server returns a further page only after a confirmation."""
+        count = 0
+        while count <= COMMANDS_LIMIT_COUNT:
+            rows = await provider.commands(PAGE_COUNT)
+            for row in rows:
                 self.buffer.remember_command(row.message_id)
+            if not _may_have_more_commands(rows):
+                return
+            try:
+                await provider.commands_taken(max(row.message_seq for row in rows))
+            except SyncRefused:
+                break
+            restart_provider_timeout()
+            count += len(rows)
+        log.warning('only %d waiting command messages were discarded, so others may arrive despite start="now"', count)
 
     def attach(self, tasks: asyncio.TaskGroup) -> None:
         """After each login, resume fetching known gaps, and hold back new channels and live commands for the catch-up.
@@ -93,7 +140,9 @@ class Recovery:
         self._tasks = tasks
         self._targets.clear()
         self._tasks_by_channel.clear()
-        self.buffer.awaits_positions = self.provider is not None
+        self._reread.clear()
+        self.buffer.set_checkpoints(were_checked=not self._is_catching_up)
+        self.buffer.awaits_positions = self._is_catching_up = self.provider is not None
         self.buffer.awaits_commands = self.commands is not None
         for key in list(self.buffer.channels):
             self.fetch_gap(key)
@@ -113,13 +162,16 @@ class Recovery:
             heads = ()
         targets = {(head.channel_id, head.channel_type, False): head for head in heads}
         for key, head in targets.items():
-            self.buffer.start(key, head.start_seq)
+            self._start_listed(head, head.start_seq)
+            self._targets[key] = max(self._targets.get(key, 0), head.last_seq)
         self.buffer.start_remaining()
-        for key, head in targets.items():
-            self._targets[key] = head.last_seq
-        for key in self.buffer.channels:
-            if key[1] in UNLISTED_TYPES and not key[2] and key not in targets:
+        for key, channel in self.buffer.channels.items():
+            if key[2] or key in targets:
+                continue
+            if key[1] in UNLISTED_TYPES:
                 self._targets[key] = TO_THE_END
+            elif key[1] in (ChannelType.PERSON, ChannelType.GROUP):
+                channel.mark_unconfirmed()
         behind = [key for key in self._targets if self._target(key) is not None]
         remaining = iter(behind)
 
@@ -129,6 +181,7 @@ class Recovery:
 
         assert self._tasks is not None, "recovery needs a connection"
         await asyncio.gather(*(self._tasks.create_task(recover_remaining()) for _ in behind[:BACKLOG_LIMIT_COUNT]))
+        self._is_catching_up = False
 
     async def catch_up_on_commands(self) -> None:
         """After each login, deliver missed command messages, and confirm them once the application has taken them."""
@@ -141,9 +194,7 @@ class Recovery:
                 rows = await self.call_provider("commands", lambda: provider.commands(PAGE_COUNT))
                 if rows:
                     await self._hand_out_commands(provider, rows)
-                # The server limits answers by size too.
-                is_large = sum(len(row.payload) for row in rows) > FULL_BYTES
-                is_full = len(rows) == PAGE_COUNT or is_large or isinstance(rows, PartOfPage)
+                is_full = _may_have_more_commands(rows)
         except SyncRefused as fault:
             log.warning(
                 "cannot fetch the command messages that arrived while the client was offline, skipping them: %s", fault
@@ -163,7 +214,11 @@ class Recovery:
         Does nothing if its task is running already. Without a sync provider the task skips the gap.
         """
         channel = self.buffer.channels.get(key)
-        if self._tasks is None or channel is None or (end := channel.order.gap_end) is None:
+        if self._tasks is None or channel is None:
+            return
+        if channel.lost is not None:
+            self._task_for(key)
+        if (end := channel.order.gap_end) is None:
             return
         # A gap that a command explains won't be filled by a late message: fetch at once.
         commands = self.buffer.channels.get((*key[:2], True))
@@ -190,7 +245,11 @@ class Recovery:
         try:
             await asyncio.sleep(wait_s)
             while (target := self._target(key)) is not None:
-                await self._pull_page(key, target)
+                channel = self.buffer.open_channel(key)
+                if channel.lost is None:
+                    await self._pull_page(key, channel, target)
+                else:
+                    await self._find_new_position(key, channel, channel.lost)
         finally:
             self._tasks_by_channel.pop(key, None)
             self._targets.pop(key, None)
@@ -198,26 +257,52 @@ class Recovery:
     def _target(self, key: BufferKey) -> int | None:
         """Return the seq to recover up to, or None if nothing is missing."""
         channel = self.buffer.channels.get(key)
-        if channel is None or channel.order.position is None:
+        if channel is None:
             return None
+        if channel.order.position is None:
+            return None if channel.lost is None else TO_THE_END
         target = max(self._targets.get(key, 0), channel.order.gap_end or 0)
         return target if target > channel.order.position else None
 
-    async def _pull_page(self, key: BufferKey, target: int) -> None:
+    async def _find_new_position(self, key: BufferKey, channel: ChannelBuffer, lost: Checkpoint) -> None:
+        """Bisect the history of a rewound channel for the last message from before the loss, and continue there."""
+        assert self.provider is not None
+        low, high = 0, lost.seq
+        with suppress(SyncRefused):
+            async with self._pulls:
+                while low < high:
+                    middle = (low + high) // 2
+                    rows = await self.call_provider("history", partial(self.provider.pull, *key[:2], middle, 1))
+                    if rows and rows[0].message_seq <= high and 0 < rows[0].message_id <= lost.message_id:
+                        low = max(rows[0].message_seq, middle + 1)
+                    else:
+                        high = middle
+        channel.lost = None
+        self.buffer.check_id(key, low, lost.message_id)
+        self.buffer.start(key, low)
+        # A waiting message with a lower seq lowers the start, but must not bring the old messages back.
+        self.buffer.skip(key, low)
+
+    async def _pull_page(self, key: BufferKey, channel: ChannelBuffer, target: int) -> None:
         """Fetch one page of a channel's missed messages into the buffer, skipping seqs that the history lacks."""
         channel_id, channel_type, _ = key
         provider = self.provider
-        position = self.buffer.open_channel(key).order.position
+        position = channel.order.position
         assert position is not None
         if provider is None:
             self.warn_without_provider(f"found a gap in the message sequence of channel {channel_id!r}")
             self.buffer.skip(key, target)
             return
+        # The last known message shows whether the server has lost it, even if the channel has grown beyond it since.
+        rereads = self.has_exact_ids and 0 < position == channel.checkpoint.position and key not in self._reread
+        if rereads:
+            self._reread.add(key)
+        after_seq = position - 1 if rereads else position
         page: Sequence[Message] = ()
         try:
             async with self._pulls:
                 page = await self.call_provider(
-                    "history", lambda: provider.pull(channel_id, channel_type, position, PAGE_COUNT)
+                    "history", lambda: provider.pull(channel_id, channel_type, after_seq, PAGE_COUNT)
                 )
                 # Holding the semaphore keeps the pages of thousands of chats from piling up for a slow application.
                 await self.buffer.wait_for_queue()
@@ -229,14 +314,11 @@ class Recovery:
                 channel_id,
                 fault,
             )
-        for message in page:
-            is_command = message.sync_once
-            if self.is_own(message) or (is_command and self.buffer.knows_command(message.message_id)):
-                self.buffer.sent(key, message.message_seq)
-                continue
-            if is_command:
-                self.buffer.remember_command(message.message_id)
-            self.buffer.add(key, message, 0)
+        self._add_page(key, page)
+        if self.buffer.channels.get(key) is not channel:
+            return  # It was rewound, so the page says nothing about the seqs before it.
+        if rereads and not page:
+            channel.mark_unconfirmed()
         if len(page) == PAGE_COUNT or isinstance(page, PartOfPage):
             self.buffer.skip(key, page[-1].message_seq)
         elif target < TO_THE_END:
@@ -245,6 +327,16 @@ class Recovery:
             if page:
                 self.buffer.skip(key, page[-1].message_seq)
             self._targets[key] = 0
+
+    def _add_page(self, key: BufferKey, page: Sequence[Message]) -> None:
+        for message in page:
+            is_command = message.sync_once
+            if self.is_own(message) or (is_command and self.buffer.knows_command(message.message_id)):
+                self.buffer.sent(key, message.message_seq, message.message_id)
+                continue
+            if is_command:
+                self.buffer.remember_command(message.message_id)
+            self.buffer.add(key, message, 0)
 
     async def call_provider(self, what: str, request: Callable[[], Awaitable[T]]) -> T:
         """Call a sync, command or change provider, and retry transient errors without limit. Raises SyncRefused.
@@ -270,3 +362,9 @@ class Recovery:
             # Before the first login, a wrong URL or token is more likely, and `connect` must not hang.
             return self._tasks is None
         return isinstance(error, SyncRefused) or is_bug(error)
+
+
+def _may_have_more_commands(page: Sequence[Message]) -> bool:
+    # The server limits answers by size too.
+    is_large = sum(len(row.payload) for row in page) > FULL_BYTES
+    return len(page) == PAGE_COUNT or is_large or (isinstance(page, PartOfPage) and bool(page))

@@ -18,9 +18,10 @@ BODY_LIMIT_BYTES: Final = MAX_FRAME_BODY_BYTES - KIB
 """The server closes the connection after a larger request."""
 REPEATS_LIMIT_COUNT: Final = 3
 """Repetitions of a call whose outcome is unknown."""
-REPEATABLE_CALLS: Final = frozenset(
-    ("sync", "history", "messages", "changes", "pins", "members", "presence", "search", "edit", "recall")
-)
+REPEATABLE_CALLS: Final = frozenset({
+    "sync", "history", "messages", "changes", "pins", "members", "presence", "search", "blocked", "mutes", "reports",
+    "file_urls", "edit", "recall",
+})  # fmt: skip
 """Reads, and changes that the server applies only once. Repeating another call could undo a newer change."""
 _NO_CALLS: Final = (
     "this server does not support user calls (calls=True); upgrade it, including any proxy nodes, "
@@ -141,6 +142,7 @@ def _error_of(name: str, answer: CallAnswer) -> ApiRefused | ApiUnavailable:
         error = ApiUnavailable("", name, answer.text)
     elif answer.status:
         error = ApiRefused(name, answer.status, answer.status, answer.text)
+        error.retry_after_ms = answer.retry_after_ms
     else:
         # Older versions answer "unknown method", without a status.
         error = ApiRefused(name, 404, 404, _NO_CALLS)
