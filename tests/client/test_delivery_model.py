@@ -66,6 +66,8 @@ class User:
         self.read_seqs = {}
         # Commands are (channel_id, message_id). A restarted program may repeat those of its previous run.
         self.due_commands, self.commands, self.commands_of_run = set(), set(), []
+        # Those from before a run with start="now". If it ends before it has acknowledged them, the next run gets them.
+        self.old_commands = set()
         self.client = self.reader = None
         self.saved = {"positions": {}}
         self.has_network, self.is_reading = asyncio.Event(), asyncio.Event()
@@ -80,7 +82,9 @@ class User:
     async def read(self):
         async for message in self.client:
             if message.sync_once:
-                self.commands.add(command := (message.channel_id, message.message_id))
+                command = message.channel_id, message.message_id
+                if self.start == "now" or command not in self.old_commands:
+                    self.commands.add(command)
                 self.commands_of_run.append(command)
             else:
                 self.received[message.channel_id, message.channel_type].append(message.message_seq)
@@ -96,7 +100,7 @@ class User:
             if not self.calls and chat not in self.saved["positions"]:
                 self.required[chat] -= set(range(seq + 1))
         provider = None if self.calls else HttpSyncProvider(self.admin, self.uid)
-        self.commands_of_run = []
+        self.commands_of_run, self.start = [], start
         self.client = await connect(
             self.address,
             self.uid,
@@ -191,7 +195,7 @@ class Site:
         await self.send_commands(user, None)
         await user.resume(start := self.random.choice(["now", "unread"]))
         if start == "now":
-            user.due_commands.clear()
+            user.old_commands, user.due_commands = user.due_commands, set()
 
     async def reply(self, user, group):
         if user in self.members[group]:

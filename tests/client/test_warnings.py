@@ -43,3 +43,11 @@ async def test_the_servers_hint_is_logged_once_per_client_and_path(warnings):
         await first.remove_subscribers("g", 2, ["ann "])
     paths = [text.split(":")[0].split()[-1] for text in warnings() if "`subscribers`" in text]
     assert paths == ["/channel/subscriber_add", "/channel/subscriber_add", "/channel/subscriber_remove"]
+
+
+@pytest.mark.parametrize("options", [{"start": "unread"}, {"positions": {("g", 2): 1}}])
+async def test_a_start_in_the_past_warns_if_the_client_cannot_fetch_messages(server, warnings, options):
+    connect(server.tcp, "b", calls=True, **options)
+    assert warnings() == []
+    connect(server.tcp, "b", **options)
+    assert ["calls=True" in text for text in warnings()] == [True]

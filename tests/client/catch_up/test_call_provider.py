@@ -5,9 +5,10 @@ from collections.abc import Callable
 
 import pytest
 
+from wukong.api.user_calls.table import CALLS
 from wukong.client import ApiRefused, ApiUnavailable, SyncRefused
 from wukong.client.catch_up.call_provider import CallProvider
-from wukong.client.connection.calls import Caller
+from wukong.client.connection.calls import REPEATABLE_CALLS, Caller
 from wukong.client.connection.wire import CallAnswer
 
 
@@ -45,3 +46,8 @@ async def test_a_former_member_skips_missed_messages_but_a_banned_user_does_not(
     provider, _ = refused_with(403, code)
     with pytest.raises(error):
         await provider.pull("g", 2, 0, 100)
+
+
+def test_the_client_repeats_all_reads_of_the_server() -> None:
+    reads = {name for name, kind in CALLS.items() if not kind.is_change and not kind.is_only_forwarded}
+    assert reads - REPEATABLE_CALLS == set()

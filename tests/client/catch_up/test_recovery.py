@@ -240,3 +240,27 @@ async def test_gap_is_fetched_once(server: FakeServer) -> None:
             recovery.fetch_gap(key)
     assert [delivery.message.message_seq for _, delivery in box._ready] == list(range(1, 10))
     assert server.pulls == [("g", GROUP, 0)]
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+@pytest.mark.parametrize("first_seq", [3, 4, 7])
+@pytest.mark.parametrize("is_own", [False, True])
+async def test_a_message_before_the_list_hides_no_reused_seq(server, first_seq, is_own, is_interrupted):
+    await fill(server, 7)
+    key, rows = ("g", GROUP, False), [as_message(row, "g", GROUP) for row in server.channel("g", GROUP).messages]
+    box = ReceiveBuffer(limit_count=100, channels_limit_count=10, on_gap=lambda _: None)
+    options = {"commands": None, "start": "now", "gap_wait_s": 0, "is_own": lambda _: False, "random": Random(1)}
+    recovery = Recovery(box, provider=server.provider("b"), has_exact_ids=True, **options)
+    # The client has got to seq 5, but the server has kept only two messages.
+    box.sent(key, 5, rows[2].message_id - 1)
+    async with asyncio.TaskGroup() as tasks:
+        recovery.attach(tasks)
+        if is_own:
+            box.sent(key, first_seq, rows[first_seq - 1].message_id)
+        else:
+            box.add(key, rows[first_seq - 1], 1)
+        if is_interrupted:
+            recovery.attach(tasks)
+        await recovery.catch_up()
+    expected = [seq for seq in range(3, 8) if not (is_own and seq == first_seq)]
+    assert [delivery.message.message_seq for _, delivery in box._ready] == expected

@@ -38,6 +38,7 @@ from wukong.client import (
     sign_token,
 )
 from wukong.client.catch_up import chat_list
+from wukong.client.catch_up.call_provider import CallProvider
 from wukong.limits import MAX_BLOCKS_PER_DAY
 
 pytestmark = pytest.mark.slow
@@ -653,6 +654,34 @@ async def test_a_fetched_stream_says_whether_its_text_is_complete(scene: Scene) 
     assert [each.stream_error for each in messages] == ["", "", "", "", "timeout", ""]
 
 
+@pytest.mark.parametrize("is_online", [True, False])
+async def test_a_new_rule_on_history_hides_no_recall_and_repeats_no_edit(scene: Scene, is_online: bool, caplog) -> None:
+    caplog.set_level("WARNING", "wukong.client")
+    await scene.connect()
+    edited, recalled = await scene.write("a"), await scene.write("b")
+    await scene.admin.edit_message(scene.ann, scene.group, GROUP, edited, "c")
+    await scene.take(3)
+    async with contextlib.nullcontext() if is_online else scene.offline():
+        await scene.admin.set_rules(scene.group, history="joined")
+        await scene.admin.recall_message(scene.ann, scene.group, GROUP, recalled)
+    assert [(each.message_id, each.recalled) for each in await scene.take(1)] == [(recalled, True)]
+    assert "restore" not in caplog.text
+
+
+async def test_two_clients_that_acknowledge_in_turns_lose_no_command(scene: Scene) -> None:
+    client = await scene.connect()
+    providers = [CallProvider(client._caller) for _ in range(2)]
+    await until(lambda: not client._received.awaits_commands)
+    await asyncio.gather(*(scene.write(str(number), sync_once=True) for number in range(250)))
+    texts = set()
+    for _ in range(2):
+        for provider in providers:
+            texts |= {each.text for each in await provider.commands(100)}
+        for provider in providers:
+            await provider.commands_taken(0)
+    assert len(texts) == 250
+
+
 async def test_a_daily_limit_is_raised_instead_of_awaited(tmp_path: Path) -> None:
     settings = {**SETTINGS, "wukong": {**SETTINGS["wukong"], "userCalls": ["read", "block"]}}
     with running(tmp_path, settings) as node:
@@ -662,7 +691,7 @@ async def test_a_daily_limit_is_raised_instead_of_awaited(tmp_path: Path) -> Non
             client = await scene.connect()
             with pytest.raises(ApiRefused) as refusal:
                 await client.call("block", {"uid": "another"})
-            assert refusal.value.code == "daily_limit"
+            assert refusal.value.code == "daily_limit" and refusal.value.retry_after_ms > 0
 
 
 async def test_a_huge_number_that_an_earlier_version_has_stored_is_read_as_none(tmp_path: Path) -> None:
