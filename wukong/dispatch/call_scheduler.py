@@ -49,6 +49,7 @@ class Usage:
 
     cpu_s: float = 0.0
     """Unlike the time that passes, it does not grow with the load of the machine."""
+    answer_bytes: int = 0
 
 
 class _Paused(NamedTuple):
