@@ -1,14 +1,19 @@
 import asyncio
 import inspect
+import ssl
 import threading
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Iterable
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import Any, get_type_hints
 
 import msgspec
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
 
+from tests.support.certificates import write_certificate
 from tests.support.fake_server import FOREIGN_BODIES, FakeServer, Request
 from wukong.client import (
     Accepted,
@@ -23,6 +28,7 @@ from wukong.client import (
     Page,
     Route,
     admin_edits,
+    admin_transport,
 )
 
 OK = (200, {"status": 200})
@@ -275,6 +281,35 @@ async def test_redirected_post_names_the_new_address() -> None:
         address = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
         with pytest.raises(ApiRefused, match=f"moved to {address}/im: use that URL"):
             await AdminClient(address).delete_channel("g")
+
+
+@pytest.mark.parametrize(
+    ("host", "scheme", "gets_token"),
+    [("localhost", "https", True), ("localhost", "http", False), ("127.0.0.1", "https", False)],
+)
+async def test_the_token_follows_a_redirect_to_another_origin_only_for_https_on_the_same_host(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host: str, scheme: str, gets_token: bool
+) -> None:
+    cert_file, key_file = write_certificate(tmp_path)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(cert_file, key_file)
+    monkeypatch.setattr(admin_transport, "client_context", lambda: ssl.create_default_context(cafile=cert_file))
+
+    async def check_token(request: web.BaseRequest) -> web.Response:
+        return web.json_response({"status": 200}, status=200 if "token" in request.headers else 401)
+
+    async def redirect(request: web.BaseRequest) -> web.Response:
+        return web.Response(status=307, headers={"Location": new_url + request.path})
+
+    target = RawTestServer(check_token)
+    await target.start_server(ssl=tls if scheme == "https" else None)
+    new_url = f"{scheme}://localhost:{target.port}"
+    async with target, RawTestServer(redirect) as proxy, AdminClient(f"{host}:{proxy.port}", "secret") as admin:
+        if gets_token:
+            await admin.delete_channel("g")
+        else:
+            with pytest.raises(ApiRefused, match=f"moved to {new_url}: use that URL"):
+                await admin.delete_channel("g")
 
 
 CALLS: dict[str, Call] = {

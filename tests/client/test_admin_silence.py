@@ -56,7 +56,18 @@ async def test_new_calls_move_only_when_a_probe_stays_unanswered(slow: SlowNode,
         await until(lambda: admin.base_url == server.url)
         await admin.health()
         slow.finish()
-        assert (set(await calls), len(server.requests)) == ({b"{}"}, 1)
+        assert (set(await calls), len(server.requests), admin.base_url) == ({b"{}"}, 1, server.url)
+
+
+async def test_a_node_that_was_slow_to_reach_stays_but_not_twice_in_a_row(slow: SlowNode, server: FakeServer) -> None:
+    slow.is_frozen = True
+    async with AdminClient([slow.url, server.url], timeout_s=3_600) as admin:
+        for next_url in (slow.url, server.url):
+            call = asyncio.create_task(admin.call("POST", "/slow"))
+            await until(lambda: slow.waiting and admin.base_url == server.url)
+            slow.finish()
+            slow.waiting.clear()
+            assert (await call, admin.base_url) == (b"{}", next_url)
 
 
 async def test_a_node_is_not_silent_while_a_body_arrives(slow: SlowNode, server: FakeServer) -> None:

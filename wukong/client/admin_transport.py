@@ -34,6 +34,7 @@ from wukong.tls import client_context
 
 if TYPE_CHECKING:
     import aiohttp
+    from yarl import URL
 
 log = logging.getLogger("wukong.client")
 
@@ -97,6 +98,9 @@ class AdminTransport:
         self._api_version = api_version
         self.timeout_s = timeout_s
         self._hinted_paths: set[str] = set()
+        # See `_note_response`.
+        self._may_return = False
+        self._has_returned = False
         # Each event loop (another thread, the next `asyncio.run`) needs its own session.
         self._sessions: dict[asyncio.AbstractEventLoop, _Session] = {}
 
@@ -202,8 +206,10 @@ class AdminTransport:
             async with answer:
                 if answer.status >= 500:
                     self._leave_node(url)
-                if answer.method != method:
-                    # Such a redirect turned the request into a GET without a body.
+                else:
+                    self._note_response(url)
+                if answer.method != method or (answer.status == 401 and not _may_get_token(url, answer.url)):
+                    # A redirect has turned the request into a GET without a body, or has removed its token.
                     base_url = str(answer.url.with_query(None)).removesuffix(path)
                     raise ApiRefused(path, 301, 301, f"the API has moved to {base_url}: use that URL")
                 self._store_epoch(answer.headers.get(EPOCH_HEADER, ""))
@@ -243,7 +249,7 @@ class AdminTransport:
             detectors[url] = SilenceDetector(
                 url,
                 is_needed=lambda: len(self._urls) > 1 and url == self.base_url,
-                on_silence=lambda: self._leave_node(url),
+                on_silence=lambda: self._leave_silent_node(url),
             )
         return detectors[url]
 
@@ -263,11 +269,26 @@ class AdminTransport:
         if url == self.base_url and url in self._urls:
             self.base_url = self._urls[(self._urls.index(url) + 1) % len(self._urls)]
 
+    def _leave_silent_node(self, url: str) -> None:
+        self._may_return = not self._has_returned
+        self._leave_node(url)
+
+    def _note_response(self, url: str) -> None:
+        """Return to a node that seemed silent if it responds before any other node, but not twice in a row.
+
+        A slow DNS lookup looks like silence, and would delay a connection to the next node just as much.
+        """
+        self._has_returned = self._may_return and url != self.base_url
+        self._may_return = False
+        if self._has_returned:
+            self.base_url = url
+
     async def _open_session(self, loop: asyncio.AbstractEventLoop) -> _Session:
         import aiohttp
 
         connector = aiohttp.TCPConnector(limit=0, limit_per_host=CONNECTIONS_LIMIT_COUNT, ssl=client_context())
-        session = _Session(aiohttp.ClientSession(connector=connector), {}, self._close_with_loop(loop))
+        http = aiohttp.ClientSession(connector=connector, middlewares=[_protect_token])
+        session = _Session(http, {}, self._close_with_loop(loop))
         self._sessions[loop] = session
         await anext(session.closer)
         for ended in [each for each in list(self._sessions) if each.is_closed()]:
@@ -337,6 +358,24 @@ class AdminTransport:
     def _store_epoch(self, header: str) -> None:
         if header.isdecimal():
             self.content_epoch = int(header)
+
+
+async def _protect_token(
+    request: "aiohttp.ClientRequest", send: "aiohttp.ClientHandlerType"
+) -> "aiohttp.ClientResponse":
+    """Remove the token after a redirect to another server. aiohttp does that only for standard headers."""
+    if not _may_get_token(_requested_url.get(), request.url):
+        request.headers.popall("token", None)
+    return await send(request)
+
+
+def _may_get_token(node_url: str, target: "URL") -> bool:
+    """Whether a URL has a node's origin, or uses HTTPS on the node's host."""
+    from yarl import URL
+
+    node = URL(node_url)
+    is_same_service = (target.scheme, target.port) == (node.scheme, node.port)
+    return target.raw_host == node.raw_host and (is_same_service or target.scheme == "https")
 
 
 def decode_status(content: bytes) -> Status:

@@ -265,6 +265,24 @@ timedTest("a node that answers probes with any status stays, even if the event l
   assert.deepEqual([takeHosts(server), clock.timers.size], ["aaaaa", 0]);
 });
 
+timedTest("a node that was slow to reach stays, but not twice in a row", async (clock, context) => {
+  const server = serve(context, undefined, CLUSTER);
+  let hosts = "";
+  for (const delayMs of [5_000, 1, 5_000, 5_000, 1]) {
+    server.answer = () => new Promise((resolve) => setTimeout(() => resolve(OK), delayMs));
+    await Promise.all([server.api.channel({}), clock.pass(7_000)]);
+    hosts += takeHosts(server)[0];
+  }
+  assert.equal(hosts, "aaaab");
+});
+
+timedTest("requests and probes avoid the cache of Next.js without the option cache", async (clock, context) => {
+  const { mock } = context.mock.method(globalThis, "fetch", (_, init) => hang(init));
+  await clock.untilRejection(new WukongApi(CLUSTER).channel({}), /timeout/);
+  const options = mock.calls.map(({ arguments: [, init] }) => [init.next?.revalidate, "cache" in init]);
+  assert.deepEqual(options, Array(2).fill([0, false]));
+});
+
 timedTest("a node is not probed while a body arrives", async (clock, context) => {
   const { readable, writable } = new TransformStream();
   const server = serveInTurn(context, () => new Response(readable, { status: 400 }));

@@ -4,6 +4,8 @@
 const TICK_MS = 100;
 const PROBE_AFTER_TICKS = 10;
 const LEAVE_AFTER_TICKS = 20;
+/** Next.js can answer a repeated request from its cache, even a POST. Older Cloudflare Workers reject `cache`. */
+export const UNCACHED = { next: { revalidate: 0 } };
 
 /** While requests wait, it probes a node that sends nothing, and calls `onSilence` if the probe gets no response. */
 export class SilenceDetector {
@@ -74,7 +76,7 @@ export class SilenceDetector {
     this.#probe = new AbortController();
     try {
       // fetch uses a connection on which no request waits.
-      await fetch(`${this.#url}/healthz`, { redirect: "manual", signal: this.#probe.signal });
+      await fetch(`${this.#url}/healthz`, { ...UNCACHED, redirect: "manual", signal: this.#probe.signal });
       // Any status counts, because an older server or a proxy may not know this path.
       this.reset();
     } catch {

@@ -1,6 +1,6 @@
 /** HTTP requests to the nodes of a cluster, with time limits, failover and retries. */
 import { ApiError } from "./errors.js";
-import { SilenceDetector } from "./silence.js";
+import { SilenceDetector, UNCACHED } from "./silence.js";
 
 const STORE_FULL = 507;
 /** A timer with a longer delay fires immediately. */
@@ -62,13 +62,16 @@ export class Transport {
   readonly #detectors: readonly SilenceDetector[];
   /** Index of the node that gets the next request. */
   #current = 0;
+  /** See `#noteResponse`. */
+  #mayReturn = false;
+  #hasReturned = false;
 
   constructor(urls: readonly string[], token: string, timeoutMs: number) {
     this.#urls = urls;
     this.#token = token;
     this.#timeoutMs = timeoutMs;
     this.#detectors =
-      urls.length > 1 ? urls.map((url, index) => new SilenceDetector(url, () => this.#leaveNode(index))) : [];
+      urls.length > 1 ? urls.map((url, index) => new SilenceDetector(url, () => this.#leaveSilentNode(index))) : [];
   }
 
   /**
@@ -83,6 +86,7 @@ export class Transport {
       const checksHealth = request.prefersHealthyNode && this.#urls.length > 1 && attempt <= this.#urls.length;
       const result = await this.#attempt(index, request, checksHealth);
       if ("response" in result) {
+        this.#noteResponse(index);
         return result;
       }
       const { status } = result.error;
@@ -90,6 +94,7 @@ export class Transport {
       isOutcomeUnknown ||= result.isSent && !isRefused;
       const error = Object.assign(result.error, { isOutcomeUnknown });
       if (isRefused) {
+        this.#noteResponse(index);
         throw error;
       }
       this.#leaveNode(index);
@@ -137,6 +142,25 @@ export class Transport {
   #leaveNode(index: number): void {
     if (index === this.#current) {
       this.#current = (index + 1) % this.#urls.length;
+    }
+  }
+
+  #leaveSilentNode(index: number): void {
+    if (index === this.#current) {
+      this.#mayReturn = !this.#hasReturned;
+      this.#leaveNode(index);
+    }
+  }
+
+  /**
+   * Returns to a node that seemed silent if it responds before any other node, but not twice in a row. A slow DNS lookup
+   * looks like silence, and would delay a connection to the next node just as much.
+   */
+  #noteResponse(index: number): void {
+    this.#hasReturned = this.#mayReturn && index !== this.#current;
+    this.#mayReturn = false;
+    if (this.#hasReturned) {
+      this.#current = index;
     }
   }
 
@@ -209,7 +233,7 @@ export class Transport {
     detector?.beginRequest();
     try {
       // A redirect would take the token to another address.
-      const response = await fetch(url, { ...init, redirect: "manual", signal: controller.signal });
+      const response = await fetch(url, { ...init, ...UNCACHED, redirect: "manual", signal: controller.signal });
       detector?.reset();
       if (isStreamed && response.ok) {
         return { response, text: "" };
