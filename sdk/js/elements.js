@@ -1188,31 +1188,41 @@ async function loadAsScript(error) {
   return findLoaded();
 }
 
-// src/elements/chat-rows.ts
-var STEP_COUNT = 25;
-function selectRows(viewport, chatsCount) {
-  const topIndex = Math.min(viewport.topIndex, Math.max(chatsCount - viewport.count, 0));
-  const stepIndex = topIndex - topIndex % STEP_COUNT;
-  return [Math.max(stepIndex - STEP_COUNT, 0), Math.min(stepIndex + viewport.count + 2 * STEP_COUNT, chatsCount)];
-}
-function describeLastMessage({ client, words, notices }, chat) {
-  const { lastMessage: message, id, typing, isLoaded, isOpen, error } = chat;
-  if (typing.length > 0) {
-    return words.get("typing");
-  }
-  if (!message) {
-    const isKnown = !error && (isOpen ? isLoaded : client.isLoaded);
-    return isKnown ? words.get("noMessages") : "";
-  }
-  const text = words.summarize(message);
-  if (message.state === "failed" || message.isSending && notices.isBanned) {
-    return words.get("preview", { name: words.get("notSent"), text });
-  }
-  if (message.fromUid === client.uid) {
-    return words.get("ownPreview", { text });
-  }
-  const hasName = message.fromUid && message.fromUid !== id;
-  return hasName ? words.get("preview", { name: words.nameUser(message.fromUid), text }) : text;
+// src/file-content.ts
+var IMAGE = 2;
+var FILE = 8;
+var TYPES_BY_SUFFIX = new Map(
+  Object.entries({
+    apng: "image/apng",
+    avif: "image/avif",
+    bmp: "image/bmp",
+    gif: "image/gif",
+    ico: "image/x-icon",
+    jpeg: "image/jpeg",
+    jpg: "image/jpeg",
+    png: "image/png",
+    webp: "image/webp",
+    aac: "audio/aac",
+    flac: "audio/flac",
+    m4a: "audio/mp4",
+    mp3: "audio/mpeg",
+    oga: "audio/ogg",
+    ogg: "audio/ogg",
+    opus: "audio/ogg",
+    wav: "audio/wav",
+    weba: "audio/webm",
+    m4v: "video/mp4",
+    mov: "video/quicktime",
+    mp4: "video/mp4",
+    ogv: "video/ogg",
+    webm: "video/webm"
+  })
+);
+
+// src/client/content.ts
+var TEXT = 1;
+function isOfBot(message) {
+  return message.isBot ?? (message.isStreaming || message.streamed !== void 0);
 }
 
 // src/elements/text-model/characters.ts
@@ -1252,6 +1262,478 @@ function countCommonStart(one, other) {
     count++;
   }
   return count;
+}
+
+// src/elements/text-model/links.ts
+var ADDRESS_LIMIT_CHARS = 4096;
+var LINKS_LIMIT_COUNT = 100;
+var INNER_ADDRESSES_LIMIT_COUNT = 3;
+var HOST_LIMIT_CHARS = 260;
+var SAFE_PROTOCOLS = ["http:", "https:", "mailto:"];
+var CANDIDATE = new RegExp(
+  `https?://[!#-;=?-[\\]-_a-~\\p{L}\\p{N}\\p{M}\xB7\u30FB\u2013\\u200c]{0,${ADDRESS_LIMIT_CHARS}}`,
+  "iuy"
+);
+var LAST_CHARACTER = /[\p{L}\p{N}\p{M}\udc00-\udfff_/#=&%+~)\]-]/u;
+var NEXT_ADDRESS = /(?<=[^!-~]|[,;|])https?:\/\//i;
+var CHANGE_OF_SCRIPT = new RegExp(`(?<=[a-z\\d])${UNSPACED_LETTER.source}`, "iu");
+var SIGN_OF_ADDRESS = /[/=&#_%]|[.?]\w/g;
+var ENDS_WITH_HOST_OR_EXTENSION = /^https?:\/\/[^/?#]*$|\.[a-z]{2,5}$/i;
+function readAddress(text, offset) {
+  CANDIDATE.lastIndex = offset;
+  const candidate = CANDIDATE.exec(text)?.[0] ?? "";
+  const isInSentence = UNSPACED_LETTER.test(text[offset - 1] ?? "") || WIDE_PUNCTUATION.test(text[offset + candidate.length] ?? "");
+  const [single = ""] = candidate.split(NEXT_ADDRESS, 1);
+  if (single.split("://", INNER_ADDRESSES_LIMIT_COUNT + 3).length > INNER_ADDRESSES_LIMIT_COUNT + 2) {
+    return "";
+  }
+  const address = trimPunctuation(cutUnspacedWords(cutAtUnpairedBracket(single), isInSentence));
+  return address.length <= ADDRESS_LIMIT_CHARS && URL.canParse(address) ? address : "";
+}
+function cutAtUnpairedBracket(address) {
+  const opened = [];
+  for (const { 0: bracket, index } of address.matchAll(/[()[\]]/g)) {
+    if ("([".includes(bracket)) {
+      opened.push(index);
+    } else if (opened.pop() === void 0) {
+      return address.slice(0, index);
+    }
+  }
+  return address.slice(0, opened[0]);
+}
+function cutUnspacedWords(address, isInSentence) {
+  const start = [...address.matchAll(SIGN_OF_ADDRESS)].at(-1)?.index ?? 0;
+  const change = address.slice(start).search(CHANGE_OF_SCRIPT);
+  const head = address.slice(0, start + change);
+  return change >= 0 && (isInSentence || ENDS_WITH_HOST_OR_EXTENSION.test(head)) ? head : address;
+}
+function trimPunctuation(address) {
+  let end = address.length;
+  while (end > 0 && !LAST_CHARACTER.test(address.charAt(end - 1))) {
+    end--;
+  }
+  return address.slice(0, end);
+}
+function findAddresses(text) {
+  const spans = [];
+  const scheme = /https?:\/\//gi;
+  for (let count = 0; count < LINKS_LIMIT_COUNT; count++) {
+    const offset = scheme.exec(text)?.index;
+    if (offset === void 0) {
+      break;
+    }
+    const { length } = readAddress(text, offset);
+    if (length > 0) {
+      spans.push({ offset, length });
+      scheme.lastIndex = offset + length;
+    }
+  }
+  return spans;
+}
+function checkLink(address, text) {
+  const url = URL.canParse(address) ? new URL(address) : void 0;
+  const host = url?.protocol === "mailto:" ? url.pathname : url?.host;
+  if (!url || !SAFE_PROTOCOLS.includes(url.protocol) || !host || host.length > HOST_LIMIT_CHARS) {
+    return void 0;
+  }
+  const isEvident = [text, `mailto:${text}`].includes(address) && !url.username && !url.password;
+  return { href: url.href, host: isEvident ? void 0 : host };
+}
+
+// src/elements/text-model/parts.ts
+var INLINE_KINDS = ["emphasis", "strong", "struck", "code", "mention", "link"];
+var FOREIGN_KINDS = ["mention", "link", "code", "codeBlock"];
+var LEADING_NAMES = /^\s*(?:@\S+\s+){1,100}/;
+function findEnd({ offset, length }) {
+  return offset + length;
+}
+function overlaps(one, other) {
+  return one.offset < findEnd(other) && other.offset < findEnd(one);
+}
+function replaceSpans(text, spans, replace) {
+  let position = 0;
+  const pieces = spans.toSorted((a, b) => a.offset - b.offset).flatMap((span) => {
+    const before = text.slice(position, span.offset);
+    position = findEnd(span);
+    return [before, replace(text.slice(span.offset, position), span)];
+  });
+  return [...pieces, text.slice(position)].filter((each) => each !== "");
+}
+function toPlainText(parts) {
+  const toText = (part) => toPlainText(part.parts) + (INLINE_KINDS.includes(part.kind) ? "" : " ");
+  return parts.map((part) => typeof part === "string" ? part : toText(part)).join("");
+}
+function findDirection(parts) {
+  for (const part of parts) {
+    const direction = typeof part === "string" ? findOwnDirection(part.replace(LEADING_NAMES, "")) : !FOREIGN_KINDS.includes(part.kind) && findDirection(part.parts);
+    if (direction) {
+      return direction;
+    }
+  }
+  return void 0;
+}
+function findOwnDirection(text) {
+  const letter = /\p{L}/u.exec(text)?.[0];
+  return letter === void 0 ? void 0 : RIGHT_TO_LEFT.test(letter) ? "rtl" : "ltr";
+}
+function toSummary(parts) {
+  const line = toLine(toPlainText(parts).trim().replace(/\s+/g, " "));
+  if (!RIGHT_TO_LEFT.test(line)) {
+    return line;
+  }
+  const direction = findDirection(parts);
+  if (direction === findOwnDirection(line) || !direction) {
+    return isolate(line);
+  }
+  return isolate((direction === "rtl" ? "\u200F" : "\u200E") + line);
+}
+
+// src/elements/text-model/mentions.ts
+var MENTIONS_LIMIT_COUNT = 100;
+var SIGNS_LIMIT_COUNT = 1e3;
+var NAME_LIMIT_CHARS = 256;
+var WORD_START = /^[-.]?[\p{L}\p{N}\p{M}_]/u;
+var EVERYBODY = "@";
+function listMentioned({ mention }) {
+  const uids = Array.isArray(mention?.uids) ? mention.uids.slice(0, MENTIONS_LIMIT_COUNT) : [];
+  const isUid = (uid) => typeof uid === "string" && uid.length <= NAME_LIMIT_CHARS && uid !== "" && uid !== EVERYBODY;
+  return [...uids.filter(isUid), ...mention?.all ? [EVERYBODY] : []];
+}
+function readRanges(text, content) {
+  const ranges = content.mention?.ranges;
+  if (!Array.isArray(ranges)) {
+    return [];
+  }
+  const uids = listMentioned(content);
+  const mentions = [];
+  for (const range of ranges.slice(0, MENTIONS_LIMIT_COUNT)) {
+    const { uid = EVERYBODY, offset, length } = range ?? {};
+    const mention = { uid, offset, length };
+    if (uids.includes(uid) && coversName(text, mention) && !mentions.some((each) => overlaps(each, mention))) {
+      mentions.push(mention);
+    }
+  }
+  return mentions;
+}
+function coversName(text, span) {
+  const { offset, length } = span;
+  if (!Number.isInteger(offset) || !Number.isInteger(length) || length < 2 || length > NAME_LIMIT_CHARS + 1) {
+    return false;
+  }
+  const end = findEnd(span);
+  const isInside = text[offset] === "@" && end <= text.length;
+  return isInside && !/[\n\r]|[\ud800-\udbff]$/.test(text.slice(offset, end)) && !continuesWord(text, end);
+}
+function continuesWord(text, position) {
+  const next = WORD_START.exec(text.slice(position, position + 3))?.[0];
+  return next !== void 0 && !UNSPACED_LETTER.test(text[position - 1] + next);
+}
+function indexNames(uids, nameOf) {
+  const names = /* @__PURE__ */ new Map();
+  for (const uid of new Set(uids)) {
+    const own = [nameOf(uid), ...uid === EVERYBODY ? ["all", "\u6240\u6709\u4EBA"] : [uid]];
+    for (const name of new Set(own.map((each) => each.toLowerCase()))) {
+      names.set(name, [...names.get(name) ?? [], uid]);
+    }
+  }
+  return names;
+}
+function findNames(text, names) {
+  const lengths = [...new Set([...names.keys()].map((name) => name.length + 1))].sort((a, b) => b - a);
+  const addresses = findAddresses(text);
+  const sign = /(?<!\w)@/g;
+  const found = [];
+  for (let count = 0; count < SIGNS_LIMIT_COUNT && found.length < MENTIONS_LIMIT_COUNT; count++) {
+    const offset = sign.exec(text)?.index;
+    if (offset === void 0) {
+      break;
+    }
+    const findUids = (length2) => names.get(text.slice(offset + 1, offset + length2).toLowerCase());
+    const length = lengths.find((each) => findUids(each) && coversName(text, { offset, length: each }));
+    if (length && !addresses.some((each) => overlaps(each, { offset, length }))) {
+      found.push({ offset, length, uids: findUids(length) ?? [] });
+      sign.lastIndex = offset + length;
+    }
+  }
+  return found;
+}
+function matchNames(text, names) {
+  const usesCounts = /* @__PURE__ */ new Map();
+  return findNames(text, names).map(({ offset, length, uids }) => {
+    const usesCount = usesCounts.get(uids) ?? 0;
+    usesCounts.set(uids, usesCount + 1);
+    return { offset, length, uid: uids[usesCount % uids.length] };
+  });
+}
+function matchTypedNames(text, names) {
+  return findNames(text, names).flatMap(({ offset, length, uids: [uid, namesake] }) => {
+    const mayGoOn = [-1, 0].every((step) => UNSPACED_LETTER.test(text[offset + length + step] ?? ""));
+    return uid && !namesake && (!mayGoOn || uid === EVERYBODY) ? [{ offset, length, uid }] : [];
+  });
+}
+function toMentionField(mentions) {
+  const sorted = mentions.toSorted((a, b) => a.offset - b.offset).slice(0, MENTIONS_LIMIT_COUNT);
+  const uids = new Set(sorted.map((each) => each.uid));
+  const hasAll = uids.delete(EVERYBODY);
+  const ranges = sorted.map(({ uid, offset, length }) => ({ ...uid !== EVERYBODY && { uid }, offset, length }));
+  return ranges.length > 0 ? { ...hasAll && { all: 1 }, ...uids.size > 0 && { uids: [...uids] }, ranges } : void 0;
+}
+
+// src/elements/composer/writing.ts
+var BLANK = { text: "", picks: [] };
+function movePicks(picks, distance) {
+  return picks.map((pick) => ({ ...pick, offset: pick.offset + distance }));
+}
+function replaceSpan({ text, picks }, span, inserted) {
+  const before = picks.filter((pick) => findEnd(pick) <= span.offset);
+  const after = picks.filter((pick) => pick.offset >= findEnd(span));
+  return {
+    text: text.slice(0, span.offset) + inserted.text + text.slice(findEnd(span)),
+    picks: [
+      ...before,
+      ...movePicks(inserted.picks, span.offset),
+      ...movePicks(after, inserted.text.length - span.length)
+    ]
+  };
+}
+function followInput(writing, text, caret) {
+  const old = writing.text;
+  let keptCount = 0;
+  while (keptCount < Math.min(old.length, text.length - caret) && old.at(-1 - keptCount) === text.at(-1 - keptCount)) {
+    keptCount++;
+  }
+  const [oldEnd, end] = [old.length - keptCount, text.length - keptCount];
+  const offset = countCommonStart(old.slice(0, oldEnd), text.slice(0, end));
+  return replaceSpan(writing, { offset, length: oldEnd - offset }, { text: text.slice(offset, end), picks: [] });
+}
+function writeMention(uid, name) {
+  const written = `@${name.trim().replace(/\s+/g, " ")}`;
+  return { text: `${written} `, picks: [{ uid, offset: 0, length: written.length }] };
+}
+function joinWritings(first, second) {
+  const text = first.text && second.text ? `${first.text}
+` : first.text;
+  return replaceSpan({ ...first, text }, { offset: text.length, length: 0 }, second);
+}
+function toContent({ text, picks }, names) {
+  const content = text.trim();
+  const named = matchTypedNames(content, names);
+  const isExtended = (pick) => named.some((each) => each.offset === pick.offset && each.length > pick.length);
+  const moved = movePicks(picks, text.trimStart().length - text.length);
+  const picked = moved.filter((pick) => coversName(content, pick) && !isExtended(pick));
+  const typed = named.filter((each) => !picked.some((pick) => overlaps(pick, each)));
+  return { type: TEXT, content, mention: toMentionField([...picked, ...typed]) };
+}
+
+// src/elements/composer/draft.ts
+var EDITS_LIMIT_COUNT = 10;
+var draftsByClient = /* @__PURE__ */ new WeakMap();
+function createDrafts(client) {
+  const drafts = /* @__PURE__ */ new Map();
+  draftsByClient.set(client, drafts);
+  client.on("state", ({ state }) => {
+    if (state === "stopped") {
+      for (const draft of drafts.values()) {
+        draft.clear();
+      }
+    }
+  });
+  return drafts;
+}
+function getDraft(client, chat) {
+  const drafts = draftsByClient.get(client) ?? createDrafts(client);
+  const draft = drafts.get(chat) ?? new Draft();
+  drafts.set(chat, draft);
+  return draft;
+}
+function isHeldUp(client, chat) {
+  const draft = draftsByClient.get(client)?.get(chat);
+  return draft?.queued.some((each) => each.needsConsent) ?? false;
+}
+function isChanged({ original, writing }) {
+  const describe = ({ text, picks }) => JSON.stringify([text.trim(), picks.map((pick) => pick.uid).sort()]);
+  return describe(writing) !== describe(original);
+}
+var Draft = class {
+  files = [];
+  isFullSize = false;
+  /** The files that the user has sent, while they are in the outbox. */
+  queued = [];
+  recording;
+  replyTo;
+  /** Describes why the last file or recording was not added. */
+  problem;
+  #listeners = /* @__PURE__ */ new Set();
+  #newWriting = BLANK;
+  #editing;
+  /** Corrections that a reply or another edit has interrupted, the latest last. */
+  #waitingEdits = [];
+  get editing() {
+    return this.#editing;
+  }
+  /** The text in the field, with its mentions. */
+  get writing() {
+    return this.#editing?.writing ?? this.#newWriting;
+  }
+  set writing(writing) {
+    if (this.#editing) {
+      this.#editing.writing = writing;
+    } else {
+      this.#newWriting = writing;
+    }
+  }
+  get isEmpty() {
+    return !this.writing.text.trim() && (Boolean(this.#editing) || this.files.length === 0);
+  }
+  /** Whether a file that the user has sent still waits for its check. */
+  get awaitsCheck() {
+    return this.queued.some((each) => each.check);
+  }
+  /** Calls the listener after each change that no action of the user causes. Returns a function that ends this. */
+  subscribe(listener) {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
+  }
+  notify = () => {
+    for (const listener of this.#listeners) {
+      listener();
+    }
+  };
+  discardRecording() {
+    this.recording?.stop();
+    this.recording = void 0;
+  }
+  beginReply(message) {
+    this.#interruptEdit();
+    this.replyTo = message;
+  }
+  /** Begins an edit, or continues the message's unfinished one. original: its text with its mentions. */
+  beginEdit(message, original) {
+    this.#interruptEdit();
+    const waiting = this.#waitingEdits.find((each) => each.message.messageId === message.messageId);
+    this.#waitingEdits = this.#waitingEdits.filter((each) => each !== waiting);
+    this.#editing = waiting ?? { message, original, writing: original };
+  }
+  /** Drops the edit in the field, or else the quote of the new message. */
+  cancel() {
+    if (!this.takeEdit()) {
+      this.replyTo = void 0;
+      this.#resumeEdit();
+    }
+  }
+  /** Ends the edit in the field, and returns it. */
+  takeEdit() {
+    const edit = this.#editing;
+    if (edit) {
+      this.#editing = void 0;
+      this.#resumeEdit();
+    }
+    return edit;
+  }
+  /** Removes the new message, and returns it. */
+  takeMessage() {
+    const taken = { writing: this.#newWriting, files: this.files, isFullSize: this.isFullSize, replyTo: this.replyTo };
+    this.#newWriting = BLANK;
+    this.problem = this.files.length > 0 ? this.problem : void 0;
+    this.files = [];
+    this.isFullSize = false;
+    this.replyTo = void 0;
+    this.#resumeEdit();
+    return taken;
+  }
+  /** Takes back a message that has failed. Its quote returns unless the user has begun another message. */
+  restoreMessage(writing, replyTo) {
+    if (!this.#newWriting.text) {
+      this.replyTo ??= replyTo;
+    }
+    this.#newWriting = joinWritings(this.#newWriting, writing);
+  }
+  /** Takes back files that the outbox has rejected for their GPS location, so that the field asks for consent. */
+  restoreForConsent({ files, isFullSize }) {
+    this.files.push(...files.map((each) => ({ ...each, needsConsent: true })));
+    this.isFullSize ||= isFullSize;
+  }
+  removeFiles(removed) {
+    this.files = this.files.filter((each) => !removed.includes(each));
+    this.isFullSize &&= this.files.some((each) => each.mayShrink);
+  }
+  /** Takes back an edit that has failed. */
+  restoreEdit(edit) {
+    if (this.#editing) {
+      this.#keepEdit(edit);
+    } else {
+      this.#editing = edit;
+    }
+  }
+  clear() {
+    this.#editing = void 0;
+    this.#waitingEdits = [];
+    this.queued = [];
+    this.discardRecording();
+    this.takeMessage();
+    this.problem = void 0;
+  }
+  /** Follows the quoted and the edited messages, so that no recalled or erased words are shown or sent again. */
+  follow(chat) {
+    this.replyTo &&= findCurrent(chat, { ...this.replyTo, text: "", image: void 0, file: void 0 });
+    this.#waitingEdits = this.#waitingEdits.filter((each) => findCurrent(chat, each.message));
+    if (this.#editing && !findCurrent(chat, this.#editing.message)) {
+      this.takeEdit();
+    }
+  }
+  #interruptEdit() {
+    if (this.#editing && isChanged(this.#editing)) {
+      this.#keepEdit(this.#editing);
+    }
+    this.#editing = void 0;
+  }
+  #keepEdit(edit) {
+    this.#waitingEdits = [...this.#waitingEdits, edit].slice(-EDITS_LIMIT_COUNT);
+  }
+  /** Returns to the latest waiting edit, unless the user has begun a new message. */
+  #resumeEdit() {
+    if (!this.replyTo && !this.#newWriting.text && this.files.length === 0) {
+      this.#editing ??= this.#waitingEdits.pop();
+    }
+  }
+};
+function findCurrent(chat, message) {
+  const { messages } = chat;
+  const current = messages.findLast((each) => each.messageId === message.messageId);
+  if (current) {
+    return current.isRemoved ? void 0 : current;
+  }
+  const isOlder = chat.hasOlder && message.messageSeq < (messages[0]?.messageSeq ?? 0);
+  const isNewer = chat.hasNewer && message.messageSeq > (messages.at(-1)?.messageSeq ?? 0);
+  return isOlder || isNewer || !chat.isLoaded ? message : void 0;
+}
+
+// src/elements/chat-rows.ts
+var STEP_COUNT = 25;
+function selectRows(viewport, chatsCount) {
+  const topIndex = Math.min(viewport.topIndex, Math.max(chatsCount - viewport.count, 0));
+  const stepIndex = topIndex - topIndex % STEP_COUNT;
+  return [Math.max(stepIndex - STEP_COUNT, 0), Math.min(stepIndex + viewport.count + 2 * STEP_COUNT, chatsCount)];
+}
+function describeLastMessage({ client, words, notices }, chat) {
+  const { lastMessage: message, id, typing, isLoaded, isOpen, error } = chat;
+  if (typing.length > 0) {
+    return words.get("typing");
+  }
+  if (!message) {
+    const isKnown = !error && (isOpen ? isLoaded : client.isLoaded);
+    return isKnown ? words.get("noMessages") : "";
+  }
+  const text = words.summarize(message);
+  const isStuck = message.isSending && (notices.isBanned || isHeldUp(client, chat));
+  if (message.state === "failed" || isStuck) {
+    return words.get("preview", { name: words.get("notSent"), text });
+  }
+  if (message.fromUid === client.uid) {
+    return words.get("ownPreview", { text });
+  }
+  const hasName = message.fromUid && message.fromUid !== id;
+  return hasName ? words.get("preview", { name: words.nameUser(message.fromUid), text }) : text;
 }
 
 // src/elements/dom.ts
@@ -1475,130 +1957,6 @@ function handleListKey(event, selector, goToEnd) {
     event.preventDefault();
     goToEnd();
   }
-}
-
-// src/elements/text-model/parts.ts
-var INLINE_KINDS = ["emphasis", "strong", "struck", "code", "mention", "link"];
-var FOREIGN_KINDS = ["mention", "link", "code", "codeBlock"];
-var LEADING_NAMES = /^\s*(?:@\S+\s+){1,100}/;
-function findEnd({ offset, length }) {
-  return offset + length;
-}
-function overlaps(one, other) {
-  return one.offset < findEnd(other) && other.offset < findEnd(one);
-}
-function replaceSpans(text, spans, replace) {
-  let position = 0;
-  const pieces = spans.toSorted((a, b) => a.offset - b.offset).flatMap((span) => {
-    const before = text.slice(position, span.offset);
-    position = findEnd(span);
-    return [before, replace(text.slice(span.offset, position), span)];
-  });
-  return [...pieces, text.slice(position)].filter((each) => each !== "");
-}
-function toPlainText(parts) {
-  const toText = (part) => toPlainText(part.parts) + (INLINE_KINDS.includes(part.kind) ? "" : " ");
-  return parts.map((part) => typeof part === "string" ? part : toText(part)).join("");
-}
-function findDirection(parts) {
-  for (const part of parts) {
-    const direction = typeof part === "string" ? findOwnDirection(part.replace(LEADING_NAMES, "")) : !FOREIGN_KINDS.includes(part.kind) && findDirection(part.parts);
-    if (direction) {
-      return direction;
-    }
-  }
-  return void 0;
-}
-function findOwnDirection(text) {
-  const letter = /\p{L}/u.exec(text)?.[0];
-  return letter === void 0 ? void 0 : RIGHT_TO_LEFT.test(letter) ? "rtl" : "ltr";
-}
-function toSummary(parts) {
-  const line = toLine(toPlainText(parts).trim().replace(/\s+/g, " "));
-  if (!RIGHT_TO_LEFT.test(line)) {
-    return line;
-  }
-  const direction = findDirection(parts);
-  if (direction === findOwnDirection(line) || !direction) {
-    return isolate(line);
-  }
-  return isolate((direction === "rtl" ? "\u200F" : "\u200E") + line);
-}
-
-// src/elements/text-model/links.ts
-var ADDRESS_LIMIT_CHARS = 4096;
-var LINKS_LIMIT_COUNT = 100;
-var INNER_ADDRESSES_LIMIT_COUNT = 3;
-var HOST_LIMIT_CHARS = 260;
-var SAFE_PROTOCOLS = ["http:", "https:", "mailto:"];
-var CANDIDATE = new RegExp(
-  `https?://[!#-;=?-[\\]-_a-~\\p{L}\\p{N}\\p{M}\xB7\u30FB\u2013\\u200c]{0,${ADDRESS_LIMIT_CHARS}}`,
-  "iuy"
-);
-var LAST_CHARACTER = /[\p{L}\p{N}\p{M}\udc00-\udfff_/#=&%+~)\]-]/u;
-var NEXT_ADDRESS = /(?<=[^!-~]|[,;|])https?:\/\//i;
-var CHANGE_OF_SCRIPT = new RegExp(`(?<=[a-z\\d])${UNSPACED_LETTER.source}`, "iu");
-var SIGN_OF_ADDRESS = /[/=&#_%]|[.?]\w/g;
-var ENDS_WITH_HOST_OR_EXTENSION = /^https?:\/\/[^/?#]*$|\.[a-z]{2,5}$/i;
-function readAddress(text, offset) {
-  CANDIDATE.lastIndex = offset;
-  const candidate = CANDIDATE.exec(text)?.[0] ?? "";
-  const isInSentence = UNSPACED_LETTER.test(text[offset - 1] ?? "") || WIDE_PUNCTUATION.test(text[offset + candidate.length] ?? "");
-  const [single = ""] = candidate.split(NEXT_ADDRESS, 1);
-  if (single.split("://", INNER_ADDRESSES_LIMIT_COUNT + 3).length > INNER_ADDRESSES_LIMIT_COUNT + 2) {
-    return "";
-  }
-  const address = trimPunctuation(cutUnspacedWords(cutAtUnpairedBracket(single), isInSentence));
-  return address.length <= ADDRESS_LIMIT_CHARS && URL.canParse(address) ? address : "";
-}
-function cutAtUnpairedBracket(address) {
-  const opened = [];
-  for (const { 0: bracket, index } of address.matchAll(/[()[\]]/g)) {
-    if ("([".includes(bracket)) {
-      opened.push(index);
-    } else if (opened.pop() === void 0) {
-      return address.slice(0, index);
-    }
-  }
-  return address.slice(0, opened[0]);
-}
-function cutUnspacedWords(address, isInSentence) {
-  const start = [...address.matchAll(SIGN_OF_ADDRESS)].at(-1)?.index ?? 0;
-  const change = address.slice(start).search(CHANGE_OF_SCRIPT);
-  const head = address.slice(0, start + change);
-  return change >= 0 && (isInSentence || ENDS_WITH_HOST_OR_EXTENSION.test(head)) ? head : address;
-}
-function trimPunctuation(address) {
-  let end = address.length;
-  while (end > 0 && !LAST_CHARACTER.test(address.charAt(end - 1))) {
-    end--;
-  }
-  return address.slice(0, end);
-}
-function findAddresses(text) {
-  const spans = [];
-  const scheme = /https?:\/\//gi;
-  for (let count = 0; count < LINKS_LIMIT_COUNT; count++) {
-    const offset = scheme.exec(text)?.index;
-    if (offset === void 0) {
-      break;
-    }
-    const { length } = readAddress(text, offset);
-    if (length > 0) {
-      spans.push({ offset, length });
-      scheme.lastIndex = offset + length;
-    }
-  }
-  return spans;
-}
-function checkLink(address, text) {
-  const url = URL.canParse(address) ? new URL(address) : void 0;
-  const host = url?.protocol === "mailto:" ? url.pathname : url?.host;
-  if (!url || !SAFE_PROTOCOLS.includes(url.protocol) || !host || host.length > HOST_LIMIT_CHARS) {
-    return void 0;
-  }
-  const isEvident = [text, `mailto:${text}`].includes(address) && !url.username && !url.password;
-  return { href: url.href, host: isEvident ? void 0 : host };
 }
 
 // src/elements/text-model/link-syntax.ts
@@ -2501,134 +2859,6 @@ function splitMatches(line, pattern) {
   return [...parts, characters.slice(end).join("")];
 }
 
-// src/file-content.ts
-var IMAGE = 2;
-var FILE = 8;
-var TYPES_BY_SUFFIX = new Map(
-  Object.entries({
-    apng: "image/apng",
-    avif: "image/avif",
-    bmp: "image/bmp",
-    gif: "image/gif",
-    ico: "image/x-icon",
-    jpeg: "image/jpeg",
-    jpg: "image/jpeg",
-    png: "image/png",
-    webp: "image/webp",
-    aac: "audio/aac",
-    flac: "audio/flac",
-    m4a: "audio/mp4",
-    mp3: "audio/mpeg",
-    oga: "audio/ogg",
-    ogg: "audio/ogg",
-    opus: "audio/ogg",
-    wav: "audio/wav",
-    weba: "audio/webm",
-    m4v: "video/mp4",
-    mov: "video/quicktime",
-    mp4: "video/mp4",
-    ogv: "video/ogg",
-    webm: "video/webm"
-  })
-);
-
-// src/client/content.ts
-var TEXT = 1;
-function isOfBot(message) {
-  return message.isBot ?? (message.isStreaming || message.streamed !== void 0);
-}
-
-// src/elements/text-model/mentions.ts
-var MENTIONS_LIMIT_COUNT = 100;
-var SIGNS_LIMIT_COUNT = 1e3;
-var NAME_LIMIT_CHARS = 256;
-var WORD_START = /^[-.]?[\p{L}\p{N}\p{M}_]/u;
-var EVERYBODY = "@";
-function listMentioned({ mention }) {
-  const uids = Array.isArray(mention?.uids) ? mention.uids.slice(0, MENTIONS_LIMIT_COUNT) : [];
-  const isUid = (uid) => typeof uid === "string" && uid.length <= NAME_LIMIT_CHARS && uid !== "" && uid !== EVERYBODY;
-  return [...uids.filter(isUid), ...mention?.all ? [EVERYBODY] : []];
-}
-function readRanges(text, content) {
-  const ranges = content.mention?.ranges;
-  if (!Array.isArray(ranges)) {
-    return [];
-  }
-  const uids = listMentioned(content);
-  const mentions = [];
-  for (const range of ranges.slice(0, MENTIONS_LIMIT_COUNT)) {
-    const { uid = EVERYBODY, offset, length } = range ?? {};
-    const mention = { uid, offset, length };
-    if (uids.includes(uid) && coversName(text, mention) && !mentions.some((each) => overlaps(each, mention))) {
-      mentions.push(mention);
-    }
-  }
-  return mentions;
-}
-function coversName(text, span) {
-  const { offset, length } = span;
-  if (!Number.isInteger(offset) || !Number.isInteger(length) || length < 2 || length > NAME_LIMIT_CHARS + 1) {
-    return false;
-  }
-  const end = findEnd(span);
-  const isInside = text[offset] === "@" && end <= text.length;
-  return isInside && !/[\n\r]|[\ud800-\udbff]$/.test(text.slice(offset, end)) && !continuesWord(text, end);
-}
-function continuesWord(text, position) {
-  const next = WORD_START.exec(text.slice(position, position + 3))?.[0];
-  return next !== void 0 && !UNSPACED_LETTER.test(text[position - 1] + next);
-}
-function indexNames(uids, nameOf) {
-  const names = /* @__PURE__ */ new Map();
-  for (const uid of new Set(uids)) {
-    const own = [nameOf(uid), ...uid === EVERYBODY ? ["all", "\u6240\u6709\u4EBA"] : [uid]];
-    for (const name of new Set(own.map((each) => each.toLowerCase()))) {
-      names.set(name, [...names.get(name) ?? [], uid]);
-    }
-  }
-  return names;
-}
-function findNames(text, names) {
-  const lengths = [...new Set([...names.keys()].map((name) => name.length + 1))].sort((a, b) => b - a);
-  const addresses = findAddresses(text);
-  const sign = /(?<!\w)@/g;
-  const found = [];
-  for (let count = 0; count < SIGNS_LIMIT_COUNT && found.length < MENTIONS_LIMIT_COUNT; count++) {
-    const offset = sign.exec(text)?.index;
-    if (offset === void 0) {
-      break;
-    }
-    const findUids = (length2) => names.get(text.slice(offset + 1, offset + length2).toLowerCase());
-    const length = lengths.find((each) => findUids(each) && coversName(text, { offset, length: each }));
-    if (length && !addresses.some((each) => overlaps(each, { offset, length }))) {
-      found.push({ offset, length, uids: findUids(length) ?? [] });
-      sign.lastIndex = offset + length;
-    }
-  }
-  return found;
-}
-function matchNames(text, names) {
-  const usesCounts = /* @__PURE__ */ new Map();
-  return findNames(text, names).map(({ offset, length, uids }) => {
-    const usesCount = usesCounts.get(uids) ?? 0;
-    usesCounts.set(uids, usesCount + 1);
-    return { offset, length, uid: uids[usesCount % uids.length] };
-  });
-}
-function matchTypedNames(text, names) {
-  return findNames(text, names).flatMap(({ offset, length, uids: [uid, namesake] }) => {
-    const mayGoOn = [-1, 0].every((step) => UNSPACED_LETTER.test(text[offset + length + step] ?? ""));
-    return uid && !namesake && (!mayGoOn || uid === EVERYBODY) ? [{ offset, length, uid }] : [];
-  });
-}
-function toMentionField(mentions) {
-  const sorted = mentions.toSorted((a, b) => a.offset - b.offset).slice(0, MENTIONS_LIMIT_COUNT);
-  const uids = new Set(sorted.map((each) => each.uid));
-  const hasAll = uids.delete(EVERYBODY);
-  const ranges = sorted.map(({ uid, offset, length }) => ({ ...uid !== EVERYBODY && { uid }, offset, length }));
-  return ranges.length > 0 ? { ...hasAll && { all: 1 }, ...uids.size > 0 && { uids: [...uids] }, ranges } : void 0;
-}
-
 // src/elements/text-model/message-text.ts
 var FOLDED_LIMIT_CHARS = 1e4;
 var FOLDED_LINES_LIMIT_COUNT = 200;
@@ -2887,13 +3117,6 @@ var NETWORK_ERROR_TEXT = /fetch failed|failed to fetch|^load failed|network ?(er
 var MINI_PROGRAM_ERROR_TEXT = /\b(request|uploadFile):fail(?!.*(domain list|invalid url))/;
 function isUnanswered({ name, message }) {
   return NETWORK_ERROR_NAMES.includes(name) || NETWORK_ERROR_TEXT.test(message) || MINI_PROGRAM_ERROR_TEXT.test(message);
-}
-function tryOptional(call) {
-  try {
-    return call();
-  } catch {
-    return void 0;
-  }
 }
 
 // src/client/error-code.ts
@@ -3251,7 +3474,7 @@ function locate(messages, { key, messageSeq }) {
   const ownIndex = messages.findLastIndex((each) => each.key === key);
   return ownIndex >= 0 ? ownIndex : Math.min(messageSeq ? index : Infinity, messages.length - 1);
 }
-function findCurrent(messages, message) {
+function findCurrent2(messages, message) {
   const found = messages[locate(messages, message)];
   return found?.key === message.key ? found : void 0;
 }
@@ -3487,11 +3710,11 @@ var Search = class {
       }
     }
   }
-  #keepHints(isKept) {
-    for (const hint of this.#hints.filter((each) => !isKept(each))) {
+  #keepHints(isKept2) {
+    for (const hint of this.#hints.filter((each) => !isKept2(each))) {
       clearTimeout(hint.timer);
     }
-    this.#hints = this.#hints.filter(isKept);
+    this.#hints = this.#hints.filter(isKept2);
   }
 };
 
@@ -3858,235 +4081,6 @@ function drawLine(context, chat, answer, index) {
   );
 }
 
-// src/elements/composer/writing.ts
-var BLANK = { text: "", picks: [] };
-function movePicks(picks, distance) {
-  return picks.map((pick) => ({ ...pick, offset: pick.offset + distance }));
-}
-function replaceSpan({ text, picks }, span, inserted) {
-  const before = picks.filter((pick) => findEnd(pick) <= span.offset);
-  const after = picks.filter((pick) => pick.offset >= findEnd(span));
-  return {
-    text: text.slice(0, span.offset) + inserted.text + text.slice(findEnd(span)),
-    picks: [
-      ...before,
-      ...movePicks(inserted.picks, span.offset),
-      ...movePicks(after, inserted.text.length - span.length)
-    ]
-  };
-}
-function followInput(writing, text, caret) {
-  const old = writing.text;
-  let keptCount = 0;
-  while (keptCount < Math.min(old.length, text.length - caret) && old.at(-1 - keptCount) === text.at(-1 - keptCount)) {
-    keptCount++;
-  }
-  const [oldEnd, end] = [old.length - keptCount, text.length - keptCount];
-  const offset = countCommonStart(old.slice(0, oldEnd), text.slice(0, end));
-  return replaceSpan(writing, { offset, length: oldEnd - offset }, { text: text.slice(offset, end), picks: [] });
-}
-function writeMention(uid, name) {
-  const written = `@${name.trim().replace(/\s+/g, " ")}`;
-  return { text: `${written} `, picks: [{ uid, offset: 0, length: written.length }] };
-}
-function joinWritings(first, second) {
-  const text = first.text && second.text ? `${first.text}
-` : first.text;
-  return replaceSpan({ ...first, text }, { offset: text.length, length: 0 }, second);
-}
-function toContent({ text, picks }, names) {
-  const content = text.trim();
-  const named = matchTypedNames(content, names);
-  const isExtended = (pick) => named.some((each) => each.offset === pick.offset && each.length > pick.length);
-  const moved = movePicks(picks, text.trimStart().length - text.length);
-  const picked = moved.filter((pick) => coversName(content, pick) && !isExtended(pick));
-  const typed = named.filter((each) => !picked.some((pick) => overlaps(pick, each)));
-  return { type: TEXT, content, mention: toMentionField([...picked, ...typed]) };
-}
-
-// src/elements/composer/draft.ts
-var EDITS_LIMIT_COUNT = 10;
-var draftsByClient = /* @__PURE__ */ new WeakMap();
-function createDrafts(client) {
-  const drafts = /* @__PURE__ */ new Map();
-  draftsByClient.set(client, drafts);
-  client.on("state", ({ state }) => {
-    if (state === "stopped") {
-      for (const draft of drafts.values()) {
-        draft.clear();
-      }
-    }
-  });
-  return drafts;
-}
-function getDraft(client, chat) {
-  const drafts = draftsByClient.get(client) ?? createDrafts(client);
-  const draft = drafts.get(chat) ?? new Draft();
-  drafts.set(chat, draft);
-  return draft;
-}
-function isChanged({ original, writing }) {
-  const describe = ({ text, picks }) => JSON.stringify([text.trim(), picks.map((pick) => pick.uid).sort()]);
-  return describe(writing) !== describe(original);
-}
-var Draft = class {
-  files = [];
-  isFullSize = false;
-  /** In the outbox's order. The check of a file may still bring them back. */
-  queued = [];
-  recording;
-  replyTo;
-  /** Describes why the last file or recording was not added. */
-  problem;
-  #listeners = /* @__PURE__ */ new Set();
-  #newWriting = BLANK;
-  #editing;
-  /** Corrections that a reply or another edit has interrupted, the latest last. */
-  #waitingEdits = [];
-  get editing() {
-    return this.#editing;
-  }
-  /** The text in the field, with its mentions. */
-  get writing() {
-    return this.#editing?.writing ?? this.#newWriting;
-  }
-  set writing(writing) {
-    if (this.#editing) {
-      this.#editing.writing = writing;
-    } else {
-      this.#newWriting = writing;
-    }
-  }
-  get isEmpty() {
-    return !this.writing.text.trim() && (Boolean(this.#editing) || this.files.length === 0);
-  }
-  /** Whether a file that the user has sent still waits for its check. */
-  get awaitsCheck() {
-    return this.queued.some(({ files }) => files.some((each) => each.check));
-  }
-  /** Calls the listener after each change that no action of the user causes. Returns a function that ends this. */
-  subscribe(listener) {
-    this.#listeners.add(listener);
-    return () => this.#listeners.delete(listener);
-  }
-  notify = () => {
-    for (const listener of this.#listeners) {
-      listener();
-    }
-  };
-  discardRecording() {
-    this.recording?.stop();
-    this.recording = void 0;
-  }
-  beginReply(message) {
-    this.#interruptEdit();
-    this.replyTo = message;
-  }
-  /** Begins an edit, or continues the message's unfinished one. original: its text with its mentions. */
-  beginEdit(message, original) {
-    this.#interruptEdit();
-    const waiting = this.#waitingEdits.find((each) => each.message.messageId === message.messageId);
-    this.#waitingEdits = this.#waitingEdits.filter((each) => each !== waiting);
-    this.#editing = waiting ?? { message, original, writing: original };
-  }
-  /** Drops the edit in the field, or else the quote of the new message. */
-  cancel() {
-    if (!this.takeEdit()) {
-      this.replyTo = void 0;
-      this.#resumeEdit();
-    }
-  }
-  /** Ends the edit in the field, and returns it. */
-  takeEdit() {
-    const edit = this.#editing;
-    if (edit) {
-      this.#editing = void 0;
-      this.#resumeEdit();
-    }
-    return edit;
-  }
-  /** Removes the new message, and returns it. */
-  takeMessage() {
-    const taken = { writing: this.#newWriting, files: this.files, isFullSize: this.isFullSize, replyTo: this.replyTo };
-    this.#newWriting = BLANK;
-    this.problem = this.files.length > 0 ? this.problem : void 0;
-    this.files = [];
-    this.isFullSize = false;
-    this.replyTo = void 0;
-    this.#resumeEdit();
-    return taken;
-  }
-  /** Takes back a message that has failed. Its quote returns unless the user has begun another message. */
-  restoreMessage(writing, replyTo) {
-    if (!this.#newWriting.text) {
-      this.replyTo ??= replyTo;
-    }
-    this.#newWriting = joinWritings(this.#newWriting, writing);
-  }
-  /** Takes back parts that have left the outbox unsent, before what the user has written since. */
-  restoreParts(parts) {
-    for (const { writing, files, isFullSize, replyTo } of [...parts].reverse()) {
-      this.#newWriting = joinWritings(writing, this.#newWriting);
-      this.files = [...files, ...this.files];
-      this.isFullSize ||= isFullSize;
-      this.replyTo ??= replyTo;
-    }
-  }
-  removeFiles(removed) {
-    this.files = this.files.filter((each) => !removed.includes(each));
-    this.isFullSize &&= this.files.some((each) => each.mayShrink);
-  }
-  /** Takes back an edit that has failed. */
-  restoreEdit(edit) {
-    if (this.#editing) {
-      this.#keepEdit(edit);
-    } else {
-      this.#editing = edit;
-    }
-  }
-  clear() {
-    this.#editing = void 0;
-    this.#waitingEdits = [];
-    this.queued = [];
-    this.discardRecording();
-    this.takeMessage();
-    this.problem = void 0;
-  }
-  /** Follows the quoted and the edited messages, so that no recalled or erased words are shown or sent again. */
-  follow(chat) {
-    this.replyTo &&= findCurrent2(chat, { ...this.replyTo, text: "", image: void 0, file: void 0 });
-    this.#waitingEdits = this.#waitingEdits.filter((each) => findCurrent2(chat, each.message));
-    if (this.#editing && !findCurrent2(chat, this.#editing.message)) {
-      this.takeEdit();
-    }
-  }
-  #interruptEdit() {
-    if (this.#editing && isChanged(this.#editing)) {
-      this.#keepEdit(this.#editing);
-    }
-    this.#editing = void 0;
-  }
-  #keepEdit(edit) {
-    this.#waitingEdits = [...this.#waitingEdits, edit].slice(-EDITS_LIMIT_COUNT);
-  }
-  /** Returns to the latest waiting edit, unless the user has begun a new message. */
-  #resumeEdit() {
-    if (!this.replyTo && !this.#newWriting.text && this.files.length === 0) {
-      this.#editing ??= this.#waitingEdits.pop();
-    }
-  }
-};
-function findCurrent2(chat, message) {
-  const { messages } = chat;
-  const current = messages.findLast((each) => each.messageId === message.messageId);
-  if (current) {
-    return current.isRemoved ? void 0 : current;
-  }
-  const isOlder = chat.hasOlder && message.messageSeq < (messages[0]?.messageSeq ?? 0);
-  const isNewer = chat.hasNewer && message.messageSeq > (messages.at(-1)?.messageSeq ?? 0);
-  return isOlder || isNewer || !chat.isLoaded ? message : void 0;
-}
-
 // src/elements/composer/draft-file.ts
 var CHECK_LIMIT_MS = 15e3;
 var MEDIA_TYPE = /^(image\/|video\/|audio\/|application\/octet-stream|$)/;
@@ -4107,121 +4101,6 @@ async function checkFile(file) {
   } finally {
     clearTimeout(timer);
   }
-}
-
-// src/client/platform/web-extras.ts
-function createRandomBytes(count) {
-  return tryOptional(() => crypto.getRandomValues(new Uint8Array(count)));
-}
-
-// src/client/util.ts
-function createRandomId() {
-  const bytes = createRandomBytes(16);
-  if (!bytes) {
-    const digits = Array.from({ length: 20 }, () => Math.floor(Math.random() * 16).toString(16));
-    return digits.join("") + Date.now().toString(16).padStart(12, "0");
-  }
-  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
-}
-
-// src/elements/composer/submit.ts
-function findNames2({ words }, { text }, uids) {
-  return indexNames(text.includes("@") ? uids : [], (uid) => words.nameMentioned(uid));
-}
-function isLost(chat, error) {
-  return !["discarded", "stopped"].includes(errorCode(error)) && !chat.messages.some((each) => each.error === error);
-}
-function sendDraft(context, chat, candidates) {
-  const draft = getDraft(context.client, chat);
-  draft.follow(chat);
-  const message = draft.takeMessage();
-  const { writing, files, isFullSize, replyTo } = message;
-  const content = toContent(writing, findNames2(context, writing, candidates));
-  context.notices.clear();
-  const mode = isFullSize ? "full" : "small";
-  for (const draftFile of files) {
-    const { file, isPrepared, check } = draftFile;
-    const options = {
-      media: isPrepared ? mode : void 0,
-      check,
-      replyTo: content.content ? void 0 : replyTo
-    };
-    enqueue(
-      context,
-      chat,
-      { ...message, writing: BLANK, files: [draftFile] },
-      (id) => chat.sendFile(file, { ...options, ...id })
-    );
-  }
-  if (content.content) {
-    enqueue(context, chat, { ...message, files: [] }, (id) => chat.send(content, { replyTo, ...id }));
-  }
-  draft.notify();
-}
-function enqueue(context, chat, part, send) {
-  const draft = getDraft(context.client, chat);
-  const clientMsgNo = createRandomId();
-  draft.queued.push({ ...part, clientMsgNo });
-  void send({ clientMsgNo }).catch((error) => {
-    if (isLost(chat, error)) {
-      draft.restoreMessage(part.writing, part.replyTo);
-      context.notices.showError(error);
-    }
-  }).finally(() => {
-    draft.queued = draft.queued.filter((each) => each.clientMsgNo !== clientMsgNo);
-    draft.notify();
-  });
-}
-function withdrawForConsent(context, chat, checked) {
-  const draft = getDraft(context.client, chat);
-  const waiting = draft.queued.filter(({ files }) => files.some((each) => checked.includes(each)));
-  if (waiting[0] && waiting.some(({ files }) => files.some((each) => each.needsConsent))) {
-    const parts = draft.queued.splice(draft.queued.indexOf(waiting[0]));
-    for (const { clientMsgNo } of [...parts].reverse()) {
-      chat.discard({ clientMsgNo });
-    }
-    draft.restoreParts(parts);
-  }
-}
-function sendRecording(context, chat, recording, sound) {
-  const draft = getDraft(context.client, chat);
-  draft.follow(chat);
-  const { replyTo } = draft;
-  draft.recording = void 0;
-  if (draft.isEmpty) {
-    draft.takeMessage();
-  }
-  const { type } = sound;
-  const suffix = type === "audio/mp4" ? "m4a" : type.replace("audio/", "");
-  const file = new File([sound], `${context.words.get("voiceMessage")}.${suffix}`, { type });
-  context.notices.clear();
-  chat.sendFile(file, { replyTo, second: recording.second }).catch((error) => {
-    if (isLost(chat, error)) {
-      if (draft.recording) {
-        draft.files.push(createDraftFile(file, false));
-      }
-      draft.recording ??= recording;
-      draft.restoreMessage(BLANK, replyTo);
-      context.notices.showError(error);
-    }
-  });
-}
-async function saveEdit(context, chat, candidates) {
-  const draft = getDraft(context.client, chat);
-  const edit = draft.takeEdit();
-  if (!edit || !isChanged(edit)) {
-    return;
-  }
-  const { message, writing } = edit;
-  const names = findNames2(context, writing, [...candidates, ...listMentioned(message.content)]);
-  if (await context.notices.attempt(() => chat.edit(message, { ...message.content, ...toContent(writing, names) }))) {
-    return;
-  }
-  const current = context.client.state === "stopped" ? void 0 : findCurrent2(chat, message);
-  if (current) {
-    draft.restoreEdit({ message: current, original: { text: current.text, picks: [] }, writing });
-  }
-  context.redraw();
 }
 
 // src/elements/composer/file-picker.ts
@@ -4328,9 +4207,9 @@ var FilePicker = class {
       Object.assign(file, results[index]);
     }
     const draft = this.#draft;
-    withdrawForConsent(this.#context, this.#chat, files);
     draft.removeFiles(this.#reportTooLarge(files.filter((each) => !each.mayShrink && draft.files.includes(each))));
     draft.notify();
+    this.#context.redraw();
   }
   /** Returns the files that exceed the server's limit, and names them to the user. */
   #reportTooLarge(files) {
@@ -5110,6 +4989,98 @@ var Recording = class {
   }
 };
 
+// src/elements/composer/submit.ts
+function findNames2({ words }, { text }, uids) {
+  return indexNames(text.includes("@") ? uids : [], (uid) => words.nameMentioned(uid));
+}
+function isKept(chat, error) {
+  return chat.messages.some((each) => each.error === error);
+}
+function isLost(chat, error) {
+  return !["discarded", "stopped"].includes(errorCode(error)) && !isKept(chat, error);
+}
+function sendDraft(context, chat, candidates) {
+  const draft = getDraft(context.client, chat);
+  draft.follow(chat);
+  const message = draft.takeMessage();
+  const { writing, files, isFullSize, replyTo } = message;
+  const content = toContent(writing, findNames2(context, writing, candidates));
+  context.notices.clear();
+  const mode = isFullSize ? "full" : "small";
+  for (const draftFile of files) {
+    const { file, isPrepared, check } = draftFile;
+    const options = {
+      media: isPrepared ? mode : void 0,
+      check,
+      replyTo: content.content ? void 0 : replyTo
+    };
+    void followPart(context, chat, { ...message, writing: BLANK, files: [draftFile] }, chat.sendFile(file, options));
+  }
+  if (content.content) {
+    void followPart(context, chat, { ...message, files: [] }, chat.send(content, { replyTo }));
+  }
+  draft.notify();
+}
+async function followPart(context, chat, part, sending) {
+  const draft = getDraft(context.client, chat);
+  draft.queued.push(...part.files);
+  try {
+    await sending;
+  } catch (error) {
+    if (isLost(chat, error)) {
+      draft.restoreMessage(part.writing, part.replyTo);
+      if (errorCode(error) === "may_have_position") {
+        draft.restoreForConsent(part);
+      }
+      context.notices.showError(error);
+    } else if (part.files.length > 0 && context.host.chat !== chat && isKept(chat, error)) {
+      context.notices.showError(error);
+    }
+  }
+  draft.queued = draft.queued.filter((each) => !part.files.includes(each));
+  draft.notify();
+}
+function sendRecording(context, chat, recording, sound) {
+  const draft = getDraft(context.client, chat);
+  draft.follow(chat);
+  const { replyTo } = draft;
+  draft.recording = void 0;
+  if (draft.isEmpty) {
+    draft.takeMessage();
+  }
+  const { type } = sound;
+  const suffix = type === "audio/mp4" ? "m4a" : type.replace("audio/", "");
+  const file = new File([sound], `${context.words.get("voiceMessage")}.${suffix}`, { type });
+  context.notices.clear();
+  chat.sendFile(file, { replyTo, second: recording.second }).catch((error) => {
+    if (isLost(chat, error)) {
+      if (draft.recording) {
+        draft.files.push(createDraftFile(file, false));
+      }
+      draft.recording ??= recording;
+      draft.restoreMessage(BLANK, replyTo);
+      context.notices.showError(error);
+    }
+  });
+}
+async function saveEdit(context, chat, candidates) {
+  const draft = getDraft(context.client, chat);
+  const edit = draft.takeEdit();
+  if (!edit || !isChanged(edit)) {
+    return;
+  }
+  const { message, writing } = edit;
+  const names = findNames2(context, writing, [...candidates, ...listMentioned(message.content)]);
+  if (await context.notices.attempt(() => chat.edit(message, { ...message.content, ...toContent(writing, names) }))) {
+    return;
+  }
+  const current = context.client.state === "stopped" ? void 0 : findCurrent(chat, message);
+  if (current) {
+    draft.restoreEdit({ message: current, original: { text: current.text, picks: [] }, writing });
+  }
+  context.redraw();
+}
+
 // src/elements/composer/recorder.ts
 function describeState({ state, isAtLimit }) {
   if (state === "stopped") {
@@ -5547,8 +5518,8 @@ var Composer = class {
     send: () => this.#submit(),
     cancel: () => this.#cancel(),
     editLast: () => {
-      const edited = this.#chat.messages.findLast((each) => this.mayEdit(each));
-      if (edited) {
+      const edited = this.#chat.messages.findLast((each) => each.messageSeq === 0 || this.mayEdit(each));
+      if (edited && this.mayEdit(edited) && !this.#chat.hasNewer) {
         this.begin({ edited });
       }
     },
@@ -7083,7 +7054,7 @@ var ReadProgress = class {
   onSeen(message) {
     const { state } = this.#client;
     const chat = this.#chat;
-    const isCurrent = message ? findCurrent(chat.messages, message) : chat.messages.length === 0;
+    const isCurrent = message ? findCurrent2(chat.messages, message) : chat.messages.length === 0;
     if (!isCurrent || this.lacksUnseen) {
       return;
     }
@@ -7203,12 +7174,12 @@ var AppContents = class {
     for (const message of renderer ? messages : []) {
       const old = before.get(message.key);
       const keys = this.#chat.keyed.describeKeys(message);
-      const isKept = old && old.renderer === renderer && hasSameContent(old.message, message) && hasUsableKeys(old, keys);
-      const wrapper = isKept ? old.wrapper : this.#render(message, old?.wrapper);
+      const isKept2 = old && old.renderer === renderer && hasSameContent(old.message, message) && hasUsableKeys(old, keys);
+      const wrapper = isKept2 ? old.wrapper : this.#render(message, old?.wrapper);
       if (wrapper) {
         before.delete(message.key);
       }
-      this.#contents.set(message.key, { message, renderer, keys: isKept ? old.keys : keys, wrapper });
+      this.#contents.set(message.key, { message, renderer, keys: isKept2 ? old.keys : keys, wrapper });
     }
     for (const { wrapper } of before.values()) {
       wrapper?.remove();

@@ -97,6 +97,16 @@ pageTest("Up edits the last own text with its fields, and a failure keeps it", a
   assert.deepEqual([readField(page), page.read(".problem p")], ["mine!", ["It is too late to change this message."]]);
 });
 
+pageTest("Up edits no older message while the last one is unsent", async (page, _, team) => {
+  team.store("older", "ann");
+  await page.open();
+  page.client.pause();
+  await page.type("typo");
+  await page.press("Enter");
+  await page.press("ArrowUp");
+  assert.equal(readField(page), "");
+});
+
 pageTest("a closed field says why", async (page, _, team) => {
   team.store("hi");
   await page.open();

@@ -33,10 +33,10 @@ function createGate() {
 }
 
 /** Defines a test whose server stores files. `queued` lists what the element gives to the chat. */
-function draftTest(title, body) {
+function draftTest(title, body, properties) {
   pageTest(title, async (page, world, team, context) => {
     world.files = { url: "https://chat.example/wukong-files/", max_bytes: LIMIT_BYTES, can_upload: true };
-    await page.open({ features: "media", options: { keepFailed: true } });
+    await page.open({ features: "media", options: { keepFailed: true }, ...properties });
     const queued = [];
     const sendFile = context.mock.method(page.chat, "sendFile", async ({ name }, { media }) => {
       queued.push(`${name} ${media}`);
@@ -125,33 +125,46 @@ draftTest("messages wait in the outbox for a check, also while another chat is o
   assert.deepEqual(page.read(".checking"), []);
 });
 
-draftTest("Enter during a check skips no question, and a check that hangs asks too", async (test) => {
-  const { page, world, team, drop, say, waitForChecks } = test;
-  const listOutbox = watchOutbox(test);
-  const raw = createRaw();
-  const release = holdReads(raw);
-  await drop(createZip("a.zip", 10), raw);
-  await say("first");
-  await say("second");
-  await page.type("more");
-  release();
-  await waitForChecks();
-  assert.deepEqual([listOutbox(), page.read(".consent")], [[], [QUESTION]]);
-  assert.deepEqual(
-    [page.read(".files li"), page.find("textarea").value],
-    [["a.zip", "raw.tif"], "first\nsecond\nmore"],
-  );
+draftTest(
+  "messages stay in the outbox after a check has timed out, and the user sees that from another chat",
+  async (test) => {
+    const { page, world, drop, say, waitForChecks } = test;
+    const listOutbox = watchOutbox(test);
+    world.group("other");
+    const raw = createRaw();
+    const release = holdReads(raw);
+    await drop(raw);
+    await say("look");
+    await page.set({ channel: "other" });
+    await world.pass(15_000);
+    assert.deepEqual(listOutbox(), ["raw.tif sending", "look sending"]);
+    assert.match(page.read(".row").join(), /Not sent: look/);
+    release();
+    await waitForChecks();
+    assert.deepEqual([listOutbox().sort(), page.listCalls("upload")], [["look sent", "raw.tif failed"], []]);
+    assert.match(page.read(".problem").join(), /held back/);
+  },
+  { tag: "wukong-inbox" },
+);
 
-  await page.click("Leave out");
-  await page.click(page.find(".files li button"));
-  const files = [createPhoto("a.jpg"), createZip("b.zip", 10)];
-  files.forEach(holdReads);
-  await drop(...files);
-  await say("");
-  await world.pass(15_000);
-  assert.deepEqual([listOutbox(), page.read(".consent p")], [[], ["a.jpg may reveal where it was taken."]]);
-  assert.deepEqual([page.listCalls("upload"), team.rows], [[], []]);
-});
+draftTest(
+  "without keepFailed, a file that was sent during its check returns to the field for consent",
+  async (test) => {
+    const { page, drop, say, waitForChecks } = test;
+    const listOutbox = watchOutbox(test);
+    const raw = createRaw();
+    const release = holdReads(raw);
+    await drop(raw);
+    await say("look");
+    release();
+    await waitForChecks();
+    assert.deepEqual([listOutbox(), page.read(".consent"), page.listCalls("upload")], [["look sent"], [QUESTION], []]);
+    await page.click("Send anyway");
+    await waitForChecks();
+    assert.equal(page.listCalls("upload").length, 1);
+  },
+  { options: {} },
+);
 
 draftTest("a file that is cancelled during its check lets its text go, and neither returns", async (test) => {
   const { page, drop, say, waitForChecks } = test;

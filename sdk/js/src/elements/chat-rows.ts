@@ -1,5 +1,6 @@
 /** The rows of the inbox's list: which of them are in the page, and what each says about its last message. */
 import type { Chat } from "../wukong-client.js";
+import { isHeldUp } from "./composer/draft.js";
 import type { Context } from "./context.js";
 
 /** The drawn rows change each time the user has scrolled past this many. As many more are drawn on each side. */
@@ -29,7 +30,8 @@ export function describeLastMessage({ client, words, notices }: Context, chat: C
     return isKnown ? words.get("noMessages") : "";
   }
   const text = words.summarize(message);
-  if (message.state === "failed" || (message.isSending && notices.isBanned)) {
+  const isStuck = message.isSending && (notices.isBanned || isHeldUp(client, chat));
+  if (message.state === "failed" || isStuck) {
     return words.get("preview", { name: words.get("notSent"), text });
   }
   if (message.fromUid === client.uid) {

@@ -247,8 +247,9 @@ export class Composer {
     send: () => this.#submit(),
     cancel: () => this.#cancel(),
     editLast: () => {
-      const edited = this.#chat.messages.findLast((each) => this.mayEdit(each));
-      if (edited) {
+      // If the user's last message is unsent or not loaded, an older message must not take its place.
+      const edited = this.#chat.messages.findLast((each) => each.messageSeq === 0 || this.mayEdit(each));
+      if (edited && this.mayEdit(edited) && !this.#chat.hasNewer) {
         this.begin({ edited });
       }
     },

@@ -2,7 +2,7 @@
 import type { CheckResult } from "../../client/outbox/sending.js";
 import { loadMedia } from "../../client/platform/web-media.js";
 
-/** Later texts wait for the check, whose code may first have to come over a weak link. */
+/** The code for the check may first have to come over a weak link. */
 const CHECK_LIMIT_MS = 15_000;
 /** Browsers name no type for some formats of cameras. */
 const MEDIA_TYPE = /^(image\/|video\/|audio\/|application\/octet-stream|$)/;

@@ -31,6 +31,12 @@ export function getDraft(client: WukongClient, chat: Chat): Draft {
   return draft;
 }
 
+/** Whether a chat's messages wait in the outbox behind a file whose check has failed or timed out. */
+export function isHeldUp(client: WukongClient, chat: Chat): boolean {
+  const draft = draftsByClient.get(client)?.get(chat);
+  return draft?.queued.some((each) => each.needsConsent) ?? false;
+}
+
 export interface Edit {
   /** The message as the user saw it. */
   readonly message: Message;
@@ -50,17 +56,12 @@ export interface NewMessage {
   readonly replyTo: Message | undefined;
 }
 
-/** A part of a sent draft that is still in the outbox: one file, or the text. */
-export interface QueuedPart extends NewMessage {
-  readonly clientMsgNo: string;
-}
-
 /** The field shows the new message or one edit. The others wait, and return when that one ends. */
 export class Draft {
   files: DraftFile[] = [];
   isFullSize = false;
-  /** In the outbox's order. The check of a file may still bring them back. */
-  queued: QueuedPart[] = [];
+  /** The files that the user has sent, while they are in the outbox. */
+  queued: DraftFile[] = [];
   recording: Recording | undefined;
   replyTo: Message | undefined;
   /** Describes why the last file or recording was not added. */
@@ -94,7 +95,7 @@ export class Draft {
 
   /** Whether a file that the user has sent still waits for its check. */
   get awaitsCheck(): boolean {
-    return this.queued.some(({ files }) => files.some((each) => each.check));
+    return this.queued.some((each) => each.check);
   }
 
   /** Calls the listener after each change that no action of the user causes. Returns a function that ends this. */
@@ -166,14 +167,10 @@ export class Draft {
     this.#newWriting = joinWritings(this.#newWriting, writing);
   }
 
-  /** Takes back parts that have left the outbox unsent, before what the user has written since. */
-  restoreParts(parts: readonly NewMessage[]): void {
-    for (const { writing, files, isFullSize, replyTo } of [...parts].reverse()) {
-      this.#newWriting = joinWritings(writing, this.#newWriting);
-      this.files = [...files, ...this.files];
-      this.isFullSize ||= isFullSize;
-      this.replyTo ??= replyTo;
-    }
+  /** Takes back files that the outbox has rejected for their GPS location, so that the field asks for consent. */
+  restoreForConsent({ files, isFullSize }: NewMessage): void {
+    this.files.push(...files.map((each) => ({ ...each, needsConsent: true })));
+    this.isFullSize ||= isFullSize;
   }
 
   removeFiles(removed: readonly DraftFile[]): void {

@@ -7,7 +7,6 @@ import { drawIcon } from "../icons.js";
 import { toLine } from "../text-model/characters.js";
 import { type Draft, getDraft } from "./draft.js";
 import { checkFile, createDraftFile, type DraftFile } from "./draft-file.js";
-import { withdrawForConsent } from "./submit.js";
 
 /** The text `tooManyFiles` names this number. */
 const FILES_LIMIT_COUNT = 10;
@@ -130,10 +129,11 @@ export class FilePicker {
       Object.assign(file, results[index]);
     }
     const draft = this.#draft;
-    withdrawForConsent(this.#context, this.#chat, files);
     // The outbox applies the limit to the files that it has.
     draft.removeFiles(this.#reportTooLarge(files.filter((each) => !each.mayShrink && draft.files.includes(each))));
     draft.notify();
+    // If the user has opened another chat, the list shows whether this chat's messages are held up.
+    this.#context.redraw();
   }
 
   /** Returns the files that exceed the server's limit, and names them to the user. */

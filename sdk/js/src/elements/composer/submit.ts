@@ -1,11 +1,10 @@
 /** Turns a draft into messages or an edit. The field is free at once, and gets its text back after a failure. */
 import { errorCode } from "../../client/error-code.js";
-import { createRandomId } from "../../client/util.js";
-import type { Chat, Message } from "../../wukong-client.js";
+import type { Chat } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { indexNames, listMentioned, type Names } from "../text-model/mentions.js";
 import { findCurrent, getDraft, isChanged, type NewMessage } from "./draft.js";
-import { createDraftFile, type DraftFile } from "./draft-file.js";
+import { createDraftFile } from "./draft-file.js";
 import type { Recording } from "./recording.js";
 import { BLANK, toContent, type Writing } from "./writing.js";
 
@@ -13,16 +12,21 @@ function findNames({ words }: Context, { text }: Writing, uids: string[]): Names
   return indexNames(text.includes("@") ? uids : [], (uid) => words.nameMentioned(uid));
 }
 
-/** Whether a failed message has vanished against the user's will. With the option `keepFailed`, it shows its error. */
+/** Whether a failed message stays in its chat and shows its error, as with the option `keepFailed`. */
+function isKept(chat: Chat, error: unknown): boolean {
+  return chat.messages.some((each) => each.error === error);
+}
+
+/** Whether a failed message has vanished against the user's will. */
 function isLost(chat: Chat, error: unknown): boolean {
-  return !["discarded", "stopped"].includes(errorCode(error)) && !chat.messages.some((each) => each.error === error);
+  return !["discarded", "stopped"].includes(errorCode(error)) && !isKept(chat, error);
 }
 
 /**
  * Sends the files and the text of a chat's draft. candidates: the uids that the text can mention.
  *
  * They go into the outbox even while a file is being checked, so that they survive a reload. That file waits there for
- * its check, and holds up all later messages.
+ * its check, and holds up all later messages. If the file then needs consent, only its own message fails.
  */
 export function sendDraft(context: Context, chat: Chat, candidates: string[]): void {
   const draft = getDraft(context.client, chat);
@@ -39,51 +43,34 @@ export function sendDraft(context: Context, chat: Chat, candidates: string[]): v
       check,
       replyTo: content.content ? undefined : replyTo,
     } as const;
-    enqueue(context, chat, { ...message, writing: BLANK, files: [draftFile] }, (id) =>
-      chat.sendFile(file, { ...options, ...id }),
-    );
+    void followPart(context, chat, { ...message, writing: BLANK, files: [draftFile] }, chat.sendFile(file, options));
   }
   if (content.content) {
-    enqueue(context, chat, { ...message, files: [] }, (id) => chat.send(content, { replyTo, ...id }));
+    void followPart(context, chat, { ...message, files: [] }, chat.send(content, { replyTo }));
   }
   draft.notify();
 }
 
-/** Sends one file or the text, and lists it in the draft for as long as it is in the outbox. */
-function enqueue(
-  context: Context,
-  chat: Chat,
-  part: NewMessage,
-  send: (id: { clientMsgNo: string }) => Promise<unknown>,
-): void {
+/** Follows one file or the text of a sent draft until it leaves the outbox, and tells the user if it has failed. */
+async function followPart(context: Context, chat: Chat, part: NewMessage, sending: Promise<unknown>): Promise<void> {
   const draft = getDraft(context.client, chat);
-  const clientMsgNo = createRandomId();
-  draft.queued.push({ ...part, clientMsgNo });
-  void send({ clientMsgNo })
-    .catch((error) => {
-      if (isLost(chat, error)) {
-        draft.restoreMessage(part.writing, part.replyTo);
-        context.notices.showError(error);
+  draft.queued.push(...part.files);
+  try {
+    await sending;
+  } catch (error) {
+    if (isLost(chat, error)) {
+      draft.restoreMessage(part.writing, part.replyTo);
+      if (errorCode(error) === "may_have_position") {
+        draft.restoreForConsent(part);
       }
-    })
-    .finally(() => {
-      draft.queued = draft.queued.filter((each) => each.clientMsgNo !== clientMsgNo);
-      draft.notify();
-    });
-}
-
-/** Call it when the check of some files ends. If a queued one needs consent, they and all later parts return to the field. */
-export function withdrawForConsent(context: Context, chat: Chat, checked: readonly DraftFile[]): void {
-  const draft = getDraft(context.client, chat);
-  const waiting = draft.queued.filter(({ files }) => files.some((each) => checked.includes(each)));
-  if (waiting[0] && waiting.some(({ files }) => files.some((each) => each.needsConsent))) {
-    const parts = draft.queued.splice(draft.queued.indexOf(waiting[0]));
-    // The last goes first, because a text would leave as soon as the file before it is gone.
-    for (const { clientMsgNo } of [...parts].reverse()) {
-      chat.discard({ clientMsgNo } as Message);
+      context.notices.showError(error);
+    } else if (part.files.length > 0 && context.host.chat !== chat && isKept(chat, error)) {
+      // The list shows only a chat's last message, which may be the text that has followed the file.
+      context.notices.showError(error);
     }
-    draft.restoreParts(parts);
   }
+  draft.queued = draft.queued.filter((each) => !part.files.includes(each));
+  draft.notify();
 }
 
 /** Sends the recording of a chat's draft. A typed text stays, and so does its quote. */
