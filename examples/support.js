@@ -89,6 +89,7 @@ function drawDesk() {
 const client = new WukongClient({
   backend: call,
   login: async () => me = await call("session"),
+  storage: localStorage, // unsent messages survive a reload
   keepFailed: true,
   quoteCopy: false,
   // A customer's chat has their own uid as its id.
@@ -119,7 +120,7 @@ client.on("state", ({ state: connection, reason }) => {
 client.on("command", () => loadState().catch(() => client.reconnect()));
 ui.close.onclick = onClick(() => call("close", { channel_id: ui.chat.chat.id }));
 if (isAgent) {
-  ui.logout.onclick = onClick(async () => { await call("logout"); location.reload(); });
+  ui.logout.onclick = onClick(async () => { await call("logout"); await client.logout(); location.reload(); });
   ui.login.onsubmit = onClick(async () => {
     await call("login", { name: ui.login.agent.value, password: ui.login.password.value });
     location.reload();

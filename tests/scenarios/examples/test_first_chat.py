@@ -89,6 +89,25 @@ async def test_the_guides_app_has_names_a_group_pictures_a_bot_and_a_webhook(app
     await chat_in_lunch_club(browser, app.moved("http://127.0.0.1:5480/"), app.logs)
 
 
+async def test_the_guides_page_fits_a_phone_keeps_unsent_messages_and_counts_unread_ones(
+    app: Sandbox, browser: Browser
+) -> None:
+    async with visiting(browser) as alice, visiting(browser) as bob:
+        await alice.page.set_viewport_size({"width": 375, "height": 553})
+        await alice.page.goto(app.moved("http://127.0.0.1:5480/"))
+        await expect(alice.page.locator("textarea")).to_be_in_viewport(ratio=1)
+        inbox = alice.page.locator("wukong-inbox")
+        await inbox.evaluate("(inbox) => inbox.client.pause()")
+        await say(inbox, "see you at six")
+        await expect(line(inbox, "see you at six")).to_be_visible()
+        # This read waits for the outbox's write.
+        await alice.page.evaluate("import('/indexeddb.js').then((db) => db.createIndexedDbStorage().getAllKeys())")
+        await alice.page.reload()
+        await bob.page.goto(app.moved("http://127.0.0.1:5480/?uid=bob&to=helper"))
+        await expect(bob.page.get_by_text("see you at six")).to_be_visible()
+        await expect(bob.page).to_have_title(re.compile(r"\(\d+\) Chat"))
+
+
 def test_the_request_on_the_page_about_the_api_works_in_the_guides_app(app: Sandbox) -> None:
     request, *_ = blocks_of((DOCS / "api.md").read_text())
     app.do(request._replace(words=("run",), output=('{"status":200}',)))
