@@ -28,6 +28,7 @@ SHORT_OPTIONS = {
     "peak_hour": "1x1 --scale 0.005 --rounds 1 --user-days 2 --slow-down 2",
     "photo_preparation": "--photos 2 --megapixels 3",
     "receipts": "--members 20 --messages 100 --repeat 2",
+    "reconnects": "move --clients 3 --rounds 1",
     "recovery": "--stored-mb 0.3 --changed-mb 0.3",
     "restart": "--messages 3000 --repeat 1",
     "search": "--messages 500 --repeat 1",
