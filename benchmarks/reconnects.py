@@ -3,12 +3,12 @@
     python -m benchmarks.reconnects move receive --against COMMIT
     python -m benchmarks.reconnects loop --workers 2 --front
 
-move:     A front stops, and its clients move to the node at once. Each has missed a message in ten groups. Until all
+move:     A front stops, and its clients move to the node at once. Each has missed a message in five groups. Until all
           have caught up, other users of that node read their history, and the figure is the p95 of their calls.
 receive:  The CPU time of a connected client for each message.
 loop:     One user repeats a small `history` call as fast as the rate limit allows. The figure is the CPU time of all
           server processes after the user's burst, without what they use when idle.
-backlog:  The time that one client needs after a reconnect, if each of its chats has a missed message.
+backlog:  The time that one client needs after a reconnect, if thousands of users have written to it meanwhile.
 
 Each measurement has a fresh server, and uses the Python client of that server's commit.
 """
@@ -36,7 +36,7 @@ from wukong.constants import GROUP, PERSON
 
 CONFIG = "tokenAuthOn: true\n"
 ENVIRON = {"WK_WUKONG_TOKENSECRET": SECRET, "WK_WUKONG_USERCALLS": "read", "WK_CLUSTER_SECRET": SECRET[::-1]}
-GROUPS = [f"group-{number}" for number in range(10)]
+GROUPS = [f"group-{number}" for number in range(5)]
 HEALTHY_USERS = [f"healthy-{number}" for number in range(100)]
 HEALTHY_PAUSE_S = 2.0
 """Between two calls of one user. The queue puts users back who call once a second or more."""
@@ -67,11 +67,12 @@ def connect_user(nodes: Nodes, uid: str) -> Client:
 
 
 async def time_history(client: Client) -> float:
-    """Read the user's chat with the writer, and return the seconds until the response or the failure."""
+    """Read the user's chat with the writer, and return the seconds until that has succeeded."""
     started = time.monotonic()
-    with suppress(ApiUnavailable):
-        await client.call("history", {"channel_id": "writer", "channel_type": PERSON, "counts": 0})
-    return time.monotonic() - started
+    while True:
+        with suppress(ApiUnavailable):
+            await client.call("history", {"channel_id": "writer", "channel_type": PERSON, "counts": 0}, timeout=600)
+            return time.monotonic() - started
 
 
 @asynccontextmanager
@@ -110,7 +111,8 @@ async def measure_move(site: Site) -> float:
     to_groups = [("writer", group, GROUP) for group in GROUPS]
     await site.send(to_groups + [("writer", uid, PERSON) for uid in HEALTHY_USERS])
     async with running_clients(site, len(uids), len(GROUPS), are_cut_off=True) as receive, AsyncExitStack() as stack:
-        healthy = [await stack.enter_async_context(connect_user(site.nodes, uid)) for uid in HEALTHY_USERS]
+        healthy = [connect_user(site.nodes, uid) for uid in HEALTHY_USERS]
+        await asyncio.gather(*map(stack.enter_async_context, healthy))
         await site.send(to_groups)
         moving, calls, turns = asyncio.create_task(receive()), [], itertools.cycle(healthy)
         while not moving.done() or len(calls) < 2:
@@ -155,7 +157,6 @@ async def measure_loop(site: Site) -> float:
 
 async def measure_backlog(site: Site) -> float:
     messages = [(f"writer-{number}", "user-0", PERSON) for number in range(site.options.chats)]
-    await site.send(messages)
     async with running_clients(site, 1, len(messages), are_cut_off=True) as receive:
         await site.send(messages)
         started = time.monotonic()

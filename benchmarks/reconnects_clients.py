@@ -5,15 +5,17 @@ each has received its messages, the process prints the CPU time that it has used
 """
 
 import asyncio
+import logging
 import sys
 import time
 from contextlib import AsyncExitStack
 
 from wukong.client import Client, connect, sign_token
 
+LOGINS_AT_ONCE_COUNT = 50
+
 
 async def run_clients(secret: str, first: str, second: str, clients_count: int, messages_count: int) -> None:
-    clients: list[Client] = []
     may_move = asyncio.Event()
 
     async def wait_to_reconnect(delay_s: float) -> None:
@@ -27,11 +29,13 @@ async def run_clients(secret: str, first: str, second: str, clients_count: int, 
         for _ in range(messages_count):
             await anext(client)
 
+    uids = [f"user-{number}" for number in range(clients_count)]
+    clients = [
+        connect(choose_address, uid, token=sign_token(secret, uid), calls=True, sleep=wait_to_reconnect) for uid in uids
+    ]
     async with AsyncExitStack() as stack:
-        for number in range(clients_count):
-            uid = f"user-{number}"
-            client = connect(choose_address, uid, token=sign_token(secret, uid), calls=True, sleep=wait_to_reconnect)
-            clients.append(await stack.enter_async_context(client))
+        for start in range(0, clients_count, LOGINS_AT_ONCE_COUNT):
+            await asyncio.gather(*map(stack.enter_async_context, clients[start : start + LOGINS_AT_ONCE_COUNT]))
         print("ready", flush=True)
         await asyncio.to_thread(sys.stdin.readline)
         before_s = time.process_time()
@@ -41,4 +45,6 @@ async def run_clients(secret: str, first: str, second: str, clients_count: int, 
 
 
 if __name__ == "__main__":
+    # Each client would warn of each call that the busy node rejects.
+    logging.disable(logging.WARNING)
     asyncio.run(run_clients(*sys.argv[1:4], *map(int, sys.argv[4:])))
