@@ -29,7 +29,7 @@ test("a chat from a node whose clock is up to a minute behind is new", () => {
 
 test("a chat that looks new but is partly read may be an old one", () => {
   const { mayBeOld } = afterFirstSync().find(chat, entry({ read_seq: 8 }), 0);
-  assert.deepEqual(mayBeOld, { since: NOW - 60, readSeq: 8 });
+  assert.deepEqual(mayBeOld, { beforeMs: (NOW - 60) * 1000, lastSeq: 8 });
 });
 
 test("a chat whose id the first sync has returned stays old when a message overtakes its entry", () => {

@@ -344,3 +344,15 @@ chatTest("each command of a user who keeps typing counts for six seconds", async
     assert.deepEqual(chat.typing, ["bob"]);
   }
 });
+
+chatTest("over a thousand pushed commands do not repeat when the history has them too", async (world, team) => {
+  const { client, heard } = await world.start({ listens: true });
+  let count = 0;
+  client.on("command", () => count++);
+  for (let index = 0; index < 1_010; index++) {
+    team.post({ cmd: "move" }, "bob", { header: { sync_once: 1 } });
+  }
+  team.post("bye");
+  await world.pass();
+  assert.deepEqual([count, heard], [1_010, ["bye"]]);
+});

@@ -258,3 +258,12 @@ chatTest("a copy with Chinese text keeps to its limit in bytes", async (world) =
   const sizeBytes = Buffer.byteLength([...world.values.values()].join(""));
   assert.ok(sizeBytes > 0 && sizeBytes <= 80_000, `${sizeBytes} bytes`);
 });
+
+chatTest("an edit of the text keeps the digits of 64-bit numbers, also in a stored message", async (world, team) => {
+  const toJson = (text) => `{"type":1,"content":"${text}","ids":[9007199254740993,-9223372036854775807,1.5,"7"]}`;
+  team.store("", "ann", { payload: btoa(toJson("old")) });
+  await world.reload({ isOpen: true });
+  const { chat } = await world.reload({ isOpen: true });
+  await chat.edit(chat.messages[0], "9007199254740995");
+  assert.equal(atob(world.calls.find((each) => each.name === "edit").payload), toJson("9007199254740995"));
+});

@@ -178,6 +178,11 @@ def test_a_part_of_the_client_works_in_both_ways(project: Path, nodes: ClusterPr
     run(project, "node", f"{subject}.test.mjs", **addresses(nodes), WUKONG_WAYS="connection,forwarded")
 
 
+def test_the_example_bot_answers_each_question_once_after_a_crash(project: Path, nodes: ClusterProcesses) -> None:
+    shutil.copy(DOCS.parent / "examples/resuming_bot.mjs", project)
+    run(project, "node", "resuming-bot.test.mjs", **addresses(nodes))
+
+
 def test_the_client_starts_from_its_storage(project: Path, nodes: ClusterProcesses) -> None:
     run(project, "node", "offline.test.mjs", **addresses(nodes), WUKONG_WAYS="connection,forwarded")
 

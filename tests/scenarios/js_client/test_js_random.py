@@ -5,6 +5,7 @@ SEEDS chooses the seeds, such as `7` or `1-100,205`. WUKONG_PACKAGE names the fo
 
 import json
 import os
+import random
 import shutil
 import subprocess
 from importlib.resources import files
@@ -57,12 +58,14 @@ class Operator:
         assert code == 0, out + errors
 
 
-def create_server(directory: Path, hook_port: int) -> FixedPorts:
+def create_server(directory: Path, hook_port: int, seed: int) -> FixedPorts:
     hook = {"url": f"http://127.0.0.1:{hook_port}/", "timeout": "10s", "onFailure": "refuse"}
     own = {"slotCount": 2, "tokenSecret": SECRET, "userCalls": list(ALL_GRANTS), "beforeSend": [hook]}
     server = FixedPorts(directory, {**SETTINGS, "wukong": own})
     # The checks read each user's chats many times a second, and would mostly wait for the rate limit.
     server.before = changed("wukong.limits.CALL_UNITS_AT_ONCE", 100_000)
+    page_count = random.Random(seed).randint(1, 5)
+    server.before += changed("wukong.api.user_calls.lists.chat_list.CHATS_LIMIT_COUNT", page_count)
     return server
 
 
@@ -76,7 +79,7 @@ def describe_browser() -> str:
 @pytest.mark.parametrize("seed", seeds([1, 2, 3, 4, 6, 10]))
 def test_screens_and_storages_equal_a_new_device(project: Path, tmp_path: Path, seed: int) -> None:  # noqa: F811
     hook_port = free_port()
-    server = create_server(tmp_path, hook_port)
+    server = create_server(tmp_path, hook_port, seed)
     variables = {**os.environ, "SEED": str(seed), "HOOK_PORT": str(hook_port)}
     if seed % BROWSER_INTERVAL == 0:
         variables["WUKONG_BROWSER"] = describe_browser()

@@ -79,6 +79,9 @@ export class Connection {
   readonly installation = new Installation();
   /** The server's clock minus the device's at the last login. */
   clockOffsetMs: number | undefined;
+  /** A lower bound of the true offset. `clockOffsetMs` also includes the time that the login took to reach the server. */
+  leastClockOffsetMs: number | undefined;
+  #loginSentAtMs = 0;
   #handler: ConnectionHandler;
   #host: Host;
   #socket: Socket | undefined;
@@ -282,6 +285,7 @@ export class Connection {
       onOpen: () => {
         const params = { version: 5, uid, token, deviceFlag, deviceId: this.#deviceId, clientTimestamp: Date.now() };
         if (isCurrent()) {
+          this.#loginSentAtMs = params.clientTimestamp;
           this.#watchdog.expectLoginStep();
           this.write({ id: "connect", method: "connect", params: { ...params, parts: true } });
         }
@@ -391,6 +395,7 @@ export class Connection {
     }
     this.#isLoggedIn = true;
     this.clockOffsetMs = timeDiff;
+    this.leastClockOffsetMs = timeDiff - (Date.now() - this.#loginSentAtMs);
     this.#watchdog.schedulePing();
     for (const [id, open] of this.#requests) {
       this.#writeRequest(id, open);

@@ -125,6 +125,12 @@ export function withStoredTime(message: Message): Message {
   return timestamp < message.timestamp + AHEAD_LIMIT_S ? { ...message, timestamp } : message;
 }
 
+/** @internal Returns when the server stored a message. Its id gives the milliseconds within the second of its timestamp. */
+export function readStoredMs({ messageId, timestamp }: MessageFields): number {
+  const idMs = Number(messageId) / IDS_PER_MS + ID_BASE_MS;
+  return Math.min(Math.max(idMs, timestamp * 1000), timestamp * 1000 + 999);
+}
+
 /** Converts a row of the chat `channelId`, without its reactions, pin and read counts. */
 export function parseRow(row: MessageShape, channelId: string, channelType: number): MessageFields {
   const isRemoved = row.revoke === 1;

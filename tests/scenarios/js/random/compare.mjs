@@ -72,8 +72,8 @@ function* compareHistory(key, chat, expected, isLive) {
   yield* compareMessages(`${key}, pin`, chat.pins, pins, { isLive: false, all });
 }
 
-function* compareList(screen, fresh, isPartial) {
-  const missing = fresh.list.filter((key) => !screen.list.includes(key));
+function* compareList(screen, fresh, isPartial, chatCount) {
+  const missing = (fresh.serverList ?? fresh.list).slice(0, chatCount).filter((key) => !screen.list.includes(key));
   if (missing.length > 0 && !isPartial) {
     yield `the list lacks ${missing}`;
   }
@@ -84,12 +84,12 @@ function* compareList(screen, fresh, isPartial) {
 }
 
 /** fresh: the screen of a new device that has loaded everything. isPartial: the screen comes from a full storage. */
-export function* compareScreens(screen, fresh, { isOffline = false, isPartial = false } = {}) {
+export function* compareScreens(screen, fresh, { isOffline = false, isPartial = false, chatCount } = {}) {
   if (!screen.isLoaded) {
     yield* isPartial ? [] : ["it has no list of chats"];
     return;
   }
-  yield* compareList(screen, fresh, isPartial);
+  yield* compareList(screen, fresh, isPartial, chatCount);
   for (const [key, chat] of Object.entries(screen.chats)) {
     const expected = fresh.chats[key];
     const isLive = chat.isOpen && !isOffline;

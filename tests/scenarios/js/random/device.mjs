@@ -32,8 +32,13 @@ export class Device {
     return this.#settings.isListening;
   }
 
-  async start(openChats = []) {
-    const page = { link: new Link(), received: [], lastSync: undefined };
+  get chatCount() {
+    return this.#settings.options.chatCount;
+  }
+
+  /** start: the ledger's `generation`, and the last `seqs` of the chats before the page. */
+  async start(openChats = [], start = undefined) {
+    const page = { link: new Link(), received: [], start, lastSync: undefined };
     const options = { ...this.#settings.options, ...(await this.#createLogin(page.link)), uid: this.uid };
     this.page = page;
     this.setNetwork(this.network);

@@ -1,6 +1,6 @@
 /** The record of what users and bots have written, and the checks that compare it with the pages and the server. */
 import { api } from "../setup.mjs";
-import { chatsOf, GROUPS, toFields, toStoredFields, USERS } from "./world.mjs";
+import { allChatsOf, chatsOf, GROUPS, toFields, toStoredFields, USERS } from "./world.mjs";
 
 class Ledger {
   /** Faults that no later event can repair. */
@@ -15,6 +15,8 @@ class Ledger {
   hasSilentChange = false;
   /** The users who have ever been blocked. */
   blockedUids = new Set();
+  /** The uid and the chat, for each removal of a user from a group. */
+  leftGroups = new Set();
   /** By number, each message that a user has sent, in their order. */
   #messages = new Map();
   /** By generation and channel, the last seq that `readChannel` has seen. */
@@ -74,6 +76,12 @@ class Ledger {
       this.#onStored(row.payload?.clientMsgNo ?? row.client_msg_no, row.message_seq);
     }
     return rows;
+  }
+
+  /** Returns the last seq of each chat of a user. */
+  async readLastSeqs(uid) {
+    const read = async (chat) => [chat, (await this.readChannel(chat, uid)).at(-1)?.message_seq ?? 0];
+    return Object.fromEntries(await Promise.all(allChatsOf(uid).map(read)));
   }
 
   async readAllChannels() {

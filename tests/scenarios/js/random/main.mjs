@@ -8,9 +8,10 @@ import { Device } from "./device.mjs";
 import { DEVICE_STEPS } from "./device-steps.mjs";
 import { Dice } from "./dice.mjs";
 import { ledger } from "./ledger.mjs";
+import { drawSize, LIMITS } from "./limits.mjs";
 import { log } from "./log.mjs";
 import { ChromiumPlatform, ContextPlatform, closeBrowser, MiniProgramPlatform } from "./platforms.mjs";
-import { BACK_END_STEPS, OPERATOR_STEPS } from "./server-steps.mjs";
+import { BACK_END_STEPS, OPERATOR_STEPS, writeDuringOutage } from "./server-steps.mjs";
 import { checkWholeHistory, syncAndCheck } from "./sync.mjs";
 import { chatsOf, createGroups, input, OWNS_SERVER, startHook, USERS } from "./world.mjs";
 
@@ -26,11 +27,13 @@ let stepsCount = 0;
 function createDevice(uid, index) {
   const dice = new Dice(`${SEED} device ${index}`);
   const options = {
-    pageCount: dice.pick([5, 10]),
+    pageCount: drawSize(dice),
+    // The build for WeChat keeps its limits, so it would correct the unread count of a short list only after 30 seconds.
+    chatCount: OWNS_SERVER && !process.env.MINI_PROGRAM && dice.chance(0.5) ? drawSize(dice) : undefined,
     previewBytes: dice.pick([20, undefined]),
     keepFailed: dice.chance(0.7),
   };
-  const settings = { options, isForwarded: dice.chance(0.35), isListening: dice.chance(0.5), firstNode: index };
+  const settings = { options, isForwarded: dice.chance(0.35), isListening: dice.chance(0.7), firstNode: index };
   const isBrowser = "WUKONG_BROWSER" in process.env && uid === USERS[0];
   const Platform = process.env.MINI_PROGRAM ? MiniProgramPlatform : ContextPlatform;
   const platform = isBrowser ? new ChromiumPlatform() : new Platform({ delayMs: dice.pick([0, 1, 5]) });
@@ -56,7 +59,8 @@ function chooseSteps() {
 async function startPage(device, dice) {
   const openChats = chatsOf(device.uid).filter(() => dice.chance(0.4));
   log.push(`${device.name} starts a page with [${openChats}]`);
-  await device.start(openChats);
+  const seqs = OWNS_SERVER && device.isListening ? await ledger.readLastSeqs(device.uid) : {};
+  await device.start(openChats, { generation: ledger.generation, seqs });
 }
 
 /** busyIndex: half of a round's steps concern this chat, so that they meet. */
@@ -111,11 +115,15 @@ async function actWhileNodesAreKilled() {
 
 async function run() {
   const dice = new Dice(SEED);
+  log.push(`limits: ${JSON.stringify(LIMITS)}`);
   await createGroups(dice);
   await sync(dice, 1);
   await (OWNS_SERVER ? startHook() : actWhileNodesAreKilled());
   for (let round = 1; round <= ROUNDS_COUNT; round++) {
     const busyIndex = dice.below(chatsOf(USERS[0]).length);
+    if (OWNS_SERVER && round % 2 === 0) {
+      log.push(`outage: ${await writeDuringOutage(new Dice(`${SEED} outage ${round}`), devices)}`);
+    }
     for (let count = 0; count < ROUND_STEPS_COUNT; count++) {
       await takeStep(busyIndex);
     }

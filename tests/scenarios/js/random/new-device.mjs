@@ -3,7 +3,7 @@ import { api, until } from "../setup.mjs";
 import { GRANTS } from "../ways.mjs";
 import { compareFields, compareScreens } from "./compare.mjs";
 import { Device } from "./device.mjs";
-import { chatsOf, GROUPS, toFields } from "./world.mjs";
+import { allChatsOf, GROUPS, toFields } from "./world.mjs";
 
 const call = (uid, name, body = {}) => api.userCall({ uid, call: name, body, grants: GRANTS }, { raw: true });
 const decode = (base64) => Buffer.from(base64, "base64").toString();
@@ -17,6 +17,16 @@ async function readHistory(uid, chat) {
     hasMore = page.more;
   }
   return rows;
+}
+
+async function readEntries(uid) {
+  const entries = [];
+  for (let hasMore = true; hasMore; ) {
+    const page = await call(uid, "sync", { have: entries.map((each) => each.tag).join("") });
+    entries.push(...page.chats);
+    hasMore = page.more;
+  }
+  return entries;
 }
 
 function describeRow(row, isShown) {
@@ -46,11 +56,12 @@ function* compareChat(key, chat, entry, rows, isShown) {
   }
 }
 
-/** Also notes in each chat of the screen whether a blocked user has written its last message. */
+/** Also notes in the screen the order of the server's list, and in each chat whether a blocked user has written its last message. */
 async function compareWithServer(uid, screen) {
-  const { chats: entries } = await call(uid, "sync");
+  const entries = await readEntries(uid);
   const { uids: blocked } = await call(uid, "blocked");
   const keys = entries.map((entry) => `${entry.channel_type}:${entry.channel_id}`);
+  screen.serverList = keys;
   const unread = entries.reduce((sum, entry) => sum + (entry.muted ? 0 : entry.unread), 0);
   const actual = { chats: screen.list.toSorted(), blocked: screen.blocked, unread: screen.unread };
   const problems = [...compareFields("the list", actual, { chats: keys.toSorted(), blocked, unread })];
@@ -70,7 +81,7 @@ export async function readNewDevice(uid) {
   await until(async () => (await device.run("describe")).state === "connected");
   await refresh();
   const closed = await device.run("describe");
-  await device.run("loadEverything", { chats: chatsOf(uid) });
+  await device.run("loadEverything", { chats: allChatsOf(uid) });
   await refresh();
   const opened = await device.run("describe");
   await device.leave();

@@ -4,15 +4,24 @@
  * A platform belongs to one device, and keeps its storage. It has at most one page at a time:
  * `start` opens it, `run` calls a method of its App, and `leave` ends it without telling the client.
  */
+import { readFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { createContext, Script } from "node:vm";
 import { build } from "esbuild";
 import { listen } from "../setup.mjs";
 import { createEngine, WeChat } from "../wechat.mjs";
+import { shrinkLimits } from "./limits.mjs";
 import { createNetworkGlobals } from "./log.mjs";
+import { OWNS_SERVER } from "./world.mjs";
 
 const PACKAGE = resolve(process.env.WUKONG_PACKAGE ?? "node_modules/wukong-im-client");
+
+const tinyLimits = {
+  name: "tiny-limits",
+  setup: ({ onLoad }) =>
+    onLoad({ filter: /wukong-client\.js$/ }, ({ path }) => ({ contents: shrinkLimits(readFileSync(path, "utf8")) })),
+};
 
 /** Returns the app with another entry point of the package. */
 async function bundleApp(client, entryPoint) {
@@ -20,6 +29,7 @@ async function bundleApp(client, entryPoint) {
   const { outputFiles } = await build({
     stdin: { contents, resolveDir: process.cwd() },
     alias: { "wukong-im-client": `${PACKAGE}/${client}`, "entry-point": `${PACKAGE}/${entryPoint}` },
+    plugins: OWNS_SERVER ? [tinyLimits] : [],
     bundle: true,
     globalName: "bundle",
     write: false,

@@ -1,8 +1,10 @@
 /** The steps of the back end, its bots and the operator, in the form of device-steps.mjs. */
+import { setTimeout as sleep } from "node:timers/promises";
 import { api } from "../setup.mjs";
 import { person } from "../ways.mjs";
 import { createContent } from "./device-steps.mjs";
 import { ledger } from "./ledger.mjs";
+import { CLOCK_SKEW_S, drawSize } from "./limits.mjs";
 import {
   askOperator,
   CHANGING_GROUPS,
@@ -10,11 +12,14 @@ import {
   GROUPS,
   OTHERS,
   STEADY,
+  strangers,
   toFields,
   toStoredFields,
+  USERS,
 } from "./world.mjs";
 
 const OPEN_STREAMS_LIMIT_COUNT = 2;
+const STRANGERS_LIMIT_COUNT = 10;
 const openStreams = new Set();
 let hasBackup = false;
 
@@ -31,6 +36,35 @@ async function post(step, count) {
   const body = { ...sender, payload: createContent(step), header: { red_dot: 1 } };
   await Promise.all(Array.from({ length: count }, () => api.messageSend(body)));
   return { ...sender, count };
+}
+
+/** A stranger begins a chat with the user, or writes in it again. */
+async function postAsStranger(dice, uid) {
+  const sender = `stranger${dice.below(STRANGERS_LIMIT_COUNT)}`;
+  const count = dice.pick([1, drawSize(dice)]);
+  strangers[uid].add(sender);
+  for (let index = 0; index < count; index++) {
+    await api.messageSend({ ...person(uid), from_uid: sender, payload: "hello", header: { red_dot: 1 } });
+  }
+  return `${count} from ${sender} to ${uid}`;
+}
+
+/** Strangers write while all networks are cut, for longer than the client allows for the clocks of nodes. */
+export async function writeDuringOutage(dice, devices) {
+  const uid = dice.pick(USERS);
+  const posts = [];
+  for (const device of devices) {
+    device.setNetwork("cut");
+  }
+  for (let count = 2 + drawSize(dice); count > 0; count--) {
+    await sleep(count === 1 ? (CLOCK_SKEW_S + 1) * 1000 : 0);
+    posts.push(await postAsStranger(dice, uid));
+  }
+  for (const device of devices.filter((each) => each.page)) {
+    device.setNetwork(dice.pick(["good", "slow"]));
+    await device.run("call", { method: "resume" });
+  }
+  return posts.join(", ");
 }
 
 async function erase({ dice, chat, device }) {
@@ -110,6 +144,13 @@ function changeGroup(route, choose) {
 const subscribers = ({ device }) => ({ subscribers: [device.uid] });
 const uids = ({ device }) => ({ uids: [device.uid] });
 
+async function removeMember(step) {
+  const chat = step.dice.pick(CHANGING_GROUPS);
+  ledger.leftGroups.add(`${step.device.uid} ${chat}`);
+  await api.channelSubscriberRemove({ ...toFields(chat), ...subscribers(step) });
+  return chat;
+}
+
 function chooseRule({ dice }) {
   const who = dice.pick(["members", "members", "moderators"]);
   const history = dice.pick(["all", "joined"]);
@@ -149,6 +190,7 @@ async function install(dice) {
 export const BACK_END_STEPS = {
   posts: {
     post: [6, (step) => post(step, 1)],
+    postAsStranger: [2, ({ dice, device }) => postAsStranger(dice, device.uid)],
     flood: [1, (step) => post(step, 5 + step.dice.below(20))],
   },
   deletion: {
@@ -161,7 +203,7 @@ export const BACK_END_STEPS = {
     endStream: [3, continueStream(endStream)],
   },
   members: {
-    removeMember: [1, changeGroup("channelSubscriberRemove", subscribers)],
+    removeMember: [1, removeMember],
     addMember: [3, changeGroup("channelSubscriberAdd", subscribers)],
   },
   roles: {

@@ -1,10 +1,11 @@
 /** The sync after each round of steps: the networks heal, and each device must come to show what a new one shows. */
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { compareScreens, findUnstored } from "./compare.mjs";
+import { checkEvents } from "./events.mjs";
 import { ledger } from "./ledger.mjs";
 import { log } from "./log.mjs";
 import { readNewDevice } from "./new-device.mjs";
-import { chatsOf, STEADY } from "./world.mjs";
+import { allChatsOf } from "./world.mjs";
 
 const SETTLE_MS = Number(process.env.SETTLE_MS ?? 30_000);
 const FIRST_PAUSE_MS = 50;
@@ -67,29 +68,15 @@ async function refresh(device) {
   return (await device.run("call", { method: "refresh" })) ? [] : ["a read has failed"];
 }
 
-/** The event "message" comes once and in order. In the steady group, it comes for each message of other users. */
-function* checkEvents({ uid, page, isListening }, fresh) {
-  if (!isListening || page.lastSync?.generation !== ledger.generation) {
-    return;
-  }
-  const findSeqs = (chat) => page.received.filter((each) => each.chat === chat).map((each) => each.messageSeq);
-  for (const chat of chatsOf(uid)) {
-    if (findSeqs(chat).some((seq, index, seqs) => seq <= seqs[index - 1])) {
-      yield `${chat} has delivered [${findSeqs(chat)}]`;
-    }
-  }
-  for (const { messageSeq, fromUid } of fresh.chats[STEADY].messages) {
-    const isDue = messageSeq > page.lastSync.steadySeq && fromUid !== uid && !ledger.blockedUids.has(fromUid);
-    if (isDue && !findSeqs(STEADY).includes(messageSeq)) {
-      yield `${STEADY} has not delivered message ${messageSeq}`;
-    }
-  }
-}
-
 async function checkScreen(device) {
   const { screen: fresh, problems } = await getNewDevice(device.uid);
   await device.run("discardFailed");
-  return [...compareScreens(await device.run("describe"), fresh), ...checkEvents(device, fresh), ...problems];
+  const screen = await device.run("describe");
+  return [
+    ...compareScreens(screen, fresh, { chatCount: device.chatCount }),
+    ...checkEvents(device, fresh),
+    ...problems,
+  ];
 }
 
 async function checkOfflineStart(device) {
@@ -104,15 +91,14 @@ async function checkOfflineStart(device) {
   await copy.leave();
   const isPartial = device.roomBytes !== undefined;
   const unstored = isPartial ? [] : findUnstored(screen, await device.run("describe"));
-  return [...compareScreens(screen, fresh, { isOffline: true, isPartial }), ...unstored];
+  return [...compareScreens(screen, fresh, { isOffline: true, isPartial, chatCount: device.chatCount }), ...unstored];
 }
 
 async function noteSync(device) {
   const { page } = device;
   const { generation, installation } = ledger;
   if (page.lastSync?.generation !== generation) {
-    const { screen } = await getNewDevice(device.uid);
-    page.lastSync = { generation, installation, steadySeq: screen.chats[STEADY].lastMessage?.messageSeq ?? 0 };
+    page.lastSync = { generation, installation, seqs: await ledger.readLastSeqs(device.uid) };
     page.received = [];
   }
   device.hasStorageFailed = device.roomBytes !== undefined;
@@ -145,6 +131,6 @@ export async function syncAndCheck(devices) {
 }
 
 export async function checkWholeHistory(devices) {
-  await Promise.all(devices.map((device) => device.run("loadEverything", { chats: chatsOf(device.uid) })));
+  await Promise.all(devices.map((device) => device.run("loadEverything", { chats: allChatsOf(device.uid) })));
   await settle(devices, "whole history", checkScreen);
 }

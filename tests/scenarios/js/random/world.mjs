@@ -9,7 +9,7 @@ import { api } from "../setup.mjs";
 /** These users have devices. The back end writes for the others. */
 export const USERS = ["ada", "bo"];
 export const OTHERS = ["robot", "troll"];
-/** A chat is named by its type and id. This one keeps its members and its history, so each of its messages is delivered. */
+/** A chat is named by its type and id. This one keeps its members and its history. */
 export const STEADY = `${GROUP}:steady`;
 export const CHANGING_GROUPS = [`${GROUP}:red`, `${GROUP}:blue`];
 export const GROUPS = [STEADY, ...CHANGING_GROUPS];
@@ -20,6 +20,9 @@ export const input = createInterface({ input: process.stdin });
 
 export const partnerOf = (uid) => USERS.find((each) => each !== uid);
 export const chatsOf = (uid) => [...GROUPS, `${PERSON}:${partnerOf(uid)}`, `${PERSON}:robot`];
+/** By user, the uids of the strangers who have begun a chat with them during the run. */
+export const strangers = Object.fromEntries(USERS.map((uid) => [uid, new Set()]));
+export const allChatsOf = (uid) => [...chatsOf(uid), ...[...strangers[uid]].map((each) => `${PERSON}:${each}`)];
 
 export function toFields(chat) {
   const [type, id] = chat.split(":");

@@ -9,9 +9,10 @@
 import type { Entry } from "../answers.js";
 import { PERSON } from "../channel.js";
 import type { Context } from "../context.js";
-import { createMessage, type Message, parseRow } from "../message.js";
+import { createMessage, type Message, type MessageFields, parseRow, readStoredMs } from "../message.js";
 import type { Page } from "../storage/snapshot.js";
 import type { ChatEntry } from "./chat-entry.js";
+import type { OldMessages } from "./delivery-start.js";
 import type { MessageStore } from "./message-store.js";
 import { addReads, type Cause, findReads, type Reads, type Seqs } from "./reads.js";
 import type { StreamTexts } from "./stream-texts.js";
@@ -45,8 +46,8 @@ export class ReadPlan {
   #chat: PlannedChat;
   #store: MessageStore;
   #context: PlanContext;
-  /** Set for a chat that may be an old one which returns to the list: then its read messages are not delivered. */
-  #oldChat: { beforeTimestamp: number; readSeq: number } | undefined;
+  /** Set for a chat that may be an old one which returns to the list: then its earlier messages are not delivered. */
+  #old: OldMessages | undefined;
 
   constructor(chat: PlannedChat, context: PlanContext) {
     this.#chat = chat;
@@ -243,22 +244,23 @@ export class ReadPlan {
     this.epoch = undefined;
   }
 
-  /** Skips the messages up to `readSeq` if the first one turns out to be older than the timestamp. */
-  skipIfOld(beforeTimestamp: number, readSeq: number): void {
-    this.#oldChat = { beforeTimestamp, readSeq };
+  /** Notes which messages may be older than this client. Those that the server has pushed are not. */
+  skipIfOld({ beforeMs, lastSeq }: OldMessages): void {
+    this.#old = { beforeMs, lastSeq: Math.min(lastSeq, ...this.#store.held.map((each) => each.messageSeq - 1)) };
   }
 
-  /** Whether `skipIfOld` may still move the position. Live messages can take it past `readSeq` without any read. */
+  /** Whether the next message after the position may be older than this client. */
   get mayBeOld(): boolean {
-    return this.#oldChat !== undefined && (this.#store.position ?? 0) < this.#oldChat.readSeq;
+    return (this.#store.position ?? 0) < (this.#old?.lastSeq ?? 0);
   }
 
-  /** Decides the question of `skipIfOld` by the time of the first message that a catch-up has read. */
-  onFirstMissed(timestamp: number): void {
-    const oldChat = this.#oldChat;
-    this.#oldChat = undefined;
-    if (oldChat && timestamp < oldChat.beforeTimestamp) {
-      this.#store.restartAt(Math.max(oldChat.readSeq, this.#store.position ?? 0));
-    }
+  isOld(message: MessageFields): boolean {
+    const old = this.#old;
+    return old !== undefined && message.messageSeq <= old.lastSeq && readStoredMs(message) < old.beforeMs;
+  }
+
+  /** Call it for the first message that is not old, because no later one is. */
+  endOldMessages(): void {
+    this.#old = undefined;
   }
 }

@@ -17,6 +17,18 @@ import type { SyncAnswer } from "../answers.js";
 /** A chat as the field `rest` of `sync` lists it: channel id, channel type and last seq. */
 export type ChatId = NonNullable<SyncAnswer["rest"]>[number];
 
+/** Keeps the ids of a page within the server's limit for a body. */
+const PAGE_LIMIT_CHARS = 50_000;
+
+/** Returns the first of these chats, as many as one sync by id may name. */
+export function takeIds<Chat>(chats: Chat[], limitCount: number, readId: (chat: Chat) => string): Chat[] {
+  let charsCount = 0;
+  return chats.slice(0, limitCount).filter((chat, index) => {
+    charsCount += readId(chat).length;
+    return index === 0 || charsCount < PAGE_LIMIT_CHARS;
+  });
+}
+
 export class UnloadedChats<Chat> {
   readonly pending = new Set<Chat>();
   #reserve: ChatId[] = [];

@@ -22,6 +22,8 @@ export interface Change {
     epoch?: string | undefined;
     request_id?: string;
   };
+  /** Only for an `edit` of the words whose payload has rounded integers: the seq of the message with the exact ones. */
+  exactSeq?: number;
   /** Only for `unread`: the chat is marked if others wrote between `seenSeq` and this seq. */
   belowSeq?: number;
   /** With `belowSeq`, and without `seenSeq`: only messages after this time count. */

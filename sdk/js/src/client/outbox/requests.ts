@@ -5,8 +5,10 @@ import { type Frame, SUCCESS } from "../connection.js";
 import type { Context } from "../context.js";
 import { errorCode } from "../error-code.js";
 import { BackendError, hasStatus, needsUpgrade, Refused } from "../errors.js";
-import type { Sending } from "./action.js";
+import { decode } from "../payload.js";
+import type { Change, Sending } from "./action.js";
 import type { ChangeItem } from "./item.js";
+import { replaceWords } from "./large-integers.js";
 import type { Sent } from "./sending.js";
 
 const PAGE_COUNT = 20;
@@ -62,13 +64,21 @@ export async function callChange(context: Context, item: ChangeItem, isWanted: (
   }
   const needsEpoch = name === "edit" && body.epoch === undefined;
   const epoch = needsEpoch ? (await calls.call("history", { ...chat.fields, limit: 1 })).epoch : undefined;
+  const exact = action.exactSeq ? await readExactEdit(context, item, action.exactSeq) : undefined;
   if (!isWanted()) {
     return false;
   }
   // An earlier attempt, also by another tab, may have been stored before the user was muted.
   const repeat = ["react", "pin", "unpin"].includes(name) && { may_be_repeat: true };
-  await calls.call(name, { ...chat.fields, ...body, ...repeat, ...(needsEpoch && { epoch }) });
+  await calls.call(name, { ...chat.fields, ...body, ...exact, ...repeat, ...(needsEpoch && { epoch }) });
   return true;
+}
+
+/** Builds the payload of an edit from the server's message. Without that message, the server refuses the edit. */
+async function readExactEdit({ calls }: Context, { action, chat }: ChangeItem, seq: number): Promise<Change["body"]> {
+  const { messages } = await calls.call("history", { ...chat.fields, above: seq - 1, limit: 1, counts: 0 });
+  const stored = messages.find((row) => row.message_idstr === action.body.message_id)?.payload;
+  return stored ? { payload: replaceWords(stored, decode(action.body.payload ?? "").content) } : {};
 }
 
 /** Returns a page of the history with a message that another user wrote after the action, if there is one. */

@@ -1,0 +1,74 @@
+/** The event "message" after an outage in which more chats have changed than a page or the list holds. */
+import assert from "node:assert/strict";
+import { errorCode } from "../src/wukong-client.js";
+import { chatTest, failWith, idsOf } from "./chat-world.mjs";
+
+const IDS = [..."abcdefghijklmnop"];
+
+/** Each group gets a message that is not pushed, and the last group gets it over a minute later. */
+async function missMessages(world) {
+  for (const id of IDS) {
+    await world.pass(id === IDS.at(-1) ? 62_000 : 0);
+    world.group(id).store(id);
+  }
+  await world.whileDisconnected();
+}
+
+for (const chatCount of [100, 3]) {
+  chatTest(`new chats on all pages are delivered, while the list keeps its limit of ${chatCount}`, async (world) => {
+    world.pageCount = 2;
+    const { client, heard } = await world.start({ listens: true, chatCount });
+    const lengths = [];
+    client.subscribe((chats) => lengths.push(chats.length));
+    await missMessages(world);
+    assert.deepEqual([heard.toSorted(), client.unread], [IDS, IDS.length]);
+    assert.ok(Math.max(...lengths) <= chatCount);
+    const calls = await world.callsOf(() => world.whileDisconnected());
+    assert.deepEqual([calls.sort(), heard.length], [["blocked", "sync"], IDS.length]);
+  });
+}
+
+chatTest("a failed search beyond the list is repeated, and a push meanwhile skips nothing", async (world) => {
+  const { heard } = await world.start({ listens: true, chatCount: 1 });
+  world.answers.sync = (page, { limit }) => (limit > 1 ? failWith(500)() : page);
+  await missMessages(world);
+  world.group("a").post("z");
+  await world.pass();
+  world.answers = {};
+  await world.whileDisconnected();
+  assert.deepEqual(heard.sort(), [...IDS, "z"]);
+  assert.ok(world.errors.splice(0).length > 0);
+});
+
+chatTest("an old chat beyond the list delivers only new messages, without reading its history", async (world, team) => {
+  team.fill(1_000);
+  world.group("quiet").fill(1);
+  world.group("top").fill(1);
+  await world.pass(100);
+  const { client, heard } = await world.start({ listens: true, chatCount: 1 });
+  await world.whileDisconnected(() => {
+    team.fill(2);
+    team.state.read_seq = 1_001;
+    world.group("top").store("top");
+  });
+  assert.deepEqual([heard, idsOf(client)], [["top", "1001", "1002"], ["top"]]);
+  assert.ok(world.calls.filter((each) => each.name === "history").length <= 3);
+});
+
+chatTest("a bot that resumes finds the new chats beyond its list that are read", async (world) => {
+  const options = { listens: true, start: "unread", chatCount: 1 };
+  const { positions } = (await world.start(options)).client;
+  await world.stop();
+  await missMessages(world);
+  world.group("a").state.read_seq = 1;
+  assert.deepEqual((await world.start({ ...options, positions })).heard.sort(), IDS);
+});
+
+chatTest("more chats with new messages than the longest list holds cause an error", async (world) => {
+  const { client, heard } = await world.start({ listens: true, chatCount: 1 });
+  const codes = [];
+  client.on("error", (error) => codes.push(errorCode(error)));
+  world.answers.sync = (page, body) => (body.limit > 5 ? world.answer("sync", { ...body, limit: 5 }) : page);
+  await missMessages(world);
+  assert.deepEqual([heard.length, codes, world.errors.splice(0).length], [5, ["limit_reached"], 1]);
+});
