@@ -117,13 +117,13 @@ timedTest("the client reads 10,000 blocks, and reports that there are more", asy
   assert.match(log.error[0].message, /first 10000 blocked/);
 });
 
-test("the latest 1,000 stored commands are recognised, and others take no room", () => {
+test("the latest 10,000 stored commands are recognised, and others take no room", () => {
   const { commands } = create();
   const isNew = (messageSeq) => commands.remember({ messageId: `${messageSeq}`, messageSeq });
-  for (let seq = 1; seq <= 1_000; seq++) {
+  for (let seq = 1; seq <= 10_000; seq++) {
     isNew(seq);
   }
-  assert.deepEqual([0, 0, 1, 1_001, 2, 1].map(isNew), [true, true, false, true, false, true]);
+  assert.deepEqual([0, 0, 1, 10_001, 2, 1].map(isNew), [true, true, false, true, false, true]);
 });
 
 test("only a stored command makes the client read the missed ones, and only with the option", async () => {

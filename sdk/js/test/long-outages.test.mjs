@@ -60,7 +60,9 @@ chatTest("a bot that resumes finds the new chats beyond its list that are read",
   const { positions } = (await world.start(options)).client;
   await world.stop();
   await missMessages(world);
-  world.group("a").state.read_seq = 1;
+  for (const id of IDS) {
+    world.group(id).state.read_seq = 1;
+  }
   assert.deepEqual((await world.start({ ...options, positions })).heard.sort(), IDS);
 });
 
@@ -71,4 +73,30 @@ chatTest("more chats with new messages than the longest list holds cause an erro
   world.answers.sync = (page, body) => (body.limit > 5 ? world.answer("sync", { ...body, limit: 5 }) : page);
   await missMessages(world);
   assert.deepEqual([heard.length, codes, world.errors.splice(0).length], [5, ["limit_reached"], 1]);
+});
+
+chatTest("an open chat beyond a stored list delivers nothing from before the start", async (world, team) => {
+  team.fill(1);
+  await world.reload({ isOpen: true });
+  await world.stop();
+  team.fill(2);
+  world.group("top").fill(1);
+  await world.pass(100);
+  const release = world.hold("changes");
+  const { heard } = await world.reload({ isOpen: true, listens: true, chatCount: 1 });
+  await release();
+  assert.deepEqual(heard, []);
+});
+
+chatTest("a resent message that was stored long ago does not deliver the messages after it", async (world, team) => {
+  const { chat } = await world.reload({ storageBytes: 0 });
+  world.hold("send");
+  chat.send("mine").catch(() => {});
+  await world.pass();
+  team.fill(2);
+  world.answers = {};
+  const release = world.hold("sync");
+  const { heard } = await world.reload({ storageBytes: 0, listens: true });
+  await release();
+  assert.deepEqual(heard, []);
 });

@@ -246,7 +246,7 @@ export class ReadPlan {
 
   /** Notes which messages may be older than this client. Those that the server has pushed are not. */
   skipIfOld({ beforeMs, lastSeq }: OldMessages): void {
-    this.#old = { beforeMs, lastSeq: Math.min(lastSeq, ...this.#store.held.map((each) => each.messageSeq - 1)) };
+    this.#old = { beforeMs, lastSeq: this.#store.limitToUnpushed(lastSeq) };
   }
 
   /** Whether the next message after the position may be older than this client. */
