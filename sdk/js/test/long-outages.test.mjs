@@ -1,7 +1,7 @@
 /** The event "message" after an outage in which more chats have changed than a page or the list holds. */
 import assert from "node:assert/strict";
 import { errorCode } from "../src/wukong-client.js";
-import { chatTest, failWith, idsOf } from "./chat-world.mjs";
+import { chatTest, failWith, idsOf, quoteOf, textsOf } from "./chat-world.mjs";
 
 const IDS = [..."abcdefghijklmnop"];
 
@@ -99,4 +99,30 @@ chatTest("a resent message that was stored long ago does not deliver the message
   const { heard } = await world.reload({ storageBytes: 0, listens: true });
   await release();
   assert.deepEqual(heard, []);
+});
+
+chatTest("a resent message that the user may no longer read does not stay", async (world, team) => {
+  const first = await world.reload({ storageBytes: 0 });
+  world.hold("send");
+  first.chat.send("mine").catch(() => {});
+  await world.pass();
+  team.state.first_seq = 2;
+  world.answers = {};
+  const release = world.hold("sync");
+  const { chat } = await world.reload({ storageBytes: 0, listens: true });
+  await release();
+  assert.deepEqual(textsOf(chat), []);
+});
+
+chatTest("a reply that overtakes the first sync of a stored chat delivers no older messages", async (world, team) => {
+  const [one] = team.fill(1);
+  await world.reload();
+  await world.stop();
+  team.fill(2);
+  const release = world.hold("sync");
+  const { heard } = await world.reload({ listens: true });
+  team.post(quoteOf(one));
+  await world.pass();
+  await release();
+  assert.deepEqual(heard, ["reply"]);
 });

@@ -163,9 +163,10 @@ export class ReadPlan {
       this.cursor = entry.cursor;
       // Messages that came before this first cursor may have been edited before it too.
       const first = Math.min(...[...store.shown, ...store.held].map((each) => each.messageSeq));
-      if (first < lastSeq && this.isFollowed) {
+      const hasUnchecked = entry.message ? first < lastSeq : first <= lastSeq;
+      if (hasUnchecked && this.isFollowed) {
         this.#reread(first, lastSeq);
-      } else if (first < lastSeq) {
+      } else if (hasUnchecked) {
         store.deliver();
         this.note("edited");
       }
