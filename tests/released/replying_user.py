@@ -1,4 +1,4 @@
-"""A program for a released SDK. It prints a user's unread notices from the system account, and replies to the last."""
+"""A program for a released SDK. It prints a user's notices from the system account, and replies to the last."""
 
 import asyncio
 import sys
@@ -10,7 +10,8 @@ async def main(api_url: str, address: str, uid: str, way: str, last_notice: str)
     async with AdminClient(api_url) as admin:
         await admin.set_token(uid, "secret")
         sync = None if way == "calls" else HttpSyncProvider(admin, uid)
-        async with connect(address, uid, token="secret", calls=sync is None, sync=sync, start="unread") as client:
+        options = {"calls": sync is None, "sync": sync, "start": "unread", "positions": {("", 1): 0}}
+        async with connect(address, uid, token="secret", **options) as client:
             await admin.send_message(uid, 1, text_payload(last_notice))
             async for message in client:
                 print(message.text)

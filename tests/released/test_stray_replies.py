@@ -28,7 +28,7 @@ LIST_CHATS, READ_REPLIES, *_ = re.findall("```sh(.*?)```", _PROCEDURE, re.DOTALL
 
 
 def run_released_sdk(server: ServerProcess, uid: str, last_notice: str) -> list[str]:
-    """Let a user without saved positions receive notices and reply. Returns the received texts."""
+    """Let a user whose position was set to 0 receive notices and reply. Returns the received texts."""
     arguments = server.http_url, f"127.0.0.1:{server.tcp_port}", uid, WAYS.get(uid, "calls"), last_notice
     # With -c, Python imports the package in the current directory.
     command = [sys.executable, "-c", Path(__file__).with_name("replying_user.py").read_text(), *arguments]

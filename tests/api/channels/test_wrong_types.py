@@ -56,6 +56,7 @@ async def test_a_policy_can_precede_its_channel_and_can_always_be_removed(api: A
         assert (await api.get(f"/retention?{urlencode(channel)}"))["own"]
         assert await api.post("/retention/clear", channel) == OK
     assert "both uids" in await api.refused("/retention/set", {"channel_id": "a@", "channel_type": PERSON})
+    assert "USER@AGENT" in await api.refused("/retention/set", {"channel_id": "agent", "channel_type": AGENT})
 
 
 @pytest.mark.parametrize(("path", "fields"), [("/channel/delete", {}), ("/channel/info", {}), ("/erase", {"uid": "a"})])

@@ -84,6 +84,8 @@ def refuse_mistaken_channel(state: State, channel: ChannelId) -> None:
         check_real_type(state, channel)
     elif channel.type == PERSON and not all(split_pair(channel.id)):
         refuse_if(not is_in_use(state, channel), _LACKS_UID)
+    elif channel.type == AGENT and "@" not in channel.id:
+        refuse_if(not is_in_use(state, channel), "channel_id must be USER@AGENT for a chat with an agent")
 
 
 def check_real_type(state: State, channel: ChannelId) -> str:
