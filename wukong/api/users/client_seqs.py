@@ -28,25 +28,28 @@ async def parse_last_seqs(text: str, exists: ChatExists = lambda name, kind: Fal
     time_slice = TimeSlice()
     for number, piece in enumerate(text.split("|")):
         match piece.rsplit(":", 2):
-            case name, channel_type, seq if channel_type.isdigit() and seq.isdigit():
-                kind = _NUMBERS[channel_type]
-                if pieces:
-                    pieces.append(name)
-                    start = _find_id_start(pieces, kind, exists)
-                    seqs.setdefault(("|".join(pieces[start:]), kind), _NUMBERS[seq])
-                    malformed += pieces[:start]
-                    pieces.clear()
-                    await time_slice.yield_if_expired()
-                else:
-                    seqs[name, kind] = _NUMBERS[seq]
+            case name, type_text, seq_text:
+                kind, seq = _NUMBERS[type_text], _NUMBERS[seq_text]
+                ends_item = kind > 0 and (seq > 0 or seq_text == "0")
             case _:
-                pieces.append(piece)
+                ends_item = False
+        if not ends_item:
+            pieces.append(piece)
+        elif not pieces:
+            seqs[name, kind] = seq
+        else:
+            pieces.append(name)
+            start = _find_id_start(pieces, kind, exists)
+            seqs.setdefault(("|".join(pieces[start:]), kind), seq)
+            malformed += pieces[:start]
+            pieces.clear()
+            await time_slice.yield_if_expired()
         if number % _ITEMS_PER_SLICE == 0:
             await time_slice.yield_if_expired()
     for piece in malformed + pieces:
         match piece.split(":", 3):
-            case name, channel_type, seq:
-                seqs.setdefault((name, _NUMBERS[channel_type]), _NUMBERS[seq])
+            case name, type_text, seq_text:
+                seqs.setdefault((name, _NUMBERS[type_text]), _NUMBERS[seq_text])
         await time_slice.yield_if_expired()
     return seqs
 
