@@ -126,3 +126,18 @@ chatTest("a reply that overtakes the first sync of a stored chat delivers no old
   await release();
   assert.deepEqual(heard, ["reply"]);
 });
+
+chatTest("a push in a stored chat that the first list omits delivers no older messages", async (world, team) => {
+  team.fill(1);
+  await world.reload();
+  await world.stop();
+  team.fill(2);
+  world.group("top").fill(1);
+  await world.pass(100);
+  const release = world.hold("sync");
+  const { heard } = await world.reload({ listens: true, chatCount: 1 });
+  team.post("live");
+  await world.pass();
+  await release();
+  assert.deepEqual(heard, ["live"]);
+});
